@@ -108,11 +108,7 @@ pub enum WriteProbeMode {
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
     #[error("cannot read {what} {}", file.display())]
-    Read {
-        what: &'static str,
-        file: PathBuf,
-        source: std::io::Error,
-    },
+    Read { what: &'static str, file: PathBuf, source: std::io::Error },
     #[error("{}:{line}: {message}", file.display())]
     Parse {
         file: PathBuf,

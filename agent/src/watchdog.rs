@@ -56,8 +56,8 @@ pub enum FeedBlocker {
 impl fmt::Display for FeedBlocker {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            FeedBlocker::TooFewReplies { replied: answered, quorum, within } => {
-                write!(f, "{answered} members have answered in the last {within}, {quorum} required")
+            FeedBlocker::TooFewReplies { replied, quorum, within } => {
+                write!(f, "{replied} members have answered in the last {within}, {quorum} required")
             }
             FeedBlocker::OldWrite { age, within } => {
                 write!(f, "the last acknowledged disk write is {age} old (limit {within})")
@@ -76,10 +76,10 @@ pub fn may_feed(
     write_age: Option<Millis>,
     now: Mono,
 ) -> Result<(), FeedBlocker> {
-    let FeedRules { quorum, reply_within: heard_within, write_within } = *rules;
-    let replied = replied.values().filter(|sent| now.since(**sent) <= heard_within).count();
+    let FeedRules { quorum, reply_within, write_within } = *rules;
+    let replied = replied.values().filter(|sent| now.since(**sent) <= reply_within).count();
     if replied < quorum {
-        return Err(FeedBlocker::TooFewReplies { replied, quorum, within: heard_within });
+        return Err(FeedBlocker::TooFewReplies { replied, quorum, within: reply_within });
     }
     match (write_age, write_within) {
         (Some(age), Some(within)) if age > within => Err(FeedBlocker::OldWrite { age, within }),

@@ -263,7 +263,7 @@ impl PowerDriver for Ironic {
 fn unsent(error: CallError) -> DriverError {
     let what = vocabulary::causes(&error);
     match error {
-        CallError::NotPermitted { reason: why, .. } => DriverError::NotPermitted(why),
+        CallError::NotPermitted { reason, .. } => DriverError::NotPermitted(reason),
         CallError::Refused { kind: RefusalKind::NotAdmitted, .. } => {
             DriverError::NotAdmitted(FenceFault::Password, what)
         }

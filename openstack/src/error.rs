@@ -90,7 +90,7 @@ impl From<CallError> for Refusal {
     fn from(error: CallError) -> Refusal {
         let text = vocabulary::causes(&error);
         match error {
-            CallError::NotPermitted { reason: why, .. } => why,
+            CallError::NotPermitted { reason, .. } => reason,
             CallError::Refused { kind: RefusalKind::NotAdmitted, .. } => Refusal::NotAdmitted(text),
             CallError::Refused { .. } | CallError::Locked { .. } => Refusal::DeviceRefused(text),
             CallError::Unreachable { .. } | CallError::NoResponse { .. } | CallError::Unclear { .. } => {

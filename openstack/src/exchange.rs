@@ -75,12 +75,10 @@ pub(crate) async fn exchange_about_secret(
 ) -> Result<SuccessResponse, ExchangeError> {
     let started = Instant::now();
     let end = classify(doing, client.send(request, None, deadline).await).map_err(|mut failed| {
-        if let (
-            Some(status),
-            CallError::Refused { reason: why, .. } | CallError::Unclear { reason: why, .. },
-        ) = (failed.status, &mut failed.error)
+        if let (Some(status), CallError::Refused { reason, .. } | CallError::Unclear { reason, .. }) =
+            (failed.status, &mut failed.error)
         {
-            *why = status.to_string();
+            *reason = status.to_string();
         }
         failed
     });
@@ -185,7 +183,7 @@ pub(crate) fn as_not_sent(failed: ExchangeError) -> ExchangeError {
             let source = source.unwrap_or_else(|| "no answer".into());
             CallError::Unreachable { doing, source }
         }
-        CallError::Unclear { doing, reason: why } => CallError::Unreachable { doing, source: why.into() },
+        CallError::Unclear { doing, reason } => CallError::Unreachable { doing, source: reason.into() },
         other @ (CallError::Unreachable { .. }
         | CallError::NotPermitted { .. }
         | CallError::Locked { .. }

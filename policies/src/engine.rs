@@ -51,10 +51,15 @@ pub enum Input {
     /// Time has passed. Sent every few tens of milliseconds; all deadlines are checked on a tick.
     Tick,
     /// An entry was committed and applied by the store.
-    Applied { index: LogIndex, proposal: Proposal },
+    Applied {
+        index: LogIndex,
+        proposal: Proposal,
+    },
     /// The store's state was replaced by a snapshot, or was loaded at startup.
     Installed(Box<ClusterState>),
-    Leader { leader: Option<MemberId> },
+    Leader {
+        leader: Option<MemberId>,
+    },
     Voters(Vec<MemberId>),
     /// The members that are part of no quorum: their data is out of date, or their disk hangs.
     Unfit(Vec<MemberId>),
@@ -63,15 +68,25 @@ pub enum Input {
     /// This leader's heartbeats reach a majority, but its entries do not.
     CannotCommit,
     /// The result of an attempt to contact a device. A power reading or a check's finding also implies that the device responded.
-    Contact { target: ReachTarget, contact: Contact },
+    Contact {
+        target: ReachTarget,
+        contact: Contact,
+    },
     /// A node's holder process has polled this member, which is not the leader.
     HolderPolled,
     /// A second machine, with this boot id, sends heartbeats as the node.
-    SecondSender { node: NodeId, boot: BootId, address: Option<core::net::IpAddr> },
+    SecondSender {
+        node: NodeId,
+        boot: BootId,
+        address: Option<core::net::IpAddr>,
+    },
     /// The highest cluster level that every member, voter or not, is known to support.
     Supported(Level),
     /// A node's entry in the watch table has changed.
-    Changed { node: NodeId, change: WatchChange },
+    Changed {
+        node: NodeId,
+        change: WatchChange,
+    },
     /// A probe of the node's kernel has finished.
     ProbeDone {
         node: NodeId,
@@ -89,23 +104,47 @@ pub enum Input {
         took: Millis,
     },
     /// The result of [`Output::ReadOutlets`], without the outlets that did not respond; `None` if none did.
-    OutletsRead { ticket: u64, outlets: Option<Vec<Power>>, took: Millis },
+    OutletsRead {
+        ticket: u64,
+        outlets: Option<Vec<Power>>,
+        took: Millis,
+    },
     /// An advance check of a provider has finished.
-    ProviderChecked { check: Check, finding: Finding },
+    ProviderChecked {
+        check: Check,
+        finding: Finding,
+    },
     /// An operator has requested a check of a node's fence devices.
-    FenceCheckOrdered { node: NodeId },
+    FenceCheckOrdered {
+        node: NodeId,
+    },
     /// A node's fence devices were checked, with one result for each fencing level.
-    FenceChecked { node: NodeId, levels: Vec<DeviceCheck> },
+    FenceChecked {
+        node: NodeId,
+        levels: Vec<DeviceCheck>,
+    },
     /// A node's agent has reported its hardware.
-    HardwareReported { node: NodeId, found: Box<Capabilities> },
+    HardwareReported {
+        node: NodeId,
+        found: Box<Capabilities>,
+    },
     /// A node's holder process has sent an authenticated report.
-    Holder { node: NodeId, report: Box<HolderReport> },
+    Holder {
+        node: NodeId,
+        report: Box<HolderReport>,
+    },
     /// The result of [`Output::ProbeHttp`]. Not sent if this member could not run the probe.
-    HttpProbed { node: NodeId, answers: bool },
+    HttpProbed {
+        node: NodeId,
+        answers: bool,
+    },
     /// Another member's report.
     Report(Report),
     /// An effect has ended.
-    Ended { token: LogIndex, outcome: Outcome },
+    Ended {
+        token: LogIndex,
+        outcome: Outcome,
+    },
     /// A proposal has finished: it was applied, rejected or lost. The log shows which.
     ProposalDone {
         ticket: u64,
@@ -145,18 +184,38 @@ pub enum Output {
     Incapable(Option<IncapableReason>),
     Probe(ProbeRequest),
     /// Probe the service of a node that has an agent.
-    ProbeHttp { node: NodeId, url: HttpUrl },
+    ProbeHttp {
+        node: NodeId,
+        url: HttpUrl,
+    },
     ReadPower(FenceLevel),
     /// Read each outlet of this fencing level, whose driver is `agent`. The runtime must always reply.
-    ReadOutlets { at: FenceLevel, ticket: u64 },
+    ReadOutlets {
+        at: FenceLevel,
+        ticket: u64,
+    },
     /// Check in advance that a provider has what a failover will need. Changes nothing, and nothing waits for it.
-    Check { check: Check, provider: Box<Provider>, expected: Initiators },
+    Check {
+        check: Check,
+        provider: Box<Provider>,
+        expected: Initiators,
+    },
     /// Try the node's fence devices without switching anything.
-    CheckFence { node: NodeId, levels: Vec<FenceLevel>, by_operator: bool },
+    CheckFence {
+        node: NodeId,
+        levels: Vec<FenceLevel>,
+        by_operator: bool,
+    },
     Broadcast(Report),
     /// Watch this node with these limits, which replace any earlier limits.
-    Watch { node: NodeId, limits: WatchLimits, by: WatchedBy },
-    Unwatch { node: NodeId },
+    Watch {
+        node: NodeId,
+        limits: WatchLimits,
+        by: WatchedBy,
+    },
+    Unwatch {
+        node: NodeId,
+    },
 }
 
 /// A round of probes to a silent node.

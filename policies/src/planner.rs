@@ -337,10 +337,13 @@ impl<'a> PlanContext<'a> {
     }
 
     fn failure_counts_among(&self, nodes: impl Iterator<Item = &'a NodeRecord>) -> FailureCounts<'a> {
-        let PlanContext { state, leader_state: memory, observations, leader, now: mono, wall, .. } = *self;
-        let is_recent = |intent: &Intent| memory.is_recent(intent, leader, Now { mono, wall });
-        FailureCounts::among(nodes, state, &is_recent, &|node| observations.fell_silent(node))
-            .settling(state, memory, mono)
+        let PlanContext { state, leader_state, observations, leader, now: mono, wall, .. } = *self;
+        let is_recent = |intent: &Intent| leader_state.is_recent(intent, leader, Now { mono, wall });
+        FailureCounts::among(nodes, state, &is_recent, &|node| observations.fell_silent(node)).settling(
+            state,
+            leader_state,
+            mono,
+        )
     }
 
     fn candidates(&self) -> &[SpareCandidate<'a>] {

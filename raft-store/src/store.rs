@@ -209,31 +209,24 @@ impl Store {
         settings: StoreSettings,
         base: StoreParts,
     ) -> Result<(Store, mpsc::UnboundedReceiver<StoreEvent>), OpenError> {
-        let StoreParts {
-            started,
-            store_dir: home,
-            dialer: wire,
-            listener: door,
-            history: (history, recorder),
-            local,
-            dir,
-        } = base;
+        let StoreParts { started, store_dir, dialer, listener, history: (history, recorder), local, dir } =
+            base;
         let (me, timing) = (settings.me, settings.timing);
         let (events, receiver) = mpsc::unbounded_channel();
-        let disk = Arc::new(home.disk);
+        let disk = Arc::new(store_dir.disk);
         let damaged = |error| identity::damaged(&dir, me, &error);
         let machine = StateMachine::open(Arc::clone(&disk), events.clone(), recorder).map_err(damaged)?;
         let (state, took_over) = (machine.shared(), machine.took_over());
         let gate =
-            Arc::new(VoteGate::new(home.fresh, started, timing.election_max.max(timing.startup_grace)));
-        let startup_grace = Duration::from_millis(if home.fresh { 0 } else { timing.startup_grace.0 });
+            Arc::new(VoteGate::new(store_dir.fresh, started, timing.election_max.max(timing.startup_grace)));
+        let startup_grace = Duration::from_millis(if store_dir.fresh { 0 } else { timing.startup_grace.0 });
         let stands_after =
-            startup_grace.max(Duration::from_millis(if home.fresh { 0 } else { timing.election_min.0 }));
+            startup_grace.max(Duration::from_millis(if store_dir.fresh { 0 } else { timing.election_min.0 }));
         let detector = RollbackDetector::open(
             me.0,
             Arc::clone(&disk),
             Arc::clone(&state),
-            home.created_at,
+            store_dir.created_at,
             startup_grace,
             stands_after,
         )
@@ -246,8 +239,8 @@ impl Store {
         let network = RaftClientFactory {
             tail: log.tail.clone(),
             peers: Arc::new(Peers::new(
-                home.identity.clone(),
-                Arc::clone(&wire),
+                store_dir.identity.clone(),
+                Arc::clone(&dialer),
                 timing,
                 Arc::clone(&registry),
             )),
@@ -255,7 +248,7 @@ impl Store {
             last_sent: Arc::default(),
             pause: Duration::from_millis(timing.heartbeat.0),
         };
-        let core = core_config(&settings, home.fresh)?;
+        let core = core_config(&settings, store_dir.fresh)?;
         let raft = Raft::new(me.0, Arc::new(core), network.clone(), log, machine).await;
         let raft = raft.map_err(|error| OpenError::Core(causes(&error)))?;
         // Wait for the membership: the Raft core publishes it before it serves its first request.
@@ -265,24 +258,24 @@ impl Store {
         let inbox = Arc::<Inbox>::default();
         let service = PeerService {
             inbox: Arc::clone(&inbox),
-            identity: home.identity,
+            identity: store_dir.identity,
             raft: raft.clone(),
             gate: Arc::clone(&gate),
             registry,
             events: events.clone(),
             timing,
-            dialer: wire,
+            dialer,
             campaign_lock: RwLock::default(),
         };
         let closing = Arc::new(AtomicBool::new(false));
         let mut tasks = JoinSet::new();
-        tasks.spawn(listen::accept(door, Arc::new(service)));
+        tasks.spawn(listen::accept(listener, Arc::new(service)));
         tasks.spawn(handshake::run(raft.clone(), Arc::clone(&network.peers), events.clone()));
         let (probed, fatal) = (Arc::clone(&disk), events.clone());
         // The supervisor may have dropped its end, at shutdown.
         tasks.spawn(async move { drop(fatal.send(StoreEvent::Fatal(causes(&probed.probe().await)))) });
         tasks.spawn(watch(raft.clone(), Arc::clone(&network.peers), me, events, Arc::clone(&closing)));
-        if !home.fresh {
+        if !store_dir.fresh {
             tasks.spawn(campaign_later(raft.clone(), Arc::clone(&network.peers)));
         }
         let inner = StoreInner {
@@ -302,7 +295,7 @@ impl Store {
             changing_voters: tokio::sync::Mutex::default(),
             uncommitted: Mutex::default(),
             tasks: Mutex::new(tasks),
-            lock: Mutex::new(home.lock),
+            lock: Mutex::new(store_dir.lock),
         };
         Ok((Store { inner: Arc::new(inner) }, receiver))
     }

@@ -95,17 +95,12 @@ impl Sender {
 
     /// Sends a burst; how many it was.
     fn burst(&mut self) -> Result<u64, Failure> {
-        let said =
+        let heartbeat =
             Heartbeat { boot: BootId(1), epoch: Epoch(1), write_age: Some(Millis(1)), down_report: None };
         for (node, key) in self.nodes.iter().cycle().skip(self.sent % self.nodes.len()).take(BURST) {
             self.sent += 1;
-            let beat = Beat {
-                node: *node,
-                path: 0,
-                sequence: self.sent as u64,
-                wants_reply: false,
-                heartbeat: said,
-            };
+            let beat =
+                Beat { node: *node, path: 0, sequence: self.sent as u64, wants_reply: false, heartbeat };
             self.socket.send(&encode(&beat, key))?;
         }
         Ok(BURST as u64)

@@ -70,10 +70,10 @@ fn node(number: u64) -> Result<NodeId, Failure> {
 }
 
 fn standing(number: u64) -> Result<NodeFact, Failure> {
-    let duty =
+    let role =
         if number.is_multiple_of(10) { NodeRole::Spare } else { NodeRole::Protected("cautious".parse()?) };
     let domains = [("rack".to_owned(), format!("r{}", number / RACK))].into();
-    Ok(NodeFact::Profile(NodeProfile { role: duty, has_probe: true, has_agent: true, domains }))
+    Ok(NodeFact::Profile(NodeProfile { role, has_probe: true, has_agent: true, domains }))
 }
 
 /// The tape of each member.

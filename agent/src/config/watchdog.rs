@@ -42,18 +42,18 @@ impl fmt::Display for WatchdogConfig {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let devices = [&self.device, &self.bmc].into_iter().flatten();
         let devices: Vec<String> = devices.map(|device| device.display().to_string()).collect();
-        let (FeedRules { quorum, reply_within: heard_within, write_within }, of) = (self.rules, self.members);
+        let (FeedRules { quorum, reply_within, write_within }, of) = (self.rules, self.members);
         write!(
             f,
             "{} with timeout {}: fed while {quorum} of {of} members have answered",
             devices.join(", "),
             self.timeout
         )?;
-        write!(f, " in the last {heard_within}")?;
+        write!(f, " in the last {reply_within}")?;
         if let Some(write_within) = write_within {
             write!(f, " and a disk write succeeded in the last {write_within}")?;
         }
-        write!(f, "; otherwise it fires within {}", bound(heard_within, self.timeout))
+        write!(f, "; otherwise it fires within {}", bound(reply_within, self.timeout))
     }
 }
 

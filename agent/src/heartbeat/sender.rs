@@ -342,8 +342,8 @@ mod tests {
             let mut beacon = beacon(&member, section);
             beacon.send(None);
             let [(_, from), _] = [next(&member), next(&member)];
-            let marks = [1, 2].map(|run| {
-                MemberWatermark { member: MemberId(1), incarnation: run, sequence: 1 }.encode(&key(), &key())
+            let marks = [1, 2].map(|incarnation| {
+                MemberWatermark { member: MemberId(1), incarnation, sequence: 1 }.encode(&key(), &key())
             });
             for mark in marks {
                 member.send_to(&mark, from).unwrap();

@@ -12,8 +12,7 @@ fn replies(sent: &[(u64, u64)]) -> BTreeMap<MemberId, Mono> {
 
 #[test]
 fn it_lives_while_a_quorum_answers_and_its_disk_takes_writes() {
-    let few =
-        |answered| Err(FeedBlocker::TooFewReplies { replied: answered, quorum: 2, within: Millis(1000) });
+    let few = |replied| Err(FeedBlocker::TooFewReplies { replied, quorum: 2, within: Millis(1000) });
     let both = replies(&[(1, 5000), (2, 5500)]);
     for (sent, write_age, now, expected) in [
         (&replies(&[]), None, 5000, few(0)),
@@ -89,7 +88,7 @@ fn a_disk_that_takes_no_writes_starves_the_watchdog() {
 
 #[test]
 fn each_change_is_said_once() {
-    let few = |answered| FeedBlocker::TooFewReplies { replied: answered, quorum: 2, within: Millis(1) };
+    let few = |replied| FeedBlocker::TooFewReplies { replied, quorum: 2, within: Millis(1) };
     let old = FeedBlocker::OldWrite { age: Millis(2), within: Millis(1) };
     assert_eq!(WatchdogStatus::Unfed(few(0)).kind(), WatchdogStatus::Unfed(few(1)).kind());
     assert_ne!(WatchdogStatus::Unfed(few(0)).kind(), WatchdogStatus::Unfed(old).kind());

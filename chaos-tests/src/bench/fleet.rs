@@ -144,7 +144,7 @@ fn send_heartbeats(agents: &Weak<Mutex<Agents>>, members: &[SocketAddr]) -> io::
     setsockopt(&socket, sockopt::UdpGsoSegment, &i32::try_from(BEAT_BYTES).map_err(io::Error::other)?)?;
     let to: Vec<_> = members.iter().map(|member| Some(SockaddrStorage::from(*member))).collect();
     let mut headers = MultiHeaders::preallocate(to.len(), None);
-    let said = Heartbeat { boot: BootId(1), epoch: Epoch(1), write_age: None, down_report: None };
+    let heartbeat = Heartbeat { boot: BootId(1), epoch: Epoch(1), write_age: None, down_report: None };
     let (slots, mut due, mut batch) = (SLOTS as usize, Instant::now(), Vec::new());
     for (sequence, slot) in (1..).zip((0..slots).cycle()) {
         due += PERIOD / SLOTS;
@@ -159,7 +159,7 @@ fn send_heartbeats(agents: &Weak<Mutex<Agents>>, members: &[SocketAddr]) -> io::
         for agent in agents.all.get_mut(share).into_iter().flatten().filter(|agent| !agent.silent) {
             agent.last_sent = now;
             batch.push(encode(
-                &Beat { node: agent.tag, path: 0, sequence, wants_reply: false, heartbeat: said },
+                &Beat { node: agent.tag, path: 0, sequence, wants_reply: false, heartbeat },
                 &agent.key,
             ));
         }

@@ -127,14 +127,14 @@ impl IngestHarness {
     fn beat(&mut self, script: &mut Script<'_>) {
         let (at, key_number, path) = (script.byte(), script.byte(), script.byte());
         let choice = script.byte();
-        let last_gasp =
+        let down_report =
             [None, None, Some(DownReport::Shutdown), Some(DownReport::Panic)][usize::from(choice % 4)];
         let write_age = (choice & 4 != 0).then(|| Millis(u64::from(script.u16())));
         let sequence = if choice & 8 != 0 { script.u64() } else { u64::from(script.byte()) };
         let (boot, epoch) = (BootId(u64::from(script.byte() % 8)), Epoch(u64::from(script.byte())));
-        let said = Heartbeat { boot, epoch, write_age, down_report: last_gasp };
+        let heartbeat = Heartbeat { boot, epoch, write_age, down_report };
         let node = NodeTag::of(NAMES[usize::from(at) % NAMES.len()]);
-        let beat = Beat { node, path, sequence, wants_reply: choice & 16 != 0, heartbeat: said };
+        let beat = Beat { node, path, sequence, wants_reply: choice & 16 != 0, heartbeat };
         let datagram = encode(&beat, &key(key_number % 4)).to_vec();
         self.deliver(&datagram);
         self.sent.push(datagram);

@@ -212,7 +212,7 @@ impl fmt::Display for Fault {
             Fault::CutNic { path: Path::All } => write!(f, "loses both networks"),
             Fault::CutNic { path: Path::Storage } => write!(f, "loses the way to its storage"),
             Fault::Heal => write!(f, "is healed"),
-            Fault::BmcBehavior { change: mood } => write!(f, "has a BMC in the mood {mood}"),
+            Fault::BmcBehavior { change } => write!(f, "has a BMC in the mood {change}"),
         }
     }
 }

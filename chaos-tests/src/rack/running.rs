@@ -100,7 +100,7 @@ impl Site {
                 self.world.plug_in(node);
                 chassis.change_behavior(super::fault::BehaviorChange::Ok);
             }
-            Fault::BmcBehavior { change: mood } => chassis.change_behavior(mood),
+            Fault::BmcBehavior { change } => chassis.change_behavior(change),
         }
         let supplied = self.world.cables(node).is_some_and(|cables| cables.supply);
         self.simulators.silence(node, chassis.behavior().dead || !supplied);

@@ -107,14 +107,12 @@ impl Guard {
     fn start(program: &Child, guard_timeout: Duration) -> io::Result<Guard> {
         let group = program.id().and_then(|id| i32::try_from(id).ok());
         let group = group.ok_or_else(|| io::Error::other("cannot get its process id"))?;
-        let fed = std::time::Instant::now();
+        let fed_at = std::time::Instant::now();
         let mut bash = command("/bin/bash");
         bash.args(["-c", GUARD, "guard", &format!("{:.3}", guard_timeout.as_secs_f64())])
             .process_group(group);
         match bash.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn() {
-            Ok(child) => {
-                Ok(Guard { child, group: Pid::from_raw(group), timeout: guard_timeout, fed_at: fed })
-            }
+            Ok(child) => Ok(Guard { child, group: Pid::from_raw(group), timeout: guard_timeout, fed_at }),
             Err(error) => Err(io::Error::other(format!("/bin/bash: {error}"))),
         }
     }

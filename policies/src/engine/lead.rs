@@ -85,7 +85,7 @@ impl Engine {
         let services = self.service_updates(leader, now, outputs);
         self.propose_all(services, leader, outputs);
         let context = self.plan_context(leader, rejudged, Now { mono: now, wall });
-        let PlanOutput { commands, effects, refused, successors: heirs, waiting: planned } = plan(&context);
+        let PlanOutput { commands, effects, refused, successors, waiting: planned } = plan(&context);
         let work = context.work.get()
             + self.leader_state.unjudged.len()
             + self.leader_state.found.len()
@@ -107,7 +107,7 @@ impl Engine {
         self.next_pass = now + pause_after(work + waiting.len());
         self.waiting = waiting;
         self.propose_all(commands, leader, outputs);
-        self.hand_over(&self.prefer_capable(heirs), now, outputs);
+        self.hand_over(&self.prefer_capable(successors), now, outputs);
         for (token, refusal) in refused {
             self.leader_state.in_flight.insert(token, Some(Outcome::Refused(refusal)));
         }

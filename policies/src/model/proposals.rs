@@ -117,7 +117,7 @@ impl Proposals {
     pub(crate) fn tick(&mut self, now: Mono) {
         self.open.retain(|_, open| match open.status {
             ProposalStatus::InFlight | ProposalStatus::At(_) => true,
-            ProposalStatus::Failed { retry_at: again } => now < again,
+            ProposalStatus::Failed { retry_at } => now < retry_at,
         });
     }
 

@@ -328,11 +328,11 @@ impl fmt::Display for Waiting {
             Waiting::MembersDisagree { dead, needed } => {
                 write!(f, "reported down by {}, {needed} required", counted(*dead, "member"))
             }
-            Waiting::MembersAbstain { abstaining: doubting, needed, why } => {
+            Waiting::MembersAbstain { abstaining, needed, why } => {
                 write!(
                     f,
                     "{} abstaining ({why}), {needed} required for a verdict; voting resumes at most {ABSTENTION_SETTLE_TIME} after most active nodes respond again",
-                    counted(*doubting, "member")
+                    counted(*abstaining, "member")
                 )
             }
             Waiting::DomainsTooFew { domains, needed } => {

@@ -9,15 +9,15 @@ impl PlanContext<'_> {
     /// Checks that the node may be stopped: the voters on other nodes must form a quorum, and the leader must be one of them. Returns `None`
     /// if no voter runs on the node.
     pub(super) fn may_stop(&self, node: &NodeId) -> Result<Option<Gate>, Waiting> {
-        let PlanContext { state, leader_state: memory, leader, now, .. } = *self;
-        let Some(left) = (Quorum { state, leader_state: memory, leader, now }).without(node)? else {
+        let PlanContext { state, leader_state, leader, now, .. } = *self;
+        let Some(left) = (Quorum { state, leader_state, leader, now }).without(node)? else {
             return Ok(None);
         };
         let leader = state.leadership.map(|leadership| leadership.member);
         if let Some(member) = leader.filter(|leader| state.member_on(node) == Some(*leader)) {
             return Err(Waiting::HandsOver { node: node.clone(), member, heirs: left });
         }
-        let found = format!("{} of {} voters remain", left.len(), memory.voters.len());
+        let found = format!("{} of {} voters remain", left.len(), leader_state.voters.len());
         Ok(Some(Gate { name: "quorum".to_owned(), found }))
     }
 }

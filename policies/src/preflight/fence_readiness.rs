@@ -255,12 +255,10 @@ impl FenceChecks {
     }
 
     pub(crate) fn readiness(&self, now: Mono) -> impl Iterator<Item = (&NodeId, FenceReadiness)> {
-        self.nodes.iter().map(
-            move |(node, FenceCheckEntry { levels, result: (_, at), progress: turn, .. })| {
-                let (levels, pending) = (Arc::clone(levels), *turn != CheckProgress::Done);
-                (node, FenceReadiness { levels, age: now.since(*at), pending })
-            },
-        )
+        self.nodes.iter().map(move |(node, FenceCheckEntry { levels, result: (_, at), progress, .. })| {
+            let (levels, pending) = (Arc::clone(levels), *progress != CheckProgress::Done);
+            (node, FenceReadiness { levels, age: now.since(*at), pending })
+        })
     }
 
     /// The instances that would not fail over. A running failover gives its own reasons.

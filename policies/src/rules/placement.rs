@@ -174,9 +174,9 @@ fn fenceable(_: &Instance, _: &Spares, spare: &SpareCandidate) -> Option<String>
 /// Rejects a spare that is already powered on. A power-on would have no effect: the node would keep its current system, with the instance's
 /// volumes attached. Exceptions: a hot spare is ordered to start the instance, and a cloud can deploy to a node that is on.
 fn is_off(instance: &Instance, _: &Spares, spare: &SpareCandidate) -> Option<String> {
-    let Presence { power, waits_hot, is_seen: is_heard, .. } = spare.presence;
+    let Presence { power, waits_hot, is_seen, .. } = spare.presence;
     let (is_ready, reason) = match instance.is_held() {
-        true => (is_heard, "powered on, but not heard; wait for it to boot, or look at its console"),
+        true => (is_seen, "powered on, but not heard; wait for it to boot, or look at its console"),
         false => {
             (waits_hot || deploys(instance, spare), "already powered on, so it would not boot the instance")
         }

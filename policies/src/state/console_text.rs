@@ -1,4 +1,3 @@
-
 use super::ClusterState;
 use crate::model::Plan;
 

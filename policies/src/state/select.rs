@@ -148,10 +148,10 @@ mod tests {
 
     fn protects(state: &ClusterState, instance: &str) -> (String, String) {
         let instance: InstanceId = instance.parse().unwrap();
-        let Selection { policy, reason: because, others } = state.selection(&instance).unwrap();
+        let Selection { policy, reason, others } = state.selection(&instance).unwrap();
         assert_eq!(policy, state.instances[&instance].policy);
         let others: Vec<&str> = others.iter().map(|(policy, _)| policy.as_str()).collect();
-        (policy.to_string(), format!("{because}; {}", others.join(" ")))
+        (policy.to_string(), format!("{reason}; {}", others.join(" ")))
     }
 
     fn web(more: &str) -> String {

@@ -80,10 +80,7 @@ pub enum ReconcileError {
     #[error(
         "volume {volume}: tgt did not reach the desired state within {RECONCILE_MAX:?}; pending step: {next}"
     )]
-    TimedOut {
-        volume: VolumeId,
-        next: String,
-    },
+    TimedOut { volume: VolumeId, next: String },
 }
 
 #[derive(Debug, thiserror::Error)]

@@ -52,9 +52,9 @@ impl DialState {
 
     /// Returns our connection error if the peer has kept connecting to us for `ONE_WAY_AFTER` while our connections to it failed.
     pub(crate) fn one_way(&self, now: Instant) -> Option<&str> {
-        let DialFailure { reason: why, last_try, called } = self.0.as_ref()?;
+        let DialFailure { reason, last_try, called } = self.0.as_ref()?;
         let (first, last) = (*called)?;
-        (last.min(*last_try) >= first + ONE_WAY_AFTER && now - last < CALLED_WITHIN).then_some(why)
+        (last.min(*last_try) >= first + ONE_WAY_AFTER && now - last < CALLED_WITHIN).then_some(reason)
     }
 }
 

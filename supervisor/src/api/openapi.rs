@@ -9,7 +9,9 @@ pub(super) fn register(table: &mut RouteTable) {
 }
 
 #[derive(OpenApi)]
-#[openapi(info(
+#[openapi(
+// utoipa does not find the schemas inside a tuple, such as `Intent::end`.
+components(schemas(policies::Outcome)), info(
     title = "Failover supervisor",
     description = "Every request needs a client certificate of a user or from the cluster's CA, a bearer token, or X-Auth-Token with a Keystone token from a configured cloud. Keystone users are tenants and see only their own instances and failovers. Reads require the role reader, changes to users and to the webhook admin; everything else requires operator (for tenants, the project role member). Requests that only the leader can serve are redirected to it with 307. The web console's listener takes only its session cookie, and asks the leader itself. A request with Origin or Sec-Fetch-Site changes something only as application/json from the same origin. With Accept-Encoding: gzip, answers of 16 KiB or more are compressed."
 ))]
@@ -46,18 +48,24 @@ mod tests {
     use std::collections::BTreeSet;
 
     #[test]
-    fn no_schema_is_a_bare_object() {
-        fn check(value: &Value, path: &str) {
+    fn every_schema_is_defined_and_says_more_than_object() {
+        fn check(root: &Value, value: &Value, path: &str) {
+            let target = value["$ref"].as_str().map(|it| it.trim_start_matches('#'));
+            assert!(
+                target.is_none_or(|it| root.pointer(it).is_some()),
+                "{path} refers to the undefined {target:?}"
+            );
             let is_described =
                 ["properties", "additionalProperties"].iter().any(|key| value.get(key).is_some());
             let is_object = value["type"] == "object" || value["type"][0] == "object";
             assert!(!is_object || is_described, "{path} says only that it is an object");
             let fields = value.as_object().into_iter().flatten().map(|(key, it)| (key.as_str(), it));
             for (key, part) in fields.chain(value.as_array().into_iter().flatten().map(|it| ("", it))) {
-                check(part, &format!("{path}/{key}"));
+                check(root, part, &format!("{path}/{key}"));
             }
         }
-        check(&json!(description()), "");
+        let root = json!(description());
+        check(&root, &root, "");
     }
 
     /// The schemas are derived separately from the JSON, so a serde attribute can make the two differ.

@@ -42,9 +42,9 @@ async fn collect_echoes(store: &Store, mut echoes: Echoes) {
     while echoes.changed().await.is_ok() {
         let mut watermarks = Vec::from_iter(echoes.borrow_and_update().clone());
         // Check the newest watermark first: it covers all older ones.
-        watermarks.sort_by_key(|(_, step)| Reverse(*step));
-        for (run, step) in watermarks {
-            store.check_echoed_watermark(raft_store::Watermark { incarnation: run, sequence: step }).await;
+        watermarks.sort_by_key(|(_, sequence)| Reverse(*sequence));
+        for (incarnation, sequence) in watermarks {
+            store.check_echoed_watermark(raft_store::Watermark { incarnation, sequence }).await;
         }
     }
 }

@@ -247,7 +247,7 @@ impl<O: Drivers> Executor<O> {
             match provider?.look(&desired, deadline).await {
                 Ok(state) if state.stage == provisioning::ChangeStage::Failed => Err(state.reading),
                 Ok(_) => Ok(()),
-                Err(ProviderError::Refused { reason: why, .. }) => Err(why.to_string()),
+                Err(ProviderError::Refused { reason, .. }) => Err(reason.to_string()),
                 Err(other) => Err(policies::causes(&other)),
             }
         }

@@ -82,7 +82,7 @@ impl Daemon {
         }
         let first = View { member: config.me(), at: clock::wall(), ..View::default() };
         let (view_sender, view) = watch::channel(Arc::new(first));
-        let (ask, mut questions) = mpsc::channel::<RuntimeQuery>(1);
+        let (queries, mut questions) = mpsc::channel::<RuntimeQuery>(1);
         let asked = store.clone();
         let seal = Seal::load(&home.seal_key(), &config.cluster.id).unwrap();
         let outside = Arc::new(Devices::new(seal.clone(), home.dir().join("programs")));
@@ -127,7 +127,7 @@ impl Daemon {
             store: store.clone(),
             flight: flight.clone(),
             view,
-            queries: ask,
+            queries,
             seal: seal.clone(),
             metrics: Metrics::new(&config.cluster.name, config.me()).unwrap(),
             tokens: Arc::new(Tokens::open(home.tokens()).unwrap()),
@@ -177,8 +177,8 @@ impl Daemon {
     pub(crate) async fn observed_a_gap(&self) {
         let now = clock::wall().0;
         let sign = |sign| Fact::Node("n1".parse().unwrap(), sign);
-        let duty = NodeRole::Protected("cautious".parse().unwrap());
-        let standing = NodeProfile { role: duty, has_probe: false, has_agent: true, domains: [].into() };
+        let role = NodeRole::Protected("cautious".parse().unwrap());
+        let standing = NodeProfile { role, has_probe: false, has_agent: true, domains: [].into() };
         let facts = [
             (9000, Fact::Began { boot: BootId(1), lost: 0, domain: "room".into() }),
             (8999, sign(NodeFact::Profile(standing))),

@@ -454,7 +454,7 @@ impl provisioning::Provider for SimDrivers {
         deadline: Instant,
     ) -> Result<(), ProviderError> {
         let command = self.device_command(desired)?;
-        let refused = |why| ProviderError::Refused { doing: desired.to_string(), reason: why };
+        let refused = |reason| ProviderError::Refused { doing: desired.to_string(), reason };
         permit.check().map_err(refused)?;
         let (answer, answered) = oneshot::channel();
         self.world.with(|inner| {

@@ -156,7 +156,7 @@ impl MemberTask {
     /// Runs until it cannot go on; says why.
     async fn run(self, calls: mpsc::UnboundedReceiver<ClientCall>, supports: Level) -> String {
         let (world, member, life) = (self.world.clone(), self.member, self.life);
-        let medium = Arc::new(SimDisk { world: world.clone(), member, life });
+        let block_store = Arc::new(SimDisk { world: world.clone(), member, life });
         let wire = SimWire { world: world.clone(), member, life };
         let me = world.with(|inner| inner.member_of(member));
         let settings = StoreSettings {
@@ -166,8 +166,7 @@ impl MemberTask {
             snapshots: self.setup.snapshots,
             supports,
         };
-        let ground =
-            Environment { block_store: medium, dialer: Arc::new(wire.clone()), listener: Box::new(wire) };
+        let ground = Environment { block_store, dialer: Arc::new(wire.clone()), listener: Box::new(wire) };
         let (store, events) = match Store::open_on(ground, settings).await {
             Ok(opened) => opened,
             Err(error) => return policies::causes(&error),
@@ -187,15 +186,15 @@ impl MemberTask {
             tokio::spawn(supervisor::tasks::member_issues::run(store.clone()));
             tokio::spawn(super::copies::report_warnings(world.clone(), store.clone()));
         }
-        let outside = Arc::new(SimDrivers {
+        let drivers = Arc::new(SimDrivers {
             world: world.clone(),
             member,
             life,
             power_effect_max: self.setup.policy.fencing.power_effect_max,
             provider_effect_max: self.setup.policy.fencing.provider_effect_max,
         });
-        let heard = Arc::new(Counters::default());
-        let mut table = IngestTable::new(clock::mono(), Arc::clone(&heard)).replying_as(me);
+        let ingest_counters = Arc::new(Counters::default());
+        let mut table = IngestTable::new(clock::mono(), Arc::clone(&ingest_counters)).replying_as(me);
         let echoes = self
             .setup
             .reconciles_issues
@@ -210,16 +209,16 @@ impl MemberTask {
         tokio::spawn(show(world.clone(), viewed));
         let (_stop, stop) = watch::channel(false);
         // Nobody asks here what the brain would do.
-        let (_, questions) = mpsc::channel(1);
+        let (_, queries) = mpsc::channel(1);
         let runtime = Runtime {
-            queries: questions,
+            queries,
             reports,
             store: store.clone(),
             events: self.overhear(events, applied),
             ingest,
-            ingest_counters: heard,
-            executor: Executor::new(store, Arc::clone(&outside)),
-            drivers: outside,
+            ingest_counters,
+            executor: Executor::new(store, Arc::clone(&drivers)),
+            drivers,
             seal: self.setup.seal.clone(),
             metrics,
             view,

@@ -22,14 +22,14 @@ struct Trio {
 impl Trio {
     fn new() -> Trio {
         let engines = (1..=3).map(|id| (id, Engine::new(MemberId(id), BootId(id), "room"))).collect();
-        let (leaders, incapable, deaf, cut) = Default::default();
+        let (leaders, incapable, without_reports, cut) = Default::default();
         let mut trio = Trio {
             engines,
             now: 0,
             index: 0,
             leaders,
             incapable,
-            without_reports: deaf,
+            without_reports,
             cut,
             readings_by_followers: 0,
         };

@@ -206,8 +206,8 @@ impl<'a> Simulation<'a> {
     // ---- observations --------------------------------------------------------------------------------------------
 
     fn take(&mut self, event: TimelineEvent) {
-        let TimelineEvent { node, member, kind: what, .. } = event;
-        match what {
+        let TimelineEvent { node, member, kind, .. } = event;
+        match kind {
             TimelineEventKind::RecordingStarted => return self.set_recording(member, true),
             TimelineEventKind::RecordingStopped => return self.set_recording(member, false),
             TimelineEventKind::Profile(profile) => return self.set_profile(node, profile),
@@ -223,7 +223,7 @@ impl<'a> Simulation<'a> {
         if self.node_mut(node).is_none_or(|replay_node| replay_node.cut) {
             return;
         }
-        match what {
+        match kind {
             TimelineEventKind::Silent { since, never } => self.on_silent(node, member, since, never),
             TimelineEventKind::Alive => self.on_alive(node, member),
             TimelineEventKind::ReportedDown(report) => {

@@ -27,12 +27,12 @@ impl ReplayScenario {
             scenario.begin(member, 0, 1);
             for number in 1..=nodes {
                 let domains = [("rack".to_owned(), format!("r{}", (number - 1) / 4 + 1))].into();
-                let duty = NodeRole::Protected("cautious".parse().unwrap());
+                let role = NodeRole::Protected("cautious".parse().unwrap());
                 scenario.sign(
                     member,
                     number,
                     1,
-                    NodeFact::Profile(NodeProfile { role: duty, has_probe: true, has_agent: true, domains }),
+                    NodeFact::Profile(NodeProfile { role, has_probe: true, has_agent: true, domains }),
                 );
                 scenario.sign(member, number, 2, NodeFact::Alive { epoch: Epoch(1) });
             }
@@ -309,7 +309,7 @@ fn arbitrary_scenario(signs: Vec<(u64, u64, u64, u8, u64)>) -> ReplayScenario {
     for (member, number, at, kind, length) in signs {
         let lasting = Millis(length);
         let standing =
-            |duty| NodeProfile { role: duty, has_probe: true, has_agent: true, domains: BTreeMap::new() };
+            |role| NodeProfile { role, has_probe: true, has_agent: true, domains: BTreeMap::new() };
         let sign = match kind {
             0 | 1 => NodeFact::Alive { epoch: Epoch(1) },
             2 => NodeFact::Gap { lasting: Millis(length % 2000) },

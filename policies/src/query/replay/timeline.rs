@@ -20,11 +20,16 @@ pub(super) enum TimelineEventKind {
     /// The member starts recording, with no observations yet.
     RecordingStarted,
     RecordingStopped,
-    Silent { since: Mono, never: bool },
+    Silent {
+        since: Mono,
+        never: bool,
+    },
     Alive,
     ReportedDown(DownReport),
     /// The node's disk writes stalled; `since` is the time of the last acknowledged write.
-    WriteStopped { since: Mono },
+    WriteStopped {
+        since: Mono,
+    },
     WriteFresh,
     Probed(Option<bool>),
     /// A power reading from its BMC.
@@ -81,8 +86,9 @@ impl Timeline {
         let (nodes, members, domains, profiles) = (vec![], vec![], vec![], vec![]);
         let timeline =
             Timeline { nodes, members, domains, profiles, events: vec![], end: Mono(0), coverage: vec![] };
-        let (numbers, known, cursors, node_profiles) = (BTreeMap::new(), BTreeMap::new(), vec![], vec![]);
-        let mut builder = Builder { timeline, numbers, profile_numbers: known, cursors, node_profiles };
+        let (numbers, profile_numbers, cursors, node_profiles) =
+            (BTreeMap::new(), BTreeMap::new(), vec![], vec![]);
+        let mut builder = Builder { timeline, numbers, profile_numbers, cursors, node_profiles };
         for (count, (member, record)) in records.into_iter().enumerate() {
             if count >= RECORDS_MAX {
                 return Err(BadReplay::TooManyRecords);

@@ -183,7 +183,7 @@ impl Observation {
             // A node that was never seen stays unclear even if it replies to probes. If it were treated as degraded, a healthy server whose
             // agent is not installed yet would be fenced.
             Observation::Silent { never: true, .. } if !known => ObservedHealth::Unclear,
-            Observation::Silent { probe: kernel, .. } => match kernel {
+            Observation::Silent { probe, .. } => match probe {
                 ProbeResult::Pending => ObservedHealth::Unclear,
                 ProbeResult::Replied => ObservedHealth::Degraded,
                 ProbeResult::NoReply | ProbeResult::NoProbe => ObservedHealth::Dead,
@@ -208,14 +208,14 @@ impl fmt::Display for Observation {
                 }
                 Ok(())
             }
-            Observation::Silent { lasting, never, probe: kernel } => {
-                let kernel = match kernel {
+            Observation::Silent { lasting, never, probe } => {
+                let probe = match probe {
                     ProbeResult::Pending => "probing",
                     ProbeResult::Replied => "replies to ping or TCP probe",
                     ProbeResult::NoReply => "no reply to ping or TCP probe",
                     ProbeResult::NoProbe => "no ping or TCP probe available",
                 };
-                write!(f, "silent for {lasting}{}, {kernel}", if *never { " (never seen)" } else { "" })
+                write!(f, "silent for {lasting}{}, {probe}", if *never { " (never seen)" } else { "" })
             }
             Observation::ReportedDown(DownReport::Panic) => write!(f, "reported a kernel panic"),
             Observation::ReportedDown(DownReport::Shutdown) => write!(f, "reported a shutdown"),

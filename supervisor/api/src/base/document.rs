@@ -43,8 +43,8 @@ fn explain(file: &str, text: &str, error: &toml::de::Error) -> DocumentError {
     // Serde reports an error inside a tagged table at the table's start, so search for the key from there.
     let at = unknown.and_then(|key| find_key(text, at, key)).unwrap_or(at);
     let line = 1 + text.bytes().take(at).filter(|byte| *byte == b'\n').count();
-    let meant = unknown.and_then(|key| nearest(key, expected_keys(&message))).map(str::to_owned);
-    DocumentError { file: file.to_owned(), line, message, suggestion: meant }
+    let suggestion = unknown.and_then(|key| nearest(key, expected_keys(&message))).map(str::to_owned);
+    DocumentError { file: file.to_owned(), line, message, suggestion }
 }
 
 /// Returns the key in `expected` that is closest to `key`, if at most a third of the letters differ.

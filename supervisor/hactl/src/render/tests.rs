@@ -642,8 +642,8 @@ fn a_replay_shows_what_would_be_different_and_what_nobody_knows() {
         let begin = Fact::Began { boot: BootId(1), lost: 0, domain: "room".into() };
         let mut records = vec![at(0, begin)];
         for node in ["n1", "n2", "n3"] {
-            let duty = NodeRole::Protected(name("cautious"));
-            let standing = NodeProfile { role: duty, has_probe: true, has_agent: true, domains: [].into() };
+            let role = NodeRole::Protected(name("cautious"));
+            let standing = NodeProfile { role, has_probe: true, has_agent: true, domains: [].into() };
             records.push(sign(1, node, NodeFact::Profile(standing)));
             records.push(sign(2, node, NodeFact::Alive { epoch: Epoch(1) }));
         }

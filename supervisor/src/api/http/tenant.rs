@@ -343,8 +343,8 @@ mod tests {
     use tokio::time::Instant;
 
     fn caller(tenant: &str) -> Caller {
-        let reach = Scope::Tenant { tenant: name(tenant), until: Instant::now() };
-        Caller { name: format!("tenant/{tenant}/eve"), role: Role::Operator, scope: reach }
+        let scope = Scope::Tenant { tenant: name(tenant), until: Instant::now() };
+        Caller { name: format!("tenant/{tenant}/eve"), role: Role::Operator, scope }
     }
 
     /// `web` belongs to shop and moves from n1 to n2; `db` belongs to bank and runs on n3.

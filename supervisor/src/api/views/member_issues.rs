@@ -33,12 +33,12 @@ pub(crate) fn describe(id: MemberId, issue: &MemberIssue) -> (String, String) {
             "its disk hangs: a write has not ended for 5 s, so it is part of no quorum".to_owned(),
             format!("check the disk and file system of the store on {id} (dmesg); restart no other member meanwhile"),
         ),
-        MemberIssue::NoIncoming { from, reason: why } => (
-            format!("connects to {}, but takes no connections from there: {why}", first_of(from.iter().map(ToString::to_string), 6).join(", ")),
+        MemberIssue::NoIncoming { from, reason } => (
+            format!("connects to {}, but takes no connections from there: {reason}", first_of(from.iter().map(ToString::to_string), 6).join(", ")),
             format!("open its member port in the firewalls on the way to {id}; `hactl member list` shows the address"),
         ),
-        MemberIssue::NoOutgoing { reason: why } => (
-            format!("takes connections, but cannot connect to any other member: {why}"),
+        MemberIssue::NoOutgoing { reason } => (
+            format!("takes connections, but cannot connect to any other member: {reason}"),
             format!("check the outgoing firewall rules, routes and name resolution on {id}"),
         ),
         MemberIssue::Clock { ahead_ms } => (

@@ -124,8 +124,8 @@ mod tests {
     use policies::detect::watch::WatchLimits;
     use policies::{BootId, Epoch, Heartbeat, MemberId, Millis, Mono};
 
-    fn mark(member: u64, step: u64) -> MemberWatermark {
-        MemberWatermark { member: MemberId(member), incarnation: 7, sequence: step }
+    fn mark(member: u64, sequence: u64) -> MemberWatermark {
+        MemberWatermark { member: MemberId(member), incarnation: 7, sequence }
     }
 
     #[test]

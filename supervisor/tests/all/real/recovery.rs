@@ -111,7 +111,7 @@ async fn witness(
         ha_agent::protocol::key::Key::new([0xab; 32]),
         tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap(),
     );
-    let said = policies::Heartbeat {
+    let heartbeat = policies::Heartbeat {
         boot: policies::BootId(1),
         epoch: policies::Epoch(0),
         write_age: None,
@@ -122,7 +122,7 @@ async fn witness(
         assert!(std::time::Instant::now() < deadline, "no mark came");
         beats.0 += 1;
         let beat =
-            Beat { node: NodeTag::of("n1"), path: 0, sequence: beats.0, wants_reply: false, heartbeat: said };
+            Beat { node: NodeTag::of("n1"), path: 0, sequence: beats.0, wants_reply: false, heartbeat };
         agent.send_to(&encode(&beat, &key), member).await.unwrap();
         let Ok(length) = tokio::time::timeout(PATIENCE / 400, agent.recv(&mut buffer)).await else {
             continue;

@@ -179,8 +179,8 @@ mod tests {
     use std::sync::Arc;
 
     fn owner(tenant: &str) -> Caller {
-        let reach = Scope::Tenant { tenant: name(tenant), until: tokio::time::Instant::now() };
-        Caller { name: format!("tenant/{tenant}/ann"), role: Role::Operator, scope: reach }
+        let scope = Scope::Tenant { tenant: name(tenant), until: tokio::time::Instant::now() };
+        Caller { name: format!("tenant/{tenant}/ann"), role: Role::Operator, scope }
     }
 
     fn of_shop(mut fixture: ClusterFixture) -> ClusterFixture {

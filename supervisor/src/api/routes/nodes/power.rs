@@ -47,7 +47,7 @@ async fn look(State(state): State<ApiState>, Path(name): Path<String>) -> Result
 }
 
 fn level(expected: &Identity, device: String, reading: Result<PowerStatus, Refusal>) -> LevelPower {
-    let PowerStatus { power, identity, confidence: weight } = match reading {
+    let PowerStatus { power, identity, confidence } = match reading {
         Ok(reading) => reading,
         Err(reason) => {
             return LevelPower { device, power: None, guid: None, trouble: Some(reason.to_string()) };
@@ -59,7 +59,7 @@ fn level(expected: &Identity, device: String, reading: Result<PowerStatus, Refus
     };
     let mismatch = expected.verify(&identity).err().map(|reason| reason.to_string());
     let noted = "this is a cached value, not a BMC reading; set the device's `bmc` to read it directly";
-    let trouble = mismatch.or_else(|| (weight == Confidence::Cached).then(|| noted.to_owned()));
+    let trouble = mismatch.or_else(|| (confidence == Confidence::Cached).then(|| noted.to_owned()));
     LevelPower { device, power: Some(power.to_owned()), guid: identity.guid, trouble }
 }
 
