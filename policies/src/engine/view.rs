@@ -78,9 +78,11 @@ pub struct MemberView {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct NodeView {
     #[serde(rename = "sights")]
+    #[schema(value_type = BTreeMap<String, Observation>)]
     pub observations: BTreeMap<MemberId, Observation>,
     /// Members that cannot use one of the node's probes, and why.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[schema(value_type = BTreeMap<String, ProbeFault>)]
     pub probe_faults: BTreeMap<MemberId, ProbeFault>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub second_sender: Option<SecondSender>,

@@ -83,9 +83,11 @@ impl fmt::Display for Cause {
 /// The observations that a verdict is based on.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Evidence {
+    #[schema(value_type = BTreeMap<String, Observation>)]
     pub members: BTreeMap<MemberId, Observation>,
     /// The members that abstained, with their reasons.
     #[serde(rename = "doubts")]
+    #[schema(value_type = BTreeMap<String, Abstention>)]
     pub abstentions: BTreeMap<MemberId, Abstention>,
     /// The power state read from the BMC, if it responded.
     pub power: Option<Power>,

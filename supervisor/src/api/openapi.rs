@@ -10,11 +10,13 @@ pub(super) fn register(table: &mut RouteTable) {
 
 #[derive(OpenApi)]
 #[openapi(
-// utoipa does not find the schemas inside a tuple, such as `Intent::end`.
-components(schemas(policies::Outcome)), info(
-    title = "Failover supervisor",
-    description = "Every request needs a client certificate of a user or from the cluster's CA, a bearer token, or X-Auth-Token with a Keystone token from a configured cloud. Keystone users are tenants and see only their own instances and failovers. Reads require the role reader, changes to users and to the webhook admin; everything else requires operator (for tenants, the project role member). Requests that only the leader can serve are redirected to it with 307. The web console's listener takes only its session cookie, and asks the leader itself. A request with Origin or Sec-Fetch-Site changes something only as application/json from the same origin. With Accept-Encoding: gzip, answers of 16 KiB or more are compressed."
-))]
+    // utoipa does not find the schemas inside a tuple, such as `Intent::end`.
+    components(schemas(policies::Outcome)),
+    info(
+        title = "Failover supervisor",
+        description = "Every request needs a client certificate of a user or from the cluster's CA, a bearer token, or X-Auth-Token with a Keystone token from a configured cloud. Keystone users are tenants and see only their own instances and failovers. Reads require the role reader, changes to users and to the webhook admin; everything else requires operator (for tenants, the project role member). Requests that only the leader can serve are redirected to it with 307. The web console's listener takes only its session cookie, and asks the leader itself. A request with Origin or Sec-Fetch-Site changes something only as application/json from the same origin. With Accept-Encoding: gzip, answers of 16 KiB or more are compressed."
+    )
+)]
 struct ApiDoc;
 
 /// Describes every route except `/openapi.json`, tagged by resource.
@@ -42,8 +44,9 @@ async fn document() -> Json<utoipa::openapi::OpenApi> {
 mod tests {
     use super::*;
     use crate::api::views::facts::Facts;
-    use crate::fixture::{BEGIN, mid_failover, name};
-    use policies::{Coverage, Wall};
+    use crate::fixture::{BEGIN, configured_node, mid_failover, name};
+    use ha_api::types::ApplyRequest;
+    use policies::{Coverage, Documents, Wall};
     use serde_json::{Value, json};
     use std::collections::BTreeSet;
 
@@ -75,17 +78,19 @@ mod tests {
         compiler.add_resource("urn:api", json!(description())).unwrap();
         let fixture = mid_failover();
         let facts = Facts { state: &fixture.state, view: &fixture.view, now: Wall(BEGIN) };
+        let documents = Documents { nodes: vec![configured_node(1)], ..Documents::default() };
         for (schema, response) in [
             ("NodeDetail", json!(facts.node(&name("n1")).unwrap())),
             ("InstanceDetail", json!(facts.instance(&name("web")).unwrap())),
             ("FailoverDetail", json!(facts.failover(facts.failovers()[0].id).unwrap())),
+            ("Applying", json!(ApplyRequest { documents })),
             ("PolicyDetail", json!(facts.policies()[0])),
             ("Coverage", json!(Coverage::of(&fixture.state, &fixture.view))),
         ] {
             let compiled =
                 compiler.compile(&format!("urn:api#/components/schemas/{schema}"), &mut schemas).unwrap();
             schemas.validate(&response, compiled).unwrap_or_else(|error| panic!("{schema}: {error:#}"));
-            assert!(schemas.validate(&json!({}), compiled).is_err(), "{schema} accepts anything");
+            assert!(schemas.validate(&json!({ "node": 1 }), compiled).is_err(), "{schema} accepts anything");
         }
     }
 

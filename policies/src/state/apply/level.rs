@@ -1,4 +1,4 @@
-//! The cluster level that each command requires.
+//! Raises the cluster level, and converts between the forms in which the levels record a step.
 //!
 //! Members that run two different software releases apply one log and must reach the same state. So nothing enters the log that either
 //! release could not read, and every change to a rule of `apply` is conditional on `state.level` (`docs/upgrading.md`). The cluster level is

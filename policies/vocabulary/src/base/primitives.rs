@@ -28,13 +28,16 @@ fn check_name(text: &str) -> Result<(), BadName> {
 /// Gives a type the OpenAPI schema of its serialized form.
 #[macro_export]
 macro_rules! schema_as {
-    ($type:ty, $written:ty) => {
+    ($type:ty, $written:ty $(, $name:literal)?) => {
         impl utoipa::PartialSchema for $type {
             fn schema() -> utoipa::openapi::RefOr<utoipa::openapi::Schema> {
                 <$written as utoipa::PartialSchema>::schema()
             }
         }
         impl utoipa::ToSchema for $type {
+            $(fn name() -> std::borrow::Cow<'static, str> {
+                $name.into()
+            })?
             fn schemas(all: &mut Vec<(String, utoipa::openapi::RefOr<utoipa::openapi::Schema>)>) {
                 <$written as utoipa::ToSchema>::schemas(all);
             }

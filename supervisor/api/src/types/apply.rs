@@ -6,13 +6,14 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 /// Documents to apply. The same form as in TOML: `provider`, `node`, `instance`, `policy`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
-#[schema(as = Applying)]
 pub struct ApplyRequest {
     /// The documents, with secrets in plain text.
     pub documents: Documents,
 }
+
+policies::schema_as!(ApplyRequest, Documents, "Applying");
 
 /// Documents to apply unless somebody else has changed their objects.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

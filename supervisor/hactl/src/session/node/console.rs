@@ -24,7 +24,7 @@ const INPUT_CHUNK_BYTES_MAX: usize = 512;
     after_help = "Example:\n  hactl node console node-3\n  hactl node console node-3 --once | tail -40\n  hactl node console node-3 -i"
 )]
 pub(crate) struct NodeConsole {
-    /// Node or instance name.
+    /// Name of the node, or of the instance in `hactl instance`.
     pub name: String,
     /// Print the buffered output and exit.
     #[arg(long)]

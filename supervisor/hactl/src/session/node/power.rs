@@ -38,7 +38,7 @@ pub(crate) enum PowerVerb {
 // `PowerOn` and `PowerOrder` are also used for instances.
 #[derive(Debug, Args)]
 pub(crate) struct PowerOn {
-    /// Node or instance name.
+    /// Name of the node, or of the instance in `hactl instance`.
     pub(crate) name: String,
     /// Reason, recorded in the event log.
     #[arg(long)]
@@ -49,7 +49,7 @@ pub(crate) struct PowerOn {
 
 #[derive(Debug, Args)]
 pub(crate) struct PowerOrder {
-    /// Node or instance name.
+    /// Name of the node, or of the instance in `hactl instance`.
     pub(crate) name: String,
     /// Reason, recorded in the event log.
     #[arg(long)]
