@@ -101,9 +101,10 @@ fn every_serialized_name_is_pinned() {
 fn every_reason_has_a_scenario() {
     let scenarios: Vec<&str> = repository::ending(".scn").map(|(_, text)| text).collect();
     assert!(scenarios.len() >= SCENARIOS_MIN, "{} scenarios, {SCENARIOS_MIN} are the least", scenarios.len());
+    let sources = repository::ending(".rs").filter(|(path, _)| is_pure(path) && source::is_product(path));
+    let types: Vec<Pin> = sources.flat_map(|(_, text)| pinned::types(text).unwrap()).collect();
     none([("Waiting", "wait"), ("Rejected", "no"), ("Refusal", "end")].iter().flat_map(|(name, line)| {
-        let variants: Vec<String> =
-            repository::below("policies").flat_map(|(_, text)| purity::variants(text, name)).collect();
+        let variants = pinned::variants(&types, name);
         assert!(!variants.is_empty(), "no variant of {name} was found in policies/");
         purity::unshown(name, &variants, line, &scenarios)
     }));

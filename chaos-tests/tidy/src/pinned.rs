@@ -70,6 +70,16 @@ pub(crate) fn types(source: &str) -> syn::Result<Vec<Pin>> {
     Ok(types.0)
 }
 
+/// The serialized names of an enum's variants, in CamelCase as the scenarios print them.
+pub(crate) fn variants(types: &[Pin], name: &str) -> Vec<String> {
+    let names = types.iter().filter(|pin| pin.label == name).flat_map(|pin| &pin.names);
+    names.filter(|name| !name.contains(['.', '='])).map(|name| camel_case(name)).collect()
+}
+
+fn camel_case(snake: &str) -> String {
+    snake.split('_').map(|word| word[..1].to_uppercase() + &word[1..]).collect()
+}
+
 struct Types(Vec<Pin>);
 
 impl Types {
@@ -134,16 +144,13 @@ fn serialized(ident: &syn::Ident, attributes: &[Attribute], rule: Option<&str>) 
         snake.extend((c.is_uppercase() && !snake.is_empty()).then_some('_'));
         snake.push(c.to_ascii_lowercase());
     }
-    let capitalized = |word: &str| word[..1].to_uppercase() + &word[1..];
     value(attributes, "rename").map(|name| name.replace(' ', "%20")).unwrap_or_else(|| match rule {
         None => name,
         Some("lowercase") => name.to_lowercase(),
         Some("snake_case") => snake,
         Some("kebab-case") => snake.replace('_', "-"),
-        Some("PascalCase") => snake.split('_').map(capitalized).collect(),
-        Some("camelCase") => {
-            name[..1].to_lowercase() + &snake.split('_').map(capitalized).collect::<String>()[1..]
-        }
+        Some("PascalCase") => camel_case(&snake),
+        Some("camelCase") => name[..1].to_lowercase() + &camel_case(&snake)[1..],
         Some(rule) => panic!("{ident}: add `rename_all = {rule:?}` to {}", file!()),
     })
 }

@@ -37,25 +37,6 @@ pub(crate) fn wildcards_are_denied(path: &str, lib: &str) -> Option<String> {
     (!denied).then(|| format!("{path} does not deny clippy::wildcard_enum_match_arm"))
 }
 
-/// The serialized names of an enum's variants, in CamelCase. Relies on `rustfmt`: a variant begins with four blanks and a capital.
-pub(crate) fn variants(source: &str, name: &str) -> Vec<String> {
-    let body = source.split_once(&format!("pub enum {name} {{\n")).map_or("", |(_, body)| body);
-    let body = body.split_once("\n}").map_or(body, |(body, _)| body);
-    let (mut found, mut renamed) = (vec![], None);
-    for line in body.lines().filter_map(|line| line.strip_prefix("    ")) {
-        if let Some(name) = line.strip_prefix("#[serde(rename = \"").and_then(|rest| rest.split('"').next()) {
-            renamed = Some(name.split('_').map(|word| word[..1].to_uppercase() + &word[1..]).collect());
-        } else if line.starts_with(|c: char| c.is_ascii_uppercase()) {
-            found.push(
-                renamed
-                    .take()
-                    .unwrap_or_else(|| line.chars().take_while(char::is_ascii_alphanumeric).collect()),
-            );
-        }
-    }
-    found
-}
-
 /// Variants that no expected line of this kind (`wait`, `no`, `end`) names.
 pub(crate) fn unshown(name: &str, variants: &[String], kind: &str, scenarios: &[&str]) -> Vec<String> {
     let expected =

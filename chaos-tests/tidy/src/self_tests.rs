@@ -6,7 +6,7 @@ use crate::imports::edges;
 use crate::layers::{crowded, cycles, stray_methods, upward};
 use crate::pinned::{self, Pin};
 use crate::planted::{of_operator, of_simulator, unproven};
-use crate::purity::{impure, unshown, variants, wildcards_are_denied};
+use crate::purity::{impure, unshown, wildcards_are_denied};
 use crate::source::{bare, code_of, tests_of};
 use crate::texts::{foreign_notes, registries, unlisted};
 
@@ -116,8 +116,8 @@ fn on_a_wildcard_that_is_allowed() {
 
 #[test]
 fn on_a_reason_without_a_scenario() {
-    let source = "pub enum Why {\n    #[serde(rename = \"one\")]\n    First,\n    Two {\n        /// Field.\n        field: Up,\n    },\n}\nOther";
-    let variants = variants(source, "Why");
+    let source = "#[derive(Serialize)]\n#[serde(rename_all = \"snake_case\")]\npub enum Why {\n    #[serde(rename = \"one\")]\n    First,\n    Two {\n        /// Field.\n        field: Up,\n    },\n}\nstruct Other;";
+    let variants = pinned::variants(&pinned::types(source).unwrap(), "Why");
     assert_eq!(variants, ["One", "Two"]);
     let scenario = "Title [Two].\nat 1s\n----\n   1.000 wait n1 [One] text\n   2.000 end  x [Two] text\n";
     assert_eq!(unshown("Why", &variants, "wait", &[scenario]), ["Why::Two appears in no scenario"]);
