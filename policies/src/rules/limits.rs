@@ -28,9 +28,12 @@ impl Limits {
     /// Returns each limit's finding, or the reason of the first limit that is reached.
     pub(crate) fn pass(self, brakes: &Brakes) -> Result<Vec<Gate>, Waiting> {
         let gate = |name: &str, found| Gate { name: name.to_owned(), found };
-        let mut gates = Vec::from_iter(self.hold.transpose()?.map(|found| gate("hold", found)));
-        if !gates.is_empty() && self.settles {
-            return Err(Waiting::HoldSettles { after: HOLD_SETTLES });
+        let mut gates = vec![];
+        if let Some(hold) = self.hold {
+            gates.push(gate("hold", hold?));
+            if self.settles {
+                return Err(Waiting::HoldSettles { after: HOLD_SETTLES });
+            }
         }
         check_concurrency(self.in_flight, brakes)?;
         gates.push(gate(
