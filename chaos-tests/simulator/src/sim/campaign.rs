@@ -72,8 +72,9 @@ pub struct SeedRunner {
 }
 
 impl SeedRunner {
-    pub fn this() -> io::Result<SeedRunner> {
-        Ok(SeedRunner { program: std::env::current_exe()?, environment: vec![] })
+    /// This program, even if a build has replaced its file since it started.
+    pub fn this() -> SeedRunner {
+        SeedRunner { program: "/proc/self/exe".into(), environment: vec![] }
     }
 }
 
@@ -108,7 +109,7 @@ impl RunSpec {
     /// # Errors
     /// The process could not be started, or it died: what it said.
     pub fn elsewhere(&self) -> io::Result<RunResult> {
-        self.played_by(&SeedRunner::this()?)
+        self.played_by(&SeedRunner::this())
     }
 
     /// Plays it in a process of that program.
