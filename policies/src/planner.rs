@@ -166,6 +166,7 @@ impl<'a> PlanContext<'a> {
                     order: None,
                     by_owner: false,
                     was_down: false,
+                    preempts: vec![],
                 };
                 output.propose(self.leader, Step::Begin(Box::new(decision)));
             }
@@ -295,6 +296,7 @@ impl<'a> PlanContext<'a> {
             order: record.evacuate.as_ref().and_then(|it| it.order.id),
             by_owner: is_stored && trigger == Trigger::Owner,
             was_down: is_stored && was_down,
+            preempts: if start == StartMethod::Warm { self.state.preemptable(record) } else { vec![] },
         })
     }
 
@@ -466,6 +468,7 @@ impl<'a> PlanContext<'a> {
         for action in ISOLATE.ready(self.state, plan) {
             self.run_step(plan, policy, &action, output);
         }
+        self.preempt(plan, policy, output);
         // Count from the first power-off, so that the preceding wait for older commands is not included.
         let is_power = |intent: &&Intent| matches!(intent.action, Action::PowerOff { .. });
         let has_power = !from.node.fencing.is_empty();

@@ -1,11 +1,13 @@
 //! Policy documents: what to protect and how cautiously. Plain data, and the validation of how the values relate.
 
+pub mod addresses;
 pub(crate) mod applies;
 pub mod keys;
 pub mod relaxation;
 pub(crate) mod relaxation_levels;
 pub mod window;
 
+use addresses::Addresses;
 use applies::Applies;
 use relaxation::Relaxation;
 use serde::{Deserialize, Serialize};
@@ -45,6 +47,9 @@ pub struct Policy {
     /// What happens when a service fails on a healthy node, and after a power cut.
     #[serde(default, skip_serializing_if = "Services::is_default")]
     pub services: Services,
+    /// Whether a fence must prove that the old node has lost its addresses.
+    #[serde(default, skip_serializing_if = "Addresses::is_default")]
+    pub addresses: Addresses,
 }
 
 /// When a node counts as failed.
@@ -726,7 +731,10 @@ impl Policy {
     pub(crate) fn required_level(&self) -> Level {
         let drills = !self.spares.drill_windows.is_empty() || self.spares.drill_every.is_some();
         let is_scheduled = drills || self.backups.every.is_some();
-        if !self.services.is_default() || !self.disks.verify_windows.is_empty() {
+        if !self.services.is_default()
+            || !self.addresses.is_default()
+            || !self.disks.verify_windows.is_empty()
+        {
             Level::SERVICES
         } else if is_scheduled || !self.disks.is_unset() || self.detection.suspect_after < GAP_MIN {
             Level::PROOFS

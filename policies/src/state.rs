@@ -2,13 +2,18 @@
 
 pub(crate) mod agent_key;
 pub(crate) mod apply;
+mod blocklist;
 pub mod boot_role;
 pub(crate) mod claim;
 mod console_text;
 pub(crate) mod execution_target;
+mod reservation;
 pub mod select;
 pub(crate) mod service_health;
 pub(crate) mod wiring;
+
+pub use blocklist::Blocklisting;
+pub use reservation::{ReservationDrill, Reservations};
 
 use crate::model::access::Access;
 use crate::model::disk_verification::{PendingVerification, VerificationResult};
@@ -212,6 +217,8 @@ pub struct NodeRecord {
     pub holder: Option<Box<HolderRecord>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leftovers: Option<Box<Leftovers>>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub blocklisted: Option<Box<Blocklisting>>,
     /// Since when its `probe.http` has been failing while its heartbeats arrive.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub http_failing: Option<Wall>,
@@ -530,6 +537,8 @@ pub struct InstanceRecord {
     /// The instance has not yet been seen running on its node. The inventory may name the wrong node, so the instance does not fail over.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_new: bool,
+    #[serde(skip_serializing_if = "Reservations::is_empty")]
+    pub reservations: Reservations,
 }
 
 impl InstanceRecord {
@@ -620,6 +629,8 @@ struct StoredInstance {
     pause: Option<Order>,
     #[serde(default)]
     is_new: bool,
+    #[serde(default)]
+    reservations: Reservations,
 }
 
 impl From<StoredInstance> for InstanceRecord {
@@ -635,9 +646,22 @@ impl From<StoredInstance> for InstanceRecord {
             was_moved,
             pause,
             is_new,
+            reservations,
         } = stored;
         let policy = policy.or_else(|| instance.policy.clone()).unwrap_or_default();
-        InstanceRecord { instance, node, epoch, evacuate, policy, backups, copy, was_moved, pause, is_new }
+        InstanceRecord {
+            instance,
+            node,
+            epoch,
+            evacuate,
+            policy,
+            backups,
+            copy,
+            was_moved,
+            pause,
+            is_new,
+            reservations,
+        }
     }
 }
 

@@ -13,6 +13,14 @@ use vocabulary::{
 /// A state that a provider is to be in.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DesiredState {
+    Volume(DesiredVolume),
+    Port(DesiredPort),
+    Boot(DesiredBoot),
+    Node(DesiredNode),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum DesiredVolume {
     /// Nobody has a right to the volume or a live session with it (R3). Only the access of the node `holder` is revoked.
     Revoked {
         volume: VolumeId,
@@ -39,15 +47,21 @@ pub enum DesiredState {
     Created { volume: VolumeId, size: Bytes, holder: String },
     /// The volume is restored to this snapshot and has not been attached since. `look` returns a refusal if the restore is impossible.
     Restored { volume: VolumeId, name: SnapshotName },
+    /// The node `holder` is not on the storage's blocklist.
+    Unblocked { holder: String },
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum DesiredPort {
     /// The port passes no traffic (R9).
-    PortClosed {
+    Closed {
         /// The port's name at the provider.
         port: String,
         /// The node behind it, if the provider knows it by a name.
         holder: Option<String>,
     },
     /// The port passes the instance's network.
-    PortOpen {
+    Open {
         /// The port's name at the provider.
         port: String,
         /// VLAN id, untagged.
@@ -66,16 +80,22 @@ pub enum DesiredState {
         /// The node, by the name that the provider knows.
         holder: String,
     },
-    /// The node's next start boots the instance in this epoch.
-    Boots {
-        node: NodeId,
-        /// The provider's name for the node, if it has one.
-        holder: Option<String>,
-        instance: InstanceId,
-        image: String,
-        /// The placement for which the boot source is valid.
-        epoch: Epoch,
-    },
+}
+
+/// The node's next start boots the instance in this epoch.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DesiredBoot {
+    pub node: NodeId,
+    /// The provider's name for the node, if it has one.
+    pub holder: Option<String>,
+    pub instance: InstanceId,
+    pub image: String,
+    /// The placement for which the boot source is valid.
+    pub epoch: Epoch,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum DesiredNode {
     /// The spare is reserved for this cluster.
     Claimed {
         node: NodeId,
@@ -96,7 +116,8 @@ impl DesiredState {
     /// [`Refusal::NotConfigured`] if the action is not for a provider, or needs a provider name for the node and there is none.
     pub fn new(action: &Action, known_as: Option<&str>) -> Result<Self, Refusal> {
         let known = || known_as.map(str::to_owned);
-        let holder = |node: &NodeId| {
+        let holder = || {
+            let node = action.node();
             let reason = || {
                 format!(
                     "the provider cannot identify node {node}; give the node an `initiator`, or an \
@@ -105,77 +126,97 @@ impl DesiredState {
             };
             known().ok_or_else(|| Refusal::NotConfigured(reason()))
         };
-        match action {
-            Action::Revoke { node, volume, .. } => {
-                Ok(DesiredState::Revoked { volume: volume.clone(), holder: holder(node)? })
+        Ok(match action.clone() {
+            Action::Revoke { volume, .. } => {
+                Self::Volume(DesiredVolume::Revoked { volume, holder: holder()? })
             }
-            Action::Attach { node, volume, index, .. } => {
-                Ok(DesiredState::Attached { volume: volume.clone(), holder: holder(node)?, index: *index })
+            Action::Attach { volume, index, .. } => {
+                Self::Volume(DesiredVolume::Attached { volume, holder: holder()?, index })
             }
             Action::Snapshot { volume, name, keep, .. } => {
-                Ok(DesiredState::Snapshot { volume: volume.clone(), name: *name, keep: *keep })
+                Self::Volume(DesiredVolume::Snapshot { volume, name, keep })
             }
-            Action::MakeVolume { node, volume, size, .. } => {
+            Action::MakeVolume { volume, size, .. } => {
                 let size = Bytes(size.0.saturating_add(BOOT_AREA.0));
-                Ok(DesiredState::Created { volume: volume.clone(), size, holder: holder(node)? })
+                Self::Volume(DesiredVolume::Created { volume, size, holder: holder()? })
             }
-            Action::Restore { volume, name, .. } => {
-                Ok(DesiredState::Restored { volume: volume.clone(), name: *name })
+            Action::Restore { volume, name, .. } => Self::Volume(DesiredVolume::Restored { volume, name }),
+            Action::Unblock { .. } => Self::Volume(DesiredVolume::Unblocked { holder: holder()? }),
+            Action::ClosePort { port, .. } => Self::Port(DesiredPort::Closed { port, holder: known() }),
+            Action::AttachVif { port, vif, .. } => {
+                Self::Port(DesiredPort::VifAttached { port, vif, holder: holder()? })
             }
-            Action::ClosePort { port, .. } => {
-                Ok(DesiredState::PortClosed { port: port.clone(), holder: known() })
+            Action::OpenPort { port, vlan, tagged, mac, .. } => {
+                Self::Port(DesiredPort::Open { port, vlan, tagged, mac })
             }
-            Action::AttachVif { node, port, vif, .. } => {
-                Ok(DesiredState::VifAttached { port: port.clone(), vif: vif.clone(), holder: holder(node)? })
+            Action::SetBoot { node, instance, image, epoch, .. } => {
+                Self::Boot(DesiredBoot { node, holder: known(), instance, image, epoch })
             }
-            Action::OpenPort { port, vlan, tagged, mac, .. } => Ok(DesiredState::PortOpen {
-                port: port.clone(),
-                vlan: *vlan,
-                tagged: tagged.clone(),
-                mac: mac.clone(),
-            }),
-            Action::SetBoot { node, instance, image, epoch, .. } => Ok(DesiredState::Boots {
-                node: node.clone(),
-                holder: known(),
-                instance: instance.clone(),
-                image: image.clone(),
-                epoch: *epoch,
-            }),
-            Action::Claim { node, .. } => {
-                Ok(DesiredState::Claimed { node: node.clone(), holder: holder(node)? })
-            }
-            Action::Clean { node, .. } => Ok(DesiredState::Cleaned { holder: holder(node)? }),
+            Action::Claim { node, .. } => Self::Node(DesiredNode::Claimed { node, holder: holder()? }),
+            Action::Clean { .. } => Self::Node(DesiredNode::Cleaned { holder: holder()? }),
             Action::ShutDown { .. }
             | Action::Diagnose { .. }
             | Action::StopService { .. }
             | Action::StartService { .. }
+            | Action::Preempt { .. }
             | Action::PowerOff { .. }
             | Action::PowerOn { .. }
-            | Action::Interrupt { .. } => Err(Refusal::NotConfigured(format!("no provider can {action}"))),
-        }
+            | Action::Interrupt { .. } => {
+                return Err(Refusal::NotConfigured(format!("no provider can {action}")));
+            }
+        })
     }
 }
 
 impl fmt::Display for DesiredState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            DesiredState::Revoked { volume, holder } => write!(f, "revoke {volume} from {holder}"),
-            DesiredState::Attached { volume, holder, .. } => write!(f, "attach {volume} to {holder}"),
-            DesiredState::Snapshot { volume, name, .. } => write!(f, "create snapshot {name} of {volume}"),
-            DesiredState::Created { volume, holder, .. } => write!(f, "create {volume} for {holder}"),
-            DesiredState::Restored { volume, name } => write!(f, "restore {volume} from {name}"),
-            DesiredState::VifAttached { port, vif, holder } => {
-                write!(f, "attach VIF {vif} to {port} of {holder}")
-            }
-            DesiredState::PortClosed { port, .. } => write!(f, "close port {port}"),
-            DesiredState::PortOpen { port, vlan, tagged, .. } => {
+            DesiredState::Volume(desired) => desired.fmt(f),
+            DesiredState::Port(desired) => desired.fmt(f),
+            DesiredState::Boot(desired) => desired.fmt(f),
+            DesiredState::Node(desired) => desired.fmt(f),
+        }
+    }
+}
+
+impl fmt::Display for DesiredVolume {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            DesiredVolume::Revoked { volume, holder } => write!(f, "revoke {volume} from {holder}"),
+            DesiredVolume::Attached { volume, holder, .. } => write!(f, "attach {volume} to {holder}"),
+            DesiredVolume::Snapshot { volume, name, .. } => write!(f, "create snapshot {name} of {volume}"),
+            DesiredVolume::Created { volume, holder, .. } => write!(f, "create {volume} for {holder}"),
+            DesiredVolume::Restored { volume, name } => write!(f, "restore {volume} from {name}"),
+            DesiredVolume::Unblocked { holder } => write!(f, "unblock {holder}"),
+        }
+    }
+}
+
+impl fmt::Display for DesiredPort {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            DesiredPort::Closed { port, .. } => write!(f, "close port {port}"),
+            DesiredPort::Open { port, vlan, tagged, .. } => {
                 write!(f, "open port {port} in vlan {}", vlans(*vlan, tagged))
             }
-            DesiredState::Claimed { holder, .. } => write!(f, "claim {holder}"),
-            DesiredState::Cleaned { holder } => write!(f, "clean {holder}"),
-            DesiredState::Boots { node, instance, epoch, .. } => {
-                write!(f, "set {node} to boot {instance} {epoch}")
+            DesiredPort::VifAttached { port, vif, holder } => {
+                write!(f, "attach VIF {vif} to {port} of {holder}")
             }
+        }
+    }
+}
+
+impl fmt::Display for DesiredBoot {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "set {} to boot {} {}", self.node, self.instance, self.epoch)
+    }
+}
+
+impl fmt::Display for DesiredNode {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            DesiredNode::Claimed { holder, .. } => write!(f, "claim {holder}"),
+            DesiredNode::Cleaned { holder } => write!(f, "clean {holder}"),
         }
     }
 }
@@ -192,7 +233,10 @@ mod tests {
         let volume: VolumeId = "v1".parse().unwrap();
         let revoke = Action::Revoke { node: node.clone(), provider, volume: volume.clone() };
         let desired = DesiredState::new(&revoke, Some("iqn.n1")).unwrap();
-        assert_eq!(desired, DesiredState::Revoked { volume, holder: "iqn.n1".to_owned() });
+        assert_eq!(
+            desired,
+            DesiredState::Volume(DesiredVolume::Revoked { volume, holder: "iqn.n1".to_owned() })
+        );
         assert!(
             matches!(DesiredState::new(&revoke, None), Err(Refusal::NotConfigured(reason)) if reason.contains("n1"))
         );

@@ -329,6 +329,7 @@ impl NodeConverter<'_> {
             links: BTreeMap::new(),
             member: None,
             capabilities,
+            storage_addresses: [].into(),
         }
     }
 

@@ -6,70 +6,33 @@
 //! was read back, and as refused only when it certainly did not happen. Otherwise its outcome is unknown.
 //! What it never does: decide, retry a change on its own, or undo one.
 
+mod backend;
 mod carry_out;
 mod check;
 mod desired_state;
 mod http;
 pub mod inventory;
 pub mod ipxe;
+mod kind;
 mod providers;
 pub mod storage;
 
+pub use backend::Backend;
 pub use carry_out::carry_out;
 pub use check::{check, check_against};
-pub use desired_state::DesiredState;
-pub use providers::{agent, rack};
+pub use desired_state::{DesiredBoot, DesiredNode, DesiredPort, DesiredState, DesiredVolume};
+pub use kind::{ClusterContext, addresses, kind_names, validate};
+pub use providers::rack;
 pub use vocabulary::Initiators;
 
-use ::openstack::{Cloud, Settings};
-use providers::{boot, exec, iscsi, openstack, ovsdb, shared};
 use std::future::Future;
-use std::path::Path;
 use std::time::Duration;
 use tokio::time::Instant;
 use vocabulary::{
-    Check, Finding, LogIndex, Millis, Outcome, Permit, ProviderKind, Refusal, UnknownReason, VolumeId,
-    VolumeLogin,
+    Check, Finding, LogIndex, Millis, Outcome, Permit, Refusal, StorageLogin, UnknownReason, VolumeId,
 };
 
-/// The information that back ends need about our cluster.
-#[derive(Clone, Copy, Debug)]
-pub struct ClusterContext<'a> {
-    /// The id of our cluster, in whose name a cloud's nodes are claimed.
-    pub cluster: &'a str,
-    /// Where the programs of `exec` providers are.
-    pub programs: &'a Path,
-}
-
-impl ClusterContext<'_> {
-    /// A context without a cluster or programs.
-    pub fn placeholder() -> ClusterContext<'static> {
-        ClusterContext { cluster: "nobody", programs: Path::new("/nowhere") }
-    }
-}
-
-/// A configured back end. This is a closed enum, so that adding a kind makes the compiler show every place that has to handle it.
-/// Cheap to clone; clones share their connections, so build one per configured provider and keep it.
-#[derive(Clone, Debug)]
-pub enum Backend {
-    /// The emulated rack.
-    Rack(rack::Rack),
-    /// A switch with an OVSDB database.
-    Ovsdb(ovsdb::Ovsdb),
-    /// A switch behind a fence agent.
-    Agent(agent::AgentPorts),
-    /// The members' own boot service.
-    Boot(boot::BootProvider),
-    /// A site's own program.
-    Exec(exec::Exec),
-    /// A storage host with tgt.
-    Iscsi(storage::StorageClient),
-    /// Volumes that every node can reach.
-    Shared,
-    Openstack(openstack::Openstack),
-}
-
-/// A system that manages volumes, networks or boot sources.
+/// A whole provider, as the executor uses it: a [`Backend`], or the simulator's.
 pub trait Provider: Send + Sync {
     /// Reads whether the desired state holds. Changes nothing.
     ///
@@ -117,7 +80,7 @@ pub trait Provider: Send + Sync {
         async { Err(no_inventory()) }
     }
 
-    /// Returns the login with which a node reaches the copy of its local disk. Changes nothing.
+    /// Returns the login with which the node `holder` reaches the volume. Changes nothing.
     ///
     /// # Errors
     /// [`ProviderError`] if the storage does not provide it.
@@ -126,7 +89,7 @@ pub trait Provider: Send + Sync {
         volume: &VolumeId,
         _holder: &str,
         _deadline: Instant,
-    ) -> impl Future<Output = Result<VolumeLogin, ProviderError>> + Send {
+    ) -> impl Future<Output = Result<StorageLogin, ProviderError>> + Send {
         async move { Err(no_login(volume)) }
     }
 
@@ -232,7 +195,7 @@ pub enum ProviderError {
 
 impl ProviderError {
     /// The refusal to report if this error ended a read-only exchange.
-    fn into_refusal(self) -> Refusal {
+    pub fn into_refusal(self) -> Refusal {
         match self {
             ProviderError::Refused { reason: why, .. } => why,
             ProviderError::Unreachable { .. }
@@ -243,160 +206,8 @@ impl ProviderError {
     }
 }
 
-impl Backend {
-    /// Builds the back end for a configured provider. `secret` is the decrypted secret of its configuration.
-    ///
-    /// # Errors
-    /// [`ProviderError::Configuration`] if the address or the secret cannot be used.
-    pub fn from_config(
-        kind: &ProviderKind,
-        secret: &[u8],
-        context: ClusterContext<'_>,
-    ) -> Result<Self, ProviderError> {
-        match kind {
-            ProviderKind::Agent(_) => Err(ProviderError::Configuration(
-                "a fence agent has several secrets; use `Ports::new`".to_owned(),
-            )),
-            ProviderKind::Shared { .. } => Ok(Backend::Shared),
-            ProviderKind::Rack { url, token: _ } => Ok(Backend::Rack(rack::Rack::new(url, secret)?)),
-            ProviderKind::Ovsdb { url, park_vlan, tls } => {
-                let settings = ovsdb::Settings {
-                    url,
-                    park_vlan: *park_vlan,
-                    ca: tls.as_ref().map(|tls| tls.ca.as_str()),
-                    certificate: tls.as_ref().map(|tls| tls.certificate.as_str()),
-                    key: secret,
-                };
-                Ok(Backend::Ovsdb(ovsdb::Ovsdb::new(&settings)?))
-            }
-            ProviderKind::Boot { urls, images } => {
-                Ok(Backend::Boot(boot::BootProvider::new(urls, images.keys().cloned().collect())?))
-            }
-            ProviderKind::Exec { program, settings, secret: _ } => {
-                Ok(Backend::Exec(exec::Exec::new(program, settings, secret, context.programs)?))
-            }
-            ProviderKind::Iscsi { url, ca, token: _ } => {
-                Ok(Backend::Iscsi(iscsi::client(url, ca.as_deref(), secret)?))
-            }
-            ProviderKind::Openstack { cloud, secret: _, deployments, trust } => {
-                let cloud = Settings::new(cloud, secret).and_then(Cloud::new)?;
-                Ok(Backend::Openstack(openstack::Openstack::new(
-                    cloud,
-                    deployments.clone(),
-                    trust.clone(),
-                    context.cluster,
-                )))
-            }
-        }
-    }
-}
-
 fn no_login(volume: &VolumeId) -> ProviderError {
-    storage_only(format_args!("give the address of {volume}"))
-}
-
-impl Provider for Backend {
-    async fn look(
-        &self,
-        desired: &DesiredState,
-        deadline: Instant,
-    ) -> Result<ProviderReading, ProviderError> {
-        match self {
-            Backend::Shared => Err(shared::unsupported(desired)),
-            Backend::Rack(rack) => rack.look(desired, deadline).await,
-            Backend::Agent(ports) => ports.look(desired, deadline).await,
-            Backend::Ovsdb(ovsdb) => ovsdb.look(desired, deadline).await,
-            Backend::Boot(boot) => boot.look(desired, deadline).await,
-            Backend::Exec(exec) => exec.look(desired, deadline).await,
-            Backend::Iscsi(client) => client.look(desired, deadline).await,
-            Backend::Openstack(cloud) => cloud.look(desired, deadline).await,
-        }
-    }
-
-    async fn check(&self, check: &Check, deadline: Instant) -> Result<Finding, ProviderError> {
-        self.check_against(check, &Initiators::default(), deadline).await
-    }
-
-    async fn check_against(
-        &self,
-        check: &Check,
-        configured: &Initiators,
-        deadline: Instant,
-    ) -> Result<Finding, ProviderError> {
-        match self {
-            Backend::Shared => Ok(shared::check(check)),
-            Backend::Rack(rack) => rack.check(check, configured, deadline).await,
-            Backend::Agent(ports) => ports.check(check, deadline).await,
-            Backend::Ovsdb(ovsdb) => ovsdb.check(check, deadline).await,
-            Backend::Boot(boot) => boot.check(check, deadline).await,
-            Backend::Exec(exec) => exec.check(check, configured, deadline).await,
-            Backend::Iscsi(client) => iscsi::check(client, check, configured, deadline).await,
-            Backend::Openstack(cloud) => cloud.check(check, configured, deadline).await,
-        }
-    }
-
-    async fn login(
-        &self,
-        volume: &VolumeId,
-        holder: &str,
-        deadline: Instant,
-    ) -> Result<VolumeLogin, ProviderError> {
-        match self {
-            Backend::Iscsi(client) => client.login(volume, deadline).await,
-            Backend::Openstack(cloud) => cloud.login(volume.as_str(), holder, deadline).await,
-            Backend::Rack(_)
-            | Backend::Ovsdb(_)
-            | Backend::Boot(_)
-            | Backend::Exec(_)
-            | Backend::Shared
-            | Backend::Agent(_) => Err(no_login(volume)),
-        }
-    }
-
-    async fn inventory(&self, deadline: Instant) -> Result<inventory::CloudInventory, ProviderError> {
-        match self {
-            Backend::Openstack(cloud) => cloud.inventory(deadline).await,
-            Backend::Rack(_)
-            | Backend::Ovsdb(_)
-            | Backend::Boot(_)
-            | Backend::Exec(_)
-            | Backend::Shared
-            | Backend::Agent(_)
-            | Backend::Iscsi(_) => Err(no_inventory()),
-        }
-    }
-
-    fn pause(&self, waited: Duration) -> Duration {
-        match self {
-            Backend::Openstack(_) => ::openstack::pause(waited),
-            Backend::Agent(ports) => ports.pause(waited),
-            Backend::Rack(_)
-            | Backend::Ovsdb(_)
-            | Backend::Boot(_)
-            | Backend::Exec(_)
-            | Backend::Shared
-            | Backend::Iscsi(_) => carry_out::pause(waited),
-        }
-    }
-
-    async fn act(
-        &self,
-        desired: &DesiredState,
-        token: LogIndex,
-        permit: &dyn Permit,
-        deadline: Instant,
-    ) -> Result<(), ProviderError> {
-        match self {
-            Backend::Shared => Err(shared::unsupported(desired)),
-            Backend::Rack(rack) => rack.act(desired, token, permit, deadline).await,
-            Backend::Agent(ports) => ports.act(desired, token, permit, deadline).await,
-            Backend::Ovsdb(ovsdb) => ovsdb.act(desired, token, permit, deadline).await,
-            Backend::Boot(boot) => boot.act(desired),
-            Backend::Exec(exec) => exec.act(desired, token, permit, deadline).await,
-            Backend::Iscsi(client) => client.act(desired, token, permit, deadline).await,
-            Backend::Openstack(cloud) => cloud.act(desired, token, permit, deadline).await,
-        }
-    }
+    unsupported(format_args!("give the address of {volume}"))
 }
 
 /// The error for providers that are not clouds.
@@ -404,13 +215,8 @@ fn no_inventory() -> ProviderError {
     ProviderError::Configuration("it has no inventory of nodes; use an `openstack` provider".to_owned())
 }
 
-/// The error for a state that only clouds support.
-fn clouds_only(desired: &DesiredState) -> ProviderError {
-    ProviderError::Configuration(format!("only a cloud can {desired}"))
-}
-
-fn storage_only(desired: impl std::fmt::Display) -> ProviderError {
-    ProviderError::Configuration(format!("only a provider of kind `iscsi` or `openstack` can {desired}"))
+fn unsupported(what: impl std::fmt::Display) -> ProviderError {
+    ProviderError::Configuration(format!("this kind of provider cannot {what}; use another"))
 }
 
 fn stderr_excerpt(stderr: &str) -> String {

@@ -232,7 +232,7 @@ impl Store {
         )
         .map_err(damaged)?;
         let registry = Arc::new(
-            PeerRegistry::open(Arc::clone(&disk), Arc::clone(&state), settings.supports, detector)
+            PeerRegistry::open(Arc::clone(&disk), Arc::clone(&state), &settings, detector)
                 .map_err(damaged)?,
         );
         let log = RaftLog::new(me.0, Arc::clone(&disk));
@@ -465,6 +465,12 @@ impl Store {
         } else {
             self.inner.network.peers.registry.supports(id)
         }
+    }
+
+    /// The other members that have not announced this kind of provider since our start.
+    pub fn members_without_kind(&self, kind: &str) -> Vec<MemberId> {
+        let others = self.members().into_iter().map(|member| member.id).filter(|id| *id != self.inner.me);
+        others.filter(|id| !self.inner.network.peers.registry.knows_kind(*id, kind)).collect()
     }
 
     /// Who leads, as far as we can see.

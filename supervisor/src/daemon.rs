@@ -263,6 +263,7 @@ async fn open_store(
     let listen =
         config.member.member_socket().map_err(|(key, reason)| DaemonError::Address { key, reason })?;
     let (store, events) = Store::open(raft_store::Config {
+        provider_kinds: provisioning::kind_names().map(str::to_owned).collect(),
         dir: home.store(),
         me: config.me(),
         cluster: config.cluster.id.clone(),

@@ -22,7 +22,7 @@ use ha_agent::protocol::key::Key;
 use policies::detect::watch::{WatchChange, WatchLimits};
 use policies::{
     BackupId, BootId, Command, Engine, Input, Level, LogIndex, MemberId, Millis, Mono, NodeId, Output,
-    ProbeRequest, Proposal, ProviderId, Refusal, Report, View, Volume, VolumeLogin,
+    ProbeRequest, Proposal, ProviderId, Refusal, Report, StorageLogin, View, Volume,
 };
 use provisioning::inventory::CloudInventory;
 use raft_store::{FlightWriter, Store, StoreEvent};
@@ -110,7 +110,7 @@ pub enum RuntimeQuery {
     /// Read a cloud's inventory before the deadline.
     CloudInventory(ProviderId, Instant, oneshot::Sender<Result<CloudInventory, String>>),
     /// Ask the storage how a node's holder process logs in to a volume.
-    Login(Volume, String, Instant, oneshot::Sender<Result<VolumeLogin, String>>),
+    Login(Volume, String, Instant, oneshot::Sender<Result<StorageLogin, String>>),
     /// Whether the storage could restore a volume from a backup.
     Restorable(Volume, BackupId, Instant, oneshot::Sender<Result<(), String>>),
     /// Get a node's console output. No reply if this member does not capture it.

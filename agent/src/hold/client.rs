@@ -14,7 +14,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError, Weak, mpsc};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
-use vocabulary::{HOLDER_POLL, HolderRequest, HolderResponse, LoginResponse, NodeId, Volume, VolumeLogin};
+use vocabulary::{HOLDER_POLL, HolderRequest, HolderResponse, LoginResponse, NodeId, StorageLogin, Volume};
 
 /// Response timeout. Lower: a busy leader never responds in time. Higher: a dead connection is noticed later.
 const RESPONSE_MAX: Duration = Duration::from_millis(HOLDER_POLL.0 + 2_000);
@@ -106,7 +106,7 @@ impl Client {
     }
 
     /// Sends the request to all members, and returns the first response.
-    pub(super) fn login(&self, volume: &Volume) -> Result<VolumeLogin, String> {
+    pub(super) fn login(&self, volume: &Volume) -> Result<StorageLogin, String> {
         let (responded, responses) = mpsc::channel();
         for member in self.members().into_values() {
             let (responded, request) = (responded.clone(), HolderRequest::Login(volume.clone()));

@@ -140,7 +140,7 @@ impl HoldReconciler {
         let Some(order) = self.node.exchange.order() else { return self.keep() };
         match &order.content {
             HolderOrder::Hold(assignment) => self.hold(&order, assignment),
-            HolderOrder::Release { handover, prepare } => match self.release(handover.as_deref()) {
+            HolderOrder::Release { handover, prepare, .. } => match self.release(handover.as_deref()) {
                 Ok(()) => self.prepare(&order, prepare),
                 Err(pause) => pause,
             },
@@ -221,6 +221,7 @@ impl HoldReconciler {
             holding: None,
             released: order.content.token(),
             prepared: spare.prepared.clone(),
+            reservations: vec![],
         });
         if spare.inspection.is_none() && spare.inspected_at.is_none_or(|at| at.elapsed() >= INSPECT_EVERY) {
             let inspection = Inspection {

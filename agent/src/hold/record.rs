@@ -131,6 +131,7 @@ impl HoldRecord {
                 .chain(self.volumes.iter().flat_map(|it| &it.warnings))
                 .cloned()
                 .collect(),
+            is_address_taken: false,
         }
     }
 

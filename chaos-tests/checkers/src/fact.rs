@@ -8,7 +8,7 @@ use policies::{
     Action, ClusterState, Epoch, InstanceId, Intent, LogIndex, MemberId, NodeId, Proposal, SnapshotName,
     View, VolumeId,
 };
-use provisioning::DesiredState;
+use provisioning::{DesiredBoot, DesiredPort, DesiredState, DesiredVolume};
 use std::fmt;
 use std::sync::Arc;
 
@@ -79,29 +79,31 @@ impl DeviceCommand {
         };
         Some(match desired {
             // The simulated world has no cloud.
-            DesiredState::VifAttached { .. }
-            | DesiredState::Claimed { .. }
-            | DesiredState::Cleaned { .. } => return None,
-            DesiredState::Revoked { volume, holder } => {
+            DesiredState::Port(DesiredPort::VifAttached { .. })
+            | DesiredState::Node(_)
+            | DesiredState::Volume(DesiredVolume::Unblocked { .. }) => return None,
+            DesiredState::Volume(DesiredVolume::Revoked { volume, holder }) => {
                 DeviceCommand::Revoke { node: node(holder), volume: volume.clone() }
             }
-            DesiredState::Attached { volume, holder, index: _ } => {
+            DesiredState::Volume(DesiredVolume::Attached { volume, holder, index: _ }) => {
                 DeviceCommand::Attach { node: node(holder), volume: volume.clone() }
             }
-            DesiredState::Snapshot { volume, name, .. } => {
+            DesiredState::Volume(DesiredVolume::Snapshot { volume, name, .. }) => {
                 DeviceCommand::Snapshot { volume: volume.clone(), name: *name }
             }
-            DesiredState::Created { volume, holder, .. } => {
+            DesiredState::Volume(DesiredVolume::Created { volume, holder, .. }) => {
                 DeviceCommand::Make { volume: volume.clone(), holder: node(holder) }
             }
-            DesiredState::Restored { volume, name } => {
+            DesiredState::Volume(DesiredVolume::Restored { volume, name }) => {
                 DeviceCommand::Restore { volume: volume.clone(), name: *name }
             }
-            DesiredState::PortClosed { port, holder: _ } => DeviceCommand::Close { node: node(port) },
-            DesiredState::PortOpen { port, vlan, .. } => {
+            DesiredState::Port(DesiredPort::Closed { port, holder: _ }) => {
+                DeviceCommand::Close { node: node(port) }
+            }
+            DesiredState::Port(DesiredPort::Open { port, vlan, .. }) => {
                 DeviceCommand::Open { node: node(port), vlan: *vlan }
             }
-            DesiredState::Boots { node, instance, epoch, .. } => {
+            DesiredState::Boot(DesiredBoot { node, instance, epoch, .. }) => {
                 DeviceCommand::Boot { node: node.clone(), instance: instance.clone(), epoch: *epoch }
             }
         })
@@ -111,11 +113,12 @@ impl DeviceCommand {
     pub fn by(action: &Action) -> Option<DeviceCommand> {
         Some(match action.clone() {
             // A holder asks for its orders, so nothing is sent.
-            Action::StopService { .. } | Action::StartService { .. } => return None,
+            Action::StopService { .. } | Action::StartService { .. } | Action::Preempt { .. } => return None,
             // The simulated world has no cloud.
             Action::Diagnose { .. }
             | Action::AttachVif { .. }
             | Action::Claim { .. }
+            | Action::Unblock { .. }
             | Action::Clean { .. } => return None,
             Action::Interrupt { node } => DeviceCommand::Interrupt { node },
             Action::ShutDown { node } => DeviceCommand::ShutDown { node },

@@ -171,6 +171,9 @@ impl<'a> OrderGenerator<'a> {
                 what: Object::Provider(self.dice.pick(state.providers.keys())?.clone()),
                 reason,
             },
+            Kind::CheckProvider => {
+                Command::CheckProvider { provider: self.dice.pick(state.providers.keys())?.clone(), reason }
+            }
             Kind::Forced => {
                 let kind =
                     *self.dice.one_of(&[Kind::Cordon, Kind::Drain, Kind::BeginMaintenance, Kind::DeleteNode]);

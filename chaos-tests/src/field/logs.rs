@@ -27,6 +27,7 @@ pub(super) async fn read(member: MemberId, dir: &Path) -> Result<CommittedLog, H
         Environment { block_store: Arc::new(medium), dialer: Arc::new(NoPeers), listener: Box::new(NoPeers) };
     let (timing, snapshots) = (Timing::default(), SnapshotConfig::default());
     let settings = StoreSettings {
+        provider_kinds: provisioning::kind_names().map(str::to_owned).collect(),
         me: member,
         cluster: CLUSTER_NAME.to_owned(),
         timing,
@@ -85,6 +86,7 @@ mod tests {
         };
         let (timing, snapshots) = (Timing::default(), SnapshotConfig::default());
         let settings = StoreSettings {
+            provider_kinds: provisioning::kind_names().map(str::to_owned).collect(),
             me,
             cluster: CLUSTER_NAME.to_owned(),
             timing,

@@ -310,6 +310,7 @@ impl MachineDescription {
             probe: Probe { tcp: Some(self.probe.to_string()), ..Probe::default() },
             agent_key: Some(self.agent_key.clone()),
             capabilities: Default::default(),
+            storage_addresses: [].into(),
         }
     }
 }

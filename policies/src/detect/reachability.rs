@@ -191,7 +191,7 @@ fn has_agent(state: &ClusterState, target: &ReachTarget) -> bool {
             state.nodes.get(node).and_then(|it| it.node.fencing.first()).is_some_and(|it| it.is_agent())
         }
         ReachTarget::Provider(name) => {
-            state.providers.get(name).is_some_and(|it| matches!(it.kind, vocabulary::ProviderKind::Agent(_)))
+            state.providers.get(name).is_some_and(|it| it.kind.agent_switch().is_some())
         }
         ReachTarget::Heartbeats | ReachTarget::Holders => false,
     }

@@ -122,6 +122,9 @@ impl Engine {
                 self.leader_state.checks = Checks::default();
                 self.recheck(now);
             }
+            Command::CheckProvider { provider, .. } => {
+                self.leader_state.checks.recheck_provider(provider, now);
+            }
             Command::Arm { .. } => self.leader_state.orders_since = now,
             // A drill begins with a fresh power reading.
             Command::Drill { node, .. } => self.polls.set(node, Some(now)),

@@ -29,6 +29,12 @@ pub struct View {
     /// Results of the advance checks of ports, volumes and boot images; known to the leader only.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub checks: Vec<CheckResult>,
+    /// The number of checks that are due or in flight at each provider.
+    #[serde(skip)]
+    pub checks_pending: BTreeMap<ProviderId, usize>,
+    /// The last log entry that the engine has seen.
+    #[serde(skip)]
+    pub applied: LogIndex,
     /// Nodes that run a member which the quorum needs, each with the reason; known to the leader only.
     #[serde(skip)]
     pub needed: BTreeMap<NodeId, Waiting>,
@@ -128,6 +134,8 @@ impl Engine {
             leads: self.leads(),
             not_acting: self.not_acting(),
             checks: self.checks(now.mono),
+            checks_pending: self.leader_state.checks.pending(now.mono),
+            applied: self.state.applied,
             needed: self.needed_nodes(now.mono),
             would_abstain: self.would_abstain(now.mono),
             differences: self.differences(),

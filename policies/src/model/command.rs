@@ -10,6 +10,7 @@ use crate::model::access::AccessChange;
 use crate::model::plan::{Decision, Evidence, Phase, Verdict};
 use crate::model::waiting::Waiting;
 use crate::model::webhook::WebhookChange;
+use crate::policy::addresses::Addresses;
 use crate::policy::applies::Applies;
 use crate::policy::{
     Acting, Backups, BadPolicy, Brakes, Detection, Fencing, LocalDisks, Policy, Services, Spares, Takeover,
@@ -79,6 +80,8 @@ struct PolicyTable {
     disks: LocalDisks,
     #[serde(default, skip_serializing_if = "Services::is_default")]
     services: Services,
+    #[serde(default, skip_serializing_if = "Addresses::is_default")]
+    addresses: Addresses,
 }
 
 impl From<PolicyTable> for PolicyDocument {
@@ -95,6 +98,7 @@ impl From<PolicyTable> for PolicyDocument {
             backups,
             disks,
             services,
+            addresses,
         } = table;
         let policy = Policy {
             applies,
@@ -107,6 +111,7 @@ impl From<PolicyTable> for PolicyDocument {
             backups,
             disks,
             services,
+            addresses,
         };
         PolicyDocument { name, policy }
     }
@@ -125,6 +130,7 @@ impl From<PolicyDocument> for PolicyTable {
             backups,
             disks,
             services,
+            addresses,
         } = policy;
         PolicyTable {
             name,
@@ -138,6 +144,7 @@ impl From<PolicyDocument> for PolicyTable {
             backups,
             disks,
             services,
+            addresses,
         }
     }
 }
@@ -331,6 +338,11 @@ pub enum Command {
     VerifyDisk {
         instance: InstanceId,
         repair: bool,
+        reason: String,
+    },
+    /// Repeats the checks of the provider's objects, and drills its reserved volumes.
+    CheckProvider {
+        provider: ProviderId,
         reason: String,
     },
     /// A report from a node's disk guard, the process that mirrors its local disk (`disk_copy.rs`).

@@ -129,11 +129,33 @@ impl PlanContext<'_> {
         output.wait(Subject::Node(record.node.name.clone()), Waiting::Retrying { step, last });
     }
 
+    /// Takes a released node off a blocklist, once no late copy of its fence can put it back (R5).
+    fn unblock(&self, record: &NodeRecord, action: &Action, output: &mut PlanOutput) {
+        if record.has_open_operation() {
+            return;
+        }
+        let failed =
+            || record.operation_intents().rev().take_while(|it| it.action == *action && !it.is_done());
+        let older = self.undrained(|_, intent| {
+            intent.action.node() == action.node() && intent.action.is_undone_by(action)
+        });
+        match (older, failed().next()) {
+            (Some(older), _) => output.wait(Subject::Node(record.node.name.clone()), older),
+            (None, Some(last)) => {
+                self.retry(record, last, failed().count(), &node_operation::UNBLOCK, output);
+            }
+            (None, None) => self.begin_operation(&node_operation::UNBLOCK, record, output),
+        }
+    }
+
     /// Advances a node that was released from quarantine: waits for older commands, has the node's cloud clean it, and waits until the
     /// cleaning can no longer take effect. An inconclusive attempt is repeated.
     pub(super) fn clean(&self, record: &NodeRecord, output: &mut PlanOutput) {
         let node = record.node.name.clone();
         let subject = Subject::Node(node.clone());
+        if let Some(action) = record.unblock_action() {
+            return self.unblock(record, &action, output);
+        }
         let last = record.cleans().next_back();
         match (record.clean_action(), last) {
             // The cleaning is still running, and is driven like any other node operation.

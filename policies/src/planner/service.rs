@@ -3,11 +3,11 @@
 //! These steps send no effect: the holder learns of a step once it is committed, and its report ends the step (`holders.rs`).
 
 use super::{PlanContext, PlanOutput};
-use crate::model::{Plan, Step, Subject, Verdict, Waiting};
+use crate::model::{FenceProof, Plan, Step, Subject, Verdict, Waiting};
 use crate::policy::Policy;
-use crate::state::apply::steps::failover::{POWER_ON, SHUT_DOWN, START_SERVICE};
+use crate::state::apply::steps::failover::{POWER_ON, PREEMPT, SHUT_DOWN, START_SERVICE};
 use crate::state::{InstanceRecord, NodeRecord};
-use vocabulary::{Action, Milestone, Millis, Outcome, ServiceState, UnknownReason};
+use vocabulary::{Action, Milestone, Millis, Outcome, ReservationResult, ServiceState, UnknownReason};
 
 impl PlanContext<'_> {
     /// The first step of a planned move, until it has ended.
@@ -56,6 +56,33 @@ impl PlanContext<'_> {
         );
     }
 
+    /// Has the spare's holder process take the old node's reservations, and reports what keeps it from that.
+    pub(super) fn preempt(&self, plan: &Plan, policy: &Policy, output: &mut PlanOutput) {
+        let Some(spare) = plan.decision.spare.as_ref().and_then(|name| self.state.nodes.get(name)) else {
+            return;
+        };
+        for action in PREEMPT.ready(self.state, plan).into_iter().filter(|action| !plan.ended(action)) {
+            let Some(intent) = plan.intents.iter().find(|intent| intent.action == action) else {
+                self.run_step(plan, policy, &action, output);
+                continue;
+            };
+            let mut reports = spare.holder.iter().flat_map(|holder| &holder.status.reservations);
+            let (step, name) = (action.to_string(), &spare.node.name);
+            let reason = match reports.find(|report| report.token == intent.token).map(|it| &it.result) {
+                _ if spare.has_silent_holder() || matches!(spare.verdict, Verdict::Failed(_)) => {
+                    Waiting::Retrying { step, last: format!("the holder of {name} is silent") }
+                }
+                Some(ReservationResult::Retrying(error)) => {
+                    Waiting::Retrying { step, last: format!("{name}: {error}") }
+                }
+                Some(ReservationResult::Proven(_) | ReservationResult::Unproven(_)) | None => {
+                    Waiting::InFlight { steps: vec![step] }
+                }
+            };
+            output.wait(Subject::Plan(plan.id), reason);
+        }
+    }
+
     /// Powers on a cold spare, instructs its holder process, and waits for the service's units. The deadline ends once the addresses are
     /// added. After that, the recovery time depends on the service's log, and would be the same on any other spare.
     pub(super) fn start_service(
@@ -93,9 +120,12 @@ impl PlanContext<'_> {
         }
         let is_late =
             self.holder_wait(self.cold_start_elapsed(plan, policy)) >= policy.takeover.start_deadline;
+        // If the old node still answers on an address, every other spare would find the same.
+        let is_blameless = plan.proof.as_ref().is_some_and(FenceProof::has_unproven_addresses)
+            && holding.is_some_and(|it| it.is_address_taken);
         let has_failed = plan.has_live_spare() && matches!(spare.verdict, Verdict::Failed(_));
         if has_failed && !self.rejudged.contains(node)
-            || is_late && (!has_addresses || spare.has_silent_holder())
+            || is_late && (!has_addresses && !is_blameless || spare.has_silent_holder())
         {
             self.give_up(plan, output);
         }

@@ -332,6 +332,12 @@ pub const KEYS: &[PolicyKey] = &[
         ValueKind::Bool,
         "after a power cut, power on the nodes that ran before, and wait `takeover.start_deadline` for each; unset: `false`",
     ),
+    key(
+        "addresses.unproven",
+        ValueKind::Choice,
+        "`wait` (default): an address behind no switch port needs a confirmed power-off; `accept`: `fencing.isolation_alone` applies once \
+         all volumes are proven cut off, which risks traffic but not data",
+    ),
 ];
 
 pub(crate) fn find(name: &str) -> Option<&'static PolicyKey> {

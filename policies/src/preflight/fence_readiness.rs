@@ -5,8 +5,8 @@
 mod speed;
 
 use crate::model::{Subject, Waiting};
-use crate::policy::After;
-use crate::preflight::readiness::{REASONS_MAX, TroubleLookup, isolated, spread};
+use crate::preflight::power_need::power_needs;
+use crate::preflight::readiness::{REASONS_MAX, TroubleLookup, spread};
 use crate::state::ClusterState;
 use crate::util::pace::pause_after;
 use serde::{Deserialize, Serialize};
@@ -80,15 +80,9 @@ pub(crate) fn unfenceable(
     trouble: TroubleLookup,
 ) -> Option<Waiting> {
     let fault = blocker(levels)?;
-    let instance = &state.instance_on(node)?.instance;
-    let isolation = isolated(instance, &state.nodes.get(node)?.node);
-    let unprovable: Vec<bool> = isolation
-        .map(|check| trouble(&check).is_some_and(|it| matches!(it.finding, Finding::Unprovable(_))))
-        .collect();
-    let needs_power = unprovable.is_empty()
-        || unprovable.contains(&true)
-        || !crate::model::unrevocable(&state.providers, instance).is_empty()
-        || state.policy_of_node(node)?.1.policy.fencing.isolation_alone == After::Never;
+    let record = state.instance_on(node)?;
+    let needs_power =
+        !power_needs(state, record, trouble, || state.warm_spare_for(record).is_some()).is_empty();
     needs_power.then(|| Waiting::Unfenceable { node: node.clone(), fault })
 }
 

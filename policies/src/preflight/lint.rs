@@ -1,6 +1,6 @@
 //! Finds policy requirements that providers cannot meet: snapshots, backups, and proof of isolation without a power-off.
 //!
-//! A missing snapshot causes no failure, so it would go unnoticed until it is needed. Findings come from the provider's kind or from the
+//! A missing snapshot causes no failure, so it would go unnoticed until it is needed. Findings come from the provider's capabilities or from the
 //! leader's checks. An object that was not checked yields no finding.
 
 use crate::policy::After;
@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
 use utoipa::ToSchema;
-use vocabulary::{Check, Finding, InstanceId, PolicyId, Provider, ProviderKind};
+use vocabulary::{Check, Finding, InstanceId, PolicyId, Provider, ProviderCapability};
 
 /// A volume or port whose provider cannot do what a policy requires.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -53,16 +53,18 @@ impl LintFinding {
     }
 }
 
-/// Why a provider of this kind can take no snapshots.
+/// Why the provider can take no snapshots.
 fn no_storage(provider: &Provider) -> Option<&'static str> {
-    match &provider.kind {
-        ProviderKind::Ovsdb { .. } | ProviderKind::Agent(_) => Some("a switch has no volumes"),
-        ProviderKind::Boot { .. } => Some("the boot service has no volumes"),
-        ProviderKind::Shared { .. } => Some("a shared provider takes no snapshots; use the storage's own"),
-        ProviderKind::Rack { .. }
-        | ProviderKind::Exec { .. }
-        | ProviderKind::Iscsi { .. }
-        | ProviderKind::Openstack { .. } => None,
+    let has = |capability| provider.kind.has(capability);
+    match (
+        has(ProviderCapability::Snapshots),
+        has(ProviderCapability::Volumes),
+        has(ProviderCapability::Ports),
+    ) {
+        (true, _, _) => None,
+        (false, true, _) => Some("this provider takes no snapshots; use the storage's own"),
+        (false, false, true) => Some("a switch has no volumes"),
+        (false, false, false) => Some("the boot service has no volumes"),
     }
 }
 
@@ -81,7 +83,7 @@ mod tests {
     use super::*;
     use crate::model::{Command, Documents, Proposal};
     use crate::query::coverage::tests::{PROVIDER, instance, node};
-    use vocabulary::{LogIndex, Millis, Wall};
+    use vocabulary::{LogIndex, Millis, ProviderKind, Wall};
 
     fn cluster() -> ClusterState {
         let volumes = "volumes = [{ provider = \"sw\", volume = \"v1\" }]";

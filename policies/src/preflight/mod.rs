@@ -2,5 +2,6 @@
 
 pub(crate) mod fence_readiness;
 pub(crate) mod lint;
+pub(crate) mod power_need;
 pub mod readiness;
 pub(crate) mod risk;

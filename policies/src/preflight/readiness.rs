@@ -298,6 +298,26 @@ impl Checks {
         }
     }
 
+    /// Makes all checks at the provider due at once.
+    pub(crate) fn recheck_provider(&mut self, provider: &ProviderId, now: Mono) {
+        if let Some(queue) = self.queues.get_mut(provider) {
+            queue.due =
+                std::mem::take(&mut queue.due).into_iter().map(|(at, check)| (at.min(now), check)).collect();
+        }
+    }
+
+    /// The number of checks that are due or in flight, for each provider that has any.
+    pub(crate) fn pending(&self, now: Mono) -> BTreeMap<ProviderId, usize> {
+        let count = |queue: &CheckQueue| {
+            queue.in_flight.len() + queue.due.iter().take_while(|(at, _)| *at <= now).count()
+        };
+        self.queues
+            .iter()
+            .map(|(name, queue)| (name.clone(), count(queue)))
+            .filter(|(_, count)| *count > 0)
+            .collect()
+    }
+
     /// Returns the checks to send now.
     pub(crate) fn due(&mut self, now: Mono) -> Vec<Check> {
         let mut due = vec![];

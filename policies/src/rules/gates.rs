@@ -3,9 +3,10 @@
 //! The planner checks the gates in sequence, and commits only the reason of the first closed gate. So in the record of a refusal, earlier
 //! gates are open. A later gate has a status only if the replicated state alone determines it.
 
-use crate::model::{Cause, Gate, OWNERS_ORDER, Waiting, unrevocable};
+use crate::model::{Cause, Gate, OWNERS_ORDER, Waiting};
 use crate::policy::{After, Brakes, Mode};
 use crate::preflight::fence_readiness::unfenceable;
+use crate::preflight::power_need::{PowerNeed, power_needs};
 use crate::preflight::readiness::{TroubleLookup, lacks};
 use crate::rules::limits::{FailureCounts, Limits};
 use crate::state::{ClusterState, InstanceRecord, NodeRecord, NodeState};
@@ -131,9 +132,12 @@ pub(crate) fn failing_step(
             || !from.node.ports.is_empty()
             || state.protects_disk(record)
             || instance.is_held();
-        let needs_power =
-            fencing.isolation_alone == After::Never || !unrevocable(&state.providers, instance).is_empty();
-        if from.node.fencing.is_empty() && needs_power {
+        // The other needs have more precise reasons below.
+        let needs_power = || {
+            let needs = power_needs(state, record, &|_| None, || state.warm_spare_for(record).is_some());
+            needs.iter().any(|need| *need != PowerNeed::NothingToIsolate)
+        };
+        if from.node.fencing.is_empty() && needs_power() {
             let last = Some("it has no fence device".to_owned());
             Some(Waiting::PowerProofMissing { node, last, isolation_alone: After::Never })
         } else if !isolable && !fencing.power_alone {

@@ -387,6 +387,8 @@ pub(crate) fn effect_max(action: &Action, policy: &Policy) -> Millis {
         // These cannot take effect late: a node's holder process ignores a superseded order, and a node whose holder has not received the
         // newer order is fenced.
         Action::StopService { .. } | Action::StartService { .. } => Millis(0),
+        // A late preemption finds a newer key, and does nothing.
+        Action::Preempt { .. } => Millis(0),
         Action::ShutDown { .. }
         | Action::PowerOff { .. }
         | Action::PowerOn { .. }
@@ -400,6 +402,7 @@ pub(crate) fn effect_max(action: &Action, policy: &Policy) -> Millis {
         | Action::Clean { .. }
         | Action::MakeVolume { .. }
         | Action::Restore { .. }
+        | Action::Unblock { .. }
         | Action::SetBoot { .. } => policy.fencing.provider_effect_max,
     }
 }

@@ -222,11 +222,11 @@ pub(crate) fn port_mismatch(
 ) -> Option<String> {
     networks.iter().zip(ports).find_map(|(network, port)| {
         let kind = &providers.get(&port.provider)?.kind;
-        if let (ProviderKind::Agent(switch), Network::Vlans(vlans)) = (kind, network) {
+        if let (Some(switch), Network::Vlans(vlans)) = (kind.agent_switch(), network) {
             let reason = switch.cannot_carry(vlans.vlan, &vlans.tagged)?;
             return Some(format!("port {} at {} {reason}", port.port, port.provider));
         }
-        let is_clouds = matches!(kind, ProviderKind::Openstack { .. });
+        let is_clouds = kind.has(ProviderCapability::Vifs);
         let reason = match (network, is_clouds) {
             (Network::Vlans(_), false) | (Network::Vif(_), true) => return None,
             (Network::Vlans(_), true) => "is a cloud port, which needs a `vif` network, not a VLAN",
@@ -247,7 +247,7 @@ fn keeps_mac(instance: &Instance, spares: &Spares, spare: &SpareCandidate) -> Op
 /// True if a cloud deploys the instance. A deployment works whether the spare is on or off.
 fn deploys(instance: &Instance, spare: &SpareCandidate) -> bool {
     let provider = instance.boot_on(&spare.record.node).and_then(|boot| spare.providers.get(&boot.provider));
-    provider.is_some_and(|provider| matches!(provider.kind, ProviderKind::Openstack { .. }))
+    provider.is_some_and(|provider| provider.kind.has(ProviderCapability::Deploys))
 }
 
 /// Rejects a spare with a missing or faulty switch port. A missing port counts even if no network needs it, because it could not be closed
@@ -277,8 +277,11 @@ fn initiator(instance: &Instance, _: &Spares, spare: &SpareCandidate) -> Option<
         None => node.initiator.is_none(),
     });
     Some(match unaware.next()? {
-        Some(Provider { name, kind: ProviderKind::Openstack { .. } }) => {
+        Some(Provider { name, kind }) if kind.has(ProviderCapability::Nodes) => {
             format!("it has no `ironic` fence device, so {name} cannot identify it")
+        }
+        Some(Provider { name, kind }) if kind.has(ProviderCapability::Blocklist) => {
+            format!("it has no storage_addresses, so {name} could not fence it")
         }
         Some(_) | None => "it has no initiator, so the storage cannot identify it".to_owned(),
     })

@@ -12,6 +12,7 @@ pub(crate) mod leftovers;
 pub(crate) mod level;
 pub(crate) mod orders;
 pub(crate) mod policy_versions;
+mod reservations;
 pub(crate) mod steps;
 pub(crate) mod users;
 pub(crate) mod webhook;
@@ -239,6 +240,9 @@ impl ClusterState {
             Command::VerifyDisk { instance, repair, reason } => {
                 self.verify_disk(events, instance, *repair, &Order::new(by, reason, events.at))?;
             }
+            Command::CheckProvider { provider, reason } => {
+                self.check_provider(events, provider, &Order::new(by, reason, events.at))?;
+            }
             Command::Webhook(change) => self.change_webhook(events, by, change)?,
             Command::Disk { node, report } => self.apply_disk_report(events, node, report)?,
             Command::Access(change) => self.change_access(events, by, change)?,
@@ -379,6 +383,9 @@ impl ClusterState {
                     && !record.cleans().next_back().is_some_and(Intent::is_done)
                 {
                     return Err(wrong_state(record, "cleaned by its cloud"));
+                }
+                if record.unblock_action().is_some() {
+                    return Err(wrong_state(record, "unblocked at its storage"));
                 }
                 record.state = NodeState::Spare;
                 record.verdict = Verdict::Unknown;

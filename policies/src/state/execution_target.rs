@@ -50,7 +50,7 @@ impl ClusterState {
             Some(_) | None => Ok(ExecutionTarget::Power(self.fence_level(&record.node, level))),
         };
         match action {
-            Action::StopService { .. } | Action::StartService { .. } => {
+            Action::StopService { .. } | Action::StartService { .. } | Action::Preempt { .. } => {
                 Err(Refusal::NotConfigured(format!("only a holder can {action}")))
             }
             Action::Diagnose { .. } => Ok(ExecutionTarget::Power(self.fence_level(&record.node, 0))),
@@ -66,12 +66,10 @@ impl ClusterState {
             | Action::AttachVif { provider, .. }
             | Action::Claim { provider, .. }
             | Action::Clean { provider, .. }
+            | Action::Unblock { provider, .. }
             | Action::SetBoot { provider, .. } => {
                 let provider = self.provider(provider)?;
-                Ok(ExecutionTarget::Provider {
-                    known_as: record.node.name_at(&provider).map(str::to_owned),
-                    provider,
-                })
+                Ok(ExecutionTarget::Provider { known_as: record.node.name_at(&provider), provider })
             }
         }
     }
@@ -80,7 +78,7 @@ impl ClusterState {
     pub(crate) fn initiators(&self, record: &InstanceRecord, provider: &Provider) -> Initiators {
         let active = self.nodes.get(&record.node).filter(|it| matches!(it.state, NodeState::Active { .. }));
         let Some(active) = active else { return Initiators::default() };
-        let named = |it: &NodeRecord| Some((it.node.name.clone(), it.node.name_at(provider)?.to_owned()));
+        let named = |it: &NodeRecord| Some((it.node.name.clone(), it.node.name_at(provider)?));
         let pool = self.policies.get(&record.policy).map(|it| &it.policy.spares.labels);
         let in_pool = |it: &&NodeRecord| pool.into_iter().flatten().all(|label| has(it, label));
         let spares = self.nodes.spares().filter(|it| could_take(it, &record.instance)).filter(in_pool);

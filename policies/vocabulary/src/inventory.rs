@@ -15,10 +15,11 @@ use crate::base::capability::{Bytes, Capabilities};
 use crate::base::http_url::HttpUrl;
 use crate::base::mac::Mac;
 use crate::base::primitives::*;
+use core::net::IpAddr;
 use device::FenceDevice;
 use identity::Identity;
 use network::Network;
-use provider::{Provider, ProviderKind};
+use provider::{Provider, ProviderCapability};
 use requirement::Requirements;
 use serde::{Deserialize, Serialize};
 use service::{Address, LinkName, Mount, ServiceCheck, UnitName};
@@ -55,6 +56,10 @@ pub struct Node {
     /// The name by which storage knows this node (IQN, host id).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub initiator: Option<String>,
+    /// The addresses from which the node reaches a storage that knows its clients by address (Ceph). A fence blocks all of them.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    #[schema(value_type = BTreeSet<String>)]
+    pub storage_addresses: BTreeSet<IpAddr>,
     /// How members probe the node.
     #[serde(default, skip_serializing_if = "Probe::is_empty")]
     pub probe: Probe,
@@ -87,17 +92,14 @@ impl Node {
         self.fencing.iter().find_map(|device| device.node_at(cloud))
     }
 
-    /// The node's name at a provider: its UUID in a cloud, otherwise its initiator name.
-    pub fn name_at(&self, provider: &Provider) -> Option<&str> {
-        match provider.kind {
-            ProviderKind::Openstack { .. } => self.at_cloud(&provider.name),
-            ProviderKind::Rack { .. }
-            | ProviderKind::Shared { .. }
-            | ProviderKind::Ovsdb { .. }
-            | ProviderKind::Boot { .. }
-            | ProviderKind::Exec { .. }
-            | ProviderKind::Agent(_)
-            | ProviderKind::Iscsi { .. } => self.initiator.as_deref(),
+    /// The node's name at a provider: its UUID in a cloud, its storage addresses separated by commas, or its initiator name.
+    pub fn name_at(&self, provider: &Provider) -> Option<String> {
+        if provider.kind.has(ProviderCapability::Nodes) {
+            self.at_cloud(&provider.name).map(str::to_owned)
+        } else if provider.kind.has(ProviderCapability::Blocklist) {
+            self.storage_addresses.iter().map(IpAddr::to_string).reduce(|all, next| format!("{all},{next}"))
+        } else {
+            self.initiator.clone()
         }
     }
 

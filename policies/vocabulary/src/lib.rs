@@ -37,3 +37,4 @@ pub use message::disk::*;
 pub use message::fence_check::*;
 pub use message::holder::*;
 pub use message::initiators::Initiators;
+pub use message::reservation::*;

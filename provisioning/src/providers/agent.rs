@@ -4,25 +4,39 @@
 //! What it never does: change a VLAN, or accept "off" as proof for a port that it has not seen enabled. `fence_ifmib` and `fence_cisco_mds`
 //! report "off" for any port that they cannot read.
 
-use crate::{DesiredState, Provider, ProviderError, ProviderReading};
-use fence_agents::{Agent, Error};
+use crate::backend::Ports;
+use crate::kind::{self, Kind, ProviderConfig};
+use crate::{Backend, DesiredPort, ProviderError, ProviderReading, unsupported};
+use async_trait::async_trait;
+use fence_agents::{Agent, Error, InstalledAgents};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
-use vocabulary::{AgentSwitch, Check, Finding, LogIndex, Permit, Power};
+use vocabulary::{AgentSwitch, Check, Finding, LogIndex, Permit, Power, SwitchPort, SwitchTarget};
 
 /// How long after a port was read as "on" a later "off" is trusted. This outlasts a fence's retries, but not the replacement of a switch.
 const SEEN_ON_MAX: Duration = Duration::from_secs(600);
 const NOT_SEEN_ON: &str =
     "the port was not seen enabled recently, and a wrong port may also read as disabled; check its name";
 
-#[derive(Clone, Debug)]
-pub struct AgentPorts {
+pub(super) const KIND: Kind = Kind { name: "agent", capabilities: &[], addresses: |_| vec![], build };
+
+fn build(config: &ProviderConfig) -> Result<Backend, ProviderError> {
+    let switch = config.kind.agent_switch().ok_or_else(|| kind::unknown(config.kind))?;
+    let agent = InstalledAgents::default().agent(&switch.device, SwitchTarget::Port, config.unseal);
+    let agent = agent
+        .map_err(|reason| ProviderError::Refused { doing: "set up its fence agent".to_owned(), reason })?;
+    let ports = AgentPorts { agent, switch: switch.clone(), seen_on: Mutex::default() };
+    Ok(Backend { ports: Some(Arc::new(ports)), pause: |_| fence_agents::PAUSE, ..Backend::default() })
+}
+
+#[derive(Debug)]
+struct AgentPorts {
     agent: Agent,
     switch: AgentSwitch,
-    seen_on: Arc<Mutex<BTreeMap<String, Instant>>>,
+    seen_on: Mutex<BTreeMap<String, Instant>>,
 }
 
 #[derive(Clone, Copy)]
@@ -34,10 +48,6 @@ enum PortReading {
 }
 
 impl AgentPorts {
-    pub fn new(agent: Agent, switch: AgentSwitch) -> Self {
-        AgentPorts { agent, switch, seen_on: Arc::default() }
-    }
-
     async fn read(&self, port: &str, deadline: Instant) -> Result<PortReading, Error> {
         let status = self.agent.with_plug(port)?.status(deadline).await?;
         let mut seen_on = self.seen_on.lock();
@@ -72,14 +82,12 @@ impl AgentPorts {
         })
     }
 
-    fn wanted<'a>(&self, desired: &'a DesiredState) -> Result<(&'a str, Power), ProviderError> {
-        if let DesiredState::PortClosed { port, .. } = desired {
+    fn wanted<'a>(&self, desired: &'a DesiredPort) -> Result<(&'a str, Power), ProviderError> {
+        if let DesiredPort::Closed { port, .. } = desired {
             return Ok((port, Power::Off));
         }
-        let DesiredState::PortOpen { port, vlan, tagged, .. } = desired else {
-            return Err(ProviderError::Configuration(format!(
-                "a fence agent cannot {desired}; use another provider"
-            )));
+        let DesiredPort::Open { port, vlan, tagged, .. } = desired else {
+            return Err(unsupported(desired));
         };
         match self.switch.cannot_carry(*vlan, tagged) {
             None => Ok((port, Power::On)),
@@ -96,12 +104,9 @@ fn failed(doing: &impl ToString, error: Error) -> ProviderError {
     }
 }
 
-impl Provider for AgentPorts {
-    async fn look(
-        &self,
-        desired: &DesiredState,
-        deadline: Instant,
-    ) -> Result<ProviderReading, ProviderError> {
+#[async_trait]
+impl Ports for AgentPorts {
+    async fn look(&self, desired: &DesiredPort, deadline: Instant) -> Result<ProviderReading, ProviderError> {
         let (port, wanted) = self.wanted(desired)?;
         let disabled = format!("port {port} is disabled");
         Ok(match self.read(port, deadline).await.map_err(|error| failed(desired, error))? {
@@ -117,20 +122,13 @@ impl Provider for AgentPorts {
         })
     }
 
-    async fn check(&self, check: &Check, deadline: Instant) -> Result<Finding, ProviderError> {
-        let Check::Port(port) = check else {
-            return Ok(Finding::Absent("a switch has only ports; use another provider".to_owned()));
-        };
-        self.check_port(&port.port, deadline).await.map_err(|error| failed(check, error))
-    }
-
-    fn pause(&self, _waited: Duration) -> Duration {
-        fence_agents::PAUSE
+    async fn check(&self, port: &SwitchPort, deadline: Instant) -> Result<Finding, ProviderError> {
+        self.check_port(&port.port, deadline).await.map_err(|error| failed(&Check::Port(port.clone()), error))
     }
 
     async fn act(
         &self,
-        desired: &DesiredState,
+        desired: &DesiredPort,
         _token: LogIndex,
         permit: &dyn Permit,
         deadline: Instant,

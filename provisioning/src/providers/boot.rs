@@ -4,8 +4,11 @@
 //! Why it exists: before a spare is powered on, some member must be known to serve it the right image.
 //! What it never does: send a change. What a node boots follows from the committed state alone.
 
+use crate::backend::BootSources;
 use crate::http::{client, parse, send, summarize_response};
-use crate::{DesiredState, ProviderError, ProviderReading};
+use crate::kind::{self, Kind, ProviderConfig};
+use crate::{Backend, DesiredBoot, ProviderError, ProviderReading};
+use async_trait::async_trait;
 use reqwest::{Method, StatusCode};
 use serde::Deserialize;
 use std::collections::BTreeSet;
@@ -13,16 +16,32 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 use transport::http::{self, Client};
-use vocabulary::{BootAssignment, BootRole, Check, Finding, HttpUrl, Refusal};
+use vocabulary::{
+    Boot, BootAssignment, BootRole, Check, Finding, HttpUrl, LogIndex, Permit, ProviderKind, Refusal,
+};
 
 /// Timeout for one member, after which the next is tried. The leader first confirms its quorum, which takes milliseconds.
 const REQUEST_MAX: Duration = Duration::from_secs(2);
 
+pub(super) const KIND: Kind = Kind { name: "boot", capabilities: &[], addresses, build };
+
+fn addresses(kind: &ProviderKind) -> Vec<String> {
+    let ProviderKind::Boot { urls, .. } = kind else { return vec![] };
+    urls.iter().map(|url| url.authority().to_owned()).collect()
+}
+
+fn build(config: &ProviderConfig) -> Result<Backend, ProviderError> {
+    let ProviderKind::Boot { urls, images } = config.kind else { return Err(kind::unknown(config.kind)) };
+    let http = client(rustls::RootCertStore::empty()).map_err(ProviderError::Configuration)?;
+    let boot = BootProvider { members: urls.clone(), images: images.keys().cloned().collect(), http };
+    Ok(Backend { boot: Some(Arc::new(boot)), ..Backend::default() })
+}
+
 /// Client of the boot services of all members.
-#[derive(Clone, Debug)]
-pub struct BootProvider {
-    members: Arc<[HttpUrl]>,
-    images: Arc<BTreeSet<String>>,
+#[derive(Debug)]
+struct BootProvider {
+    members: Vec<HttpUrl>,
+    images: BTreeSet<String>,
     http: Client,
 }
 
@@ -30,67 +49,40 @@ pub struct BootProvider {
 #[derive(Deserialize)]
 struct BootHealthResponse {}
 
-impl BootProvider {
-    /// Creates a client for the boot services of these members. `images` names the images that they serve.
-    ///
-    /// # Errors
-    /// [`ProviderError::Configuration`] if the client cannot be set up.
-    pub fn new(members: &[HttpUrl], images: BTreeSet<String>) -> Result<Self, ProviderError> {
-        let http = client(rustls::RootCertStore::empty()).map_err(ProviderError::Configuration)?;
-        Ok(BootProvider { members: members.into(), images: Arc::new(images), http })
-    }
-
-    pub(crate) async fn look(
-        &self,
-        desired: &DesiredState,
-        deadline: Instant,
-    ) -> Result<ProviderReading, ProviderError> {
-        match desired {
-            DesiredState::Boots { node, holder: _, instance: wanted, image, epoch: current } => {
-                let doing = format!("check progress of \"{desired}\"");
-                let role: BootRole = self.query(&doing, &format!("/boot/node/{node}"), deadline).await?;
-                let holds = matches!(&role, BootRole::Boots(BootAssignment { instance, epoch, name, .. })
-                    if (instance, epoch, name) == (wanted, current, image));
-                Ok(ProviderReading::new(holds, role.to_string()))
-            }
-            DesiredState::Revoked { .. }
-            | DesiredState::Attached { .. }
-            | DesiredState::Snapshot { .. }
-            | DesiredState::Created { .. }
-            | DesiredState::Restored { .. }
-            | DesiredState::PortClosed { .. }
-            | DesiredState::PortOpen { .. }
-            | DesiredState::VifAttached { .. }
-            | DesiredState::Claimed { .. }
-            | DesiredState::Cleaned { .. } => {
-                Err(ProviderError::Configuration(format!("a boot service cannot {desired}")))
-            }
-        }
-    }
-
-    pub(crate) async fn check(&self, check: &Check, deadline: Instant) -> Result<Finding, ProviderError> {
-        match check {
-            Check::Boot(boot) if !self.images.contains(&boot.image) => {
-                Ok(Finding::Absent(format!("it has no image {}", boot.image)))
-            }
-            Check::Boot(_) => {
-                let BootHealthResponse {} = self.query(&format!("check {check}"), "/boot", deadline).await?;
-                Ok(Finding::Fine)
-            }
-            Check::Port(_) | Check::Volume(_) | Check::Snapshot(_) | Check::Backup(_) | Check::Free(_) => {
-                Ok(Finding::Inconclusive(format!("a boot service cannot check {check}")))
-            }
-        }
+#[async_trait]
+impl BootSources for BootProvider {
+    async fn look(&self, desired: &DesiredBoot, deadline: Instant) -> Result<ProviderReading, ProviderError> {
+        let doing = format!("check progress of \"{desired}\"");
+        let role: BootRole = self.query(&doing, &format!("/boot/node/{}", desired.node), deadline).await?;
+        let holds = matches!(&role, BootRole::Boots(BootAssignment { instance, epoch, name, .. })
+            if (instance, epoch, name) == (&desired.instance, &desired.epoch, &desired.image));
+        Ok(ProviderReading::new(holds, role.to_string()))
     }
 
     /// Always refuses, because there is nothing to send: only a committed placement changes what a node boots.
-    #[expect(clippy::unused_self, reason = "a provider's method")]
-    pub(crate) fn act(&self, desired: &DesiredState) -> Result<(), ProviderError> {
+    async fn act(
+        &self,
+        desired: &DesiredBoot,
+        _: LogIndex,
+        _: &dyn Permit,
+        _: Instant,
+    ) -> Result<(), ProviderError> {
         let reason =
             "the boot service follows the cluster state, which gives the node a different role".to_owned();
         Err(ProviderError::Refused { doing: desired.to_string(), reason: Refusal::DeviceRefused(reason) })
     }
 
+    async fn check(&self, boot: &Boot, deadline: Instant) -> Result<Finding, ProviderError> {
+        if !self.images.contains(&boot.image) {
+            return Ok(Finding::Absent(format!("it has no image {}", boot.image)));
+        }
+        let BootHealthResponse {} =
+            self.query(&format!("check {}", Check::Boot(boot.clone())), "/boot", deadline).await?;
+        Ok(Finding::Fine)
+    }
+}
+
+impl BootProvider {
     /// Queries the members in turn. Only a leader with a quorum responds successfully.
     async fn query<T: for<'a> Deserialize<'a>>(
         &self,
@@ -99,7 +91,7 @@ impl BootProvider {
         deadline: Instant,
     ) -> Result<T, ProviderError> {
         let mut errors = vec![];
-        for member in &*self.members {
+        for member in &self.members {
             let host = member.authority();
             match self.get(doing, host, path, deadline.min(Instant::now() + REQUEST_MAX)).await {
                 Ok(response) => return Ok(response),

@@ -5,7 +5,12 @@
 //! What it never does: run anything outside the member's program directory, pass the secret anywhere but the program's standard input,
 //! leave a process running after a deadline, or treat "accepted" as proof.
 
-use crate::{DesiredState, Initiators, ProviderError, ProviderReading};
+use crate::backend::{BootSources, Ports, VolumePurpose, Volumes};
+use crate::kind::{self, Kind, ProviderConfig};
+use crate::{
+    Backend, DesiredBoot, DesiredPort, DesiredVolume, Initiators, ProviderError, ProviderReading, unsupported,
+};
+use async_trait::async_trait;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -14,7 +19,8 @@ use std::sync::Arc;
 use tokio::time::Instant;
 use transport::program::{self, ProgramOutput};
 use vocabulary::{
-    Check, Epoch, Finding, InstanceId, LogIndex, NodeId, Permit, ProgramName, Refusal, SnapshotName, VolumeId,
+    Boot, Check, Epoch, Finding, InstanceId, LogIndex, NodeId, Permit, ProgramName, ProviderKind, Refusal,
+    SnapshotName, SwitchPort, Volume, VolumeId,
 };
 use zeroize::Zeroizing;
 
@@ -23,11 +29,26 @@ const VERSION: u32 = 1;
 /// Maximum response size (standard output), in bytes.
 const RESPONSE_MAX: usize = 64 * 1024;
 
-#[derive(Clone)]
-pub struct Exec {
+pub(super) const KIND: Kind = Kind { name: "exec", capabilities: &[], addresses: |_| vec![], build };
+
+fn build(config: &ProviderConfig) -> Result<Backend, ProviderError> {
+    let ProviderKind::Exec { program, settings, secret } = config.kind else {
+        return Err(kind::unknown(config.kind));
+    };
+    let exec =
+        Arc::new(Exec::new(program, settings, &config.secret(secret.as_ref())?, config.context.programs)?);
+    Ok(Backend {
+        volumes: Some(exec.clone()),
+        ports: Some(exec.clone()),
+        boot: Some(exec),
+        ..Backend::default()
+    })
+}
+
+struct Exec {
     program: PathBuf,
-    settings: Arc<BTreeMap<String, String>>,
-    secret: Arc<Zeroizing<String>>,
+    settings: BTreeMap<String, String>,
+    secret: Zeroizing<String>,
 }
 
 impl fmt::Debug for Exec {
@@ -63,7 +84,7 @@ enum ExecOperation<'a> {
     },
 }
 
-/// A [`DesiredState`] in the protocol's wire format.
+/// A desired state in the protocol's wire format.
 #[derive(Serialize)]
 #[serde(tag = "want", rename_all = "snake_case")]
 enum ExecDesiredState<'a> {
@@ -171,7 +192,7 @@ impl Exec {
     ///
     /// # Errors
     /// [`ProviderError::Configuration`] if the secret is not UTF-8. A missing program is only detected when it is run.
-    pub fn new(
+    fn new(
         program: &ProgramName,
         settings: &BTreeMap<String, String>,
         secret: &[u8],
@@ -183,23 +204,20 @@ impl Exec {
         // Make the path absolute: the program runs in `/`, where a relative path would lead elsewhere.
         let program = std::path::absolute(programs.join(program.as_str()))
             .map_err(|error| ProviderError::Configuration(format!("cannot find {program}: {error}")))?;
-        Ok(Exec {
-            program,
-            settings: Arc::new(settings.clone()),
-            secret: Arc::new(Zeroizing::new(secret.to_owned())),
-        })
+        Ok(Exec { program, settings: settings.clone(), secret: Zeroizing::new(secret.to_owned()) })
     }
 
-    pub(crate) async fn look(
+    async fn run_look(
         &self,
-        desired: &DesiredState,
+        desired: &(dyn fmt::Display + Sync),
+        wire: ExecDesiredState<'_>,
         deadline: Instant,
     ) -> Result<ProviderReading, ProviderError> {
         let doing = format!("check progress of \"{desired}\"");
-        let operation = ExecOperation::Look { desired: to_wire(desired)? };
+        let isolates = matches!(wire, ExecDesiredState::Revoked { .. } | ExecDesiredState::PortClosed { .. });
+        let operation = ExecOperation::Look { desired: wire };
         let ExecLookResponse { holds, reading, unprovable, newest } =
             self.call(&doing, operation, None, deadline).await?;
-        let isolates = matches!(desired, DesiredState::Revoked { .. } | DesiredState::PortClosed { .. });
         let state = match unprovable.filter(|_| holds && isolates) {
             Some(reason) => ProviderReading::unprovable(self.redact(&reading), self.redact(&reason)),
             None => ProviderReading::new(holds, self.redact(&reading)),
@@ -207,7 +225,7 @@ impl Exec {
         Ok(ProviderReading { newest, ..state })
     }
 
-    pub(crate) async fn check(
+    async fn run_check(
         &self,
         check: &Check,
         configured: &Initiators,
@@ -225,17 +243,17 @@ impl Exec {
         })
     }
 
-    pub(crate) async fn act(
+    async fn run_act(
         &self,
-        desired: &DesiredState,
+        doing: &str,
+        desired: ExecDesiredState<'_>,
         token: LogIndex,
         permit: &dyn Permit,
         deadline: Instant,
     ) -> Result<(), ProviderError> {
-        let doing = desired.to_string();
-        let operation = ExecOperation::Act { desired: to_wire(desired)?, token };
+        let operation = ExecOperation::Act { desired, token };
         let ExecActResponse::Accepted(EmptyObject {}) =
-            self.call(&doing, operation, Some(permit), deadline).await?;
+            self.call(doing, operation, Some(permit), deadline).await?;
         Ok(())
     }
 
@@ -315,30 +333,109 @@ impl Exec {
     }
 }
 
-fn to_wire(desired: &DesiredState) -> Result<ExecDesiredState<'_>, ProviderError> {
+#[async_trait]
+impl Volumes for Exec {
+    async fn look(
+        &self,
+        desired: &DesiredVolume,
+        deadline: Instant,
+    ) -> Result<ProviderReading, ProviderError> {
+        self.run_look(desired, volume_to_wire(desired)?, deadline).await
+    }
+
+    async fn act(
+        &self,
+        desired: &DesiredVolume,
+        token: LogIndex,
+        permit: &dyn Permit,
+        deadline: Instant,
+    ) -> Result<(), ProviderError> {
+        self.run_act(&desired.to_string(), volume_to_wire(desired)?, token, permit, deadline).await
+    }
+
+    async fn check(
+        &self,
+        volume: &Volume,
+        purpose: VolumePurpose,
+        configured: &Initiators,
+        deadline: Instant,
+    ) -> Result<Finding, ProviderError> {
+        self.run_check(&purpose.check_of(volume), configured, deadline).await
+    }
+}
+
+#[async_trait]
+impl Ports for Exec {
+    async fn look(&self, desired: &DesiredPort, deadline: Instant) -> Result<ProviderReading, ProviderError> {
+        self.run_look(desired, port_to_wire(desired)?, deadline).await
+    }
+
+    async fn act(
+        &self,
+        desired: &DesiredPort,
+        token: LogIndex,
+        permit: &dyn Permit,
+        deadline: Instant,
+    ) -> Result<(), ProviderError> {
+        self.run_act(&desired.to_string(), port_to_wire(desired)?, token, permit, deadline).await
+    }
+
+    async fn check(&self, port: &SwitchPort, deadline: Instant) -> Result<Finding, ProviderError> {
+        self.run_check(&Check::Port(port.clone()), &Initiators::default(), deadline).await
+    }
+}
+
+#[async_trait]
+impl BootSources for Exec {
+    async fn look(&self, desired: &DesiredBoot, deadline: Instant) -> Result<ProviderReading, ProviderError> {
+        self.run_look(desired, boot_to_wire(desired), deadline).await
+    }
+
+    async fn act(
+        &self,
+        desired: &DesiredBoot,
+        token: LogIndex,
+        permit: &dyn Permit,
+        deadline: Instant,
+    ) -> Result<(), ProviderError> {
+        self.run_act(&desired.to_string(), boot_to_wire(desired), token, permit, deadline).await
+    }
+
+    async fn check(&self, boot: &Boot, deadline: Instant) -> Result<Finding, ProviderError> {
+        self.run_check(&Check::Boot(boot.clone()), &Initiators::default(), deadline).await
+    }
+}
+
+fn volume_to_wire(desired: &DesiredVolume) -> Result<ExecDesiredState<'_>, ProviderError> {
     Ok(match desired {
-        DesiredState::Revoked { volume, holder } => ExecDesiredState::Revoked { volume, initiator: holder },
-        DesiredState::Attached { volume, holder, index: _ } => {
+        DesiredVolume::Revoked { volume, holder } => ExecDesiredState::Revoked { volume, initiator: holder },
+        DesiredVolume::Attached { volume, holder, index: _ } => {
             ExecDesiredState::Attached { volume, initiator: holder }
         }
-        DesiredState::Snapshot { volume, name: name @ SnapshotName::Failover(_), keep } => {
+        DesiredVolume::Snapshot { volume, name: name @ SnapshotName::Failover(_), keep } => {
             ExecDesiredState::Snapshot { volume, name: *name, keep: *keep }
         }
-        DesiredState::Snapshot { volume, name: name @ SnapshotName::Backup(_), keep } => {
+        DesiredVolume::Snapshot { volume, name: name @ SnapshotName::Backup(_), keep } => {
             ExecDesiredState::Backup { volume, name: *name, keep: *keep }
         }
-        DesiredState::PortClosed { port, holder: _ } => ExecDesiredState::PortClosed { port },
-        DesiredState::Created { .. } | DesiredState::Restored { .. } => {
-            return Err(crate::storage_only(desired));
-        }
-        DesiredState::VifAttached { .. } | DesiredState::Claimed { .. } | DesiredState::Cleaned { .. } => {
-            return Err(crate::clouds_only(desired));
-        }
-        DesiredState::PortOpen { port, vlan, tagged, mac } => {
-            ExecDesiredState::PortOpen { port, vlan: *vlan, tagged, mac: mac.as_deref() }
-        }
-        DesiredState::Boots { node, holder: _, instance, image, epoch } => {
-            ExecDesiredState::Boots { node, instance, image, epoch: *epoch }
+        DesiredVolume::Created { .. } | DesiredVolume::Restored { .. } | DesiredVolume::Unblocked { .. } => {
+            return Err(unsupported(desired));
         }
     })
+}
+
+fn port_to_wire(desired: &DesiredPort) -> Result<ExecDesiredState<'_>, ProviderError> {
+    match desired {
+        DesiredPort::Closed { port, holder: _ } => Ok(ExecDesiredState::PortClosed { port }),
+        DesiredPort::Open { port, vlan, tagged, mac } => {
+            Ok(ExecDesiredState::PortOpen { port, vlan: *vlan, tagged, mac: mac.as_deref() })
+        }
+        DesiredPort::VifAttached { .. } => Err(unsupported(desired)),
+    }
+}
+
+fn boot_to_wire(
+    DesiredBoot { node, holder: _, instance, image, epoch }: &DesiredBoot,
+) -> ExecDesiredState<'_> {
+    ExecDesiredState::Boots { node, instance, image, epoch: *epoch }
 }

@@ -4,18 +4,38 @@
 //! Why it exists: tgt can only be configured on its own host; `ha-storage` does that and reads the result back (`storage`).
 //! What it never does: open ports, boot nodes, or send its bearer token to a server whose certificate the provider's CA did not sign.
 
+use crate::backend::{VolumePurpose, Volumes};
+use crate::kind::{self, Kind, ProviderConfig};
 use crate::storage::StorageClient;
-use crate::{Initiators, ProviderError};
+use crate::{Backend, DesiredVolume, Initiators, ProviderError, ProviderReading};
+use async_trait::async_trait;
 use reqwest::Url;
 use std::net::IpAddr;
+use std::sync::Arc;
 use tokio::time::Instant;
-use vocabulary::{Check, Finding};
+use vocabulary::{Finding, LogIndex, Permit, ProviderKind, StorageLogin, Volume, VolumeId};
+
+pub(super) const KIND: Kind = Kind { name: "iscsi", capabilities: &[], addresses, build };
+
+fn addresses(kind: &ProviderKind) -> Vec<String> {
+    let ProviderKind::Iscsi { url, .. } = kind else { return vec![] };
+    vec![url.clone()]
+}
+
+fn build(config: &ProviderConfig) -> Result<Backend, ProviderError> {
+    let ProviderKind::Iscsi { url, ca, token } = config.kind else { return Err(kind::unknown(config.kind)) };
+    let iscsi = Iscsi(client(url, ca.as_deref(), &config.secret(Some(token))?)?);
+    Ok(Backend { volumes: Some(Arc::new(iscsi)), ..Backend::default() })
+}
+
+#[derive(Debug)]
+struct Iscsi(StorageClient);
 
 /// A client for the `ha-storage` at `url`. `ca` is the PEM certificate of the server's CA; it is absent only for plain HTTP on loopback.
 ///
 /// # Errors
 /// [`ProviderError::Configuration`] if the URL, the CA or the bearer token cannot be used.
-pub(crate) fn client(url: &str, ca: Option<&str>, token: &[u8]) -> Result<StorageClient, ProviderError> {
+fn client(url: &str, ca: Option<&str>, token: &[u8]) -> Result<StorageClient, ProviderError> {
     let unusable = |reason: String| ProviderError::Configuration(format!("storage host at {url}: {reason}"));
     let base = Url::parse(url).map_err(|error| unusable(error.to_string()))?;
     let host = base.host_str().unwrap_or_default().trim_matches(['[', ']']);
@@ -30,19 +50,50 @@ pub(crate) fn client(url: &str, ca: Option<&str>, token: &[u8]) -> Result<Storag
     StorageClient::new(http, base, token).map_err(unusable)
 }
 
-/// Runs the storage protocol's check. For a volume, also checks that the storage host knows the spares' initiators.
-pub(crate) async fn check(
-    client: &StorageClient,
-    check: &Check,
-    configured: &Initiators,
-    deadline: Instant,
-) -> Result<Finding, ProviderError> {
-    let found = client.check(check, configured, deadline).await?;
-    let is_usable_volume =
-        matches!((check, &found), (Check::Volume(_), Finding::Fine | Finding::Unprovable(_)));
-    if !is_usable_volume || configured.spares.is_empty() {
-        return Ok(found);
+#[async_trait]
+impl Volumes for Iscsi {
+    async fn look(
+        &self,
+        desired: &DesiredVolume,
+        deadline: Instant,
+    ) -> Result<ProviderReading, ProviderError> {
+        self.0.look(desired, deadline).await
     }
-    let known = client.initiators(deadline).await?;
-    Ok(known.and_then(|known| configured.unknown_spare(&known)).unwrap_or(found))
+
+    async fn act(
+        &self,
+        desired: &DesiredVolume,
+        token: LogIndex,
+        permit: &dyn Permit,
+        deadline: Instant,
+    ) -> Result<(), ProviderError> {
+        self.0.act(desired, token, permit, deadline).await
+    }
+
+    /// For a failover, also checks that the storage host knows the spares' initiators.
+    async fn check(
+        &self,
+        volume: &Volume,
+        purpose: VolumePurpose,
+        configured: &Initiators,
+        deadline: Instant,
+    ) -> Result<Finding, ProviderError> {
+        let found = self.0.check(volume, purpose, configured, deadline).await?;
+        let is_usable =
+            purpose == VolumePurpose::Failover && matches!(found, Finding::Fine | Finding::Unprovable(_));
+        if !is_usable || configured.spares.is_empty() {
+            return Ok(found);
+        }
+        let known = self.0.initiators(deadline).await?;
+        Ok(known.and_then(|known| configured.unknown_spare(&known)).unwrap_or(found))
+    }
+
+    async fn login(
+        &self,
+        volume: &VolumeId,
+        _holder: &str,
+        deadline: Instant,
+    ) -> Result<StorageLogin, ProviderError> {
+        self.0.login(volume, deadline).await.map(StorageLogin::Iscsi)
+    }
 }

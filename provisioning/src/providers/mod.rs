@@ -1,10 +1,21 @@
-//! One module for each kind of provider. [`Backend`](crate::Backend) selects among them.
+//! One module for each kind of provider.
 
-pub mod agent;
-pub(crate) mod boot;
-pub(crate) mod exec;
-pub(crate) mod iscsi;
+mod agent;
+mod boot;
+mod exec;
+mod iscsi;
 pub(crate) mod openstack;
-pub(crate) mod ovsdb;
+mod ovsdb;
 pub mod rack;
-pub(crate) mod shared;
+mod shared;
+
+pub(crate) const KINDS: &[crate::kind::Kind] = &[
+    agent::KIND,
+    boot::KIND,
+    exec::KIND,
+    iscsi::KIND,
+    openstack::KIND,
+    ovsdb::KIND,
+    rack::KIND,
+    shared::KIND,
+];

@@ -6,8 +6,8 @@
 //! node that runs something else. If a change takes several calls and one call is refused, all earlier calls were answered, so no call is
 //! still in flight.
 
-use crate::inventory::CloudInventory;
-use crate::{DesiredState, Initiators, ProviderError, ProviderReading};
+use crate::kind::{self, Kind, ProviderConfig};
+use crate::{Backend, Initiators, ProviderError, ProviderReading};
 use ::openstack::{
     Attachment, CallError, Cloud, ConfigDrive, IronicConnector, Node, NodeUuid, Port, PortChange, PortId,
     PortUuid, ProvisionState, ProvisionTarget, RefusalKind, Snapshot, SnapshotState, Volume, VolumeId,
@@ -16,10 +16,11 @@ use ::openstack::{
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::str::FromStr;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 use vocabulary::{
-    Check, CloudTrust, Deployment, Epoch, Finding, InstanceId, LogIndex, NodeId, Permit, Refusal,
+    CloudTrust, Deployment, Epoch, Finding, InstanceId, LogIndex, NodeId, Permit, ProviderKind, Refusal,
     SnapshotName,
 };
 
@@ -27,6 +28,7 @@ mod claim;
 mod clean;
 mod disk_copy;
 mod network_data;
+mod parts;
 mod ports;
 mod revert;
 mod volumes;
@@ -40,8 +42,37 @@ pub(crate) const MARK: &str = "ha_boots";
 /// more, a slow snapshot leaves one surplus snapshot behind until the next snapshot is taken.
 const FINAL_READ_MAX: Duration = Duration::from_secs(1);
 
-#[derive(Clone, Debug)]
-pub struct Openstack {
+pub(super) const KIND: Kind = Kind { name: "openstack", capabilities: &[], addresses, build };
+
+fn addresses(kind: &ProviderKind) -> Vec<String> {
+    let ProviderKind::Openstack { cloud, .. } = kind else { return vec![] };
+    vec![cloud.keystone.clone()]
+}
+
+fn build(config: &ProviderConfig) -> Result<Backend, ProviderError> {
+    let ProviderKind::Openstack { cloud, secret, deployments, trust } = config.kind else {
+        return Err(kind::unknown(config.kind));
+    };
+    let cloud = Arc::new(Openstack {
+        cloud: ::openstack::Settings::new(cloud, &config.secret(Some(secret))?).and_then(Cloud::new)?,
+        deployments: deployments.clone(),
+        trust: trust.clone(),
+        claimant: Claimant::new(config.context.cluster),
+    });
+    Ok(Backend {
+        volumes: Some(cloud.clone()),
+        ports: Some(cloud.clone()),
+        boot: Some(cloud.clone()),
+        nodes: Some(cloud),
+        pause: ::openstack::pause,
+    })
+}
+
+/// The change in progress, for error messages.
+type Change<'a> = &'a (dyn std::fmt::Display + Sync);
+
+#[derive(Debug)]
+struct Openstack {
     cloud: Cloud,
     deployments: BTreeMap<String, Deployment>,
     trust: CloudTrust,
@@ -49,155 +80,6 @@ pub struct Openstack {
 }
 
 impl Openstack {
-    /// Creates a provider with these named deployments. Nodes are claimed for the cluster with id `cluster`.
-    pub fn new(
-        cloud: Cloud,
-        deployments: BTreeMap<String, Deployment>,
-        trust: CloudTrust,
-        cluster: &str,
-    ) -> Openstack {
-        Openstack { cloud, deployments, trust, claimant: Claimant::new(cluster) }
-    }
-
-    pub(crate) async fn look(
-        &self,
-        desired: &DesiredState,
-        deadline: Instant,
-    ) -> Result<ProviderReading, ProviderError> {
-        match desired {
-            DesiredState::Revoked { volume, holder } => {
-                self.is_revoked(volume.as_str(), holder, deadline).await
-            }
-            DesiredState::Attached { volume, holder, .. } => {
-                self.is_attached(volume.as_str(), holder, deadline).await
-            }
-            DesiredState::Snapshot { volume, name, .. } => {
-                let snapshots = self.snapshots(volume.as_str(), deadline).await?;
-                let is_made = snapshots.get(name).is_some_and(|it| it.status == SnapshotState::Available);
-                let describe = |(name, it): (&SnapshotName, &Snapshot)| match &it.status {
-                    SnapshotState::Available => name.to_string(),
-                    SnapshotState::Creating
-                    | SnapshotState::Deleting
-                    | SnapshotState::Error
-                    | SnapshotState::Other(_) => format!("{name} ({:?})", it.status),
-                };
-                let names: Vec<String> = snapshots.iter().map(describe).collect();
-                Ok(ProviderReading::new(is_made, names.join(", ")))
-            }
-            DesiredState::PortClosed { holder, .. } => self.is_closed(holder.as_deref(), deadline).await,
-            DesiredState::VifAttached { vif, holder, .. } => {
-                self.has_vif(&id(holder)?, &id(vif)?, deadline).await
-            }
-            DesiredState::Boots { holder, instance, epoch, .. } => {
-                let node = self.node(holder.as_deref(), deadline).await?;
-                let is_ours = mark_of(&node) == Some(mark(instance, *epoch).as_str());
-                Ok(match (is_ours, node.reservation.is_none(), &node.provision_state) {
-                    (true, true, ProvisionState::DeployFailed) => {
-                        ProviderReading::failed(describe_node(&node))
-                    }
-                    (_, true, ProvisionState::Available) => ProviderReading::idle(describe_node(&node)),
-                    (is_ours, is_unlocked, state) => ProviderReading::new(
-                        is_ours && is_unlocked && *state == ProvisionState::Active,
-                        describe_node(&node),
-                    ),
-                })
-            }
-            DesiredState::Claimed { holder, .. } => self.is_claimed(holder, deadline).await,
-            DesiredState::Cleaned { holder } => self.is_clean(holder, deadline).await,
-            DesiredState::Created { volume, holder, .. } => {
-                self.is_made(volume.as_str(), holder, deadline).await
-            }
-            DesiredState::Restored { volume, name } => {
-                self.is_reverted(desired, volume.as_str(), *name, deadline).await
-            }
-            DesiredState::PortOpen { .. } => Err(unsupported(desired)),
-        }
-    }
-
-    pub(crate) async fn act(
-        &self,
-        desired: &DesiredState,
-        token: LogIndex,
-        permit: &dyn Permit,
-        deadline: Instant,
-    ) -> Result<(), ProviderError> {
-        match desired {
-            DesiredState::Revoked { volume, holder } => {
-                self.revoke(desired, volume.as_str(), holder, permit, deadline).await
-            }
-            DesiredState::Attached { volume, holder, index } => {
-                self.attach(desired, (volume.as_str(), *index), holder, permit, deadline).await
-            }
-            DesiredState::Snapshot { volume, name, keep } => {
-                self.snapshot(desired, volume.as_str(), (*name, *keep), permit, deadline).await
-            }
-            DesiredState::PortClosed { holder, .. } => self.close(holder.as_deref(), permit, deadline).await,
-            DesiredState::VifAttached { port, vif, holder } => {
-                self.attach_vif(desired, (&id(holder)?, &id(port)?), &id(vif)?, permit, deadline).await
-            }
-            DesiredState::Boots { holder, node, instance, image, epoch } => {
-                let target = self.node(holder.as_deref(), deadline).await?;
-                let request = DeployRequest { node, instance, image, epoch: *epoch };
-                self.deploy(desired, &target, &request, permit, deadline).await
-            }
-            DesiredState::Claimed { node, holder } => {
-                self.claim(desired, (node, holder), permit, deadline).await
-            }
-            DesiredState::Cleaned { holder } => self.clean(desired, holder, permit, deadline).await,
-            DesiredState::Created { volume, size, holder } => {
-                self.make(desired, (volume.as_str(), *size), holder, permit, deadline).await
-            }
-            DesiredState::Restored { volume, name } => {
-                self.revert(desired, volume.as_str(), (*name, token), permit, deadline).await
-            }
-            DesiredState::PortOpen { .. } => Err(unsupported(desired)),
-        }
-    }
-
-    pub(crate) async fn inventory(&self, deadline: Instant) -> Result<CloudInventory, ProviderError> {
-        let (baremetal, network) = (self.cloud.baremetal(), self.cloud.network());
-        let (everything, trunks) = tokio::join!(baremetal.inventory(deadline), network.trunks(deadline));
-        let trunks = trunks.map_err(|error| vocabulary::causes(&error));
-        Ok(CloudInventory { everything: everything?, trunks, claimant: self.claimant.clone() })
-    }
-
-    pub(crate) async fn check(
-        &self,
-        check: &Check,
-        configured: &Initiators,
-        deadline: Instant,
-    ) -> Result<Finding, ProviderError> {
-        match check {
-            Check::Volume(volume) | Check::Snapshot(volume) | Check::Backup(volume) => {
-                let read = self.cloud.volumes().volume(&id(volume.volume.as_str())?, deadline).await;
-                Ok(match read {
-                    Ok(Volume { status: VolumeState::Error, .. }) => {
-                        Finding::Faulty("its status is error".to_owned())
-                    }
-                    Ok(volume) if matches!(check, Check::Volume(_)) => {
-                        self.check_revocation(&volume, configured, deadline).await?
-                    }
-                    Ok(_) => Finding::Fine,
-                    Err(error) if error.is_absent() => Finding::Absent(vocabulary::causes(&error)),
-                    Err(error) => return Err(error.into()),
-                })
-            }
-            Check::Port(port) => self.check_nic(&id(&port.port)?, deadline).await,
-            Check::Free(free) => Ok(match self.cloud.baremetal().node(&id(&free.node)?, deadline).await {
-                Ok(node) => self.claimant.finding(&node),
-                Err(error) if error.is_absent() => Finding::Absent(vocabulary::causes(&error)),
-                Err(error) => return Err(error.into()),
-            }),
-            Check::Boot(boot) => Ok(match self.deployments.contains_key(&boot.image) {
-                true => Finding::Fine,
-                false => Finding::Absent(format!(
-                    "no deployment is called {}; add it to [provider.deployments]",
-                    boot.image
-                )),
-            }),
-        }
-    }
-
     // ---- snapshots
 
     /// Our snapshots of the volume, oldest first.
@@ -215,7 +97,7 @@ impl Openstack {
     /// and volumes in use. Older snapshots are deleted only once the new one exists, because creating it may fail.
     async fn snapshot(
         &self,
-        desired: &DesiredState,
+        desired: Change<'_>,
         volume: &str,
         (name, keep): (SnapshotName, u32),
         permit: &dyn Permit,
@@ -264,7 +146,7 @@ impl Openstack {
     /// create it.
     async fn wait_for_snapshot(
         &self,
-        desired: &DesiredState,
+        desired: Change<'_>,
         volume: &str,
         name: SnapshotName,
         permit: &dyn Permit,
@@ -298,7 +180,7 @@ impl Openstack {
 
     async fn deploy(
         &self,
-        desired: &DesiredState,
+        desired: Change<'_>,
         node: &Node,
         request: &DeployRequest<'_>,
         permit: &dyn Permit,
@@ -409,21 +291,17 @@ fn id<T: FromStr<Err: std::fmt::Display>>(text: &str) -> Result<T, ProviderError
     text.parse().map_err(|error: T::Err| ProviderError::Configuration(error.to_string()))
 }
 
-fn refused(desired: &DesiredState, reason: String) -> ProviderError {
+fn refused(desired: Change<'_>, reason: String) -> ProviderError {
     ProviderError::Refused { doing: desired.to_string(), reason: Refusal::DeviceRefused(reason) }
 }
 
 /// Converts a read error into a refusal. Use it before any change is sent, when there is no result to wait for.
-fn unsent(desired: &DesiredState) -> impl FnOnce(ProviderError) -> ProviderError {
+fn unsent(desired: Change<'_>) -> impl FnOnce(ProviderError) -> ProviderError {
     move |error| ProviderError::Refused { doing: desired.to_string(), reason: error.into_refusal() }
 }
 
 fn no_ironic_device() -> ProviderError {
     ProviderError::Configuration("the node has no `ironic` fencing device for this cloud; add one".to_owned())
-}
-
-fn unsupported(desired: &DesiredState) -> ProviderError {
-    ProviderError::Configuration(format!("a cloud cannot {desired}; describe the network with a `vif`"))
 }
 
 impl From<CallError> for ProviderError {

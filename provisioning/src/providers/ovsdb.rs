@@ -11,7 +11,10 @@ mod openflow;
 mod tls;
 mod wire;
 
-use crate::{DesiredState, ProviderError, ProviderReading};
+use crate::backend::Ports;
+use crate::kind::{self, Kind, ProviderConfig};
+use crate::{Backend, DesiredPort, ProviderError, ProviderReading, unsupported};
+use async_trait::async_trait;
 use bridge::{Bridge, OPENFLOW_PORT, PortInterface};
 use openflow::OpenFlowChannel;
 use rustls::pki_types::ServerName;
@@ -25,7 +28,7 @@ use tls::tls_config;
 use tokio::time::{Instant, timeout_at};
 use tokio_rustls::TlsConnector;
 use transport::tcp::DeviceStream;
-use vocabulary::{Check, Finding, LogIndex, Permit, Refusal, vlans};
+use vocabulary::{Check, Finding, LogIndex, Permit, ProviderKind, Refusal, SwitchPort, vlans};
 use wire::{OvsdbConnection, Stream, map, rows, set, uuid};
 
 /// Longest time for a connection, TLS included. A database on the management network answers in a millisecond.
@@ -43,23 +46,43 @@ const ACCESS: &str = "access";
 /// `vlan_mode` of a port that also passes tagged VLANs. With an empty list it would pass every VLAN.
 const NATIVE_UNTAGGED: &str = "native-untagged";
 
-/// How to reach the database, and the VLAN for fenced nodes.
-#[derive(Clone, Debug)]
-pub struct Settings<'a> {
-    /// `tcp://host:port` or `ssl://host:port`; OVSDB's port is 6640 (RFC 7047 §4.1, IANA).
-    pub url: &'a str,
-    /// VLAN of closed ports. Nothing else may be in it.
-    pub park_vlan: u16,
-    /// For `ssl`: the authority that signed the switch's certificate, PEM.
-    pub ca: Option<&'a str>,
-    /// For `ssl`: our certificate, PEM.
-    pub certificate: Option<&'a str>,
-    /// For `ssl`: our private key, PEM. Empty without TLS.
-    pub key: &'a [u8],
+pub(super) const KIND: Kind = Kind { name: "ovsdb", capabilities: &[], addresses, build };
+
+fn addresses(kind: &ProviderKind) -> Vec<String> {
+    let ProviderKind::Ovsdb { url, .. } = kind else { return vec![] };
+    vec![url.clone()]
 }
 
-#[derive(Clone)]
-pub struct Ovsdb {
+fn build(config: &ProviderConfig) -> Result<Backend, ProviderError> {
+    let ProviderKind::Ovsdb { url, park_vlan, tls } = config.kind else {
+        return Err(kind::unknown(config.kind));
+    };
+    let settings = Settings {
+        url,
+        park_vlan: *park_vlan,
+        ca: tls.as_ref().map(|tls| tls.ca.as_str()),
+        certificate: tls.as_ref().map(|tls| tls.certificate.as_str()),
+        key: &config.secret(tls.as_ref().map(|tls| &tls.key))?,
+    };
+    Ok(Backend { ports: Some(Arc::new(Ovsdb::new(&settings)?)), ..Backend::default() })
+}
+
+/// How to reach the database, and the VLAN for fenced nodes.
+#[derive(Clone, Debug)]
+struct Settings<'a> {
+    /// `tcp://host:port` or `ssl://host:port`; OVSDB's port is 6640 (RFC 7047 §4.1, IANA).
+    url: &'a str,
+    /// VLAN of closed ports. Nothing else may be in it.
+    park_vlan: u16,
+    /// For `ssl`: the authority that signed the switch's certificate, PEM.
+    ca: Option<&'a str>,
+    /// For `ssl`: our certificate, PEM.
+    certificate: Option<&'a str>,
+    /// For `ssl`: our private key, PEM. Empty without TLS.
+    key: &'a [u8],
+}
+
+struct Ovsdb {
     address: String,
     tls: Option<(TlsConnector, ServerName<'static>)>,
     park_vlan: u16,
@@ -97,7 +120,7 @@ impl Ovsdb {
     ///
     /// # Errors
     /// [`ProviderError::Configuration`] if the address, a certificate or the key cannot be used.
-    pub fn new(settings: &Settings<'_>) -> Result<Self, ProviderError> {
+    fn new(settings: &Settings<'_>) -> Result<Self, ProviderError> {
         let url = settings.url;
         let unusable = |reason: String| ProviderError::Configuration(format!("ovsdb at {url}: {reason}"));
         let (scheme, address) = url
@@ -119,12 +142,11 @@ impl Ovsdb {
         };
         Ok(Ovsdb { address: address.to_owned(), tls, park_vlan: settings.park_vlan })
     }
+}
 
-    pub(crate) async fn look(
-        &self,
-        desired: &DesiredState,
-        deadline: Instant,
-    ) -> Result<ProviderReading, ProviderError> {
+#[async_trait]
+impl Ports for Ovsdb {
+    async fn look(&self, desired: &DesiredPort, deadline: Instant) -> Result<ProviderReading, ProviderError> {
         let doing = format!("check progress of \"{desired}\"");
         let (name, wanted) = self.wanted(desired)?;
         let mut connection = self.connect(&doing, deadline).await?;
@@ -157,16 +179,8 @@ impl Ovsdb {
     }
 
     /// Checks the switch port. A missing link is not a fault, because the node may just be off.
-    pub(crate) async fn check(&self, check: &Check, deadline: Instant) -> Result<Finding, ProviderError> {
-        let doing = format!("check {check}");
-        let port = match check {
-            Check::Port(port) => &port.port,
-            Check::Volume(_) | Check::Boot(_) | Check::Snapshot(_) | Check::Backup(_) | Check::Free(_) => {
-                return Err(ProviderError::Configuration(format!(
-                    "{doing}: a switch has only ports; use another provider"
-                )));
-            }
-        };
+    async fn check(&self, port: &SwitchPort, deadline: Instant) -> Result<Finding, ProviderError> {
+        let (doing, port) = (format!("check {}", Check::Port(port.clone())), &port.port);
         let mut connection = self.connect(&doing, deadline).await?;
         let (port, _) = match PortRow::read(&mut connection, &doing, port).await {
             Err(ProviderError::Refused { reason: Refusal::NotConfigured(missing), .. }) => {
@@ -181,9 +195,9 @@ impl Ovsdb {
         })
     }
 
-    pub(crate) async fn act(
+    async fn act(
         &self,
-        desired: &DesiredState,
+        desired: &DesiredPort,
         token: LogIndex,
         permit: &dyn Permit,
         deadline: Instant,
@@ -236,7 +250,9 @@ impl Ovsdb {
         permit.check().map_err(|reason| half_done(reason.to_string().into()))?;
         within(deadline, channel.set(wanted.protected)).await.map_err(|error| half_done(error.into()))
     }
+}
 
+impl Ovsdb {
     /// Whether a transaction whose response was lost has been applied.
     async fn has_token(&self, doing: &str, name: &str, token: LogIndex, deadline: Instant) -> bool {
         let Ok(mut connection) = self.connect(doing, deadline).await else { return false };
@@ -272,32 +288,23 @@ impl Ovsdb {
         Err(reason)
     }
 
-    /// The port name and configuration for a desired state. Fails for anything but ports.
-    fn wanted<'w>(&self, desired: &'w DesiredState) -> Result<(&'w str, PortConfig), ProviderError> {
+    /// The port name and configuration for a desired state.
+    fn wanted<'w>(&self, desired: &'w DesiredPort) -> Result<(&'w str, PortConfig), ProviderError> {
         match desired {
-            DesiredState::PortClosed { port, holder: _ } => {
+            DesiredPort::Closed { port, holder: _ } => {
                 Ok((port, PortConfig { tag: self.park_vlan, trunks: BTreeSet::new(), protected: true }))
             }
-            DesiredState::PortOpen { vlan, tagged, .. }
+            DesiredPort::Open { vlan, tagged, .. }
                 if tagged.iter().chain([vlan]).any(|vlan| *vlan == self.park_vlan) =>
             {
                 Err(ProviderError::Configuration(format!(
                     "{desired}: the park VLAN is reserved for closed ports; use another VLAN"
                 )))
             }
-            DesiredState::PortOpen { port, vlan, tagged, mac: _ } => {
+            DesiredPort::Open { port, vlan, tagged, mac: _ } => {
                 Ok((port, PortConfig { tag: *vlan, trunks: tagged.clone(), protected: false }))
             }
-            DesiredState::Created { .. } | DesiredState::Restored { .. } => Err(crate::storage_only(desired)),
-            DesiredState::VifAttached { .. }
-            | DesiredState::Claimed { .. }
-            | DesiredState::Cleaned { .. } => Err(crate::clouds_only(desired)),
-            DesiredState::Revoked { .. }
-            | DesiredState::Attached { .. }
-            | DesiredState::Snapshot { .. }
-            | DesiredState::Boots { .. } => {
-                Err(ProviderError::Configuration(format!("a switch cannot {desired}")))
-            }
+            DesiredPort::VifAttached { .. } => Err(unsupported(desired)),
         }
     }
 

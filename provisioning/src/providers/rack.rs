@@ -3,13 +3,21 @@
 //! What this is: the storage protocol, extended by ports and boot assignments. The rack uses these message types too.
 //! Why it exists: the demo, the tests and a newcomer need storage, a switch and a boot service without owning any.
 
+use crate::backend::{BootSources, Ports, VolumePurpose, Volumes};
+use crate::kind::{self, Kind, ProviderConfig};
 use crate::storage::StorageClient;
-use crate::{DesiredState, Initiators, ProviderError, ProviderReading};
+use crate::{
+    Backend, DesiredBoot, DesiredPort, DesiredVolume, Initiators, ProviderError, ProviderReading, unsupported,
+};
+use async_trait::async_trait;
 use reqwest::Url;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use tokio::time::Instant;
-use vocabulary::{Check, Epoch, Finding, InstanceId, LogIndex, Permit, vlans};
+use vocabulary::{
+    Boot, Check, Epoch, Finding, InstanceId, LogIndex, Permit, ProviderKind, SwitchPort, Volume, vlans,
+};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", tag = "state", deny_unknown_fields)]
@@ -85,15 +93,33 @@ pub struct BootChange {
     pub token: LogIndex,
 }
 
-#[derive(Clone, Debug)]
-pub struct Rack(StorageClient);
+pub(super) const KIND: Kind = Kind { name: "rack", capabilities: &[], addresses, build };
+
+fn addresses(kind: &ProviderKind) -> Vec<String> {
+    let ProviderKind::Rack { url, .. } = kind else { return vec![] };
+    vec![url.clone()]
+}
+
+fn build(config: &ProviderConfig) -> Result<Backend, ProviderError> {
+    let ProviderKind::Rack { url, token } = config.kind else { return Err(kind::unknown(config.kind)) };
+    let rack = Arc::new(Rack::new(url, &config.secret(Some(token))?)?);
+    Ok(Backend {
+        volumes: Some(rack.clone()),
+        ports: Some(rack.clone()),
+        boot: Some(rack),
+        ..Backend::default()
+    })
+}
+
+#[derive(Debug)]
+struct Rack(StorageClient);
 
 impl Rack {
     /// A client for the rack at `url` (`http://host:port`); `token` is its bearer token.
     ///
     /// # Errors
     /// [`ProviderError::Configuration`] if the address is not plain HTTP or the token is not UTF-8.
-    pub fn new(url: &str, token: &[u8]) -> Result<Self, ProviderError> {
+    fn new(url: &str, token: &[u8]) -> Result<Self, ProviderError> {
         let unusable = |reason: String| ProviderError::Configuration(format!("rack at {url}: {reason}"));
         let base = Url::parse(url).map_err(|error| unusable(error.to_string()))?;
         if base.scheme() != "http" || base.host_str().is_none() || base.cannot_be_a_base() {
@@ -102,100 +128,105 @@ impl Rack {
         let http = crate::http::client(rustls::RootCertStore::empty()).map_err(unusable)?;
         StorageClient::new(http, base, token).map(Rack).map_err(unusable)
     }
+}
 
-    pub(crate) async fn look(
+#[async_trait]
+impl Volumes for Rack {
+    async fn look(
         &self,
-        desired: &DesiredState,
+        desired: &DesiredVolume,
         deadline: Instant,
     ) -> Result<ProviderReading, ProviderError> {
-        let doing = format!("check progress of \"{desired}\"");
-        match desired {
-            DesiredState::Revoked { .. }
-            | DesiredState::Attached { .. }
-            | DesiredState::Snapshot { .. }
-            | DesiredState::Created { .. }
-            | DesiredState::Restored { .. } => self.0.look(desired, deadline).await,
-            DesiredState::PortClosed { port, .. } => {
-                let state: PortState = self.0.read(&doing, ["ports", port], deadline).await?;
-                Ok(ProviderReading::new(state.setting == PortSetting::Closed, describe_port(&state))
-                    .with_token(state.newest))
-            }
-            DesiredState::PortOpen { port, vlan, tagged, mac, .. } => {
-                let state: PortState = self.0.read(&doing, ["ports", port], deadline).await?;
-                let expected = PortSetting::Open { vlan: *vlan, tagged: tagged.clone(), mac: mac.clone() };
-                Ok(ProviderReading::new(state.setting == expected, describe_port(&state))
-                    .with_token(state.newest))
-            }
-            DesiredState::VifAttached { .. }
-            | DesiredState::Claimed { .. }
-            | DesiredState::Cleaned { .. } => Err(crate::clouds_only(desired)),
-            DesiredState::Boots { node, instance, image, epoch, .. } => {
-                let state: BootState = self.0.read(&doing, ["boot", node.as_str()], deadline).await?;
-                let expected =
-                    RackBootAssignment { instance: instance.clone(), image: image.clone(), epoch: *epoch };
-                Ok(ProviderReading::new(state.assignment.as_ref() == Some(&expected), describe_boot(&state)))
-            }
-        }
+        self.0.look(desired, deadline).await
     }
 
-    pub(crate) async fn check(
+    async fn act(
         &self,
-        check: &Check,
-        configured: &Initiators,
-        deadline: Instant,
-    ) -> Result<Finding, ProviderError> {
-        let doing = format!("check {check}");
-        let read = match check {
-            Check::Volume(_) | Check::Snapshot(_) | Check::Backup(_) => {
-                return self.0.check(check, configured, deadline).await;
-            }
-            Check::Free(_) => return Ok(Finding::Inconclusive(format!("a rack cannot check {check}"))),
-            Check::Port(port) => {
-                self.0.find(&doing, ["ports", &port.port], deadline).await?.map(|port| link_found(&port))
-            }
-            Check::Boot(boot) => {
-                let state = self.0.find(&doing, ["images", &boot.image], deadline).await?;
-                state.map(|_: ImageState| Finding::Fine)
-            }
-        };
-        Ok(read.unwrap_or_else(|not_there| Finding::Absent(not_there.error)))
-    }
-
-    pub(crate) async fn act(
-        &self,
-        desired: &DesiredState,
+        desired: &DesiredVolume,
         token: LogIndex,
         permit: &dyn Permit,
         deadline: Instant,
     ) -> Result<(), ProviderError> {
-        let set_port = |setting| serde_json::to_vec(&PortChange { setting, token });
-        let (path, body) = match desired {
-            DesiredState::Revoked { .. }
-            | DesiredState::Attached { .. }
-            | DesiredState::Snapshot { .. }
-            | DesiredState::Created { .. }
-            | DesiredState::Restored { .. } => return self.0.act(desired, token, permit, deadline).await,
-            DesiredState::PortClosed { port, .. } => (["ports", port], set_port(PortSetting::Closed)),
-            DesiredState::PortOpen { port, vlan, tagged, mac, .. } => {
-                let setting = PortSetting::Open { vlan: *vlan, tagged: tagged.clone(), mac: mac.clone() };
-                (["ports", port], set_port(setting))
-            }
-            DesiredState::Boots { node, instance, image, epoch, .. } => {
-                let assignment =
-                    RackBootAssignment { instance: instance.clone(), image: image.clone(), epoch: *epoch };
-                (["boot", node.as_str()], serde_json::to_vec(&BootChange { assignment, token }))
-            }
-            DesiredState::VifAttached { .. }
-            | DesiredState::Claimed { .. }
-            | DesiredState::Cleaned { .. } => {
-                return Err(ProviderError::Configuration(format!(
-                    "{desired}: {}",
-                    crate::clouds_only(desired)
-                )));
-            }
-        };
-        self.0.put(&desired.to_string(), path, body, token, permit, deadline).await
+        self.0.act(desired, token, permit, deadline).await
     }
+
+    async fn check(
+        &self,
+        volume: &Volume,
+        purpose: VolumePurpose,
+        configured: &Initiators,
+        deadline: Instant,
+    ) -> Result<Finding, ProviderError> {
+        self.0.check(volume, purpose, configured, deadline).await
+    }
+}
+
+#[async_trait]
+impl Ports for Rack {
+    async fn look(&self, desired: &DesiredPort, deadline: Instant) -> Result<ProviderReading, ProviderError> {
+        let doing = format!("check progress of \"{desired}\"");
+        let (port, setting) = port_setting(desired)?;
+        let state: PortState = self.0.read(&doing, ["ports", port], deadline).await?;
+        Ok(ProviderReading::new(state.setting == setting, describe_port(&state)).with_token(state.newest))
+    }
+
+    async fn act(
+        &self,
+        desired: &DesiredPort,
+        token: LogIndex,
+        permit: &dyn Permit,
+        deadline: Instant,
+    ) -> Result<(), ProviderError> {
+        let (port, setting) = port_setting(desired)?;
+        let body = serde_json::to_vec(&PortChange { setting, token });
+        self.0.put(&desired.to_string(), ["ports", port], body, token, permit, deadline).await
+    }
+
+    async fn check(&self, port: &SwitchPort, deadline: Instant) -> Result<Finding, ProviderError> {
+        let doing = format!("check {}", Check::Port(port.clone()));
+        let state = self.0.find(&doing, ["ports", &port.port], deadline).await?;
+        Ok(state.map_or_else(|missing| Finding::Absent(missing.error), |port| link_found(&port)))
+    }
+}
+
+#[async_trait]
+impl BootSources for Rack {
+    async fn look(&self, desired: &DesiredBoot, deadline: Instant) -> Result<ProviderReading, ProviderError> {
+        let doing = format!("check progress of \"{desired}\"");
+        let state: BootState = self.0.read(&doing, ["boot", desired.node.as_str()], deadline).await?;
+        Ok(ProviderReading::new(state.assignment == Some(assignment(desired)), describe_boot(&state)))
+    }
+
+    async fn act(
+        &self,
+        desired: &DesiredBoot,
+        token: LogIndex,
+        permit: &dyn Permit,
+        deadline: Instant,
+    ) -> Result<(), ProviderError> {
+        let body = serde_json::to_vec(&BootChange { assignment: assignment(desired), token });
+        self.0.put(&desired.to_string(), ["boot", desired.node.as_str()], body, token, permit, deadline).await
+    }
+
+    async fn check(&self, boot: &Boot, deadline: Instant) -> Result<Finding, ProviderError> {
+        let doing = format!("check {}", Check::Boot(boot.clone()));
+        let state = self.0.find(&doing, ["images", &boot.image], deadline).await?;
+        Ok(state.map_or_else(|missing| Finding::Absent(missing.error), |_: ImageState| Finding::Fine))
+    }
+}
+
+fn port_setting(desired: &DesiredPort) -> Result<(&str, PortSetting), ProviderError> {
+    match desired {
+        DesiredPort::Closed { port, .. } => Ok((port, PortSetting::Closed)),
+        DesiredPort::Open { port, vlan, tagged, mac } => {
+            Ok((port, PortSetting::Open { vlan: *vlan, tagged: tagged.clone(), mac: mac.clone() }))
+        }
+        DesiredPort::VifAttached { .. } => Err(unsupported(desired)),
+    }
+}
+
+fn assignment(DesiredBoot { instance, image, epoch, .. }: &DesiredBoot) -> RackBootAssignment {
+    RackBootAssignment { instance: instance.clone(), image: image.clone(), epoch: *epoch }
 }
 
 fn link_found(port: &PortState) -> Finding {

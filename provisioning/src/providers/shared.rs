@@ -1,19 +1,52 @@
 //! Volumes that every node can reach. Members do not talk to this storage: each spare's holder process checks the spare's path to it.
 
-use crate::{DesiredState, ProviderError};
-use vocabulary::{Check, Finding};
+use crate::backend::{VolumePurpose, Volumes};
+use crate::kind::Kind;
+use crate::{Backend, DesiredVolume, ProviderError, ProviderReading, unsupported};
+use async_trait::async_trait;
+use std::sync::Arc;
+use tokio::time::Instant;
+use vocabulary::{Finding, Initiators, LogIndex, Permit, Volume};
 
-/// Checks a shared volume. A failover has no step for such a volume, so the check never reports it as unprovable. Instead, the coverage
-/// report says that the failover needs a confirmed power-off.
-pub(crate) fn check(check: &Check) -> Finding {
-    match check {
-        Check::Volume(_) => Finding::Fine,
-        Check::Snapshot(_) | Check::Backup(_) | Check::Port(_) | Check::Boot(_) | Check::Free(_) => {
-            Finding::Absent("a shared provider only lists volumes".to_owned())
-        }
+pub(super) const KIND: Kind = Kind {
+    name: "shared",
+    capabilities: &[],
+    addresses: |_| vec![],
+    build: |_| Ok(Backend { volumes: Some(Arc::new(Shared)), ..Backend::default() }),
+};
+
+#[derive(Debug)]
+struct Shared;
+
+#[async_trait]
+impl Volumes for Shared {
+    async fn look(&self, desired: &DesiredVolume, _: Instant) -> Result<ProviderReading, ProviderError> {
+        Err(unsupported(desired))
     }
-}
 
-pub(crate) fn unsupported(desired: &DesiredState) -> ProviderError {
-    ProviderError::Configuration(format!("a shared provider cannot {desired}"))
+    async fn act(
+        &self,
+        desired: &DesiredVolume,
+        _: LogIndex,
+        _: &dyn Permit,
+        _: Instant,
+    ) -> Result<(), ProviderError> {
+        Err(unsupported(desired))
+    }
+
+    /// Never reports a volume as unprovable, because no member revokes it. The coverage says whether its failover needs a power-off.
+    async fn check(
+        &self,
+        _: &Volume,
+        purpose: VolumePurpose,
+        _: &Initiators,
+        _: Instant,
+    ) -> Result<Finding, ProviderError> {
+        Ok(match purpose {
+            VolumePurpose::Failover => Finding::Fine,
+            VolumePurpose::Snapshot | VolumePurpose::Backup => {
+                Finding::Absent("a shared provider only lists volumes".to_owned())
+            }
+        })
+    }
 }

@@ -6,8 +6,9 @@ use super::protocol::{
     Conflict, NewVolume, NotFoundResponse, RestoreChange, RestoreState, SnapshotChange, SnapshotState,
     VolumeChange, VolumeState,
 };
+use crate::backend::VolumePurpose;
 use crate::http::{parse, send, summarize_response};
-use crate::{DesiredState, Initiators, ProviderError, ProviderReading};
+use crate::{DesiredVolume, Initiators, ProviderError, ProviderReading, unsupported};
 use reqwest::{Method, StatusCode, Url, header};
 use serde::de::DeserializeOwned;
 use serde_json::to_vec;
@@ -16,7 +17,7 @@ use std::fmt;
 use std::sync::Arc;
 use tokio::time::Instant;
 use transport::http::{self, Client};
-use vocabulary::{Check, Finding, LogIndex, Permit, Refusal, VolumeId, VolumeLogin};
+use vocabulary::{Finding, LogIndex, Permit, Refusal, Volume, VolumeId, VolumeLogin};
 use zeroize::Zeroizing;
 
 #[derive(Clone)]
@@ -54,33 +55,33 @@ impl StorageClient {
 
     pub(crate) async fn look(
         &self,
-        desired: &DesiredState,
+        desired: &DesiredVolume,
         deadline: Instant,
     ) -> Result<ProviderReading, ProviderError> {
         let doing = format!("check progress of \"{desired}\"");
         match desired {
-            DesiredState::Revoked { volume, holder, .. } => {
+            DesiredVolume::Revoked { volume, holder, .. } => {
                 let state: VolumeState = self.read(&doing, ["volumes", volume.as_str()], deadline).await?;
                 revoked(&state, holder).map_err(|reason| ProviderError::Refused { doing, reason })
             }
-            DesiredState::Attached { volume, holder, .. } => {
+            DesiredVolume::Attached { volume, holder, .. } => {
                 let state: VolumeState = self.read(&doing, ["volumes", volume.as_str()], deadline).await?;
                 Ok(ProviderReading::new(is_attached(&state, holder), describe_volume(&state))
                     .with_token(state.newest))
             }
-            DesiredState::Snapshot { volume, name, .. } => {
+            DesiredVolume::Snapshot { volume, name, .. } => {
                 let state: SnapshotState =
                     self.read(&doing, ["snapshots", volume.as_str()], deadline).await?;
                 Ok(ProviderReading::new(state.snapshots.contains(name), describe_snapshots(&state)))
             }
-            DesiredState::Created { volume, holder, .. } => {
+            DesiredVolume::Created { volume, holder, .. } => {
                 let found = self.find::<VolumeState>(&doing, ["volumes", volume.as_str()], deadline).await?;
                 Ok(match found.is_ok_and(|state| is_attached(&state, holder) && state.address.is_some()) {
                     true => ProviderReading::new(true, volume.to_string()),
                     false => ProviderReading::new(false, "not created".to_owned()),
                 })
             }
-            DesiredState::Restored { volume, name, .. } => {
+            DesiredVolume::Restored { volume, name, .. } => {
                 match self.read(&doing, ["restores", volume.as_str()], deadline).await? {
                     RestoreState { restored, .. } if restored == Some(*name) => {
                         Ok(ProviderReading::new(true, format!("as in {name}")))
@@ -94,35 +95,31 @@ impl StorageClient {
                     }
                 }
             }
-            DesiredState::PortClosed { .. }
-            | DesiredState::PortOpen { .. }
-            | DesiredState::VifAttached { .. }
-            | DesiredState::Claimed { .. }
-            | DesiredState::Cleaned { .. }
-            | DesiredState::Boots { .. } => Err(unsupported(desired)),
+            DesiredVolume::Unblocked { .. } => Err(unsupported(desired)),
         }
     }
 
     pub(crate) async fn check(
         &self,
-        check: &Check,
+        volume: &Volume,
+        purpose: VolumePurpose,
         configured: &Initiators,
         deadline: Instant,
     ) -> Result<Finding, ProviderError> {
-        let doing = format!("check {check}");
-        let read = match check {
-            Check::Volume(volume) => {
+        let doing = format!("check {}", purpose.check_of(volume));
+        let read = match purpose {
+            VolumePurpose::Failover => {
                 let state = self.find(&doing, ["volumes", volume.volume.as_str()], deadline).await?;
                 state.map(|state: VolumeState| {
                     let unexpected = configured.foreign_initiator(state.users());
                     unexpected.or(state.unprovable.map(Finding::Unprovable)).unwrap_or(Finding::Fine)
                 })
             }
-            Check::Snapshot(volume) => {
+            VolumePurpose::Snapshot => {
                 let state = self.find(&doing, ["snapshots", volume.volume.as_str()], deadline).await?;
                 state.map(|_: SnapshotState| Finding::Fine)
             }
-            Check::Backup(volume) => {
+            VolumePurpose::Backup => {
                 let state = self.find(&doing, ["snapshots", volume.volume.as_str()], deadline).await?;
                 state.map(|state: SnapshotState| match state.in_use {
                     true => Finding::Fine,
@@ -132,9 +129,6 @@ impl StorageClient {
                             .to_owned(),
                     ),
                 })
-            }
-            Check::Port(_) | Check::Boot(_) | Check::Free(_) => {
-                return Ok(Finding::Inconclusive(format!("a storage host cannot check {check}")));
             }
         };
         Ok(read.unwrap_or_else(|not_there| Finding::Absent(not_there.error)))
@@ -153,33 +147,28 @@ impl StorageClient {
 
     pub(crate) async fn act(
         &self,
-        desired: &DesiredState,
+        desired: &DesiredVolume,
         token: LogIndex,
         permit: &dyn Permit,
         deadline: Instant,
     ) -> Result<(), ProviderError> {
         let (kind, volume, body) = match desired {
-            DesiredState::Revoked { volume, holder, .. } => {
+            DesiredVolume::Revoked { volume, holder, .. } => {
                 ("volumes", volume, to_vec(&VolumeChange::Revoke { initiator: holder.clone(), token }))
             }
-            DesiredState::Attached { volume, holder, .. } => {
+            DesiredVolume::Attached { volume, holder, .. } => {
                 ("volumes", volume, to_vec(&VolumeChange::Attach { initiator: holder.clone(), token }))
             }
-            DesiredState::Snapshot { volume, name, keep, .. } => {
+            DesiredVolume::Snapshot { volume, name, keep, .. } => {
                 ("snapshots", volume, to_vec(&SnapshotChange { name: *name, keep: *keep, token }))
             }
-            DesiredState::Created { volume, size, holder, .. } => {
+            DesiredVolume::Created { volume, size, holder, .. } => {
                 ("new-volumes", volume, to_vec(&NewVolume { size: *size, initiator: holder.clone(), token }))
             }
-            DesiredState::Restored { volume, name, .. } => {
+            DesiredVolume::Restored { volume, name, .. } => {
                 ("restores", volume, to_vec(&RestoreChange { name: *name, token }))
             }
-            DesiredState::PortClosed { .. }
-            | DesiredState::PortOpen { .. }
-            | DesiredState::VifAttached { .. }
-            | DesiredState::Claimed { .. }
-            | DesiredState::Cleaned { .. }
-            | DesiredState::Boots { .. } => return Err(unsupported(desired)),
+            DesiredVolume::Unblocked { .. } => return Err(unsupported(desired)),
         };
         self.put(&desired.to_string(), [kind, volume.as_str()], body, token, permit, deadline).await
     }
@@ -248,10 +237,6 @@ impl StorageClient {
     ) -> Result<(StatusCode, Vec<u8>), ProviderError> {
         send(&self.http, doing, self.request(Method::GET, path, vec![]), None, deadline).await
     }
-}
-
-fn unsupported(desired: &DesiredState) -> ProviderError {
-    ProviderError::Configuration(format!("a storage host cannot {desired}"))
 }
 
 /// Converts a non-200 response to an error. The server returns 4xx only if it changed nothing; a 5xx is inconclusive.

@@ -5,6 +5,7 @@
 //! What it never does: read files or environment variables. The supervisor parses; this crate only checks.
 
 use policies::{Level, MemberId, Millis};
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -27,6 +28,8 @@ pub struct Config {
     pub snapshots: SnapshotConfig,
     /// History older than this is dropped, a day at a time. Losing history never affects the cluster.
     pub history_keep: Millis,
+    /// The kinds of provider that this member knows, which it announces in every handshake.
+    pub provider_kinds: BTreeSet<String>,
 }
 
 /// Mutual TLS. Both sides must require a certificate from the cluster's CA. Each certificate carries its owner's DNS name
@@ -123,7 +126,14 @@ impl Config {
     /// Returns the machine-independent settings.
     pub(crate) fn settings(&self) -> StoreSettings {
         let (me, cluster) = (self.me, self.cluster.clone());
-        StoreSettings { me, cluster, timing: self.timing, snapshots: self.snapshots, supports: Level::NEWEST }
+        StoreSettings {
+            me,
+            cluster,
+            timing: self.timing,
+            snapshots: self.snapshots,
+            supports: Level::NEWEST,
+            provider_kinds: self.provider_kinds.clone(),
+        }
     }
 }
 
@@ -140,6 +150,8 @@ pub struct StoreSettings {
     pub snapshots: SnapshotConfig,
     /// The highest cluster level that this member announces.
     pub supports: Level,
+    /// See [`Config::provider_kinds`].
+    pub provider_kinds: BTreeSet<String>,
 }
 
 impl StoreSettings {

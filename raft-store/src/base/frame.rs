@@ -13,6 +13,7 @@
 use crate::base::types::{LogEntry, LogId, SnapshotHead, Vote};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::io;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
@@ -181,6 +182,8 @@ pub(crate) struct Hello {
     /// The highest cluster level that the sender supports; 0 from releases without levels.
     #[serde(default)]
     pub(crate) level: u32,
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) provider_kinds: BTreeSet<String>,
     /// The longest lease that the sender takes as a leader; absent if its software is too old to announce it.
     #[serde(default)]
     pub(crate) lease_ms: Option<u64>,
@@ -201,6 +204,8 @@ pub(crate) struct Welcome {
     /// The highest cluster level that the sender supports; 0 from releases without levels.
     #[serde(default)]
     pub(crate) level: u32,
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) provider_kinds: BTreeSet<String>,
     pub(crate) store: u64,
     #[serde(rename = "card", default, skip_serializing_if = "Option::is_none")]
     pub(crate) status: Option<crate::base::peer_status::PeerStatus>,
@@ -347,7 +352,7 @@ mod tests {
 
         #[test]
         fn a_damaged_hello_never_panics(at in 0_usize..100, to in any::<u8>(), cluster in ".{0,40}") {
-            let hello = Hello { level: 2, lease_ms: Some(250), protocol: PROTOCOL, cluster, member: 3, store: 7, purpose: Purpose::Append, status: None };
+            let hello = Hello { level: 2, provider_kinds: BTreeSet::new(), lease_ms: Some(250), protocol: PROTOCOL, cluster, member: 3, store: 7, purpose: Purpose::Append, status: None };
             let mut frame = Frame::json(FrameKind::Hello, 0, &hello).unwrap();
             prop_assert_eq!(&frame.parse::<Hello>().unwrap(), &hello);
             if let Some(byte) = frame.body.get_mut(at) {

@@ -181,6 +181,7 @@ pub(crate) async fn connect(route: &LinkConfig) -> io::Result<Box<dyn PeerStream
 
 async fn handshake(route: &LinkConfig, mut stream: Box<dyn PeerStream>) -> io::Result<Box<dyn PeerStream>> {
     let hello = Hello {
+        provider_kinds: route.registry.our_kinds.clone(),
         level: route.registry.ours.into(),
         lease_ms: Some(route.lease.0),
         protocol: PROTOCOL,
@@ -197,7 +198,11 @@ async fn handshake(route: &LinkConfig, mut stream: Box<dyn PeerStream>) -> io::R
         return Err(io::Error::other(format!("it rejected this member: {}", refusal.why)));
     }
     let welcome = response.parse::<Welcome>().map_err(io::Error::other)?;
-    route.registry.admit(route.peer, welcome.store, welcome.level).await.map_err(io::Error::other)?;
+    route
+        .registry
+        .admit(route.peer, welcome.store, welcome.level, welcome.provider_kinds)
+        .await
+        .map_err(io::Error::other)?;
     route
         .registry
         .detector

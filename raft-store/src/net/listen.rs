@@ -243,9 +243,13 @@ async fn check_hello(
     if !is_member(hello.member) {
         return Err(PeerRequestError::Certificate(member));
     }
-    service.registry.admit(member, hello.store, hello.level).await?;
-    let mut welcome =
-        Welcome { level: service.registry.ours.into(), store: service.identity.store, status: None };
+    service.registry.admit(member, hello.store, hello.level, hello.provider_kinds.clone()).await?;
+    let mut welcome = Welcome {
+        provider_kinds: service.registry.our_kinds.clone(),
+        level: service.registry.ours.into(),
+        store: service.identity.store,
+        status: None,
+    };
     if let Some(status) = &hello.status {
         welcome.status = Some(service.registry.detector.on_hello(hello.member, status, from).await?);
     }

@@ -4,7 +4,7 @@
 //! directory was wiped must not return under its old id: its certificate is valid, but its vote is lost.
 //! What it never does: decide who is a member.
 
-use crate::base::config::Timing;
+use crate::base::config::{StoreSettings, Timing};
 use crate::base::environment::Dialer;
 use crate::base::frame::{Frame, FrameKind, Purpose};
 use crate::net::link::{LinkConfig, PeerLink};
@@ -14,7 +14,7 @@ use crate::storage::identity::StoreIdentity;
 use crate::storage::machine::SharedState;
 use parking_lot::Mutex;
 use policies::{Level, MemberId};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -46,11 +46,12 @@ pub(crate) struct PeerRegistry {
     disk: Arc<RaftDisk>,
     /// Stays locked while the map is written to disk, so that an older version never overwrites a newer one.
     known: tokio::sync::Mutex<BTreeMap<u64, u64>>,
-    /// The cluster level that each member supported at its last handshake. Not persisted, because a member's software version may change
+    /// The cluster level and the kinds of provider that each member supported at its last handshake. Not persisted, because a member's software version may change
     /// before our next start.
-    levels: Mutex<BTreeMap<MemberId, Level>>,
+    announced: Mutex<BTreeMap<MemberId, (Level, BTreeSet<String>)>>,
     /// The highest cluster level that we announce.
     pub(crate) ours: Level,
+    pub(crate) our_kinds: BTreeSet<String>,
     pub(crate) detector: RollbackDetector,
     state: SharedState,
 }
@@ -59,11 +60,12 @@ impl PeerRegistry {
     pub(crate) fn open(
         disk: Arc<RaftDisk>,
         state: SharedState,
-        ours: Level,
+        settings: &StoreSettings,
         detector: RollbackDetector,
     ) -> Result<PeerRegistry, DiskError> {
         let known = tokio::sync::Mutex::new(disk.peer_stores()?);
-        Ok(PeerRegistry { disk, known, levels: Mutex::default(), ours, detector, state })
+        let (ours, our_kinds) = (settings.supports, settings.provider_kinds.clone());
+        Ok(PeerRegistry { disk, known, announced: Mutex::default(), ours, our_kinds, detector, state })
     }
 
     pub(crate) fn cluster_level(&self) -> Level {
@@ -71,7 +73,11 @@ impl PeerRegistry {
     }
 
     pub(crate) fn supports(&self, member: MemberId) -> Option<Level> {
-        self.levels.lock().get(&member).copied()
+        self.announced.lock().get(&member).map(|(level, _)| *level)
+    }
+
+    pub(crate) fn knows_kind(&self, member: MemberId, kind: &str) -> bool {
+        self.announced.lock().get(&member).is_some_and(|(_, kinds)| kinds.contains(kind))
     }
 
     /// Checks `store` against the recorded store id of `member`, or records it on first contact. Rejects a peer that does not support
@@ -80,10 +86,11 @@ impl PeerRegistry {
         &self,
         member: MemberId,
         store: u64,
-        announced: u32,
+        level: u32,
+        kinds: BTreeSet<String>,
     ) -> Result<(), PeerRejected> {
-        let supports = Level::shared_with(announced).min(self.ours);
-        self.levels.lock().insert(member, supports);
+        let supports = Level::shared_with(level).min(self.ours);
+        self.announced.lock().insert(member, (supports, kinds));
         let level = self.cluster_level();
         if supports < level {
             return Err(PeerRejected::TooOld { member, supports, level });

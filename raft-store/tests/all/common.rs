@@ -142,6 +142,7 @@ fn own_address() -> Ipv4Addr {
 
 pub(crate) fn config(dir: &Path, id: MemberId, tls: MemberTls) -> Config {
     Config {
+        provider_kinds: [].into(),
         dir: dir.to_owned(),
         me: id,
         cluster: "rack-7".into(),

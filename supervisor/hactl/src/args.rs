@@ -18,9 +18,10 @@ use crate::session::instance::InstanceVerb;
 use crate::session::instance::failover::FailoverVerb;
 use crate::session::inventory::{ExportArgs, ImportArgs, WriteOptions};
 use crate::session::node::NodeVerb;
-use crate::session::node::spare::{ProviderVerb, SpareVerb};
+use crate::session::node::spare::SpareVerb;
 use crate::session::openstack::OpenstackVerb;
 use crate::session::policy::PolicyVerb;
+use crate::session::provider::ProviderVerb;
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -29,7 +30,7 @@ pub(crate) const EXIT_CODES: &str = "\
 Exit codes:
   0  success
   1  refused, not found, stuck or cancelled; or a check found something
-     (status, coverage, node check, policy lint/plan/replay, openstack drift)
+     (status, coverage, node/provider check, policy lint/plan/replay, openstack drift)
   2  invalid arguments or input file; nothing was changed
   3  cluster unreachable; nothing was changed
   4  no quorum; nothing was changed, and any data shown is stale

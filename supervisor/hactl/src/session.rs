@@ -9,6 +9,7 @@ pub(crate) mod inventory;
 pub(crate) mod node;
 pub(crate) mod openstack;
 pub(crate) mod policy;
+pub(crate) mod provider;
 pub(crate) mod stale;
 
 use crate::args::{Cli, TenantOptions, Verb, Watch};

@@ -3,7 +3,7 @@
 //! Only the leader contacts devices, and a follower may take over when the name server is already down. So every member resolves the
 //! inventory's names in advance, without ever waiting for a name server.
 
-use policies::{ClusterState, FenceDevice, Node, ProviderKind};
+use policies::{ClusterState, FenceDevice, Node};
 use raft_store::Store;
 use reqwest::Url;
 use std::collections::BTreeSet;
@@ -41,12 +41,7 @@ impl InventoryAddresses {
     fn of(state: &ClusterState) -> InventoryAddresses {
         InventoryAddresses {
             nodes: state.nodes.values().map(|record| Arc::clone(&record.node)).collect(),
-            providers: state
-                .providers
-                .values()
-                .flat_map(|it| provider_addresses(&it.kind))
-                .map(str::to_owned)
-                .collect(),
+            providers: state.providers.values().flat_map(|it| provisioning::addresses(&it.kind)).collect(),
         }
     }
 
@@ -68,17 +63,6 @@ fn node_addresses(node: &Node) -> impl Iterator<Item = &str> {
     let probes =
         [probe.tcp.as_deref(), probe.icmp.as_deref(), probe.http.as_ref().map(|url| url.authority())];
     bmcs.chain(probes.into_iter().flatten())
-}
-
-fn provider_addresses(kind: &ProviderKind) -> Vec<&str> {
-    match kind {
-        ProviderKind::Rack { url, .. }
-        | ProviderKind::Ovsdb { url, .. }
-        | ProviderKind::Iscsi { url, .. } => vec![url],
-        ProviderKind::Boot { urls, .. } => urls.iter().map(|url| url.authority()).collect(),
-        ProviderKind::Openstack { cloud, .. } => vec![&cloud.keystone],
-        ProviderKind::Agent(_) | ProviderKind::Exec { .. } | ProviderKind::Shared { .. } => vec![],
-    }
 }
 
 /// Returns the host name in a URL, `host:port` or `host`; `None` if the host is an IP address.

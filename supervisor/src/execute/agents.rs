@@ -4,9 +4,7 @@
 
 use crate::security::seal::{Seal, Secret};
 use fence_agents::{Agent, InstalledAgents};
-use policies::{
-    AgentDevice, Documents, FenceDevice, NodeId, ProviderId, ProviderKind, Refusal, Sealed, SwitchTarget,
-};
+use policies::{AgentDevice, Documents, FenceDevice, NodeId, ProviderId, Refusal, Sealed, SwitchTarget};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -27,7 +25,7 @@ impl Agents {
         self.open(device, SwitchTarget::Power, Secret::BmcPassword(node))
     }
 
-    pub(crate) fn of_provider(&self, name: &ProviderId, device: &AgentDevice) -> Result<Agent, Refusal> {
+    fn of_provider(&self, name: &ProviderId, device: &AgentDevice) -> Result<Agent, Refusal> {
         self.open(device, SwitchTarget::Port, Secret::ProviderToken(name))
     }
 
@@ -55,7 +53,7 @@ impl Agents {
             }
         }
         for provider in &documents.providers {
-            if let ProviderKind::Agent(switch) = &provider.kind {
+            if let Some(switch) = provider.kind.agent_switch() {
                 let agent = self.of_provider(&provider.name, &switch.device);
                 all.push((format!("provider/{}", provider.name), agent, SwitchTarget::Port));
             }

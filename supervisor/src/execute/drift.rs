@@ -3,7 +3,7 @@
 //! The supervisor is not notified when someone deploys or rewires a node through its cloud, yet the next failover relies on the
 //! inventory. This module never changes the inventory, and backs off from a failing cloud.
 
-use policies::{ClusterState, Differences, ProviderId, ProviderKind};
+use policies::{ClusterState, Differences, ProviderCapability, ProviderId};
 use provisioning::inventory::{CloudInventory, SpareRule, survey};
 use raft_store::Store;
 use std::collections::BTreeMap;
@@ -44,7 +44,7 @@ impl ScanSchedule {
     /// Returns the clouds to scan now; none if this member does not lead.
     pub(crate) fn due(&mut self, state: &ClusterState, leads: bool, now: Instant) -> Vec<ProviderId> {
         let is_cloud = |name: &ProviderId| {
-            state.providers.get(name).is_some_and(|it| matches!(it.kind, ProviderKind::Openstack { .. }))
+            state.providers.get(name).is_some_and(|it| it.kind.has(ProviderCapability::Nodes))
         };
         self.0.retain(|name, _| leads && is_cloud(name));
         for name in state.providers.keys().filter(|name| leads && is_cloud(name)) {

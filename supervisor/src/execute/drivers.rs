@@ -13,15 +13,15 @@ use fencing::{Bmc, Driver, PowerDriver, ipmi};
 use openstack::NodeUuid;
 use parking_lot::Mutex;
 use policies::{
-    ClusterState, FenceDevice, FenceLevel, NodeId, Probe, Provider, ProviderId, ProviderKind, Refusal,
+    ClusterState, FenceDevice, FenceLevel, NodeId, Probe, Provider, ProviderId, ProviderKind, Refusal, Sealed,
 };
-use provisioning::agent::AgentPorts;
 use provisioning::{Backend, ClusterContext};
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
+use zeroize::Zeroizing;
 
 /// The external systems that one member uses.
 pub trait Drivers: Send + Sync + 'static {
@@ -111,6 +111,14 @@ fn not_configured(error: impl std::error::Error) -> Refusal {
     Refusal::NotConfigured(policies::causes(&error))
 }
 
+/// Decrypts the secrets of one provider.
+pub(crate) fn unsealer(
+    seal: &Seal,
+    name: &ProviderId,
+) -> impl Fn(&Sealed) -> Result<Zeroizing<Vec<u8>>, Refusal> {
+    |sealed| seal.open(Secret::ProviderToken(name), sealed).map_err(not_configured)
+}
+
 impl Drivers for Devices {
     type Power = Driver;
     type Provider = Backend;
@@ -156,18 +164,9 @@ impl Drivers for Devices {
         {
             return Ok(backend.clone());
         }
-        let open = |sealed| self.seal.open(Secret::ProviderToken(&provider.name), sealed);
-        let secret = provider.kind.secret().map(open).transpose().map_err(not_configured)?;
-        let secret = secret.as_ref().map_or(&[][..], |secret| secret.as_slice());
         let context = ClusterContext { cluster: self.seal.cluster(), programs: &self.programs };
-        let backend = if let ProviderKind::Agent(switch) = &provider.kind {
-            Backend::Agent(AgentPorts::new(
-                self.agents.of_provider(&provider.name, &switch.device)?,
-                switch.clone(),
-            ))
-        } else {
-            Backend::from_config(&provider.kind, secret, context).map_err(not_configured)?
-        };
+        let backend = Backend::new(&provider.kind, &unsealer(&self.seal, &provider.name), context);
+        let backend = backend.map_err(provisioning::ProviderError::into_refusal)?;
         backends.insert(provider.name.clone(), (provider.kind.clone(), backend.clone()));
         Ok(backend)
     }

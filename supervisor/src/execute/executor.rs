@@ -11,10 +11,10 @@ use futures::future::join_all;
 use policies::{
     Action, BackupId, Check, Confirmation, DeviceCheck, Effect, ExecutionTarget, FenceLevel, Finding,
     Identity, Initiators, LeaderEpoch, LogIndex, Millis, Outcome, Permit, Power, Provider, Refusal,
-    SnapshotName, VolumeId, VolumeLogin,
+    SnapshotName, StorageLogin, VolumeId,
 };
 use provisioning::inventory::CloudInventory;
-use provisioning::{DesiredState, Provider as _, ProviderError};
+use provisioning::{DesiredState, DesiredVolume, Provider as _, ProviderError};
 use raft_store::Store;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -228,7 +228,7 @@ impl<O: Drivers> Executor<O> {
         volume: VolumeId,
         holder: String,
         deadline: Instant,
-    ) -> impl Future<Output = Result<VolumeLogin, String>> + Send + use<O> {
+    ) -> impl Future<Output = Result<StorageLogin, String>> + Send + use<O> {
         let provider = self.client(storage);
         async move { provider?.login(&volume, &holder, deadline).await.map_err(|error| policies::causes(&error)) }
     }
@@ -242,7 +242,8 @@ impl<O: Drivers> Executor<O> {
         deadline: Instant,
     ) -> impl Future<Output = Result<(), String>> + Send + use<O> {
         let provider = self.client(storage);
-        let desired = DesiredState::Restored { volume, name: SnapshotName::Backup(backup) };
+        let desired =
+            DesiredState::Volume(DesiredVolume::Restored { volume, name: SnapshotName::Backup(backup) });
         async move {
             match provider?.look(&desired, deadline).await {
                 Ok(state) if state.stage == provisioning::ChangeStage::Failed => Err(state.reading),

@@ -182,7 +182,10 @@ async fn our_own_look_sees_what_the_node_will_be_told() {
     assert!(matches!(find(&both, "other").await, Finding::Absent(why) if why.contains("other")));
     assert!(matches!(find(std::slice::from_ref(&nobody), "own").await, Finding::Inconclusive(_)));
 
-    let volume = DesiredState::Revoked { volume: "v".parse().unwrap(), holder: "i".to_owned() };
+    let volume = DesiredState::Volume(provisioning::DesiredVolume::Revoked {
+        volume: "v".parse().unwrap(),
+        holder: "i".to_owned(),
+    });
     assert!(backend(&both).look(&volume, soon()).await.is_err(), "it keeps no volumes");
     daemon.end().await;
 }

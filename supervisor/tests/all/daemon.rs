@@ -62,6 +62,7 @@ impl Daemon {
         let config = Arc::new(Config::load(&home).unwrap());
         let credentials = tls::Credentials::of_member(&home).unwrap();
         let (store, events) = Store::open(raft_store::Config {
+            provider_kinds: [].into(),
             dir: home.store(),
             me: config.me(),
             cluster: config.cluster.id.clone(),

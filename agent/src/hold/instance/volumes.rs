@@ -12,7 +12,7 @@ use crate::hold::{admission, log_line};
 use std::fs::File;
 use std::io::ErrorKind;
 use std::time::Duration;
-use vocabulary::{MountPath, ServiceMount, ServiceState, SharedVolume, VolumeSource};
+use vocabulary::{MountPath, ServiceMount, ServiceState, SharedVolume, StorageLogin, VolumeSource};
 
 /// How long to wait for a mount before checking that the leader's order is still current.
 const MOUNT_WAIT: Duration = Duration::from_secs(2);
@@ -23,7 +23,9 @@ pub(crate) fn target(client: &Client, wanted: &ServiceMount) -> Result<StorageTa
     let (volume, chap) = match &wanted.source {
         VolumeSource::Shared(volume) => (volume.clone(), None),
         VolumeSource::Provider => {
-            let login = client.login(&wanted.volume())?;
+            let StorageLogin::Iscsi(login) = client.login(&wanted.volume())? else {
+                return Err("this agent maps no RBD images; upgrade it".to_owned());
+            };
             (SharedVolume { url: Some(login.address.parse()?), wwid: None }, login.chap)
         }
     };

@@ -93,9 +93,13 @@ impl Rig {
 
     #[track_caller]
     fn lacks(&self, service: &Service) -> String {
-        self.leader.order(HolderOrder::Release { handover: None, prepare: vec![] });
+        self.leader.order(HolderOrder::Release { handover: None, prepare: vec![], reservations: vec![] });
         self.leader.wait_for(|it| it.prepared.is_empty());
-        self.leader.order(HolderOrder::Release { handover: None, prepare: vec![service.clone()] });
+        self.leader.order(HolderOrder::Release {
+            handover: None,
+            prepare: vec![service.clone()],
+            reservations: vec![],
+        });
         self.leader.wait_for(|it| !it.prepared.is_empty()).prepared[&service.instance].lacks.join("\n")
     }
 
@@ -173,7 +177,7 @@ fn hold(epoch: u64, service: &Service) -> HolderOrder {
 
 fn release() -> HolderOrder {
     let handover = Handover { token: LogIndex(77), epoch: Epoch(1), service: db() };
-    HolderOrder::Release { handover: Some(Box::new(handover)), prepare: vec![] }
+    HolderOrder::Release { handover: Some(Box::new(handover)), prepare: vec![], reservations: vec![] }
 }
 
 #[test]

@@ -120,6 +120,8 @@ impl World {
             | Action::AttachVif { .. }
             | Action::Claim { .. }
             | Action::Clean { .. }
+            | Action::Preempt { .. }
+            | Action::Unblock { .. }
             | Action::StopService { .. }
             | Action::StartService { .. } => unreachable!("no device of a site does `{action}` at once"),
         }

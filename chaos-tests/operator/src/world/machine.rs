@@ -111,13 +111,14 @@ impl Machine {
     pub(crate) fn obey(&mut self, order: HolderOrder) {
         self.holder = match order {
             HolderOrder::Wait { .. } => return,
-            HolderOrder::Release { handover, prepare } => HolderStatus {
+            HolderOrder::Release { handover, prepare, .. } => HolderStatus {
                 holding: None,
                 released: handover.map(|it| it.token),
                 prepared: prepare
                     .into_iter()
                     .map(|it| (it.instance, SpareReadiness { lacks: vec![] }))
                     .collect(),
+                reservations: vec![],
             },
             HolderOrder::Hold(assignment) => {
                 let ServiceAssignment { epoch, service, .. } = *assignment;
@@ -135,6 +136,7 @@ impl Machine {
                     state,
                     owners: Owners::default(),
                     warnings: vec![],
+                    is_address_taken: false,
                 };
                 HolderStatus { holding: Some(holding), ..HolderStatus::default() }
             }

@@ -77,6 +77,7 @@ impl SimHolderRecord {
             state: ServiceState::Starting { trouble: None },
             owners: Owners::default(),
             warnings: vec![],
+            is_address_taken: false,
         };
         SimHolderRecord { assignment: assignment.clone(), holding, restarts: 0 }
     }
@@ -166,7 +167,8 @@ impl WorldState {
         }
         let holding = holder.record.as_ref().map(|record| record.holding.clone());
         let mut status = HolderStatus { holding, ..HolderStatus::default() };
-        if let (None, Some(HolderOrder::Release { handover, prepare })) = (&status.holding, order.as_deref())
+        if let (None, Some(HolderOrder::Release { handover, prepare, .. })) =
+            (&status.holding, order.as_deref())
         {
             status.released = handover.as_ref().map(|it| it.token);
             status.prepared =

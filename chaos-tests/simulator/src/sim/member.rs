@@ -160,6 +160,7 @@ impl MemberTask {
         let wire = SimWire { world: world.clone(), member, life };
         let me = world.with(|inner| inner.member_of(member));
         let settings = StoreSettings {
+            provider_kinds: provisioning::kind_names().map(str::to_owned).collect(),
             me,
             cluster: "sim".to_owned(),
             timing: self.setup.timing,

@@ -65,7 +65,10 @@ impl Site {
         // The other instance may be one that isolation alone can fence.
         documents.instances[0].addresses.push(floating_address());
         if !volumes.is_empty() {
-            documents.providers.push(Provider { name: name("nas"), kind: ProviderKind::Shared { volumes } });
+            documents.providers.push(Provider {
+                name: name("nas"),
+                kind: ProviderKind::Shared { volumes, reservations: false },
+            });
         }
         for (node, number) in documents.nodes.iter_mut().zip(1..) {
             node.member = (self.has_members && number <= 3).then_some(MemberId(number));

@@ -136,5 +136,6 @@ fn describe(seal: &Seal, node: &NodeId, key: &Key, number: u64, hot: bool) -> No
         probe: Probe { tcp: Some(node.to_string()), ..Probe::default() },
         agent_key: Some(sealed(seal, Secret::AgentKey(node), key.to_hex().as_bytes())),
         capabilities: Default::default(),
+        storage_addresses: [].into(),
     }
 }

@@ -2,7 +2,7 @@
 
 use super::{Command, Documents, PowerAction, Request, Step};
 use crate::model::waiting::Waiting;
-use vocabulary::{Confirmation, FenceDevice, Level, Outcome, Provider, ProviderKind};
+use vocabulary::{Confirmation, FenceDevice, Level, Outcome};
 
 impl Command {
     /// The lowest cluster level at which this command may be proposed.
@@ -16,6 +16,7 @@ impl Command {
             Command::Disk { report, .. } if report.checks.is_some() => Level::SERVICES,
             Command::Stop { .. }
             | Command::VerifyDisk { .. }
+            | Command::CheckProvider { .. }
             | Command::Start { .. }
             | Command::Rename { .. }
             | Command::Webhook(_)
@@ -105,22 +106,22 @@ impl Documents {
             .nodes
             .iter()
             .flat_map(|node| &node.fencing)
-            .any(|device| device.is_agent() || device.bmc().is_some_and(FenceDevice::is_agent))
-            || self.providers.iter().any(|provider| provider.kind.agent().is_some());
-        let trusts =
-            |it: &Provider| matches!(&it.kind, ProviderKind::Openstack { trust, .. } if !trust.is_empty());
+            .any(|device| device.is_agent() || device.bmc().is_some_and(FenceDevice::is_agent));
         let has_new_keys = self.instances.iter().any(|it| it.member.is_some() || it.disk.is_some());
         let has_services = self.instances.iter().any(|it| it.is_held() || it.check.is_some())
-            || self.nodes.iter().any(|it| it.member.is_some() || !it.links.is_empty())
-            || self.providers.iter().any(|it| it.kind.shared_volumes().is_some());
+            || self
+                .nodes
+                .iter()
+                .any(|it| it.member.is_some() || !it.links.is_empty() || !it.storage_addresses.is_empty());
         let mut agents = self.nodes.iter().flat_map(|node| &node.fencing).flat_map(FenceDevice::agents);
         let level = if has_services || agents.any(vocabulary::AgentDevice::needs_level_3) {
             Level::SERVICES
-        } else if has_agents || has_new_keys || self.providers.iter().any(trusts) {
+        } else if has_agents || has_new_keys {
             Level::PROOFS
         } else {
             Level::FIRST
         };
-        self.policies.iter().map(|it| it.policy.required_level()).fold(level, Level::max)
+        let providers = self.providers.iter().map(|it| it.kind.required_level());
+        self.policies.iter().map(|it| it.policy.required_level()).chain(providers).fold(level, Level::max)
     }
 }

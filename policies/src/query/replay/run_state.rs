@@ -87,6 +87,7 @@ fn stub_node(name: NodeId) -> Node {
         capabilities: vocabulary::Capabilities::default(),
         links: BTreeMap::new(),
         member: None,
+        storage_addresses: [].into(),
     }
 }
 

@@ -316,7 +316,7 @@ impl ClusterState {
     /// The provider that stores the copy of the instance's disk.
     fn disk_provider(&self, record: &InstanceRecord) -> Result<&ProviderId, String> {
         let named = self.policies.get(&record.policy).and_then(|it| it.policy.disks.provider.as_ref());
-        let able = self.providers.values().filter(|it| it.kind.manages_volumes());
+        let able = self.providers.values().filter(|it| it.kind.has(ProviderCapability::DiskCopies));
         let mut able = able.map(|it| &it.name).filter(|name| named.is_none_or(|named| named == *name));
         match (able.next(), able.next(), named) {
             (Some(only), None, _) => Ok(only),

@@ -204,6 +204,8 @@ impl ClusterState {
         let (cause, is_released) = (plan.decision.cause.clone(), plan.is_released());
         let stays_stopped = plan.decision.stays_stopped;
         let strike = (cause != Cause::Ordered && !is_released).then_some(events.at);
+        // With the power seen off, the fence does not wait for a preemption. The spare takes the reservation before it mounts.
+        self.end_holder_steps(events, id)?;
         let plan = self.plan_mut(id)?;
         plan.proof = Some(proof.clone());
         plan.stuck = None;
@@ -242,6 +244,7 @@ impl ClusterState {
             if let Some(record) = self.instances.get_mut(&instance) {
                 record.node = spare.clone();
                 record.epoch = epoch;
+                record.renew_reservation_key(events.index);
                 (record.evacuate, record.is_new) = (None, false);
                 // Drop the pause unless the decision keeps the instance stopped. A failover that began below cluster level 3 starts a
                 // stopped instance.

@@ -58,7 +58,11 @@ impl ClusterState {
             NodeState::Spare | NodeState::Reserved { .. } => {
                 let held = self.instances.values().filter(|it| it.instance.is_held()).take(PREPARED_MAX);
                 let prepare = held.map(|it| self.service_on(it, &record.node)).collect();
-                return HolderOrder::Release { handover: None, prepare };
+                return HolderOrder::Release {
+                    handover: None,
+                    prepare,
+                    reservations: self.reservation_tasks(record),
+                };
             }
             NodeState::Active { .. }
             | NodeState::Fencing { .. }
@@ -70,7 +74,7 @@ impl ClusterState {
                 let service = self.service_on(carried, &record.node);
                 Box::new(Handover { token: stop.token, epoch: carried.epoch, service })
             });
-            return HolderOrder::Release { handover, prepare: vec![] };
+            return HolderOrder::Release { handover, prepare: vec![], reservations: vec![] };
         };
         // The service may start only once the intent to start it is committed (R1). That step comes after the volumes and ports have moved.
         if plan.is_some_and(|plan| plan.phase >= Phase::Moving && plan.service_start().is_none()) {
@@ -102,7 +106,9 @@ impl ClusterState {
             let shared =
                 self.providers.get(provider)?.kind.shared_volumes().and_then(|it| it.get(&mount.volume));
             let source = shared.cloned().map_or(VolumeSource::Provider, VolumeSource::Shared);
-            Some(ServiceMount { mount: mount.clone(), provider: provider.clone(), source })
+            let reserved = self.providers.get(provider)?.kind.reserved_volume(&mount.volume);
+            let reservation_key = reserved.map(|_| record.reservations.key);
+            Some(ServiceMount { mount: mount.clone(), provider: provider.clone(), source, reservation_key })
         };
         let address = |address: &Address| {
             let link = address.link.as_ref().map(|link| node.links.get(link).unwrap_or(link).clone());
@@ -136,6 +142,7 @@ impl ClusterState {
         self.nodes.get(node).is_some_and(|record| {
             record.holder.as_ref().is_none_or(|known| known.is_silent || known.status != report.status)
                 || record.leftovers_after(report.seen, report.status.holding.as_ref()) != record.leftovers
+                || record.is_unmapped_by(report.seen, &report.status)
         })
     }
 
@@ -156,6 +163,9 @@ impl ClusterState {
         record.holder =
             Some(Box::new(HolderRecord { status: status.clone(), since, is_silent: false, in_maintenance }));
         record.leftovers = record.leftovers_after(seen, status.holding.as_ref());
+        if record.is_unmapped_by(seen, status) {
+            record.note_unmapped();
+        }
         let was = |expected: &str| {
             old.as_ref().filter(|old| stage(&old.status).is_some_and(|(_, word)| word == expected))
         };
@@ -170,6 +180,7 @@ impl ClusterState {
         self.note_foreign_parts(node, events.index);
         self.note_running(node);
         push_holder_events(events, node, old.as_deref(), status);
+        self.apply_reservation_reports(events, node, &status.reservations)?;
         self.advance_plan(events, node, status)
     }
 
@@ -229,6 +240,24 @@ impl ClusterState {
     ) -> Result<(), Rejected> {
         let start = self.plans.get(&plan).and_then(Plan::service_start).filter(|it| it.end.is_none());
         start.map(|it| it.token).map_or(Ok(()), |token| self.resolve(events, token, outcome))
+    }
+
+    /// Ends the failover's steps that still wait for a holder's report.
+    pub(crate) fn end_holder_steps(&mut self, events: &mut Events, id: PlanId) -> Result<(), Rejected> {
+        let for_holders = self
+            .plans
+            .get(&id)
+            .into_iter()
+            .flat_map(|plan| &plan.intents)
+            .filter(|it| it.action.is_for_holder() && it.end.is_none());
+        for (token, at) in Vec::from_iter(for_holders.map(|it| (it.token, it.at))) {
+            self.resolve(
+                events,
+                token,
+                &Outcome::Unknown(UnknownReason::NoAnswer { waited: events.at.since(at) }),
+            )?;
+        }
+        Ok(())
     }
 
     pub(crate) fn mark_holder_silent(&mut self, events: &mut Events, node: &NodeId) -> Result<(), Rejected> {
@@ -334,7 +363,7 @@ mod tests {
     fn a_spare_is_told_its_own_link_and_the_owners_of_the_active_node() {
         let mut state = site(SITE).unwrap();
         assert!(matches!(report(&mut state, "n1", &holds(1)), HolderOrder::Hold(_)));
-        let HolderOrder::Release { handover: None, prepare } =
+        let HolderOrder::Release { handover: None, prepare, .. } =
             report(&mut state, "n2", &HolderStatus::default())
         else {
             panic!("a spare holds nothing");

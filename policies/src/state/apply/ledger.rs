@@ -96,6 +96,7 @@ impl ClusterState {
             }
             OperationPermit::Backup { id, .. } => json!({ "action": action, "backup": id }),
         };
+        let begun = intent.clone();
         let (about, event) = match admitted {
             OperationPermit::Failover { plan: id, enters } => {
                 let plan = self.plan_mut(id)?;
@@ -139,6 +140,7 @@ impl ClusterState {
         {
             self.node_mut(node)?.end_offer();
         }
+        self.track_blocklist(&begun);
         events.push(&about, "step_begun", values, format!("{event} ({token})"));
         Ok(())
     }
@@ -190,6 +192,7 @@ impl ClusterState {
                 }
             }
         }
+        self.track_blocklist(&ended);
         if let (Action::MakeVolume { .. }, Outcome::Done(Confirmation::ReadBack(id))) =
             (&ended.action, outcome)
         {

@@ -201,15 +201,21 @@ impl ClusterState {
                 );
             }
             Command::ConfirmOff { node, reason } => {
-                if !self.running().any(|plan| plan.phase.is_before_proof() && plan.decision.from == *node) {
+                let record = self.node(node)?;
+                if self.running().any(|plan| plan.phase.is_before_proof() && plan.decision.from == *node) {
+                    self.node_mut(node)?.confirmed_off = Some(order(reason));
+                } else if matches!(record.state, NodeState::Quarantined { .. })
+                    && record.may_write_if_unblocked()
+                {
+                    self.node_mut(node)?.note_unmapped();
+                } else {
                     let next = self.instance_on(node).map(|it| {
                         let instance = &it.instance.name;
                         format!("; confirm once its failover has begun (see `hactl explain {instance}`)")
                     });
                     let expected = format!("being fenced{}", next.unwrap_or_default());
-                    return Err(wrong_state(self.node(node)?, &expected));
+                    return Err(wrong_state(record, &expected));
                 }
-                self.node_mut(node)?.confirmed_off = Some(order(reason));
                 events.push(
                     &[node_key(node)],
                     "confirmed_off",
@@ -256,6 +262,13 @@ impl ClusterState {
                 let NodeState::Quarantined { plan, proof, .. } = &record.state else {
                     return Err(wrong_state(record, "quarantined"));
                 };
+                if record.may_write_if_unblocked() {
+                    let why = format!(
+                        "it may still have volumes mapped, and only the storage's blocklist stops its writes; wait for its holder to \
+                         report, run `hactl node power off {node}`, or check that it is off and run `hactl confirm-off {node}`"
+                    );
+                    return Err(Rejected::InUse { what: node_key(node), why });
+                }
                 let (plan, proof) = (Some(*plan), Some(proof.clone()));
                 record.state = NodeState::Cleaning { plan, order: order(reason), proof };
                 record.end_offer();

@@ -80,10 +80,12 @@ pub(super) fn proof_comes_first(state: &ClusterState) -> Result<(), String> {
             | Action::ClosePort { .. }
             | Action::Claim { .. }
             | Action::Clean { .. }
+            | Action::Preempt { .. }
             | Action::MakeVolume { .. }
             | Action::Interrupt { .. } => false,
             Action::Restore { .. }
             | Action::StartService { .. }
+            | Action::Unblock { .. }
             | Action::Snapshot { .. }
             | Action::Attach { .. }
             | Action::OpenPort { .. }

@@ -259,6 +259,7 @@ fn node(name_: &str, ports: usize) -> Node {
         probe: Probe::default(),
         agent_key: None,
         capabilities: Default::default(),
+        storage_addresses: [].into(),
     }
 }
 
@@ -379,6 +380,7 @@ pub fn command(state: &ClusterState, want: &CommandSpec) -> Command {
             order: order.and_then(|it| it.order.id),
             by_owner: false,
             was_down: false,
+            preempts: vec![],
         })
     };
     match want {

@@ -17,8 +17,17 @@ pub(super) struct Holder {
     faults: BTreeSet<String>,
 }
 
-const FAULTS: [&str; 6] =
-    ["stops", "cannot mount", "cannot unmount", "lacks a unit", "starts slowly", "cannot run the service"];
+const FAULTS: [&str; 9] = [
+    "stops",
+    "cannot mount",
+    "cannot unmount",
+    "lacks a unit",
+    "starts slowly",
+    "cannot run the service",
+    "cannot reach the array",
+    "proves no reservation",
+    "finds its address taken",
+];
 
 impl Holder {
     pub(super) fn script(&mut self, words: &[&str]) -> Result<(), String> {
@@ -49,14 +58,30 @@ impl Holder {
                     .iter_mut()
                     .for_each(|it| it.state = ServiceState::Stopping { trouble: trouble.clone() });
             }
-            HolderOrder::Release { handover, prepare } => {
+            HolderOrder::Release { handover, prepare, reservations } => {
                 let lacks =
                     Vec::from_iter(self.has("lacks a unit").then(|| "the unit is not installed".to_owned()));
                 let prepared = prepare
                     .into_iter()
                     .map(|it| (it.instance, SpareReadiness { lacks: lacks.clone() }))
                     .collect();
-                self.status = HolderStatus { holding: None, released: handover.map(|it| it.token), prepared };
+                let result = match (self.has("cannot reach the array"), self.has("proves no reservation")) {
+                    (true, _) => ReservationResult::Retrying("no route to the array".to_owned()),
+                    (_, true) => ReservationResult::Unproven("the volume is not reserved".to_owned()),
+                    (false, false) => ReservationResult::Proven("write exclusive".to_owned()),
+                };
+                let report = |it: ReservationTask| ReservationReport {
+                    token: it.token,
+                    volume: it.volume,
+                    result: result.clone(),
+                };
+                let reservations = reservations.into_iter().map(report).collect();
+                self.status = HolderStatus {
+                    holding: None,
+                    released: handover.map(|it| it.token),
+                    prepared,
+                    reservations,
+                };
             }
         }
     }
@@ -64,7 +89,9 @@ impl Holder {
     fn take(&mut self, ServiceAssignment { epoch, service, .. }: &ServiceAssignment) {
         let starting = |trouble: Option<&str>| ServiceState::Starting { trouble: trouble.map(str::to_owned) };
         let before = self.status.holding.as_ref().filter(|it| it.epoch == *epoch).and_then(|it| it.reached);
+        let is_address_taken = self.has("finds its address taken");
         let (reached, state) = match before {
+            None if is_address_taken => (None, starting(Some("another machine answers on the address"))),
             None if self.has("cannot mount") => (None, starting(Some("no file system"))),
             None => (Some(Milestone::Mounted), starting(None)),
             Some(Milestone::Mounted) => (Some(Milestone::AddressesAdded), starting(None)),
@@ -86,6 +113,7 @@ impl Holder {
             state,
             owners: Owners::default(),
             warnings: vec![],
+            is_address_taken,
         };
         self.status = HolderStatus { holding: Some(holding), ..HolderStatus::default() };
     }
@@ -118,6 +146,24 @@ const NAS: &str = "nas";
 pub(super) fn nas() -> Result<Provider, String> {
     let volume = |name| format!("volumes.vol-{name}.url = 'nfs://192.0.2.1/{name}'\n");
     toml::from_str(&format!("name = '{NAS}'\nkind = 'shared'\n{}{}", volume("db"), volume("web")))
+        .map_err(|it| it.to_string())
+}
+
+/// Like [`nas`], on SCSI with reservations.
+pub(super) fn san() -> Result<Provider, String> {
+    let volume = |name| format!("volumes.vol-{name}.url = 'iscsi://192.0.2.1/iqn.{name}/0'\n");
+    toml::from_str(&format!(
+        "name = 'san'\nkind = 'shared'\nreservations = true\n{}{}",
+        volume("db"),
+        volume("web")
+    ))
+    .map_err(|it| it.to_string())
+}
+
+/// Storage that fences by blocklist.
+pub(super) fn ceph() -> Result<Provider, String> {
+    let capabilities = "['volumes', 'mounts', 'snapshots', 'restores', 'blocklist']";
+    toml::from_str(&format!("name = 'ceph'\nkind = 'ceph'\ncapabilities = {capabilities}"))
         .map_err(|it| it.to_string())
 }
 

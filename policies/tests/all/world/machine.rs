@@ -171,6 +171,8 @@ impl Machine {
             | Action::AttachVif { .. }
             | Action::Claim { .. }
             | Action::Clean { .. }
+            | Action::Preempt { .. }
+            | Action::Unblock { .. }
             | Action::MakeVolume { .. }
             | Action::Restore { .. }
             | Action::SetBoot { .. } => false,
@@ -234,6 +236,8 @@ impl Machine {
             | Action::AttachVif { .. }
             | Action::Claim { .. }
             | Action::Clean { .. }
+            | Action::Preempt { .. }
+            | Action::Unblock { .. }
             | Action::MakeVolume { .. }
             | Action::Restore { .. }
             | Action::SetBoot { .. } => {}
@@ -277,6 +281,8 @@ impl ScriptedOutcome {
             Action::Claim { .. } => 500,
             Action::Clean { .. } => 20_000,
             Action::MakeVolume { .. }
+            | Action::Preempt { .. }
+            | Action::Unblock { .. }
             | Action::Restore { .. }
             | Action::StopService { .. }
             | Action::StartService { .. }
@@ -314,6 +320,8 @@ impl ScriptedOutcome {
             | Action::AttachVif { .. }
             | Action::Claim { .. }
             | Action::Clean { .. }
+            | Action::Preempt { .. }
+            | Action::Unblock { .. }
             | Action::Restore { .. }
             | Action::SetBoot { .. } => Confirmation::ReadBack("as wished".to_owned()),
         };

@@ -164,6 +164,8 @@ fn describe(world: &mut World, documents: &mut Documents, words: &[&str]) -> Res
             documents.instances.push(instance);
         }
         ["nas"] => documents.providers.push(holder::nas()?),
+        ["san"] => documents.providers.push(holder::san()?),
+        ["ceph"] => documents.providers.push(holder::ceph()?),
         ["storage", name] => {
             let (url, token) = ("http://127.0.0.1:1".to_owned(), Sealed("sealed".to_owned()));
             documents
@@ -228,6 +230,8 @@ fn node(name: NodeId, hot: bool, options: &mut BTreeMap<&str, &str>) -> Result<N
     fencing.extend(options.remove("outlets").map(outlets).transpose()?);
     let http = options.remove("http").map(|_| parse(&format!("http://{name}:8080/healthz"))).transpose()?;
     let member = options.remove("member").map(parse).transpose()?;
+    let storage_address =
+        options.remove("storage").map(|last| parse(&format!("198.51.100.{last}"))).transpose()?;
     let probe = Probe { tcp, http, ..Probe::default() };
     let labels = labels(options);
     let domains = options.iter().filter(|(key, _)| !is_label(key));
@@ -254,6 +258,7 @@ fn node(name: NodeId, hot: bool, options: &mut BTreeMap<&str, &str>) -> Result<N
         agent_key,
         capabilities,
         links: BTreeMap::new(),
+        storage_addresses: storage_address.into_iter().collect(),
         member,
     })
 }

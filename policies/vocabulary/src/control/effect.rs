@@ -111,6 +111,10 @@ pub enum Action {
     StopService { node: NodeId, instance: InstanceId },
     /// Have the node's holder process mount the volumes, add the addresses and start the units.
     StartService { node: NodeId, instance: InstanceId, epoch: Epoch },
+    /// Have the holder process of the failover's spare take the node's persistent reservation of a shared volume, and abort the node's commands (R3).
+    Preempt { node: NodeId, provider: ProviderId, volume: VolumeId },
+    /// Take a released node off the storage's blocklist.
+    Unblock { node: NodeId, provider: ProviderId },
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde's skip_serializing_if wants a reference")]
@@ -138,6 +142,8 @@ macro_rules! node_of {
             | Action::Clean { node, .. }
             | Action::StopService { node, .. }
             | Action::StartService { node, .. }
+            | Action::Preempt { node, .. }
+            | Action::Unblock { node, .. }
             | Action::Interrupt { node } => node,
         }
     };
@@ -152,9 +158,9 @@ impl Action {
         node_of!(self)
     }
 
-    /// True if the node's holder process carries out the action, so that no member sends anything.
+    /// True if a holder process carries out the action, so that no member sends anything.
     pub fn is_for_holder(&self) -> bool {
-        matches!(self, Action::StopService { .. } | Action::StartService { .. })
+        matches!(self, Action::StopService { .. } | Action::StartService { .. } | Action::Preempt { .. })
     }
 }
 
@@ -167,6 +173,7 @@ impl Action {
             | Action::ClosePort { .. }
             | Action::Clean { .. }
             | Action::StopService { .. }
+            | Action::Preempt { .. }
             | Action::Interrupt { .. } => AccessEffect::Removes,
             Action::MakeVolume { .. }
             | Action::Restore { .. }
@@ -175,6 +182,7 @@ impl Action {
             | Action::AttachVif { .. }
             | Action::SetBoot { .. }
             | Action::StartService { .. }
+            | Action::Unblock { .. }
             | Action::PowerOn { .. } => AccessEffect::Grants,
             Action::Diagnose { .. } | Action::Snapshot { .. } | Action::Claim { .. } => AccessEffect::Reads,
         }
@@ -189,7 +197,7 @@ impl Action {
             Action::Diagnose { .. } => matches!(confirmation, Confirmation::Diagnosed(_)),
             Action::PowerOn { .. } => *confirmation == Confirmation::On,
             Action::Interrupt { .. } => *confirmation == Confirmation::Accepted,
-            Action::Revoke { .. } | Action::ClosePort { .. } => {
+            Action::Revoke { .. } | Action::ClosePort { .. } | Action::Preempt { .. } => {
                 matches!(confirmation, Confirmation::ReadBack(_) | Confirmation::Asked(_))
             }
             Action::Snapshot { .. }
@@ -202,6 +210,7 @@ impl Action {
             | Action::Clean { .. }
             | Action::StopService { .. }
             | Action::StartService { .. }
+            | Action::Unblock { .. }
             | Action::SetBoot { .. } => matches!(confirmation, Confirmation::ReadBack(_)),
         }
     }
@@ -211,7 +220,7 @@ impl Action {
         matches!(
             (self, other),
             (Action::ShutDown { .. } | Action::PowerOff { .. }, Action::PowerOn { .. })
-                | (Action::Revoke { .. }, Action::Attach { .. })
+                | (Action::Revoke { .. }, Action::Attach { .. } | Action::Unblock { .. })
                 | (Action::ClosePort { .. }, Action::OpenPort { .. } | Action::AttachVif { .. })
         )
     }
@@ -253,6 +262,10 @@ impl fmt::Display for Action {
             Action::Interrupt { node } => write!(f, "interrupt {node} (NMI)"),
             Action::StopService { node, instance } => write!(f, "stop {instance} on {node}"),
             Action::StartService { node, instance, .. } => write!(f, "start {instance} on {node}"),
+            Action::Preempt { node, volume, .. } => {
+                write!(f, "preempt the reservation of {volume} from {node}")
+            }
+            Action::Unblock { node, provider } => write!(f, "unblock {node} at {provider}"),
         }
     }
 }

@@ -3,12 +3,19 @@
 //! Why it exists: sealing, display, validation and provisioning share one definition of a provider. What it never does: contact a
 //! provider.
 
+mod capability;
+mod document;
+
+pub use capability::ProviderCapability;
+
 use crate::base::http_url::HttpUrl;
+use crate::base::level::Level;
 use crate::base::primitives::*;
-use crate::inventory::agent::{AgentDevice, AgentSwitch};
+use crate::inventory::agent::AgentSwitch;
 use crate::inventory::image::Image;
 use crate::inventory::shared_volume::SharedVolume;
 use crate::schema_as;
+use document::ProviderDocument;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use utoipa::ToSchema;
@@ -19,8 +26,8 @@ const IMAGES_MAX: usize = 1000;
 const USER_DATA_MAX: usize = 48 * 1024;
 
 /// A configured back end for storage, network or boot.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(from = "ProviderDocument", into = "ProviderDocument")]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[serde(into = "ProviderDocument")]
 pub struct Provider {
     pub name: ProviderId,
     pub kind: ProviderKind,
@@ -28,7 +35,7 @@ pub struct Provider {
 
 schema_as!(Provider, ProviderDocument);
 
-/// The kinds of back end.
+/// The kinds of back end. A kind has a variant only if `apply` reads or validates its keys; every other is [`ProviderKind::Generic`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ProviderKind {
     /// The emulated rack's storage array, switch and boot service.
@@ -74,8 +81,12 @@ pub enum ProviderKind {
         /// Bearer token, sealed.
         token: Sealed,
     },
-    /// Volumes that every node can reach, and that nobody can revoke (`docs/drivers/shared.md`).
-    Shared { volumes: BTreeMap<VolumeId, SharedVolume> },
+    /// Volumes that every node can reach, on storage that the members do not talk to (`docs/drivers/shared.md`).
+    Shared {
+        volumes: BTreeMap<VolumeId, SharedVolume>,
+        /// The node that has a SCSI volume holds a persistent reservation on it.
+        reservations: bool,
+    },
     /// An OpenStack cloud (`docs/openstack.md`).
     Openstack {
         /// The Keystone address and the account.
@@ -86,6 +97,20 @@ pub enum ProviderKind {
         deployments: BTreeMap<String, Deployment>,
         trust: CloudTrust,
     },
+    Generic(GenericProvider),
+}
+
+/// A provider whose settings only its own module in `provisioning` understands. The API validates them before they enter the log.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct GenericProvider {
+    pub kind: String,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub secrets: BTreeMap<String, Sealed>,
+    /// The cluster sets this; in a document it is ignored.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub capabilities: BTreeSet<ProviderCapability>,
+    #[serde(flatten)]
+    pub settings: BTreeMap<String, serde_json::Value>,
 }
 
 /// The kinds of isolation that the cloud really enforces, according to the operator. Cinder and Neutron report their databases, not the
@@ -233,100 +258,56 @@ pub struct OvsdbTls {
     pub key: Sealed,
 }
 
-/// The serialised form of a provider: one flat table whose `kind` selects the other keys. (Serde cannot reject unknown keys in a
-/// flattened enum.)
-#[derive(Serialize, Deserialize, ToSchema)]
-#[serde(tag = "kind", rename_all = "kebab-case", deny_unknown_fields)]
-enum ProviderDocument {
-    Agent {
-        name: ProviderId,
-        agent: ProgramName,
-        parameters: BTreeMap<String, String>,
-        #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-        secrets: BTreeMap<String, Sealed>,
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        vlan: Option<u16>,
-        #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-        tagged: BTreeSet<u16>,
-    },
-    Rack {
-        name: ProviderId,
-        url: String,
-        token: Sealed,
-    },
-    Ovsdb {
-        name: ProviderId,
-        url: String,
-        park_vlan: u16,
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        tls: Option<OvsdbTls>,
-    },
-    Boot {
-        name: ProviderId,
-        urls: Vec<HttpUrl>,
-        images: BTreeMap<String, Image>,
-    },
-    Exec {
-        name: ProviderId,
-        program: ProgramName,
-        #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-        settings: BTreeMap<String, String>,
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        secret: Option<Sealed>,
-    },
-    Iscsi {
-        name: ProviderId,
-        url: String,
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        ca: Option<String>,
-        token: Sealed,
-    },
-    Shared {
-        name: ProviderId,
-        volumes: BTreeMap<VolumeId, SharedVolume>,
-    },
-    Openstack {
-        name: ProviderId,
-        keystone: String,
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        ca: Option<String>,
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        region: Option<String>,
-        #[serde(default, skip_serializing_if = "CloudInterface::is_public")]
-        interface: CloudInterface,
-        user: CloudUser,
-        secret: Sealed,
-        #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-        deployments: BTreeMap<String, Deployment>,
-        #[serde(default, skip_serializing_if = "CloudTrust::is_empty")]
-        trust: CloudTrust,
-    },
-}
-
 impl ProviderKind {
-    /// The URLs and images of a boot service; `None` for other kinds.
-    pub fn boot_service(&self) -> Option<(&[HttpUrl], &BTreeMap<String, Image>)> {
+    /// The value of the key `kind`.
+    pub fn name(&self) -> &str {
         match self {
-            ProviderKind::Boot { urls, images } => Some((urls, images)),
+            ProviderKind::Rack { .. } => "rack",
+            ProviderKind::Ovsdb { .. } => "ovsdb",
+            ProviderKind::Agent(_) => "agent",
+            ProviderKind::Boot { .. } => "boot",
+            ProviderKind::Exec { .. } => "exec",
+            ProviderKind::Iscsi { .. } => "iscsi",
+            ProviderKind::Shared { .. } => "shared",
+            ProviderKind::Openstack { .. } => "openstack",
+            ProviderKind::Generic(generic) => &generic.kind,
+        }
+    }
+
+    /// The lowest cluster level whose members can read this configuration.
+    pub fn required_level(&self) -> Level {
+        match self {
+            ProviderKind::Shared { .. } | ProviderKind::Generic(_) => Level::SERVICES,
+            ProviderKind::Agent(_) => Level::PROOFS,
+            ProviderKind::Openstack { trust, .. } if !trust.is_empty() => Level::PROOFS,
             ProviderKind::Rack { .. }
             | ProviderKind::Ovsdb { .. }
+            | ProviderKind::Boot { .. }
             | ProviderKind::Exec { .. }
-            | ProviderKind::Agent(_)
             | ProviderKind::Iscsi { .. }
-            | ProviderKind::Shared { .. }
-            | ProviderKind::Openstack { .. } => None,
+            | ProviderKind::Openstack { .. } => Level::FIRST,
         }
+    }
+
+    /// The URLs and images of a boot service; `None` for other kinds.
+    pub fn boot_service(&self) -> Option<(&[HttpUrl], &BTreeMap<String, Image>)> {
+        if let ProviderKind::Boot { urls, images } = self { Some((urls, images)) } else { None }
+    }
+
+    /// What a cloud can deploy, by name; `None` for other kinds.
+    pub fn deployments(&self) -> Option<&BTreeMap<String, Deployment>> {
+        if let ProviderKind::Openstack { deployments, .. } = self { Some(deployments) } else { None }
     }
 
     /// Validates the configuration without contacting the provider. Secrets and certificates are checked where they are used.
     pub fn check(&self) -> Result<(), String> {
         match self {
-            ProviderKind::Rack { .. } => Ok(()),
+            ProviderKind::Rack { .. } | ProviderKind::Generic(_) => Ok(()),
             ProviderKind::Agent(switch) => switch.check(),
-            ProviderKind::Shared { volumes } if volumes.len() > IMAGES_MAX => {
+            ProviderKind::Shared { volumes, .. } if volumes.len() > IMAGES_MAX => {
                 Err(format!("more than {IMAGES_MAX} volumes; describe another provider"))
             }
-            ProviderKind::Shared { volumes } => volumes.iter().try_for_each(|(name, volume)| {
+            ProviderKind::Shared { volumes, .. } => volumes.iter().try_for_each(|(name, volume)| {
                 volume.check().map_err(|reason| format!("volume {name}: {reason}"))
             }),
             ProviderKind::Boot { urls, images } => {
@@ -381,126 +362,19 @@ impl ProviderKind {
         }
     }
 
-    /// Its fence agent, which has secrets of its own.
-    pub fn agent(&self) -> Option<&AgentDevice> {
-        if let ProviderKind::Agent(switch) = self { Some(&switch.device) } else { None }
+    /// The switch, if a fence agent enables and disables its ports.
+    pub fn agent_switch(&self) -> Option<&AgentSwitch> {
+        if let ProviderKind::Agent(switch) = self { Some(switch) } else { None }
     }
 
-    /// The provider's volumes, if every node can reach them. A failover then has nothing to revoke or attach.
+    /// The provider's volumes, if every node can reach them. The members then neither revoke nor attach them.
     pub fn shared_volumes(&self) -> Option<&BTreeMap<VolumeId, SharedVolume>> {
-        if let ProviderKind::Shared { volumes } = self { Some(volumes) } else { None }
+        if let ProviderKind::Shared { volumes, .. } = self { Some(volumes) } else { None }
     }
 
-    /// True if a node's holder process can locate this provider's volumes.
-    pub fn can_be_mounted(&self) -> bool {
-        matches!(self, ProviderKind::Shared { .. } | ProviderKind::Iscsi { .. })
-    }
-
-    /// True if the provider can create volumes and restore them from snapshots.
-    pub fn manages_volumes(&self) -> bool {
-        matches!(self, ProviderKind::Iscsi { .. } | ProviderKind::Openstack { .. })
-    }
-
-    pub fn secret(&self) -> Option<&Sealed> {
-        match self {
-            ProviderKind::Rack { token, .. } => Some(token),
-            ProviderKind::Ovsdb { tls, .. } => tls.as_ref().map(|tls| &tls.key),
-            ProviderKind::Boot { .. } | ProviderKind::Agent(_) | ProviderKind::Shared { .. } => None,
-            ProviderKind::Exec { secret, .. } => secret.as_ref(),
-            ProviderKind::Iscsi { token, .. } => Some(token),
-            ProviderKind::Openstack { secret, .. } => Some(secret),
-        }
-    }
-}
-
-impl From<ProviderDocument> for Provider {
-    fn from(document: ProviderDocument) -> Self {
-        match document {
-            ProviderDocument::Agent { name, agent, parameters, secrets, vlan, tagged } => {
-                let device = AgentDevice { agent, parameters, secrets };
-                Provider { name, kind: ProviderKind::Agent(AgentSwitch { device, vlan, tagged }) }
-            }
-            ProviderDocument::Shared { name, volumes } => {
-                Provider { name, kind: ProviderKind::Shared { volumes } }
-            }
-            ProviderDocument::Rack { name, url, token } => {
-                Provider { name, kind: ProviderKind::Rack { url, token } }
-            }
-            ProviderDocument::Ovsdb { name, url, park_vlan, tls } => {
-                Provider { name, kind: ProviderKind::Ovsdb { url, park_vlan, tls } }
-            }
-            ProviderDocument::Boot { name, urls, images } => {
-                Provider { name, kind: ProviderKind::Boot { urls, images } }
-            }
-            ProviderDocument::Exec { name, program, settings, secret } => {
-                Provider { name, kind: ProviderKind::Exec { program, settings, secret } }
-            }
-            ProviderDocument::Iscsi { name, url, ca, token } => {
-                Provider { name, kind: ProviderKind::Iscsi { url, ca, token } }
-            }
-            ProviderDocument::Openstack {
-                name,
-                keystone,
-                ca,
-                region,
-                interface,
-                user,
-                secret,
-                deployments,
-                trust,
-            } => {
-                let cloud = CloudAccess { keystone, ca, region, interface, user };
-                Provider { name, kind: ProviderKind::Openstack { cloud, secret, deployments, trust } }
-            }
-        }
-    }
-}
-
-impl From<Provider> for ProviderDocument {
-    fn from(Provider { name, kind }: Provider) -> Self {
-        match kind {
-            ProviderKind::Agent(AgentSwitch { device, vlan, tagged }) => {
-                let AgentDevice { agent, parameters, secrets } = device;
-                ProviderDocument::Agent { name, agent, parameters, secrets, vlan, tagged }
-            }
-            ProviderKind::Shared { volumes } => ProviderDocument::Shared { name, volumes },
-            ProviderKind::Rack { url, token } => ProviderDocument::Rack { name, url, token },
-            ProviderKind::Ovsdb { url, park_vlan, tls } => {
-                ProviderDocument::Ovsdb { name, url, park_vlan, tls }
-            }
-            ProviderKind::Boot { urls, images } => ProviderDocument::Boot { name, urls, images },
-            ProviderKind::Exec { program, settings, secret } => {
-                ProviderDocument::Exec { name, program, settings, secret }
-            }
-            ProviderKind::Iscsi { url, ca, token } => ProviderDocument::Iscsi { name, url, ca, token },
-            ProviderKind::Openstack { cloud, secret, deployments, trust } => {
-                let CloudAccess { keystone, ca, region, interface, user } = cloud;
-                ProviderDocument::Openstack {
-                    name,
-                    keystone,
-                    ca,
-                    region,
-                    interface,
-                    user,
-                    secret,
-                    deployments,
-                    trust,
-                }
-            }
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_provider_is_a_flat_table_and_unknown_keys_are_refused() {
-        let text = "name = \"r\"\nkind = \"rack\"\nurl = \"http://127.0.0.1:1\"\ntoken = \"t\"\n";
-        let provider: Provider = toml::from_str(text).unwrap();
-        assert_eq!(provider.name.as_str(), "r");
-        assert_eq!(toml::from_str::<Provider>(&toml::to_string(&provider).unwrap()), Ok(provider));
-        assert!(toml::from_str::<Provider>(&format!("{text}urll = 1\n")).is_err());
+    /// The volume's location, if the node that has it holds a persistent reservation on it.
+    pub fn reserved_volume(&self, name: &VolumeId) -> Option<&SharedVolume> {
+        let ProviderKind::Shared { volumes, reservations: true } = self else { return None };
+        volumes.get(name).filter(|volume| volume.is_scsi())
     }
 }

@@ -29,6 +29,11 @@ impl SharedVolume {
         }
     }
 
+    /// True unless the volume is known to be reached by NFS or NVMe.
+    pub fn is_scsi(&self) -> bool {
+        matches!(self.url, None | Some(VolumeUrl::Iscsi { .. }))
+    }
+
     /// Whether both refer to the same storage, possibly over different paths.
     pub fn is_same_as(&self, other: &SharedVolume) -> bool {
         match self.wwid.as_ref().zip(other.wwid.as_ref()) {

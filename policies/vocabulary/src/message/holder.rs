@@ -8,7 +8,8 @@ use crate::inventory::Volume;
 use crate::inventory::service::{Address, Mount, ServiceCheck, UnitName};
 use crate::inventory::shared_volume::SharedVolume;
 use crate::message::disk::VolumeLogin;
-use core::net::IpAddr;
+use crate::message::reservation::{ReservationReport, ReservationTask};
+use core::net::{IpAddr, SocketAddr};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -38,7 +39,38 @@ pub enum HolderRequest {
     Login(Volume),
 }
 
-pub type LoginResponse = Result<VolumeLogin, String>;
+pub type LoginResponse = Result<StorageLogin, String>;
+
+/// How a node connects to a volume that a provider manages.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(untagged)]
+pub enum StorageLogin {
+    Iscsi(VolumeLogin),
+    Rbd(RbdLogin),
+}
+
+/// A Ceph RBD image, and the account that maps it.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RbdLogin {
+    /// Port 3300 speaks messenger v2, any other v1.
+    pub monitors: Vec<SocketAddr>,
+    pub pool: String,
+    pub image: String,
+    /// The cephx user, without `client.`.
+    pub user: String,
+    pub key: String,
+    /// The node's `storage_addresses`. A fence would not stop a client that connects from another address.
+    pub client_addresses: BTreeSet<IpAddr>,
+}
+
+impl fmt::Debug for RbdLogin {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("RbdLogin")
+            .field("pool", &self.pool)
+            .field("image", &self.image)
+            .finish_non_exhaustive()
+    }
+}
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HolderResponse {
@@ -61,6 +93,9 @@ pub enum HolderOrder {
         handover: Option<Box<Handover>>,
         /// Services that the node may be assigned later. The holder reports what is missing for each.
         prepare: Vec<Service>,
+        /// The holder reports the result of each in [`HolderStatus::reservations`].
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        reservations: Vec<ReservationTask>,
     },
     /// Keep whatever is set up on the node, and start nothing.
     Wait { why: String },
@@ -123,6 +158,9 @@ pub struct ServiceMount {
     pub mount: Mount,
     pub provider: ProviderId,
     pub source: VolumeSource,
+    /// If set, the holder must have the volume's persistent reservation, with this key, before it mounts.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reservation_key: Option<LogIndex>,
 }
 
 impl ServiceMount {
@@ -172,6 +210,9 @@ pub struct HolderStatus {
     /// The result for each instance that this spare has been checked for.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub prepared: BTreeMap<InstanceId, SpareReadiness>,
+    /// The results so far of the current order's [`ReservationTask`]s.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub reservations: Vec<ReservationReport>,
 }
 
 /// The result of a spare's advance check for one instance.
@@ -200,6 +241,9 @@ pub struct Holding {
     /// Conditions that are harmless now but will cause problems in a failover.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
+    /// The take-over waits because another machine answers on one of the addresses.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_address_taken: bool,
 }
 
 /// The steps of a take-over, in sequence. A step with nothing to do is reached at once.
@@ -279,12 +323,14 @@ impl HolderStatus {
         let lists = self.prepared.values().map(|it| &it.lacks).chain(holding.clone().map(|it| &it.warnings));
         let names = holding.clone().flat_map(|it| it.owners.users.keys().chain(it.owners.groups.keys()));
         let sentences = lists.clone().flatten().chain(names).map(String::as_str);
+        let sentences = sentences.chain(self.reservations.iter().map(|it| it.result.text()));
         let mut sentences = sentences.chain(holding.clone().filter_map(|it| it.state.trouble()));
         // During a configuration change, a node may have both the old and the new parts.
         let mut counts = holding.flat_map(|it| {
             [it.volumes.len(), it.addresses.len(), it.owners.users.len(), it.owners.groups.len()]
         });
         let is_too_large = self.prepared.len() > PREPARED_MAX
+            || self.reservations.len() > LIST_MAX
             || lists.clone().any(|list| list.len() > LACKS_MAX)
             || counts.any(|count| count > 2 * LIST_MAX)
             || sentences.any(|text| text.chars().count() > SENTENCE_MAX);

@@ -6,3 +6,4 @@ pub(crate) mod disk;
 pub(crate) mod fence_check;
 pub(crate) mod holder;
 pub(crate) mod initiators;
+pub(crate) mod reservation;

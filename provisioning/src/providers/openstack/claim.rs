@@ -83,7 +83,7 @@ impl Openstack {
     /// Claims the node and waits for the result, because a failed allocation stays in Ironic and would block our next attempt.
     pub(super) async fn claim(
         &self,
-        desired: &DesiredState,
+        desired: Change<'_>,
         (name, holder): (&NodeId, &str),
         permit: &dyn Permit,
         deadline: Instant,

@@ -33,7 +33,7 @@ impl Openstack {
     /// Starts or resumes cleaning. A step that is already in progress is left alone.
     pub(super) async fn clean(
         &self,
-        desired: &DesiredState,
+        desired: Change<'_>,
         holder: &str,
         permit: &dyn Permit,
         deadline: Instant,
@@ -78,7 +78,7 @@ impl Openstack {
     /// fence. Without this step, Ironic would power the node on after maintenance and refuse to remove its volume targets.
     async fn power_off_and_wait(
         &self,
-        desired: &DesiredState,
+        desired: Change<'_>,
         node: &Node,
         permit: &dyn Permit,
         deadline: Instant,

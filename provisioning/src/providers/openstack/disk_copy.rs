@@ -41,7 +41,7 @@ impl Openstack {
 
     pub(super) async fn make(
         &self,
-        desired: &DesiredState,
+        desired: Change<'_>,
         (name, size): (&str, Bytes),
         holder: &str,
         permit: &dyn Permit,
@@ -81,7 +81,7 @@ impl Openstack {
 
     async fn connector(
         &self,
-        desired: &DesiredState,
+        desired: Change<'_>,
         holder: &str,
         deadline: Instant,
     ) -> Result<IronicConnector, ProviderError> {
@@ -94,7 +94,7 @@ impl Openstack {
 
     pub(super) async fn connect(
         &self,
-        desired: &DesiredState,
+        desired: Change<'_>,
         held: &VolumeAttachments,
         holder: &str,
         permit: &dyn Permit,
@@ -111,7 +111,7 @@ impl Openstack {
         Ok(volumes.complete_attachment(&attachment.id, permit, deadline).await?)
     }
 
-    pub(crate) async fn login(
+    pub(crate) async fn iscsi_login(
         &self,
         volume: &str,
         holder: &str,

@@ -157,7 +157,7 @@ impl Openstack {
 
     pub(super) async fn attach_vif(
         &self,
-        desired: &DesiredState,
+        desired: Change<'_>,
         (node, nic): (&NodeUuid, &PortUuid),
         vif: &PortId,
         permit: &dyn Permit,
@@ -179,7 +179,7 @@ impl Openstack {
     /// node is locked: the request would wait for the lock and could run too late.
     async fn detach_from_previous(
         &self,
-        desired: &DesiredState,
+        desired: Change<'_>,
         port: &Port,
         permit: &dyn Permit,
         deadline: Instant,

@@ -95,7 +95,7 @@ impl Openstack {
 
     pub(super) async fn is_reverted(
         &self,
-        desired: &DesiredState,
+        desired: Change<'_>,
         volume: &str,
         name: SnapshotName,
         deadline: Instant,
@@ -115,7 +115,7 @@ impl Openstack {
 
     pub(super) async fn revert(
         &self,
-        desired: &DesiredState,
+        desired: Change<'_>,
         volume: &str,
         (name, token): (SnapshotName, LogIndex),
         permit: &dyn Permit,

@@ -110,7 +110,7 @@ impl Openstack {
 
     pub(super) async fn revoke(
         &self,
-        desired: &DesiredState,
+        desired: Change<'_>,
         volume: &str,
         holder: &str,
         permit: &dyn Permit,
@@ -175,7 +175,7 @@ impl Openstack {
 
     pub(super) async fn attach(
         &self,
-        desired: &DesiredState,
+        desired: Change<'_>,
         (volume, boot_index): (&str, u32),
         holder: &str,
         permit: &dyn Permit,
@@ -197,7 +197,7 @@ impl Openstack {
     /// Refuses the change if the volume has any attachment.
     pub(super) async fn ensure_unattached(
         &self,
-        desired: &DesiredState,
+        desired: Change<'_>,
         volume: &str,
         deadline: Instant,
     ) -> Result<(), ProviderError> {
@@ -295,7 +295,7 @@ impl VolumeAttachments {
     }
 
     /// The refusal for a volume that somebody else has attached, naming who has it.
-    pub(super) fn by_other(&self, desired: &DesiredState) -> ProviderError {
+    pub(super) fn by_other(&self, desired: Change<'_>) -> ProviderError {
         ProviderError::Refused { doing: desired.to_string(), reason: Refusal::HeldByOther(self.reading()) }
     }
 }

@@ -22,6 +22,7 @@ impl PlanNode {
     async fn url(&self, bed: &LiveFixture, volume: &VolumeId) -> Option<String> {
         let volume = volume.as_str().parse().unwrap();
         let login = bed.provider.login(&volume, self.uuid.as_str(), within(PATIENCE)).await.ok()?;
+        let vocabulary::StorageLogin::Iscsi(login) = login else { panic!("{login:?}") };
         let account = login.chap.map(|Chap { user, secret }| format!("{user}%{secret}@")).unwrap_or_default();
         Some(login.address.replace("iscsi://", &format!("iscsi://{account}")))
     }

@@ -33,7 +33,13 @@ async fn take_over(keystone: String, [holder, port, vif, image]: [String; 4]) {
             .await;
     assert_eq!(done(attached), "attached; the deployment will bind it");
     let (instance, image) = ("web".parse().unwrap(), "web".to_owned());
-    let boots = DesiredState::Boots { node: node(), holder: Some(holder), instance, image, epoch: Epoch(2) };
+    let boots = DesiredState::Boot(provisioning::DesiredBoot {
+        node: node(),
+        holder: Some(holder),
+        instance,
+        image,
+        epoch: Epoch(2),
+    });
     cloud.act(&boots, token, &AlwaysPermit, within(60)).await.unwrap();
 }
 

@@ -1,25 +1,22 @@
 //! The provider `agent` with Debian's `fence_ifmib` against `snmpd`.
 
 use crate::{AlwaysPermit, PATIENCE, done};
-use fence_agents::InstalledAgents;
-use provisioning::agent::AgentPorts;
+use provisioning::{Backend, ClusterContext};
 use test_support::snmpd::{PORT, READ_WRITE, Snmpd};
 use tokio::time::Instant;
 use vocabulary::*;
 
-fn ports(snmpd: &Snmpd, vlan: &str) -> AgentPorts {
+fn ports(snmpd: &Snmpd, vlan: &str) -> Backend {
     let text = format!(
         "name = 'sw'\nkind = 'agent'\nagent = 'fence_ifmib'\nparameters = {{ {} }}\nsecrets.community = '{READ_WRITE}'\n{vlan}",
         snmpd.parameters()
     );
-    let ProviderKind::Agent(switch) = toml::from_str::<Provider>(&text).unwrap().kind else { panic!() };
-    let agent = InstalledAgents::default()
-        .agent(&switch.device, SwitchTarget::Port, |it| Ok(it.0.clone().into_bytes().into()));
-    AgentPorts::new(agent.unwrap(), switch)
+    let kind = toml::from_str::<Provider>(&text).unwrap().kind;
+    Backend::from_config(&kind, READ_WRITE.as_bytes(), ClusterContext::placeholder()).unwrap()
 }
 
 /// Opens the port into the VLAN, or closes it.
-async fn set(ports: &AgentPorts, port: &str, vlan: Option<u16>) -> Outcome {
+async fn set(ports: &Backend, port: &str, vlan: Option<u16>) -> Outcome {
     let (node, provider, port) = ("n1".parse().unwrap(), "sw".parse().unwrap(), port.to_owned());
     let action = match vlan {
         Some(vlan) => Action::OpenPort { node, provider, port, vlan, tagged: [].into(), mac: None },
@@ -29,7 +26,7 @@ async fn set(ports: &AgentPorts, port: &str, vlan: Option<u16>) -> Outcome {
     provisioning::carry_out(ports, &effect, None, &AlwaysPermit, Instant::now() + PATIENCE).await
 }
 
-async fn check(ports: &AgentPorts, port: &str) -> Finding {
+async fn check(ports: &Backend, port: &str) -> Finding {
     let check = Check::Port(SwitchPort { provider: "sw".parse().unwrap(), port: port.to_owned() });
     provisioning::check(ports, &check, Instant::now() + PATIENCE).await
 }

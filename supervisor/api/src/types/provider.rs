@@ -1,6 +1,9 @@
 //! Providers, and the comparison of a cloud with the inventory.
 
-use policies::{Documents, Drift, FieldDrift, ObjectDrift, ProviderId};
+use policies::{
+    CheckResult, Documents, Drift, FieldDrift, InstanceId, LogIndex, NodeId, ObjectDrift, ProviderId,
+    ReservationResult, VolumeId, Wall,
+};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use utoipa::ToSchema;
@@ -18,6 +21,32 @@ pub struct ProviderLine {
     pub nodes: u64,
     /// Instances with a volume or a boot source on this provider.
     pub instances: u64,
+}
+
+/// What is known about the objects that failovers need from one provider.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ProviderChecks {
+    /// The last log entry that `pending` and `checks` reflect.
+    pub index: LogIndex,
+    /// The number of checks that have not ended.
+    pub pending: usize,
+    pub checks: Vec<CheckResult>,
+    pub drills: Vec<VolumeDrill>,
+}
+
+/// The drill of a volume's persistent reservation.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct VolumeDrill {
+    pub instance: InstanceId,
+    pub volume: VolumeId,
+    /// The spare on which a drill is running.
+    pub running_on: Option<NodeId>,
+    /// The last error of the running drill.
+    pub trouble: Option<String>,
+    /// The result of the last drill that has ended.
+    pub result: Option<ReservationResult>,
+    /// When that drill ended.
+    pub at: Option<Wall>,
 }
 
 /// Time allowed for listing a cloud's objects, on top of the normal request timeout. The lists are paginated, and a busy Ironic takes

@@ -34,7 +34,7 @@ const TOP_LEVEL: Outputs = &[
     (
         "coverage",
         Own(
-            "`Coverage`: `instances` (by name: `spare`, `lesser`, `moving` or `uncovered`), `losses` (by domain: `spares`, `gives_up`, `held`), `troubles` (failed provider checks, if any), `fences` (by node: fence checks with findings, if any), `needs_power_off` (by instance), `untold`; with `--losing` one of `losses`",
+            "`Coverage`: `instances` (by name: `spare`, `lesser`, `moving` or `uncovered`), `losses` (by domain: `spares`, `gives_up`, `held`), `troubles` (failed provider checks, if any), `fences` (by node: fence checks with findings, if any), `needs_power_off` (by instance: why it would not survive the loss of its server and BMC), `untold`; with `--losing` one of `losses`",
         ),
     ),
     ("disarm", Api("post", "/v1/disarm")),
@@ -63,6 +63,7 @@ fn verbs() -> Vec<&'static (&'static str, OutputSchema)> {
         crate::session::instance::failover::OUTPUTS,
         crate::session::node::OUTPUTS,
         crate::session::node::spare::OUTPUTS,
+        crate::session::provider::OUTPUTS,
         crate::session::openstack::OUTPUTS,
         crate::session::policy::OUTPUTS,
     ];

@@ -84,8 +84,7 @@ pub(crate) fn isolation_notes(
             .filter(|it| it.policy == policy.name && coverage.needs_power_off.contains_key(&it.name));
         let names = first_of(needy.map(|it| it.name.to_string()), NAMED_MAX).join(", ");
         (!names.is_empty()).then(|| format!(
-            "note: fencing.isolation_alone of policy {} does not apply to {names}: only power seen off takes away shared volumes \
-             and addresses. See `hactl coverage`",
+            "note: fencing.isolation_alone of policy {} does not apply to {names}, which cannot be proven cut off. See `hactl coverage`",
             policy.name
         ))
     };
@@ -137,11 +136,21 @@ fn format_loss(loss: &LossSummary, screen: &Screen) -> String {
 
 /// `hactl coverage`: each instance's spare, and which failure domain losses are covered.
 pub(crate) fn coverage(coverage: &Coverage, screen: &Screen) -> String {
-    let row = |(name, cover): (&InstanceId, &Cover)| vec![name.to_string(), format_cover(cover, screen)];
-    let stopped =
-        coverage.stopped.iter().map(|name| vec![name.to_string(), "not needed (stopped)".to_owned()]);
+    let row = |(name, cover): (&InstanceId, &Cover)| {
+        let survives = match cover {
+            Cover::Moving(_) => "-".to_owned(),
+            _ if coverage.survives_dead_bmc(name) => screen.tint(Tone::Good, "yes"),
+            _ => screen.tint(Tone::Warning, "no"),
+        };
+        vec![name.to_string(), format_cover(cover, screen), survives]
+    };
+    let stopped = coverage
+        .stopped
+        .iter()
+        .map(|name| vec![name.to_string(), "not needed (stopped)".to_owned(), "-".to_owned()]);
     let instances = coverage.instances.iter().map(row).chain(stopped).collect();
-    let mut text = screen.table(&["INSTANCE", "SPARE"], instances, "No instances yet.");
+    let mut text =
+        screen.table(&["INSTANCE", "SPARE", "SURVIVES A DEAD BMC"], instances, "No instances yet.");
     if !coverage.losses.is_empty() {
         let row = |(domain, loss): (&String, &Loss)| {
             vec![domain.clone(), format_loss(&LossSummary::of(loss), screen)]
@@ -153,10 +162,15 @@ pub(crate) fn coverage(coverage: &Coverage, screen: &Screen) -> String {
         power_on_only_warning(coverage).map(|line| format!("\n{}\n", screen.tint(Tone::Warning, &line))),
     );
     if !coverage.needs_power_off.is_empty() {
-        let title = "These fail over only once their node is seen off, because nothing else takes away";
+        let title = "If a server dies together with its BMC, these wait for `hactl confirm-off`";
         text.push_str(&format!("\n{}\n", screen.tint(Tone::Strong, title)));
-        for (name, parts) in &coverage.needs_power_off {
-            text.push_str(&format!("  {name}: {}\n", parts.join(", ")));
+        let mut by_need: std::collections::BTreeMap<_, Vec<String>> = Default::default();
+        for (name, needs) in &coverage.needs_power_off {
+            needs.iter().for_each(|need| by_need.entry(need).or_default().push(name.to_string()));
+        }
+        for (need, names) in by_need {
+            let line = format!("{}: {need}", first_of(names, NAMED_MAX).join(", "));
+            text.push_str(&format!("  {}\n", super::sanitize(&line)));
         }
     }
     if !coverage.last_resorts.is_empty() {

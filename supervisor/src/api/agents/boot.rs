@@ -17,7 +17,9 @@ use ha_agent::disk::client::GuardRequest;
 use ha_agent::protocol::key::Key;
 use ha_agent::protocol::sealed::DISKS;
 use ha_api::{ErrorCode, Problem};
-use policies::{BootRole, ClusterState, Epoch, Mac, NodeId, ProviderId, Volume, VolumeLogin};
+use policies::{
+    BootRole, ClusterState, Epoch, Mac, NodeId, ProviderCapability, ProviderId, StorageLogin, Volume,
+};
 use provisioning::ipxe;
 use raft_store::BarrierError;
 use serde::{Deserialize, Serialize};
@@ -200,12 +202,14 @@ pub(crate) fn wrong_key(node: &NodeId) -> Problem {
 }
 
 /// Returns the details that the node needs to log in to a volume.
-pub(crate) async fn login(state: &ApiState, node: &NodeId, volume: Volume) -> Result<VolumeLogin, String> {
+pub(crate) async fn login(state: &ApiState, node: &NodeId, volume: Volume) -> Result<StorageLogin, String> {
     let holder = state.store.read(|state| {
-        state.nodes.get(node)?.node.name_at(state.providers.get(&volume.provider)?).map(str::to_owned)
-    });
-    let holder = holder
-        .ok_or_else(|| format!("{} cannot identify {node}; set the node's `initiator`", volume.provider))?;
+        let provider = state.provider(&volume.provider).map_err(|reason| reason.to_string())?;
+        let key =
+            if provider.kind.has(ProviderCapability::Blocklist) { "storage_addresses" } else { "initiator" };
+        let name = state.nodes.get(node).and_then(|record| record.node.name_at(&provider));
+        name.ok_or_else(|| format!("{} cannot identify {node}; set the node's `{key}`", volume.provider))
+    })?;
     let deadline = Instant::now() + crate::execute::disks::STORAGE_MAX;
     let question = |response| crate::runtime::RuntimeQuery::Login(volume, holder, deadline, response);
     state.query_runtime(question).await.map_err(|problem| problem.error)?

@@ -87,6 +87,7 @@ pub(crate) fn may_order(state: &ClusterState, caller: &Caller, order: &Command) 
         | Command::Disk { .. }
         | Command::OfferDisk { .. }
         | Command::VerifyDisk { .. }
+        | Command::CheckProvider { .. }
         | Command::Retire { .. }
         | Command::Webhook(_)
         | Command::TookOver { .. }
@@ -174,6 +175,8 @@ fn part_of_view(view: &View, own: &ClusterState) -> View {
         differences: 0,
         needed: Default::default(),
         would_abstain: None,
+        checks_pending: Default::default(),
+        applied: view.applied,
         member: view.member,
         at: view.at,
         leads: view.leads,

@@ -270,6 +270,7 @@ fn decided(plan: &Plan, stops_service: bool) -> Vec<ExplanationLine> {
         order: _,
         by_owner: _,
         was_down: _,
+        preempts: _,
     } = &plan.decision;
     let what = match (instance, spare) {
         (Some(instance), Some(spare)) => format!("{}: move {instance} from {from} to {spare}", plan.id),

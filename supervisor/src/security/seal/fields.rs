@@ -3,7 +3,7 @@
 //! The destructuring patterns below name every setting, so a new setting does not compile until someone decides whether it affects a
 //! secret's destination.
 
-use policies::{AgentDevice, CloudAccess, FenceDevice, Node, ProviderKind, Sealed};
+use policies::{AgentDevice, CloudAccess, FenceDevice, GenericProvider, Node, ProviderKind, Sealed};
 use serde_json::json;
 
 pub(super) struct SecretField<'a> {
@@ -54,9 +54,22 @@ fn of_agent<'a>(
     secrets.iter_mut().map(field).collect()
 }
 
+/// Only the provider's own module knows what its settings mean, so all of them are part of the destination.
+fn of_generic<'a>(
+    GenericProvider { kind, settings, secrets, capabilities: _ }: &'a mut GenericProvider,
+) -> Vec<SecretField<'a>> {
+    let field = |(key, value): (&String, &'a mut Sealed)| SecretField {
+        position: format!("secrets.{key}"),
+        destination: json!([kind, settings, key]).to_string(),
+        value,
+    };
+    secrets.iter_mut().map(field).collect()
+}
+
 pub(super) fn of_provider(kind: &mut ProviderKind) -> Vec<SecretField<'_>> {
     let (destination, value) = match kind {
         ProviderKind::Agent(switch) => return of_agent("", &mut switch.device),
+        ProviderKind::Generic(provider) => return of_generic(provider),
         ProviderKind::Rack { url, token } => (json!(["rack", url]), token),
         ProviderKind::Iscsi { url, ca, token } => (json!(["iscsi", url, ca]), token),
         ProviderKind::Ovsdb { url, tls: Some(tls), park_vlan: _ } => {

@@ -37,6 +37,11 @@ impl ClusterState {
                 old.initiator != new.initiator
                     && did(&|it| matches!(it, Action::Revoke { .. } | Action::Attach { .. })),
             ),
+            (
+                "storage addresses",
+                old.storage_addresses != new.storage_addresses
+                    && did(&|it| matches!(it, Action::Revoke { .. } | Action::Attach { .. })),
+            ),
             ("member", old.member != new.member),
             ("standby image", old.standby != new.standby),
         ];

@@ -64,7 +64,7 @@ impl ClusterState {
             }
             NodeState::Cleaning { .. } => {
                 return in_use(
-                    "it is being cleaned, or an earlier command may still take effect; delete it once it is a spare"
+                    "it is being cleaned, or cooling down after its last command; delete it once it is a spare"
                         .to_owned(),
                 );
             }
@@ -153,6 +153,10 @@ impl ClusterState {
             return Err(Rejected::InUse { what: format!("provider/{name}"), why });
         }
         self.providers.remove(name);
+        let listed = self.nodes.values().filter(|record| record.blocklisted.is_some());
+        for node in Vec::from_iter(listed.map(|record| record.node.name.clone())) {
+            self.node_mut(&node)?.note_unblocked(name);
+        }
         Ok(())
     }
 }

@@ -39,6 +39,7 @@ impl NodeRecord {
             old_disk: None,
             holder: None,
             leftovers: None,
+            blocklisted: None,
             http_failing: None,
             awaits_power_on: false,
             agent_name: None,
@@ -108,6 +109,7 @@ impl ClusterState {
         self.check_claims()?;
         self.check_members()?;
         self.check_services()?;
+        self.check_storage_addresses()?;
         self.check_leftovers(&documents.instances)?;
         if self.level >= vocabulary::Level::PROOFS {
             self.check_bmcs(&changed_bmcs)?;
@@ -133,6 +135,7 @@ impl ClusterState {
             }
         }
         self.check_standby(node)?;
+        self.check_addresses_stay(node)?;
         self.check_clouds(node)?;
         let known = self.nodes.get(&node.name).zip(self.plan_of_node(&node.name));
         let is_in_failover = known.is_some();
@@ -180,33 +183,29 @@ impl ClusterState {
         let Some(Boot { provider, image }) = &node.standby else { return Ok(()) };
         let provider = self.providers.get(provider).ok_or_else(|| not_found("provider", provider))?;
         let served = provider.kind.boot_service().map(|(_, images)| images.get(image));
-        let why = match (&provider.kind, served) {
+        let name = &provider.name;
+        let why = match (provider.kind.deployments(), served) {
+            (None, None) => format!("standby: provider {name} must be of kind `boot` or `openstack`"),
             // Members that run the first software release refuse a standby image from a cloud.
-            (ProviderKind::Openstack { .. }, _) if self.level.is_first() => {
-                format!(
-                    "standby: provider {} must be of kind `boot` until all members are upgraded",
-                    provider.name
-                )
+            (Some(_), _) if self.level.is_first() => {
+                format!("standby: provider {name} must be of kind `boot` until all members are upgraded")
             }
-            (ProviderKind::Openstack { deployments, .. }, _) if !deployments.contains_key(image) => {
-                format!("standby: provider {} has no deployment {image}", provider.name)
+            (Some(deployments), _) if !deployments.contains_key(image) => {
+                format!("standby: provider {name} has no deployment {image}")
             }
-            (ProviderKind::Boot { .. }, Some(None)) => {
-                format!("standby: provider {} has no image {image}", provider.name)
-            }
+            (_, Some(None)) => format!("standby: provider {name} has no image {image}"),
             (_, Some(Some(Image::San { .. }))) => {
                 format!(
                     "standby: image {image} is a network disk; a hot spare runs from memory and needs a `linux` image"
                 )
             }
-            (ProviderKind::Boot { .. }, _) if node.boot_macs.is_empty() => {
+            (_, Some(_)) if node.boot_macs.is_empty() => {
                 "standby: set boot_macs, so that the boot service can identify the node".to_owned()
             }
-            (ProviderKind::Boot { .. } | ProviderKind::Openstack { .. }, _) => match node.agent_key {
-                None => "standby: set agent_key, so that the spare can send heartbeats".to_owned(),
-                Some(_) => return Ok(()),
-            },
-            (_, _) => format!("standby: provider {} must be of kind `boot` or `openstack`", provider.name),
+            (_, _) if node.agent_key.is_none() => {
+                "standby: set agent_key, so that the spare can send heartbeats".to_owned()
+            }
+            (_, _) => return Ok(()),
         };
         Err(Rejected::BadValue { what: format!("node/{}", node.name), why })
     }
@@ -216,13 +215,13 @@ impl ClusterState {
         let bad = |why: String| Err(Rejected::BadValue { what: format!("node/{}", node.name), why });
         for SwitchPort { provider: name, port } in &node.ports {
             let Some(provider) = self.providers.get(name) else { continue };
-            match (&provider.kind, node.name_at(provider)) {
-                (ProviderKind::Openstack { .. }, None) => {
+            match (provider.kind.has(ProviderCapability::Nodes), node.name_at(provider)) {
+                (true, None) => {
                     return bad(format!(
                         "port {port} belongs to {name}, so the node needs an `ironic` fence device with that provider"
                     ));
                 }
-                (ProviderKind::Openstack { .. }, Some(_)) if !is_uuid(port) => {
+                (true, Some(_)) if !is_uuid(port) => {
                     return bad(format!(
                         "port {port:?} of {name} is not a UUID; see `openstack baremetal port list`"
                     ));
@@ -232,7 +231,7 @@ impl ClusterState {
         }
         for name in node.fencing.iter().filter_map(FenceDevice::cloud) {
             let provider = self.providers.get(name).ok_or_else(|| not_found("provider", name))?;
-            if !matches!(provider.kind, ProviderKind::Openstack { .. }) {
+            if !provider.kind.has(ProviderCapability::Nodes) {
                 return bad(format!("fencing: provider {name} must be of kind `openstack`"));
             }
         }
@@ -295,6 +294,7 @@ impl ClusterState {
             return Err(bad(format!("{}: {why}", node.node.name)));
         }
         node.check_no_drill()?;
+        let is_active = matches!(node.state, NodeState::Active { .. });
         if known.is_none() && node.state != NodeState::Spare {
             let (node, found) = (instance.node.clone(), node.state.to_string());
             return Err(Rejected::WrongState { node, found, wanted: "spare".to_owned() });
@@ -314,6 +314,10 @@ impl ClusterState {
         if let Some(record) = self.instances.get_mut(&instance.name) {
             let new = Arc::new(Instance { disk: record.instance.disk.clone(), ..instance.clone() });
             let (old, node) = (std::mem::replace(&mut record.instance, new), record.node.clone());
+            // A failover renews the key itself, and counts on the old one until then.
+            if old.volumes != instance.volumes && is_active {
+                record.renew_reservation_key(index);
+            }
             self.note_removed_parts(&node, &old, index);
             return Ok(());
         }
@@ -324,7 +328,7 @@ impl ClusterState {
         if let Some(record) = self.nodes.get_mut(&instance.node) {
             record.state = NodeState::Active { instance: instance.name.clone() };
         }
-        let record = InstanceRecord {
+        let mut record = InstanceRecord {
             instance: Arc::new(Instance { disk: None, ..instance.clone() }),
             node: instance.node.clone(),
             epoch,
@@ -336,7 +340,9 @@ impl ClusterState {
             was_moved: false,
             pause: None,
             is_new: self.level >= vocabulary::Level::SERVICES,
+            reservations: Reservations::default(),
         };
+        record.renew_reservation_key(index);
         self.instances.insert(instance.name.clone(), record);
         self.note_running(&instance.node);
         Ok(())

@@ -9,3 +9,4 @@ pub(crate) mod documents;
 pub(crate) mod rename;
 pub(crate) mod services;
 pub(crate) mod size_limits;
+mod storage_addresses;

@@ -48,6 +48,8 @@ impl ClusterState {
             {
                 rename(spare);
             }
+            let drills = record.reservations.drills.values_mut();
+            drills.filter_map(|drill| drill.running.as_mut()).for_each(|(_, spare)| rename(spare));
             for backup in &mut record.backups {
                 backup.actions.iter_mut().for_each(|action| rename(action.node_mut()));
                 backup.intents.iter_mut().for_each(rename_in);

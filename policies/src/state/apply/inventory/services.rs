@@ -5,7 +5,10 @@ use crate::state::apply::{instance_key, node_key};
 use crate::state::{ClusterState, NodeRecord};
 use core::net::{IpAddr, SocketAddr};
 use std::collections::BTreeMap;
-use vocabulary::{Instance, Milestone, Node, Provider, ProviderKind, SharedVolume, Volume, check_service};
+use vocabulary::{
+    Instance, Milestone, Node, Provider, ProviderCapability, ProviderKind, SharedVolume, Volume,
+    check_service,
+};
 
 impl ClusterState {
     /// Validates the held instances. Checks all instances, not only changed ones, because a provider or a node may have changed.
@@ -91,9 +94,9 @@ impl ClusterState {
             if instance.mounts.iter().all(|mount| mount.volume != *name) {
                 return Err(format!("volume {name} has no entry in `mounts`; add one, or remove the volume"));
             }
-            if !kind(volume).is_some_and(ProviderKind::can_be_mounted) {
+            if !kind(volume).is_some_and(|it| it.has(ProviderCapability::Mounts)) {
                 return Err(format!(
-                    "volume {name} cannot be mounted: {provider} must be of kind `shared` or `iscsi`"
+                    "volume {name} cannot be mounted: nodes cannot connect to the volumes of {provider}; use another provider"
                 ));
             }
         }
@@ -106,7 +109,11 @@ impl ClusterState {
         let old = self.providers.get(&new.name).and_then(|old| old.kind.shared_volumes());
         for (name, old) in old.into_iter().flatten() {
             let now = new.kind.shared_volumes().and_then(|volumes| volumes.get(name));
-            if now.is_some_and(|now| now.is_same_as(old)) {
+            // The reservation would stay on the volume, and refuse the next node's writes.
+            let was_reserved =
+                self.providers.get(&new.name).is_some_and(|it| it.kind.reserved_volume(name).is_some());
+            let is_unreserved = was_reserved && new.kind.reserved_volume(name).is_none();
+            if now.is_some_and(|now| now.is_same_as(old)) && !is_unreserved {
                 continue;
             }
             let volume = Volume { provider: new.name.clone(), volume: name.clone() };
@@ -117,8 +124,13 @@ impl ClusterState {
                     || record.leftovers.as_ref().is_some_and(|it| it.volumes.contains(&volume))
             };
             if let Some(record) = self.nodes.values().find(has_it) {
+                let keys = if is_unreserved && now.is_some() {
+                    "`reservations`"
+                } else {
+                    "the volume's `url` or `wwid`"
+                };
                 let why = format!(
-                    "{} has its volume {name} mounted; keep the volume's `url` or `wwid`, or remove it from its instance first",
+                    "{} has its volume {name} mounted; keep {keys}, or remove it from its instance first",
                     record.node.name
                 );
                 return Err(Rejected::InUse { what: format!("provider/{}", new.name), why });

@@ -27,6 +27,8 @@ fn confirmed(action: &Action, by: &str) -> Option<Confirmation> {
         | Action::MakeVolume { .. }
         | Action::Claim { .. }
         | Action::Clean { .. }
+        | Action::Preempt { .. }
+        | Action::Unblock { .. }
         | Action::StopService { .. }
         | Action::StartService { .. } => None,
     }
@@ -132,14 +134,7 @@ impl ClusterState {
         let (from, spare) = (plan.decision.from.clone(), plan.decision.other_node().cloned());
         let instance = self.carried(plan).map(|record| record.instance.name.clone());
         let (is_moved, has_left) = (plan.decision.instance.is_some(), plan.proof.is_some());
-        let for_holders = plan.intents.iter().filter(|it| it.action.is_for_holder() && it.end.is_none());
-        for (token, at) in Vec::from_iter(for_holders.map(|it| (it.token, it.at))) {
-            self.resolve(
-                events,
-                token,
-                &Outcome::Unknown(UnknownReason::NoAnswer { waited: events.at.since(at) }),
-            )?;
-        }
+        self.end_holder_steps(events, id)?;
         // Below cluster level 3, use `Cancelled`: earlier software releases must also be able to restore a backup of this state.
         let phase = if self.level < vocabulary::Level::SERVICES { Phase::Cancelled } else { Phase::Aborted };
         let plan = self.plan_mut(id)?;

@@ -135,6 +135,7 @@ impl ClusterState {
             | Command::Release { .. }
             | Command::OfferDisk { .. }
             | Command::VerifyDisk { .. }
+            | Command::CheckProvider { .. }
             | Command::Cordon { .. }
             | Command::Maintain { .. }
             | Command::Delete { what: Object::Provider(_), .. }

@@ -142,7 +142,7 @@ impl ClusterState {
         let record = self.instances.get(name).ok_or_else(|| not_found("instance", name))?;
         let (what, node) = (instance_key(name), record.node.clone());
         let is_able = |volume: &&Volume| {
-            self.providers.get(&volume.provider).is_some_and(|it| it.kind.manages_volumes())
+            self.providers.get(&volume.provider).is_some_and(|it| it.kind.has(ProviderCapability::Restores))
         };
         let is_partial = |it: &Backup| it.id == backup && it.completed() < it.actions.len();
         let why = if let Some(Volume { provider, volume }) =

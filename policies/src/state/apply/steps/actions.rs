@@ -3,7 +3,7 @@
 use crate::model::{Cause, Plan, Rollback, StartMethod, is_shared, isolation};
 use crate::state::{ClusterState, InstanceRecord, NodeRecord};
 use vocabulary::{
-    Action, Millis, Network, NodeId, ProviderId, ProviderKind, SnapshotName, Vlans, Volume, VolumeId,
+    Action, Millis, Network, NodeId, ProviderCapability, ProviderId, SnapshotName, Vlans, Volume, VolumeId,
 };
 
 pub(super) fn shut_down(state: &ClusterState, plan: &Plan) -> Vec<Action> {
@@ -70,7 +70,7 @@ pub(super) fn isolate(state: &ClusterState, plan: &Plan) -> Vec<Action> {
     state
         .nodes
         .get(&plan.decision.from)
-        .map_or(vec![], |from| isolation(&state.providers, &from.node, instance))
+        .map_or(vec![], |from| isolation(&state.providers, plan, &from.node, instance))
 }
 
 pub(super) fn restore(state: &ClusterState, plan: &Plan) -> Vec<Action> {
@@ -178,9 +178,9 @@ impl ClusterState {
         if plan.tried(attach) || plan.intents.iter().any(|intent| restores_it(&intent.action)) {
             return None;
         }
-        // Take no snapshot of a cloud volume that is about to be restored, because Cinder can revert only to the newest snapshot.
-        let is_cloud = matches!(self.providers.get(provider)?.kind, ProviderKind::Openstack { .. });
-        if is_cloud && restore(self, plan).iter().any(restores_it) {
+        // A new snapshot would make the restore impossible.
+        let is_newest_only = self.providers.get(provider)?.kind.has(ProviderCapability::RestoresNewestOnly);
+        if is_newest_only && restore(self, plan).iter().any(restores_it) {
             return None;
         }
         let snapshots_it = |action: &&Action| matches!(action, Action::Snapshot { provider: at, volume: of, .. } if of_it(at, of));

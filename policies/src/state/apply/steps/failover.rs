@@ -45,12 +45,13 @@ enum SendWindow {
     WhileNewest,
 }
 
-const RULES: [&StepRule; 12] = [
+const RULES: [&StepRule; 13] = [
     &SHUT_DOWN,
     &DIAGNOSE,
     &CRASH_DUMP,
     &POWER_OFF,
     &ISOLATE,
+    &PREEMPT,
     &SNAPSHOT,
     &RESTORE,
     &ATTACH,
@@ -111,6 +112,17 @@ pub(crate) const ISOLATE: StepRule = StepRule {
     retried: true,
     send_window: SendWindow::Always,
     limit: |_, policy| policy.takeover.step_deadline,
+};
+
+/// The spare's holder process tries until it has a result or the fence is complete, so the step has no time limit.
+pub(crate) const PREEMPT: StepRule = StepRule {
+    matches: |_, action| matches!(action, Action::Preempt { .. }),
+    actions: |_, plan| plan.preemptions().collect(),
+    phase: Phase::Fencing,
+    needs: &[Prerequisite::Ended(&SHUT_DOWN)],
+    retried: false,
+    send_window: SendWindow::InPhase,
+    limit: |_, _| Millis(0),
 };
 
 /// Snapshots the volumes. A volume's snapshot is listed only until the volume's attach begins, because the volume may be written to after

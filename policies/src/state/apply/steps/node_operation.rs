@@ -27,7 +27,7 @@ pub(crate) struct DueOperation {
 }
 
 const RULES: &[&OperationRule] =
-    &[&POWER_ON, &POWER_OFF, &SHUT_DOWN, &INTERRUPT, &CLAIM, &CLEAN, &MAKE_VOLUME, &SNAPSHOT];
+    &[&POWER_ON, &POWER_OFF, &SHUT_DOWN, &INTERRUPT, &CLAIM, &CLEAN, &UNBLOCK, &MAKE_VOLUME, &SNAPSHOT];
 
 pub(crate) const POWER_ON: OperationRule = OperationRule {
     matches: |action| matches!(action, Action::PowerOn { .. }),
@@ -92,6 +92,17 @@ pub(crate) const CLEAN: OperationRule = OperationRule {
         })
     },
     limit: |_| CLEAN_WATCH_MAX,
+};
+
+pub(crate) const UNBLOCK: OperationRule = OperationRule {
+    matches: |action| matches!(action, Action::Unblock { .. }),
+    allows: |_, record, action| record.unblock_action().as_ref() == Some(action),
+    due: |_, record, at| {
+        let action =
+            record.unblock_action().ok_or_else(|| wrong_state(record, "released and on a blocklist"))?;
+        Ok(DueOperation { event: action.to_string(), action, order: Order::own("it is released", at) })
+    },
+    limit: |policy| policy.takeover.step_deadline,
 };
 
 pub(crate) const MAKE_VOLUME: OperationRule = OperationRule {

@@ -69,6 +69,7 @@ pub(super) fn command(world: &mut World, verb: &str, rest: &[&str]) -> Result<Co
             let in_place = verb != "restore";
             Command::Restore { instance: parse(first)?, backup: parse(&reason)?, in_place, reason }
         }
+        "check" => Command::CheckProvider { provider: parse(first)?, reason },
         "verify-disk" => Command::VerifyDisk { instance: parse(first)?, repair: reason == "repair", reason },
         "offer-disk" => Command::OfferDisk { node: node()?, to: parse(&reason)?, reason },
         // In the name of the node's guard, which has obeyed the newest orders.

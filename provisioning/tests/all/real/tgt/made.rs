@@ -26,6 +26,7 @@ async fn a_new_volume_is_its_holders_alone_and_outlives_the_daemon() {
     let file = directory.path().join("copy.img");
     assert_eq!(done(host.carry(&make("copy"), N1, 1).await), "copy");
     let login = host.backend().login(&"copy".parse().unwrap(), N1, Instant::now() + PATIENCE).await.unwrap();
+    let vocabulary::StorageLogin::Iscsi(login) = login else { panic!("{login:?}") };
     assert_eq!(login.address, "iscsi://127.0.0.1:3260/iqn.2026-01.new:copy/1");
     assert_eq!(fs::metadata(&file).unwrap().len(), (1 << 20) + BOOT_AREA.0);
     fs::OpenOptions::new().write(true).open(&file).unwrap().write_all(b"data").unwrap();

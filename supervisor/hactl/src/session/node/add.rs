@@ -265,6 +265,7 @@ fn node(add: &NewNode, device: FenceDevice) -> Result<Node, CliError> {
         links: BTreeMap::new(),
         member: add.member.map(policies::MemberId),
         capabilities: policies::Capabilities::default(),
+        storage_addresses: [].into(),
     };
     if BmcHosts::default().is_probed(&node) {
         return Err(CliError::Usage(format!(

@@ -1,4 +1,4 @@
-//! `hactl spare` and `hactl provider`.
+//! `hactl spare`.
 //!
 //! Spares are added and removed as hardware comes and goes. A spare is just a node, so these commands reuse the node commands for
 //! adding, deleting and releasing.
@@ -7,10 +7,9 @@ use crate::args::{Wait, Watch};
 use crate::render::{self, Screen};
 use crate::session::node::add::{NewNode, NodeAdd};
 use crate::session::node::{NodeDelete, NodeRelease};
-use crate::session::{CliResult, Session, segment};
+use crate::session::{CliResult, Session};
 use clap::Subcommand;
-use ha_api::types::{Committed, ProviderLine, ReasonRequest, SpareLine};
-use reqwest::Method;
+use ha_api::types::SpareLine;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum SpareVerb {
@@ -46,22 +45,6 @@ pub(crate) enum SpareVerb {
     Release(NodeRelease),
 }
 
-#[derive(Debug, Subcommand)]
-pub(crate) enum ProviderVerb {
-    /// List providers and how many nodes and instances use them.
-    #[command(after_help = "Example:\n  hactl provider list")]
-    List(Watch),
-    /// Delete an unused provider.
-    #[command(after_help = "Example:\n  hactl provider delete old-array --reason 'emptied, INC-4711'")]
-    Delete {
-        /// Provider name.
-        name: String,
-        /// Reason, recorded in the event log.
-        #[arg(long)]
-        reason: String,
-    },
-}
-
 impl Session {
     pub(crate) async fn spare(&self, verb: SpareVerb) -> CliResult {
         match verb {
@@ -77,21 +60,6 @@ impl Session {
             SpareVerb::Release(release) => self.release(release).await,
         }
     }
-
-    pub(crate) async fn provider(&self, verb: ProviderVerb) -> CliResult {
-        match verb {
-            ProviderVerb::List(watch) => {
-                let screen = |list: &Vec<ProviderLine>, screen: &Screen| render::providers(list, screen);
-                self.show_or_watch(watch, "/v1/providers", screen).await
-            }
-            ProviderVerb::Delete { name, reason } => {
-                let path = format!("/v1/providers/{}", segment(&name));
-                let committed: Committed =
-                    self.client.order(Method::DELETE, &path, &ReasonRequest { reason }).await?;
-                self.print(&committed, render::committed)
-            }
-        }
-    }
 }
 
 /// What each verb prints with `-o json`.
@@ -99,8 +67,6 @@ impl Session {
 pub(crate) const OUTPUTS: crate::args::schema::Outputs = {
     use crate::args::schema::*;
     &[
-        ("provider delete", Api("delete", "/v1/providers/{name}")),
-        ("provider list", Api("get", "/v1/providers")),
         ("spare add", Api("post", "/v1/apply")),
         ("spare drill", Api("post", "/v1/nodes/{name}/drill")),
         ("spare list", Api("get", "/v1/spares")),

@@ -51,7 +51,7 @@ async fn can_restore(
     deadline: Instant,
 ) -> Result<(), String> {
     let provider = state.store.read(|it| it.provider(&volume.provider)).map_err(|cause| cause.to_string())?;
-    if !provider.kind.manages_volumes() {
+    if !provider.kind.has(policies::ProviderCapability::Restores) {
         return Ok(());
     }
     let query = |reply| RuntimeQuery::Restorable(volume.clone(), backup, deadline, reply);

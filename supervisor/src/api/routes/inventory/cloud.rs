@@ -13,7 +13,7 @@ use axum::extract::{Path, Query, State};
 use ha_api::types::{DifferenceLine, INVENTORY_TIME_MAX, ProviderInventory, RemarkLine};
 use ha_api::{ErrorCode, Problem};
 use policies::{
-    ClusterState, Command, Differences, Documents, Provider, ProviderId, ProviderKind, Remark, first_of,
+    ClusterState, Command, Differences, Documents, Provider, ProviderCapability, ProviderId, Remark, first_of,
 };
 use provisioning::inventory::{CloudInventory, SpareRule, survey};
 use serde::Deserialize;
@@ -50,7 +50,7 @@ async fn compare(
     let provider = state.store.read(|committed| committed.providers.get(&name).cloned());
     let provider =
         provider.ok_or_else(|| Problem::not_found(&format!("provider {name}"), "provider list"))?;
-    if !matches!(provider.kind, ProviderKind::Openstack { .. }) {
+    if !provider.kind.has(ProviderCapability::Nodes) {
         let message = format!("provider {name} is not of kind `openstack`");
         return Err(Problem::bad_request(
             message,

@@ -3,6 +3,7 @@
 //! Dry runs and conditional changes have their own routes, because an older leader would ignore an unknown query parameter of
 //! `/v1/apply` and make the change.
 
+use super::providers::{check_kinds_known, validate_provider, without_capabilities};
 use crate::api::ApiState;
 use crate::api::http::commit::propose;
 use crate::api::http::force::{ForceQuery, gated};
@@ -206,6 +207,7 @@ impl PreparedApply {
                 .await;
         let prepared =
             prepared.map_err(|error| Problem::internal(format!("cannot check the documents: {error}")))??;
+        check_kinds_known(state, &prepared.documents)?;
         let fits = Agents::new(state.seal.clone()).validate(&prepared.documents).await;
         fits.map_err(|reason| Problem::bad_request(reason, "nothing was changed"))?;
         Ok(prepared)
@@ -224,6 +226,9 @@ impl PreparedApply {
             object.keys = keys.remove(&object.object).unwrap_or_default();
             // A document never moves an instance, so do not list a changed `node` key.
             object.keys.retain(|change| change.key != "node" || change.old.is_none());
+            object.keys.retain(|change| {
+                !(object.object.starts_with("provider/") && change.key.starts_with("capabilities"))
+            });
         }
         Ok(PreparedApply { objects, documents })
     }
@@ -291,7 +296,7 @@ fn current(state: &ClusterState, only: &BTreeSet<String>) -> Documents {
     let instances = state.instances.values().filter(|it| is_selected("instance", it.instance.name.as_str()));
     let policies = state.policies.iter().filter(|(name, _)| is_selected("policy", name.as_str()));
     Documents {
-        providers: providers.cloned().collect(),
+        providers: providers.cloned().map(without_capabilities).collect(),
         nodes: nodes.map(|it| (*it.node).clone()).collect(),
         instances: instances
             .map(|it| Instance { node: it.node.clone(), disk: None, ..(*it.instance).clone() })
@@ -332,6 +337,7 @@ fn prepare(
     for provider in &mut documents.providers {
         let old = state.providers.get(&provider.name);
         seal.seal_provider(provider, old, role).map_err(|error| not_sealed(&error))?;
+        validate_provider(seal, provider)?;
     }
     for instance in &documents.instances {
         let Some(record) = state.instances.get(&instance.name) else { continue };

@@ -1,19 +1,24 @@
-//! Lists the providers, and how many nodes and instances use each.
+//! Lists, checks and deletes providers, and validates those whose settings `apply` does not understand.
 //!
 //! A provider can be deleted only when it is unused, which this list shows. Providers' access tokens are never included, sealed or not.
 
+use crate::api::ApiState;
 use crate::api::http::commit::OrderContext;
 use crate::api::http::request::{Call, parse};
 use crate::api::http::table::prelude::*;
 use crate::api::http::tenant::facts;
+use crate::execute::drivers::unsealer;
+use crate::security::seal::Seal;
 use axum::Json;
 use axum::extract::Path;
-use ha_api::Problem;
-use ha_api::types::{Committed, ProviderLine, ReasonRequest};
-use policies::{Command, Object};
+use ha_api::types::{Committed, ProviderChecks, ProviderLine, ReasonRequest};
+use ha_api::{ErrorCode, Problem};
+use policies::{Command, Documents, Object, Provider, ProviderId, ProviderKind};
 
 pub(super) fn register(table: &mut RouteTable) {
     table.add(routes!(list), Reader, Closed, Leader);
+    table.add(routes!(check), Operator, Closed, Leader);
+    table.add(routes!(checks), Reader, Closed, Leader);
     table.add(routes!(delete_provider), Operator, Closed, Leader);
 }
 
@@ -28,4 +33,69 @@ async fn list(Call(state, caller): Call) -> Json<Vec<ProviderLine>> {
 async fn delete_provider(Path(name): Path<String>, order: OrderContext) -> Result<Json<Committed>, Problem> {
     let what = Object::Provider(parse(&name)?);
     order.propose(|reason| Command::Delete { what, reason }).await
+}
+
+/// Repeats the checks of the provider's objects now, and drills its reserved volumes.
+#[utoipa::path(post, path = "/v1/providers/{name}/check", params(("name" = String, Path)), request_body = ReasonRequest, responses((status = 200, body = Committed), (status = 404, body = Problem)))]
+async fn check(Path(name): Path<String>, order: OrderContext) -> Result<Json<Committed>, Problem> {
+    let provider = parse(&name)?;
+    order.propose(|reason| Command::CheckProvider { provider, reason }).await
+}
+
+/// Returns the latest checks of the provider's objects, and the drills of its reserved volumes.
+#[utoipa::path(get, path = "/v1/providers/{name}/checks", params(("name" = String, Path)), responses((status = 200, body = ProviderChecks), (status = 404, body = Problem)))]
+async fn checks(
+    Call(state, caller): Call,
+    Path(name): Path<String>,
+) -> Result<Json<ProviderChecks>, Problem> {
+    let name: ProviderId = parse(&name)?;
+    let found = facts(&state, &caller, |facts| facts.provider_checks(&name));
+    let missing = || {
+        Problem::new(ErrorCode::NotThere, format!("there is no provider {name}"), "see `hactl provider list`")
+    };
+    found.map(Json).ok_or_else(missing)
+}
+
+/// Validates a generic provider whose secrets are sealed, and sets its capabilities.
+pub(super) fn validate_provider(seal: &Seal, Provider { name, kind }: &mut Provider) -> Result<(), Problem> {
+    let ProviderKind::Generic(_) = kind else { return Ok(()) };
+    let capabilities = provisioning::validate(kind, &unsealer(seal, name)).map_err(|error| {
+        let reason = match error {
+            provisioning::ProviderError::Configuration(reason) => reason,
+            other => policies::causes(&other),
+        };
+        Problem::bad_request(format!("provider/{name}: {reason}"), "nothing was changed")
+    })?;
+    if let ProviderKind::Generic(generic) = kind {
+        generic.capabilities = capabilities;
+    }
+    Ok(())
+}
+
+/// The provider as an operator writes it.
+pub(super) fn without_capabilities(mut provider: Provider) -> Provider {
+    if let ProviderKind::Generic(generic) = &mut provider.kind {
+        generic.capabilities.clear();
+    }
+    provider
+}
+
+/// Refuses a kind that a member has not announced, because that member could not use it as leader. A kind that is in use passes, so that its
+/// settings can be corrected while a member is down.
+pub(super) fn check_kinds_known(state: &ApiState, documents: &Documents) -> Result<(), Problem> {
+    for Provider { name, kind } in
+        documents.providers.iter().filter(|it| matches!(it.kind, ProviderKind::Generic(_)))
+    {
+        let kind = kind.name();
+        if state.store.read(|committed| committed.providers.values().any(|it| it.kind.name() == kind)) {
+            continue;
+        }
+        let lacking = state.store.members_without_kind(kind);
+        if !lacking.is_empty() {
+            let lacking = Vec::from_iter(lacking.iter().map(ToString::to_string)).join(", ");
+            let error = format!("provider/{name}: the kind {kind} is not announced by {lacking}");
+            return Err(Problem::new(ErrorCode::Rejected, error, "upgrade, start or remove those members"));
+        }
+    }
+    Ok(())
 }

@@ -1,8 +1,10 @@
 //! Builds the lists of providers and spares.
 
 use crate::api::views::facts::Facts;
-use ha_api::types::{HolderState, ProviderLine, SpareLine};
-use policies::{FenceDevice, NodeId, NodeRecord, NodeState, NodeView, Provider, ProviderKind, SpareUse};
+use ha_api::types::{HolderState, ProviderChecks, ProviderLine, SpareLine, VolumeDrill};
+use policies::{
+    FenceDevice, NodeId, NodeRecord, NodeState, NodeView, Provider, ProviderId, ProviderKind, SpareUse,
+};
 use std::collections::{BTreeMap, BTreeSet};
 
 impl Facts<'_> {
@@ -23,27 +25,56 @@ impl Facts<'_> {
             used.into_iter().for_each(|name| *instances.entry(name).or_insert(0u64) += 1);
         }
         let line = |Provider { name, kind }: &Provider| {
-            let (word, address) = match kind {
-                ProviderKind::Rack { url, .. } => ("rack", redacted_url(url)),
-                ProviderKind::Ovsdb { url, .. } => ("ovsdb", redacted_url(url)),
-                ProviderKind::Boot { urls, .. } => {
-                    ("boot", urls.iter().map(|url| url.authority()).collect::<Vec<_>>().join(" "))
-                }
-                ProviderKind::Agent(switch) => ("agent", switch.device.place()),
-                ProviderKind::Exec { program, .. } => ("exec", program.to_string()),
-                ProviderKind::Shared { volumes } => ("shared", policies::counted(volumes.len(), "volume")),
-                ProviderKind::Iscsi { url, .. } => ("iscsi", redacted_url(url)),
-                ProviderKind::Openstack { cloud, .. } => ("openstack", redacted_url(&cloud.keystone)),
+            let address = match kind {
+                ProviderKind::Agent(switch) => switch.device.place(),
+                ProviderKind::Exec { program, .. } => program.to_string(),
+                ProviderKind::Shared { volumes, .. } => policies::counted(volumes.len(), "volume"),
+                _ => Vec::from_iter(provisioning::addresses(kind).iter().map(|url| redacted_url(url)))
+                    .join(" "),
             };
             ProviderLine {
                 name: name.clone(),
-                kind: word.to_owned(),
+                kind: kind.name().to_owned(),
                 address,
                 nodes: nodes.get(name).copied().unwrap_or(0),
                 instances: instances.get(name).copied().unwrap_or(0),
             }
         };
         self.state.providers.values().map(line).collect()
+    }
+
+    /// Builds the response to `provider check`.
+    pub fn provider_checks(&self, name: &ProviderId) -> Option<ProviderChecks> {
+        self.state.providers.get(name)?;
+        let mut drills = vec![];
+        for record in self.state.instances.values().filter(|it| it.instance.is_held()) {
+            let volumes = record.instance.volumes.iter().filter(|it| it.provider == *name);
+            for volume in volumes.filter(|it| self.state.reserved_volume(it).is_some()) {
+                let drill = self.state.reservation_drill(record, volume);
+                let running = drill.and_then(|it| it.running.as_ref());
+                let trouble = running.and_then(|(token, spare)| {
+                    let reports = &self.state.nodes.get(spare)?.holder.as_ref()?.status.reservations;
+                    let report = reports.iter().find(|it| it.token == *token && it.volume == *volume)?;
+                    Some(report.result.text().to_owned())
+                });
+                let (result, at) = drill.and_then(|it| it.result.clone()).unzip();
+                let (instance, volume) = (record.instance.name.clone(), volume.volume.clone());
+                drills.push(VolumeDrill {
+                    instance,
+                    volume,
+                    running_on: running.map(|(_, spare)| spare.clone()),
+                    trouble,
+                    result,
+                    at,
+                });
+            }
+        }
+        Some(ProviderChecks {
+            index: self.view.applied,
+            pending: self.view.checks_pending.get(name).copied().unwrap_or(0),
+            checks: self.view.checks.iter().filter(|it| it.check.provider() == name).cloned().collect(),
+            drills,
+        })
     }
 
     /// Builds the response to `spare list`.

@@ -1,0 +1,79 @@
+//! Nodes that a fence has put on a storage's blocklist.
+//!
+//! An entry is all that stops a node that still runs with the volume mapped. So it is removed only once the node is known to have nothing
+//! mapped: its power was seen off, or its holder process has reported so since the fence.
+
+use crate::model::{Intent, has_blocklist};
+use crate::state::{ClusterState, NodeRecord, NodeState};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use utoipa::ToSchema;
+use vocabulary::*;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Blocklisting {
+    /// The providers whose blocklist may have the node.
+    pub providers: BTreeSet<ProviderId>,
+    /// The token of the newest step that added it.
+    pub since: LogIndex,
+    /// The node may write again as soon as it is unblocked.
+    pub may_write: bool,
+    /// Its holder process mapped the volumes, and so can report that they are gone.
+    pub by_holder: bool,
+}
+
+impl NodeRecord {
+    pub fn may_write_if_unblocked(&self) -> bool {
+        self.blocklisted.as_ref().is_some_and(|it| it.may_write)
+    }
+
+    /// True if a holder's report shows, for the first time since the fence, that the node has nothing mapped. A holder process that has seen
+    /// the fence acquires nothing more.
+    pub(crate) fn is_unmapped_by(&self, seen: LogIndex, status: &HolderStatus) -> bool {
+        let is_held =
+            self.blocklisted.as_ref().is_some_and(|it| it.may_write && it.by_holder && seen >= it.since);
+        is_held && status.holding.is_none()
+    }
+
+    pub(crate) fn note_unmapped(&mut self) {
+        self.blocklisted.iter_mut().for_each(|it| it.may_write = false);
+    }
+
+    pub(crate) fn note_unblocked(&mut self, provider: &ProviderId) {
+        self.blocklisted.take_if(|it| it.providers.remove(provider) && it.providers.is_empty());
+    }
+
+    /// The next action that takes a released node off a blocklist.
+    pub(crate) fn unblock_action(&self) -> Option<Action> {
+        let NodeState::Cleaning { .. } = self.state else { return None };
+        let provider = self.blocklisted.as_ref().filter(|it| !it.may_write)?.providers.first()?;
+        Some(Action::Unblock { node: self.node.name.clone(), provider: provider.clone() })
+    }
+}
+
+impl ClusterState {
+    /// Updates a node's blocklisting when an operation begins or ends. A revocation counts from its beginning, whatever its outcome.
+    pub(crate) fn track_blocklist(&mut self, intent: &Intent) {
+        let (action, node) = (&intent.action, intent.action.node());
+        if let Action::Revoke { provider, .. } = action
+            && intent.end.is_none()
+            && has_blocklist(&self.providers, provider)
+        {
+            let by_holder = self.instance_on(node).is_some_and(|it| it.instance.is_held());
+            let Some(record) = self.nodes.get_mut(node) else { return };
+            let entry = record.blocklisted.get_or_insert_default();
+            entry.providers.insert(provider.clone());
+            (entry.since, entry.may_write, entry.by_holder) = (intent.token, true, by_holder);
+        }
+        if !intent.is_done() || self.nodes.get(node).is_none_or(|it| it.blocklisted.is_none()) {
+            return;
+        }
+        let Some(record) = self.nodes.get_mut(node) else { return };
+        // Attaching unblocks too, for a node that gets its instance back.
+        if let Action::Unblock { provider, .. } | Action::Attach { provider, .. } = action {
+            record.note_unblocked(provider);
+        } else if let Action::PowerOff { .. } = action {
+            record.note_unmapped();
+        }
+    }
+}
