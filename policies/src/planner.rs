@@ -468,7 +468,6 @@ impl<'a> PlanContext<'a> {
         for action in ISOLATE.ready(self.state, plan) {
             self.run_step(plan, policy, &action, output);
         }
-        self.preempt(plan, policy, output);
         // Count from the first power-off, so that the preceding wait for older commands is not included.
         let is_power = |intent: &&Intent| matches!(intent.action, Action::PowerOff { .. });
         let has_power = !from.node.fencing.is_empty();
@@ -485,6 +484,8 @@ impl<'a> PlanContext<'a> {
                     output.wait(Subject::Plan(plan.id), Waiting::IsolationUnproven { steps });
                 }
                 output.wait(Subject::Plan(plan.id), reason);
+                // Last, so that a failing preemption is what a stuck failover names.
+                self.preempt(plan, policy, output);
             }
         }
     }

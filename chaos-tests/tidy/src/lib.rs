@@ -66,6 +66,13 @@ fn the_decision_crates_are_pure() {
 }
 
 #[test]
+fn decisions_ask_for_no_kind_of_provider() {
+    let files = repository::ending(".rs")
+        .filter(|(path, _)| path.starts_with("policies/src/") && !source::is_test_file(path));
+    none(files.flat_map(|(path, text)| purity::asks_for_provider_kind(path, &source::code_of(text).0)));
+}
+
+#[test]
 fn new_variants_make_the_compiler_ask() {
     let roots: Vec<_> = repository::ending("/lib.rs").filter(|(path, _)| is_pure(path)).collect();
     assert!(!roots.is_empty(), "no crate is in {PURE:?}");

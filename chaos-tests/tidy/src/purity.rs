@@ -32,6 +32,18 @@ pub(crate) fn impure(path: &str, code: &str) -> Vec<String> {
     )
 }
 
+/// Decisions ask for a provider's capabilities, so that a new kind changes none of them.
+pub(crate) fn asks_for_provider_kind(path: &str, code: &str) -> Vec<String> {
+    let names_variant =
+        |line: &str| line.split("ProviderKind::").skip(1).any(|rest| rest.starts_with(char::is_uppercase));
+    let lines = (1..).zip(code.lines()).filter(|(_, line)| names_variant(line));
+    lines
+        .map(|(number, _): (usize, _)| {
+            format!("{path}:{number}: ask for a `ProviderCapability`, not for a kind")
+        })
+        .collect()
+}
+
 pub(crate) fn wildcards_are_denied(path: &str, lib: &str) -> Option<String> {
     let denied = bare(lib).contains("#![deny(clippy::wildcard_enum_match_arm)]");
     (!denied).then(|| format!("{path} does not deny clippy::wildcard_enum_match_arm"))

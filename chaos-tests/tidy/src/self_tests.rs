@@ -6,7 +6,7 @@ use crate::imports::edges;
 use crate::layers::{crowded, cycles, stray_methods, upward};
 use crate::pinned::{self, Pin};
 use crate::planted::{of_operator, of_simulator, unproven};
-use crate::purity::{impure, unshown, wildcards_are_denied};
+use crate::purity::{asks_for_provider_kind, impure, unshown, wildcards_are_denied};
 use crate::source::{bare, code_of, tests_of};
 use crate::texts::{foreign_notes, registries, unlisted};
 
@@ -106,6 +106,12 @@ fn on_impure_code() {
     }
     let good = "// no async, no clock\nlet brand = \"tokio\"; /// std::fs\n#[cfg(test)]\nmod tests {\n use std::fs;\n}";
     assert_eq!(impure("x", &code_of(good).0), Vec::<String>::new());
+}
+
+#[test]
+fn on_a_decision_that_names_a_kind_of_provider() {
+    assert_eq!(asks_for_provider_kind("x", "matches!(kind, ProviderKind::Boot { .. })").len(), 1);
+    assert_eq!(asks_for_provider_kind("x", "kind.and_then(ProviderKind::shared_volumes)").len(), 0);
 }
 
 #[test]

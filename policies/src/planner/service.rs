@@ -3,10 +3,11 @@
 //! These steps send no effect: the holder learns of a step once it is committed, and its report ends the step (`holders.rs`).
 
 use super::{PlanContext, PlanOutput};
-use crate::model::{FenceProof, Plan, Step, Subject, Verdict, Waiting};
+use crate::model::{Plan, Step, Subject, Verdict, Waiting};
 use crate::policy::Policy;
+use crate::policy::addresses::UnprovenAddress;
 use crate::state::apply::steps::failover::{POWER_ON, PREEMPT, SHUT_DOWN, START_SERVICE};
-use crate::state::{InstanceRecord, NodeRecord};
+use crate::state::{HolderRecord, InstanceRecord, NodeRecord};
 use vocabulary::{Action, Milestone, Millis, Outcome, ReservationResult, ServiceState, UnknownReason};
 
 impl PlanContext<'_> {
@@ -120,9 +121,12 @@ impl PlanContext<'_> {
         }
         let is_late =
             self.holder_wait(self.cold_start_elapsed(plan, policy)) >= policy.takeover.start_deadline;
-        // If the old node still answers on an address, every other spare would find the same.
-        let is_blameless = plan.proof.as_ref().is_some_and(FenceProof::has_unproven_addresses)
-            && holding.is_some_and(|it| it.is_address_taken);
+        // If an old node still answers on an address, every other spare would find the same. The deadline begins again once it has stopped.
+        let is_recent =
+            |holder: &HolderRecord| self.wall.since(holder.since) < policy.takeover.start_deadline;
+        let is_blameless = policy.addresses.unproven == UnprovenAddress::Accept
+            && holding
+                .is_some_and(|it| it.is_address_taken || spare.holder.as_deref().is_some_and(is_recent));
         let has_failed = plan.has_live_spare() && matches!(spare.verdict, Verdict::Failed(_));
         if has_failed && !self.rejudged.contains(node)
             || is_late && (!has_addresses && !is_blameless || spare.has_silent_holder())

@@ -311,3 +311,15 @@ async fn a_leader_that_closed_its_connections_is_given_up_after_its_lease_from_l
     let (lease_end, given_up) = succession(Level::FIRST, Millis(900)).await;
     assert!(given_up >= lease_end + Millis(600));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn members_announce_the_kinds_of_provider_that_they_know() {
+    let cluster = Cluster::new(3).await;
+    let store = &cluster.node(3).store;
+    until("both have shaken hands", || {
+        store.members().len() == 3 && store.members_without_kind("kind-1").is_empty()
+    })
+    .await;
+    assert_eq!(store.members_without_kind("kind-2"), [MemberId(1)]);
+    assert_eq!(store.members_without_kind("kind-3"), [MemberId(1), MemberId(2)]);
+}

@@ -142,7 +142,8 @@ fn own_address() -> Ipv4Addr {
 
 pub(crate) fn config(dir: &Path, id: MemberId, tls: MemberTls) -> Config {
     Config {
-        provider_kinds: [].into(),
+        // As if each release had added a kind, and member N ran release N.
+        provider_kinds: (1..=id.0.min(9)).map(|release| format!("kind-{release}")).collect(),
         dir: dir.to_owned(),
         me: id,
         cluster: "rack-7".into(),

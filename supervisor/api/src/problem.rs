@@ -128,7 +128,7 @@ impl Problem {
     pub fn outcome_unknown() -> Self {
         Problem::new(
             ErrorCode::OutcomeUnknown,
-            "the request timed out and its outcome is unknown; it may still take effect",
+            "the request timed out and its outcome is unknown; it may yet be carried out",
             "check `hactl events` before you retry",
         )
     }

@@ -65,16 +65,13 @@ impl FenceProof {
             unproven_addresses: vec![],
         }
     }
-    pub(crate) fn has_unproven_addresses(&self) -> bool {
-        !self.unproven_addresses.is_empty()
-    }
     pub fn is_aborted(&self) -> bool {
         matches!(self.accepted, ProofMethod::Aborted { .. })
     }
     pub(crate) fn isolates_nothing(&self) -> bool {
         self.isolation.is_empty()
             && !self.holds_only_while_off()
-            && !self.has_unproven_addresses()
+            && self.unproven_addresses.is_empty()
             && self.accepted != ProofMethod::Released
     }
     /// Records that the node would start the instance again from its own disk if it had power.

@@ -222,6 +222,7 @@ impl ClusterState {
         record.http_failing = None;
         if proof.leaves_nothing_held() {
             record.forget_holding();
+            record.note_unmapped();
         }
         if is_released {
             record.state = NodeState::Spare;

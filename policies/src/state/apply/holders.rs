@@ -156,7 +156,9 @@ impl ClusterState {
         status.check().map_err(|why| Rejected::BadValue { what: node_key(node), why })?;
         let record = self.node_mut(node)?;
         let old = record.holder.take();
-        let stage = |status: &HolderStatus| status.holding.as_ref().map(|it| (it.epoch, it.state.name()));
+        let stage = |status: &HolderStatus| {
+            status.holding.as_ref().map(|it| (it.epoch, it.state.name(), it.is_address_taken))
+        };
         let since =
             old.as_ref().filter(|old| stage(&old.status) == stage(status)).map_or(events.at, |old| old.since);
         let in_maintenance = record.maintenance.is_some();
@@ -167,7 +169,7 @@ impl ClusterState {
             record.note_unmapped();
         }
         let was = |expected: &str| {
-            old.as_ref().filter(|old| stage(&old.status).is_some_and(|(_, word)| word == expected))
+            old.as_ref().filter(|old| stage(&old.status).is_some_and(|(_, word, _)| word == expected))
         };
         if was("failed").is_some() && !record.has_failed_service() {
             (record.withheld, record.approved) = (None, None);

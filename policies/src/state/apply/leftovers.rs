@@ -48,7 +48,6 @@ impl NodeRecord {
     /// Clears the leftovers and the reported holding of a node that is known to hold nothing.
     pub(crate) fn forget_holding(&mut self) {
         self.leftovers = None;
-        self.note_unmapped();
         if let Some(holder) = &mut self.holder {
             holder.status.holding = None;
         }

@@ -431,7 +431,8 @@ pub(super) fn act(world: &mut World, line: &str) -> Result<(), String> {
             world.log_loses = true;
             Ok(())
         }
-        ["coverage"] => coverage(world),
+        ["coverage"] => coverage(world, false),
+        ["coverage", "with", "dead", "bmc"] => coverage(world, true),
         ["log", "works"] => {
             world.log_loses = false;
             Ok(())
@@ -540,7 +541,7 @@ fn leader_writes(world: &mut World, json: &str) -> Result<(), String> {
 }
 
 /// Prints the leader's answer to `hactl coverage`.
-fn coverage(world: &mut World) -> Result<(), String> {
+fn coverage(world: &mut World, with_dead_bmc: bool) -> Result<(), String> {
     let leader = world.leader.ok_or("no leader")?;
     let view = world.members.get(&leader).ok_or("no leader")?.engine.view(world.clock(leader));
     let coverage = Coverage::of(&world.truth, &view);
@@ -553,6 +554,13 @@ fn coverage(world: &mut World) -> Result<(), String> {
         };
         let kind = if matches!(cover, Cover::Uncovered(_)) { "wait" } else { "cov" };
         world.say(kind, &format!("{name}: {text}"));
+    }
+    for name in coverage.instances.keys().filter(|_| with_dead_bmc) {
+        let needs = coverage.needs_power_off.get(name).into_iter().flatten();
+        needs.for_each(|need| world.say("cov", &format!("{name}: {need}")));
+        if coverage.survives_dead_bmc(name) {
+            world.say("cov", &format!("{name} survives a dead BMC"));
+        }
     }
     for name in &coverage.stopped {
         world.say("cov", &format!("{name}: stopped"));

@@ -17,6 +17,7 @@ mod real {
     mod openstack;
     mod orders;
     mod policy;
+    mod providers;
     mod services;
     mod stock;
     mod tenants;

@@ -135,12 +135,15 @@ pub(crate) fn part(state: &ClusterState, view: &View, tenant: &TenantId) -> (Clu
         let policy = state.policies.get_key_value(&record.policy);
         own.policies.extend(policy.map(|(name, policy)| (name.clone(), only_for(tenant, policy))));
     }
+    // A drill names a spare and the storage's address.
+    own.instances.values_mut().for_each(|record| record.reservations.drills.clear());
     for record in own.nodes.values_mut() {
         record.withheld = record.withheld.take().map(redact_reason);
         record.leftovers = None;
         record.key_known_to.clear();
         if let Some(holder) = &mut record.holder {
             holder.status.prepared.clear();
+            holder.status.reservations.clear();
             holder.status.holding.take_if(|it| !own.instances.contains_key(&it.instance));
         }
         // The node may have belonged to another tenant, so hide the operations that this tenant did not order. Keep the operation that

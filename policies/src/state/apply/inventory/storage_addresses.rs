@@ -69,3 +69,35 @@ fn check_node(node: &Node) -> Result<(), String> {
         ))
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use crate::state::apply::inventory::services::tests::site;
+
+    const SITE: &str = r#"
+        provider = [{ name = "ceph", kind = "ceph", capabilities = ["volumes", "mounts", "blocklist"] }]
+        node = [{ name = "n1", storage_addresses = ["192.0.2.1"] }, { name = "n2", storage_addresses = ["192.0.2.2"] }]
+        [[instance]]
+        name = "db"
+        node = "n1"
+        volumes = [{ provider = "ceph", volume = "a" }]
+        mounts = [{ volume = "a", path = "/srv" }]
+        addresses = [{ address = "192.0.2.50/24" }]
+    "#;
+
+    #[test]
+    fn an_address_that_would_fence_the_wrong_machine_or_none_is_refused() {
+        site(SITE).unwrap();
+        for (from, to, why) in [
+            ("192.0.2.2", "192.0.2.1", "address 192.0.2.1 is claimed by both"),
+            ("192.0.2.2", "192.0.2.50", "address 192.0.2.50 is claimed by both"),
+            ("192.0.2.2", "0.0.0.0", "is not the address of an interface"),
+            ("192.0.2.2", "::ffff:192.0.2.1", "is not the address of an interface"),
+            ("\"192.0.2.1\"", "", "set `storage_addresses` in node n1"),
+            ("name = \"n2\"", "name = \"n2\", member = 2", "would block member 2"),
+        ] {
+            let refusal = site(&SITE.replace(from, to)).unwrap_err();
+            assert!(refusal.contains(why), "{why}: {refusal}");
+        }
+    }
+}

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 const FREE_TABLES: [&str; 6] = ["labels", "domains", "parameters", "secrets", "links", "needs"];
 const TABLE_LISTS: [&str; 10] =
     ["fencing", "devices", "ports", "disks", "nics", "gpus", "volumes", "networks", "mounts", "addresses"];
-const TEXT_LISTS: [&str; 3] = ["boot_macs", "traits", "units"];
+const TEXT_LISTS: [&str; 4] = ["boot_macs", "storage_addresses", "traits", "units"];
 const NUMBERS: [&str; 6] = ["cipher_suite", "cpus", "count", "member", "vlan", "partition"];
 const BOOLEANS: [&str; 2] = ["console", "bmc_watchdog"];
 /// Maximum number of parts in a dotted key. The longest key is `fencing.1.devices.1.secrets.NAME`.
