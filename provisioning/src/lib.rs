@@ -22,7 +22,7 @@ pub use carry_out::carry_out;
 pub use check::{check, check_against};
 pub use desired_state::{DesiredBoot, DesiredNode, DesiredPort, DesiredState, DesiredVolume};
 pub use kind::{ClusterContext, addresses, kind_names, validate};
-pub use providers::rack;
+pub use providers::{ceph, rack};
 pub use vocabulary::Initiators;
 
 use std::future::Future;

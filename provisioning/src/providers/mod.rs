@@ -2,6 +2,7 @@
 
 mod agent;
 mod boot;
+pub mod ceph;
 mod exec;
 mod iscsi;
 pub(crate) mod openstack;
@@ -12,6 +13,7 @@ mod shared;
 pub(crate) const KINDS: &[crate::kind::Kind] = &[
     agent::KIND,
     boot::KIND,
+    ceph::KIND,
     exec::KIND,
     iscsi::KIND,
     openstack::KIND,
