@@ -11,8 +11,10 @@ ALL = --locked --workspace --features simulator/sim
 # What the demo starts.
 DEMO_BINS = demo rack ha-supervisord hactl ha-agent
 CHAOS = $(CARGO) chaos
-SHIPPED = --release --locked --bins --package supervisor --package hactl --package ha-agent --package provisioning
-SHIPPED_BINS = ha-supervisord hactl ha-agent ha-storage
+# The programs that are shipped, as CRATE/PROGRAM.
+SHIPPED = supervisor/ha-supervisord hactl/hactl ha-agent/ha-agent provisioning/ha-storage provisioning/ha-ceph
+# Builds some of them. Naming their crates keeps out the features that only tests need.
+release = $(CARGO) build --release --locked $(patsubst %/,--package %,$(sort $(dir $1))) $(addprefix --bin ,$(notdir $1))
 
 # How long `make fuzz` tries each target, and which one; empty: all.
 SECONDS ?= 60
@@ -61,11 +63,11 @@ bench-peers: $(WITH_CLUSTER) ## Measure beside Pacemaker, IPMI tools, etcd and a
 	@NODES=$(NODES) chaos-tests/peers/run "$(or $(PROGRAMS),target/release)" $(RUNS) $(PART)
 
 build: ## Build the programs that are shipped, optimised
-	$(CARGO) build $(SHIPPED)
+	$(call release,$(SHIPPED))
 
 # `rig-NAME` or `rig-NAME+NAME`: the shipped programs, the emulated rack and those test rigs, optimised.
 rig-%:
-	@$(CARGO) build --release --quiet --locked --workspace $(addprefix --bin ,$(SHIPPED_BINS) rack $(subst +, ,$*))
+	@$(CARGO) build --release --quiet --locked --workspace $(addprefix --bin ,$(notdir $(SHIPPED)) rack $(subst +, ,$*))
 
 quick: ## Check what a change touches, in seconds: format, lints, quick tests (BASE=main: all that has come since main)
 	@.ci/quick
@@ -129,6 +131,15 @@ test-volumes: ## The holder against iSCSI, NVMe/TCP, NFS, multipath and VLANs in
 	@chaos-tests/volumes/test "$$($(CARGO) test --locked --package ha-agent --test all --no-run --message-format json-render-diagnostics | \
 		sed -n 's|.*"executable":"\([^"]*/deps/all-[^"]*\)".*|\1|p')" $(TESTS)
 
+.PHONY: test-ceph bench-ceph
+test-ceph: ## The provider `ceph` against real Ceph clusters (root, Debian; TESTS=WORD: only those)
+	@chaos-tests/ceph/install
+	@$(CARGO) test $(ALL) --test all -- --ignored --test-threads 2 ceph_cluster::tests::$(TESTS)
+
+bench-ceph: ## Measure a Ceph fence beside the same fence by Ceph's own commands (root, Debian; RUNS=10)
+	@chaos-tests/ceph/install
+	@RUNS=$(RUNS) $(CARGO) test $(ALL) --test all -- --ignored --nocapture ceph_cluster::bench::
+
 test-released: programs ## Data, flags, routes and metrics of earlier releases still work (root; RELEASED_PROGRAMS="COMMIT=FILE ...": rolling upgrades too)
 	@chaos-tests/released/check target/debug
 
@@ -189,8 +200,8 @@ agent-static: ## ha-agent as one static file for any Linux of this architecture
 .PHONY: packages test-packages test-guide
 packages: ## .deb, .rpm and a static tar archive in target/packages (PROGRAMS=DIR: pack those, build nothing; docs/install.md)
 ifndef PROGRAMS
-	$(CARGO) build $(SHIPPED)
-	RUSTFLAGS='-C target-feature=+crt-static' $(CARGO) build $(SHIPPED) --target $(HOST)
+	$(call release,$(SHIPPED))
+	RUSTFLAGS='-C target-feature=+crt-static' $(call release,$(filter-out %/ha-ceph,$(SHIPPED))) --target $(HOST)
 endif
 	@rm -f target/packages/ha-*.deb target/packages/ha-*.rpm target/packages/ha-*.tar.gz
 	@supervisor/packaging/build "$(or $(PROGRAMS),target/release)" "$(or $(PROGRAMS),target/$(HOST)/release)" target/packages

@@ -4,6 +4,7 @@
 //! lease ends; each row for each kind of change.
 //! Why it exists: a new provider adds a device here and inherits every row.
 
+mod ceph;
 mod clouds;
 mod exec;
 mod given_up;
@@ -58,7 +59,7 @@ fn cases() -> Vec<(DeviceKind, Action)> {
     let all = by(DeviceKind::Rack, |_| true)
         .chain(by(DeviceKind::Ovsdb, switches))
         .chain(by(DeviceKind::Exec, |_| true));
-    let all = all.chain(by(DeviceKind::Iscsi, stores));
+    let all = all.chain(by(DeviceKind::Iscsi, stores)).chain(ceph::cases());
     let cloud = |variant| cloud_actions().into_iter().map(move |action| (DeviceKind::Cloud(variant), action));
     all.chain(CloudVariant::ALL.into_iter().flat_map(cloud)).collect()
 }
@@ -120,6 +121,7 @@ async fn in_vain(device: &Device, action: &Action) -> Outcome {
 /// The name by which the device knows the node.
 fn known_as(face: DeviceKind, action: &Action) -> &'static str {
     match face {
+        DeviceKind::Ceph => crate::device::ceph::NODE,
         DeviceKind::Rack | DeviceKind::Ovsdb | DeviceKind::Exec | DeviceKind::Iscsi => INITIATOR,
         DeviceKind::Cloud(_) if matches!(action, Action::Revoke { .. }) => cloud::ACTIVE,
         DeviceKind::Cloud(_) if matches!(action, Action::Clean { .. }) => cloud::FENCED,
@@ -209,6 +211,7 @@ fn backend(device: &Device) -> Backend {
         DeviceKind::Exec => exec_kind(),
         DeviceKind::Iscsi => iscsi_kind(&device.url(), None),
         DeviceKind::Cloud(_) => cloud_kind(&device.url()),
+        DeviceKind::Ceph => ceph::kind(&serde_json::json!({})),
     };
     Backend::from_config(&kind, b"token", ClusterContext { cluster: "c1", programs: &device.programs() })
         .unwrap()

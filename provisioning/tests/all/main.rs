@@ -1,7 +1,7 @@
 //! All tests of this crate from outside, in one binary: linking takes longer than most of them.
 //!
 //! `real` starts other people's programs, which `.ci/tools` installs; `cargo test -p provisioning -- --skip real::` leaves it out.
-//! `live` needs a whole cloud: `make test-openstack`.
+//! `live` needs a whole cloud: `make test-openstack`. `ceph_cluster` needs Ceph: `make test-ceph`.
 
 #![allow(
     clippy::unwrap_used,
@@ -11,6 +11,9 @@
     reason = "a test fails by panicking"
 )]
 
+// Not below `live::`, which `make test-openstack` runs.
+#[path = "live/ceph/mod.rs"]
+mod ceph_cluster;
 mod contract;
 mod device;
 mod inventory;

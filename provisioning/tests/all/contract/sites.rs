@@ -18,6 +18,8 @@ async fn what_a_device_cannot_prove_is_reported_beforehand_and_recorded_as_asked
         let object = match (face, &action) {
             // The emulated switch is the wire itself.
             (DeviceKind::Rack, Action::ClosePort { .. }) => continue,
+            // Only another client leaves Ceph without a proof, and that is a fault: see `ceph.rs`.
+            (DeviceKind::Ceph, _) => continue,
             (_, Action::ClosePort { .. }) => port,
             _ => volume,
         };

@@ -1,5 +1,6 @@
 //! A device that follows a script: the rack's HTTP interface or a switch's database, with every way to misbehave.
 
+pub(crate) mod ceph;
 pub(crate) mod cloud;
 pub(crate) mod cloud_variant;
 mod exec;
@@ -32,6 +33,7 @@ pub(crate) enum DeviceKind {
     /// A storage host: the rack's words, for volumes only.
     Iscsi,
     Cloud(cloud_variant::CloudVariant),
+    Ceph,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -112,6 +114,9 @@ pub(crate) struct Device {
 
 impl Device {
     pub(crate) async fn start(face: DeviceKind, script: Script) -> Device {
+        if face == DeviceKind::Ceph {
+            return ceph::device(Some(script));
+        }
         if face == DeviceKind::Exec {
             return exec::device(Some(script));
         }
@@ -119,6 +124,7 @@ impl Device {
         let url = url(face, listener.local_addr().unwrap());
         let seen: Arc<Mutex<DeviceLog>> = Arc::default();
         let task = match face {
+            DeviceKind::Ceph => unreachable!("a program"),
             DeviceKind::Rack | DeviceKind::Iscsi => {
                 let app = Router::new().fallback(answer).with_state((script, seen.clone()));
                 tokio::spawn(async move { axum::serve(listener, app).await.unwrap() })
@@ -142,6 +148,9 @@ impl Device {
 
     /// An address at which nobody listens.
     pub(crate) fn gone(face: DeviceKind) -> Device {
+        if face == DeviceKind::Ceph {
+            return ceph::device(None);
+        }
         if face == DeviceKind::Exec {
             return exec::device(None);
         }
@@ -161,7 +170,7 @@ impl Device {
 
     /// Requests for a change so far.
     pub(crate) fn changes(&self) -> usize {
-        if self.face == DeviceKind::Exec {
+        if matches!(self.face, DeviceKind::Exec | DeviceKind::Ceph) {
             return self.counted("act").0;
         }
         self.seen.lock().unwrap().changes
@@ -174,7 +183,7 @@ impl Device {
 
     /// Requests for a reading so far.
     pub(crate) fn looks(&self) -> usize {
-        if self.face == DeviceKind::Exec {
+        if matches!(self.face, DeviceKind::Exec | DeviceKind::Ceph) {
             return self.counted("look").0;
         }
         self.seen.lock().unwrap().looks
@@ -182,7 +191,7 @@ impl Device {
 
     /// Those after the first request for a change.
     pub(crate) fn looks_since(&self) -> usize {
-        if self.face == DeviceKind::Exec {
+        if matches!(self.face, DeviceKind::Exec | DeviceKind::Ceph) {
             return self.counted("look").1;
         }
         self.seen.lock().unwrap().looks_since
@@ -191,6 +200,7 @@ impl Device {
 
 fn url(face: DeviceKind, address: SocketAddr) -> String {
     let scheme = match face {
+        DeviceKind::Ceph => unreachable!("a program"),
         DeviceKind::Rack | DeviceKind::Iscsi | DeviceKind::Cloud(_) => "http",
         DeviceKind::Ovsdb | DeviceKind::Exec => "tcp",
     };
