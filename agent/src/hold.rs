@@ -13,6 +13,7 @@ pub mod network;
 mod readiness;
 mod reconciler;
 mod record;
+mod reservation_tasks;
 mod run_dir;
 pub mod storage;
 pub mod system;

@@ -7,7 +7,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use vocabulary::{
     BootId, HolderOrder, HolderReport, HolderResponse, HolderStatus, LACKS_MAX, LIST_MAX, LogIndex, Millis,
-    PREPARED_MAX, SENTENCE_MAX, ServiceState,
+    PREPARED_MAX, ReservationResult, SENTENCE_MAX, ServiceState,
 };
 
 /// The leader's order counts as confirmed for this long after the request that fetched it. This time must cover two polls and an election.
@@ -101,8 +101,14 @@ impl HolderExchange {
 
     /// Whether `order` is current, and a leader has confirmed it recently.
     pub(super) fn is_confirmed(&self, order: &Arc<TaggedOrder>) -> bool {
+        self.is_confirmed_since(order, Millis(0))
+    }
+
+    /// Like [`HolderExchange::is_confirmed`], but only by the response to a request that was sent after `since`.
+    pub(super) fn is_confirmed_since(&self, order: &Arc<TaggedOrder>, since: Millis) -> bool {
         let state = self.lock();
-        state.has(order) && state.confirmed.is_some_and(|at| now().0.saturating_sub(at.0) <= CONFIRMED_FOR.0)
+        let is_recent = |at: Millis| at > since && now().0.saturating_sub(at.0) <= CONFIRMED_FOR.0;
+        state.has(order) && state.confirmed.is_some_and(is_recent)
     }
 
     pub(super) fn publish(&self, status: HolderStatus) {
@@ -155,6 +161,12 @@ fn clip(status: &mut HolderStatus) {
     };
     status.prepared = std::mem::take(&mut status.prepared).into_iter().take(PREPARED_MAX).collect();
     status.prepared.values_mut().for_each(|it| clip_list(&mut it.lacks));
+    for report in &mut status.reservations {
+        let (ReservationResult::Proven(text)
+        | ReservationResult::Unproven(text)
+        | ReservationResult::Retrying(text)) = &mut report.result;
+        clip_text(text);
+    }
     let Some(holding) = &mut status.holding else { return };
     clip_list(&mut holding.warnings);
     holding.volumes = std::mem::take(&mut holding.volumes).into_iter().take(2 * LIST_MAX).collect();
@@ -201,7 +213,11 @@ mod tests {
             serde_json::json!({ "instance": "db", "mounts": [], "addresses": [], "units": [], "owners": {} });
         let service = serde_json::from_value(service).unwrap();
         let handover = vocabulary::Handover { token: LogIndex(index), epoch: vocabulary::Epoch(1), service };
-        let order = HolderOrder::Release { handover: Some(Box::new(handover)), prepare: vec![] };
+        let order = HolderOrder::Release {
+            handover: Some(Box::new(handover)),
+            prepare: vec![],
+            reservations: vec![],
+        };
         HolderResponse { index: LogIndex(index), tag: index.to_string(), order: Some(order) }
     }
 

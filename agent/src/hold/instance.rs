@@ -4,24 +4,29 @@
 //! with an empty service.
 
 pub(crate) mod addresses;
+mod fencing;
 pub(crate) mod lifecycle;
 pub(crate) mod units;
 pub(crate) mod volumes;
 
 use super::exchange::TaggedOrder;
-use super::network::PlacedAddress;
+use super::network::{PlacedAddress, ProbeError};
 use super::reconciler::{NodeContext, TICK};
-use super::record::{HoldRecord, HoldStage, without_parts};
+use super::record::{HoldRecord, HoldStage, without_parts, without_reservation_keys};
 use super::system::mounts::{self, MountState, MountTable};
 use super::system::systemd::{self, Unit};
 use super::system::unit_files;
 use super::task::Task;
 use super::{admission, log_line, now, units_and_check};
+use fencing::VolumeWatch;
 use lifecycle::Lifecycle;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use units::BackgroundTasks;
-use vocabulary::{HolderStatus, Milestone, Owners, Service, ServiceAssignment, ServiceState, Supervision};
+use vocabulary::{
+    HolderStatus, Milestone, MountPath, Owners, Service, ServiceAssignment, ServiceState, Supervision,
+};
 
 /// The pause after a step has failed; it doubles each time. Higher: a take-over waits longer after a short fault.
 const RETRY_MIN: Duration = Duration::from_millis(200);
@@ -31,7 +36,10 @@ pub(super) struct HeldInstance {
     pub(super) record: HoldRecord,
     /// The leader's order to run this instance. `None` if the current order is a different one.
     pub(super) order: Option<Arc<TaggedOrder>>,
-    pub(super) probe: Option<Task<Result<(), String>>>,
+    pub(super) probe: Option<Task<Result<(), ProbeError>>>,
+    /// This round's probe found another machine on one of the addresses.
+    is_vetoed: bool,
+    volume_watches: BTreeMap<MountPath, VolumeWatch>,
     pub(super) announced: Vec<PlacedAddress>,
     pub(super) watch: BackgroundTasks,
     /// Caches the service's units to save two systemd requests in a take-over. Set only if these units and the health check's unit were just
@@ -56,6 +64,8 @@ impl HeldInstance {
             record,
             order: None,
             probe: None,
+            is_vetoed: false,
+            volume_watches: BTreeMap::new(),
             announced: vec![],
             watch: BackgroundTasks::default(),
             stopped_units: None,
@@ -69,7 +79,9 @@ impl HeldInstance {
     }
 
     fn status(&self) -> HolderStatus {
-        HolderStatus { holding: Some(self.record.holding()), ..HolderStatus::default() }
+        let mut holding = self.record.holding();
+        holding.warnings.extend(self.volume_watches.values().flat_map(VolumeWatch::warnings).cloned());
+        HolderStatus { holding: Some(holding), ..HolderStatus::default() }
     }
 
     /// Publishes the status and saves the record.
@@ -95,10 +107,18 @@ impl HeldInstance {
         let ordered = Service { owners: Owners::default(), ..assignment.service.clone() };
         self.record.supervision = assignment.supervision;
         if matches!(self.record.stage, HoldStage::Taking | HoldStage::Holding)
-            && ordered == self.record.service
+            && without_reservation_keys(&ordered) == without_reservation_keys(&self.record.service)
         {
-            (self.record.ordered, self.record.refusal) = (ordered, None);
+            (self.record.service, self.record.ordered, self.record.refusal) =
+                (ordered.clone(), ordered, None);
             return true;
+        }
+        if let HoldStage::Fenced { at } = self.record.stage {
+            let HoldRecord { volumes, addresses, units, .. } = &self.record;
+            let has_given_up = volumes.is_empty() && addresses.is_empty() && units.is_empty();
+            if !has_given_up || !node.exchange.is_confirmed_since(order, at) {
+                return true;
+            }
         }
         let units = self.admit(node, &ordered);
         // Report the volumes and addresses to the leader before acquiring any of them.
@@ -137,6 +157,9 @@ impl HeldInstance {
         }
         if record.stage == HoldStage::Releasing {
             record.lifecycle = Lifecycle::new(now());
+        }
+        if matches!(record.stage, HoldStage::Fenced { .. }) {
+            (record.lifecycle, record.reached) = (Lifecycle::new(now()), None);
         }
         if record.ordered.check != record.service.check {
             record.lifecycle.forget_check();
@@ -189,11 +212,14 @@ impl HeldInstance {
 
     /// Runs one reconciliation round. Returns the time until the next.
     pub(super) fn hold(&mut self, node: &NodeContext) -> Duration {
-        let mut pause = TICK;
+        let (mut pause, watch_pause) = (TICK, self.watch_volumes(node));
         if self.record.stage != HoldStage::Refused && Instant::now() >= self.due {
             let order = node.exchange.order();
-            let result = self.take(node);
+            let is_fenced = matches!(self.record.stage, HoldStage::Fenced { .. });
+            let result = if is_fenced { self.give_up_fenced(node) } else { self.take(node) };
             self.probe = None;
+            self.record.is_address_taken =
+                std::mem::take(&mut self.is_vetoed) && self.record.reached < Some(Milestone::AddressesAdded);
             match result {
                 Ok(()) => (self.record.trouble, self.failures, self.due) = (None, 0, Instant::now() + TICK),
                 // The leader's order has changed, so start the next round at once.
@@ -216,14 +242,16 @@ impl HeldInstance {
         }
         match self.record.stage {
             HoldStage::Refused => pause,
-            HoldStage::Taking | HoldStage::Holding | HoldStage::Releasing => {
-                pause.min(self.due.saturating_duration_since(Instant::now()))
+            HoldStage::Taking | HoldStage::Holding | HoldStage::Releasing | HoldStage::Fenced { .. } => {
+                pause.min(watch_pause).min(self.due.saturating_duration_since(Instant::now()))
             }
         }
     }
 
     fn fail(&mut self, node: &NodeContext, reason: String) {
-        self.due = Instant::now() + RETRY_MIN.saturating_mul(1 << self.failures.min(16)).min(RETRY_MAX);
+        // A fenced node gives up its addresses within seconds, and the service is down until the next probe.
+        let pause_max = if self.record.is_address_taken { TICK / 2 } else { RETRY_MAX };
+        self.due = Instant::now() + RETRY_MIN.saturating_mul(1 << self.failures.min(16)).min(pause_max);
         self.failures = self.failures.saturating_add(1);
         let was_failed = matches!(self.record.trouble, Some(ServiceState::Failed { .. }));
         let is_within_budget =
@@ -232,7 +260,9 @@ impl HeldInstance {
             HoldStage::Holding if is_within_budget => ServiceState::Restarting { why: reason },
             HoldStage::Holding => ServiceState::Failed { why: reason },
             HoldStage::Refused | HoldStage::Taking => ServiceState::Starting { trouble: Some(reason) },
-            HoldStage::Releasing => ServiceState::Stopping { trouble: Some(reason) },
+            HoldStage::Releasing | HoldStage::Fenced { .. } => {
+                ServiceState::Stopping { trouble: Some(reason) }
+            }
         });
     }
 
@@ -275,6 +305,7 @@ impl HeldInstance {
             if !has_run {
                 self.check_for_duplicate()?;
             }
+            missing.iter().try_for_each(|wanted| self.reserve(node, wanted))?;
             // Stop the units first: a running unit would write into the empty mount point.
             self.stop_all_units(node)?;
         }
@@ -312,6 +343,7 @@ impl HeldInstance {
     pub(super) fn release(&mut self, node: &NodeContext, moving: Option<&Service>) -> Result<(), Duration> {
         if self.record.stage != HoldStage::Releasing {
             self.record.service = without_parts(&self.record.service);
+            self.volume_watches.clear();
             (self.record.stage, self.record.trouble) = (HoldStage::Releasing, None);
             (self.failures, self.may_run, self.stopped_units) = (0, false, None);
         }

@@ -11,7 +11,7 @@ mod probe;
 mod vlan;
 
 pub use announcer::Announcer;
-pub use probe::probe;
+pub use probe::{ProbeError, probe};
 
 use super::system::program;
 use crate::disk::text;

@@ -2,7 +2,7 @@
 
 use super::client::Client;
 use super::instance::volumes;
-use super::storage::{self, StorageTarget};
+use super::storage::{self, StorageTarget, VolumeLocation, VolumeSharing};
 use super::system::mounts::{self, MountState, MountTable};
 use super::system::systemd::{self, Unit};
 use super::system::unit_files::{self, Files, GUARD};
@@ -20,9 +20,11 @@ const PROGRAM_DIRS: [&str; 6] =
     ["/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin", "/sbin", "/bin"];
 /// How long a volume's address from a provider is cached. Lower: every spare adds load on the storage's API.
 const LOGIN_CACHED_FOR: Duration = Duration::from_secs(300);
+/// The same for an answer that depends on the node's `storage_addresses`, so that a correction shows soon.
+const LOGIN_CACHED_BRIEFLY_FOR: Duration = Duration::from_secs(15);
 
 /// The cached volume addresses from providers, with the time of each lookup.
-pub(super) type Logins = BTreeMap<Volume, (Instant, Option<StorageTarget>)>;
+pub(super) type Logins = BTreeMap<Volume, (Instant, Result<StorageTarget, String>)>;
 
 pub(super) struct Inspection {
     pub(super) allowed: Option<HoldConfig>,
@@ -41,7 +43,7 @@ pub(super) struct Readiness {
 
 impl Inspection {
     pub(super) fn run<'a>(mut self, services: impl Iterator<Item = &'a Service>) -> Readiness {
-        self.logins.retain(|_, (at, _)| at.elapsed() < LOGIN_CACHED_FOR);
+        self.logins.retain(|_, (at, login)| is_fresh(*at, login));
         let (mut prepared, mut files) = (BTreeMap::new(), Files::new());
         for service in services {
             let mut lacks = self.obstacles(service).unwrap_or_else(|error| vec![error]);
@@ -102,21 +104,34 @@ impl Inspection {
     }
 
     fn volume_lacks(&mut self, wanted: &ServiceMount) -> Vec<String> {
-        let target = || volumes::target(&self.client, wanted).ok();
-        let (target, may_be_refused) = match wanted.source {
-            VolumeSource::Shared(_) => (target(), false),
-            // Some providers return a volume's address only to the node that has the volume. A spare then has nothing to test.
-            VolumeSource::Provider => (
+        let target = || volumes::target(&self.client, wanted);
+        let (target, sharing) = match (&wanted.source, wanted.reservation_key) {
+            (VolumeSource::Shared(_), None) => (target(), VolumeSharing::Open),
+            (VolumeSource::Shared(_), Some(_)) => (target(), VolumeSharing::Reserved),
+            (VolumeSource::Provider, _) => (
                 self.logins.entry(wanted.volume()).or_insert_with(|| (Instant::now(), target())).1.clone(),
-                true,
+                VolumeSharing::Exclusive,
             ),
         };
         match target {
-            Some(target) => storage::lacks(&target, &wanted.mount, may_be_refused),
-            None if is_installed("iscsiadm") => vec![],
-            None => vec!["iscsiadm is not installed; install open-iscsi".to_owned()],
+            Ok(target) => storage::lacks(&target, &wanted.mount, sharing),
+            // Some providers return a volume's address only to the node that has the volume. A spare then has nothing to test.
+            Err(_) if is_installed("iscsiadm") => vec![],
+            Err(reason) => {
+                vec![format!(
+                    "{reason}; if it is an iSCSI volume: iscsiadm is not installed; install open-iscsi"
+                )]
+            }
         }
     }
+}
+
+fn is_fresh(at: Instant, login: &Result<StorageTarget, String>) -> bool {
+    let is_brief = match login {
+        Ok(target) => matches!(target.volume, VolumeLocation::Rbd(_)),
+        Err(_) => !is_installed("iscsiadm"),
+    };
+    at.elapsed() < if is_brief { LOGIN_CACHED_BRIEFLY_FOR } else { LOGIN_CACHED_FOR }
 }
 
 fn is_installed(program: &str) -> bool {

@@ -7,6 +7,7 @@ use super::log_line;
 use super::network::Announcer;
 use super::readiness::{Inspection, Logins, Readiness};
 use super::record::{HoldRecord, HoldStage};
+use super::reservation_tasks::ReservationTasks;
 use super::run_dir::RunDir;
 use super::system::unit_files;
 use super::task::Task;
@@ -69,6 +70,7 @@ struct SpareState {
     inspected_at: Option<Instant>,
     prepared: BTreeMap<InstanceId, SpareReadiness>,
     logins: Logins,
+    reservations: ReservationTasks,
 }
 
 impl HoldReconciler {
@@ -140,10 +142,15 @@ impl HoldReconciler {
         let Some(order) = self.node.exchange.order() else { return self.keep() };
         match &order.content {
             HolderOrder::Hold(assignment) => self.hold(&order, assignment),
-            HolderOrder::Release { handover, prepare, .. } => match self.release(handover.as_deref()) {
-                Ok(()) => self.prepare(&order, prepare),
-                Err(pause) => pause,
-            },
+            HolderOrder::Release { handover, prepare, reservations } => {
+                match self.release(handover.as_deref()) {
+                    Ok(()) => {
+                        self.spare.reservations.follow(&self.node.exchange, reservations);
+                        self.prepare(&order, prepare)
+                    }
+                    Err(pause) => pause,
+                }
+            }
             HolderOrder::Wait { .. } => self.keep(),
         }
     }
@@ -221,9 +228,11 @@ impl HoldReconciler {
             holding: None,
             released: order.content.token(),
             prepared: spare.prepared.clone(),
-            reservations: vec![],
+            reservations: spare.reservations.reports(),
         });
-        if spare.inspection.is_none() && spare.inspected_at.is_none_or(|at| at.elapsed() >= INSPECT_EVERY) {
+        let is_due = spare.inspected_at.is_none_or(|at| at.elapsed() >= INSPECT_EVERY);
+        // A failover waits for the reservation tasks, and a trial login would hold them up.
+        if spare.inspection.is_none() && is_due && !spare.reservations.is_any_in_first_attempt() {
             let inspection = Inspection {
                 allowed: node.allowed.clone(),
                 run_dir: node.run_dir.path().to_owned(),

@@ -7,8 +7,8 @@ use super::now;
 use super::storage::{MountSource, StorageTarget};
 use serde::{Deserialize, Serialize};
 use vocabulary::{
-    Address, BootId, Epoch, Holding, Milestone, Owners, Service, ServiceAssignment, ServiceMount,
-    ServiceState, Supervision, UnitName, VolumeSource,
+    Address, BootId, Epoch, Holding, LogIndex, Milestone, Millis, Owners, Service, ServiceAssignment,
+    ServiceMount, ServiceState, Supervision, UnitName, VolumeSource,
 };
 
 /// The next version of the holder reads this after an upgrade, so a new field needs a default.
@@ -35,6 +35,12 @@ pub(super) struct HoldRecord {
     pub(super) owners: Owners,
     /// Warnings that are not specific to a volume.
     pub(super) warnings: Vec<String>,
+    /// The newest reservation key of this epoch. Members that are restored from a backup may order an older one.
+    #[serde(default)]
+    pub(super) reservation_key: LogIndex,
+    /// The last attempt at the take-over found another machine on one of the addresses.
+    #[serde(default)]
+    pub(super) is_address_taken: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -47,6 +53,10 @@ pub(super) enum HoldStage {
     /// All mounts and addresses have been in place; from now on the holder repairs any that go missing.
     Holding,
     Releasing,
+    /// The storage refuses this node. The holder gives up everything, and starts again only on an order that a leader confirms after `at`.
+    Fenced {
+        at: Millis,
+    },
 }
 
 #[derive(Serialize, Deserialize)]
@@ -91,6 +101,8 @@ impl HoldRecord {
             trouble: None,
             owners: Owners::default(),
             warnings: vec![],
+            reservation_key: LogIndex::default(),
+            is_address_taken: false,
         }
     }
 
@@ -107,6 +119,11 @@ impl HoldRecord {
         match (self.stage, state) {
             (HoldStage::Releasing, state @ ServiceState::Stopping { .. }) => state,
             (HoldStage::Releasing, _) => ServiceState::Stopping { trouble: None },
+            (HoldStage::Fenced { .. }, _) => {
+                let trouble = self.trouble.as_ref().and_then(ServiceState::trouble);
+                let reason = self.refusal.as_deref().unwrap_or("this node is fenced");
+                ServiceState::Failed { why: format!("{reason}; {}", trouble.unwrap_or("see `hactl status`")) }
+            }
             (_, ServiceState::Running | ServiceState::Starting { .. }) if self.refusal.is_some() => {
                 ServiceState::Starting { trouble: self.refusal.clone() }
             }
@@ -131,7 +148,7 @@ impl HoldRecord {
                 .chain(self.volumes.iter().flat_map(|it| &it.warnings))
                 .cloned()
                 .collect(),
-            is_address_taken: false,
+            is_address_taken: self.is_address_taken && self.stage == HoldStage::Taking,
         }
     }
 
@@ -162,8 +179,13 @@ pub(super) fn without_parts(service: &Service) -> Service {
     }
 }
 
+pub(super) fn without_reservation_keys(service: &Service) -> Service {
+    let mounts = service.mounts.iter().map(|it| ServiceMount { reservation_key: None, ..it.clone() });
+    Service { mounts: mounts.collect(), ..service.clone() }
+}
+
 /// Whether two entries describe the same mount. Adding a `wwid` to a volume that has a `url`, or the reverse, is no reason to stop a
-/// service.
+/// service, and neither is a new reservation key.
 pub(super) fn is_same_mount(a: &ServiceMount, b: &ServiceMount) -> bool {
     let is_same_source = match (&a.source, &b.source) {
         (VolumeSource::Shared(a), VolumeSource::Shared(b)) => {

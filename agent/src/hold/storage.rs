@@ -8,17 +8,22 @@ mod iscsi;
 mod nfs;
 mod nvme;
 mod portal;
+mod rbd;
 mod readiness;
+pub mod reservation;
 mod session;
 
 pub use file_system::{CheckedFileSystem, check};
-pub use readiness::lacks;
+pub use rbd::RbdImage;
+pub use readiness::{VolumeSharing, lacks};
 
 use block::BlockDevice;
 use portal::Portal;
 use serde::{Deserialize, Serialize};
 use session::{RemoteVolume, Transport};
+use std::collections::BTreeMap;
 use std::num::NonZeroU8;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 use vocabulary::{Chap, SharedVolume, VolumeUrl, Wwid};
 
@@ -29,11 +34,29 @@ const POLL_EVERY: Duration = Duration::from_millis(3);
 /// The location of a file system.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StorageTarget {
-    pub volume: SharedVolume,
+    pub volume: VolumeLocation,
     /// `None` uses the node's `iscsid.conf`. Never saved; [`disconnect`] does not need it.
     #[serde(skip)]
     pub chap: Option<Chap>,
     pub partition: Option<NonZeroU8>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(untagged)]
+pub enum VolumeLocation {
+    Rbd(RbdImage),
+    Shared(SharedVolume),
+}
+
+impl VolumeLocation {
+    /// Whether a connection to one is a connection to the other.
+    pub fn is_same_as(&self, other: &VolumeLocation) -> bool {
+        match (self, other) {
+            (VolumeLocation::Rbd(own), VolumeLocation::Rbd(other)) => own.is_same_as(other),
+            (VolumeLocation::Shared(own), VolumeLocation::Shared(other)) => own.url == other.url,
+            (VolumeLocation::Rbd(_) | VolumeLocation::Shared(_), _) => false,
+        }
+    }
 }
 
 /// What to mount.
@@ -50,6 +73,27 @@ enum VolumeAccess<'a> {
     Nfs(Portal<'a>, &'a str),
     /// The node's own system connects the volume; the holder only finds it by its WWID.
     Attached(&'a Wwid),
+    Rbd(&'a RbdImage),
+}
+
+impl VolumeAccess<'_> {
+    /// Runs `work` while no other thread connects or disconnects the volume, or changes its reservation. The volumes of one iSCSI target
+    /// or NVMe subsystem share a lock, because they share a session.
+    fn locked<T>(&self, work: impl FnOnce() -> T) -> T {
+        static LOCKS: Mutex<BTreeMap<String, Arc<Mutex<()>>>> = Mutex::new(BTreeMap::new());
+        let name = match self {
+            VolumeAccess::Session(remote) => remote.name.to_owned(),
+            VolumeAccess::Nfs(portal, path) => format!("{portal}{path}"),
+            VolumeAccess::Attached(wwid) => wwid.canonical(),
+            VolumeAccess::Rbd(image) => image.to_string(),
+        };
+        let mut locks = LOCKS.lock().unwrap_or_else(PoisonError::into_inner);
+        locks.retain(|_, lock| Arc::strong_count(lock) > 1);
+        let lock = Arc::clone(locks.entry(name).or_default());
+        drop(locks);
+        let _held = lock.lock().unwrap_or_else(PoisonError::into_inner);
+        work()
+    }
 }
 
 impl StorageTarget {
@@ -58,7 +102,11 @@ impl StorageTarget {
             let portal = Portal { host, port: *port };
             Ok(VolumeAccess::Session(RemoteVolume { transport, portal, name, number: *number }))
         };
-        match (&self.volume.url, &self.volume.wwid) {
+        let volume = match &self.volume {
+            VolumeLocation::Rbd(image) => return Ok(VolumeAccess::Rbd(image)),
+            VolumeLocation::Shared(volume) => volume,
+        };
+        match (&volume.url, &volume.wwid) {
             (Some(VolumeUrl::Iscsi { host, port, target, lun }), _) => {
                 session(Transport::Iscsi, host.as_str(), port, target.as_str(), lun)
             }
@@ -75,17 +123,21 @@ impl StorageTarget {
 
     /// The device to mount, given a path to the volume.
     fn device(&self, path: &BlockDevice) -> Result<BlockDevice, String> {
-        self.volume.wwid.iter().try_for_each(|wwid| path.expect_wwid(wwid))?;
+        if let VolumeLocation::Shared(SharedVolume { wwid: Some(wwid), .. }) = &self.volume {
+            path.expect_wwid(wwid)?;
+        }
         wait_for(|| path.usable(self.partition))
     }
 }
 
 /// Makes the volume available on this node. After an `Err` it may be connected all the same: call [`disconnect`].
 pub fn connect(target: &StorageTarget) -> Result<MountSource, String> {
-    let device = match target.access()? {
-        VolumeAccess::Nfs(portal, path) => return nfs::connect(portal, path),
+    let access = target.access()?;
+    let device = match &access {
+        VolumeAccess::Nfs(portal, path) => return nfs::connect(*portal, path),
+        VolumeAccess::Rbd(image) => access.locked(|| target.device(&image.connect(target.partition)?))?,
         VolumeAccess::Session(remote) => {
-            remote.locked(|| target.device(&remote.connect(target.chap.as_ref())?))?
+            access.locked(|| target.device(&remote.connect(target.chap.as_ref())?))?
         }
         VolumeAccess::Attached(wwid) => {
             let path = wait_for(|| block::find(wwid))?;
@@ -98,13 +150,21 @@ pub fn connect(target: &StorageTarget) -> Result<MountSource, String> {
 
 /// Undoes [`connect`]. `Ok` means that no file system of this node can write to the target any more.
 pub fn disconnect(target: &StorageTarget) -> Result<(), String> {
-    match target.access()? {
-        VolumeAccess::Nfs(portal, path) => nfs::expect_unused(portal, path),
-        VolumeAccess::Session(remote) => remote.locked(|| remote.disconnect(target.partition)),
+    disconnect_unless(target, || false)
+}
+
+/// Asks `is_needed` at a moment when no other thread can connect the volume.
+pub fn disconnect_unless(target: &StorageTarget, is_needed: impl FnOnce() -> bool) -> Result<(), String> {
+    let access = target.access()?;
+    access.locked(|| match &access {
+        _ if is_needed() => Ok(()),
+        VolumeAccess::Nfs(portal, path) => nfs::expect_unused(*portal, path),
+        VolumeAccess::Session(remote) => remote.disconnect(target.partition),
+        VolumeAccess::Rbd(image) => image.disconnect(target.partition),
         VolumeAccess::Attached(wwid) => {
             block::paths(wwid).iter().try_for_each(|it| it.expect_unused(target.partition))
         }
-    }
+    })
 }
 
 fn wait_for<T>(attempt: impl FnMut() -> Result<T, String>) -> Result<T, String> {

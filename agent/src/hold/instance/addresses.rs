@@ -51,7 +51,8 @@ impl HeldInstance {
     /// Waits up to `limit` for the probe. An unfinished probe keeps running.
     pub(crate) fn finish_probe(&mut self, limit: Duration) -> Result<(), String> {
         if let Some(result) = Task::finish_within(&mut self.probe, limit) {
-            result?;
+            self.is_vetoed = matches!(result, Err(network::ProbeError::Taken(_)));
+            result.map_err(|error| error.to_string())?;
             self.record.addresses.iter_mut().for_each(|it| it.is_probed = true);
         }
         Ok(())

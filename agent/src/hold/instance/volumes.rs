@@ -4,7 +4,7 @@ use super::HeldInstance;
 use crate::hold::client::Client;
 use crate::hold::reconciler::NodeContext;
 use crate::hold::record::{HoldStage, TakenVolume, is_same_mount};
-use crate::hold::storage::{self, StorageTarget};
+use crate::hold::storage::{self, StorageTarget, VolumeLocation};
 use crate::hold::system::mounts::{self, MountState, MountTable};
 use crate::hold::system::systemd::{self, Activity};
 use crate::hold::task::Task;
@@ -21,13 +21,14 @@ const PROBE_WAIT: Duration = Duration::from_secs(5);
 
 pub(crate) fn target(client: &Client, wanted: &ServiceMount) -> Result<StorageTarget, String> {
     let (volume, chap) = match &wanted.source {
-        VolumeSource::Shared(volume) => (volume.clone(), None),
-        VolumeSource::Provider => {
-            let StorageLogin::Iscsi(login) = client.login(&wanted.volume())? else {
-                return Err("this agent maps no RBD images; upgrade it".to_owned());
-            };
-            (SharedVolume { url: Some(login.address.parse()?), wwid: None }, login.chap)
-        }
+        VolumeSource::Shared(volume) => (VolumeLocation::Shared(volume.clone()), None),
+        VolumeSource::Provider => match client.login(&wanted.volume())? {
+            StorageLogin::Iscsi(login) => {
+                let volume = SharedVolume { url: Some(login.address.parse()?), wwid: None };
+                (VolumeLocation::Shared(volume), login.chap)
+            }
+            StorageLogin::Rbd(login) => (VolumeLocation::Rbd(login.into()), None),
+        },
     };
     Ok(StorageTarget { volume, chap, partition: wanted.mount.partition })
 }
@@ -73,7 +74,7 @@ impl HeldInstance {
         // Request the target again, because the record has no login secret. If that fails, fall back to the recorded target, because a
         // repair must work without a leader.
         let target = match (target(&node.client, wanted), self.volume(wanted)) {
-            (Ok(target), Some(taken)) if target.volume.url == taken.target.volume.url => target,
+            (Ok(target), Some(taken)) if target.volume.is_same_as(&taken.target.volume) => target,
             (Ok(target), Some(taken)) => storage::disconnect(&taken.target).map(|()| target)?,
             (Err(_), Some(taken)) if taken.connection.is_some() => taken.target.clone(),
             (target, _) => target?,

@@ -16,8 +16,16 @@ const ROUND: Duration = Duration::from_millis(20);
 /// Frames read from one socket in a round, so that a flood cannot hold up a take-over.
 const FRAMES_MAX: usize = 4096;
 
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ProbeError {
+    #[error("{0}")]
+    Taken(String),
+    #[error("{0}")]
+    Failed(String),
+}
+
 /// `Err` if another machine answers for one of the addresses. Leaves the node as it was.
-pub fn probe(all: &[PlacedAddress]) -> Result<(), String> {
+pub fn probe(all: &[PlacedAddress]) -> Result<(), ProbeError> {
     // Create missing VLAN interfaces: network cards drop the frames of a VLAN that has no interface, so tagging the probe is not enough.
     let mut made = Vec::new();
     let prepared = all.iter().try_for_each(|placed| {
@@ -25,15 +33,19 @@ pub fn probe(all: &[PlacedAddress]) -> Result<(), String> {
         made.extend(is_new.then_some(placed));
         Ok(())
     });
-    let verdict = prepared.and_then(|()| match find_duplicate(all) {
+    let verdict = prepared.map_err(ProbeError::Failed).and_then(|()| match find_duplicate(all) {
         Ok(None) => Ok(()),
         Ok(Some((PlacedAddress { address, interface }, mac))) => {
             let (ip, mac) = (address.address.ip, mac.map(|byte| format!("{byte:02x}")).join(":"));
-            Err(format!("{ip} is in use by {mac} on {interface}; remove it from that machine"))
+            Err(ProbeError::Taken(format!(
+                "{ip} is in use by {mac} on {interface}; remove it from that machine"
+            )))
         }
-        Err(error) => Err(format!("cannot probe for duplicate addresses: {error}; check the interfaces")),
+        Err(error) => Err(ProbeError::Failed(format!(
+            "cannot probe for duplicate addresses: {error}; check the interfaces"
+        ))),
     });
-    verdict.and(made.into_iter().try_for_each(vlan::remove_if_unused))
+    verdict.and(made.into_iter().try_for_each(vlan::remove_if_unused).map_err(ProbeError::Failed))
 }
 
 fn find_duplicate(all: &[PlacedAddress]) -> io::Result<Option<(&PlacedAddress, Mac)>> {

@@ -64,9 +64,18 @@ impl BlockDevice {
         text(self.sysfs.join(file)).is_ok_and(|it| it == value)
     }
 
+    pub(super) fn is_scsi(&self) -> bool {
+        self.sysfs.join("device/scsi_disk").exists()
+    }
+
+    pub(super) fn block_size(&self) -> Result<u64, String> {
+        number(self.sysfs.join("queue/logical_block_size"))
+            .map_err(|_| format!("{} has gone; see `journalctl -k`", self.node.display()))
+    }
+
     /// False for a SCSI device that is blocked or offline.
     fn is_running(&self) -> bool {
-        !self.sysfs.join("device/scsi_disk").exists() || self.has_attribute("device/state", "running")
+        !self.is_scsi() || self.has_attribute("device/state", "running")
     }
 
     fn wwid(&self) -> Option<String> {
@@ -91,7 +100,7 @@ impl BlockDevice {
 
     /// Reads a SCSI disk's size and WWID again: they may have changed since the node first saw it.
     pub(super) fn rescan(&self) -> Result<(), String> {
-        if !self.sysfs.join("device/scsi_disk").exists() || !self.is_running() {
+        if !self.is_scsi() || !self.is_running() {
             return Ok(());
         }
         fs::write(self.sysfs.join("device/rescan"), "1")

@@ -7,7 +7,6 @@ use crate::hold::system::program;
 use std::collections::BTreeMap;
 use std::num::NonZeroU8;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use vocabulary::Chap;
 
@@ -37,17 +36,6 @@ pub(super) struct StorageSession {
 }
 
 impl RemoteVolume<'_> {
-    /// Runs `work` while no other thread logs in to this target or out of it.
-    pub(super) fn locked<T>(&self, work: impl FnOnce() -> T) -> T {
-        static LOCKS: Mutex<BTreeMap<String, Arc<Mutex<()>>>> = Mutex::new(BTreeMap::new());
-        let mut locks = LOCKS.lock().unwrap_or_else(PoisonError::into_inner);
-        locks.retain(|_, lock| Arc::strong_count(lock) > 1);
-        let lock = Arc::clone(locks.entry(self.name.to_owned()).or_default());
-        drop(locks);
-        let _held = lock.lock().unwrap_or_else(PoisonError::into_inner);
-        work()
-    }
-
     pub(super) fn session(&self) -> Result<Option<StorageSession>, String> {
         match self.transport {
             Transport::Iscsi => iscsi::session(self),
@@ -57,30 +45,28 @@ impl RemoteVolume<'_> {
 
     /// Logs in if there is no session, and waits for the disk.
     pub(super) fn connect(&self, chap: Option<&Chap>) -> Result<BlockDevice, String> {
-        let RemoteVolume { transport, portal, name, number } = self;
-        match (self.session()?, transport) {
+        match (self.session()?, self.transport) {
             (None, Transport::Iscsi) => iscsi::log_in(self, chap)?,
             (None, Transport::NvmeTcp) => nvme::log_in(self)?,
             (Some(StorageSession { is_up: false, .. }), _) => {}
-            (Some(session), Transport::Iscsi) => iscsi::rescan(&session, *number)?,
+            (Some(session), Transport::Iscsi) => iscsi::rescan(&session, self.number)?,
             // No rescan is needed: an NVMe controller reports its own changes.
             (Some(_), Transport::NvmeTcp) => {}
         }
+        wait_for(|| self.disk())
+    }
+
+    pub(super) fn disk(&self) -> Result<BlockDevice, String> {
+        let RemoteVolume { transport, portal, name, number } = self;
         let unit = match transport {
             Transport::Iscsi => "LUN",
             Transport::NvmeTcp => "namespace",
         };
-        wait_for(|| {
-            let mut session = self.session()?.filter(|it| it.is_up).ok_or_else(|| {
-                format!(
-                    "the session with {name} at {portal} is down; check the storage and the network to it"
-                )
-            })?;
-            session.disks.remove(number).ok_or_else(|| {
-                format!(
-                    "{name} offers this node no {unit} {number}; map it on the storage, or correct the `url`"
-                )
-            })
+        let mut session = self.session()?.filter(|it| it.is_up).ok_or_else(|| {
+            format!("the session with {name} at {portal} is down; check the storage and the network to it")
+        })?;
+        session.disks.remove(number).ok_or_else(|| {
+            format!("{name} offers this node no {unit} {number}; map it on the storage, or correct the `url`")
         })
     }
 

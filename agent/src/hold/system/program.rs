@@ -151,6 +151,7 @@ fn not_installed(program: &str) -> String {
         "multipath" => "multipath-tools (RHEL: device-mapper-multipath)",
         "e2fsck" | "dumpe2fs" => "e2fsprogs",
         "blkid" | "blockdev" => "util-linux",
+        "sg_persist" | "sg_raw" => "sg3-utils (RHEL: sg3_utils)",
         "modprobe" => "kmod",
         _ => "it",
     };

@@ -50,8 +50,8 @@ pub(super) fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
 }
 
 #[track_caller]
-pub(super) fn assert_fails<T: std::fmt::Debug>(result: Result<T, String>, with: &str) {
-    let why = result.unwrap_err();
+pub(super) fn assert_fails<T: std::fmt::Debug>(result: Result<T, impl ToString>, with: &str) {
+    let why = result.unwrap_err().to_string();
     assert!(why.contains(with), "{why}");
 }
 

@@ -239,8 +239,9 @@ fn a_probe_names_the_machine_that_has_the_address() {
             client.visit(&old, ip(&held));
             // On a busy host the answer may come too late.
             wait_until("the probe is answered", || {
-                new.run(|| probe(&both))
-                    .is_err_and(|why| why.contains(&format!("{} is in use by {OLD_MAC}", ip(&held))))
+                new.run(|| probe(&both)).is_err_and(|why| {
+                    why.to_string().contains(&format!("{} is in use by {OLD_MAC}", ip(&held)))
+                })
             });
             assert!(client.believes(&held, OLD_MAC));
             assert_eq!(old.run(|| probe(&[held])), Ok(()));
@@ -379,7 +380,7 @@ fn a_vlan_interface_is_made_and_goes_with_its_last_address() {
         assert_eq!(new.run(|| lacks(&wanted[0].address)), [""; 0]);
         client.visit(&old, ip(&held));
         wait_until("the probe is answered", || {
-            new.run(|| probe(&wanted)).is_err_and(|why| why.contains(OLD_MAC))
+            new.run(|| probe(&wanted)).is_err_and(|why| why.to_string().contains(OLD_MAC))
         });
         // The same address in another VLAN is no duplicate.
         assert_eq!(new.run(|| probe(&[new.locate(cidr, "link = 'eth0'\nvlan = 200")])), Ok(()));

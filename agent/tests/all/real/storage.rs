@@ -3,6 +3,7 @@
 mod live;
 
 use super::isolation::{assert_fails, assert_one, isolated, sh};
+use ha_agent::hold::storage::VolumeSharing::{Exclusive, Open};
 use ha_agent::hold::storage::{MountSource, StorageTarget, check, connect, disconnect, lacks};
 use std::fs::{self, File};
 use std::io::Read;
@@ -176,18 +177,18 @@ fn the_multipath_map_is_used_and_not_its_paths() {
 fn a_spare_names_the_disk_or_portal_that_it_cannot_reach() {
     with_image(|| {
         let absent = target(&format!("wwid = 'naa.{WWID}'"));
-        assert_one(&lacks(&absent, &mount(""), false), "no working disk has WWID");
+        assert_one(&lacks(&absent, &mount(""), Open), "no working disk has WWID");
         assert_eq!(disconnect(&absent), Ok(()));
         let disk = Loop::attach();
         let (mut target, _) = disk.publish();
-        assert_eq!(lacks(&target, &mount("type = 'ext4'"), false), [""; 0]);
+        assert_eq!(lacks(&target, &mount("type = 'ext4'"), Open), [""; 0]);
         assert_eq!(fs::read("image").unwrap(), vec![0; 16 << 20]);
         target.partition = 2.try_into().ok();
-        assert_one(&lacks(&target, &mount(""), false), "has no partition 2");
+        assert_one(&lacks(&target, &mount(""), Open), "has no partition 2");
 
         sh("ip link set lo up");
         for url in ["iscsi://127.0.0.1/iqn.a/0", "nvme+tcp://127.0.0.1/nqn.a/1", "nfs://127.0.0.1/a"] {
-            let lacks = lacks(&self::target(&format!("url = '{url}'")), &mount(""), true);
+            let lacks = lacks(&self::target(&format!("url = '{url}'")), &mount(""), Exclusive);
             assert!(lacks.iter().any(|it| it.contains("cannot reach 127.0.0.1:")), "{lacks:?}");
         }
     });

@@ -2,9 +2,12 @@
 
 use super::super::isolation::{assert_fails, assert_one, sh, wait_until};
 use super::{OtherNamespace, mount, target};
-use ha_agent::hold::storage::{MountSource, StorageTarget, check, connect, disconnect, lacks};
+use ha_agent::hold::storage::VolumeSharing::{Exclusive, Open};
+use ha_agent::hold::storage::{
+    MountSource, StorageTarget, VolumeLocation, check, connect, disconnect, lacks,
+};
 use std::fs::{self, File};
-use vocabulary::{Chap, VolumeUrl};
+use vocabulary::{Chap, SharedVolume, VolumeUrl};
 
 const NONE: [&str; 0] = [];
 
@@ -28,7 +31,9 @@ fn wwid(target: u8, lun: u8) -> String {
 }
 
 fn with_wwid(mut target: StorageTarget, wwid: &str) -> StorageTarget {
-    target.volume.wwid = Some(wwid.parse().unwrap());
+    if let VolumeLocation::Shared(volume) = &mut target.volume {
+        volume.wwid = Some(wwid.parse().unwrap());
+    }
     target
 }
 
@@ -45,8 +50,10 @@ fn sessions() -> usize {
 fn take(target: &StorageTarget, path: &str) -> MountSource {
     let source = connect(target).unwrap();
     let kind = check(&source, &mount("")).unwrap().file_system;
-    let options = match target.volume.url {
-        Some(VolumeUrl::Nfs { port, .. }) => format!("port={port}"),
+    let options = match target.volume {
+        VolumeLocation::Shared(SharedVolume { url: Some(VolumeUrl::Nfs { port, .. }), .. }) => {
+            format!("port={port}")
+        }
         _ => "rw".to_owned(),
     };
     sh(&format!(
@@ -84,7 +91,7 @@ fn volumes_and_partitions_share_a_session_until_the_last_goes() {
     for (whole, divided) in
         [(iscsi(portal, "two", 0), iscsi(portal, "two", 1)), (nvme("two", 1), nvme("two", 2))]
     {
-        assert_eq!((lacks(&whole, &mount(""), false), sessions()), (Vec::new(), 0));
+        assert_eq!((lacks(&whole, &mount(""), Open), sessions()), (Vec::new(), 0));
         let [first, second] = [1, 2].map(|number| partition(divided.clone(), number));
         take(&whole, "/a");
         take(&first, "/b");
@@ -141,8 +148,8 @@ fn a_volume_that_is_not_offered_is_named_before_it_is_needed() {
         (nvme("two", 7), "no namespace 7"),
         (with_wwid(nvme("two", 1), &wwid(1, 0)), "has WWID uuid."),
     ] {
-        assert_eq!(lacks(&target, &mount(""), true), NONE);
-        assert_one(&lacks(&target, &mount(""), false), why);
+        assert_eq!(lacks(&target, &mount(""), Exclusive), NONE);
+        assert_one(&lacks(&target, &mount(""), Open), why);
         assert_eq!(sessions(), 0);
         let refusal = connect(&target).unwrap_err();
         println!("{refusal}");
@@ -163,18 +170,18 @@ fn a_spare_logs_in_rarely_and_never_ends_the_session_of_a_take_over() {
     };
     let target = iscsi("127.0.0.2", "plain", 0);
     let before = session_id(&target);
-    (0..5).for_each(|_| assert_eq!(lacks(&target, &mount(""), false), NONE));
+    (0..5).for_each(|_| assert_eq!(lacks(&target, &mount(""), Open), NONE));
     assert_eq!(session_id(&target), before + 2);
 
     // Each spelling is a target that has had no trial yet.
     let [during, after] = ["naa.", "0x"].map(|it| with_wwid(target.clone(), &wwid(1, 0).replace("naa.", it)));
     std::thread::scope(|scope| {
-        let trial = scope.spawn(|| lacks(&during, &mount(""), false));
+        let trial = scope.spawn(|| lacks(&during, &mount(""), Open));
         wait_until("the trial has logged in", || sessions() == 1 || trial.is_finished());
         connect(&target).unwrap();
         assert_eq!(trial.join().unwrap(), NONE);
     });
-    assert_eq!((lacks(&after, &mount(""), false), sessions()), (Vec::new(), 1));
+    assert_eq!((lacks(&after, &mount(""), Open), sessions()), (Vec::new(), 1));
     disconnect(&target).unwrap();
 }
 
@@ -183,9 +190,9 @@ fn a_spare_logs_in_rarely_and_never_ends_the_session_of_a_take_over() {
 fn a_wwid_alone_finds_a_disk_that_has_grown_and_leaves_it_connected() {
     begin();
     let target = target(&format!("wwid = '{}'", wwid(1, 0)));
-    assert_one(&lacks(&target, &mount(""), false), "no working disk");
+    assert_one(&lacks(&target, &mount(""), Open), "no working disk");
     sh("node='iscsiadm -m node -T iqn.2026-01.example:plain -p 127.0.0.1'; $node -o new; $node -l");
-    wait_until("the disk is there", || lacks(&target, &mount(""), false).is_empty());
+    wait_until("the disk is there", || lacks(&target, &mount(""), Open).is_empty());
     sh("truncate -s 32M /images/plain; losetup -c $(losetup -nO NAME -j /images/plain)");
     let source = take(&target, "/a");
     assert_eq!(sh(&format!("blockdev --getsize64 {}", source.what)), (32 << 20).to_string());
@@ -227,7 +234,7 @@ fn with_multipathd_the_map_is_mounted() {
 fn nfs_is_in_use_while_any_namespace_or_open_file_has_it() {
     begin();
     let [ours, other] = ["nas/a", "127.0.0.1:2050/b"].map(|it| target(&format!("url = 'nfs://{it}'")));
-    assert_eq!(lacks(&ours, &mount(""), false), NONE);
+    assert_eq!(lacks(&ours, &mount(""), Open), NONE);
     take(&other, "/b");
     let source = take(&ours, "/a");
     assert_one(&check(&source, &mount("")).unwrap().warnings, "file locks");
