@@ -7,6 +7,8 @@
     reason = "a test's helpers fail by panicking, as the tests themselves do"
 )]
 
+mod reservation;
+
 mod real {
     mod hold;
     mod isolation;

@@ -86,7 +86,7 @@ impl HeldInstance {
         probed.and(result)
     }
 
-    fn announce(&mut self, node: &NodeContext, placed: Vec<network::PlacedAddress>) {
+    pub(crate) fn announce(&mut self, node: &NodeContext, placed: Vec<network::PlacedAddress>) {
         if placed != self.announced {
             node.announcer.set(placed.clone());
             self.announced = placed;

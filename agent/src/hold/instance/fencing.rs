@@ -246,6 +246,7 @@ impl HeldInstance {
 
     /// Undoes the take-over of a fenced node. The addresses go first, because a unit that waits for its storage may be slow to stop.
     pub(crate) fn give_up_fenced(&mut self, node: &NodeContext) -> Result<(), String> {
+        self.announce(node, vec![]);
         let saved = self.commit(node);
         let removed = self.drop_surplus_addresses(node);
         self.drop_surplus_units(node)?;

@@ -1,5 +1,6 @@
 //! The real holder under the real systemd, against a scripted leader. Needs root.
 
+mod fencing;
 mod leader;
 mod machine;
 

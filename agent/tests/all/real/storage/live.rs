@@ -1,20 +1,26 @@
 //! Each transport against Linux's own servers, which `chaos-tests/volumes/storage` sets up. One test runs at a time.
 
+mod rbd;
+mod reservations;
+
 use super::super::isolation::{assert_fails, assert_one, sh, wait_until};
 use super::{OtherNamespace, mount, target};
 use ha_agent::hold::storage::VolumeSharing::{Exclusive, Open};
+use ha_agent::hold::storage::reservation::{ReservationState, acquire};
 use ha_agent::hold::storage::{
     MountSource, StorageTarget, VolumeLocation, check, connect, disconnect, lacks,
 };
 use std::fs::{self, File};
-use vocabulary::{Chap, SharedVolume, VolumeUrl};
+use vocabulary::{Chap, LogIndex, SharedVolume, VolumeUrl};
 
 const NONE: [&str; 0] = [];
 
 /// These tests change the whole system, so they refuse to run anywhere else.
 fn begin() {
     assert!(fs::exists("/early/order").unwrap(), "run `make test-volumes`");
-    sh("mkdir -p /a /b; umount /a /b || true; iscsiadm -m node -u || true; rm -rf /etc/iscsi/nodes/*");
+    sh(
+        "mkdir -p /a /b /run/bin; umount /a /b || true; iscsiadm -m node -u || true; rm -rf /etc/iscsi/nodes/* /run/bin/*",
+    );
 }
 
 fn iscsi(host: &str, name: &str, lun: u32) -> StorageTarget {
@@ -214,6 +220,7 @@ fn with_multipathd_the_map_is_mounted() {
     });
     for (target, path) in by_url.iter().zip(["/a", "/b"]) {
         assert!(take(target, path).what.starts_with("/dev/mapper/"));
+        assert_eq!(acquire(target, LogIndex(1), || true), Ok(ReservationState::Multipath));
     }
     release(&by_url[0], "/a");
     release(&by_url[1], "/b");
