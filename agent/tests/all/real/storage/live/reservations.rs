@@ -107,7 +107,8 @@ fn intercept(program: &str, word: &str, script: &str) {
 }
 
 fn writes_in_flight() -> String {
-    sh("cat /sys/block/dm-*/inflight").split_whitespace().nth(1).unwrap().to_owned()
+    // The fields are: start, length, "delay", delayed reads, delayed writes.
+    sh("dmsetup status slow").split_whitespace().nth(4).unwrap().to_owned()
 }
 
 fn stored() -> String {
