@@ -292,6 +292,8 @@ pub(super) fn wants(state: &ClusterState, owner: &OperationOwner, action: &Actio
     let is_undisturbed = state.plan_of_node(node).is_none();
     match owner {
         OperationOwner::Failover(_) => false,
+        // A node may be released while the failover that fenced it still starts the spare.
+        OperationOwner::Node(_) if matches!(action, Action::Unblock { .. }) => true,
         OperationOwner::Node(_) => is_undisturbed || record.must_stay_off(),
         OperationOwner::Backup(name) => {
             let stays = state.instances.get(name).is_some_and(|instance| instance.node == *node);
