@@ -23,11 +23,12 @@ TARGET ?=
 # Seeds of the simulator that `make test` plays: safety and liveness.
 SEEDS ?= 200
 LIVENESS_SEEDS ?= 50
-# The same with rolled-back disks, members inside instances, local disks, services, and drawn orders. From 200 on, a run must reach all that its mode is for.
+# The same with rolled-back disks, members inside instances, local disks, services, proofs, and drawn orders. From 200 on, a run must reach all that its mode is for.
 COPIES_SEEDS ?= 200
 INSIDE_SEEDS ?= 30
 DISKS_SEEDS ?= 30
 SERVICES_SEEDS ?= 30
+PROOFS_SEEDS ?= 50
 ORDERS_SEEDS ?= 30
 # A leader that cannot do its job, in seven ways by turns.
 HALF_BROKEN_SEEDS ?= 28
@@ -176,7 +177,7 @@ smoke: ## Play the whole product in simulated worlds (SEEDS=200, LIVENESS_SEEDS=
 		$(CHAOS) run --seeds 1..$(COPIES_SEEDS) --mode copies; $(CHAOS) run --seeds 1..$(INSIDE_SEEDS) --mode inside; \
 		$(CHAOS) run --seeds 1..$(DISKS_SEEDS) --mode disks; $(CHAOS) run --seeds 1..$(SERVICES_SEEDS) --mode services; \
 		$(CHAOS) run --seeds 1..$(ORDERS_SEEDS) --mode orders; $(CHAOS) run --seeds 1..$(HALF_BROKEN_SEEDS) --mode half-broken; \
-		$(OPERATOR) run --seeds 1..$(OPERATOR_SEEDS)'
+		$(CHAOS) run --seeds 1..$(PROOFS_SEEDS) --mode proofs; $(OPERATOR) run --seeds 1..$(OPERATOR_SEEDS)'
 
 .PHONY: soak-orders
 soak-orders: ## Give ten million orders of every kind at every moment to the pure engine (SOAK_SEEDS=1..50000)

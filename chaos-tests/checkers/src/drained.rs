@@ -22,6 +22,8 @@ fn contradicts(newer: &DeviceCommand, older: &DeviceCommand) -> bool {
         }
         (DeviceCommand::Open { node, .. }, DeviceCommand::Close { node: same })
         | (DeviceCommand::Close { node }, DeviceCommand::Open { node: same, .. })
+        | (DeviceCommand::Unblock { node }, DeviceCommand::Revoke { node: same, .. })
+        | (DeviceCommand::Revoke { node, .. }, DeviceCommand::Unblock { node: same })
         | (
             DeviceCommand::PowerOff { node } | DeviceCommand::ShutDown { node },
             DeviceCommand::PowerOn { node: same },

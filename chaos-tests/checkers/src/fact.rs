@@ -50,6 +50,10 @@ pub enum DeviceCommand {
         node: NodeId,
         volume: VolumeId,
     },
+    /// Take the node off the storage's blocklist.
+    Unblock {
+        node: NodeId,
+    },
     /// Close the port.
     Close {
         node: NodeId,
@@ -79,9 +83,10 @@ impl DeviceCommand {
         };
         Some(match desired {
             // The simulated world has no cloud.
-            DesiredState::Port(DesiredPort::VifAttached { .. })
-            | DesiredState::Node(_)
-            | DesiredState::Volume(DesiredVolume::Unblocked { .. }) => return None,
+            DesiredState::Port(DesiredPort::VifAttached { .. }) | DesiredState::Node(_) => return None,
+            DesiredState::Volume(DesiredVolume::Unblocked { holder }) => {
+                DeviceCommand::Unblock { node: node(holder) }
+            }
             DesiredState::Volume(DesiredVolume::Revoked { volume, holder }) => {
                 DeviceCommand::Revoke { node: node(holder), volume: volume.clone() }
             }
@@ -118,8 +123,8 @@ impl DeviceCommand {
             Action::Diagnose { .. }
             | Action::AttachVif { .. }
             | Action::Claim { .. }
-            | Action::Unblock { .. }
             | Action::Clean { .. } => return None,
+            Action::Unblock { node, .. } => DeviceCommand::Unblock { node },
             Action::Interrupt { node } => DeviceCommand::Interrupt { node },
             Action::ShutDown { node } => DeviceCommand::ShutDown { node },
             Action::PowerOff { node, .. } => DeviceCommand::PowerOff { node },
@@ -147,6 +152,7 @@ impl DeviceCommand {
             | DeviceCommand::Interrupt { node }
             | DeviceCommand::PowerOn { node }
             | DeviceCommand::Make { holder: node, .. }
+            | DeviceCommand::Unblock { node }
             | DeviceCommand::Revoke { node, .. }
             | DeviceCommand::Attach { node, .. }
             | DeviceCommand::Close { node }
@@ -164,6 +170,7 @@ impl DeviceCommand {
             | DeviceCommand::ShutDown { node }
             | DeviceCommand::Interrupt { node }
             | DeviceCommand::PowerOn { node }
+            | DeviceCommand::Unblock { node }
             | DeviceCommand::Revoke { node, .. }
             | DeviceCommand::Attach { node, .. }
             | DeviceCommand::Close { node }
@@ -187,10 +194,12 @@ impl DeviceCommand {
                 format!("volume {volume}")
             }
             DeviceCommand::Close { node } | DeviceCommand::Open { node, .. } => format!("port of {node}"),
+            DeviceCommand::Unblock { node } => format!("blocklist entry of {node}"),
             DeviceCommand::Boot { instance, .. } => format!("role of {instance}"),
         }
     }
 
+    /// An unblocked node gets no more than every spare has.
     pub fn gives(&self) -> bool {
         match self {
             DeviceCommand::PowerOff { .. }
@@ -200,6 +209,7 @@ impl DeviceCommand {
             | DeviceCommand::Close { .. }
             | DeviceCommand::Make { .. }
             | DeviceCommand::Restore { .. }
+            | DeviceCommand::Unblock { .. }
             | DeviceCommand::Snapshot { .. } => false,
             DeviceCommand::PowerOn { .. }
             | DeviceCommand::Attach { .. }
@@ -221,6 +231,7 @@ impl fmt::Display for DeviceCommand {
             DeviceCommand::Make { volume, holder } => write!(f, "create {volume} for {holder}"),
             DeviceCommand::Restore { volume, name } => write!(f, "restore {volume} from {name}"),
             DeviceCommand::Attach { node, volume } => write!(f, "attach {volume} to {node}"),
+            DeviceCommand::Unblock { node } => write!(f, "unblock {node}"),
             DeviceCommand::Close { node } => write!(f, "close the port of {node}"),
             DeviceCommand::Open { node, vlan } => write!(f, "open the port of {node} into vlan {vlan}"),
             DeviceCommand::Boot { node, instance, epoch } => write!(f, "let {node} boot {instance} {epoch}"),

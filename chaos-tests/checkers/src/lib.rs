@@ -17,6 +17,7 @@ mod drained;
 mod explained;
 mod fact;
 mod failed;
+mod fenced;
 mod forgotten;
 mod ground_truth;
 mod healthy;
@@ -45,7 +46,9 @@ pub use mirror::MirrorChecker;
 pub use quorum::QuorumChecker;
 
 use forgotten::HistoryEffect;
-use policies::{ClusterState, Command, LogIndex, MemberId, NodeId, NodeOperation, Order, Phase, Proposal};
+use policies::{
+    ClusterState, Command, LogIndex, MemberId, NodeId, NodeOperation, Order, Phase, Plan, Proposal, Step,
+};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -107,6 +110,14 @@ impl CheckContext {
     pub fn renamed<'a>(&self, fact: &'a Fact) -> Option<(&'a NodeId, &'a NodeId)> {
         match self.entry(fact)?.1.command.unforced() {
             Command::Rename { node, to, .. } => Some((node, &to.name)),
+            _ => None,
+        }
+    }
+
+    /// The failover whose proof the entry has committed.
+    fn placed(&self, fact: &Fact) -> Option<&Plan> {
+        match &self.entry(fact)?.1.command {
+            Command::Lead { step: Step::Place { plan, .. }, .. } => self.state.plans.get(plan),
             _ => None,
         }
     }
@@ -201,6 +212,22 @@ pub const INTERESTING_WITH_SERVICES: [&str; 14] = [
     "the cluster powers a node on by itself",
 ];
 
+/// The same where fences rest on blocklists, reservations and the state of ports.
+pub const INTERESTING_WITH_PROOFS: [&str; 12] = [
+    "a drill finds that the array ignores reservations",
+    "a fence rests on a revoke that is not proven",
+    "a node is preempted with writes in flight",
+    "a node is taken off the blocklist",
+    "a port does not follow its configuration",
+    "a reservation is missing at the fence",
+    "a running node is fenced by a preemption",
+    "a running node is fenced by the blocklist",
+    "a service moves without a power-off",
+    "an instance is restored in place",
+    "an instance survives a dead BMC, as coverage said",
+    "two nodes have an address, as the policy accepts",
+];
+
 /// The same where an operator draws from every command.
 pub const INTERESTING_WITH_ORDERS: [&str; 11] = [
     "a failover is aborted",
@@ -266,6 +293,11 @@ pub fn of_services() -> Vec<Box<dyn Checker>> {
         Box::<started::StartedChecker>::default(),
         Box::<failed::FailedServiceChecker>::default(),
     ]
+}
+
+/// One more for storage that a fenced node can reach again.
+pub fn of_proofs() -> Box<dyn Checker> {
+    Box::<fenced::FencedChecker>::default()
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

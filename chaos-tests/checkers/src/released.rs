@@ -1,8 +1,9 @@
 //! **Only a true release replaces the power-off.** The stop of a planned move ends well only after the old holder has carried out that
-//! very step. When the instance moves on, that node has nothing, and the plan never powers it off. (R3.)
+//! very step. When the instance moves on, that node has nothing, and the plan never powers it off, unless its switch
+//! cannot show that the port is closed. (R3.)
 
 use super::{CheckContext, Checker, DeviceCommand, Fact};
-use policies::{Command, Intent, LogIndex, NodeId, Plan, ProofMethod, Step};
+use policies::{Action, Command, Intent, LogIndex, NodeId, Plan, ProofMethod, Step};
 use std::collections::BTreeSet;
 
 #[derive(Debug, Default)]
@@ -23,6 +24,9 @@ impl Checker for ReleasedChecker {
                 ..
             } => {
                 let plan = context.state.plan_of_node(node).filter(|plan| plan.decision.from == *node);
+                let is_unproven =
+                    |it: &Intent| matches!(it.action, Action::ClosePort { .. }) && it.is_unproven();
+                let plan = plan.filter(|plan| !plan.intents.iter().any(is_unproven));
                 if let Some(plan) = plan.filter(|plan| plan.service_stop().is_some_and(Intent::is_done)) {
                     return Err(format!("{} powers off {node}, which has released everything", plan.id));
                 }

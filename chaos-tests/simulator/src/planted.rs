@@ -101,6 +101,7 @@ enum Detector {
     Inside,
     Disks,
     Services,
+    Proofs,
     Orders,
     Operator,
 }
@@ -114,6 +115,7 @@ impl Detector {
             Detector::Inside => Mode::Inside,
             Detector::Disks => Mode::Disks,
             Detector::Services => Mode::Services,
+            Detector::Proofs => Mode::Proofs,
             Detector::Orders => Mode::Orders,
             Detector::Operator => return None,
         })

@@ -285,6 +285,7 @@ fn summary(campaign_summary: &CampaignSummary, mode: Mode, began: Instant) -> Re
         Mode::Inside => &INTERESTING_INSIDE,
         Mode::Disks => &checkers::INTERESTING_WITH_DISKS,
         Mode::Services => &checkers::INTERESTING_WITH_SERVICES,
+        Mode::Proofs => &checkers::INTERESTING_WITH_PROOFS,
         Mode::Orders => &checkers::INTERESTING_WITH_ORDERS,
     };
     let mut missed = wanted.iter().filter(|what| !campaign_summary.sometimes.contains_key(**what)).peekable();

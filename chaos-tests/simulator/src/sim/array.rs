@@ -3,13 +3,18 @@
 //! Why it exists: they decide what a node can really touch, whatever anybody believes.
 //! What it never does: take a right away without being told, or know which machine is the rightful one.
 
+use super::ceph::Ceph;
+use super::reservations::Lun;
 use super::setup::IMAGE;
+use super::switch::Switch;
 use super::world::WorldState;
-use checkers::{DeviceCommand, Fact};
+use checkers::{DeviceCommand, Fact, HeldResource};
 use policies::{
     Check, Epoch, Finding, Instance, InstanceId, LogIndex, NodeId, SnapshotName, Volume, VolumeId,
 };
 use std::collections::{BTreeMap, BTreeSet};
+
+const NO_STATE: &str = "the switch shows no state";
 
 /// How a provider behaves.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -51,6 +56,9 @@ pub struct Array {
     pub compares_tokens: bool,
     /// The fault modes of storage, switch and boot service.
     pub fault_modes: [ProviderFaultMode; 3],
+    pub(super) ceph: Ceph,
+    pub(super) luns: BTreeMap<VolumeId, Lun>,
+    pub(super) switch: Switch,
 }
 
 impl Array {
@@ -113,12 +121,29 @@ impl Array {
         self.sessions.get(volume).is_some_and(|nodes| nodes.contains(node))
     }
 
+    /// Why the device cannot show whether the command has taken effect.
+    pub(super) fn cannot_prove(&self, command: &DeviceCommand) -> Option<(&'static str, &'static str)> {
+        if self.proves_no_revoke && matches!(command, DeviceCommand::Revoke { .. }) {
+            return Some(("no access is listed", "sessions are not shown"));
+        }
+        let is_hidden = self.switch.hides_state && matches!(command, DeviceCommand::Close { .. });
+        is_hidden.then_some(("it is configured as closed", NO_STATE))
+    }
+
     /// Whether the device is in the state that the command asks for.
     pub fn holds(&self, command: &DeviceCommand) -> bool {
         let has = |of: &BTreeMap<VolumeId, BTreeSet<NodeId>>, volume, node| {
             of.get(volume).is_some_and(|nodes: &BTreeSet<NodeId>| nodes.contains(node))
         };
+        if let Some((node, is_blocked)) = self.ceph.change_by(command) {
+            return self.ceph.reads(node, is_blocked);
+        }
         match command {
+            DeviceCommand::Close { node } | DeviceCommand::Open { node, .. }
+                if self.switch.pending.contains_key(node) =>
+            {
+                false
+            }
             DeviceCommand::Revoke { node, volume } => {
                 !has(&self.rights, volume, node) && !has(&self.sessions, volume, node)
             }
@@ -135,6 +160,7 @@ impl Array {
             DeviceCommand::PowerOff { .. }
             | DeviceCommand::ShutDown { .. }
             | DeviceCommand::Interrupt { .. }
+            | DeviceCommand::Unblock { .. }
             | DeviceCommand::PowerOn { .. } => false,
         }
     }
@@ -161,6 +187,7 @@ impl Array {
             DeviceCommand::Revoke { .. }
             | DeviceCommand::Close { .. }
             | DeviceCommand::Open { .. }
+            | DeviceCommand::Unblock { .. }
             | DeviceCommand::Boot { .. } => None,
             DeviceCommand::PowerOff { .. }
             | DeviceCommand::ShutDown { .. }
@@ -197,6 +224,9 @@ impl WorldState {
     }
 
     pub(super) fn take_effect(&mut self, command: &DeviceCommand) {
+        if let Some((node, is_blocked)) = self.array.ceph.change_by(command) {
+            return self.set_blocked(node, is_blocked);
+        }
         match command {
             DeviceCommand::Revoke { node, volume } if self.array.proves_no_revoke => {
                 if self.array.rights.entry(volume.clone()).or_default().remove(node) {
@@ -228,14 +258,15 @@ impl WorldState {
                 self.array.rights.entry(volume.clone()).or_default().insert(node.clone());
                 self.use_what_it_may(node);
             }
-            DeviceCommand::Close { node } => self.set_port(node, None),
-            DeviceCommand::Open { node, vlan } => self.set_port(node, Some(*vlan)),
+            DeviceCommand::Close { node } => self.configure_port(node, None),
+            DeviceCommand::Open { node, vlan } => self.configure_port(node, Some(*vlan)),
             DeviceCommand::Boot { node, instance, epoch } => {
                 self.array.roles.insert(instance.clone(), (node.clone(), *epoch));
             }
             DeviceCommand::PowerOff { .. }
             | DeviceCommand::ShutDown { .. }
             | DeviceCommand::Interrupt { .. }
+            | DeviceCommand::Unblock { .. }
             | DeviceCommand::PowerOn { .. } => {}
         }
     }
@@ -260,9 +291,14 @@ impl WorldState {
     /// What the devices have. A port is called as its node.
     pub fn find(&self, check: &Check) -> Finding {
         let is_there = match check {
+            Check::Port(_) if self.array.switch.hides_state => {
+                return Finding::Unprovable(NO_STATE.to_owned());
+            }
             Check::Port(port) => self.machines.keys().any(|node| node.as_str() == port.port),
             Check::Volume(volume) | Check::Snapshot(volume) | Check::Backup(volume) => {
                 self.array.rights.contains_key(&volume.volume)
+                    || self.array.ceph.volumes.contains(&volume.volume)
+                    || self.array.luns.contains_key(&volume.volume)
             }
             Check::Boot(boot) => boot.image == IMAGE,
             Check::Free(_) => false,
@@ -270,7 +306,7 @@ impl WorldState {
         if is_there { Finding::Fine } else { Finding::Absent(format!("there is no {check}")) }
     }
 
-    fn set_port(&mut self, node: &NodeId, vlan: Option<u16>) {
+    pub(super) fn set_port(&mut self, node: &NodeId, vlan: Option<u16>) {
         if self.array.ports.insert(node.clone(), vlan) != Some(vlan) {
             self.fact(Fact::Port { node: node.clone(), vlan });
         }
@@ -281,6 +317,25 @@ impl WorldState {
         let changed = if open { sessions.insert(node.clone()) } else { sessions.remove(node) };
         if changed {
             self.fact(Fact::Session { node: node.clone(), volume: volume.clone(), open });
+        }
+    }
+
+    /// The nodes with power that have the part.
+    pub(super) fn nodes_with(&self, part: &HeldResource) -> BTreeSet<NodeId> {
+        let parts = self.checkers.scene.truth.parts.iter();
+        parts
+            .filter(|(node, it)| it == part && self.machines[node].power)
+            .map(|(node, _)| node.clone())
+            .collect()
+    }
+
+    /// For storage that every node can reach.
+    pub(super) fn set_writers(&mut self, volume: &VolumeId, writers: &BTreeSet<NodeId>) {
+        let before = self.array.sessions.get(volume).cloned().unwrap_or_default();
+        before.difference(writers).for_each(|node| self.session(volume, node, false));
+        for node in writers.difference(&before) {
+            self.array.restored.remove(volume);
+            self.session(volume, node, true);
         }
     }
 

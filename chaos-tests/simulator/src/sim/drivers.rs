@@ -9,6 +9,7 @@ use super::array::{DeviceRejection, ProviderFaultMode};
 use super::fault::TrapTrigger;
 use super::half_broken::Breakage;
 use super::machine::{BmcFaultMode, password};
+use super::proofs::node_at;
 use super::setup::name;
 use super::world::{World, WorldState};
 use checkers::{DeviceCommand, Fact};
@@ -17,7 +18,7 @@ use policies::{
     Check, FenceLevel, Finding, Identity, LogIndex, MemberId, Millis, NodeId, Permit, Power, Probe,
     ProbeFault, Provider, Refusal,
 };
-use provisioning::{DesiredState, ProviderError, ProviderReading};
+use provisioning::{DesiredState, DesiredVolume, ProviderError, ProviderReading};
 use std::sync::Arc;
 use std::time::Duration;
 use supervisor::detect::probe::{ProbePurpose, ProbeResponse};
@@ -115,7 +116,17 @@ impl SimDrivers {
     }
 
     fn device_command(&self, desired: &DesiredState) -> Result<DeviceCommand, ProviderError> {
-        let mut command = DeviceCommand::of(desired).ok_or_else(|| no_cloud(desired))?;
+        let mut named = desired.clone();
+        if let DesiredState::Volume(
+            DesiredVolume::Revoked { holder, .. }
+            | DesiredVolume::Attached { holder, .. }
+            | DesiredVolume::Unblocked { holder },
+        ) = &mut named
+            && let Some(node) = node_at(holder)
+        {
+            *holder = node.to_string();
+        }
+        let mut command = DeviceCommand::of(&named).ok_or_else(|| no_cloud(desired))?;
         if let DeviceCommand::Boot { node, .. } = &mut command {
             *node = self.world.with(|inner| inner.names.machine(node));
         }
@@ -357,6 +368,7 @@ fn device(command: &DeviceCommand) -> usize {
         | DeviceCommand::Make { .. }
         | DeviceCommand::Restore { .. }
         | DeviceCommand::Attach { .. }
+        | DeviceCommand::Unblock { .. }
         | DeviceCommand::PowerOff { .. }
         | DeviceCommand::ShutDown { .. }
         | DeviceCommand::Interrupt { .. }
@@ -392,13 +404,8 @@ impl provisioning::Provider for SimDrivers {
                 delay += inner.dice.between(800_000, 2_000_000);
             }
             inner.after(delay, move |inner| {
-                if inner.array.proves_no_revoke && matches!(command, DeviceCommand::Revoke { .. }) {
-                    return drop(
-                        answer.send(ProviderReading::unprovable(
-                            "no access is listed",
-                            "sessions are not shown",
-                        )),
-                    );
+                if let Some((reading, why)) = inner.array.cannot_prove(&command) {
+                    return drop(answer.send(ProviderReading::unprovable(reading, why)));
                 }
                 let holds = inner.array.holds(&command);
                 let reading = if let DeviceCommand::Make { volume, .. } = command {

@@ -27,6 +27,9 @@ pub fn script(script: &Script) -> String {
     if script.mode == Mode::Services {
         line(format!("{:?}, {:?}", script.site, script.policy.services));
     }
+    if script.mode == Mode::Proofs {
+        line(format!("{:?}, {:?}", script.proof_site, script.policy.addresses));
+    }
     if script.proves_no_revoke {
         line("the storage cannot prove a revoke".to_owned());
     }
@@ -136,6 +139,7 @@ fn phrases(fault: &Fault) -> Vec<(u64, String)> {
         | Fault::Stall { .. }
         | Fault::DiskDropsOut { .. }
         | Fault::Service(_)
+        | Fault::Proof(_)
         | Fault::BreakLeader(_)
         | Fault::Provider { .. } => vec![],
     }

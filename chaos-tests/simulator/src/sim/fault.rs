@@ -88,6 +88,22 @@ pub enum Fault {
     Order(OperatorAction),
     /// Only where instances are held.
     Service(ServiceFault),
+    /// Only in the mode `proofs`.
+    Proof(ProofFault),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ProofFault {
+    /// `hactl provider check`, for each provider.
+    CheckProviders,
+    /// The array forgets the reservations of the instance with this number.
+    ForgetReservations { instance: u64 },
+    /// The switch accepts configuration, and its ports do not follow.
+    SwitchLags { length: u64 },
+    /// An operator unplugs the nodes that are being fenced or are quarantined, and confirms that.
+    ConfirmOff,
+    /// An operator aborts the running failovers, and starts their instances again.
+    Abort,
 }
 
 /// Instances are named by their numbers.

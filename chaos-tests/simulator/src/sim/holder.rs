@@ -9,7 +9,7 @@ use super::world::WorldState;
 use checkers::{Fact, HeldResource};
 use policies::{
     BootId, Epoch, HolderOrder, HolderStatus, Holding, InstanceId, Milestone, NodeId, Owners,
-    ServiceAssignment, ServiceMount, ServiceState, SpareReadiness, VolumeSource,
+    ServiceAssignment, ServiceMount, ServiceState, SpareReadiness, VolumeId, VolumeSource,
 };
 use std::collections::BTreeMap;
 
@@ -23,6 +23,8 @@ pub struct Holders {
     pub(super) nodes: BTreeMap<NodeId, Holder>,
     /// Services that fail: on which node, or on all, and until when.
     pub(super) broken: BTreeMap<InstanceId, (Option<NodeId>, u64)>,
+    /// A holder adds no address on which another machine answers.
+    pub(super) probe_addresses: bool,
 }
 
 #[derive(Debug, Default)]
@@ -63,6 +65,18 @@ impl Holder {
         (self.record, self.sequence) = (None, 0);
         self.boot.0 += 1;
         self.link.reset();
+    }
+
+    /// True if it has the volume, or an order that lets it take the volume or its reservation.
+    pub(super) fn may_use(&self, volume: &VolumeId) -> bool {
+        let is_ordered = match self.link.order.as_deref() {
+            Some(HolderOrder::Hold(it)) => it.service.mounts.iter().any(|it| it.mount.volume == *volume),
+            Some(HolderOrder::Release { reservations, .. }) => {
+                reservations.iter().any(|it| it.volume.volume == *volume)
+            }
+            Some(HolderOrder::Wait { .. }) | None => false,
+        };
+        is_ordered || self.record.iter().flat_map(|it| &it.holding.volumes).any(|it| it.volume == *volume)
     }
 }
 
@@ -167,12 +181,14 @@ impl WorldState {
         }
         let holding = holder.record.as_ref().map(|record| record.holding.clone());
         let mut status = HolderStatus { holding, ..HolderStatus::default() };
-        if let (None, Some(HolderOrder::Release { handover, prepare, .. })) =
+        if let (None, Some(HolderOrder::Release { handover, prepare, reservations })) =
             (&status.holding, order.as_deref())
         {
             status.released = handover.as_ref().map(|it| it.token);
             status.prepared =
                 prepare.iter().map(|it| (it.instance.clone(), SpareReadiness::default())).collect();
+            let known = holder.link.status.as_ref().map_or(&[][..], |old| &old.reservations);
+            status.reservations = self.do_reservation_tasks(node, reservations, known);
         }
         if let Some(token) = status.released
             && holder.link.status.as_ref().is_none_or(|old| old.released != Some(token))
@@ -187,6 +203,8 @@ impl WorldState {
         let changes = self.checkers.scene.truth.has(node, part.clone()) != has;
         if changes {
             self.fact(Fact::Has { node: node.clone(), part, has });
+            self.update_ceph_sessions();
+            self.update_lun_sessions();
         }
         changes
     }
@@ -224,23 +242,48 @@ impl WorldState {
             record.holding.addresses.remove(&ip);
             return;
         }
-        for ServiceMount { mount, source, .. } in &service.mounts {
+        for ServiceMount { mount, source, reservation_key, .. } in &service.mounts {
             let part = HeldResource::Mount(mount.volume.clone());
+            // This also renews a reservation that the array has forgotten.
+            let reserved = reservation_key.map_or(Ok(true), |key| self.reserve(node, &mount.volume, key));
             if self.checkers.scene.truth.has(node, part.clone()) {
                 continue;
             }
-            let is_refused =
-                *source == VolumeSource::Provider && !self.array.has_session(&mount.volume, node);
+            if reserved != Ok(true) {
+                record.holding.state = ServiceState::Starting { trouble: reserved.err() };
+                return;
+            }
+            let is_refused = match self.array.ceph.volumes.contains(&mount.volume) {
+                true => self.array.ceph.refuses(node, &mount.volume),
+                false => *source == VolumeSource::Provider && !self.array.has_session(&mount.volume, node),
+            };
             let trouble = (is_refused || self.now < faults.cannot_mount).then(|| "cannot mount".to_owned());
             self.set_part(node, part, trouble.is_none());
             record.holding.state = ServiceState::Starting { trouble };
             return;
         }
         record.reach(Milestone::Mounted);
+        record.holding.is_address_taken = wanted.iter().any(|ip| self.is_taken(node, &address_part(*ip)));
+        if record.holding.is_address_taken {
+            self.checkers.scene.sometimes("a holder waits for an address on which the old node answers");
+            return;
+        }
         if !wanted.into_iter().any(|ip| self.set_part(node, address_part(ip), true)) {
             record.reach(Milestone::AddressesAdded);
             self.supervise(node, record, faults);
         }
+    }
+
+    /// True if the node has yet to add the address, and another machine answers its probe.
+    fn is_taken(&self, node: &NodeId, address: &HeldResource) -> bool {
+        let answers = |other: &NodeId| {
+            let machine = &self.machines[other];
+            machine.kernel_answers()
+                && self.now >= machine.nic_cut_until
+                && self.checkers.scene.truth.reaches(other, address)
+        };
+        let holders = if self.holders.probe_addresses { self.nodes_with(address) } else { return false };
+        !holders.contains(node) && holders.iter().any(answers)
     }
 
     /// Starts the units, and restarts them as often as it may. A service that was given up runs again once it is repaired.

@@ -96,6 +96,7 @@ impl WorldState {
             Fault::Blackout { length, starts_all } => self.black_out(length * MS, starts_all),
             Fault::FencedBoot => self.boot_fenced(),
             Fault::Service(fault) => self.happen_to_service(fault),
+            Fault::Proof(fault) => self.happen_to_proof(fault),
             Fault::Stall { node, length } => drop(self.disks.stalled.insert(node, self.now + length * MS)),
             Fault::DiskDropsOut { node } => self.disks.drop_out(&node, self.now),
             other @ (Fault::Hang { .. }
@@ -173,6 +174,7 @@ impl WorldState {
             | Fault::DiskDropsOut { .. }
             | Fault::FencedBoot
             | Fault::Service(_)
+            | Fault::Proof(_)
             | Fault::FailingDisk { .. } => {}
         }
     }
@@ -367,7 +369,7 @@ impl WorldState {
         self.doom(member, Some(ExitCause::Killed));
     }
 
-    fn nodes_that(&self, are: impl Fn(&NodeState) -> bool) -> Vec<NodeId> {
+    pub(super) fn nodes_that(&self, are: impl Fn(&NodeState) -> bool) -> Vec<NodeId> {
         let nodes = self.checkers.scene.state.nodes.values();
         nodes.filter(|record| are(&record.state)).map(|record| record.node.name.clone()).collect()
     }

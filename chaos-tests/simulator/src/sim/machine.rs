@@ -351,6 +351,7 @@ impl WorldState {
         if machine.power {
             (machine.power, machine.is_in_firmware) = (false, false);
             self.drop_sessions(node);
+            self.lose_link(node);
             if let Some(holder) = self.holders.nodes.get_mut(node) {
                 holder.lose_power();
             }

@@ -14,6 +14,7 @@
 //!   member   one life: the product on a tokio runtime of its own, whose clock is paused
 //!   trouble  what each fault means; copies, inside, witness: what only those modes have
 //!   services what the mode `services` draws; service_faults, and holder*: a model of each node's holder
+//!   proofs   what the mode `proofs` draws; proof_faults; ceph, reservations, switch: its devices
 //!   orders   the mode `orders` and its operator; firmware: fenced machines that boot; names: renamed nodes
 //! ../checkers judge every fact
 //! ```
@@ -25,6 +26,7 @@
 
 pub mod array;
 pub mod campaign;
+mod ceph;
 mod colocated;
 pub mod combinations;
 mod copies;
@@ -44,12 +46,16 @@ pub mod member;
 mod names;
 pub mod net;
 mod orders;
+mod proof_faults;
+pub mod proofs;
+mod reservations;
 pub mod script;
 mod service_faults;
 pub mod services;
 pub mod setup;
 pub mod simulation;
 mod small_modes;
+mod switch;
 pub mod trace;
 mod upgrade;
 mod watermarks;

@@ -7,6 +7,7 @@
 use super::array::ProviderFaultMode;
 use super::fault::{Fault, OperatorAction};
 use super::machine::BmcFaultMode;
+use super::proofs::{self, ProofSite};
 use super::services::{self, Site};
 use super::world::ExitCause;
 use super::{combinations, small_modes};
@@ -28,6 +29,8 @@ pub enum Mode {
     Disks,
     /// Holders mount volumes, add addresses and start units; each has one holder, and every service must come back.
     Services,
+    /// Servers die with their BMCs; blocklists, reservations and switches must fence them, as coverage says.
+    Proofs,
     /// An operator draws from every command, revokes cannot be proven, and fenced machines boot; nothing bad may happen.
     Orders,
     /// The leader runs but cannot do its job; a hung node must be replaced within 15 s, and the leadership must then stay.
@@ -38,6 +41,10 @@ impl Mode {
     /// A small rack for a short time, which counts from the moment at which the cluster is formed.
     pub fn is_small(self) -> bool {
         !matches!(self, Mode::Safety | Mode::Liveness)
+    }
+
+    pub fn has_holders(self) -> bool {
+        matches!(self, Mode::Services | Mode::Proofs)
     }
 }
 
@@ -50,6 +57,7 @@ impl std::fmt::Display for Mode {
             Mode::Inside => "inside",
             Mode::Disks => "disks",
             Mode::Services => "services",
+            Mode::Proofs => "proofs",
             Mode::Orders => "orders",
             Mode::HalfBroken => "half-broken",
         })
@@ -95,6 +103,8 @@ pub struct Script {
     pub end: u64,
     /// Only in the mode `services`.
     pub site: Site,
+    /// Only in the mode `proofs`.
+    pub proof_site: ProofSite,
 }
 
 /// The names of the nodes, in the order of the inventory.
@@ -280,6 +290,7 @@ impl Script {
             Mode::Inside => return small_modes::inside(seed),
             Mode::Disks => return small_modes::with_disks(seed),
             Mode::Services => return services::draw(seed),
+            Mode::Proofs => return proofs::draw(seed),
             Mode::Orders => return super::orders::script(seed),
             Mode::HalfBroken => return super::half_broken::script(seed),
         };
@@ -301,6 +312,7 @@ impl Script {
             faults: vec![],
             end: END,
             site: Site::default(),
+            proof_site: ProofSite::default(),
         };
         for _ in 0..instances + spares {
             let off_time = *dice.one_of(&[0, 10, 50, 300]);

@@ -18,9 +18,9 @@ const AGAIN: u64 = 250_000;
 /// So often an operator tries to take something away. Giving it back is tried until it works.
 const TRIES_MAX: u32 = 8;
 /// Operators leave a node that is off to the cluster for this long, in µs.
-const PATIENCE: u64 = 30_000_000;
+pub(super) const PATIENCE: u64 = 30_000_000;
 
-fn instance_name(number: u64) -> InstanceId {
+pub(super) fn instance_name(number: u64) -> InstanceId {
     name(&format!("i{number:02}"))
 }
 

@@ -177,7 +177,7 @@ fn episode(dice: &mut Dice, script: &Script, at: u64) -> Vec<(u64, Fault)> {
 }
 
 /// No BMC lies: only its word keeps a node from a shared volume.
-fn node_fault(dice: &mut Dice) -> NodeFault {
+pub(super) fn node_fault(dice: &mut Dice) -> NodeFault {
     let length = *dice.one_of(&[500, 2_000, 5_000, 14_000]) + dice.between(0, 1_000);
     let fault_mode = *dice.one_of(&[
         BmcFaultMode::Dead,

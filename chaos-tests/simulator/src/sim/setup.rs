@@ -102,6 +102,11 @@ pub fn inventory(seal: &Seal, script: &Script, dice: &mut Dice) -> SimInventory 
     if script.mode == Mode::Services {
         script.site.describe(&mut documents);
     }
+    if script.mode == Mode::Proofs {
+        script.proof_site.describe(&mut documents);
+        // A node without an instance has the default policy, under which it would wait 30 s after its unblocking.
+        documents.policies.push(PolicyDocument { name: PolicyId::default(), policy: script.policy.clone() });
+    }
     documents.policies.push(PolicyDocument { name: name("sim"), policy: script.policy.clone() });
     SimInventory { documents, keys }
 }

@@ -4,13 +4,14 @@
 //! What it never does: use anything of the machine it runs on.
 
 use super::colocated::ColocatedMembers;
-use super::fault::{Fault, OperatorAction};
+use super::fault::{Fault, OperatorAction, ProofFault, ServiceFault};
 use super::half_broken::{REPLACED_WITHIN, STEADY_FOR};
 use super::libc;
 use super::machine::{BmcFaultMode, Machine, SystemState as NodeLife, password};
 use super::member::{ClientCall, Incarnation};
 use super::orders::Operator;
 use super::script::{BEGIN, Mode, Script, node_names};
+use super::service_faults::{PATIENCE, instance_name};
 use super::setup::{SimInventory, SimSetup, inventory};
 use super::trace::Trace;
 use super::upgrade::Upgrade;
@@ -38,6 +39,9 @@ const RECOVERY: u64 = 150_000;
 const SETTLING: u64 = 40_000;
 /// A cluster that has lost changes unnoticed is watched this long, in ms: until it has done a forgotten failover again.
 const FAILS_OVER_AGAIN: u64 = 6_000;
+/// An instance that survives a dead BMC must run again within this, in ms: detection, `isolation_alone`, a slow disk or OSD, and a few
+/// changes of leader.
+const SURVIVES_WITHIN: u64 = 30_000;
 
 #[derive(Debug)]
 pub struct Report {
@@ -82,6 +86,13 @@ pub fn play(script: Script, only: Option<&[usize]>, until: Option<u64>, lines: b
             _ if until.is_some() => {}
             Mode::Safety | Mode::Disks | Mode::Orders => {}
             Mode::Liveness | Mode::Inside | Mode::Services => simulation.recover(),
+            Mode::Proofs => {
+                for stage in [Simulation::recover, Simulation::lose_server, Simulation::recover] {
+                    if simulation.world.with(|inner| inner.checkers.violations.is_empty()) {
+                        stage(&mut simulation);
+                    }
+                }
+            }
             Mode::Copies => simulation.settle(),
             Mode::HalfBroken => simulation.get_by(),
         }
@@ -109,8 +120,11 @@ impl Simulation {
             reconciles_issues: script.mode.is_small(),
         };
         let mut checkers = all();
-        if script.mode == Mode::Services {
+        if script.mode.has_holders() {
             checkers.extend(checkers::of_services());
+        }
+        if script.mode == Mode::Proofs {
+            checkers.push(checkers::of_proofs());
         }
         if script.mode == Mode::Inside || script.site.has_members {
             checkers.push(Box::<QuorumChecker>::default());
@@ -146,6 +160,9 @@ impl Simulation {
         inner.calm_network();
         (inner.array.is_exclusive, inner.array.compares_tokens) = (script.exclusive, script.tokens);
         inner.array.proves_no_revoke = script.proves_no_revoke;
+        if script.mode == Mode::Proofs {
+            script.proof_site.furnish(inner);
+        }
         inner.operator =
             (script.mode == Mode::Orders).then(|| Operator::new(&self.inventory, &self.setup.seal));
         let names = node_names(script.instances, script.spares);
@@ -156,7 +173,7 @@ impl Simulation {
             let waits = !carries && hot > 0;
             hot -= u64::from(waits);
             let epoch = if waits { Epoch::STANDBY } else { Epoch(u64::from(carries)) };
-            let mut machine = match script.mode == Mode::Services {
+            let mut machine = match script.mode.has_holders() {
                 true => Machine::new(name.clone(), key.clone(), true, Epoch(0)),
                 false => Machine::new(name.clone(), key.clone(), carries || waits, epoch),
             };
@@ -182,7 +199,7 @@ impl Simulation {
                 let is_enabled = inner.machine(&name).epoch == Epoch(1);
                 inner.guard_for_ever(name.clone(), is_enabled);
             }
-            if script.mode == Mode::Services {
+            if script.mode.has_holders() {
                 inner.hold_for_ever(name.clone());
             }
             if script.hot > 0 {
@@ -401,6 +418,9 @@ impl Simulation {
                     operate(inner, &script);
                     if script.mode == Mode::Services {
                         inner.repair_nodes(self.now - healed);
+                    } else if script.mode == Mode::Proofs {
+                        inner.repair_nodes(PATIENCE);
+                        inner.repair_proofs();
                     }
                 });
             }
@@ -413,6 +433,44 @@ impl Simulation {
         self.world.with(|inner| {
             for what in self.broken(inner) {
                 inner.checkers.accuse(inner.now, "recovery", what);
+            }
+        });
+    }
+
+    /// In the repaired site a server is lost with its BMC. Nobody helps, and what coverage has promised must happen.
+    fn lose_server(&mut self) {
+        let dice = &mut Dice::of(self.script.seed, "lost server");
+        if dice.chance(700) {
+            self.world.with(|inner| inner.happen(&Fault::Proof(ProofFault::CheckProviders)));
+        }
+        // Until the drills have ended, and the leader's view shows that.
+        self.run_until(self.now + 2_000_000);
+        let instance = instance_name(dice.between(0, self.script.instances - 1));
+        let is_promised = self.world.with(|inner| {
+            if dice.chance(300) {
+                inner.happen(&Fault::Service(ServiceFault::UnseatLeaders { length: 4_000 }));
+            }
+            inner.lose_server(&instance)
+        });
+        let end = self.now + if is_promised { SURVIVES_WITHIN } else { 5_000 } * 1000;
+        let missing = |simulation: &Simulation| {
+            simulation.world.with(|inner| [sick(inner), simulation.stopped(inner)].concat())
+        };
+        while self.now < end && !missing(self).is_empty() {
+            self.run_until(self.now + 100_000);
+            if self.world.with(|inner| !inner.checkers.violations.is_empty()) {
+                return;
+            }
+        }
+        let missing = missing(self);
+        self.world.with(|inner| match missing.first() {
+            _ if !is_promised => {
+                inner.checkers.scene.sometimes("coverage says that an instance needs its BMC");
+            }
+            None => inner.checkers.scene.sometimes("an instance survives a dead BMC, as coverage said"),
+            Some(what) => {
+                let what = format!("{instance} was said to survive a dead BMC, but {what}");
+                inner.checkers.accuse(inner.now, "coverage", what);
             }
         });
     }
@@ -446,12 +504,15 @@ impl Simulation {
         let mut broken = sick(inner);
         broken.extend(self.inside.missing(inner));
         broken.extend(self.stopped(inner));
+        if self.script.mode == Mode::Proofs {
+            broken.extend(inner.unusable_nodes());
+        }
         broken
     }
 
     /// Held instances that do not run.
     fn stopped(&self, inner: &WorldState) -> Vec<String> {
-        match self.script.mode == Mode::Services {
+        match self.script.mode.has_holders() {
             true => inner.missing_services(&self.inventory.documents.instances),
             false => vec![],
         }
@@ -561,16 +622,19 @@ fn heal(inner: &mut WorldState, script: &Script) {
         machine.fault_mode = if spare { BmcFaultMode::Honest } else { machine.fault_mode };
         machine.bmc_dies_with_power = false;
     }
-    if script.mode == Mode::Services {
+    if script.mode.has_holders() {
         inner.heal_services();
+    }
+    if script.mode == Mode::Proofs {
+        inner.lag_switch(0);
     }
 }
 
 /// Fewer than half of the members never come back; but not while one is being replaced, for then who votes is in flux, and
-/// not those that return with their instances or nodes.
+/// not those that return with their instances or nodes, nor where a leader is still to be struck.
 fn lose_some(inner: &mut WorldState, script: &Script) {
     let replaces = |fault: &Fault| matches!(fault, Fault::Order(OperatorAction::Replace { .. }));
-    if script.mode == Mode::Inside
+    if matches!(script.mode, Mode::Inside | Mode::Proofs)
         || script.site.has_members
         || script.faults.iter().any(|(_, fault)| replaces(fault))
     {
@@ -589,7 +653,7 @@ fn operate(inner: &mut WorldState, script: &Script) {
     if !state.armed.armed {
         inner.propose("operator", Command::Arm { reason: "sim".to_owned() });
     }
-    let has_warm_spares = script.mode == Mode::Services;
+    let has_warm_spares = script.mode.has_holders();
     evacuate_manually(inner, &state, has_warm_spares);
     if !has_warm_spares {
         restock(inner, &state);

@@ -40,6 +40,7 @@ pub(super) fn rack(dice: &mut Dice, seed: u64, mode: Mode, members: u64, instanc
         faults: vec![],
         end: 0,
         site: Default::default(),
+        proof_site: Default::default(),
     }
 }
 

@@ -10,7 +10,7 @@ use super::net::Net;
 use super::trace::Trace;
 use checkers::{CheckerSet, Fact};
 use operator::Dice;
-use policies::{MemberId, NodeId, Wall};
+use policies::{MemberId, NodeId, View, Wall};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::Waker;
@@ -41,6 +41,7 @@ impl World {
             cut_nodes: BTreeMap::new(),
             operator: None,
             names: Default::default(),
+            view: None,
             requests: 0,
             trap: None,
             echo: ECHO,
@@ -182,6 +183,8 @@ pub struct WorldState {
     /// Only in the mode `orders`.
     pub(super) operator: Option<super::orders::Operator>,
     pub(super) names: super::names::NodeNames,
+    /// The newest view of a leader.
+    pub(super) view: Option<Arc<View>>,
     /// Requests of clients so far.
     pub requests: u64,
     /// Whoever comes to this moment after so many others is struck, for so many µs.
@@ -235,6 +238,9 @@ impl WorldState {
         self.checkers.scene.on_its_way = self.on_its_way(&fact);
         self.checkers.hear(self.now, &fact);
         self.log_fact(&fact);
+        if let Fact::Viewed { view } = &fact {
+            self.view = Some(Arc::clone(view));
+        }
         if let Some((old, new)) = self.checkers.scene.renamed(&fact) {
             self.names.rename(old, new);
         }
