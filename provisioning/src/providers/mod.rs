@@ -5,6 +5,7 @@ mod boot;
 pub mod ceph;
 mod exec;
 mod iscsi;
+mod netconf;
 pub(crate) mod openstack;
 mod ovsdb;
 pub mod rack;
@@ -16,6 +17,7 @@ pub(crate) const KINDS: &[crate::kind::Kind] = &[
     ceph::KIND,
     exec::KIND,
     iscsi::KIND,
+    netconf::KIND,
     openstack::KIND,
     ovsdb::KIND,
     rack::KIND,

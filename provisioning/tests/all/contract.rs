@@ -58,6 +58,7 @@ fn cases() -> Vec<(DeviceKind, Action)> {
     };
     let all = by(DeviceKind::Rack, |_| true)
         .chain(by(DeviceKind::Ovsdb, switches))
+        .chain(by(DeviceKind::Netconf, switches))
         .chain(by(DeviceKind::Exec, |_| true));
     let all = all.chain(by(DeviceKind::Iscsi, stores)).chain(ceph::cases());
     let cloud = |variant| cloud_actions().into_iter().map(move |action| (DeviceKind::Cloud(variant), action));
@@ -126,6 +127,7 @@ fn known_as(face: DeviceKind, action: &Action) -> &'static str {
         DeviceKind::Cloud(_) if matches!(action, Action::Revoke { .. }) => cloud::ACTIVE,
         DeviceKind::Cloud(_) if matches!(action, Action::Clean { .. }) => cloud::FENCED,
         DeviceKind::Cloud(_) => cloud::NODE,
+        DeviceKind::Netconf => INITIATOR,
     }
 }
 
@@ -208,6 +210,7 @@ fn backend(device: &Device) -> Backend {
     let kind = match device.face() {
         DeviceKind::Rack => ProviderKind::Rack { url: device.url(), token: Sealed("sealed:".to_owned()) },
         DeviceKind::Ovsdb => ProviderKind::Ovsdb { url: device.url(), park_vlan: 4000, tls: None },
+        DeviceKind::Netconf => crate::device::netconf::kind(device),
         DeviceKind::Exec => exec_kind(),
         DeviceKind::Iscsi => iscsi_kind(&device.url(), None),
         DeviceKind::Cloud(_) => cloud_kind(&device.url()),

@@ -23,6 +23,7 @@ mod live;
 mod older_ironic;
 mod real {
     mod ifmib;
+    mod netconf;
     mod openvswitch;
     mod tgt;
 }

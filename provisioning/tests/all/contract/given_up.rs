@@ -35,6 +35,11 @@ fn at_a_switch() {
 }
 
 #[test]
+fn at_a_switch_behind_ssh() {
+    check_lost(DeviceKind::Netconf);
+}
+
+#[test]
 fn at_a_cloud() {
     check_lost(CLOUD);
 }

@@ -4,6 +4,7 @@ pub(crate) mod ceph;
 pub(crate) mod cloud;
 pub(crate) mod cloud_variant;
 mod exec;
+pub(crate) mod netconf;
 mod openflow;
 mod ovsdb;
 
@@ -29,6 +30,7 @@ use vocabulary::LogIndex;
 pub(crate) enum DeviceKind {
     Rack,
     Ovsdb,
+    Netconf,
     Exec,
     /// A storage host: the rack's words, for volumes only.
     Iscsi,
@@ -120,6 +122,9 @@ impl Device {
         if face == DeviceKind::Exec {
             return exec::device(Some(script));
         }
+        if face == DeviceKind::Netconf {
+            return netconf::device(script).await;
+        }
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = url(face, listener.local_addr().unwrap());
         let seen: Arc<Mutex<DeviceLog>> = Arc::default();
@@ -139,6 +144,7 @@ impl Device {
                 ));
                 tokio::spawn(async move { axum::serve(listener, app).await.unwrap() })
             }
+            DeviceKind::Netconf => unreachable!("started above"),
             DeviceKind::Ovsdb | DeviceKind::Exec => {
                 tokio::spawn(ovsdb::serve(listener, script, seen.clone()))
             }
@@ -203,6 +209,7 @@ fn url(face: DeviceKind, address: SocketAddr) -> String {
         DeviceKind::Ceph => unreachable!("a program"),
         DeviceKind::Rack | DeviceKind::Iscsi | DeviceKind::Cloud(_) => "http",
         DeviceKind::Ovsdb | DeviceKind::Exec => "tcp",
+        DeviceKind::Netconf => return address.to_string(),
     };
     format!("{scheme}://{address}")
 }
