@@ -60,15 +60,6 @@ impl RpcError {
     }
 }
 
-impl Datastore {
-    pub(super) fn target(self) -> &'static str {
-        match self {
-            Datastore::Running => "<target><running/></target>",
-            Datastore::Candidate => "<target><candidate/></target>",
-        }
-    }
-}
-
 impl Session {
     pub(super) async fn open(login: &Login, deadline: Instant) -> Result<Session, Failure> {
         let ssh = timeout_at(deadline, Ssh::start(login)).await.map_err(|_| Failure::timed_out())??;

@@ -37,6 +37,15 @@ pub(super) enum Datastore {
     Candidate,
 }
 
+impl Datastore {
+    pub(super) fn target(self) -> &'static str {
+        match self {
+            Datastore::Running => "<target><running/></target>",
+            Datastore::Candidate => "<target><candidate/></target>",
+        }
+    }
+}
+
 fn yes() -> bool {
     true
 }
