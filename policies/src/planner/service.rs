@@ -71,7 +71,11 @@ impl PlanContext<'_> {
             let (step, name) = (action.to_string(), &spare.node.name);
             let reason = match reports.find(|report| report.token == intent.token).map(|it| &it.result) {
                 _ if spare.has_silent_holder() || matches!(spare.verdict, Verdict::Failed(_)) => {
-                    Waiting::Retrying { step, last: format!("the holder of {name} is silent") }
+                    let old = action.node();
+                    let last = format!(
+                        "the holder of {name} is silent; to go on without it, check that {old} is off and run `hactl confirm-off {old}`"
+                    );
+                    Waiting::Retrying { step, last }
                 }
                 Some(ReservationResult::Retrying(error)) => {
                     Waiting::Retrying { step, last: format!("{name}: {error}") }

@@ -267,6 +267,10 @@ fn is_free(_: &Instance, _: &Spares, spare: &SpareCandidate) -> Option<String> {
 }
 
 fn initiator(instance: &Instance, _: &Spares, spare: &SpareCandidate) -> Option<String> {
+    // Attaching a volume would take it off the blocklist.
+    if spare.record.may_write_if_unblocked() {
+        return Some("it is on a blocklist, and may still have volumes mapped; power it off".to_owned());
+    }
     let node = &spare.record.node;
     let cloud = instance.boot_on(node).filter(|_| deploys(instance, spare)).map(|boot| &boot.provider);
     let volumes = instance.all_volumes().filter(|volume| !is_shared(spare.providers, volume));

@@ -651,7 +651,7 @@ async fn a_storage_host_is_asked_for_volumes_only_and_trusted_by_its_authority_o
         assert_eq!(found(&device, &asked, PATIENCE).await, Finding::Fine, "{asked}");
     }
     for asked in [port, image] {
-        assert!(matches!(found(&device, &asked, PATIENCE).await, Finding::Inconclusive(_)), "{asked}");
+        assert!(matches!(found(&device, &asked, PATIENCE).await, Finding::Absent(_)), "{asked}");
     }
     let close = &actions()[1];
     let outcome = run(&device, close, 7, &AlwaysPermit, PATIENCE).await;
@@ -716,7 +716,7 @@ async fn a_switch_is_asked_beforehand_for_its_ports_only() {
     let absent = Finding::Absent("the switch has no port sw1/9".to_owned());
     assert_eq!(found(&device, &Check::Port(gone), PATIENCE).await, absent);
     for asked in [volume, image, snapshot, backup] {
-        assert!(matches!(found(&device, &asked, PATIENCE).await, Finding::Inconclusive(_)), "{asked}");
+        assert!(matches!(found(&device, &asked, PATIENCE).await, Finding::Absent(_)), "{asked}");
     }
     let finding = found(&Device::gone(DeviceKind::Ovsdb), &port, PATIENCE).await;
     assert!(matches!(finding, Finding::Inconclusive(_)), "{finding:?}");

@@ -249,6 +249,12 @@ pub fn prove(
         (None, None, After::Time(after)) if tried >= after && unrevoked.is_empty() => {
             ProofMethod::IsolationAlone { tried }
         }
+        (None, None, After::Time(after)) if tried >= after => {
+            let open = plan.preemptions().filter(|action| !plan.ended(action));
+            return Err(Waiting::IsolationMissing {
+                missing: open.map(|action| action.to_string()).collect(),
+            });
+        }
         (None, None, After::Time(_) | After::Never) => {
             return Err(Waiting::PowerProofMissing {
                 node: node.name.clone(),

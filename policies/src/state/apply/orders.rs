@@ -32,6 +32,7 @@ impl ClusterState {
     ) {
         if armed && self.unverified().is_some() {
             self.verification = Verification::Done(events.index);
+            self.renew_reservation_keys(events.index);
         }
         // An unverified cluster is never armed by a timer, because only a person can verify its state.
         let until = until.filter(|_| self.unverified().is_none());

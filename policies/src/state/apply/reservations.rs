@@ -37,6 +37,16 @@ impl ClusterState {
         drills.take(LIST_MAX).collect()
     }
 
+    /// Renews the keys of a state that may be an old copy: its volumes may be reserved with keys that it has forgotten. A running failover
+    /// renews its instance's key itself.
+    pub(crate) fn renew_reservation_keys(&mut self, index: LogIndex) {
+        let mounting = self.instances.values().filter(|it| !it.instance.mounts.is_empty());
+        let idle = mounting.filter(|it| self.plan_of_node(&it.node).is_none());
+        for name in Vec::from_iter(idle.map(|it| it.instance.name.clone())) {
+            self.instances.get_mut(&name).into_iter().for_each(|it| it.renew_reservation_key(index));
+        }
+    }
+
     /// Ends the tasks that the holder process has finished.
     pub(crate) fn apply_reservation_reports(
         &mut self,
@@ -139,5 +149,21 @@ impl ClusterState {
         }
         let spare = self.warm_spare_for(record).map(|spare| spare.node.name.clone());
         spare.ok_or_else(|| format!("no running spare is ready for {name}; see `hactl coverage`"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::Command;
+    use crate::state::apply::inventory::services::tests::{SITE, apply, site};
+
+    #[test]
+    fn a_restored_state_reserves_with_keys_above_those_that_it_has_forgotten() {
+        let mut state = site(SITE).unwrap();
+        state.applied = LogIndex(1_000_000);
+        apply(&mut state, Command::MarkUnverified { reason: "restored".to_owned() }).unwrap();
+        apply(&mut state, Command::Arm { reason: "verified".to_owned() }).unwrap();
+        assert_eq!(state.instances.values().next().unwrap().reservations.key, state.applied);
     }
 }

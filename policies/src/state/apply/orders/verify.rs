@@ -73,7 +73,6 @@ impl ClusterState {
         if let Some(record) = self.instances.get_mut(name) {
             (record.node, record.epoch, record.evacuate) = (node.clone(), epoch, None);
             (record.pause, record.is_new) = (None, false);
-            record.renew_reservation_key(events.index);
         }
         self.note_key_known(name);
         // If the new node reports holding the instance, that report is newer than whatever is recorded for the old node.
