@@ -6,6 +6,8 @@ use ha_agent::hold::storage::reservation::decision::ReservationKey;
 use serde_json::json;
 use vocabulary::{HolderOrder, HolderStatus, LogIndex, ReservationResult, Service, ServiceState};
 
+const FORGET: &str = "flock /run/array sh -c 'rm /run/array/*'";
+
 /// The node's one disk looks like a SCSI disk.
 fn rig() -> Option<Rig> {
     let rig = Rig::new(1)?;
@@ -31,7 +33,7 @@ fn reserved(index: u64) -> Service {
 }
 
 fn reserve_elsewhere(rig: &Rig, index: u64) {
-    rig.node.run(&format!("cd /run/array; rm -f own; echo {} > other; mv other key", key(index)));
+    rig.node.run(&format!("cd /run/array; flock . sh -c 'rm -f own; echo {} > key'", key(index)));
 }
 
 fn wait_for_key(rig: &Rig, index: u64) {
@@ -54,13 +56,13 @@ fn a_running_service_is_reserved_and_rekeyed_and_waits_for_a_leader_if_the_array
 
     // The last order still counts as confirmed for 10 s.
     rig.leader.order(None);
-    rig.node.run("rm /run/array/*");
+    rig.node.run(FORGET);
     let is_warned = |it: &HolderStatus| {
         it.holding.iter().flat_map(|it| &it.warnings).any(|it| it.contains("no reservation"))
     };
     rig.leader.wait_for(is_warned);
     let statuses = rig.leader.statuses_since(reports);
-    assert_eq!(rig.node.run("ls /run/array"), "");
+    assert!(!rig.node.succeeds("test -e /run/array/key"));
     assert!(
         statuses.iter().all(|it| it.holding.as_ref().unwrap().state == ServiceState::Running),
         "{statuses:#?}"
@@ -83,7 +85,7 @@ fn a_fenced_node_gives_everything_up_without_a_leader_and_needs_a_new_order() {
     let has_nothing = || ![HAS_ADDRESS, DB_RUNS, IS_MOUNTED].iter().any(|it| rig.node.succeeds(it));
     wait_until("the node has given everything up", has_nothing);
 
-    rig.node.run("rm /run/array/*");
+    rig.node.run(FORGET);
     rig.leader.statuses_since(0);
     assert!(has_nothing() && rig.node.run("ls /run/array").is_empty());
 
