@@ -249,13 +249,15 @@ fn without_reservations_the_service_starts_and_nothing_is_proven() {
 #[test]
 #[ignore = "make test-volumes"]
 fn the_owner_keeps_the_reservation_across_logins_and_new_keys() {
-    let other = Node::old();
+    // LIO recognises an initiator after a new login. On other arrays the earlier session keeps the reservation, as `other` does here.
+    let other = Node::owner();
     let first = Node::connect(spare());
+    assert!(!first.can_write());
     assert_eq!([first.acquire(OWNER), first.acquire(OWNER)], [HELD, HELD]);
+    assert!(first.can_write());
     disconnect(&first.target).unwrap();
     assert!(!other.can_write());
     let again = Node::connect(spare());
-    assert!(!again.can_write());
     assert_eq!(acquire(&again.target, OWNER, || false), Ok(HELD));
     take(&again.target, "/a");
     assert_eq!(acquire(&again.target, TOKEN, || false), Ok(HELD));
