@@ -128,7 +128,7 @@ test-lvm: ## Which Cinder call cuts a writer off, with real LVM, tgt and LIO in 
 	@ONLY=lvm chaos-tests/openstack/test
 
 .PHONY: test-volumes
-test-volumes: ## The holder against iSCSI, NVMe/TCP, NFS, multipath and VLANs in one QEMU machine (root, Debian; TESTS=WORD: only those)
+test-volumes: ## The holder against iSCSI, NVMe/TCP, NFS, multipath, reservations, RBD and VLANs in one QEMU machine (root, Debian; TESTS=WORD: only those)
 	@chaos-tests/volumes/test "$$($(CARGO) test --locked --package ha-agent --test all --no-run --message-format json-render-diagnostics | \
 		sed -n 's|.*"executable":"\([^"]*/deps/all-[^"]*\)".*|\1|p')" $(TESTS)
 

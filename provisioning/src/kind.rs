@@ -14,7 +14,7 @@ pub(crate) struct Kind {
     pub(crate) name: &'static str,
     /// Stored with each generic provider of this kind. `vocabulary` knows those of the other kinds.
     pub(crate) capabilities: &'static [ProviderCapability],
-    /// Where the provider is, as URLs or `host:port`.
+    /// Where the provider is, as URLs or `host:port`. Two providers of volumes with a common address are taken to be the same storage.
     pub(crate) addresses: fn(&ProviderKind) -> Vec<String>,
     /// Validates the settings and secrets, and builds the client. Contacts nothing.
     pub(crate) build: fn(&ProviderConfig) -> Result<Backend, ProviderError>,

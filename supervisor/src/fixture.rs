@@ -106,6 +106,7 @@ pub(crate) fn mid_failover() -> ClusterFixture {
         order: None,
         by_owner: false,
         was_down: false,
+        preempts: vec![],
     };
     let plan = PlanId(fixture.apply_step(60, Step::Begin(Box::new(decision))).0);
     let (rack, n1): (ProviderId, NodeId) = (name("rack"), name("n1"));
@@ -143,6 +144,8 @@ fn view(plan: PlanId) -> View {
         differences: 0,
         needed: [].into(),
         would_abstain: None,
+        checks_pending: [].into(),
+        applied: LogIndex(0),
         member: MemberId(1),
         at: NOW,
         leads: Some(LeaderEpoch(4)),
@@ -182,6 +185,8 @@ pub(crate) fn holding(state: ServiceState, reached: Option<Milestone>, epoch: Ep
         reached,
         state,
         owners: Owners::default(),
+        unreserved: Default::default(),
+        is_address_taken: false,
         warnings: vec![],
     };
     HolderStatus { holding: Some(holding), ..HolderStatus::default() }
@@ -266,6 +271,7 @@ pub(crate) fn moved() -> ClusterFixture {
         order: Some(order),
         by_owner: false,
         was_down: false,
+        preempts: vec![],
     };
     let plan = PlanId(fixture.apply_step(60, Step::Begin(Box::new(decision))).0);
     let action = Action::StopService { node: n1, instance: instance.clone() };

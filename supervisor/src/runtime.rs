@@ -21,8 +21,8 @@ use fencing::{Console, PowerStatus};
 use ha_agent::protocol::key::Key;
 use policies::detect::watch::{WatchChange, WatchLimits};
 use policies::{
-    BackupId, BootId, Command, Engine, Input, Level, LogIndex, MemberId, Millis, Mono, NodeId, Output,
-    ProbeRequest, Proposal, ProviderId, Refusal, Report, StorageLogin, View, Volume,
+    BackupId, BootId, Command, Engine, Finding, Initiators, Input, Level, LogIndex, MemberId, Millis, Mono,
+    NodeId, Output, ProbeRequest, Proposal, ProviderId, Refusal, Report, StorageLogin, View, Volume,
 };
 use provisioning::inventory::CloudInventory;
 use raft_store::{FlightWriter, Store, StoreEvent};
@@ -111,6 +111,8 @@ pub enum RuntimeQuery {
     CloudInventory(ProviderId, Instant, oneshot::Sender<Result<CloudInventory, String>>),
     /// Ask the storage how a node's holder process logs in to a volume.
     Login(Volume, String, Instant, oneshot::Sender<Result<StorageLogin, String>>),
+    /// Check a volume now, against these users.
+    CheckVolume(Volume, Initiators, oneshot::Sender<Finding>),
     /// Whether the storage could restore a volume from a backup.
     Restorable(Volume, BackupId, Instant, oneshot::Sender<Result<(), String>>),
     /// Get a node's console output. No reply if this member does not capture it.
@@ -464,6 +466,10 @@ impl<O: Drivers> Loop<O> {
                 let cloud_inventory =
                     self.executor.cloud_inventory(self.engine.state().provider(&cloud), deadline);
                 self.reply(response, cloud_inventory);
+            }
+            RuntimeQuery::CheckVolume(volume, users, response) => {
+                let storage = self.engine.state().provider(&volume.provider);
+                self.reply(response, self.executor.check_volume(storage, volume, users));
             }
             RuntimeQuery::Login(Volume { provider, volume }, holder, deadline, response) => {
                 let storage = self.engine.state().provider(&provider);

@@ -106,10 +106,10 @@ impl Client {
     }
 
     /// Sends the request to all members, and returns the first response.
-    pub(super) fn login(&self, volume: &Volume) -> Result<StorageLogin, String> {
+    pub(super) fn login(&self, volume: &Volume, request: LoginRequest) -> Result<StorageLogin, String> {
         let (responded, responses) = mpsc::channel();
         for member in self.members().into_values() {
-            let (responded, request) = (responded.clone(), HolderRequest::Login(volume.clone()));
+            let (responded, request) = (responded.clone(), request(volume.clone()));
             // Sending fails once another member has responded.
             spawn("login", move || drop(responded.send(member.send::<LoginResponse>(&request, LOGIN_MAX))));
         }
@@ -120,6 +120,9 @@ impl Client {
             .map_err(|reason| format!("cannot get the address of volume {}: {reason}", volume.volume))
     }
 }
+
+/// [`HolderRequest::Login`] or [`HolderRequest::Connect`].
+pub(crate) type LoginRequest = fn(Volume) -> HolderRequest;
 
 impl MemberClient {
     fn send<T: DeserializeOwned>(&self, request: &HolderRequest, limit: Duration) -> Result<T, String> {

@@ -25,7 +25,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use units::BackgroundTasks;
 use vocabulary::{
-    HolderStatus, Milestone, MountPath, Owners, Service, ServiceAssignment, ServiceState, Supervision,
+    HolderStatus, Milestone, MountPath, Owners, Service, ServiceAssignment, ServiceMount, ServiceState,
+    Supervision,
 };
 
 /// The pause after a step has failed; it doubles each time. Higher: a take-over waits longer after a short fault.
@@ -81,6 +82,17 @@ impl HeldInstance {
     fn status(&self) -> HolderStatus {
         let mut holding = self.record.holding();
         holding.warnings.extend(self.volume_watches.values().flat_map(VolumeWatch::warnings).cloned());
+        let is_unreserved = |it: &&ServiceMount| {
+            self.volume_watches.get(&it.mount.path).is_some_and(VolumeWatch::is_unreserved)
+        };
+        holding.unreserved = self
+            .record
+            .service
+            .mounts
+            .iter()
+            .filter(is_unreserved)
+            .map(|it| it.mount.volume.clone())
+            .collect();
         HolderStatus { holding: Some(holding), ..HolderStatus::default() }
     }
 

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use vocabulary::{InstanceId, Service, ServiceMount, SpareReadiness, Volume, VolumeSource};
+use vocabulary::{HolderRequest, InstanceId, Service, ServiceMount, SpareReadiness, Volume, VolumeSource};
 
 /// Where systemd looks for a program that is named without a path; see systemd.service(5).
 const PROGRAM_DIRS: [&str; 6] =
@@ -104,7 +104,7 @@ impl Inspection {
     }
 
     fn volume_lacks(&mut self, wanted: &ServiceMount) -> Vec<String> {
-        let target = || volumes::target(&self.client, wanted);
+        let target = || volumes::target(&self.client, wanted, HolderRequest::Login);
         let (target, sharing) = match (&wanted.source, wanted.reservation_key) {
             (VolumeSource::Shared(_), None) => (target(), VolumeSharing::Open),
             (VolumeSource::Shared(_), Some(_)) => (target(), VolumeSharing::Reserved),

@@ -142,6 +142,7 @@ impl HoldRecord {
             reached: self.reached,
             state: self.state(),
             owners: self.owners.clone(),
+            unreserved: Default::default(),
             warnings: self
                 .warnings
                 .iter()

@@ -78,6 +78,8 @@ impl DeviceTruth {
             | Action::StopService { .. }
             | Action::StartService { .. }
             | Action::Clean { .. }
+            | Action::Preempt { .. }
+            | Action::Unblock { .. }
             | Action::MakeVolume { .. }
             | Action::Restore { .. }
             | Action::SetBoot { .. } => {}
@@ -129,6 +131,8 @@ impl DeviceTruth {
             | Action::StopService { .. }
             | Action::StartService { .. }
             | Action::Clean { .. }
+            | Action::Preempt { .. }
+            | Action::Unblock { .. }
             | Action::MakeVolume { .. }
             | Action::Restore { .. }
             | Action::SetBoot { .. } => (true, read),

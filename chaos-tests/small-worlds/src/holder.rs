@@ -76,6 +76,8 @@ impl HolderSnapshot {
             reached: Some(Milestone::CheckPassed),
             state,
             owners: Owners::default(),
+            unreserved: Default::default(),
+            is_address_taken: false,
             warnings: vec![],
         };
         let (holding, released) = match self.stage {
@@ -85,7 +87,12 @@ impl HolderSnapshot {
                 (Some(holding(epoch, ServiceState::Stopping { trouble: None })), None)
             }
         };
-        HolderStatus { holding, released, prepared: [(instance(0), SpareReadiness::default())].into() }
+        HolderStatus {
+            holding,
+            released,
+            prepared: [(instance(0), SpareReadiness::default())].into(),
+            reservations: vec![],
+        }
     }
 }
 

@@ -85,6 +85,8 @@ fn given_after_proof(state: &ClusterState) -> bool {
         | Action::Claim { .. }
         | Action::StopService { .. }
         | Action::Clean { .. }
+        | Action::Preempt { .. }
+        | Action::Unblock { .. }
         | Action::MakeVolume { .. }
         | Action::Interrupt { .. } => false,
         Action::Restore { .. }

@@ -411,6 +411,8 @@ impl World {
             | Action::StopService { .. }
             | Action::StartService { .. }
             | Action::Clean { .. }
+            | Action::Preempt { .. }
+            | Action::Unblock { .. }
             | Action::MakeVolume { .. }
             | Action::Restore { .. }
             | Action::SetBoot { .. }

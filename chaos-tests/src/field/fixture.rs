@@ -151,6 +151,7 @@ impl RunBuilder {
             order: None,
             by_owner: false,
             was_down: false,
+            preempts: vec![],
         };
         let plan = PlanId(self.lead(Step::Begin(Box::new(decision))).0);
         self.steps(plan);

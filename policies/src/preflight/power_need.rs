@@ -33,6 +33,10 @@ pub enum PowerNeed {
         volume: Volume,
         reason: String,
     },
+    /// The drill has passed, but the node reports that the reservation is missing or would not last.
+    NotReserved {
+        volume: Volume,
+    },
     /// Only a running spare can preempt a reservation.
     NoWarmSpare,
     Address {
@@ -73,6 +77,11 @@ impl fmt::Display for PowerNeed {
             PowerNeed::DrillFailed { volume, reason } => {
                 write!(f, "the reservation of volume {} proves nothing: {reason}", volume.volume)
             }
+            PowerNeed::NotReserved { volume } => write!(
+                f,
+                "volume {} has no lasting reservation now; see the warnings of `hactl instance show`",
+                volume.volume
+            ),
             PowerNeed::NoWarmSpare => {
                 write!(f, "only a running spare can take its reservations; power one on")
             }
@@ -105,7 +114,11 @@ pub(crate) fn power_needs(
         needs.extend(match state.reservation_drill(record, &volume).and_then(|it| it.result.clone()) {
             _ if !is_reserved => Some(PowerNeed::SharedVolume { volume }),
             None => Some(PowerNeed::NotDrilled { volume }),
-            Some((ReservationResult::Proven(_), _)) => None,
+            Some((ReservationResult::Proven(_), _)) => {
+                let is_lost =
+                    from.holding_of(record).is_some_and(|it| it.unreserved.contains(&volume.volume));
+                is_lost.then_some(PowerNeed::NotReserved { volume })
+            }
             Some((failed, _)) => Some(PowerNeed::DrillFailed { volume, reason: failed.text().to_owned() }),
         });
     }

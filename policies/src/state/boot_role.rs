@@ -234,6 +234,7 @@ pub(crate) mod tests {
             order: None,
             by_owner: false,
             was_down: false,
+            preempts: vec![],
         };
         let mut plan = Plan {
             milestones: vec![],

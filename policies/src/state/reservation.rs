@@ -79,6 +79,8 @@ impl InstanceRecord {
     pub(crate) fn renew_reservation_key(&mut self, index: LogIndex) {
         if !self.instance.mounts.is_empty() {
             self.reservations.key = index;
+            // A running drill would take the new key for a stranger's.
+            self.reservations.drills.values_mut().for_each(|drill| drill.running = None);
         }
     }
 }

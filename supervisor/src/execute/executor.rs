@@ -11,7 +11,7 @@ use futures::future::join_all;
 use policies::{
     Action, BackupId, Check, Confirmation, DeviceCheck, Effect, ExecutionTarget, FenceLevel, Finding,
     Identity, Initiators, LeaderEpoch, LogIndex, Millis, Outcome, Permit, Power, Provider, Refusal,
-    SnapshotName, StorageLogin, VolumeId,
+    SnapshotName, StorageLogin, Volume, VolumeId,
 };
 use provisioning::inventory::CloudInventory;
 use provisioning::{DesiredState, DesiredVolume, Provider as _, ProviderError};
@@ -208,6 +208,22 @@ impl<O: Drivers> Executor<O> {
                 Err(refusal) => Finding::Inconclusive(refusal.to_string()),
             };
             (check, finding)
+        }
+    }
+
+    /// Checks a volume outside the leader's schedule. Read-only.
+    pub fn check_volume(
+        &self,
+        storage: Result<Box<Provider>, Refusal>,
+        volume: Volume,
+        users: Initiators,
+    ) -> impl Future<Output = Finding> + Send + use<O> {
+        let check = storage.map(|storage| self.checker(Check::Volume(volume), &storage, users));
+        async move {
+            match check {
+                Ok(check) => check.await.1,
+                Err(refusal) => Finding::Inconclusive(refusal.to_string()),
+            }
         }
     }
 

@@ -105,6 +105,10 @@ impl Daemon {
                         let census = executor.cloud_inventory(engine.state().provider(&cloud), deadline);
                         drop(answer.send(census.await));
                     }
+                    RuntimeQuery::CheckVolume(at, users, answer) => {
+                        let storage = engine.state().provider(&at.provider);
+                        drop(answer.send(executor.check_volume(storage, at, users).await));
+                    }
                     RuntimeQuery::Login(at, holder, deadline, answer) => {
                         let storage = engine.state().provider(&at.provider);
                         drop(answer.send(executor.login(storage, at.volume, holder, deadline).await));

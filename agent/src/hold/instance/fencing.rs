@@ -12,7 +12,7 @@ use crate::hold::task::Task;
 use crate::hold::{log_line, now};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
-use vocabulary::{LogIndex, Millis, ServiceMount};
+use vocabulary::{HolderRequest, LogIndex, Millis, ServiceMount};
 
 /// Interval between readings of a reservation or of the blocklist. Higher: a fenced node keeps its addresses longer.
 const READ_EVERY: Duration = Duration::from_millis(500);
@@ -49,6 +49,11 @@ enum StorageReading {
 impl VolumeWatch {
     pub(crate) fn warnings(&self) -> impl Iterator<Item = &String> {
         self.reading_warning.iter().chain(&self.addresses_warning)
+    }
+
+    /// True if the last reading found no reservation that a spare could preempt as a proof.
+    pub(crate) fn is_unreserved(&self) -> bool {
+        self.state.is_some_and(|state| state != ReservationState::Held { is_persistent: true })
     }
 
     /// Discards everything that is known under another key: this node's own new key would read as a successor's.
@@ -124,10 +129,11 @@ impl VolumeWatch {
         if self.addresses.is_none() && self.addresses_due.is_none_or(|at| Instant::now() >= at) {
             let (client, wanted, recorded) = (node.client.clone(), wanted.clone(), image.clone());
             // Without a leader, the addresses that the last login listed are the best that is known.
-            let compare = move || match volumes::target(&client, &wanted).map(|it| it.volume) {
-                Ok(VolumeLocation::Rbd(image)) => image.expect_fenceable(),
-                Ok(VolumeLocation::Shared(_)) | Err(_) => recorded.expect_fenceable(),
-            };
+            let compare =
+                move || match volumes::target(&client, &wanted, HolderRequest::Login).map(|it| it.volume) {
+                    Ok(VolumeLocation::Rbd(image)) => image.expect_fenceable(),
+                    Ok(VolumeLocation::Shared(_)) | Err(_) => recorded.expect_fenceable(),
+                };
             self.addresses = Some(Task::start(&node.exchange, "addresses", compare));
             self.addresses_due = Some(Instant::now() + ADDRESSES_EVERY);
         }

@@ -1,7 +1,7 @@
 //! Connects, checks and mounts an instance's volumes, and undoes that. Never formats, unmounts lazily or kills processes.
 
 use super::HeldInstance;
-use crate::hold::client::Client;
+use crate::hold::client::{Client, LoginRequest};
 use crate::hold::reconciler::NodeContext;
 use crate::hold::record::{HoldStage, TakenVolume, is_same_mount};
 use crate::hold::storage::{self, StorageTarget, VolumeLocation};
@@ -12,17 +12,23 @@ use crate::hold::{admission, log_line};
 use std::fs::File;
 use std::io::ErrorKind;
 use std::time::Duration;
-use vocabulary::{MountPath, ServiceMount, ServiceState, SharedVolume, StorageLogin, VolumeSource};
+use vocabulary::{
+    HolderRequest, MountPath, ServiceMount, ServiceState, SharedVolume, StorageLogin, VolumeSource,
+};
 
 /// How long to wait for a mount before checking that the leader's order is still current.
 const MOUNT_WAIT: Duration = Duration::from_secs(2);
 /// Timeout for probing the mounts. A file system that takes longer is waiting for its storage, and has not failed.
 const PROBE_WAIT: Duration = Duration::from_secs(5);
 
-pub(crate) fn target(client: &Client, wanted: &ServiceMount) -> Result<StorageTarget, String> {
+pub(crate) fn target(
+    client: &Client,
+    wanted: &ServiceMount,
+    request: LoginRequest,
+) -> Result<StorageTarget, String> {
     let (volume, chap) = match &wanted.source {
         VolumeSource::Shared(volume) => (VolumeLocation::Shared(volume.clone()), None),
-        VolumeSource::Provider => match client.login(&wanted.volume())? {
+        VolumeSource::Provider => match client.login(&wanted.volume(), request)? {
             StorageLogin::Iscsi(login) => {
                 let volume = SharedVolume { url: Some(login.address.parse()?), wwid: None };
                 (VolumeLocation::Shared(volume), login.chap)
@@ -73,7 +79,7 @@ impl HeldInstance {
         self.may_take(node)?;
         // Request the target again, because the record has no login secret. If that fails, fall back to the recorded target, because a
         // repair must work without a leader.
-        let target = match (target(&node.client, wanted), self.volume(wanted)) {
+        let target = match (target(&node.client, wanted, HolderRequest::Connect), self.volume(wanted)) {
             (Ok(target), Some(taken)) if target.volume.is_same_as(&taken.target.volume) => target,
             (Ok(target), Some(taken)) => storage::disconnect(&taken.target).map(|()| target)?,
             (Err(_), Some(taken)) if taken.connection.is_some() => taken.target.clone(),

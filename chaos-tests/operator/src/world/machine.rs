@@ -135,6 +135,7 @@ impl Machine {
                     reached: Some(reached),
                     state,
                     owners: Owners::default(),
+                    unreserved: Default::default(),
                     warnings: vec![],
                     is_address_taken: false,
                 };

@@ -90,6 +90,7 @@ impl SimHolderRecord {
             reached: None,
             state: ServiceState::Starting { trouble: None },
             owners: Owners::default(),
+            unreserved: Default::default(),
             warnings: vec![],
             is_address_taken: false,
         };

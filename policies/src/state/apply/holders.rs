@@ -356,6 +356,8 @@ mod tests {
             reached: Some(Milestone::UnitsStarted),
             state: ServiceState::Running,
             owners: Owners { users: [("postgres".to_owned(), 101)].into(), ..Owners::default() },
+            unreserved: Default::default(),
+            is_address_taken: false,
             warnings: vec![],
         };
         HolderStatus { holding: Some(holding), ..HolderStatus::default() }

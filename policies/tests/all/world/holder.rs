@@ -112,6 +112,12 @@ impl Holder {
             reached,
             state,
             owners: Owners::default(),
+            unreserved: service
+                .mounts
+                .iter()
+                .map(|it| it.mount.volume.clone())
+                .filter(|_| self.has("proves no reservation"))
+                .collect(),
             warnings: vec![],
             is_address_taken,
         };

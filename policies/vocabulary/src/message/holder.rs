@@ -37,6 +37,8 @@ pub enum HolderRequest {
     },
     /// Requests the location of a [`VolumeSource::Provider`]. The response is a [`LoginResponse`].
     Login(Volume),
+    /// Like `Login`, when the holder is about to connect. Refused while another machine is seen to use the volume.
+    Connect(Volume),
 }
 
 pub type LoginResponse = Result<StorageLogin, String>;
@@ -244,6 +246,9 @@ pub struct Holding {
     /// The take-over waits because another machine answers on one of the addresses.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_address_taken: bool,
+    /// The volumes that should be reserved, but whose reservation would prove no fence. `warnings` has the reasons.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub unreserved: BTreeSet<VolumeId>,
 }
 
 /// The steps of a take-over, in sequence. A step with nothing to do is reached at once.
@@ -327,7 +332,13 @@ impl HolderStatus {
         let mut sentences = sentences.chain(holding.clone().filter_map(|it| it.state.trouble()));
         // During a configuration change, a node may have both the old and the new parts.
         let mut counts = holding.flat_map(|it| {
-            [it.volumes.len(), it.addresses.len(), it.owners.users.len(), it.owners.groups.len()]
+            [
+                it.volumes.len(),
+                it.unreserved.len(),
+                it.addresses.len(),
+                it.owners.users.len(),
+                it.owners.groups.len(),
+            ]
         });
         let is_too_large = self.prepared.len() > PREPARED_MAX
             || self.reservations.len() > LIST_MAX

@@ -1,6 +1,6 @@
 //! What would go wrong in a failover or a backup, judging by what `ha-ceph` has read.
 
-use super::blocklist::ClientAddress;
+use super::blocklist::{ClientAddress, Entry};
 use super::parse_holder;
 use super::protocol::{Addresses, EXCLUSIVE_LOCK, Observation};
 use super::readings::list;
@@ -54,7 +54,8 @@ pub(super) fn finding(
 ) -> Finding {
     match purpose {
         VolumePurpose::Failover => {
-            let address_fault = || nodes.all().find_map(|(node, it)| address_fault(node, it, seen, monitors));
+            let is_active = |node| nodes.active.as_ref().is_some_and(|(active, _)| *active == node);
+            let address_fault = || nodes.all().find_map(|(node, it)| address_fault(node, is_active(*node), it, seen, monitors));
             let fault = feature_fault(seen.image.features).or_else(address_fault);
             fault.map(Finding::Faulty).or_else(|| foreign_user(seen, nodes)).unwrap_or(Finding::Fine)
         }
@@ -76,6 +77,7 @@ fn feature_fault(features: u64) -> Option<String> {
 
 fn address_fault(
     node: &NodeId,
+    is_active: bool,
     addresses: &Addresses,
     seen: &Observation,
     monitors: &[SocketAddr],
@@ -92,7 +94,9 @@ fn address_fault(
                  give the node another address"
             ))
         } else {
-            let removal = seen.blocklist.blocking(&ClientAddress::all_at(address))?.removal();
+            // Attaching removes a spare's own entry, but no range.
+            let entry = seen.blocklist.blocking(&ClientAddress::all_at(address));
+            let removal = entry.filter(|it| is_active || matches!(it, Entry::Range { .. }))?.removal();
             Some(format!("{address} of {node} is blocklisted; once {node} has no image mapped, run {removal}"))
         }
     })

@@ -48,7 +48,11 @@ impl Settings {
                 "monitors: list 1 to {MONITORS_MAX} addresses, as `ceph mon dump` shows them"
             ));
         }
-        let monitors = monitors.iter().map(|it| parse_monitor(it)).collect::<Result<_, _>>()?;
+        let monitors: Vec<_> = monitors.iter().map(|it| parse_monitor(it)).collect::<Result<_, _>>()?;
+        // The kernel's client speaks one protocol, and would ignore the other monitors.
+        if !monitors.iter().map(|it| it.port() == MESSENGER_V2_PORT).is_sorted_by(|a, b| a == b) {
+            return Err(format!("monitors: use port {MESSENGER_V2_PORT} for all of them or for none"));
+        }
         check_name("pool", &pool)?;
         let node_account = match (node_user, node_key) {
             (None, None) => None,
@@ -71,8 +75,13 @@ impl Settings {
 }
 
 pub(super) fn addresses(kind: &ProviderKind) -> Vec<String> {
-    let monitors = kind::settings(kind).map_or(vec![], |it: Document| it.monitors);
-    monitors.iter().filter_map(|it| parse_monitor(it).ok()).map(|it| it.to_string()).collect()
+    let Ok(Document { monitors, pool, .. }) = kind::settings(kind) else { return vec![] };
+    // Without the port, because a monitor has two.
+    let url = |monitor: SocketAddr| match monitor.ip() {
+        IpAddr::V4(ip) => format!("rbd://{ip}/{pool}"),
+        IpAddr::V6(ip) => format!("rbd://[{ip}]/{pool}"),
+    };
+    monitors.iter().filter_map(|it| parse_monitor(it).ok()).map(url).collect()
 }
 
 /// Takes no names, because the kernel's client resolves none.

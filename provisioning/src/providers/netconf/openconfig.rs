@@ -237,6 +237,16 @@ impl Port {
             && !self.description.contains(char::REPLACEMENT_CHARACTER)
     }
 
+    /// The `config` of an edit that means no change, but differs from the stored text: switches check rights only for what differs.
+    pub(super) fn trial_edit(&self) -> String {
+        let (name, text) =
+            (escape(&self.interface.name), format!("{} [ha:0{}]", self.description, self.token.0));
+        let config = format!("<config><description>{}</description></config>", escape(text.trim_start()));
+        format!(
+            "<config><interfaces xmlns=\"{INTERFACES}\"><interface><name>{name}</name>{config}</interface></interfaces></config>"
+        )
+    }
+
     /// The `config` of the `edit-config` that gives the port this setting.
     pub(super) fn edit(&self, setting: &PortSetting, token: Option<LogIndex>) -> String {
         let description = token.map_or(String::new(), |token| {

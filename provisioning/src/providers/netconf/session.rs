@@ -88,6 +88,10 @@ impl Session {
         self.capabilities.iter().any(|it| it.starts_with(&format!("capability:{capability}:")))
     }
 
+    pub(super) fn has_test_only(&self) -> bool {
+        self.capabilities.iter().any(|it| it.starts_with("capability:validate:1.1"))
+    }
+
     fn frame(&self, message: &str) -> String {
         self.decoder.framing.encode(&format!("<?xml version=\"1.0\" encoding=\"UTF-8\"?>{message}"))
     }

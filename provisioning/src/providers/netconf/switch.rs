@@ -115,12 +115,38 @@ impl Switch {
             begun => begun?,
         };
         let missing = missing_vlan(&mut active.session, &self.settings.vlans).await?;
-        let fault = self.datastore(&active.session).err().or_else(|| proof::bond_member(&port)).or(missing);
+        let unwritable = match self.datastore(&active.session) {
+            Ok(datastore) => self.write_refusal(&mut active.session, datastore, &port).await?,
+            Err(reason) => Some(reason),
+        };
+        let fault = unwritable.or_else(|| proof::bond_member(&port)).or(missing);
         active.release();
+        // `Faulty` would mean that the port can still be proven closed.
         Ok(fault
-            .map(Finding::Faulty)
+            .map(Finding::Absent)
             .or_else(|| proof::caveat(&port).map(Finding::Unprovable))
             .unwrap_or(Finding::Fine))
+    }
+
+    /// Asks the switch whether it would accept a change, with `test-only` (RFC 6241, 8.6). A switch that applied it anyway would only
+    /// respell the token.
+    async fn write_refusal(
+        &self,
+        session: &mut Session,
+        datastore: Datastore,
+        port: &Port,
+    ) -> Result<Option<String>, Failure> {
+        if !(session.has_test_only() && port.has_room_for_token(self.settings.description_max)) {
+            return Ok(None);
+        }
+        let edit = format!(
+            "<edit-config>{}<test-option>test-only</test-option>{}</edit-config>",
+            datastore.target(),
+            port.trial_edit()
+        );
+        let denied = session.command(&edit, None).await?.err().filter(|error| error.tag == "access-denied");
+        Ok(denied
+            .map(|error| format!("the account may not change it ({error}); let it configure interfaces")))
     }
 
     pub(super) async fn change(

@@ -20,7 +20,7 @@ pub(super) fn cases() -> impl Iterator<Item = (DeviceKind, Action)> {
 
 /// A valid document with `changes`; null removes a key.
 pub(super) fn kind(changes: &Value) -> ProviderKind {
-    let document = json!({ "kind": "ceph", "monitors": ["127.0.0.1", "[::1]:6789"], "pool": "vols", "user": "ha",
+    let document = json!({ "kind": "ceph", "monitors": ["127.0.0.1", "[::1]:3300"], "pool": "vols", "user": "ha",
         "node_user": "ha-node", "secrets": { "key": "sealed:", "node_key": "sealed:" } });
     let mut document = document.as_object().unwrap().clone();
     document.extend(changes.as_object().unwrap().clone());
@@ -130,7 +130,7 @@ async fn a_node_gets_its_own_account_and_addresses() {
     };
     let with_account =
         login(json!({ "secrets": { "key": "sealed:members", "node_key": "sealed:nodes" } })).await;
-    let expected = json!({ "monitors": ["127.0.0.1:3300", "[::1]:6789"], "pool": "vols", "image": "v1",
+    let expected = json!({ "monitors": ["127.0.0.1:3300", "[::1]:3300"], "pool": "vols", "image": "v1",
         "user": "ha-node", "key": "nodes", "client_addresses": ["10.0.2.11", "2001:db8::11"] });
     assert_eq!(with_account.unwrap(), StorageLogin::Rbd(serde_json::from_value(expected).unwrap()));
     let without = login(json!({ "node_user": null, "secrets": { "key": "sealed:members" } })).await;

@@ -144,12 +144,12 @@ async fn what_would_fail_is_found_beforehand_and_not_sent() {
     for absent in ["e9", "", "</name>]]>]]>", "e1\0"] {
         assert!(matches!(check(&ports, absent).await, Finding::Absent(_)), "{absent:?}");
     }
-    assert!(matches!(check(&ports, "e2").await, Finding::Faulty(why) if why.contains("list Po1")));
+    assert!(matches!(check(&ports, "e2").await, Finding::Absent(why) if why.contains("list Po1")));
     assert!(matches!(check(&ports, "Po2").await, Finding::Unprovable(why) if why.contains("no members")));
     let finding = check(&provider(&[&device], "vlans = [10, 30]"), "e1").await;
-    assert!(matches!(finding, Finding::Faulty(why) if why.contains("VLAN 30")));
+    assert!(matches!(finding, Finding::Absent(why) if why.contains("VLAN 30")));
     let finding = check(&provider(&[&device], "datastore = 'candidate'"), "e1").await;
-    assert!(matches!(finding, Finding::Faulty(why) if why.contains("datastore")));
+    assert!(matches!(finding, Finding::Absent(why) if why.contains("datastore")));
     for action in [open("e1", 10, &[30]), open("e2", 10, &[]), close("e9")] {
         let outcome = run(&ports, action, 7).await;
         assert!(matches!(outcome, Outcome::Refused(Refusal::NotConfigured(_))), "{outcome:?}");

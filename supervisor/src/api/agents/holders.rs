@@ -3,6 +3,7 @@
 use super::boot::{agent_key, current_name, login, wrong_key};
 use crate::api::{ApiPeer, ApiState};
 use crate::execute::holders::{leadership, poll};
+use crate::runtime::RuntimeQuery;
 use axum::body::Bytes;
 use axum::extract::{DefaultBodyLimit, Path, State};
 use axum::http::header;
@@ -11,7 +12,9 @@ use axum::routing::post;
 use axum::{Extension, Router};
 use ha_agent::protocol::sealed::HOLDER;
 use ha_api::{ErrorCode, Problem};
-use policies::{HolderRequest, Input, LoginResponse, NodeId, Volume};
+use policies::{
+    Finding, HolderRequest, Initiators, Input, LoginResponse, NodeId, ProviderCapability, Volume,
+};
 use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::net::TcpListener;
@@ -70,6 +73,13 @@ async fn handle_request(
             leadership(&state.store).ok_or_else(not_leader)?;
             reply.respond(&volume_login(&state, &node, volume).await)
         }
+        HolderRequest::Connect(volume) => {
+            leadership(&state.store).ok_or_else(not_leader)?;
+            reply.respond(&match check_unused(&state, &node, &volume).await {
+                Ok(()) => volume_login(&state, &node, volume).await,
+                Err(reason) => Err(reason),
+            })
+        }
     };
     // Close the connection: an idle one would occupy a slot that another node's holder process needs.
     Ok(([(header::CONNECTION, "close")], body.map_err(|error| Problem::internal(error.to_string()))?))
@@ -89,5 +99,23 @@ async fn volume_login(state: &ApiState, node: &NodeId, volume: Volume) -> LoginR
     match is_mounted {
         true => login(state, node, volume).await,
         false => Err(format!("no instance mounts volume {}", volume.volume)),
+    }
+}
+
+/// Fails unless the node would be the volume's only user. Storage that fences by blocklist admits every other node, and only a failover has a
+/// step that looks first. A new instance or volume has none.
+async fn check_unused(state: &ApiState, node: &NodeId, volume: &Volume) -> Result<(), String> {
+    let name = state.store.read(|state| {
+        let provider =
+            state.providers.get(&volume.provider).filter(|it| it.kind.has(ProviderCapability::Blocklist))?;
+        state.nodes.get(node)?.node.name_at(provider).filter(|_| state.plan_of_node(node).is_none())
+    });
+    let Some(name) = name else { return Ok(()) };
+    let users = Initiators { active: Some((node.clone(), name)), spares: vec![] };
+    let found =
+        state.query_runtime(|response| RuntimeQuery::CheckVolume(volume.clone(), users, response)).await;
+    match found.map_err(|problem| problem.error)? {
+        Finding::Fine | Finding::Unprovable(_) => Ok(()),
+        finding => Err(finding.to_string()),
     }
 }

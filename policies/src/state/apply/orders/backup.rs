@@ -148,9 +148,7 @@ impl ClusterState {
         let why = if let Some(Volume { provider, volume }) =
             record.instance.all_volumes().find(|it| !is_able(it))
         {
-            Some(format!(
-                "{provider} cannot restore {volume}: only providers of kind `iscsi` or `openstack` can"
-            ))
+            Some(format!("{provider} cannot restore {volume}: this kind of provider has no restore"))
         } else if record.instance.all_volumes().next().is_none() {
             Some("it has no volumes to restore".to_owned())
         } else if record.backups.iter().any(is_partial) {

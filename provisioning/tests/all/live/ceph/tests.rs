@@ -245,7 +245,7 @@ async fn the_pages_accounts_suffice_and_a_check_finds_each_mistake() {
     assert_shows(&site.check("a", "10.99.0.99", N2).await, &["Faulty", "10.99.0.11 uses the image"]);
     let outcome = site.run(revoke("a"), "10.99.0.99", 2).await;
     assert!(matches!(&outcome, Outcome::Done(Confirmation::Asked(it)) if it.contains(N1)), "{outcome:?}");
-    assert_shows(&site.check("a", N1, "10.99.0.99").await, &["Faulty", "10.99.0.99 of n2 is blocklisted"]);
+    assert_shows(&site.check("a", "10.99.0.99", N2).await, &["Faulty", "10.99.0.99 of n1 is blocklisted"]);
     // The lock still shows it when the watch has gone.
     drop(writer.child.stdin.take());
     assert_eq!(writer.line(), "closed");

@@ -50,7 +50,12 @@ impl Netconfd {
             .arg(format!("--modpath={home}:/usr/share/yuma/modules"))
             .arg(format!("--startup={home}/startup.xml"));
         server.arg(format!("--port={port}")).arg(format!("--ncxserver-sockname={home}/socket"));
-        server.arg("--access-control=off").args(options).env("HOME", &path).current_dir(&path);
+        let has_rights = !options.iter().any(|it| it.starts_with("--access-control"));
+        server
+            .args(has_rights.then_some("--access-control=off"))
+            .args(options)
+            .env("HOME", &path)
+            .current_dir(&path);
         let mut server = server.stdout(log).kill_on_drop(true).spawn().unwrap();
         let deadline = Instant::now() + PATIENCE;
         while !path.join("socket").exists() {
@@ -133,7 +138,7 @@ async fn the_real_models_accept_every_change_in_both_datastores_and_framings() {
         let switch = Netconfd::start(&[&options[..], &["--with-startup=true"]].concat()).await;
         let ports = &switch.ports;
         assert!(matches!(check(ports, "e9").await, Finding::Absent(_)));
-        assert!(matches!(check(ports, "e2").await, Finding::Faulty(_)));
+        assert!(matches!(check(ports, "e2").await, Finding::Absent(_)));
         for (port, link) in [("e1", "e1"), ("Po1", "e2")] {
             assert!(
                 matches!(check(ports, port).await, Finding::Unprovable(why) if why.contains("does not report"))
@@ -197,4 +202,13 @@ async fn an_edit_whose_lease_ends_before_the_commit_is_never_committed() {
     assert_eq!(outcome, Outcome::Refused(Refusal::LeaseEnded));
     assert_asked(&run(&switch.ports, close("Po1"), 8).await);
     assert_eq!(switch.saved("e1", "description"), ["n1 & more"]);
+}
+
+#[tokio::test]
+async fn an_account_that_may_only_read_is_found_beforehand() {
+    for target in ["--target=running", "--target=candidate"] {
+        let switch = Netconfd::start(&[target, "--access-control=enforcing"]).await;
+        let finding = check(&switch.ports, "e1").await;
+        assert!(matches!(&finding, Finding::Absent(why) if why.contains("may not change")), "{finding:?}");
+    }
 }

@@ -41,5 +41,15 @@ async fn a_generic_provider_is_validated_sealed_and_exported_as_it_was_written()
     let (_, stdout, stderr) = apply(&daemon, &ceph().replace("vols", "other"));
     assert!(stdout.contains("pool") && !stdout.contains("capabilities"), "{stdout}{stderr}");
     let (_, listed, _) = run(&daemon, &["provider", "list"]);
-    assert!(listed.contains("ceph") && listed.contains("127.0.0.1:1"), "{listed}");
+    assert!(listed.contains("ceph") && listed.contains("rbd://127.0.0.1"), "{listed}");
+
+    let other = ceph().replace("vols", "other");
+    let (code, _, stderr) = apply(&daemon, &other.replace("'c'", "'twin'").replace(":1'", ":2'"));
+    assert!(code == 1 && stderr.contains("the same storage as provider/c"), "{stderr}");
+    let user = "node = [{ name = 'n1', storage_addresses = ['127.0.0.9'] }]\n\
+                instance = [{ name = 'a', node = 'n1', volumes = [{ provider = 'c', volume = 'v' }] }]";
+    let (code, _, stderr) = apply(&daemon, user);
+    assert_eq!(code, 0, "{stderr}");
+    let (code, _, stderr) = apply(&daemon, &ceph());
+    assert!(code == 1 && stderr.contains("while a uses its volumes"), "{stderr}");
 }

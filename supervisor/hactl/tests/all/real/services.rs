@@ -82,6 +82,8 @@ async fn a_move_is_refused_without_a_spare_and_can_be_cancelled() {
         reached: None,
         state: ServiceState::Running,
         owners: Owners::default(),
+        unreserved: Default::default(),
+        is_address_taken: false,
         warnings: vec![],
     };
     report("n1", Some(holding)).await;

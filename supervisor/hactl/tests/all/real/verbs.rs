@@ -193,6 +193,7 @@ impl FakeLeader<'_> {
             order: None,
             by_owner: false,
             was_down: false,
+            preempts: vec![],
         };
         PlanId(self.step(Step::Begin(Box::new(decision))).await.0)
     }

@@ -3,7 +3,7 @@
 //! Dry runs and conditional changes have their own routes, because an older leader would ignore an unknown query parameter of
 //! `/v1/apply` and make the change.
 
-use super::providers::{check_kinds_known, validate_provider, without_capabilities};
+use super::providers::{check_kinds_known, check_storage_identity, validate_provider, without_capabilities};
 use crate::api::ApiState;
 use crate::api::http::commit::propose;
 use crate::api::http::force::{ForceQuery, gated};
@@ -339,6 +339,7 @@ fn prepare(
         seal.seal_provider(provider, old, role).map_err(|error| not_sealed(&error))?;
         validate_provider(seal, provider)?;
     }
+    check_storage_identity(state, &documents.providers)?;
     for instance in &documents.instances {
         let Some(record) = state.instances.get(&instance.name) else { continue };
         if instance.node != record.node && instance.node != record.instance.node {

@@ -13,7 +13,10 @@ use axum::Json;
 use axum::extract::Path;
 use ha_api::types::{Committed, ProviderChecks, ProviderLine, ReasonRequest};
 use ha_api::{ErrorCode, Problem};
-use policies::{Command, Documents, Object, Provider, ProviderId, ProviderKind};
+use policies::{
+    ClusterState, Command, Documents, InstanceRecord, NodeRecord, Object, Provider, ProviderCapability,
+    ProviderId, ProviderKind,
+};
 
 pub(super) fn register(table: &mut RouteTable) {
     table.add(routes!(list), Reader, Closed, Leader);
@@ -68,6 +71,45 @@ pub(super) fn validate_provider(seal: &Seal, Provider { name, kind }: &mut Provi
     })?;
     if let ProviderKind::Generic(generic) = kind {
         generic.capabilities = capabilities;
+    }
+    Ok(())
+}
+
+/// Refuses two generic providers for one storage, which would give one volume two names, and pointing a provider at other storage while
+/// instances have its volumes.
+pub(super) fn check_storage_identity(state: &ClusterState, changed: &[Provider]) -> Result<(), Problem> {
+    let is_storage = |it: &&Provider| {
+        matches!(it.kind, ProviderKind::Generic(_)) && it.kind.has(ProviderCapability::Volumes)
+    };
+    let overlap = |a: &Provider, b: &Provider| {
+        let others = provisioning::addresses(&b.kind);
+        a.kind.name() == b.kind.name()
+            && provisioning::addresses(&a.kind).iter().any(|it| others.contains(it))
+    };
+    let kept = state.providers.values().filter(|old| changed.iter().all(|it| it.name != old.name));
+    let all = Vec::from_iter(kept.chain(changed).filter(is_storage));
+    for new in changed {
+        let (name, refuse) = (&new.name, |error, hint| Err(Problem::new(ErrorCode::Rejected, error, hint)));
+        if let Some(other) = all.iter().find(|it| it.name != *name && overlap(it, new)) {
+            return refuse(
+                format!("provider/{name} is the same storage as provider/{}", other.name),
+                "use one provider for it",
+            );
+        }
+        let is_moved = state.providers.get(name).filter(is_storage).is_some_and(|old| !overlap(old, new));
+        let mut users =
+            state.instances.values().filter(|it| it.instance.volumes.iter().any(|it| it.provider == *name));
+        let has_mounted = |it: &&InstanceRecord| {
+            let holding = state.nodes.get(&it.node).and_then(NodeRecord::holding);
+            !it.instance.is_held() || holding.is_some_and(|it| it.reached.is_some())
+        };
+        if let Some(user) = users.find(has_mounted).filter(|_| is_moved) {
+            let error = format!(
+                "provider/{name} would be other storage, while {} uses its volumes",
+                user.instance.name
+            );
+            return refuse(error, "keep one of its addresses in each change, or add another provider");
+        }
     }
     Ok(())
 }
