@@ -141,6 +141,10 @@ bench-ceph: ## Measure a Ceph fence beside the same fence by Ceph's own commands
 	@chaos-tests/ceph/install
 	@RUNS=$(RUNS) $(CARGO) test $(ALL) --test all -- --ignored --nocapture ceph_cluster::bench::
 
+.PHONY: test-proofs
+test-proofs: $(if $(PROGRAMS),,programs) ## Fail PostgreSQL over in QEMU with the BMC dead and the old node still writing (root, Debian; STORAGE=ceph|lio; FAILOVERS=20; PROGRAMS=DIR)
+	@chaos-tests/proofs/run "$(or $(PROGRAMS),target/debug)" "$(STORAGE)" $(if $(filter file,$(origin FAILOVERS)),20,$(FAILOVERS))
+
 test-released: programs ## Data, flags, routes and metrics of earlier releases still work (root; RELEASED_PROGRAMS="COMMIT=FILE ...": rolling upgrades too)
 	@chaos-tests/released/check target/debug
 

@@ -76,7 +76,8 @@ class Commit:
 
 
 class Client:
-    def __init__(self) -> None:
+    def __init__(self, connect_seconds: float = CONNECT_SECONDS, answer_seconds: float = ANSWER_SECONDS, pause_seconds: float = PAUSE_SECONDS) -> None:
+        self._connect_seconds, self._answer_seconds, self._pause_seconds = connect_seconds, answer_seconds, pause_seconds
         self.commits: list[Commit] = []
         self.is_connected, self.last_error = False, ""
         self._row = 0
@@ -122,12 +123,12 @@ class Client:
         while not self._stop.is_set():
             began = time.monotonic()
             try:
-                with closing(Connection(CONNECT_SECONDS, ANSWER_SECONDS)) as connection:
+                with closing(Connection(self._connect_seconds, self._answer_seconds)) as connection:
                     connection.log_in()
                     self._insert_rows(connection)
             except OSError as error:
                 self.is_connected, self.last_error = False, str(error)
-            self._stop.wait(began + CONNECT_SECONDS - time.monotonic())
+            self._stop.wait(began + self._connect_seconds - time.monotonic())
 
     def _insert_rows(self, connection: Connection) -> None:
         origin = "current_setting('cluster_name') || ' ' || pg_postmaster_start_time()"
@@ -137,4 +138,4 @@ class Client:
             server, started = answer.split(" ", 1)
             self.commits.append(Commit(self._row, server, started, time.time()))
             self.is_connected = True
-            self._stop.wait(PAUSE_SECONDS)
+            self._stop.wait(self._pause_seconds)
