@@ -21,18 +21,20 @@ COLUMNS = ("fault to proof", "of that, the storage's fence", "last old write to 
 
 
 def fail_over(trial: Trial, count: int) -> None:
-    rows, acknowledged, refused = [], 0, 0
+    rows, verdicts = [], []
     print(f"{'':14}{'  '.join(COLUMNS)}")
     for number in range(1, count + 1):
         it, verdict = trial.fail_over()
         rows.append((it.proof - it.fault, it.proof - it.fence_begun, verdict.margin, it.first_commit - it.fault))
-        acknowledged, refused = acknowledged + verdict.acknowledged, refused + verdict.refused
+        verdicts.append(verdict)
         times = "  ".join(f"{time:{len(title) - 2}.2f} s" for title, time in zip(COLUMNS, rows[-1], strict=True))
         print(f"{number:3} {it.old.name} to {it.new.name}  {times}")
     print(f"\n| {count} failovers | median | range |\n| --- | --- | --- |")
     for title, column in zip(COLUMNS, zip(*rows, strict=True), strict=True):
         print(f"| {title} | {median(column):.2f} s | {min(column):.2f}-{max(column):.2f} s |")
-    print(f"\nOld nodes: {acknowledged} writes acknowledged before the proof, {refused} failed, none took effect after it.")
+    acknowledged, refused = sum(it.acknowledged for it in verdicts), sum(it.refused for it in verdicts)
+    print(f"\nOld nodes: {acknowledged} writes acknowledged, {refused} failed, none landed after the proof.")
+    print(f"Acknowledged after the proof, but on the volume before it: {sum(it.acknowledged_late for it in verdicts)}.")
     print(f"PostgreSQL: {len(trial.client.commits)} rows committed, none lost.\n")
 
 

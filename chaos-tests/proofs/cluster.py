@@ -64,7 +64,7 @@ class Cluster:
             check = {{ tcp = 5432 }}\n""")
 
     def set_storage_address(self, node: Node, address: str) -> None:
-        self.hactl(f"""node set {node.name} 'storage_addresses=["{address}"]' --force""")
+        self.hactl(f"node set {node.name} storage_addresses={address} --force")
 
     def coverage(self) -> str:
         return self.hactl("coverage -o wide", check=False)

@@ -1,7 +1,8 @@
 """A writer on the old node, and the verdict on its writes. All times are the host's, as are those of the members' events.
 
-A write counts as late unless it was seen in time: an acknowledgement when it reaches the host, a block when a reading of it returns.
-A slow host can therefore fail a good fence, but never pass a bad one.
+A write that is ever acknowledged or read from the volume counts as late, unless the host had its acknowledgement or had read it before the
+proof. So a slow host can fail a good fence, but not pass a bad one. An acknowledgement alone may come later: a synced write ends with a
+flush, which LIO also accepts from a fenced node.
 """
 
 import os
@@ -37,6 +38,8 @@ class Write:
 @dataclass
 class Verdict:
     acknowledged: int
+    # Of those, after the proof. Each was read from the volume before it.
+    acknowledged_late: int
     refused: int
     # From the last write that took effect to the proof.
     margin: float
@@ -84,15 +87,12 @@ class Writer:
         self._read()
         writes = self.writes()
         acknowledged = {(it.offset, it.text): it.at for it in writes if not it.error}
-        landed = {write: min(at, acknowledged.get(write, at)) for write, at in self._landed.copy().items()}
-        late = [
-            f"`{text}` at byte {offset} {what} {at - proof:.3f} s after the proof"
-            for what, times in (("was on the volume", landed), ("was acknowledged", acknowledged))
-            for (offset, text), at in times.items()
-            if at >= proof
-        ]
+        landed = self._landed.copy()
+        # The earliest time by which each write is known to have been on the volume.
+        known = landed | {write: min(at, landed.get(write, at)) for write, at in acknowledged.items()}
+        late = [f"`{text}` at byte {offset}, {at - proof:.3f} s after the proof" for (offset, text), at in known.items() if at >= proof]
         if late:
-            raise LateWrite(f"{self.node.name} has written: {'; '.join(late[:5])}")
+            raise LateWrite(f"{self.node.name} has written {'; '.join(late[:5])}")
         for offset in OFFSETS:
             own = [it for it in writes if it.offset == offset]
             require([it.text for it in own] == [f"{self.label} {n + 1}" for n in range(len(own))], "a report of the writer is lost")
@@ -101,7 +101,8 @@ class Writer:
             require(own[-1].at > proof, f"{self.node.name} has not tried to write at byte {offset} since the proof")
         errors = {it.error for it in writes if it.error}
         require(self.storage.refusal in errors, f"the storage has refused no write; the errors were {list(map(os.strerror, errors))}")
-        return Verdict(len(acknowledged), len(writes) - len(acknowledged), proof - max(*landed.values(), *acknowledged.values()))
+        acknowledged_late = sum(at >= proof for at in acknowledged.values())
+        return Verdict(len(acknowledged), acknowledged_late, len(writes) - len(acknowledged), proof - max(known.values()))
 
     def _read(self) -> None:
         for offset in OFFSETS:

@@ -33,7 +33,7 @@ ALSO_MASKED = (
     "systemd-tmpfiles-setup.service systemd-update-utmp-runlevel.service systemd-user-sessions.service"
 )
 KERNEL_OPTIONS = (
-    "console=ttyS0 loglevel=1 panic=-1 selinux=0 noautogroup systemd.show_status=error "
+    "console=ttyS0 loglevel=1 panic=-1 selinux=0 noautogroup no_timer_check systemd.show_status=error "
     "mitigations=off cryptomgr.notests norandmaps init_on_alloc=0 nowatchdog apparmor=0 audit=0 tsc=reliable"
 )
 # A node keeps these and their libraries in memory, because each open of a file on 9p waits for the host.

@@ -57,18 +57,30 @@ class Trial:
 
     def find_wrong_storage_addresses(self) -> None:
         """A fence of that address would leave the node writing."""
-        for node in self.cluster.active_and_spare():
-            print(self._report_of_wrong_address(node))
-            self.cluster.set_storage_address(node, node.storage_address)
-            until(f"the address of {node.name} is accepted", lambda: SAN not in self.cluster.coverage(), every=1)
-            self.cluster.wait_until_protected()
+        cluster, wrong = self.cluster, f"{SAN}.77"
+        active, spare = cluster.active_and_spare()
+        cluster.set_storage_address(active, wrong)
+        found = cluster.hactl(f"provider check {PROVIDER} -o wide", check=False)
+        require(active.storage_address in found, f"`hactl provider check` does not name the real address of {active.name}:\n{found}")
+        self._expect_coverage({active.storage_address: True})
+        cluster.set_storage_address(active, active.storage_address)
+        print(found, cluster.hactl(f"provider check {PROVIDER} -o wide"), sep="")
+
+        # A restart makes it check at once. By its slow clock, the next check is minutes away.
+        cluster.set_storage_address(spare, wrong)
+        spare.run("systemctl restart ha-agent-hold")
+        until(f"`hactl coverage` names the real address of {spare.name}", lambda: spare.storage_address in cluster.coverage(), every=1)
+        print(cluster.coverage())
+        cluster.set_storage_address(spare, spare.storage_address)
+        spare.run("systemctl restart ha-agent-hold")
+        cluster.wait_until_protected()
+        self._expect_coverage({SAN: False, NEEDS_A_HUMAN: False})
 
     def fail_over(self) -> tuple[Failover, Verdict]:
         """One round. It ends with the old node as the warm spare."""
         old, _ = self.cluster.active_and_spare()
         with closing(Writer(old, self.storage, f"failover {self.failovers + 1} write")) as writer:
             failover = self._cut_off(old)
-            require(not self.storage.try_again(old), f"{old.name} has connected again and written")
             self._check_blocklist(old, expected=True)
             # The writer goes on until the holder has heard that its node is fenced.
             old.reconnect()
@@ -125,10 +137,13 @@ class Trial:
         self._release(node)
 
     def _cut_off(self, old: Node) -> Failover:
+        """Until the spare has taken over. Meanwhile the fenced node tries to get back in."""
         self.client.next_commit()
         self.cluster.kill_bmc(old)
         old.cut_off()
         fault = time.time()
+        until(f"{old.name} is fenced", lambda: self.cluster.active_and_spare()[1] is old, every=2)
+        require(not self.storage.try_again(old), f"{old.name} has connected again and written")
         commit = self.client.next_commit(fault, not_on=old.name)
         self.failovers += 1
         events = self.cluster.wait_for_failover(self.failovers)
@@ -163,16 +178,6 @@ class Trial:
         coverage = self.cluster.coverage()
         for text, expected in texts.items():
             require((text in coverage) == expected, f"`hactl coverage` {'lacks' if expected else 'has'} `{text}`:\n{coverage}")
-
-    def _report_of_wrong_address(self, node: Node) -> str:
-        self.cluster.set_storage_address(node, f"{SAN}.77")
-
-        def report() -> str:
-            coverage = self.cluster.coverage()
-            require(node.storage_address in coverage, coverage)
-            return coverage
-
-        return until(f"`hactl coverage` names the real storage address of {node.name}", report, every=1)
 
 
 def seconds(event: Any) -> float:
