@@ -118,7 +118,9 @@ impl RunBuilder {
             | Action::StartService { .. }
             | Action::AttachVif { .. }
             | Action::Claim { .. }
-            | Action::Clean { .. } => {
+            | Action::Clean { .. }
+            | Action::Preempt { .. }
+            | Action::Unblock { .. } => {
                 return Confirmation::ReadBack("the rack has no cloud".to_owned());
             }
             Action::SetBoot { node, instance, image, epoch, .. } => {

@@ -219,6 +219,7 @@ fn wide_lists_have_more_columns() {
             evacuate: None,
             policy: name("cautious"),
             backups: vec![],
+            reservations: Default::default(),
         },
     );
     let (facts, screen) = (fixture.facts(), Screen { wide: true, ..screen() });
@@ -319,8 +320,7 @@ fn a_node_shows_what_was_declared_what_was_found_and_what_is_missing() {
         epoch: Epoch(1),
         evacuate: None,
         policy: name("quick"),
-        backups: vec![],
-    };
+        backups: vec![], reservations: Default::default() };
     fixture.state.instances.insert(name("db"), instance);
     let (facts, screen) = (fixture.facts(), screen());
     golden("node_show_hardware", &node(&facts.node(&name("n3")).unwrap(), &screen));
