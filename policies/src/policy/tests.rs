@@ -24,6 +24,7 @@ fn the_list_of_keys_is_the_document() {
     policy.spares.drill_every = Some(a_week());
     policy.acting.windows = vec!["Mon 08:00-18:00".parse().unwrap()];
     policy.acting.outside = Some(Mode::Shadow);
+    policy.addresses.unproven = addresses::UnprovenAddress::Accept;
     policy.backups.kept = 3;
     policy.backups.every = Some(a_week());
     policy.disks = LocalDisks {

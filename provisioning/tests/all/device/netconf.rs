@@ -9,7 +9,7 @@ use roxmltree::{Document, Node};
 use std::sync::{Arc, Mutex};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::{TcpListener, UnixListener, UnixStream};
 use tokio::task::JoinSet;
 use vocabulary::{Provider, ProviderKind};
 
@@ -43,11 +43,11 @@ pub(super) async fn device(script: Script) -> Device {
 }
 
 pub(crate) async fn start(model: Model, script: Script) -> (Device, Arc<Mutex<Switch>>) {
-    let (outer, inner) =
-        (TcpListener::bind("127.0.0.1:0").await.unwrap(), TcpListener::bind("127.0.0.1:0").await.unwrap());
-    let (url, port) = (outer.local_addr().unwrap().to_string(), inner.local_addr().unwrap().port());
-    let directory = TempDir::new().unwrap();
-    let subsystem = format!("exec 3<>/dev/tcp/127.0.0.1/{port}; cat <&3 & exec >&- 2>&-; cat >&3; kill $!");
+    let (outer, directory) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), TempDir::new().unwrap());
+    let (url, socket) = (outer.local_addr().unwrap().to_string(), directory.path().join("socket"));
+    // Not TCP: this link is inside the switch, so a network outage must neither cut it nor count its queue as the member's.
+    let inner = UnixListener::bind(&socket).unwrap();
+    let subsystem = format!("exec socat -t 0 STDIO UNIX-CONNECT:{}", socket.display());
     sshd::configure(directory.path(), &subsystem);
     let switch =
         Arc::new(Mutex::new(Switch { model, script, logins: 0, drops_session: false, delays_reply: false }));
@@ -87,7 +87,7 @@ pub(crate) fn kind(device: &Device) -> ProviderKind {
     kind_with(&format!("user = 'ha'\nsecrets.password = 'sealed:'\nswitches = [{}]", entry(device)))
 }
 
-async fn serve(listener: TcpListener, switch: Arc<Mutex<Switch>>, seen: Arc<Mutex<DeviceLog>>) {
+async fn serve(listener: UnixListener, switch: Arc<Mutex<Switch>>, seen: Arc<Mutex<DeviceLog>>) {
     let mut sessions = JoinSet::new();
     loop {
         sessions.spawn(session(listener.accept().await.unwrap().0, switch.clone(), seen.clone()));
@@ -101,7 +101,7 @@ enum Response {
 }
 
 async fn session(
-    mut stream: TcpStream,
+    mut stream: UnixStream,
     switch: Arc<Mutex<Switch>>,
     seen: Arc<Mutex<DeviceLog>>,
 ) -> Option<()> {
