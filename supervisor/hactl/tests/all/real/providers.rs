@@ -38,12 +38,14 @@ async fn a_generic_provider_is_validated_sealed_and_exported_as_it_was_written()
         let (code, stdout, stderr) = apply(&daemon, &document);
         assert!(code == 0 && stdout.contains("unchanged"), "{stdout}{stderr}");
     }
-    let (_, stdout, stderr) = apply(&daemon, &ceph().replace("vols", "other"));
+    let (other, path) = (ceph().replace("vols", "other"), daemon.home.dir().join("other.toml"));
+    std::fs::write(&path, &other).unwrap();
+    let (_, stdout, stderr) = run(&daemon, &["apply", "-f", path.to_str().unwrap(), "--dry-run"]);
     assert!(stdout.contains("pool") && !stdout.contains("capabilities"), "{stdout}{stderr}");
     let (_, listed, _) = run(&daemon, &["provider", "list"]);
     assert!(listed.contains("ceph") && listed.contains("rbd://127.0.0.1"), "{listed}");
 
-    let other = ceph().replace("vols", "other");
+    assert_eq!(apply(&daemon, &other).0, 0);
     let (code, _, stderr) = apply(&daemon, &other.replace("'c'", "'twin'").replace(":1'", ":2'"));
     assert!(code == 1 && stderr.contains("the same storage as provider/c"), "{stderr}");
     let user = "node = [{ name = 'n1', storage_addresses = ['127.0.0.9'] }]\n\
