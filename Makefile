@@ -211,7 +211,7 @@ endif
 	@rm -f target/packages/ha-*.deb target/packages/ha-*.rpm target/packages/ha-*.tar.gz
 	@supervisor/packaging/build "$(or $(PROGRAMS),target/release)" "$(or $(PROGRAMS),target/$(HOST)/release)" target/packages
 
-test-packages: $(if $(PROGRAMS),,programs) ## Play docs/separate-members.md with the packages under systemd, then alerts, upgrade and removal (root; PROGRAMS=DIR)
+test-packages: $(if $(PROGRAMS),,programs) ## Play docs/members.md with the packages under systemd, then alerts, upgrade and removal (root; PROGRAMS=DIR)
 	@chaos-tests/packages/test "$(or $(PROGRAMS),target/debug)"
 
 test-guide: $(if $(PROGRAMS),,build) ## Play docs/getting-started.md as written in QEMU machines (root; PROGRAMS=DIR; STAGES="rejoin power-cut")

@@ -4,7 +4,7 @@
 //! a searchable history. No other crate depends on these three libraries.
 //! What it never does: decide anything about nodes. `policies::ClusterState::apply` interprets the log entries.
 //!
-//! [`Store`] is the interface. `docs/ARCHITECTURE.md` has the map of the folders.
+//! [`Store`] is the interface. `docs/development/architecture.md` has the map of the folders.
 
 #![deny(clippy::wildcard_enum_match_arm)]
 

@@ -1,4 +1,4 @@
-//! Connects an instance's volumes, checks their file systems, and disconnects them (`docs/drivers/shared.md`).
+//! Connects an instance's volumes, checks their file systems, and disconnects them (`docs/devices/shared-volumes.md`).
 //!
 //! Each call reads the kernel's state, so a restarted holder can resume. Nothing here mounts or formats.
 

@@ -1,6 +1,6 @@
 //! **The cluster does not stop a member that it needs.** When a command leaves that stops the node of a running member, the sender
 //! is another member, and a majority remains without those that the cluster has stopped and those that are long down.
-//! (`docs/members-inside.md`.)
+//! (`docs/members.md`.)
 
 use super::{CheckContext, Checker, DeviceCommand, Fact};
 use policies::{Command, MemberId, Step, Waiting};

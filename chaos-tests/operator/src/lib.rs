@@ -1,6 +1,6 @@
 //! A seeded operator that sends every kind of order, at random moments, to the pure engine of one member.
 //!
-//! Features that work alone fail where they meet, in ways that nobody has written down. `docs/TESTING.md` says what is checked.
+//! Features that work alone fail where they meet, in ways that nobody has written down. `docs/development/testing.md` says what is checked.
 
 mod checks;
 mod dice;

@@ -77,7 +77,7 @@ pub struct Bug {
     pub name: String,
     /// What is wrong, and what it would do.
     pub what: String,
-    /// The safety rule (docs/ARCHITECTURE.md) or the seed that it comes from.
+    /// The safety rule (docs/development/architecture.md) or the seed that it comes from.
     pub source: String,
     /// The checkers that may be the first to find it.
     pub finds: BTreeSet<String>,

@@ -131,11 +131,11 @@ mod tests {
         let all: BTreeSet<&str> = all().iter().map(|checker| checker.name()).collect();
         let unused = ["deposed", "drained", "healthy", "judged"];
         assert_eq!(all, USED.into_iter().chain(unused).collect());
-        let guide = include_str!("../../../docs/CHAOS.md");
+        let guide = include_str!("../../../docs/development/testing.md");
         for name in unused {
             assert!(
                 guide.contains(&format!("* `{name}`:")),
-                "docs/CHAOS.md does not say why {name} is not used"
+                "docs/development/testing.md does not say why {name} is not used"
             );
         }
     }

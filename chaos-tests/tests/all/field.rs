@@ -13,9 +13,9 @@ fn the_list_shows_every_scenario_with_what_is_done() {
 
 #[test]
 fn every_scenario_is_documented() {
-    let doc = include_str!("../../../docs/CHAOS.md");
+    let doc = include_str!("../../../docs/development/testing.md");
     for scenario in chaos_tests::field::Scenario::ALL {
         let (name, _) = scenario.describe();
-        assert!(doc.contains(&format!("`{name}`")), "docs/CHAOS.md does not name {name}");
+        assert!(doc.contains(&format!("`{name}`")), "docs/development/testing.md does not name {name}");
     }
 }

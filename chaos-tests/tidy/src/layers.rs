@@ -4,7 +4,7 @@ use crate::imports::{Edge, is_within, module};
 use crate::source::{code_of, is_part, is_test_file};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// The layers of each source folder, lowest first. A layer imports only from those before it. `docs/ARCHITECTURE.md` describes them.
+/// The layers of each source folder, lowest first. A layer imports only from those before it. `docs/development/architecture.md` describes them.
 pub(crate) const LAYERS: [(&str, &[&str]); 7] = [
     ("policies/vocabulary/src", &["base", "control", "inventory", "message"]),
     (

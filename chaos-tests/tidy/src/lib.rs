@@ -88,7 +88,7 @@ fn every_serialized_name_is_pinned() {
     const FILE: &str = "chaos-tests/released/pinned-names.txt";
     let sources = repository::ending(".rs").filter(|(path, _)| source::is_product(path));
     let mut found: Vec<Pin> = sources.flat_map(|(_, text)| pinned::types(text).unwrap()).collect();
-    found.extend(pinned::metrics(repository::text("docs/METRICS.md")));
+    found.extend(pinned::metrics(repository::text("docs/reference/metrics.md")));
     found.sort();
     let golden = repository::text(FILE);
     let pinned: Vec<Pin> = golden.lines().filter_map(Pin::parse).collect();

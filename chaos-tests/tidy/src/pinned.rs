@@ -54,7 +54,7 @@ pub(crate) fn lost(pinned: &[Pin], found: &[Pin]) -> Vec<Pin> {
     lost
 }
 
-/// The metrics in the table of `docs/METRICS.md`, which is generated from the registry.
+/// The metrics in the table of `docs/reference/metrics.md`, which is generated from the registry.
 pub(crate) fn metrics(page: &str) -> impl Iterator<Item = Pin> {
     page.lines().filter_map(|line| {
         let cells: Vec<&str> = line.strip_prefix("| `")?.split('|').collect();

@@ -711,7 +711,7 @@ pub struct Event {
     /// Nodes, instances and failovers that it is about, as `node/n1`, `instance/web`, `failover/f12`.
     pub about: Vec<String>,
     pub text: String,
-    /// What happened, as a machine-readable code (`docs/events.md`). Empty if software release f055d52 recorded the event.
+    /// What happened, as a machine-readable code (`docs/reference/events.md`). Empty if software release f055d52 recorded the event.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub code: String,
     /// Structured data for `code`. It shows a tenant only what the text shows, plus that tenant's own instances and failovers.

@@ -1,6 +1,6 @@
 //! The single list of all keys of a policy document, with their types and meanings.
 //!
-//! `hactl policy set`, its error messages and the table in `docs/CONFIGURATION.md` must agree on the keys; a test generates the table
+//! `hactl policy set`, its error messages and the table in `docs/reference/configuration.md` must agree on the keys; a test generates the table
 //! from this list. Values are not validated here: [`Policy::validate`] does that.
 //!
 //! [`Policy::validate`]: crate::Policy::validate
@@ -380,7 +380,7 @@ mod tests {
 
     #[test]
     fn the_table_in_the_documentation_is_this_list() {
-        let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/CONFIGURATION.md");
+        let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference/configuration.md");
         let page = std::fs::read_to_string(&path).unwrap();
         let (before, rest) = page.split_once(MARKS.0).unwrap();
         let (old, after) = rest.split_once(MARKS.1).unwrap();

@@ -32,7 +32,7 @@ use tokio::signal::unix::{SignalKind, signal};
   chap_user = \"n1\"
   chap_secret_file = \"/etc/ha-storage/chap-n1\"
 
-  ha-storage check && ha-storage          see docs/drivers/iscsi.md"
+  ha-storage check && ha-storage          see docs/devices/iscsi.md"
 )]
 struct Cli {
     /// The configuration file.

@@ -1,4 +1,4 @@
-//! Ceph RBD images as volumes (`docs/drivers/ceph.md`).
+//! Ceph RBD images as volumes (`docs/devices/ceph.md`).
 //!
 //! What this is: the member's side. It runs `ha-ceph` once for each request, and judges what that program has read.
 //! Why it exists: Ceph's blocklist proves that a node is cut off, without the node's BMC. A library call could not be stopped when the

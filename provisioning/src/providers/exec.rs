@@ -1,6 +1,6 @@
 //! A site's own executable as a provider: JSON on standard input, JSON on standard output, one run per request.
 //!
-//! What this is: the client side of the protocol in `docs/drivers/exec.md`.
+//! What this is: the client side of the protocol in `docs/devices/exec.md`.
 //! Why it exists: site-specific switches and arrays can be driven by a script, like CNI plug-ins and fence agents.
 //! What it never does: run anything outside the member's program directory, pass the secret anywhere but the program's standard input,
 //! leave a process running after a deadline, or treat "accepted" as proof.

@@ -1,4 +1,4 @@
-//! The messages of the storage protocol: JSON over HTTP, between a member and `ha-storage` (`docs/drivers/iscsi.md`).
+//! The messages of the storage protocol: JSON over HTTP, between a member and `ha-storage` (`docs/devices/iscsi.md`).
 //!
 //! The emulated rack serves its volumes and snapshots with the same messages.
 

@@ -1,6 +1,6 @@
 //! Snapshots of volumes, made by the site's own program.
 //!
-//! What this is: `snapshot_program` with its verbs: `create`, `list`, `delete`, `restore` (`docs/drivers/iscsi.md`).
+//! What this is: `snapshot_program` with its verbs: `create`, `list`, `delete`, `restore` (`docs/devices/iscsi.md`).
 //! Why it exists: only the storage host's administrator knows whether a backing is LVM, ZFS or a file.
 //! What it never does: mistake another party's snapshot for ours, or pass the program a name that is not ours.
 

@@ -1,7 +1,7 @@
 //! tgt's control program.
 //!
 //! Why it exists: `tgtadm` is the only documented way to configure tgt. What it never does: wait without a limit, or show a
-//! secret in an error. (tgtadm takes CHAP secrets on its command line only: `docs/drivers/iscsi.md`, limits.)
+//! secret in an error. (tgtadm takes CHAP secrets on its command line only: `docs/devices/iscsi.md`, limits.)
 
 use super::config::{BackingType, Config, VolumeConfig};
 use super::show::{self, ShowError, TgtTarget};

@@ -182,7 +182,7 @@ pub struct Member {
     /// Listen address for heartbeats, if not `heartbeat_addr`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub heartbeat_listen: Option<SocketAddr>,
-    /// Listen address for booting nodes (plain HTTP, `docs/drivers/boot.md`); disabled if absent.
+    /// Listen address for booting nodes (plain HTTP, `docs/devices/boot.md`); disabled if absent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub boot_listen: Option<SocketAddr>,
 }
@@ -522,9 +522,9 @@ mod tests {
         }
     }
 
-    /// Returns the selected keys of `docs/CONFIGURATION.md`, each with its value in `column`.
+    /// Returns the selected keys of `docs/reference/configuration.md`, each with its value in `column`.
     fn documented(column: usize, wanted: impl Fn(&str) -> bool) -> Vec<(String, String)> {
-        let doc = include_str!("../../../docs/CONFIGURATION.md");
+        let doc = include_str!("../../../docs/reference/configuration.md");
         let cells =
             |line: &str| line.split('|').map(|cell| cell.trim().trim_matches('`').to_owned()).collect();
         let rows = doc.lines().filter(|line| line.starts_with("| `")).map(cells);

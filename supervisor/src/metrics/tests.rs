@@ -231,7 +231,7 @@ fn the_table_in_the_documentation_is_the_table_in_the_program() {
         let labels: Vec<&str> = labels.filter(|label| *label != "le").collect();
         found.push_str(&format!("| `{name}` | {kind} | {} | {help} |\n", labels.join(", ")));
     }
-    let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/METRICS.md");
+    let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference/metrics.md");
     if std::env::var_os("UPDATE_EXPECT").is_some() {
         std::fs::write(&path, &found).unwrap();
     }

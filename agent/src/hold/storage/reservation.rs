@@ -131,7 +131,7 @@ const CHANGED: &str =
 fn blocks_multipath(Reservation { key, .. }: Reservation) -> String {
     format!(
         "it is reserved with key {key}, which a node with multipath cannot take over; use a single path on every node, or multipath on \
-         every node and clear the reservation (docs/drivers/shared.md)"
+         every node and clear the reservation (docs/devices/shared-volumes.md)"
     )
 }
 
@@ -145,7 +145,7 @@ fn take_from(disk: &ScsiDisk, own: ReservationKey, held: Reservation) -> Result<
         ScsiReply::Executed(_) => Ok(acquisition),
         ScsiReply::Conflict => Err(CHANGED.to_owned()),
         ScsiReply::Unsupported => Err(format!(
-            "the array cannot preempt key {}; clear the reservation (docs/drivers/shared.md)",
+            "the array cannot preempt key {}; clear the reservation (docs/devices/shared-volumes.md)",
             held.key
         )),
     }
@@ -227,7 +227,7 @@ pub(super) fn expect_obtainable(access: &VolumeAccess, is_wanted: bool) -> Resul
     };
     match (found, is_wanted) {
         (Some(Reservation { key, .. }), false) if key.is_ours() => Err(format!(
-            "it is still reserved with key {key}; set `reservations = true`, or clear the reservation (docs/drivers/shared.md)"
+            "it is still reserved with key {key}; set `reservations = true`, or clear the reservation (docs/devices/shared-volumes.md)"
         )),
         (Some(Reservation { key, .. }), true) if !key.is_ours() => {
             Err(ReservationRefusal::Foreign(key).to_string())

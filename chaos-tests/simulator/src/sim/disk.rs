@@ -16,7 +16,7 @@ const SECTOR: usize = 512;
 
 /// The head of a redb file, with the two commit slots. A damaged slot cannot be told from a commit that a power failure has
 /// torn: the store goes back to the one before, as it must after a torn one. That it does not rot is an assumption
-/// (docs/TESTING.md; safety seed 15948 broke it).
+/// (docs/development/testing.md; safety seed 15948 broke it).
 const HEAD: u64 = 320;
 
 /// The durable bytes, and the bytes in the operating system's cache.

@@ -1,4 +1,4 @@
-//! The set-up in `docs/members-inside.md`: its commands and its inventory.
+//! The set-up in `docs/members.md`: its commands and its inventory.
 //!
 //! Why it exists: the lab with members inside is set up by what the guide shows, so the guide cannot be wrong unnoticed.
 //! What it never does: run a command.
@@ -22,7 +22,7 @@ pub(crate) struct Guide {
 
 impl Guide {
     pub(crate) fn read() -> Result<Guide, HarnessError> {
-        let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/members-inside.md");
+        let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/members.md");
         let page = std::fs::read_to_string(&file).map_err(system(format!("read {}", file.display())))?;
         Guide::parse(&page).ok_or_else(|| {
             HarnessError::Unexpected(format!(

@@ -1,4 +1,4 @@
-//! Primitive types: ids, indexes and times. `docs/GLOSSARY.md` explains each term.
+//! Primitive types: ids, indexes and times. `docs/concepts.md` explains each term.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;

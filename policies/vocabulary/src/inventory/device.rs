@@ -60,7 +60,7 @@ pub enum FenceDevice {
         #[schema(no_recursion)]
         bmc: Option<Box<FenceDevice>>,
     },
-    /// Fence agents: PDUs, hypervisors, other BMCs (`docs/drivers/agent.md`).
+    /// Fence agents: PDUs, hypervisors, other BMCs (`docs/devices/fence-agents.md`).
     Agent {
         /// One device for each power supply. The node is off when all of these devices report "off".
         devices: Vec<AgentDevice>,

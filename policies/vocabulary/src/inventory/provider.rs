@@ -54,16 +54,16 @@ pub enum ProviderKind {
         /// For `ssl`.
         tls: Option<OvsdbTls>,
     },
-    /// A switch whose ports a fence agent enables and disables (`docs/drivers/agent.md`).
+    /// A switch whose ports a fence agent enables and disables (`docs/devices/fence-agents.md`).
     Agent(AgentSwitch),
-    /// The members' own boot service (`docs/drivers/boot.md`).
+    /// The members' own boot service (`docs/devices/boot.md`).
     Boot {
         /// Where nodes reach it: `http://host:port` of each member.
         urls: Vec<HttpUrl>,
         /// What it serves, by name.
         images: BTreeMap<String, Image>,
     },
-    /// A site-specific program that is run for each request (`docs/drivers/exec.md`).
+    /// A site-specific program that is run for each request (`docs/devices/exec.md`).
     Exec {
         /// Its name in each member's directory of programs.
         program: ProgramName,
@@ -72,7 +72,7 @@ pub enum ProviderKind {
         /// A secret that is passed to the program, sealed.
         secret: Option<Sealed>,
     },
-    /// A storage host on which `ha-storage` runs beside tgt (`docs/drivers/iscsi.md`).
+    /// A storage host on which `ha-storage` runs beside tgt (`docs/devices/iscsi.md`).
     Iscsi {
         /// `https://host:port`; `http` on loopback only.
         url: String,
@@ -81,7 +81,7 @@ pub enum ProviderKind {
         /// Bearer token, sealed.
         token: Sealed,
     },
-    /// Volumes that every node can reach, on storage that the members do not talk to (`docs/drivers/shared.md`).
+    /// Volumes that every node can reach, on storage that the members do not talk to (`docs/devices/shared-volumes.md`).
     Shared {
         volumes: BTreeMap<VolumeId, SharedVolume>,
         /// The node that has a SCSI volume holds a persistent reservation on it.

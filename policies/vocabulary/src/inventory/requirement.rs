@@ -380,7 +380,7 @@ mod tests {
 
     #[test]
     fn every_key_is_documented_and_the_example_can_be_read() {
-        let doc = include_str!("../../../../docs/CONFIGURATION.md");
+        let doc = include_str!("../../../../docs/reference/configuration.md");
         let rows = doc
             .lines()
             .filter(|line| line.starts_with("| `capabilities.") || line.starts_with("| `requires."));

@@ -1,4 +1,4 @@
-//! Where a node finds a volume: the volumes of a provider of kind `shared` (`docs/drivers/shared.md`).
+//! Where a node finds a volume: the volumes of a provider of kind `shared` (`docs/devices/shared-volumes.md`).
 
 use crate::inventory::service::{checked_text, invalid, is_plain};
 use crate::schema_as;

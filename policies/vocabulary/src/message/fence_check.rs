@@ -131,7 +131,7 @@ impl FenceFault {
             Self::Identity => {
                 "look for swapped BMC addresses; if the mainboard was replaced, apply the new `identity.guid`; remove it if the BMC reports none"
             }
-            Self::Wiring => "every outlet must read on while the node runs; see docs/drivers/agent.md",
+            Self::Wiring => "every outlet must read on while the node runs; see docs/devices/fence-agents.md",
             Self::SharedAddress => "correct the address of one node, or delete the duplicate node",
             Self::SharedGuid => {
                 "if both are one machine, correct the address or delete the duplicate; if not, give each its own GUID"

@@ -1,4 +1,4 @@
-//! What a spare's holder process does with the SCSI persistent reservation of a shared volume (`docs/drivers/shared.md`).
+//! What a spare's holder process does with the SCSI persistent reservation of a shared volume (`docs/devices/shared-volumes.md`).
 //!
 //! A reservation key is a log index, so keys only grow, and a holder takes a reservation only from a key that is not newer than its own. A
 //! late order therefore changes nothing, which replaces the lease (R5, R8). No holder ever releases a reservation: a fenced node that still

@@ -1,4 +1,4 @@
-//! A site's own program (`docs/drivers/exec.md`) in plain shell, that keeps its state in files beside itself.
+//! A site's own program (`docs/devices/exec.md`) in plain shell, that keeps its state in files beside itself.
 
 use super::{Device, DeviceKind, Script};
 use std::fs;

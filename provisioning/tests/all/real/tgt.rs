@@ -37,7 +37,7 @@ const NO_TARGET: &str = "Target not found(515)";
 /// How it refuses who is there with another secret or none.
 const NO_ACCOUNT: &str = "Authentication failure(513)";
 
-/// The shell of `docs/drivers/iscsi.md`, which a test below compares.
+/// The shell of `docs/devices/iscsi.md`, which a test below compares.
 const SNAPSHOT_PROGRAM: &str = r#"#!/bin/sh
 [ ! -f "${0%/*}/manners" ] || . "${0%/*}/manners"
 set -eu
@@ -770,7 +770,7 @@ async fn whether_snapshots_can_be_made_is_said_beforehand() {
 
 #[test]
 fn the_snapshot_program_of_the_documentation_is_the_one_that_is_tested() {
-    let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/drivers/iscsi.md");
+    let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/devices/iscsi.md");
     let (_, body) = SNAPSHOT_PROGRAM.split_once("manners\"\n").unwrap();
     assert!(fs::read_to_string(page).unwrap().contains(body));
 }

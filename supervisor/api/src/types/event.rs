@@ -24,7 +24,7 @@ pub struct EventSchema {
     /// The objects that it concerns, such as `node/n1`, `instance/web`, `failover/f12`.
     pub about: Vec<String>,
     pub text: String,
-    /// The kind of event, such as `node_judged` (see docs/events.md). Absent in events recorded by software release f055d52.
+    /// The kind of event, such as `node_judged` (see docs/reference/events.md). Absent in events recorded by software release f055d52.
     pub code: Option<String>,
     /// Structured details, which depend on `code`.
     #[schema(value_type = Option<std::collections::BTreeMap<String, serde_json::Value>>)]

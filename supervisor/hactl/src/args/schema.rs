@@ -1,4 +1,4 @@
-//! The type that each command prints with `-o json` and `-o yaml`. A test compares this list with `docs/CLI.md`.
+//! The type that each command prints with `-o json` and `-o yaml`. A test compares this list with `docs/reference/cli.md`.
 //!
 //! Scripts depend on these types, so each new command must declare its type, and removing a type must fail a test. API types are looked
 //! up in the OpenAPI document, so they are known to exist.
@@ -121,7 +121,7 @@ fn the_page_says_what_each_verb_prints() {
     let known: Vec<String> = leaves().into_iter().map(|(path, _)| path).collect();
     let named: Vec<&str> = verbs().into_iter().map(|(verb, _)| *verb).collect();
     assert_eq!(known, named, "name each verb in the OUTPUTS of its noun");
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/CLI.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/cli.md");
     let page = std::fs::read_to_string(&path).unwrap();
     let (begin, end) = ("<!-- verbs: made by a test -->\n", "<!-- end of verbs -->");
     let (before, rest) = page.split_once(begin).unwrap();

@@ -1,6 +1,6 @@
 //! Replies to heartbeats that request one.
 //!
-//! A node with a watchdog stays up only while a majority of the members acknowledges its heartbeats (`docs/drivers/watchdog.md`). A
+//! A node with a watchdog stays up only while a majority of the members acknowledges its heartbeats (`docs/devices/watchdog.md`). A
 //! heartbeat gets no reply if it is forged, from another boot, older than the newest, or already acknowledged, so replays get none. A reply
 //! is never larger than the heartbeat. Sending never blocks, so no node can stall a member.
 

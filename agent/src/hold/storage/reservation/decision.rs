@@ -73,7 +73,7 @@ impl fmt::Display for ReservationRefusal {
             }
             ReservationRefusal::Foreign(key) => write!(f, "other software has reserved it with key {key}"),
         }?;
-        f.write_str("; if no machine uses it, clear the reservation (docs/drivers/shared.md)")
+        f.write_str("; if no machine uses it, clear the reservation (docs/devices/shared-volumes.md)")
     }
 }
 

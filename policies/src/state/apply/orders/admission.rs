@@ -245,8 +245,8 @@ mod tests {
             |row: &AdmissionRow| format!("| `{}` |{}\n", row.name, String::from_iter(row.rules.map(cell)));
         let table = String::from_iter(ROWS.iter().map(line));
         assert!(
-            include_str!("../../../../../docs/orders.md").contains(&table),
-            "docs/orders.md needs:\n{table}"
+            include_str!("../../../../../docs/reference/orders.md").contains(&table),
+            "docs/daily-work.md needs:\n{table}"
         );
     }
 }

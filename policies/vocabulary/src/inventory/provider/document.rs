@@ -15,7 +15,7 @@ pub(super) enum ProviderDocument {
     Generic(GenericDocument),
 }
 
-/// A provider of another kind. Its page in `docs/drivers` describes the remaining keys.
+/// A provider of another kind. Its page in `docs/devices` describes the remaining keys.
 #[derive(Serialize, Deserialize, ToSchema)]
 pub(super) struct GenericDocument {
     name: ProviderId,

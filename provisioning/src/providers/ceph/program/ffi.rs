@@ -119,7 +119,7 @@ pub(crate) fn status(code: c_int) -> Result<(), Errno> {
 pub(crate) fn failure(user: &str, doing: &str, errno: Errno) -> Failure {
     if matches!(errno, Errno::EACCES | Errno::EPERM) {
         return Failure::Refused(Refusal::NotAdmitted(format!(
-            "client.{user} may not {doing}; compare `ceph auth get client.{user}` with docs/drivers/ceph.md"
+            "client.{user} may not {doing}; compare `ceph auth get client.{user}` with docs/devices/ceph.md"
         )));
     }
     Failure::Unknown(format!("cannot {doing}: {}; see `ceph health detail`", errno.desc()))

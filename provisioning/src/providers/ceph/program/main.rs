@@ -24,7 +24,7 @@ use zeroize::Zeroizing;
 const REQUEST_MAX: u64 = 4 * 1024 * 1024;
 
 /// Talks to Ceph for a member of the failover supervisor, which starts it and writes a request to its standard input. It needs
-/// librados and librbd. To test a Ceph provider, run `hactl provider check`; see docs/drivers/ceph.md.
+/// librados and librbd. To test a Ceph provider, run `hactl provider check`; see docs/devices/ceph.md.
 #[derive(Parser)]
 #[command(name = "ha-ceph", version)]
 struct Cli {}

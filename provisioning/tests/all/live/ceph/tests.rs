@@ -209,7 +209,7 @@ async fn a_backup_that_was_killed_does_not_hold_up_the_failover() {
 #[ignore = "make test-ceph"]
 async fn the_pages_accounts_suffice_and_a_check_finds_each_mistake() {
     let site = Site::start("");
-    let page = include_str!("../../../../../docs/drivers/ceph.md");
+    let page = include_str!("../../../../../docs/devices/ceph.md");
     let commands =
         page.lines().filter_map(|it| it.strip_prefix("# ")).filter(|it| it.starts_with("ceph auth"));
     let commands = Vec::from_iter(commands);

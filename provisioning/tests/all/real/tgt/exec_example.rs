@@ -1,4 +1,4 @@
-//! The program in `docs/drivers/exec.md`, as written, through every step of a failover on real tgt and Open vSwitch.
+//! The program in `docs/devices/exec.md`, as written, through every step of a failover on real tgt and Open vSwitch.
 
 use super::*;
 use crate::real::openvswitch::{Switch, close, open};
@@ -15,7 +15,7 @@ impl Site {
     fn start() -> Site {
         let (mut host, switch) = (Host::start(), Switch::start());
         host.daemon = None;
-        let page = include_str!("../../../../../docs/drivers/exec.md");
+        let page = include_str!("../../../../../docs/devices/exec.md");
         let (program, _) = page.split_once("```python\n").unwrap().1.split_once("```").unwrap();
         fs::write(host.path("site"), program).unwrap();
         fs::set_permissions(host.path("site"), fs::Permissions::from_mode(0o755)).unwrap();

@@ -110,7 +110,7 @@ async fn a_revoke_that_cannot_be_recorded_is_not_done() {
 #[test]
 fn the_manuals_first_attach_works_and_fails_aloud_with_a_wrong_token() {
     let host = Host::start();
-    let page = include_str!("../../../../../docs/drivers/iscsi.md");
+    let page = include_str!("../../../../../docs/devices/iscsi.md");
     let command = page.split("\n\n").find(|block| block.contains("| curl")).unwrap();
     assert!(command.contains("https://10.78.0.1:7400/"), "{command}");
     let command = command.replace("10.78.0.1:7400", &host.api.to_string());

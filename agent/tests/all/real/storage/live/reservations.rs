@@ -313,7 +313,7 @@ fn several_paths_take_no_reservation_and_prove_nothing() {
 #[ignore = "make test-volumes"]
 fn the_commands_of_the_manual_clear_a_reservation() {
     let old = Node::owner();
-    let page = include_str!("../../../../../../docs/drivers/shared.md");
+    let page = include_str!("../../../../../../docs/devices/shared-volumes.md");
     let commands = Vec::from_iter(page.lines().filter(|it| it.starts_with("sg_persist ")));
     sh(&commands.join("\n").replace("/dev/sdX", &Node::connect(spare()).device));
     assert_eq!(acquire(&old.target, OWNER, || false), Ok(ReservationState::Missing));

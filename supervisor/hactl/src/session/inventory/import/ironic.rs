@@ -111,7 +111,7 @@ fn row(number: usize, listed_as: Option<&str>, mut fields: Fields) -> (ImportRow
         }
         Some(_) | None => None,
     }
-    .map(|reason| format!("{reason}; describe it with a fence agent (docs/drivers/agent.md)"));
+    .map(|reason| format!("{reason}; describe it with a fence agent (docs/devices/fence-agents.md)"));
     row.name = name.or_else(|| {
         let address = field(("pm", "addr")).map(|address| address.rsplit("://").next().unwrap_or(address));
         let parts =

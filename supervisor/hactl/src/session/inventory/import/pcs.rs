@@ -346,7 +346,7 @@ impl PcsConfig<'_> {
                 level.iter().map(|it| (it.agent, it.dropped())).filter(|(_, it)| !it.is_empty())
             {
                 row.warnings.push(format!(
-                    "{agent} will not get {} (docs/drivers/agent.md says why)",
+                    "{agent} will not get {} (docs/devices/fence-agents.md says why)",
                     dropped.join(", ")
                 ));
             }

@@ -179,7 +179,7 @@ pub(super) fn documents(
         let other_way = match may_be_shared {
             true => format!("add --default {key}={}", if edit::is_secret(key) { "-" } else { "VALUE" }),
             false if key == "bmc.fingerprint" => {
-                "add --default \"bmc.ca=$(cat CA.pem)\"; a terminal asks for each (docs/inventory.md#redfish)"
+                "add --default \"bmc.ca=$(cat CA.pem)\"; a terminal asks for each (docs/servers.md#redfish)"
                     .to_owned()
             }
             false => "choose other hosts with --limit or --where".to_owned(),
