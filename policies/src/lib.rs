@@ -52,6 +52,7 @@ pub use rules::gates::GateStatus;
 pub use rules::leader_state::REPORT_AGE_MAX;
 pub use state::apply::issued::free_expiry;
 pub use state::apply::ledger::Operation;
+pub use state::apply::orders::admission::{ADMISSION, AdmissionRow, AdmissionRule, SITUATIONS, Situation};
 pub use state::apply::orders::withdraw::ORDER_WAIT_MAX;
 pub use state::apply::policy_versions::{POLICIES_MAX, VERSIONS_RETAINED_MAX};
 pub use state::execution_target::{ExecutionTarget, FenceLevel};

@@ -24,6 +24,11 @@ use setup::{after_init, after_recovery, invite, join, new_home};
 use std::io::{BufRead, IsTerminal, Read, Write};
 use std::process::ExitCode;
 
+/// The parser of the command line.
+pub fn command() -> clap::Command {
+    Cli::command()
+}
+
 /// Runs the command in the process's arguments.
 pub fn main() -> ExitCode {
     match dispatch(Cli::parse().verb) {

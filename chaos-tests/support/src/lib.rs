@@ -10,6 +10,7 @@
 
 pub mod cloud;
 mod loopback;
+pub mod manual;
 pub mod outage;
 pub mod snmpd;
 

@@ -33,8 +33,21 @@ const ALLOWED: [(&str, &[&str]); 20] = [
             "ha-api",
         ],
     ),
-    // Its tests start members, for which they need what the daemon is made of.
-    ("hactl", &["vocabulary", "policies", "raft-store", "openstack", "fencing", "ha-api", "supervisor"]),
+    // Its tests start members, for which they need what the daemon is made of, and check the manual with every program's parsers.
+    (
+        "hactl",
+        &[
+            "vocabulary",
+            "policies",
+            "raft-store",
+            "openstack",
+            "fencing",
+            "provisioning",
+            "ha-agent",
+            "ha-api",
+            "supervisor",
+        ],
+    ),
     (
         "chaos-tests",
         &[

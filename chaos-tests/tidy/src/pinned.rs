@@ -54,12 +54,12 @@ pub(crate) fn lost(pinned: &[Pin], found: &[Pin]) -> Vec<Pin> {
     lost
 }
 
-/// The metrics in the table of `docs/reference/metrics.md`, which is generated from the registry.
+/// The metrics listed in `docs/reference/metrics.md`, which is generated from the registry.
 pub(crate) fn metrics(page: &str) -> impl Iterator<Item = Pin> {
     page.lines().filter_map(|line| {
-        let cells: Vec<&str> = line.strip_prefix("| `")?.split('|').collect();
-        let labels = cells.get(2)?.replace(',', " ").split_whitespace().map(str::to_owned).collect();
-        Some(Pin::new("metric", cells[0].trim_end_matches(['`', ' ']), labels))
+        let series = line.strip_prefix("- `")?.split('`').next()?;
+        let mut words = series.split(['{', ',', '}']).filter(|word| !word.is_empty());
+        Some(Pin::new("metric", words.next()?, words.map(str::to_owned).collect()))
     })
 }
 

@@ -220,10 +220,10 @@ fn on_a_serialized_name_that_changes() {
     assert_eq!(lost("Entry", "#[serde(rename = \"by_hand\")] Manual { who: u8 }"), 0);
 
     let metric = |row: &str| pinned::metrics(row).collect::<Vec<_>>();
-    let old = metric("| `ha_a` | gauge | node, reason | Text. |");
+    let old = metric("- `ha_a{node,reason}`: Text.");
     assert_eq!(old, [Pin::parse("metric ha_a: node reason").unwrap()]);
-    assert_eq!(pinned::lost(&old, &metric("| `ha_b` | gauge | node, reason | Text. |")), old);
-    assert_eq!(pinned::lost(&old, &metric("| `ha_a` | gauge | node | Text. |")), old);
+    assert_eq!(pinned::lost(&old, &metric("- `ha_b{node,reason}`: Text.")), old);
+    assert_eq!(pinned::lost(&old, &metric("- `ha_a{node}`: Text.")), old);
 }
 
 #[test]

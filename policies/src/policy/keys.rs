@@ -1,6 +1,6 @@
 //! The single list of all keys of a policy document, with their types and meanings.
 //!
-//! `hactl policy set`, its error messages and the table in `docs/reference/configuration.md` must agree on the keys; a test generates the table
+//! `hactl policy set`, its error messages and `docs/reference/policy-keys.md` must agree on the keys; a test generates that page
 //! from this list. Values are not validated here: [`Policy::validate`] does that.
 //!
 //! [`Policy::validate`]: crate::Policy::validate
@@ -313,7 +313,7 @@ pub const KEYS: &[PolicyKey] = &[
     key(
         "disks.verify_windows",
         ValueKind::Windows,
-        "quiet hours, in UTC, in each of which a comparison of disk and copy begins (`Sun 02:00-04:00`); none: only on request",
+        "quiet hours, in UTC, in each of which a comparison of disk and mirror copy begins (`Sun 02:00-04:00`); none: only on request",
     ),
     optional(
         "services.restarts_max",
@@ -355,41 +355,6 @@ pub(crate) fn unknown(name: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Policy;
-
-    const MARKS: (&str, &str) = ("<!-- policy keys: made by a test -->\n", "<!-- end of policy keys -->");
-
-    /// The table as it appears in the documentation.
-    fn table() -> String {
-        let presets: Vec<_> =
-            Policy::presets().into_iter().map(|(name, policy)| (name, policy.flat())).collect();
-        let names: String = presets.iter().map(|(name, _)| format!(" {name} |")).collect();
-        let mut table = format!(
-            "| key | type |{names} meaning |\n| --- | --- |{} --- |\n",
-            " --- |".repeat(presets.len())
-        );
-        for PolicyKey { name, kind, meaning, .. } in KEYS {
-            let value = |preset: &std::collections::BTreeMap<String, String>| {
-                preset.get(*name).cloned().unwrap_or_else(|| kind.unset_text().to_owned())
-            };
-            let values: String = presets.iter().map(|(_, preset)| format!(" {} |", value(preset))).collect();
-            table.push_str(&format!("| `{name}` | {} |{values} {meaning} |\n", kind.label()));
-        }
-        table
-    }
-
-    #[test]
-    fn the_table_in_the_documentation_is_this_list() {
-        let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference/configuration.md");
-        let page = std::fs::read_to_string(&path).unwrap();
-        let (before, rest) = page.split_once(MARKS.0).unwrap();
-        let (old, after) = rest.split_once(MARKS.1).unwrap();
-        if std::env::var_os("UPDATE_EXPECT").is_some() {
-            let new = [before, MARKS.0, &table(), MARKS.1, after].concat();
-            return std::fs::write(&path, new).unwrap();
-        }
-        assert_eq!(old, table(), "UPDATE_EXPECT=1 cargo test -p policies keys writes it");
-    }
 
     #[test]
     fn each_kind_is_typed_as_it_is_meant() {

@@ -139,17 +139,19 @@ pub struct Probe {
     /// The `host:port` to connect to. A refused connection counts as a reply, because the kernel sent it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tcp: Option<String>,
-    /// Address that is sent an ICMP echo.
+    /// The address to ping. Members need CAP_NET_RAW, which their systemd unit grants, or a group in `net.ipv4.ping_group_range`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub icmp: Option<String>,
-    /// The URL to request by plain HTTP. Setting it means that the node must be serving, not just alive. For a node without an agent, a
-    /// status below 500 counts as a heartbeat, and `tcp` and `icmp` no longer do; a 5xx, a refused connection or no response counts as
-    /// silence. To decide whether a silent node is degraded, all configured probes are used, and an accepted or refused connection
-    /// proves that its kernel is alive.
+    /// A URL, `http://HOST:PORT/PATH`, that must answer with a status below 500.
+    ///
+    /// Setting it means that the node must be serving, not just alive. For a node without an agent, such a status counts as a heartbeat,
+    /// and `tcp` and `icmp` no longer do; a 5xx, a refused connection or no response counts as silence. To decide whether a silent node is
+    /// degraded, all configured probes are used, and an accepted or refused connection proves that its kernel is alive. HTTPS is refused,
+    /// so that an expired certificate cannot get a node fenced.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub http: Option<HttpUrl>,
-    /// Read the watchdog of the BMC at the first fencing level. If the watchdog was fed after the node fell silent, the node is alive. Only
-    /// for nodes with an agent, since the agent feeds the watchdog.
+    /// Read the watchdog of the BMC at the first fencing level. If the watchdog was fed after the node fell silent, the node is alive. Needs
+    /// IPMI, and an agent to feed the watchdog.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub bmc_watchdog: bool,
 }
@@ -164,6 +166,7 @@ impl Probe {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Instance {
+    /// Its name.
     pub name: InstanceId,
     /// The instance's initial node. Afterwards, the cluster tracks where the instance runs.
     pub node: NodeId,
@@ -197,12 +200,16 @@ pub struct Instance {
     /// The copy of its local disk. The cluster sets this; in a document it is ignored.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk: Option<DiskVolume>,
+    /// IP addresses that move with it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub addresses: Vec<Address>,
+    /// File systems on its volumes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub mounts: Vec<Mount>,
+    /// The systemd units of its service.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub units: Vec<UnitName>,
+    /// Tests the service: a one-shot unit's name, `{ tcp = PORT }`, `{ postgresql = PORT }` or `{ http = "URL" }`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub check: Option<ServiceCheck>,
 }

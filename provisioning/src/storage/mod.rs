@@ -7,6 +7,7 @@
 //! token (R8).
 //! What it never does: grant access before the desired state is on disk, or answer a query from a cache.
 
+mod args;
 mod client;
 mod config;
 mod disk;
@@ -19,6 +20,7 @@ pub mod show;
 mod snapshots;
 mod tgt;
 
+pub use args::{Cli, StorageVerb};
 pub use client::StorageClient;
 pub use config::{Config, ConfigError, InitiatorConfig, VolumeConfig};
 pub use new_volumes::NewVolumes;

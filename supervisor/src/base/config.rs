@@ -2,6 +2,8 @@
 //!
 //! It holds only what differs between members; nodes, instances and policies are in the replicated state. It contains no secrets, reads
 //! no clock, and rejects unknown keys.
+//!
+//! The first paragraph of the comment of each key, and of each file in [`Home`], is its description in `docs/reference/configuration.md`.
 
 mod console;
 
@@ -45,28 +47,32 @@ impl Home {
         &self.dir
     }
 
+    /// The keys above.
     pub fn config(&self) -> PathBuf {
         self.dir.join("config.toml")
     }
 
+    /// The certificate of the cluster's CA.
     pub fn ca_cert(&self) -> PathBuf {
         self.dir.join("ca.pem")
     }
 
-    /// The CA's key; present only where the cluster was created. Keep an offline copy.
+    /// The CA's key, which issues and renews certificates; present only where the cluster was created. Keep an offline copy.
     pub fn ca_key(&self) -> PathBuf {
         self.dir.join("ca.key")
     }
 
+    /// The member's certificate.
     pub fn member_cert(&self) -> PathBuf {
         self.dir.join("member.pem")
     }
 
+    /// Its key.
     pub fn member_key(&self) -> PathBuf {
         self.dir.join("member.key")
     }
 
-    /// A certificate chain that browsers trust, for the web console; may be missing.
+    /// A certificate chain that browsers trust, for the web console; optional.
     pub fn console_cert(&self) -> PathBuf {
         self.dir.join("console.pem")
     }
@@ -76,6 +82,7 @@ impl Home {
         self.dir.join("console-issued.pem")
     }
 
+    /// The key of `console.pem`.
     pub fn console_key(&self) -> PathBuf {
         self.dir.join("console.key")
     }
@@ -85,21 +92,22 @@ impl Home {
         self.dir.join("admin.pem")
     }
 
+    /// Its key.
     pub fn admin_key(&self) -> PathBuf {
         self.dir.join("admin.key")
     }
 
-    /// The cluster's sealing key, the same at every member.
+    /// Encrypts passwords, keys and tokens before they enter the log; the same on every member.
     pub fn seal_key(&self) -> PathBuf {
         self.dir.join("seal.key")
     }
 
-    /// Hashes of the API tokens; may be missing.
+    /// Hashes of the tokens that only this member accepts; optional, and reloaded when it changes.
     pub fn tokens(&self) -> PathBuf {
         self.dir.join("tokens.toml")
     }
 
-    /// The URL that notices are posted to; may be missing.
+    /// The URL of this member's own webhook; optional.
     pub fn webhook(&self) -> PathBuf {
         self.dir.join("webhook.url")
     }
@@ -109,18 +117,19 @@ impl Home {
         self.dir.join("hactl.toml")
     }
 
-    /// A marker file that allows one bootstrap of a new cluster: written by `init`, removed after the bootstrap. A member that has lost
-    /// its store has no marker, so it cannot come back as an empty cluster with the old name.
+    /// A marker file that allows one bootstrap of a new cluster: written by `init`, removed after the bootstrap.
+    ///
+    /// A member that has lost its store has no marker, so it cannot come back as an empty cluster with the old name.
     pub fn bootstrap_marker(&self) -> PathBuf {
         self.dir.join("founding")
     }
 
-    /// Directory of the flight record: what this member observed.
+    /// Directory of the flight record; it may be deleted while the member is stopped.
     pub fn flight(&self) -> PathBuf {
         self.dir.join("flight")
     }
 
-    /// Directory of the programs of `exec` providers; may be missing.
+    /// Directory of the programs of `exec` providers; optional, and the same on every member.
     pub fn providers(&self) -> PathBuf {
         self.dir.join("providers")
     }
@@ -131,7 +140,7 @@ impl Home {
     }
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Config {
     pub cluster: Cluster,
@@ -155,7 +164,7 @@ pub struct Config {
 pub struct Cluster {
     /// Human-readable name.
     pub name: String,
-    /// Generated at random by `init`. Used to reject members of other clusters; sealed secrets are bound to it.
+    /// Random. It keeps out members of other clusters, and encrypted secrets are bound to it.
     pub id: String,
 }
 
@@ -182,7 +191,7 @@ pub struct Member {
     /// Listen address for heartbeats, if not `heartbeat_addr`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub heartbeat_listen: Option<SocketAddr>,
-    /// Listen address for booting nodes (plain HTTP, `docs/devices/boot.md`); disabled if absent.
+    /// Listen address for booting nodes (plain HTTP); without it there is no boot service.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub boot_listen: Option<SocketAddr>,
 }
@@ -192,15 +201,21 @@ fn default_domain() -> String {
 }
 
 /// Raft timing. Must be the same on every member, or the lease that permits a leader to act (R5) is not safe.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Raft {
-    /// The leader's heartbeat interval. Lower: more packets; higher: later detection of a dead leader. The default is 80 ms because openraft
+    /// The leader's heartbeat interval.
+    ///
+    /// Lower: more packets; higher: later detection of a dead leader. The default is 80 ms because openraft
     /// ticks every 1.5 heartbeats, and a new leader has to act within 1.5 s.
     pub heartbeat: Millis,
-    /// Minimum election timeout. Below 3 heartbeats, one lost packet triggers an election.
+    /// Minimum election timeout; at least 3 times `heartbeat`.
+    ///
+    /// Below 3 heartbeats, one lost packet triggers an election.
     pub election_min: Millis,
-    /// Maximum election timeout. The spread keeps two members from starting an election at once.
+    /// Maximum election timeout; at least 1.5 times `election_min`.
+    ///
+    /// The spread keeps two members from starting an election at once.
     pub election_max: Millis,
 }
 
@@ -211,10 +226,12 @@ impl Default for Raft {
 }
 
 /// The searchable history.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct History {
-    /// How long events are kept. 90 d is enough for a quarterly report.
+    /// How long events are kept, in whole days.
+    ///
+    /// 90 d is enough for a quarterly report.
     pub keep: Millis,
 }
 
@@ -225,12 +242,16 @@ impl Default for History {
 }
 
 /// The flight record: what this member observed, for `hactl policy replay`. The age limit and the size limit both drop whole days.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Flight {
-    /// How long records are kept. 30 d covers a monthly cycle of backups, maintenance and incidents.
+    /// How long the flight record is kept, in whole days.
+    ///
+    /// 30 d covers a monthly cycle of backups, maintenance and incidents.
     pub keep: Millis,
-    /// Maximum size on disk. 10,000 nodes with ten records a day each fill a third of 1 GiB in 30 days.
+    /// Its maximum size; the oldest days are deleted first.
+    ///
+    /// 10,000 nodes with ten records a day each fill a third of 1 GiB in 30 days.
     pub bytes_max: u64,
 }
 
@@ -241,17 +262,23 @@ impl Default for Flight {
 }
 
 /// Limits of the HTTP API.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Api {
-    /// Maximum concurrent connections; further ones wait in the kernel. Dashboards, Prometheus and a team of operators need tens; each
+    /// Maximum open connections.
+    ///
+    /// Further ones wait in the kernel. Dashboards, Prometheus and a team of operators need tens; each
     /// costs about 60 kB, so 512 take 30 MB at worst.
     pub connections_max: usize,
-    /// Largest request body in bytes. 16 MiB fits an inventory of some thousand nodes in one `apply`.
+    /// Largest body of `apply`.
+    ///
+    /// 16 MiB fits an inventory of some thousand nodes in one `apply`.
     pub body_bytes_max: usize,
-    /// Time limit for a TLS handshake or a request's headers. Higher: idle unauthenticated peers occupy connections.
+    /// Time limit for a TLS handshake, a request's headers, and a connection's first authenticated request.
+    ///
+    /// Higher: idle unauthenticated peers occupy connections.
     pub header_time_max: Millis,
-    /// Time limit for a response, except for event streams. Must be longer than an election.
+    /// Time limit for a response, except for event streams; at least twice `raft.election_max`. Reading a cloud's inventory gets 60 s more.
     pub request_time_max: Millis,
 }
 
@@ -267,12 +294,14 @@ impl Default for Api {
 }
 
 /// What is written to standard error.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Log {
-    /// Level, or levels by module: `info`, `warn,supervisor=debug`. The `HA_LOG` environment variable overrides it. openraft is off
-    /// because it logs an ERROR ten times a second while a member is down; the store logs what an operator needs to know.
+    /// Level, or levels by module: `info`, `warn,supervisor=debug`. The `HA_LOG` environment variable overrides it.
+    ///
+    /// openraft is off because it logs an ERROR ten times a second while a member is down; the store logs what an operator needs to know.
     pub filter: String,
+    /// `text` or `json`.
     pub format: LogFormat,
 }
 
@@ -282,7 +311,7 @@ impl Default for Log {
     }
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum LogFormat {
     /// One human-readable line per event.
@@ -518,49 +547,6 @@ mod tests {
         fn any_address_is_split_or_refused(text in "\\PC{0,40}") {
             if let Some((host, port)) = host_port(&text) {
                 assert!(!host.is_empty() && port > 0);
-            }
-        }
-    }
-
-    /// Returns the selected keys of `docs/reference/configuration.md`, each with its value in `column`.
-    fn documented(column: usize, wanted: impl Fn(&str) -> bool) -> Vec<(String, String)> {
-        let doc = include_str!("../../../docs/reference/configuration.md");
-        let cells =
-            |line: &str| line.split('|').map(|cell| cell.trim().trim_matches('`').to_owned()).collect();
-        let rows = doc.lines().filter(|line| line.starts_with("| `")).map(cells);
-        let rows = rows.filter(|row: &Vec<String>| wanted(&row[1]));
-        rows.map(|row| (row[1].clone(), row[column].clone())).collect()
-    }
-
-    fn as_toml(rows: &[(String, String)]) -> String {
-        let line = |(key, value): &(String, String)| match value.as_str() {
-            "absent" => String::new(),
-            "false" | "[]" | "{}" => format!("{key} = {value}\n"),
-            _ if value.parse::<u64>().is_ok() => format!("{key} = {value}\n"),
-            _ => format!("{key} = \"{value}\"\n"),
-        };
-        rows.iter().map(line).collect()
-    }
-
-    #[test]
-    fn every_key_is_documented_with_its_default() {
-        for (section, keys_min) in [("raft", 3), ("history", 1), ("flight", 2), ("api", 4), ("log", 2)] {
-            let rows = documented(2, |key| key.starts_with(&format!("{section}.")));
-            assert!(rows.len() >= keys_min, "{section}");
-            let config = Config::parse("doc", &format!("{}\n{GOOD}", as_toml(&rows))).unwrap();
-            assert_eq!(config, Config::parse("doc", GOOD).unwrap(), "{section}");
-        }
-        for section in ["cluster", "member", "raft", "history", "flight", "api", "console", "log"] {
-            let known = refused(&format!("{section}.x = 1\n"));
-            let documented: Vec<String> = documented(1, |key| key.starts_with(&format!("{section}.")))
-                .into_iter()
-                .map(|row| row.0)
-                .collect();
-            for key in ha_api::base::document::expected_keys(&known) {
-                assert!(
-                    documented.contains(&format!("{section}.{key}")),
-                    "{section}.{key} is not documented"
-                );
             }
         }
     }

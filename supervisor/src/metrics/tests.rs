@@ -197,8 +197,10 @@ fn a_restart_does_not_count_old_entries_again() {
 #[test]
 fn alerts_and_dashboard_ask_for_metrics_that_exist() {
     let text = everything();
+    let docs = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs");
     let rules =
-        concat!(include_str!("../../../docs/alerts.yml"), include_str!("../../../docs/dashboard.json"));
+        ["alerts.yml", "dashboard.json"].map(|file| std::fs::read_to_string(docs.join(file)).unwrap());
+    let rules = rules.concat();
     let tokens = rules.lines().filter(|line| line.contains("expr"));
     let tokens = tokens.flat_map(|line| line.split(|c: char| c != '_' && !c.is_ascii_alphanumeric()));
     let names: Vec<&str> = tokens.filter(|word| word.starts_with("ha_")).collect();
@@ -209,13 +211,9 @@ fn alerts_and_dashboard_ask_for_metrics_that_exist() {
 }
 
 #[test]
-fn the_table_in_the_documentation_is_the_table_in_the_program() {
+fn the_reference_lists_every_metric() {
     let text = everything();
-    let mut found = String::from(
-        "# Metrics\n\nServed at `/metrics` of each member to callers with the role `reader`; \
-         [monitoring.md](monitoring.md) shows how to scrape.\nWritten by `UPDATE_EXPECT=1 cargo test -p supervisor metrics`; \
-         do not edit.\n\n| name | kind | labels | meaning |\n| --- | --- | --- | --- |\n",
-    );
+    let mut found = String::new();
     for line in text.lines() {
         let Some((name, help)) = line.strip_prefix("# HELP ").and_then(|rest| rest.split_once(' ')) else {
             continue;
@@ -229,11 +227,11 @@ fn the_table_in_the_documentation_is_the_table_in_the_program() {
             .map_or("", |(labels, _)| labels);
         let labels = labels.split("\",").filter_map(|label| label.split_once('=')).map(|(label, _)| label);
         let labels: Vec<&str> = labels.filter(|label| *label != "le").collect();
-        found.push_str(&format!("| `{name}` | {kind} | {} | {help} |\n", labels.join(", ")));
+        let labels = if labels.is_empty() { String::new() } else { format!("{{{}}}", labels.join(",")) };
+        // The page says how a name gives the kind; `every_name_follows_the_conventions` checks the same for a fresh registry.
+        let by_name = [("_total", "counter"), ("_duration_seconds", "histogram"), ("", "gauge")];
+        assert_eq!(by_name.iter().find(|(end, _)| name.ends_with(end)).unwrap().1, kind, "{name}");
+        found.push_str(&format!("- `{name}{labels}`: {help}\n"));
     }
-    let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference/metrics.md");
-    if std::env::var_os("UPDATE_EXPECT").is_some() {
-        std::fs::write(&path, &found).unwrap();
-    }
-    assert_eq!(std::fs::read_to_string(&path).unwrap_or_default(), found);
+    test_support::manual::assert_section("metrics.md", "metrics", &found);
 }

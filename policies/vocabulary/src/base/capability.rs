@@ -33,19 +33,19 @@ pub struct Capabilities {
     /// Logical CPUs: hardware threads that the kernel uses.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cpus: Option<u32>,
-    /// Installed memory.
+    /// Installed memory: `256GiB` (binary) or `960GB` (decimal).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub memory: Option<Bytes>,
-    /// Local disks; volumes are not included.
+    /// Local disks, of type `hdd`, `ssd` (SATA and SAS) or `nvme`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub disks: Vec<Disks>,
-    /// Network ports.
+    /// Network ports. A speed is written `25Gbps`; `rdma` is `infiniband` or `roce`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub nics: Vec<Nics>,
-    /// GPUs and other accelerators.
+    /// GPUs and other accelerators, by vendor and device as in `lspci -n`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub gpus: Vec<Gpus>,
-    /// How its firmware boots.
+    /// `bios` or `uefi`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub boot_mode: Option<BootMode>,
     /// Firmware (BIOS) version, as reported by DMI.
@@ -54,7 +54,7 @@ pub struct Capabilities {
     /// The operator's name for the firmware settings, e.g. `low-latency`. The agent cannot detect it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bios_profile: Option<String>,
-    /// Boolean features of the node.
+    /// Features, written as OpenStack traits: `CUSTOM_FPGA`.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub traits: BTreeSet<Trait>,
     /// The operator's class of interchangeable nodes, e.g. `baremetal.gold`.

@@ -11,12 +11,10 @@ use utoipa::ToSchema;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Identity {
-    /// System GUID as 32 hexadecimal digits, in any byte order that BMCs use ([`Identity::verify`]). The BMC must report it before any
-    /// power-off. Absent: not compared (`hactl node show` points that out).
+    /// System GUID as 32 hexadecimal digits, in any byte order that BMCs use. If set, the BMC must report it before any power-off.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub guid: Option<String>,
-    /// The serial number printed on the machine. An operator must type it to confirm a dangerous command. It is not read from the BMC
-    /// or compared with it.
+    /// The serial number printed on the machine. An operator must type it to confirm a dangerous command. It is not compared with the BMC.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub serial: Option<String>,
 }

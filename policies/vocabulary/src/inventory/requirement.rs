@@ -26,19 +26,21 @@ pub struct Requirements {
     /// Installed memory.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub memory_min: Option<Bytes>,
-    /// Required disks. One disk cannot satisfy two entries.
+    /// Required disks. One disk, port or GPU cannot satisfy two entries.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub disks: Vec<DisksMin>,
-    /// Required network ports. One port cannot satisfy two entries.
+    /// Required network ports.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub nics: Vec<NicsMin>,
-    /// Required GPUs. One GPU cannot satisfy two entries.
+    /// Required GPUs. A `pci` vendor alone matches all of its devices.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub gpus: Vec<GpusMin>,
-    /// How the firmware must boot.
+    /// `bios` or `uefi`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub boot_mode: Option<BootMode>,
-    /// Acceptable firmware versions. This is a set because no version order holds for every vendor.
+    /// Acceptable firmware versions.
+    ///
+    /// This is a set because no version order holds for every vendor.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub firmware_any: BTreeSet<String>,
     /// The operator's name for the required firmware settings.
@@ -376,32 +378,6 @@ mod tests {
         assert_eq!(missing(ports, slow), "0 of 1 RoCE NICs of at least 25Gbps needed");
         let any = "gpus = [{ count_min = 1 }, { pci = \"10de\", count_min = 2 }]";
         assert_eq!(missing(any, "gpus = [{ pci = \"10de:2330\", count = 2 }, { pci = \"1002:740c\" }]"), "");
-    }
-
-    #[test]
-    fn every_key_is_documented_and_the_example_can_be_read() {
-        let doc = include_str!("../../../../docs/reference/configuration.md");
-        let rows = doc
-            .lines()
-            .filter(|line| line.starts_with("| `capabilities.") || line.starts_with("| `requires."));
-        let mut documented: Vec<&str> = rows.filter_map(|row| row.split('`').nth(1)).collect();
-        documented.sort_unstable();
-        let fields = |name: &str, error: String| -> Vec<String> {
-            let (_, expected) = error.split_once("expected one of ").unwrap();
-            expected.split('`').skip(1).step_by(2).map(|key| format!("{name}.{key}")).collect()
-        };
-        let unknown = "no-such-key = 1";
-        let mut keys =
-            fields("capabilities", toml::from_str::<Capabilities>(unknown).unwrap_err().to_string());
-        keys.extend(fields("requires", toml::from_str::<Requirements>(unknown).unwrap_err().to_string()));
-        keys.sort();
-        assert_eq!(documented, keys);
-        let table = |name: &str| {
-            let (_, rest) = doc.split_once(&format!("\n[{name}]\n")).unwrap();
-            rest.split("\n```").next().and_then(|rest| rest.split("\n\n").next()).unwrap()
-        };
-        let (node, instance) = (has(table("node.capabilities")), needs(table("instance.requires")));
-        assert_eq!((node.check(), instance.check(), instance.missing(&node)), (Ok(()), Ok(()), None));
     }
 
     #[test]

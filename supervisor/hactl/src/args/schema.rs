@@ -1,4 +1,4 @@
-//! The type that each command prints with `-o json` and `-o yaml`. A test compares this list with `docs/reference/cli.md`.
+//! The type that each command prints with `-o json` and `-o yaml`. A test compares this list with `testdata/output_types.txt`.
 //!
 //! Scripts depend on these types, so each new command must declare its type, and removing a type must fail a test. API types are looked
 //! up in the OpenAPI document, so they are known to exist.
@@ -104,33 +104,29 @@ fn type_of(api: &Value, method: &str, path: &str) -> String {
 
 fn table() -> String {
     let api = serde_json::to_value(supervisor::api::description()).unwrap();
-    let mut text = "| verb | prints |\n| --- | --- |\n".to_owned();
+    let mut text = String::new();
     for (verb, prints) in verbs() {
         let prints = match prints {
             Api(method, path) => type_of(&api, method, path),
             Own(what) => (*what).to_owned(),
             Text(what) => format!("no JSON: {what}"),
         };
-        text.push_str(&format!("| `{verb}` | {prints} |\n"));
+        text.push_str(&format!("{verb}: {prints}\n"));
     }
     text
 }
 
 #[test]
-fn the_page_says_what_each_verb_prints() {
+fn each_verb_prints_the_type_that_it_always_did() {
     let known: Vec<String> = leaves().into_iter().map(|(path, _)| path).collect();
     let named: Vec<&str> = verbs().into_iter().map(|(verb, _)| *verb).collect();
     assert_eq!(known, named, "name each verb in the OUTPUTS of its noun");
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/cli.md");
-    let page = std::fs::read_to_string(&path).unwrap();
-    let (begin, end) = ("<!-- verbs: made by a test -->\n", "<!-- end of verbs -->");
-    let (before, rest) = page.split_once(begin).unwrap();
-    let (found, after) = rest.split_once(end).unwrap();
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/output_types.txt");
     let expected = table();
     if std::env::var_os("UPDATE_EXPECT").is_some() {
-        std::fs::write(&path, format!("{before}{begin}{expected}{end}{after}")).unwrap();
-        return;
+        std::fs::write(&path, &expected).unwrap();
     }
+    let found = std::fs::read_to_string(&path).unwrap();
     assert_eq!(found, expected, "run with UPDATE_EXPECT=1 and read the difference");
 }
 

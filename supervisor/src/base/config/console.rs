@@ -2,14 +2,14 @@
 
 use super::Member;
 use ha_api::base::address::host_port;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 
 /// The web console.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Console {
-    /// If absent, this member serves no console.
+    /// Listen address of the web console; without it, this member serves none.
     pub listen: Option<SocketAddr>,
     /// Where browsers reach this member's console, if not at the host of `member.api_addr`.
     pub url: Option<String>,

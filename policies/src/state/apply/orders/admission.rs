@@ -9,8 +9,9 @@ use crate::state::{ClusterState, Evacuation, InstanceRecord, NodeRecord, Order};
 use AdmissionRule::{Accept as A, Refuse as R, RefuseFromLevel3 as N, RefuseOwners as O, Wait as W};
 use vocabulary::{Level, NodeId};
 
+/// A cell of the admission table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum AdmissionRule {
+pub enum AdmissionRule {
     Accept,
     /// The order is accepted, and begins when the situation is over.
     Wait,
@@ -23,7 +24,7 @@ enum AdmissionRule {
 
 /// The columns of the admission table.
 #[derive(Clone, Copy, Debug)]
-enum Situation {
+pub enum Situation {
     /// A failover moves the instance.
     Moving,
     /// The node is involved in a failover that does not move the instance.
@@ -38,7 +39,7 @@ enum Situation {
     Unverified,
 }
 
-const SITUATIONS: [Situation; 9] = [
+pub const SITUATIONS: [Situation; 9] = [
     Situation::Moving,
     Situation::Fencing,
     Situation::MoveOrdered,
@@ -50,17 +51,16 @@ const SITUATIONS: [Situation; 9] = [
     Situation::Unverified,
 ];
 
-struct AdmissionRow {
-    #[cfg_attr(not(test), expect(dead_code, reason = "the manual's table is made from it"))]
-    name: &'static str,
-    rules: [AdmissionRule; SITUATIONS.len()],
+pub struct AdmissionRow {
+    pub name: &'static str,
+    pub rules: [AdmissionRule; SITUATIONS.len()],
 }
 
 macro_rules! rows {
     ($($row:ident $name:literal $answers:expr;)*) => {
         $(const $row: AdmissionRow = AdmissionRow { name: $name, rules: $answers };)*
-        #[cfg(test)]
-        const ROWS: &[AdmissionRow] = &[$($row),*];
+        /// The whole table. `docs/reference/orders.md` is generated from it.
+        pub const ADMISSION: &[AdmissionRow] = &[$($row),*];
     };
 }
 
@@ -226,27 +226,5 @@ fn is_repeated(waiting: &Evacuation, command: &Command) -> bool {
             *restore == Some(*backup) && in_place == requested
         }
         _ => false,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_manual_has_the_table() {
-        let cell = |rule| match rule {
-            AdmissionRule::Accept => " yes |",
-            AdmissionRule::Wait => " waits |",
-            AdmissionRule::Refuse | AdmissionRule::RefuseFromLevel3 => " **no** |",
-            AdmissionRule::RefuseOwners => " not owners |",
-        };
-        let line =
-            |row: &AdmissionRow| format!("| `{}` |{}\n", row.name, String::from_iter(row.rules.map(cell)));
-        let table = String::from_iter(ROWS.iter().map(line));
-        assert!(
-            include_str!("../../../../../docs/reference/orders.md").contains(&table),
-            "docs/daily-work.md needs:\n{table}"
-        );
     }
 }
