@@ -19,7 +19,7 @@ SERVERS = {"db-1": "10.0.1.11", "db-2": "10.0.1.12", "spare-1": "10.0.1.13"}
 GROUPS = {"members": MEMBERS, "servers": SERVERS}
 # ipmi_sim lacks cipher suite 17, so we do what the guide says to do with such a BMC.
 OLD_BMC = "--cipher-suite 3"
-PAGE = "separate-members.md"
+PAGE = "members.md"
 COMMANDS_MAX, WORDS_MAX = 25, 1500
 notices: list[tuple[str, str]] = []
 
@@ -105,7 +105,7 @@ def starts() -> dict[str, list[str]]:
 
 
 def the_guide_leads_to_an_armed_cluster() -> None:
-    guide, setup = Path("docs", PAGE).read_text(), section(PAGE, "Set it up")
+    guide, setup = Path("docs", PAGE).read_text(), section(PAGE, "Separate members")
     print(f"to an armed cluster: {count(setup)} commands, {len(setup.split())} words; the whole page: {len(guide.split())} words")
     assert count("```console\nmembers# a && b \\\n --c\nsup-1# d | e; f\n```") == 9
     assert count(setup) <= COMMANDS_MAX and len(guide.split()) <= WORDS_MAX and OLD_BMC in setup

@@ -1,4 +1,4 @@
-//! The set-up in `docs/members.md`: its commands and its inventory.
+//! The section "Members inside instances" of `docs/members.md`: its commands and its inventory.
 //!
 //! Why it exists: the lab with members inside is set up by what the guide shows, so the guide cannot be wrong unnoticed.
 //! What it never does: run a command.
@@ -7,7 +7,7 @@ use crate::harness::error::{HarnessError, system};
 use crate::rack::description::MachineDescription;
 use std::path::Path;
 
-const TITLE: &str = "\n## Set it up\n";
+const TITLE: &str = "\n## Members inside instances\n";
 /// All commands are typed in the first instance.
 const PROMPT: &str = "web-1# ";
 
