@@ -44,62 +44,115 @@ pub struct Problem {
     pub since: Option<Wall>,
 }
 
-/// Ordered by urgency, highest first. The serialized names are part of the API and the metrics; docs/monitoring.md explains each.
+/// Ordered by urgency, highest first. The serialized names are part of the API and the metrics; `docs/reference/alerts.md` is generated from
+/// the comments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ProblemCode {
+    /// The member does not act as leader.
     NotActing,
+    /// The cluster's records may be out of date.
     Unverified,
+    /// Too many members abstain.
     NotJudging,
+    /// A failover cannot continue.
     FailoverStuck,
+    /// A node has failed, and its failover cannot start.
     InstanceDown,
+    /// A start found no spare in time.
     StartExpired,
+    /// A service has failed for good, or `probe.http` fails.
     ServiceFailed,
+    /// A service restarts or cannot start.
     ServiceDown,
+    /// A silent node gets no verdict.
     Unjudged,
+    /// No fence device of a node works.
     Unfenceable,
+    /// Automatic failover is disarmed.
     Disarmed,
+    /// A failover runs.
     FailoverRunning,
+    /// A quarantined node runs.
     QuarantinedRunning,
+    /// A quarantined node may still have access.
     NotIsolated,
+    /// A node answers, but heartbeats or disk writes are missing.
     Degraded,
+    /// A working node's holder does not report.
     ServiceUnknown,
+    /// A shutdown has failed.
     NotStopped,
+    /// A node has never been heard.
     NeverHeard,
+    /// A spare has failed.
     SpareFailed,
+    /// A node has not been released.
     Quarantined,
+    /// Its cloud could not clean a released node.
     Unclean,
+    /// A member has stopped reporting.
     MemberSilent,
+    /// A member has not reported yet.
     MemberUnheard,
+    /// A member distrusts its own network.
     MemberAbstains,
+    /// A member's data, disk or clock has a fault.
     MemberFault,
+    /// A member is reachable one way only, or lacks devices that others reach.
     MemberCutOff,
+    /// A member has no vote.
     MemberLearner,
+    /// A member runs an older version.
     MemberOutdated,
+    /// A member's certificate has less than 30 days left.
     CertificateExpiring,
+    /// An instance would not survive the loss of its node.
     Unprotected,
+    /// A fence device has a fault, but the node can be fenced.
     FencingAtRisk,
+    /// A member gets no heartbeats from a working node.
     AgentSilent,
+    /// Two machines send heartbeats as one node.
     SecondSender,
+    /// A member cannot run a probe.
     ProbeFault,
+    /// A node's holder has a fault.
     HolderFault,
+    /// A node has less hardware than is declared.
     HardwareMismatch,
+    /// A spare failed its drill.
     DrillFailed,
+    /// The only spare may not start.
     LastResort,
+    /// A mirror copy has a fault.
     DiskCopyFault,
+    /// The last scheduled instance backup failed.
     BackupFailed,
+    /// A user's access ends within 7 days, or has ended.
     UserExpiring,
+    /// A member lacks the webhook that another has.
     WebhookMissing,
+    /// A tenant that no longer has a node knows its agent key.
     AgentKeyExposed,
+    /// A service has a fault that may spoil a failover.
     ServiceWarning,
+    /// Nothing tells the spare what to run.
     #[serde(rename = "untold")]
     PowerOnOnly,
+    /// An order waits.
     OrderWaiting,
+    /// A node is in maintenance.
     Maintenance,
+    /// An operation is under way.
     Busy,
+    /// An instance is starting.
     Starting,
+    /// A service is starting.
     ServiceStarting,
+    /// An instance is stopped.
     Stopped,
+    /// Losing a failure domain would cause an outage.
     LossUncovered,
 }
 

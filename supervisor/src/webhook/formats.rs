@@ -49,7 +49,7 @@ fn adaptive_card(lines: &[String]) -> Value {
 
 /// Formats a notice as an alert. Alertmanager identifies an alert by its labels, so only a member's own alerts carry the `member` label.
 ///
-/// A firing alert has no `endsAt`, and lasts for `resolve_timeout` (Alertmanager's docs/alerts_api.md). With an explicit end, the alert
+/// A firing alert has no `endsAt`, and lasts for `resolve_timeout` (Alertmanager's alerts_api.md). With an explicit end, the alert
 /// would keep firing after it is resolved if our clock is ahead of Alertmanager's (see its `Alert.Merge`).
 pub(crate) fn alert(cluster: &str, member: Option<MemberId>, notice: &Notice) -> Value {
     let mut labels = vec![

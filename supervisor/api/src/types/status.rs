@@ -89,7 +89,7 @@ impl CoverageSummary {
 /// An entry of the list of problems.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ProblemLine {
-    /// The kind of problem, such as `instance_down` (see docs/monitoring.md). Later software releases may add codes.
+    /// The kind of problem, such as `instance_down` (see docs/reference/alerts.md). Later software releases may add codes.
     pub code: String,
     /// `critical`, `warning`, or `info` for planned work.
     pub severity: Severity,

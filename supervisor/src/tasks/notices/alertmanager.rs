@@ -1,6 +1,6 @@
 //! Sends Alertmanager all of this member's alerts, after each change and at intervals.
 //!
-//! Alertmanager loses its alerts on a restart, and resolves one that is not resent (its docs/alerts_api.md, "Expectations from
+//! Alertmanager loses its alerts on a restart, and resolves one that is not resent (its alerts_api.md, "Expectations from
 //! clients").
 
 use super::Alerts;

@@ -54,14 +54,14 @@ const RULES: [(AlertRule, &[ProblemCode], &str); 18] = [
         &[ProblemCode::Quarantined, ProblemCode::NotIsolated, ProblemCode::QuarantinedRunning],
         "is quarantined",
     ),
-    (("HaAgentSilent", Millis::secs(120)), &[ProblemCode::AgentSilent], "is not heard by every member"),
+    (("HaAgentSilent", Millis::secs(120)), &[ProblemCode::AgentSilent], "sends heartbeats that do not reach every member"),
     (("HaNodeDegraded", Millis::secs(120)), &[ProblemCode::Degraded], "is degraded"),
     (
         ("HaUserExpiring", Millis(0)),
         &[ProblemCode::UserExpiring],
         "loses its access within 7 days, or has lost it",
     ),
-    (("HaBackupFailed", Millis(0)), &[ProblemCode::BackupFailed], "has a failed backup"),
+    (("HaBackupFailed", Millis(0)), &[ProblemCode::BackupFailed], "has a failed instance backup"),
 ];
 
 /// Problems that the leader does not alert on. Each member reports its own expiring certificates. `PowerOnOnly` (the spare has nothing to
@@ -71,7 +71,7 @@ const UNREPORTED: [ProblemCode; 2] = [ProblemCode::CertificateExpiring, ProblemC
 /// How long a new leader keeps an inherited alert firing without finding the problem. The leader must first check the fence devices and
 /// compute the coverage.
 const INHERITED_FOR: Millis = Millis::secs(300);
-/// How long Alertmanager wants a resolved alert repeated (its docs/alerts_api.md).
+/// How long Alertmanager wants a resolved alert repeated (its alerts_api.md).
 const RESOLVED_FOR: Millis = Millis::secs(300);
 
 /// A rule and a subject.

@@ -16,7 +16,7 @@ const NAMED_MAX: usize = 10;
 #[derive(Clone, Debug, Serialize, ToSchema)]
 #[schema(as = Concern)]
 pub(in crate::api) struct Issue {
-    /// The problem's code; docs/monitoring.md explains each code.
+    /// The problem's code; docs/reference/alerts.md explains each code.
     #[schema(value_type = String)]
     problem: ProblemCode,
     /// Its class: `not_acting`, `unverified`, `not_judging`, `failover_stuck`, `down`, `disarmed`, `failover_running`, `degraded`,
