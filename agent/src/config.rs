@@ -1,4 +1,4 @@
-//! The agent's configuration: a TOML file, parsed and checked once at the start.
+//! The agent's configuration: a TOML file, parsed and checked once at the start. `systemd/agent.toml` describes every key for operators.
 //!
 //! Every mistake in the file is reported here, with file, line and key. No error quotes a line of the file, because the line may
 //! contain the secret key.

@@ -3,6 +3,9 @@
 //! This process, the holder, connects and mounts the volumes, adds the addresses and starts the units, and undoes these steps in reverse. It
 //! never formats, and starts and mounts only what `[hold]` allows. It may be killed at any moment: the service keeps running, and the next
 //! holder process adopts it.
+//!
+//! It asks all members for its order, by TCP at their heartbeat addresses. Without a leader it keeps and repairs what it has, and takes
+//! nothing new. After a reboot it has nothing. `cargo test -p ha-agent real::hold` runs it under systemd in namespaces, as root.
 
 mod admission;
 mod check;

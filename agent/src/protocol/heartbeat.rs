@@ -19,6 +19,8 @@
 //!     48     16  BLAKE3 of bytes 0..48 keyed with the node's key, its first 16 bytes
 //! ```
 //!
+//! A down report (bit 0 or 1) counts at once as evidence that the node is down. A later heartbeat of the same boot cancels it.
+//!
 //! Bit 3 was added later. Older members refuse a heartbeat that has it set, so upgrade members first ([`crate::protocol::reply`]).
 
 use crate::protocol::key::Key;

@@ -2,6 +2,12 @@
 //!
 //! A *guard* in `/etc` lets an allowed unit start only with the holder's permit, which a reboot erases. The files in `/run` tie an
 //! instance's units to its mounts. A spare loads them beforehand, because a reload would slow the take-over down.
+//!
+//! ```text
+//! /etc/systemd/system/UNIT.d/50-ha-agent-guard.conf    lets UNIT start only with its permit in /run/ha/permits
+//! /run/systemd/system/UNIT.d/51-ha-agent-mounts.conf   starts UNIT after its mounts, and stops it before them
+//! /run/systemd/system/PATH.mount                       mounts a volume, with nosuid,nodev,_netdev
+//! ```
 
 use super::{mounts, systemd};
 use crate::hold::run_dir::{self, device_link, permit_file};

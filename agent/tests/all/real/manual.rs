@@ -1,5 +1,6 @@
 //! The manual's configurations, as written, under `ha-agent check`, which sends nothing and opens no device.
 
+use ha_agent::config::Config;
 use std::fs;
 use std::process::{Command, Output};
 
@@ -27,6 +28,14 @@ fn check(more: &str) -> Output {
 fn the_example_configuration_fits_the_unit() {
     let output = check("");
     assert!(output.status.success(), "{output:?}");
+}
+
+#[test]
+fn the_keys_that_the_example_comments_out_are_accepted() {
+    let lines = EXAMPLE.lines().filter(|line| !line.starts_with("# "));
+    let text = Vec::from_iter(lines.map(|line| line.trim_start_matches('#'))).join("\n");
+    let config = Config::parse("agent.toml".as_ref(), &text, |_, _| Ok("ab".repeat(32).into())).unwrap();
+    assert!(config.hold.is_some() && config.watchdog.is_some() && config.disk.is_some());
 }
 
 #[test]
