@@ -1,6 +1,6 @@
 //! **Every decision, and every wait, has a reason.** If an instance's node is judged failed and the instance has no running plan, a
 //! reason is committed within a bounded time under a leader, unless the instance is stopped or starting. A reason about arming,
-//! maintenance, a hold or a limit is true, in the log and in the leader's view. (The mission; style rule 6.)
+//! maintenance, a hold or a limit is true, in the log and in the leader's view.
 
 use super::reasons::ReasonValidator;
 use super::{CheckContext, Checker, Fact};

@@ -1,6 +1,6 @@
 //! **A dead server does not count as healthy for ever.** If no member receives heartbeats from a node with an instance, the node is
 //! judged, or the leader gives a reason why not. That reason ends within a bounded time once no new fault occurs and the members
-//! receive heartbeats from most nodes that carry instances. (The mission; ADR 0007.)
+//! receive heartbeats from most nodes that carry instances. (`docs/development/decisions.md`.)
 
 use super::{CheckContext, Checker, Fact};
 use policies::{LeaderEpoch, LogIndex, MemberId, NodeId, NodeRecord, NodeState, Verdict, Waiting};

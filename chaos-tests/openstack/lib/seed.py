@@ -1,6 +1,15 @@
 """seed.py keystone|network|volume|nodes BASE [BACKEND... | NODES IPMI_NODES PXE_NODES]: idempotent seeding over plain HTTP.
 seed.py instance BASE NAME: what an instance keeps wherever it runs, a Neutron port and a Cinder volume; prints their ids.
-seed.py revoke BASE: every token of the user `failover` is invalid.   seed.py status BASE VOLUME STATUS: Cinder's book says so."""
+seed.py revoke BASE: every token of the user `failover` is invalid.   seed.py status BASE VOLUME STATUS: sets it in Cinder's database.
+
+Users: `failover` (admin and service in the project `service`) and `demo`, both with the password `secret`. Nodes:
+  rf1 to rf4      sushy-tools' Redfish emulator behind bmcproxy.py; virtual media, `ramdisk` deployment
+  pxe1 to pxe3    ipmi_sim; iPXE, `ramdisk` deployment, volumes attached by Ironic; cleaned by a runbook of one IPMI request
+  ipmi1 to ipmi3  ipmi_sim; a fake deployment, which leaves Neutron's ports unbound
+  flat1, bond1, san1, san2   no BMC: the network interface `flat`; a port group; volumes only
+rf2, pxe2 and pxe3 belong to `demo`, flat1 to nobody, and the others to `service`.
+ipmi_sim cannot list its cipher suites, so its nodes name one.
+"""
 import collections
 import re
 import sys

@@ -1,4 +1,7 @@
 //! Counts which kind of order has followed which on one instance.
+//!
+//! Two orders meet if the second is given after the first was accepted, and both concern one instance or its
+//! node. Orders about the cluster, and the drill or deletion of a spare, concern every instance.
 
 use crate::Kind;
 use crate::generate::{aim, named_node};

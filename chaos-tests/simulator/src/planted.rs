@@ -4,6 +4,14 @@
 //! of seeds within which it must be found.
 //! What it never does: leave a trace in the product. The bugs are edits to a copy of the sources, all of them in one build,
 //! each switched on by its name in [`SWITCH`]; with none switched on the copy plays every seed as the product does.
+//!
+//! Three bugs are not worth planting, because other mechanisms mask them:
+//!
+//! * Granting a vote before it is on disk. A restarted member does not vote for one election timeout, and by
+//!   then the vote is obsolete.
+//! * Keeping entries that a new leader has overruled. Their replacements overwrite them.
+//! * Timing a drain from the intent instead of its outcome. Commands are sent right after their intents, so
+//!   both waits end together.
 
 use crate::cargo::cargo;
 use crate::sim::campaign::{RunResult, RunSpec, SeedRunner, play_each};

@@ -196,7 +196,8 @@ fn on_drive(meta_data: &str) -> Option<AssignedRole> {
     Some(AssignedRole { instance, epoch: Epoch(role.get("epoch")?.as_u64()?) })
 }
 
-/// The role in an iPXE script, among the words for the kernel of the deployed system.
+/// The role in an iPXE script, among the words for the kernel of the deployed system. For a node with both a
+/// ramdisk and a boot volume, Ironic's script jumps to a missing label, so this reads the ramdisk section.
 fn for_kernel(script: &str) -> Option<AssignedRole> {
     let (_, section) = script.split_once("\n:boot_ramdisk")?;
     let kernel = section.lines().find(|line| line.starts_with("kernel "))?;

@@ -3,6 +3,11 @@
 //! Why it exists: `make lab-inside`. What it never does: help a member; it asks clients, volumes and the API.
 //!
 //! Member N runs in `web-N`. Each trial ends with three voters, and with no failover but the one that it is about.
+//!
+//! All machines start from one static iPXE script, and each becomes the instance whose volume admits it.
+//! Unlike in the manual, scripts stand in for `ssh` and `systemctl`, the agents' keys are in the inventory,
+//! and the spare is not drilled. Emulated members are slow, so all timeouts are longer; with a fifth of a
+//! core for each guest, the members still lose each other.
 
 pub(crate) mod guide;
 pub(crate) mod setup;

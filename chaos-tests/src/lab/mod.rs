@@ -18,6 +18,11 @@
 //!                 │             └─ harness::observed_cluster         documents: what `hactl apply` is given (pure)
 //!                 └─ client: HTTP to the instances                  ledger: what stands on a volume (pure)
 //! ```
+//!
+//! A machine has two NICs: one for boot, heartbeats and storage, and one for the instance's network. `hang`
+//! pauses all its processors from outside, which looks like a kernel that spins with interrupts off.
+//! `ipmi_sim` cannot send an NMI, so `panic` uses QEMU's monitor. The guests' kernel and iSCSI initiator are
+//! only unpacked, into `target/guest`.
 
 mod bench;
 mod client;

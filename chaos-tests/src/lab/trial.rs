@@ -4,6 +4,9 @@
 //!
 //! After each the instance serves at its address in a newer epoch, its count goes on, and its volume shows that each count was
 //! written once and none by an older epoch after a newer one.
+//!
+//! Only the `hot` trials use hot spares. A spare that fails with its BMC is replaced only after
+//! `takeover.start_deadline`, so `spare-dies` lowers that.
 
 use super::client::ask;
 use super::hardware::fabric::{Fabric, NicRole};

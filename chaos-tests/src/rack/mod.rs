@@ -11,6 +11,11 @@
 //!               │          └─ kernel (answers TCP probes)
 //!               └─ chassis ◄─ bmc ◄── RMCP+ ── supervisor
 //! ```
+//!
+//! A machine without an instance also sends heartbeats over a management network, which passes closed switch
+//! ports, so that drills work. Each change carries a token, and the rack refuses one that is older than the
+//! newest for that volume, port or node. `fencing/src/contract/firmware.rs` has the quirks of `bmc-mood
+//! firmware=NAME`.
 
 pub mod api;
 pub mod array;

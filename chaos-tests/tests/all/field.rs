@@ -10,12 +10,3 @@ fn the_list_shows_every_scenario_with_what_is_done() {
     assert_eq!(said.lines().count(), chaos_tests::field::Scenario::ALL.len());
     assert!(said.lines().all(|line| line.split_whitespace().count() > 3), "{said}");
 }
-
-#[test]
-fn every_scenario_is_documented() {
-    let doc = include_str!("../../../docs/development/testing.md");
-    for scenario in chaos_tests::field::Scenario::ALL {
-        let (name, _) = scenario.describe();
-        assert!(doc.contains(&format!("`{name}`")), "docs/development/testing.md does not name {name}");
-    }
-}

@@ -10,7 +10,7 @@ const ALLOWED: [(&str, &[&str]); 20] = [
     ("policies", &["vocabulary"]),
     ("transport", &["vocabulary"]),
     ("raft-store", &["vocabulary", "policies", "transport"]),
-    // Shared by `fencing` and `provisioning`, which do not depend on each other (docs/adr/0022).
+    // Shared by `fencing` and `provisioning`, which do not depend on each other.
     ("openstack", &["vocabulary", "transport"]),
     ("fence-agents", &["vocabulary", "transport"]),
     ("fencing", &["vocabulary", "transport", "openstack", "fence-agents"]),

@@ -8,6 +8,7 @@ mod dependencies;
 mod imports;
 mod layers;
 mod manifest;
+mod pages;
 mod pinned;
 mod planted;
 mod purity;
@@ -172,11 +173,18 @@ fn every_source_that_is_cited_can_be_opened() {
 }
 
 #[test]
-fn every_decision_record_is_listed() {
-    let (lists, records): (Vec<_>, Vec<_>) =
-        repository::below("docs/adr").partition(|(name, _)| *name == "README.md");
-    let records: Vec<&str> = records.into_iter().map(|(name, _)| name).collect();
-    none(texts::unlisted(&records, lists[0].1).into_iter());
+fn pages_have_names_in_one_style() {
+    none(repository::ending(".md").filter_map(|(path, _)| pages::misnamed(path)));
+}
+
+#[test]
+fn pages_name_releases_by_version() {
+    none(repository::ending(".md").flat_map(|(path, text)| pages::commit_ids(path, text)));
+}
+
+#[test]
+fn pages_cite_no_issue() {
+    none(repository::ending(".md").flat_map(|(path, text)| pages::issue_numbers(path, text)));
 }
 
 fn none(findings: impl Iterator<Item = String>) {

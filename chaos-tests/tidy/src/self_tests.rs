@@ -4,11 +4,12 @@ use crate::conventions::{LINES_MAX, metaphors, sleeps, stopped_clocks, too_long,
 use crate::dependencies::forbidden;
 use crate::imports::edges;
 use crate::layers::{crowded, cycles, stray_methods, upward};
+use crate::pages::{commit_ids, issue_numbers, misnamed};
 use crate::pinned::{self, Pin};
 use crate::planted::{of_operator, of_simulator, unproven};
 use crate::purity::{asks_for_provider_kind, impure, unshown, wildcards_are_denied};
 use crate::source::{bare, code_of, tests_of};
-use crate::texts::{foreign_notes, registries, unlisted};
+use crate::texts::{foreign_notes, registries};
 
 #[test]
 fn on_a_crate_that_knows_too_much() {
@@ -17,7 +18,7 @@ fn on_a_crate_that_knows_too_much() {
         ("policies", "[dependencies]\nfencing = { workspace = true }"),
         ("vocabulary", "[dependencies]\npolicies.workspace = true"),
         ("tidy", "[dev-dependencies.vocabulary]\nworkspace = true"),
-        ("hactl", "[dependencies]\nprovisioning = { workspace = true }"),
+        ("ha-api", "[dependencies]\nprovisioning = { workspace = true }"),
         ("fencing", "[dependencies]\npolicies = { workspace = true }"),
         ("fencing", "[dependencies]\nraft-store = \"1\""),
         ("provisioning", "[dev-dependencies]\nfencing = { path = \"../fencing\" }"),
@@ -179,14 +180,46 @@ fn on_what_is_left_for_later() {
 }
 
 #[test]
-fn on_a_long_file_a_registry_a_foreign_note_and_an_unlisted_record() {
+fn on_a_long_file_a_registry_and_a_foreign_note() {
     assert!(too_long("x", &"\n".repeat(LINES_MAX + 1)).is_some());
     assert!(too_long("x", &"\n".repeat(LINES_MAX)).is_none());
     assert_eq!(registries("x", concat!("see https://crates", ".io/crates/x")).len(), 1);
     assert_eq!(registries("x", "see the registry").len(), 0);
     assert_eq!(foreign_notes("x", concat!("as measured (facts", "/lab.md, section 2)")).len(), 1);
     assert_eq!(foreign_notes("x", "see artifacts/lab.md").len(), 0);
-    assert_eq!(unlisted(&["0001-a.md", "0002-b.md"], "| [0001](0001-a.md) |").len(), 1);
+}
+
+#[test]
+fn on_the_name_of_a_page() {
+    for bad in ["docs/TESTING.md", "docs/local_disks.md", "docs/Readme.md", "docs/a b.md", "docs/a--b.md"] {
+        assert!(misnamed(bad).is_some(), "{bad}");
+    }
+    for good in ["README.md", "CONTRIBUTING.md", "docs/README.md", "docs/devices/ipmi-2.md"] {
+        assert_eq!(misnamed(good), None);
+    }
+}
+
+#[test]
+fn on_a_commit_id_in_a_page() {
+    let found = commit_ids("docs/a.md", "Text.\nSince `f055d52`, it works.");
+    assert_eq!(found, ["docs/a.md:2: f055d52 is a commit id: name the release by its version"]);
+    assert_eq!(commit_ids("docs/a.md", "```\n```\n## From 1a15dda9c.").len(), 1);
+    let good =
+        "defaced 1048576 550e8400-e29b-41d4-a716-44665544000a 6001405a1b2c3d4e\n  ```\nid 1a15dda\n  ```";
+    assert_eq!(commit_ids("docs/a.md", good), Vec::<String>::new());
+
+    let both = "0.1 is f055d52, and 0.2 is 1a15dda.";
+    assert_eq!(commit_ids("docs/upgrading.md", both), Vec::<String>::new());
+    assert_eq!(commit_ids("docs/upgrading.md", &format!("{both}\nFrom f055d52")).len(), 1);
+}
+
+#[test]
+fn on_an_issue_number_in_a_page() {
+    for bad in ["See issue 43.", "Issues 7 and 8", "fixed (#43)", "Issue #43: text"] {
+        assert_eq!(issue_numbers("x", bad).len(), 1, "{bad}");
+    }
+    let good = "## 1. Start\n[step](#1-start), [a](b.md#2), issues 90-day keys, reissue 3\n```\nport #1\n```";
+    assert_eq!(issue_numbers("x", good), Vec::<String>::new());
 }
 
 #[test]

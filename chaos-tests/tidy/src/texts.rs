@@ -29,9 +29,3 @@ pub(crate) fn foreign_notes(path: &str, text: &str) -> Vec<String> {
         "is not in this repository: give the reason, or its source",
     )
 }
-
-/// Decision records that their list leaves out.
-pub(crate) fn unlisted(records: &[&str], list: &str) -> Vec<String> {
-    let missing = records.iter().filter(|record| !list.contains(**record));
-    missing.map(|record| format!("docs/adr/README.md does not list {record}")).collect()
-}

@@ -1,7 +1,7 @@
 //! The daemon that runs next to tgt on a storage host. It persists who may use each volume, applies that to tgt and reads it back.
 //!
 //! What this is: the library of `ha-storage`. [`Config`] lists the volumes, [`Reconciler`] stores the desired state, reconciles tgt and
-//! runs the snapshot program, and [`serve`] handles the members' requests (`docs/devices/iscsi.md`, ADR 0016).
+//! runs the snapshot program, and [`serve`] handles the members' requests (`docs/devices/iscsi.md`).
 //! [`protocol`] defines those requests, and [`StorageClient`] sends them.
 //! Why it exists: tgt can only be configured on its own host, loses its configuration on restart, and cannot reject an outdated fencing
 //! token (R8).

@@ -1,4 +1,7 @@
 //! An instance that coverage counts as able to fail over does so in time if its node is killed at that moment.
+//!
+//! The leader may die with it. Nothing is tried while a fault is too new to have been noticed, or below
+//! cluster level 3.
 
 use crate::site::{NODES, number_of};
 use crate::world::{MINUTE, System, World};

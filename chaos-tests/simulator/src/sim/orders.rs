@@ -2,6 +2,10 @@
 //!
 //! Some commands state a fact that the cluster cannot check. This operator makes the fact true at the moment at which the
 //! command is accepted.
+//!
+//! No BMC lies, and no instance is held. In some seeds the storage accepts a revoke and the node keeps its
+//! access. In some, all members are down long enough that fences leave the window of the limits and waiting
+//! orders expire.
 
 use super::array::ProviderFaultMode;
 use super::fault::{Fault, OperatorAction};

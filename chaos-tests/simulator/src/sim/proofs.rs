@@ -1,4 +1,7 @@
 //! Script generation for the mode `proofs`: held instances on Ceph and on reserved SCSI disks, whose servers die with their BMCs.
+//!
+//! An instance that the coverage says survives a dead BMC must be back within 30 s, and every released node
+//! must end up off the blocklist.
 
 use super::fault::{Fault, NodeFault, NodeSelector, OperatorAction, ProofFault, ServiceFault};
 use super::machine::BmcFaultMode;

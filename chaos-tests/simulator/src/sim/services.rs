@@ -1,4 +1,7 @@
 //! Script generation for the mode `services`: two held instances, two spares, and a few episodes of overlapping faults.
+//!
+//! In a third of the seeds the members run on the nodes. No BMC lies, because only power keeps a node from a
+//! shared volume. In the end the faults stop, hung nodes stay hung, and every service must run again.
 
 use super::fault::{Fault, NodeFault, NodeSelector, OperatorAction, ServiceFault};
 use super::machine::BmcFaultMode;

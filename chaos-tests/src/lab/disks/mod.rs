@@ -1,6 +1,11 @@
 //! Trials with faults of a server that runs from its own disk, each with its expected result (`docs/local-disks.md`).
 //!
 //! The trials never look into the product: they ask clients, disks, the volume and the API.
+//!
+//! The running server enables the protection and restarts, and the lab sets `disks.loss_max=0s`. After each
+//! trial, disk and copy must hold the same bytes, and the ledger no gap. All layouts are built from Debian's
+//! packages, and all but `debian` start by UEFI with Secure Boot. They need loop devices and the packages
+//! `mmdebstrap`, `ovmf`, `mtools` and `dosfstools`.
 
 mod bench;
 mod checks;

@@ -61,7 +61,7 @@ pub struct Software {
     pub serial: Option<SocketAddr>,
 }
 
-/// The agent's configuration file (docs/agent.md).
+/// The agent's configuration file (`agent/systemd/agent.toml`).
 #[derive(Serialize)]
 struct AgentConfig<'a> {
     node: &'a str,
