@@ -3,6 +3,10 @@
 //!
 //! A spare that is already running takes over in the time that a kernel needs to boot. It decides nothing: it loads and starts only
 //! what the leader orders.
+//!
+//! The spare polls and nothing is pushed, so there is no channel into the node to secure, and no command that
+//! could arrive late. If the new kernel sends no heartbeat, the leader powers the node off and on, because a
+//! reset cannot be verified.
 
 pub mod image_cache;
 

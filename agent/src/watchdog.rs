@@ -9,6 +9,10 @@
 //! that a quorum acknowledged. The process may be paused between reading the clock and feeding. That pause lasts at most `timeout`, or else
 //! the watchdog has already fired. The watchdog fires `timeout` after the last feed. So [`bound`] is `heard_within` plus twice `timeout`.
 //! Without a pause, the watchdog fires one `timeout` sooner.
+//!
+//! A quorum is needed because a minority could keep the node alive while the others give its instance to a
+//! spare. The bound proves no fence. That would take heartbeats that announce the bound, a majority's consent
+//! to stop the watchdog, a committed time at which members stop replying, and a margin for clock drift.
 
 mod bmc;
 mod kernel;

@@ -2,6 +2,11 @@
 //!
 //! This is a separate crate because the power driver and the port provider both run agents, and must not depend on each other. It never
 //! interprets a status: many agents report "off" for anything that is not "on", even a nonexistent outlet.
+//!
+//! Only listed fence agents run. Of the others, crosslink, dummy, `heuristics_ping`, kdump, ovh, `rcd_serial` and
+//! sbd read no power state. mpath and scsi change reservations on disks that the member itself would have to
+//! see. compute, evacuate, ironic, kubevirt, openstack and those of public clouds report a control plane's
+//! record, and some use the member's own credentials. vmware runs a helper program.
 
 #![deny(clippy::wildcard_enum_match_arm)]
 

@@ -2,6 +2,9 @@
 //!
 //! Why it exists: a power-off destroys evidence, so the chassis status and event log are read first and stored with the failover.
 //! What it never does: change anything on the BMC, make decisions from the data, panic on a record, or exceed its limits.
+//!
+//! Events name their sensor by number. Event data and vendor records stay in hexadecimal. Times are those of
+//! the BMC's clock, taken as UTC.
 
 use super::commands::{ChassisStatus, SelRecord};
 use ipmi_rs_core::storage::sdr::SensorType;

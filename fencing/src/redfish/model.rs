@@ -2,6 +2,9 @@
 //!
 //! Why it exists: BMCs return hundreds of standard and vendor properties, and only these matter. What it never does: I/O. Absent, null
 //! and unknown properties are not errors until they are needed; paths never point to another host.
+//!
+//! `ActionInfo` is not read. If an action has no `AllowableValues`, the usual reset type is sent and a
+//! refusal is reported.
 
 use serde::{Deserialize, Deserializer};
 use vocabulary::{Identity, Power};

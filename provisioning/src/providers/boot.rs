@@ -3,6 +3,9 @@
 //! What this is: reading back what a node is configured to boot. The service itself is in the supervisor (`api/agents/boot.rs`).
 //! Why it exists: before a spare is powered on, some member must be known to serve it the right image.
 //! What it never does: send a change. What a node boots follows from the committed state alone.
+//!
+//! So a failover writes no boot configuration that could be stale or arrive late: its boot step only queries
+//! the service until the answer is right.
 
 use crate::backend::BootSources;
 use crate::http::{client, parse, send, summarize_response};

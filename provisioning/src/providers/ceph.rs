@@ -4,6 +4,14 @@
 //! Why it exists: Ceph's blocklist proves that a node is cut off, without the node's BMC. A library call could not be stopped when the
 //! lease ends (R5), and would make every member depend on Ceph; a process can be killed.
 //! What it never does: take a listed address for a proof before the write barrier, or pass a key anywhere but on standard input.
+//!
+//! A fence blocklists the node's addresses and not only the image's client, because the node could map the
+//! image again. It is proven by a reading after the barrier that shows the same entries, the barrier's
+//! record, and no other client that watches the image or holds its lock. The entries go when the node is
+//! released, or when a volume is attached to it.
+//!
+//! The pool holds the tokens in the object `ha-records.CLUSTER_ID`, and a one-byte object `ha-barrier.N` in
+//! each placement group.
 
 pub mod blocklist;
 mod findings;

@@ -5,6 +5,10 @@
 //! Why it exists: switches that speak OVSDB are opened and closed without a vendor's controller.
 //! What it never does: trust a database row that the switch has not applied yet (`cur_cfg`), write a row that has changed since it was
 //! read, or touch keys that are not ours.
+//!
+//! The park VLAN alone proves nothing: a flow can ignore it, and every port without `tag` or `trunks` carries
+//! it. The member compares tokens itself, because OVSDB cannot compare a value of `external_ids` as a number.
+//! Each transaction has a comment with its reason, which `ovsdb-tool show-log` prints.
 
 mod bridge;
 mod openflow;

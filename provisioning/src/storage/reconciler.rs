@@ -8,6 +8,13 @@
 //! Why it exists: the rights in tgt must always be a subset of those on disk, even if tgtd or this process is killed between any two
 //! steps. The records and tgt are the only state, so [`Reconciler::reconcile`] resumes after any interruption.
 //! What it never does: grant access to any initiator but the volume's recorded holder, or on any target but the recorded one.
+//!
+//! A revocation unbinds the initiator, closes its connections and deletes the target, which also stops a
+//! login in progress. The next holder's target gets an unused number. tgt shows a session until the disk has
+//! answered its last command, and deletes no target before that (`conn_close` in usr/iscsi/conn.c,
+//! `tgt_device_destroy` in usr/target.c; read in the source, not tested with a slow disk). So nothing is
+//! written after a revocation that was read back. SCSI persistent reservations are not used, because tgt
+//! drops them with each target.
 
 use super::config::{Config, ConfigError, InitiatorConfig, VolumeConfig};
 use super::disk::DiskResolver;

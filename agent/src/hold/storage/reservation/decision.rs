@@ -1,4 +1,10 @@
 //! Decides what a reading of a persistent reservation allows, and whether it proves a fence. Pure: the readings are arguments.
+//!
+//! A reading cannot see root on the old node: the array lets any registered initiator preempt, and only the
+//! holder respects the order of the keys. Nor can it see an array that ends PREEMPT AND ABORT before the
+//! writes in flight, or that aborts by key and so misses a write sent under the old node's previous key. The
+//! old node may also get an acknowledgement after the proof, for data that landed before it; LIO has done
+//! that behind a slow flush.
 
 use std::fmt;
 use vocabulary::{LogIndex, ReservationResult};

@@ -1,4 +1,8 @@
 //! Tests from a spare that the array enforces the reservation of the instance's node. Changes neither the reservation nor any data.
+//!
+//! The spare registers, expects RESERVATION CONFLICT for two writes, and unregisters. One is a WRITE of no
+//! blocks, the other a COMPARE AND WRITE of the first block with its own content. So no data changes even if
+//! the array accepts them. The drill sends no slow write.
 
 use super::decision::{MULTIPATH, NO_ABORT, NOT_PERSISTENT, ReservationKey, UNSUPPORTED, drill_obstacle};
 use super::scsi::{ScsiDisk, ScsiReply};
