@@ -211,7 +211,7 @@ async fn the_pages_accounts_suffice_and_a_check_finds_each_mistake() {
     let site = Site::start("");
     let page = include_str!("../../../../../docs/devices/ceph.md");
     let commands =
-        page.lines().filter_map(|it| it.strip_prefix("# ")).filter(|it| it.starts_with("ceph auth"));
+        page.lines().filter_map(|it| it.strip_prefix("$ ")).filter(|it| it.starts_with("ceph auth"));
     let commands = Vec::from_iter(commands);
     // Ceph prints the key of an account that exists only if its rights are the same. So all tests run with the page's rights.
     assert_eq!(

@@ -1,4 +1,4 @@
-//! The program in `docs/devices/exec.md`, as written, through every step of a failover on real tgt and Open vSwitch.
+//! `docs/examples/exec-provider.py`, as shipped, through every step of a failover on real tgt and Open vSwitch.
 
 use super::*;
 use crate::real::openvswitch::{Switch, close, open};
@@ -15,8 +15,7 @@ impl Site {
     fn start() -> Site {
         let (mut host, switch) = (Host::start(), Switch::start());
         host.daemon = None;
-        let page = include_str!("../../../../../docs/devices/exec.md");
-        let (program, _) = page.split_once("```python\n").unwrap().1.split_once("```").unwrap();
+        let program = include_str!("../../../../../docs/examples/exec-provider.py");
         fs::write(host.path("site"), program).unwrap();
         fs::set_permissions(host.path("site"), fs::Permissions::from_mode(0o755)).unwrap();
         fs::write(host.path("debian.image"), "kernel vmlinuz ha.instance={instance} ha.epoch={epoch}")

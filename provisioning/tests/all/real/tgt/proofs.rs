@@ -111,7 +111,8 @@ async fn a_revoke_that_cannot_be_recorded_is_not_done() {
 fn the_manuals_first_attach_works_and_fails_aloud_with_a_wrong_token() {
     let host = Host::start();
     let page = include_str!("../../../../../docs/devices/iscsi.md");
-    let command = page.split("\n\n").find(|block| block.contains("| curl")).unwrap();
+    let block = page.split("```").find(|block| block.contains("| curl")).unwrap();
+    let command = block.strip_prefix("console\n$ ").unwrap();
     assert!(command.contains("https://10.78.0.1:7400/"), "{command}");
     let command = command.replace("10.78.0.1:7400", &host.api.to_string());
     let command = command.replace("web-root", "v1").replace("org.example", "lab");

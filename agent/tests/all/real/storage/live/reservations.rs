@@ -314,7 +314,8 @@ fn several_paths_take_no_reservation_and_prove_nothing() {
 fn the_commands_of_the_manual_clear_a_reservation() {
     let old = Node::owner();
     let page = include_str!("../../../../../../docs/devices/shared-volumes.md");
-    let commands = Vec::from_iter(page.lines().filter(|it| it.starts_with("sg_persist ")));
+    let commands = page.lines().filter_map(|it| it.strip_prefix("$ "));
+    let commands = Vec::from_iter(commands.filter(|it| it.starts_with("sg_persist ")));
     sh(&commands.join("\n").replace("/dev/sdX", &Node::connect(spare()).device));
     assert_eq!(acquire(&old.target, OWNER, || false), Ok(ReservationState::Missing));
 }
