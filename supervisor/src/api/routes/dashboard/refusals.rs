@@ -54,6 +54,10 @@ pub(in crate::api) struct RefusalReason {
     pub(super) reason: CodedReason,
     /// The gates checked before a failover, in order: `name`, `open` (`null`: not checked) and `limit`. `null` if recorded by release
     /// f055d52.
+    ///
+    /// The names are `armed`, `maintenance`, `hold`, `fences_in_flight`, `fences_per10_min`, `starting`, `disk` (only with a mirror copy),
+    /// `spare`, `mode` and, if the node runs a member, `quorum`. An operator's order passes only the two limits of fences, `disk`, `spare`
+    /// and `quorum`. Behind the first closed gate, only `maintenance`, `fences_in_flight` and `mode` are recorded.
     #[schema(value_type = Option<Vec<policies::GateStatus>>)]
     pub(super) gates: Value,
 }
