@@ -77,7 +77,7 @@ impl MemberIssue {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Ineligible {
     #[error(
-        "this member's data is an old copy; it takes part again once it has heard every other voter and caught up"
+        "this member was rolled back; it takes part again once it has heard every other voter and caught up"
     )]
     OldCopy,
     #[error("this member has just started and first lets the nodes check that its data is current")]

@@ -170,7 +170,7 @@ impl Store {
         if let Err(error) = self.detector().check_echo(watermark).await {
             tracing::warn!(
                 error = &error as &dyn std::error::Error,
-                "cannot record that this member is an old copy"
+                "cannot record that this member was rolled back"
             );
         }
     }

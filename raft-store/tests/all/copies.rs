@@ -115,7 +115,7 @@ async fn a_loss_that_nobody_could_prevent_is_reported_by_the_member_that_knows()
         let node = cluster.node_mut(others[0]);
         let event = tokio::time::timeout(std::time::Duration::from_millis(50), node.events.recv()).await;
         if let Ok(Some(raft_store::StoreEvent::Fatal(why))) = event {
-            assert!(why.contains("old copy"), "{why}");
+            assert!(why.contains("rolled back"), "{why}");
             node.stop().await;
             node.start().await;
         }

@@ -88,7 +88,8 @@ impl WorldState {
 
 /// True if a leader has ended its process because it may no longer lead, which is its only way to step down.
 pub(super) fn steps_down(why: &str) -> bool {
-    why.contains("data is an old copy") || why.contains("has confirmed changes that the leader has lost")
+    why.contains("this member was rolled back")
+        || why.contains("has confirmed changes that the leader has lost")
 }
 
 /// Reports to the checkers what `hactl status` would show.
