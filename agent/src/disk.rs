@@ -2,6 +2,10 @@
 //!
 //! The kernel does the mirroring. The disk guard process starts in the initial RAM disk, builds the mirror, and stays in memory. If the
 //! volume is lost, the guard blocks writes until the leader commits a decision to continue without it. The guard decides nothing else.
+//!
+//! The leader never permits that while a failover of the instance is decided. So revoking the volume also stops the writes to the local
+//! disk, even if the BMC is dead. The kernel's mirror ignores a failed flush, so the storage must write copies synchronously. At each boot,
+//! the regions that were written last are copied again before anything is mounted.
 
 mod boot_files;
 pub mod client;

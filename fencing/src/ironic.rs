@@ -1,10 +1,13 @@
 //! The Ironic driver: power of a node that OpenStack's Ironic owns.
 //!
 //! Why it exists: Ironic powers a node back on if it was switched off without Ironic's knowledge, so the command goes through Ironic.
-//! What it never does: treat Ironic's stored power state as a reading (docs/adr/0024), or undo the maintenance that it has set.
+//! What it never does: treat Ironic's stored power state as a reading (docs/development/decisions.md), or undo the maintenance that it has set.
 //!
 //! A new driver is created for each effect (one executed action), because the confidence of a power reading depends on the requests sent in
 //! that effect.
+//!
+//! A power-off sets maintenance, reads it back, and only then sends `power off`. That is sent even to a node that is off, or Ironic's power
+//! sync would power it on again. Power is polled with one request per node.
 
 use crate::check::{DeviceAccess, tls_cause};
 use crate::power::{Bmc, Confidence, DriverError, PowerCommand, PowerDriver, PowerStatus};

@@ -2,7 +2,7 @@
 //!
 //! A typed client of a few dozen calls, each with a deadline, and errors that say whether a failed change may have happened anyway. It
 //! is a separate crate because fencing (power through Ironic) and provisioning (ports, volumes) both need it and do not depend on each
-//! other (docs/adr/0022).
+//! other (docs/development/decisions.md).
 //!
 //! What the client never does: make decisions, repeat a change whose outcome is unknown, send a change without a permit (R5), follow a
 //! redirect or a URL in a response, or reveal a secret.

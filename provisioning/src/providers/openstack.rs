@@ -1,10 +1,22 @@
 //! An OpenStack cloud as a provider: Cinder's volumes, Neutron's ports, Ironic's deployments.
 //!
-//! What this is: the mapping of desired states to calls of those services (docs/adr/0025).
+//! What this is: the mapping of desired states to calls of those services (docs/development/decisions.md).
 //! Why it exists: where Ironic owns the nodes, their resources must be assigned and removed through OpenStack.
 //! What it never does: wait for an Ironic lock when taking something from a node, take a volume or port from any other node, or deploy on a
 //! node that runs something else. If a change takes several calls and one call is refused, all earlier calls were answered, so no call is
 //! still in flight.
+//!
+//! | step | requests | complete when |
+//! | --- | --- | --- |
+//! | close ports | Neutron: unbind each port, with `If-Match` | no port is bound to the node |
+//! | revoke volumes | Cinder: `os-terminate_connection`, then `os-detach`; Nova's and multi-attach attachments are deleted instead | the node has no attachment, nor has any other unless the volume is multi-attach |
+//! | snapshot | Cinder: `POST /snapshots` (with `force` for a volume in use, before API 3.66) | it is `available` |
+//! | attach volumes | Ironic: create a volume target on the spare | it exists, and no other node is attached |
+//! | attach VIFs | Ironic: detach from the old node, then `POST /nodes/N/vifs` | Ironic lists it, and it is bound to no other node |
+//! | deploy | Ironic: set `instance_info` and `extra.ha_boots`, request `active` with a config drive | the node is `active` with this instance and epoch |
+//!
+//! After an unanswered request, the result is polled. A spare's volume connector and boot interface are not checked in advance: that would
+//! take two calls for each spare and volume, every minute.
 
 use crate::kind::{self, Kind, ProviderConfig};
 use crate::{Backend, Initiators, ProviderError, ProviderReading};

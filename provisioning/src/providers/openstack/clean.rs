@@ -2,6 +2,10 @@
 //!
 //! Why it exists: Ironic only cleans nodes that are out of maintenance. It would also detach every volume recorded for the node, even a
 //! volume that another node now uses. What it never does: undeploy a node in use, or end a maintenance that somebody else started.
+//!
+//! The steps: end our maintenance, delete the volume targets once the node is off, undeploy (from `clean failed`: `manage`, then `provide`),
+//! and wait until the node is available and free. An unanswered undeploy is repeated only by the next attempt, because a late copy could
+//! hit the node's next user.
 
 use super::*;
 use ::openstack::{PowerState, PowerTarget};

@@ -4,6 +4,16 @@
 //! volume is exported for the spare: the target keeps its name and CHAP secret and admits any initiator
 //! (cinder/volume/targets/{iscsi,tgt}.py). The API does not distinguish such back ends from others, so the operator must say which back ends
 //! are safe.
+//!
+//! What happens to a node that keeps writing to an LVM volume that Ironic attached (`make test-lvm`; Cinder 29.0, tgt 1.0.85, Linux 6.1):
+//!
+//! ```text
+//! after                      tgtadm                      lioadm
+//! deleting the attachment    keeps writing               keeps writing
+//! os-terminate_connection    keeps writing               locked out
+//! os-detach                  locked out                  locked out, under any initiator name
+//! attaching the spare        logs in again and writes    stays locked out
+//! ```
 
 use super::*;
 use ::openstack::AttachmentState;
