@@ -202,7 +202,7 @@ agent-static: ## ha-agent as one static file for any Linux of this architecture
 	RUSTFLAGS='-C target-feature=+crt-static' $(CARGO) build --release --package ha-agent --target $(HOST)
 	ldd target/$(HOST)/release/ha-agent 2>&1 | grep -q 'statically linked'
 
-.PHONY: packages test-packages test-guide
+.PHONY: packages lint-packages test-packages test-guide
 packages: ## .deb, .rpm and a static tar archive in target/packages (PROGRAMS=DIR: pack those, build nothing; docs/install.md)
 ifndef PROGRAMS
 	$(call release,$(SHIPPED))
@@ -210,6 +210,9 @@ ifndef PROGRAMS
 endif
 	@rm -f target/packages/ha-*.deb target/packages/ha-*.rpm target/packages/ha-*.tar.gz
 	@supervisor/packaging/build "$(or $(PROGRAMS),target/release)" "$(or $(PROGRAMS),target/$(HOST)/release)" target/packages
+
+lint-packages: $(if $(PROGRAMS),,programs) ## Check the packages with lintian, and follow every link inside them (PROGRAMS=DIR)
+	@.ci/timed $@ python3 -B chaos-tests/packages/lint.py "$(or $(PROGRAMS),target/debug)"
 
 test-packages: $(if $(PROGRAMS),,programs) ## Play docs/members.md with the packages under systemd, then alerts, upgrade and removal (root; PROGRAMS=DIR)
 	@chaos-tests/packages/test "$(or $(PROGRAMS),target/debug)"

@@ -18,7 +18,7 @@ after_install() {
     done
 }
 
-may_restart() { [ ! -x /usr/sbin/policy-rc.d ] || /usr/sbin/policy-rc.d "$1" restart || [ $? != 101 ]; }
+may_restart() { ! command -v policy-rc.d > /dev/null || policy-rc.d "$1" restart || [ $? != 101 ]; }
 
 before_removal() {
     if [ "$package" = ha-agent ] && has_systemd && systemctl is-active --quiet ha-agent.service; then
