@@ -6,14 +6,15 @@
 //! node that runs something else. If a change takes several calls and one call is refused, all earlier calls were answered, so no call is
 //! still in flight.
 //!
-//! | step | requests | complete when |
-//! | --- | --- | --- |
-//! | close ports | Neutron: unbind each port, with `If-Match` | no port is bound to the node |
-//! | revoke volumes | Cinder: `os-terminate_connection`, then `os-detach`; Nova's and multi-attach attachments are deleted instead | the node has no attachment, nor has any other unless the volume is multi-attach |
-//! | snapshot | Cinder: `POST /snapshots` (with `force` for a volume in use, before API 3.66) | it is `available` |
-//! | attach volumes | Ironic: create a volume target on the spare | it exists, and no other node is attached |
-//! | attach VIFs | Ironic: detach from the old node, then `POST /nodes/N/vifs` | Ironic lists it, and it is bound to no other node |
-//! | deploy | Ironic: set `instance_info` and `extra.ha_boots`, request `active` with a config drive | the node is `active` with this instance and epoch |
+//! The steps of a failover, each with what completes it:
+//!
+//! * Close ports: Neutron unbinds each, with `If-Match`. No port is bound to the node.
+//! * Revoke volumes: `os-terminate_connection`, then `os-detach`; Nova's and multi-attach attachments are deleted instead. The node has no
+//!   attachment, nor has any other unless the volume is multi-attach.
+//! * Snapshot: `POST /snapshots`. The snapshot is `available`.
+//! * Attach volumes: Ironic records a volume target on the spare. It exists, and no other node is attached.
+//! * Attach VIFs: Ironic detaches each from the old node, then `POST /nodes/N/vifs`. Ironic lists it, and it is bound to no other node.
+//! * Deploy: set `instance_info` and `extra.ha_boots`, then request `active` with a config drive. The node is `active` with this epoch.
 //!
 //! After an unanswered request, the result is polled. A spare's volume connector and boot interface are not checked in advance: that would
 //! take two calls for each spare and volume, every minute.
