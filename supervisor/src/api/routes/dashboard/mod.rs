@@ -16,6 +16,7 @@ use crate::api::views::facts::Facts;
 use crate::security::auth::{Caller, Scope};
 use ha_api::Problem;
 use parking_lot::RwLock;
+use policies::query::problems::{self as found, Impact, MemberFacts, ProblemSubject, Severity};
 use policies::{ClusterState, Cover, Coverage, InstanceId, LogIndex, NodeId, TenantId, View, Waiting};
 pub(crate) use rows::CodedReason;
 use rows::RowCondition;
@@ -79,6 +80,8 @@ struct Dashboard {
     coverage: Coverage,
     /// Each instance's spare (hidden from tenants), or the reason why it has none. Instances that are moving have no entry.
     covers: Covers,
+    /// The warnings and critical problems of the problem list, most severe first. Empty in a tenant's dashboard: they name devices and spares.
+    problems: Vec<found::Problem>,
     /// Unhealthy entries first, then by name.
     nodes: Vec<SearchEntry<NodeId>>,
     instances: Vec<SearchEntry<InstanceId>>,
@@ -91,6 +94,8 @@ type Covers = BTreeMap<InstanceId, Result<Option<NodeId>, Waiting>>;
 struct SearchEntry<Id> {
     name: Id,
     condition: RowCondition,
+    /// Indices into the dashboard's `problems`. An instance also has those of its node.
+    problems: Vec<usize>,
     /// The searchable text, in lower case.
     text: String,
     /// Sort key. It is also the page cursor (`next`), which stays valid if its row is deleted.
@@ -98,9 +103,14 @@ struct SearchEntry<Id> {
 }
 
 impl<Id: std::fmt::Display> SearchEntry<Id> {
-    fn new(name: Id, condition: RowCondition, terms: &[String]) -> SearchEntry<Id> {
-        let sort_key = format!("{:02}-{}", condition.rank(), natural_sort_key(&name.to_string()));
-        SearchEntry { name, condition, text: terms.join(" ").to_lowercase(), sort_key }
+    fn new(name: Id, condition: RowCondition, problems: Vec<usize>, terms: &[String]) -> SearchEntry<Id> {
+        let rank = if problems.is_empty() { condition } else { condition.min(RowCondition::Cleaning) }.rank();
+        let sort_key = format!("{rank:02}-{}", natural_sort_key(&name.to_string()));
+        SearchEntry { name, condition, problems, text: terms.join(" ").to_lowercase(), sort_key }
+    }
+
+    fn is_trouble(&self) -> bool {
+        self.condition.is_trouble() || !self.problems.is_empty()
     }
 }
 
@@ -158,7 +168,10 @@ impl Dashboard {
             Cover::Uncovered(reason) => Some((name.clone(), Err(reason.shortened()))),
             Cover::Moving(_) => None,
         });
-        Dashboard::new(state, view, covers.collect(), coverage)
+        let mut problems = found::problems(&state, &view, &coverage, &MemberFacts::default());
+        problems.retain(|problem| problem.severity > Severity::Info);
+        problems.extend(problems::device_faults(&state, &view, &coverage));
+        Dashboard::new(state, view, covers.collect(), coverage, problems)
     }
 
     fn for_tenant(&self, tenant: &TenantId) -> Dashboard {
@@ -167,16 +180,42 @@ impl Dashboard {
             Some((name.clone(), self.covers.get(name)?.clone().map(|_| None).map_err(tenant::redact_reason)))
         });
         let covers = covers.collect();
-        Dashboard::new(state, Arc::new(view), covers, Coverage::default())
+        Dashboard::new(state, Arc::new(view), covers, Coverage::default(), vec![])
     }
 
-    fn new(state: ClusterState, view: Arc<View>, covers: Covers, coverage: Coverage) -> Dashboard {
-        let mut nodes: Vec<_> = state.nodes.values().map(|record| rows::node_entry(&state, record)).collect();
-        let mut instances: Vec<_> =
-            state.instances.values().map(|it| rows::instance_entry(&state, it)).collect();
+    fn new(
+        state: ClusterState,
+        view: Arc<View>,
+        covers: Covers,
+        coverage: Coverage,
+        problems: Vec<found::Problem>,
+    ) -> Dashboard {
+        let (mut of_node, mut of_instance) =
+            (BTreeMap::<_, Vec<usize>>::new(), BTreeMap::<_, Vec<usize>>::new());
+        for (at, problem) in problems.iter().enumerate() {
+            if let ProblemSubject::Node(name) = &problem.subject {
+                of_node.entry(name).or_default().push(at);
+            } else if let Some(name) = &problem.instance {
+                of_instance.entry(name).or_default().push(at);
+                // The node of an instance that is down is the place to act.
+                if let Some(node) = problem.node.as_ref().filter(|_| problem.impact == Some(Impact::Down)) {
+                    of_node.entry(node).or_default().push(at);
+                }
+            }
+        }
+        let mut nodes = Vec::from_iter(state.nodes.iter().map(|(name, record)| {
+            rows::node_entry(&state, record, of_node.get(name).cloned().unwrap_or_default())
+        }));
+        let mut instances = Vec::from_iter(state.instances.iter().map(|(name, record)| {
+            let both = of_instance.get(name).into_iter().chain(of_node.get(&record.node));
+            let mut own = Vec::from_iter(both.flatten().copied());
+            own.sort_unstable();
+            own.dedup();
+            rows::instance_entry(&state, record, own)
+        }));
         nodes.sort_by(|one, other| one.sort_key.cmp(&other.sort_key));
         instances.sort_by(|one, other| one.sort_key.cmp(&other.sort_key));
-        let dashboard = Dashboard { state, view, coverage, covers, nodes, instances, protected: 0 };
+        let dashboard = Dashboard { state, view, coverage, covers, problems, nodes, instances, protected: 0 };
         Dashboard {
             protected: dashboard.instances.iter().filter(|entry| dashboard.is_protected(entry)).count(),
             ..dashboard

@@ -2,10 +2,12 @@
 
 use super::Dashboard;
 use super::rows::{CodedReason, failover_row, last_heartbeat};
-use policies::query::problems::{Impact, Problem, ProblemCode, ProblemSubject, Remedy, Severity};
-use policies::{InstanceId, NodeId, NodeRecord, PlanId, Wall};
+use policies::query::problems::{Advice, Impact, Problem, ProblemCode, ProblemSubject, Remedy, Severity};
+use policies::{
+    Check, ClusterState, Coverage, Finding, InstanceId, NodeId, NodeRecord, NodeState, PlanId, View, Wall,
+};
 use serde::Serialize;
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::mem::discriminant;
 use utoipa::ToSchema;
 
@@ -87,6 +89,47 @@ fn route(remedy: &Remedy) -> Option<&'static str> {
     }
 }
 
+/// The faults for which placement rejects a spare although the problem list does not have them: a BMC that has stopped answering since its
+/// last check, which may be minutes old, and a switch port that failed its check.
+pub(super) fn device_faults(state: &ClusterState, view: &View, coverage: &Coverage) -> Vec<Problem> {
+    let ports =
+        BTreeMap::from_iter(coverage.troubles.iter().filter_map(|it| match (&*it.check, &it.finding) {
+            (Check::Port(port), Finding::Absent(_) | Finding::Faulty(_)) => Some((port, &it.finding)),
+            _ => None,
+        }));
+    let fault = |record: &NodeRecord| {
+        let name = &record.node.name;
+        let code = match record.state {
+            NodeState::Spare => ProblemCode::SpareFailed,
+            NodeState::Active { .. } => ProblemCode::FencingAtRisk,
+            _ => return None,
+        };
+        let is_silent = matches!(view.nodes.get(name).and_then(|it| it.power), Some((None, _)));
+        let (text, next) = if is_silent && !coverage.fences.contains_key(name) {
+            (
+                format!("its {} does not answer", record.node.power_device()),
+                format!("hactl node check {name}"),
+            )
+        } else {
+            let (port, finding) = record.node.ports.iter().find_map(|port| ports.get_key_value(port))?;
+            (format!("port {}: {finding}", port.port), format!("hactl provider check {}", port.provider))
+        };
+        (!state.may_be_silent(record)).then(|| Problem {
+            code,
+            severity: Severity::Warning,
+            subject: ProblemSubject::Node(name.clone()),
+            text,
+            next: Some(Advice { condition: None, remedy: Remedy::Manual(next) }),
+            instance: None,
+            node: Some(name.clone()),
+            impact: None,
+            reason: None,
+            since: None,
+        })
+    };
+    state.nodes.values().filter_map(fault).collect()
+}
+
 impl Issue {
     fn new(problem: &Problem) -> Issue {
         let (code, text) = (class(problem), problem.text.clone());
@@ -133,7 +176,7 @@ impl Issue {
 
 impl Dashboard {
     /// Groups `problems` by cause, keeping their order.
-    pub(super) fn issues(&self, problems: &[Problem]) -> Vec<Issue> {
+    pub(super) fn issues<'a>(&self, problems: impl IntoIterator<Item = &'a Problem>) -> Vec<Issue> {
         let (mut all, mut positions) = (Vec::<Issue>::new(), HashMap::new());
         for problem in problems {
             let cause = match (&problem.subject, &problem.reason) {

@@ -1,8 +1,9 @@
 //! The dashboard's rows for nodes, instances and failovers.
 
+use super::problems::Issue;
 use super::{Dashboard, SearchEntry};
 use crate::api::views::explain::is_clean_move;
-use policies::query::problems::{Outage, outage};
+use policies::query::problems::{Outage, Problem, ProblemCode, outage};
 use policies::*;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -95,6 +96,12 @@ pub(in crate::api) struct NodeRow {
     silent_since: Option<Wall>,
     domains: BTreeMap<String, String>,
     reasons: Vec<CodedReason>,
+    /// Its warnings and critical problems, most severe first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    problems: Vec<Issue>,
+    /// How to fix what the last check of its fence devices found.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    fixes: Vec<&'static str>,
 }
 
 #[derive(Clone, Debug, Serialize, ToSchema)]
@@ -117,6 +124,9 @@ pub(in crate::api) struct InstanceRow {
     /// The service's health, as in `/v1/instances`.
     #[serde(skip_serializing_if = "Option::is_none")]
     service: Option<ServiceHealth>,
+    /// Its own and its node's warnings and critical problems, most severe first; hidden from tenants.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    problems: Vec<Issue>,
 }
 
 #[derive(Clone, Debug, Serialize, ToSchema)]
@@ -188,16 +198,24 @@ fn pairs(of: &BTreeMap<String, String>, between: char) -> impl Iterator<Item = S
     of.iter().map(move |(key, value)| format!("{key}{between}{value}"))
 }
 
-pub(super) fn node_entry(state: &ClusterState, record: &NodeRecord) -> SearchEntry<NodeId> {
+pub(super) fn node_entry(
+    state: &ClusterState,
+    record: &NodeRecord,
+    problems: Vec<usize>,
+) -> SearchEntry<NodeId> {
     let node = &record.node;
     let mut terms = vec![node.name.to_string()];
     terms.extend(state.instance_on(&node.name).map(|it| it.instance.name.to_string()));
     terms.extend(pairs(&node.domains, '/').chain(pairs(&node.labels, '=')));
     terms.extend(node.fencing.iter().map(FenceDevice::place).chain(node.identity.serial.clone()));
-    SearchEntry::new(node.name.clone(), node_condition(state, record), &terms)
+    SearchEntry::new(node.name.clone(), node_condition(state, record), problems, &terms)
 }
 
-pub(super) fn instance_entry(state: &ClusterState, record: &InstanceRecord) -> SearchEntry<InstanceId> {
+pub(super) fn instance_entry(
+    state: &ClusterState,
+    record: &InstanceRecord,
+    problems: Vec<usize>,
+) -> SearchEntry<InstanceId> {
     let instance = &record.instance;
     let of_node =
         state.nodes.get(&record.node).map_or(RowCondition::Unknown, |node| node_condition(state, node));
@@ -216,7 +234,7 @@ pub(super) fn instance_entry(state: &ClusterState, record: &InstanceRecord) -> S
     };
     let mut terms = vec![instance.name.to_string(), record.node.to_string(), record.policy.to_string()];
     terms.extend(pairs(&instance.labels, '=').chain(instance.tenant.as_ref().map(ToString::to_string)));
-    SearchEntry::new(instance.name.clone(), condition, &terms)
+    SearchEntry::new(instance.name.clone(), condition, problems, &terms)
 }
 
 /// Returns the time of a node's last heartbeat, given evidence that was recorded at `at`.
@@ -258,6 +276,9 @@ impl Dashboard {
         let (name, record) = self.state.nodes.get_key_value(&entry.name)?;
         let plan = self.state.plan_of_node(name);
         let own = self.state.instance_on(name).map(|record| &record.instance.name);
+        let fence = self.view.nodes.get(name).and_then(|node| node.fence.as_ref());
+        let mut fixes = Vec::from_iter(fence.iter().flat_map(|it| it.findings()).map(|it| it.fault.fix()));
+        fixes.dedup();
         Some(NodeRow {
             name: name.clone(),
             condition: entry.condition,
@@ -270,6 +291,8 @@ impl Dashboard {
             }),
             domains: record.node.domains.clone(),
             reasons: self.node_wait_reasons(record).iter().map(CodedReason::of).collect(),
+            problems: self.issues(self.problems_of(entry)),
+            fixes,
         })
     }
 
@@ -290,7 +313,27 @@ impl Dashboard {
             policy: record.policy.clone(),
             failover: last.map(|plan| failover_row(&self.state, &self.view, plan)),
             service: self.state.service_health(record),
+            problems: self.issues(self.problems_of(entry)),
         })
+    }
+
+    fn problems_of<Id>(&self, entry: &SearchEntry<Id>) -> impl Iterator<Item = &Problem> {
+        entry.problems.iter().filter_map(|at| self.problems.get(*at))
+    }
+
+    /// True for a spare that is free and has no problem that would keep it from starting an instance.
+    pub(super) fn is_usable_spare(&self, entry: &SearchEntry<NodeId>) -> bool {
+        let prevents_start = |problem: &Problem| {
+            matches!(
+                problem.code,
+                ProblemCode::SpareFailed
+                    | ProblemCode::Unfenceable
+                    | ProblemCode::HolderFault
+                    | ProblemCode::HardwareMismatch
+                    | ProblemCode::DrillFailed
+            )
+        };
+        entry.condition == RowCondition::Spare && !self.problems_of(entry).any(prevents_start)
     }
 
     fn spare_of(&self, instance: &InstanceId) -> Option<NodeId> {

@@ -44,6 +44,8 @@ pub(in crate::api) struct SearchQuery {
     /// Only nodes or instances in this condition.
     #[param(inline)]
     pub(super) state: Option<RowCondition>,
+    /// If true, only nodes or instances that have a warning or a critical problem.
+    pub(super) problems: bool,
     /// The `next` value of the previous page.
     pub(super) after: Option<String>,
     /// Rows per page: 50 by default, at most 500.
@@ -58,6 +60,8 @@ pub(in crate::api) struct Page<Row> {
     pub(super) matched: usize,
     /// Number of objects in each condition, ignoring the filters.
     counts: BTreeMap<RowCondition, usize>,
+    /// Number of objects that have a warning or a critical problem, ignoring the filters.
+    with_problems: usize,
     /// Instances only: how many would fail over automatically, ignoring the filters.
     #[serde(skip_serializing_if = "Option::is_none")]
     protected: Option<usize>,
@@ -74,6 +78,8 @@ pub(in crate::api) struct RackRow {
     /// How many of its nodes match, and how many of those are spares.
     nodes: usize,
     spares: usize,
+    /// The spares without those that a problem makes unusable.
+    spares_usable: usize,
     /// The matching nodes; empty if the rack is collapsed.
     pub(super) rows: Vec<NodeRow>,
 }
@@ -81,8 +87,9 @@ pub(in crate::api) struct RackRow {
 type QueryResult = Result<Query<SearchQuery>, QueryRejection>;
 
 fn parse_query(query: QueryResult) -> Result<SearchQuery, Problem> {
-    let bad =
-        |error: QueryRejection| Problem::bad_request(error.body_text(), "use q, name, state, after, limit");
+    let bad = |error: QueryRejection| {
+        Problem::bad_request(error.body_text(), "use q, name, state, problems, after, limit")
+    };
     query.map(|Query(search)| SearchQuery { q: search.q.to_lowercase(), ..search }).map_err(bad)
 }
 
@@ -94,6 +101,10 @@ pub(super) fn counts<Id>(entries: &[SearchEntry<Id>]) -> BTreeMap<RowCondition, 
         }
     }
     counts
+}
+
+fn with_problems<Id>(entries: &[SearchEntry<Id>]) -> usize {
+    entries.iter().filter(|entry| !entry.problems.is_empty()).count()
 }
 
 impl SearchQuery {
@@ -113,6 +124,7 @@ impl SearchQuery {
     fn hits<'a, Id>(&self, entries: &'a [SearchEntry<Id>]) -> Vec<&'a SearchEntry<Id>> {
         let mut hits: Vec<_> =
             entries.iter().filter(|it| self.state.is_none_or(|state| state == it.condition)).collect();
+        hits.retain(|entry| !self.problems || !entry.problems.is_empty());
         self.terms().for_each(|word| hits.retain(|entry| entry.text.contains(word)));
         hits
     }
@@ -136,6 +148,7 @@ impl Dashboard {
             index: self.state.applied,
             matched: hits.len(),
             counts: counts(entries),
+            with_problems: with_problems(entries),
             protected: None,
             rows: shown.iter().filter_map(|entry| row(self, entry)).collect(),
             next: shown.last().filter(|_| end < hits.len()).map(|entry| entry.sort_key.clone()),
@@ -152,8 +165,7 @@ impl Dashboard {
         }
         let all_fit = hits.len() <= MAP_NODES_MAX;
         let is_named = |rack: &str| search.name.as_deref() == Some(rack);
-        let in_trouble =
-            |nodes: &[&SearchEntry<NodeId>]| nodes.first().is_some_and(|it| it.condition.is_trouble());
+        let in_trouble = |nodes: &[&SearchEntry<NodeId>]| nodes.first().is_some_and(|it| it.is_trouble());
         let mut racks: Vec<_> = racks.into_iter().collect();
         racks.sort_by_cached_key(|(rack, _)| natural_sort_key(rack));
         if !all_fit {
@@ -167,12 +179,14 @@ impl Dashboard {
             rows.sort_by_cached_key(|row| natural_sort_key(row.name.as_str()));
             room -= rows.len();
             let spares = nodes.iter().filter(|entry| entry.condition == RowCondition::Spare).count();
-            RackRow { name: rack.to_owned(), nodes: nodes.len(), spares, rows }
+            let spares_usable = nodes.iter().filter(|entry| self.is_usable_spare(entry)).count();
+            RackRow { name: rack.to_owned(), nodes: nodes.len(), spares, spares_usable, rows }
         });
         Page {
             index: self.state.applied,
             matched,
             counts: counts(&self.nodes),
+            with_problems: with_problems(&self.nodes),
             protected: None,
             rows: rows.collect(),
             next: None,
@@ -237,6 +251,7 @@ async fn failovers(
             index: facts.state.applied,
             matched: hits.len(),
             counts: BTreeMap::new(),
+            with_problems: 0,
             protected: None,
             next: left.next().and(shown.last()).map(|plan| plan.id.to_string()),
             rows: shown.iter().map(|plan| failover_row(facts.state, facts.view, plan)).collect(),

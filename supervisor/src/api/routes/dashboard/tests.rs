@@ -125,6 +125,49 @@ fn pages_hold_every_match_once_and_trouble_first() {
 }
 
 #[test]
+fn a_problem_of_a_node_is_in_its_row_and_its_instances_and_makes_a_spare_unusable() {
+    let mut fixture = larger();
+    let usable =
+        |fixture: &ClusterFixture| json!(dashboard(fixture).summary(vec![], vec![]))["spares_usable"].take();
+    assert_eq!(usable(&fixture), 2);
+    let findings = vec![policies::FenceFinding::blocking(policies::FenceFault::Password, "RAKP 2")];
+    let levels = [policies::DeviceCheck { findings, ..Default::default() }].into();
+    let fence = policies::FenceReadiness { levels, ..Default::default() };
+    for node in ["n3", "n7"] {
+        fixture.view.nodes.entry(name(node)).or_default().fence = Some(fence.clone());
+    }
+    assert_eq!(usable(&fixture), 1);
+    let (all, search) = (dashboard(&fixture), SearchQuery::default());
+    let nodes = json!(all.page(&all.nodes, &search, Dashboard::node_row));
+    let first = Vec::from_iter(
+        (0..3).map(|at| &nodes["rows"][at]).map(|it| json!([it["name"], it["problems"][0]["problem"]])),
+    );
+    assert_eq!(json!(first), json!([["n3", "unfenceable"], ["n7", "unfenceable"], ["n1", null]]));
+    assert_eq!(nodes["rows"][0]["fixes"], json!([policies::FenceFault::Password.fix()]));
+    let search = SearchQuery { name: Some("app7".into()), ..search };
+    let row =
+        |it: &Dashboard| json!(it.page(&it.instances, &search, Dashboard::instance_row))["rows"][0].take();
+    assert_eq!(row(&all)["problems"][0]["problem"], "unfenceable");
+    assert!(!row(&all.for_tenant(&name("shop"))).to_string().contains("RAKP"));
+}
+
+#[test]
+fn a_spare_is_unusable_as_soon_as_its_bmc_is_silent_or_a_port_is_missing() {
+    let mut fixture = healthy();
+    fixture.view.nodes.entry(name("n2")).or_default().power = Some((None, policies::Millis(0)));
+    let port = fixture.state.nodes[&name("n3")].node.ports[0].clone();
+    let (check, finding) =
+        (Arc::new(policies::Check::Port(port)), policies::Finding::Absent("no such port".into()));
+    let (age, lasting) = Default::default();
+    fixture.view.checks = [policies::CheckResult { check, finding, age, lasting }].into_iter().collect();
+    let all = dashboard(&fixture);
+    assert_eq!(json!(all.summary(vec![], vec![]))["spares_usable"], 0);
+    let page = json!(all.page(&all.nodes, &SearchQuery::default(), Dashboard::node_row));
+    assert_eq!(page["rows"][0]["problems"][0]["text"], "its BMC does not answer");
+    assert_eq!(page["rows"][1]["problems"][0]["problem"], "spare_failed");
+}
+
+#[test]
 fn a_tenant_learns_that_it_is_protected_and_not_by_what() {
     let mut fixture = larger();
     fail(&mut fixture, "n4", Waiting::NoFittingSpare { missing: vec![(name("n2"), "kept for web".into())] });

@@ -10,13 +10,16 @@ use crate::api::http::tenant::facts;
 use crate::execute::drivers::unsealer;
 use crate::security::seal::Seal;
 use axum::Json;
-use axum::extract::Path;
+use axum::extract::rejection::QueryRejection;
+use axum::extract::{Path, Query};
 use ha_api::types::{Committed, ProviderChecks, ProviderLine, ReasonRequest};
 use ha_api::{ErrorCode, Problem};
 use policies::{
-    ClusterState, Command, Documents, InstanceRecord, NodeRecord, Object, Provider, ProviderCapability,
-    ProviderId, ProviderKind,
+    ClusterState, Command, Documents, Finding, InstanceRecord, NodeRecord, Object, Provider,
+    ProviderCapability, ProviderId, ProviderKind,
 };
+use serde::Deserialize;
+use utoipa::IntoParams;
 
 pub(super) fn register(table: &mut RouteTable) {
     table.add(routes!(list), Reader, Closed, Leader);
@@ -45,18 +48,33 @@ async fn check(Path(name): Path<String>, order: OrderContext) -> Result<Json<Com
     order.propose(|reason| Command::CheckProvider { provider, reason }).await
 }
 
+#[derive(Clone, Copy, Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+struct ChecksQuery {
+    /// Returns at most this many checks, those that did not pass first.
+    limit: Option<usize>,
+}
+
 /// Returns the latest checks of the provider's objects, and the drills of its reserved volumes.
-#[utoipa::path(get, path = "/v1/providers/{name}/checks", params(("name" = String, Path)), responses((status = 200, body = ProviderChecks), (status = 404, body = Problem)))]
+#[utoipa::path(get, path = "/v1/providers/{name}/checks", params(("name" = String, Path), ChecksQuery), responses((status = 200, body = ProviderChecks), (status = 404, body = Problem)))]
 async fn checks(
     Call(state, caller): Call,
     Path(name): Path<String>,
+    query: Result<Query<ChecksQuery>, QueryRejection>,
 ) -> Result<Json<ProviderChecks>, Problem> {
+    let Query(ChecksQuery { limit }) =
+        query.map_err(|error| Problem::bad_request(error.body_text(), "give limit as a number"))?;
     let name: ProviderId = parse(&name)?;
     let found = facts(&state, &caller, |facts| facts.provider_checks(&name));
     let missing = || {
         Problem::new(ErrorCode::NotThere, format!("there is no provider {name}"), "see `hactl provider list`")
     };
-    found.map(Json).ok_or_else(missing)
+    let mut found = found.ok_or_else(missing)?;
+    if let Some(limit) = limit {
+        found.checks.sort_by_key(|it| it.finding == Finding::Fine);
+        found.checks.truncate(limit);
+    }
+    Ok(Json(found))
 }
 
 /// Validates a generic provider whose secrets are sealed, and sets its capabilities.
