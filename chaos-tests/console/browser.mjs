@@ -164,11 +164,11 @@ class Page {
   }
 
   /** Fills the dialog of an order and sends it. */
-  async order(kind, reason, typed) {
-    await this.click(`[data-order=${kind}]`);
-    await this.fill('dialog[open] #reason', reason);
-    if (typed) await this.fill('#typed', typed);
-    await this.press('Enter');
+  async order(kind, reason, typed, within = 'main') {
+    await this.click(`${within} [data-order=${kind}]`);
+    if (reason) await this.fill('dialog[open] #reason', reason);
+    if (typed) await this.fill('dialog[open] #typed', typed);
+    await (reason || typed ? this.press('Enter') : this.click('dialog[open] button.main'));
   }
 
   ordered() { return this.holds('the dialog closes', () => !document.querySelector('dialog').open); }
@@ -179,14 +179,16 @@ class Page {
     await this.shows('Live', '#live');
   }
 
-  async screenshot(name) {
-    const { cssContentSize: { width, height } } = await this.call('Page.getLayoutMetrics');
+  /** `last`: the selector of the element below which the picture ends. */
+  async screenshot(name, last) {
+    const { cssContentSize: { width, height: whole } } = await this.call('Page.getLayoutMetrics');
+    const height = last ? await this.run((it) => Math.round(document.querySelector(it).getBoundingClientRect().bottom + scrollY) + 16, last) : whole;
     const { data } = await this.call('Page.captureScreenshot', { captureBeyondViewport: true, clip: { x: 0, y: 0, width, height: Math.min(height, 2000), scale: 1 } });
     writeFileSync(`${KEPT}/${name}.png`, data, 'base64');
   }
 
   /** With SCENES=1, the pictures for whoever judges the looks. */
-  async scene(name) { if (process.env.SCENES) await this.screenshot(name); }
+  async scene(name, last) { if (process.env.SCENES) await this.screenshot(name, last); }
 
   async close() {
     assert.deepEqual(this.errors, []);

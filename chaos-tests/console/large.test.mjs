@@ -49,8 +49,10 @@ test('a large cluster', async (t) => {
 
   await step('a folded rack opens', async () => {
     await page.visit('map');
-    await page.click('.minis button');
     await page.shows(`Rack ${HTML}`);
+    const [folded] = (await page.text('.minis button')).split(' ');
+    await page.click('.minis button');
+    await page.shows(`Rack ${folded}`, '.rack');
     await page.fill('#search', 'app-1');
     await page.shows('Rack r0');
     await audit(page, null);

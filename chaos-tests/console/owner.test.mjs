@@ -1,4 +1,4 @@
-// An owner's servers, with OpenIPMI's BMCs, whose serial ports end here.
+// An owner's instances, with OpenIPMI's BMCs, whose serial ports end here.
 
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
@@ -42,12 +42,15 @@ test('an owner’s console', async (t) => {
   page.on('Network.loadingFinished', ({ requestId }) => urls.has(requestId) && sent.push(page.call('Network.getResponseBody', { requestId }).then(({ body }) => body)));
   page.on('Network.eventSourceMessageReceived', ({ data }) => sent.push(data));
 
-  await step('an owner sees which servers are protected, but not by which spare', async () => {
-    await page.shows('2 servers');
-    await page.shows('Your servers are protected', 'h1');
+  await step('an owner sees which instances are protected, but not by which spare', async () => {
+    await page.shows('2 instances');
+    await page.shows('Your instances are protected', 'h1');
     assert.match(await hactl('ann', 'instance', 'list'), /^NAME.*\nweb-1 .*\nweb-3 .*\n$/);
     await page.visit('instances/web-1');
     await page.shows('It is protected');
+    assert.deepEqual(await page.run(() => [...document.querySelectorAll('[data-order]')].map((it) => it.innerText)),
+      ['Start…', 'Reboot…', 'Shut down…', 'Back up…', 'Evacuate…', 'Send NMI…']);
+    await audit(page, null, 'instances', 'instances/web-1');
     assert.doesNotMatch((await Promise.all(sent)).join(), /node-4/);
   });
 
@@ -76,9 +79,9 @@ test('an owner’s console', async (t) => {
     await terminal.close();
   });
 
-  await step('a server that is shut down stays off and is not moved; a start protects it again', async () => {
+  await step('an instance that is shut down stays off and does not fail over; a start protects it again', async () => {
     await page.order('shutdown', 'not needed', 'web-1');
-    await page.shows('Shut down on node-1');
+    await page.shows('Stopped on node-1');
     assert.equal(await life('node-1'), 'off');
     await until('the cluster has judged the node', async () => (await cluster.api('/v1/nodes/node-1')).record.verdict.failed);
     assert.match(await hactl('ann', 'instance', 'list'), /web-1 +node-1 +stopped/);
@@ -88,20 +91,21 @@ test('an owner’s console', async (t) => {
     await page.shows('web-1 is up again', '.hist');
   });
 
-  await step('an owner sees a waiting order and withdraws it, but not an operator’s', async () => {
+  await step('an owner sees a waiting order and cancels it, but not an operator’s', async () => {
     await cluster.hactl('node', 'cordon', 'node-4', '--force');
     await page.order('evacuate', 'feels slow', 'web-1');
     await page.ordered();
-    for (const text of ['Move: feels slow', 'no spare left', 'It expires at']) await page.shows(text);
+    for (const text of ['Evacuate: feels slow', 'no spare left', 'It expires at']) await page.shows(text);
     await page.scene('owner-waiting');
+    await audit(page, null);
     assert.deepEqual([(await ask('ann', '/v1/orders')).json.length, (await ask('bob', '/v1/orders')).json], [1, []]);
     assert.equal((await ask('bob', '/v1/orders/evacuate/web-1/cancel', { reason: 'x' })).status, 404);
-    await page.order('withdraw', 'never mind');
+    await page.order('cancel-order', 'never mind');
     await page.ordered();
     assert.deepEqual(await cluster.api('/v1/orders'), []);
     await cluster.hactl('instance', 'evacuate', 'web-1', '--reason', 'fans', '--yes', 'web-1');
-    await page.shows('Move: fans');
-    assert.equal(await page.run(() => document.querySelector('[data-order=withdraw]')), null);
+    await page.shows('Evacuate: fans');
+    assert.equal(await page.run(() => document.querySelector('[data-order=cancel-order]')), null);
     assert.match((await ask('ann', '/v1/orders/evacuate/web-1/cancel', { reason: 'x' })).json.error, /only an operator/);
     await cluster.hactl('order', 'cancel', 'evacuate', 'web-1', '--reason', 'fans are fine');
     await cluster.hactl('node', 'uncordon', 'node-4');
@@ -114,17 +118,18 @@ test('an owner’s console', async (t) => {
     await until('its power is read', async () => (await cluster.api('/v1/search/nodes?name=node-3')).rows[0].power === 'off');
     await cluster.hactl('node', 'maintenance', 'off', 'node-3');
     await page.visit('instances');
-    await page.shows('1 of your 2 servers is down', 'h1');
+    await page.shows('1 of your 2 instances is down', 'h1');
     await page.scene('owner-down');
+    await audit(page, null, 'instances/web-3', 'failovers', 'instances');
     assert.match(await cluster.hactl('instance', 'cold-start', '--all', '--reason', 'mains are back', '--pause', '10ms'), /web-3 is up on node-3/);
     await cluster.hactl('arm', '--reason', 'mains are back');
-    await page.shows('Your servers are protected', 'h1');
+    await page.shows('Your instances are protected', 'h1');
     await page.visit('instances/web-1');
   });
 
-  await step('restarts and backups are in the history', async () => {
+  await step('reboots and backups are in the history', async () => {
     const reboot = hactl('bob', 'instance', 'reboot', 'web-2', '--reason', 'payroll', '--yes', 'web-2', '--wait');
-    await page.order('restart', 'new kernel', 'web-1');
+    await page.order('reboot', 'new kernel', 'web-1');
     await page.ordered();
     await page.shows('Start: new kernel');
     await page.order('backup', 'before the upgrade');
@@ -138,20 +143,21 @@ test('an owner’s console', async (t) => {
     await audit(page, null);
   });
 
-  await step('an owner learns why a server moved', async () => {
+  await step('an owner learns why an instance failed over', async () => {
     await page.visit('instances/web-3');
     await cluster.rack('hang', 'node-3');
     await page.shows('because node-3 sent no heartbeat');
     await page.scene('owner-moved');
+    await audit(page, null);
     await page.click('.answer a');
-    await page.shows('web-3 moved from node-3 to node-4', 'h1');
+    await page.shows('web-3 failed over from node-3 to node-4', 'h1');
     await audit(page, null, 'failovers', 'events', 'instances');
-    await page.scene('owner-servers');
+    await page.scene('owner-instances');
   });
 
   await step('nothing of another’s is shown, sent or ordered', async () => {
     await page.visit('nodes/node-2');
-    await page.shows('2 of your 2 servers are not protected', 'h1');
+    await page.shows('2 of your 2 instances are not protected', 'h1');
     const all = (await Promise.all(sent)).join();
     assert.match(all, /web-3.*new kernel/s);
     assert.doesNotMatch(all + await page.text(), OTHERS);

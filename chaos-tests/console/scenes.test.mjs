@@ -1,4 +1,7 @@
 // An operator's day with three members and a rack: quiet, a failover, trouble, a hold, and members that die.
+//
+// It also makes the README's picture, after `make programs`:
+//   SCENES=1 node chaos-tests/console/scenes.test.mjs && cp target/console/console-failover.png docs/images/
 
 import assert from 'node:assert/strict';
 import test from 'node:test';
@@ -22,7 +25,7 @@ test('an operator’s console', async (t) => {
     await page.shows('Nothing is protected yet', 'h1');
     assert.doesNotMatch(await page.text('.todo'), /Add .* member/);
     await page.scene('new');
-    await audit(page, '', 'map', 'nodes', 'instances', 'failovers', 'nodes/none', 'no/such/page');
+    await audit(page, '', 'map', 'nodes', 'instances', 'failovers', 'providers', 'nodes/none', 'no/such/page');
   });
 
   await step('the audit finds what is wrong', async () => {
@@ -30,11 +33,16 @@ test('an operator’s console', async (t) => {
       const bad = document.querySelector('main').appendChild(document.createElement('p'));
       bad.textContent = 'undefined';
       bad.style.cssText = 'color: #ccc; width: 3000px';
+      const narrow = document.querySelector('main').appendChild(document.createElement('p'));
+      narrow.textContent = 'Switch off';
+      narrow.style.cssText = 'width: 20px';
+      const cut = document.querySelector('main').appendChild(narrow.cloneNode());
+      Object.assign(cut, { textContent: 'Quarantined', className: 'cut' });
       const found = (${findings})();
-      bad.remove();
+      for (const it of [bad, narrow, cut]) it.remove();
       return found;
     }`);
-    assert.deepEqual(found.map((it) => it.split(':')[0]), ['too little contrast', 'a missing value', 'sticks out', 'the page scrolls sideways']);
+    assert.deepEqual(found.map((it) => it.split(':')[0]), ['too little contrast', 'a missing value', 'sticks out', 'a broken word', 'not hactl’s word', 'cut off', 'the page scrolls sideways']);
   });
 
   await step('a quiet day', async () => {
@@ -129,9 +137,9 @@ test('an operator’s console', async (t) => {
     await cluster.rack('hang', 'node-1');
     await page.shows('back after ', '.cols .state.ok');
     await page.click('.cols a[href^="#/failovers/f"]');
-    await page.shows('web-1 moved from node-1 to', 'h1');
+    await page.shows('web-1 failed over from node-1 to', 'h1');
     await page.shows('seen off twice', '.wf');
-    await page.scene('failover');
+    await page.scene('console-failover', '.panel:has(.wf)');
     await audit(page, null, 'instances/web-1', 'nodes/node-1');
   });
 
@@ -159,7 +167,7 @@ test('an operator’s console', async (t) => {
     await audit(page, `failovers/f${(await cluster.api('/v1/failovers'))[0].id}`);
     await page.scene('stuck');
     await page.order('confirm-off', 'pulled both cords', 'node-2');
-    await page.shows('web-2 moved from node-2', 'h1');
+    await page.shows('web-2 failed over from node-2', 'h1');
     await page.shows('admin confirmed that it is off: pulled both cords');
   });
 
@@ -177,10 +185,10 @@ test('an operator’s console', async (t) => {
     await page.shows('node-4 is not waiting any more', 'h1');
     await page.visit('failovers');
     await page.click('a[href^="#/refusals/"][href$="-node-4"]');
-    await page.shows('web-4 was not moved off node-4', 'h1');
+    await page.shows('web-4 did not fail over from node-4', 'h1');
     // A thawed node may answer a probe before its first heartbeat.
     await page.holds('it says how it ended', () => /node-4 is (running|degraded)/.test(document.body.innerText));
-    for (const text of ['the safety limit is 3', 'failover on? Yes', '(3 in all at most)? No', 'spare fit? Not checked', 'no heartbeat for']) await page.shows(text);
+    for (const text of ['the safety limit is 3', 'cluster armed? Yes', '(3 in all at most)? No', 'spare fit? Not checked', 'no heartbeat for']) await page.shows(text);
     await page.scene('refusal');
     await audit(page, null);
   });
@@ -211,12 +219,15 @@ test('an operator’s console', async (t) => {
     await cluster.startMember(third);
     await page.holds('it is live again', () => document.querySelector('#live').innerText.startsWith('Live'));
     await page.shows(`Member ${leader} does not answer`);
+    await audit(page, 'members');
+    await page.shows('Does not answer', `tr:has(#member-${leader})`);
+    await page.visit('');
     assert.equal(await eventsWith('only-once'), 0);
     await page.order('disarm', 'only-once');
-    await page.shows('Automatic failover is switched off');
+    await page.shows('The cluster is disarmed');
     await page.visit('events');
     await page.shows('only-once');
-    assert.equal((await page.text('main')).split('admin switched automatic failover off').length - 1, 1);
+    assert.equal((await page.text('main')).split('admin disarmed the cluster').length - 1, 1);
     await cluster.startMember(leader);
   });
 
@@ -226,8 +237,8 @@ test('an operator’s console', async (t) => {
     await page.shows('Not live. This member has been silent', '#banner');
     await cluster.stop(`m${served}`);
     await page.shows('Not live. This member does not answer', '#banner');
-    await page.shows('Automatic failover is switched off', 'main');
-    await page.shows('node-1 and node-2 are fenced');
+    await page.shows('The cluster is disarmed', 'main');
+    await page.shows('node-1 and node-2 are quarantined');
     assert.equal(await mayOrder(), false);
     await page.scene('connection-lost');
     await audit(page, null);

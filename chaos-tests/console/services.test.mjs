@@ -24,7 +24,7 @@ test('services in the console', async (t) => {
     await cluster.hactl('instance', 'set', 'web-1', 'volumes-', 'units=nginx.service', 'addresses=192.0.2.50/24,gateway=192.0.2.1', 'check=tcp:80', '--force');
     await page.shows('1 service is not reported', 'h1');
     await page.visit('instances/web-1');
-    for (const text of ['Service unknown on node-1', '192.0.2.50/24 via 192.0.2.1', 'nginx.service', 'TCP port 80', 'Move cleanly']) await page.shows(text);
+    for (const text of ['Service unknown on node-1', '192.0.2.50/24 via 192.0.2.1', 'nginx.service', 'TCP port 80', 'Move…']) await page.shows(text);
     await audit(page, null);
   });
 

@@ -121,7 +121,7 @@ test('sessions', async (t) => {
   await step('a role that is taken away, and a token that is withdrawn, count at once', async () => {
     const page = await browser.open(at), headers = { cookie: await cookieOf(token) };
     await page.signIn(token);
-    await page.shows('Switch off…');
+    await page.shows('Disarm…');
     await cluster.user('set', 'eve', '--role', 'reader');
     assert.equal((await cluster.request(`${at}/v1/disarm`, { method: 'POST', headers, body: { reason: 'x' } })).status, 403);
     await page.holds('the orders are gone', () => document.querySelector('.facts') && !document.querySelector('[data-order]'));
@@ -144,10 +144,11 @@ test('sessions', async (t) => {
     await audit(page, null);
     await page.fill('[name=password]', 'secret-word');
     await page.press('Enter');
-    await page.shows('tenant/aaaa/ann', '.who');
+    await page.shows('Tenant aaaa', '.brand');
+    assert.equal(await page.text('.who'), 'ann');
     await page.shows('Events', 'h1');
     await page.visit('instances');
-    await page.shows('No servers yet');
+    await page.shows('No instances yet');
     await page.close();
   });
 

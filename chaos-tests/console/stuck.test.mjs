@@ -1,4 +1,4 @@
-// The ways out of a stuck failover: its instance lists a volume that the storage does not have.
+// The next steps for a stuck failover: its instance lists a volume that the storage does not have.
 
 import assert from 'node:assert/strict';
 import test from 'node:test';
@@ -17,19 +17,19 @@ test('a stuck failover', async (t) => {
 
   await step('a step is confirmed', async () => {
     await page.visit(`failovers/${id}`);
-    await page.shows('Or do it by hand: revoke');
-    await page.scene('ways-out');
+    await page.shows('Or do it yourself: revoke');
+    await page.scene('next-steps');
     await audit(page, null);
     await page.order('confirm', 'the volume is gone', id);
     await page.ordered();
-    await page.shows('Or do it by hand: attach');
+    await page.shows('Or do it yourself: attach');
   });
 
   await step('it is aborted, and its instance is stopped', async () => {
     await page.order('abort', 'no use', id);
     await page.shows('was aborted', 'h1');
     await audit(page, null, 'failovers', 'instances/web-1');
-    await page.shows('Shut down on node-2');
+    await page.shows('Stopped on node-2');
     assert.equal(await page.run(() => document.querySelector('[data-order=start]').disabled), false);
   });
 });

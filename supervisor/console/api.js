@@ -16,8 +16,9 @@ export const session = {
   /** The error that forced the latest reads to use this member's local state instead of the leader's, if any. */
   leaderless: null,
 };
-export const isOwner = () => session.me.project !== null;
+export const isOwner = () => Boolean(session.me?.project);
 export const mayOrder = () => session.me.role !== 'reader';
+export const isAdmin = () => session.me.role === 'admin';
 
 export async function send(method, path, body) {
   const request = { method, signal: AbortSignal.timeout(WAIT_MAX_MS) };

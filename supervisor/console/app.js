@@ -7,10 +7,10 @@ import { follow } from './live.js';
 import { problemText } from './orders.js';
 import { overviewPage, verdict } from './overview.js';
 import { crumb, head } from './parts.js';
-import { cap, clock, sum } from './words.js';
+import { cap, clock, forOwner, sum } from './words.js';
 
 /** Modules that load after the overview's first paint. They are all requested in parallel. */
-const LATER = ['events', 'failovers', 'instance', 'lists', 'map', 'node', 'policies', 'waterfall'];
+const LATER = ['events', 'failovers', 'instance', 'lists', 'map', 'members', 'node', 'policies', 'providers', 'users', 'waterfall'];
 let modules;
 const loadPages = () => (modules ??= Promise.all(LATER.map((name) => import(`./${name}.js`))).then((all) => Object.assign({}, ...all)));
 const later = (page) => async (name, chosen) => (await loadPages())[page](name, chosen);
@@ -19,10 +19,13 @@ const PAGES = new Map(Object.entries({
   '': { title: 'Overview', list: overviewPage },
   map: { title: 'Map', list: later('mapPage') },
   nodes: { title: 'Nodes', list: later('nodesPage'), one: later('nodePage') },
-  instances: { title: 'Instances', owners: 'Your servers', list: later('instancesPage'), one: later('instancePage') },
+  instances: { title: 'Instances', owners: 'Instances', list: later('instancesPage'), one: later('instancePage') },
   failovers: { title: 'Failovers', owners: 'Failovers', list: later('failoversPage'), one: later('failoverPage') },
   events: { title: 'Events', owners: 'Events', list: later('eventsPage') },
   policies: { title: 'Policies', list: later('policiesPage'), one: later('policyPage') },
+  providers: { title: 'Providers', list: later('providersPage') },
+  members: { title: 'Members', list: later('membersPage') },
+  users: { title: 'Users', list: later('usersPage') },
   held: { tab: 'failovers', one: later('heldPage') },
   refusals: { tab: 'failovers', one: later('refusalPage') },
 }));
@@ -64,11 +67,11 @@ function drawFrame() {
   const critical = overview && sum(overview.instances) && overview.problems.filter(({ severity }) => severity === 'critical').length;
   const signOut = () => send('DELETE', '/v1/session').then(() => location.reload(), (error) => { trouble = error; drawFrame(); });
   show($('top'),
-    h('a', { class: 'brand cut', href: '#/' }, project ? `Project ${project}` : cluster),
+    h('a', { class: 'brand cut', href: '#/' }, project ? `Tenant ${project}` : cluster),
     h('a', { class: `verdict ${trouble ? 'rest' : tone}`, href: '#/', hidden: !short }, short && [icon(shape), h('span', {}, short)]),
     h('span', { class: 'live', id: 'live' }, trouble ? [icon('no', 'bad'), h('b', { class: 'bad' }, 'Not live')]
       : [icon('running', 'ok'), h('span', {}, 'Live', h('span', { class: 'long' }, `, ${clock(liveAt)} UTC`))]),
-    h('span', { class: 'who cut small muted' }, name),
+    h('span', { class: 'who cut small muted' }, project ? forOwner(name) : name),
     h('button', { class: 'plain', onclick: signOut }, 'Sign out'));
   show($('banner'), trouble && banner());
   // Disable the order buttons while the page is not live. The next live render enables them again.

@@ -1,4 +1,4 @@
-// The failover pages: which instances were moved and why, and which failures were deliberately not acted on.
+// The failover pages: which instances failed over and why, and which failures were deliberately not acted on.
 
 import { get, isOwner, row } from './api.js';
 import { h } from './dom.js';
@@ -6,7 +6,7 @@ import { orderButton } from './orders.js';
 import { advice, commonCause } from './overview.js';
 import { button, check, checks, crumb, evidence, failoverTable, head, link, pager, panel, refusalTable, stack, table, told } from './parts.js';
 import { split, waterfall } from './waterfall.js';
-import { CAUSES, awaitsCheck, because, cap, clock, day, downtime, isOver, many, moment, outcome, sentence, silence, took, variant, why } from './words.js';
+import { CAUSES, awaitsCheck, because, cap, clock, day, downtime, isOver, many, millis, moment, outcome, sentence, silence, took, variant, why } from './words.js';
 
 /** A stuck failover retries forever, so only its latest attempts are shown. */
 const TRIES_SHOWN_MAX = 3;
@@ -21,13 +21,13 @@ export async function failoversPage(_, view) {
   const held = down.rows.filter(({ failover }) => !failover?.stuck);
   const past = refusals.filter(({ end }) => end).slice(0, REFUSALS_SHOWN_MAX);
   return [
-    head('Failovers', 'What was moved and why, and what was deliberately left alone. Times are UTC.'),
-    h('div', { hidden: !held.length }, panel('Down, and not moved', down.next && link('instances', 'all'), table([
-      ['Since', (it) => moment(it.since), 'muted nowrap wide'],
-      ['Instance', (it) => link(isOwner() ? `instances/${it.name}` : `held/${it.node}`, it.name), 'name'],
-      ['Why nothing was done', (it) => sentence(why(it.reasons[0])), 'name'],
+    head('Failovers', 'What failed over and why, and what was deliberately left alone. Times are UTC.'),
+    h('div', { hidden: !held.length }, panel('Down, and not failing over', down.next && link('instances', 'all'), table([
+      ['Since', (it) => moment(it.since), 'muted nowrap'],
+      ['Instance', (it) => link(isOwner() ? `instances/${it.name}` : `held/${it.node}`, it.name)],
+      ['Why nothing was done', (it) => sentence(why(it.reasons[0]))],
     ], held))),
-    panel('Moved', null, failoverTable(moved.rows), pager(moved.next, view)),
+    panel('All failovers', null, failoverTable(moved.rows), pager(moved.next, view)),
     past.length > 0 && panel('Left alone earlier', null, refusalTable(past)),
   ];
 }
@@ -38,15 +38,15 @@ const STEPS = {
   start_service: ({ node, instance }) => `Start ${instance} on ${node}`,
   diagnose: ({ node }) => `Ask the BMC why ${node} died`,
   interrupt: () => 'Ask for a crash dump',
-  power_off: ({ node }) => `Switch off ${node}`,
-  revoke: ({ volume }) => `Take volume ${volume} away`,
-  close_port: ({ port }) => `Close switch port ${port}`,
+  power_off: ({ node }) => `Power off ${node}`,
+  revoke: ({ volume }) => `Revoke volume ${volume}`,
+  close_port: ({ port }) => `Close port ${port}`,
   snapshot: ({ volume }) => `Snapshot of ${volume}`,
-  attach: ({ volume }) => `Give volume ${volume}`,
-  open_port: ({ port, vlan }) => `Open switch port ${port}, VLAN ${vlan}`,
+  attach: ({ volume }) => `Attach volume ${volume}`,
+  open_port: ({ port, vlan }) => `Open port ${port}, VLAN ${vlan}`,
   attach_vif: ({ vif }) => `Attach port ${vif}`,
-  set_boot: ({ node }) => `Set what ${node} starts from`,
-  power_on: ({ node }) => `Switch on ${node}`,
+  set_boot: ({ node }) => `Set what ${node} boots`,
+  power_on: ({ node }) => `Power on ${node}`,
 };
 const stepName = (action) => STEPS[action.do]?.(action) ?? cap(action.do.replaceAll('_', ' '));
 
@@ -90,7 +90,7 @@ function phases({ at, decision, entered, proof }, line) {
     downSince < at && { phase: 'seen', name: 'No heartbeat', from: downSince, to: judgedAt, result: judged(decision.evidence) },
     { phase: 'planned', name: clean ? 'Stop' : 'Plan', from: judgedAt, to: times.fencing ?? times.moving ?? over, result: [null, null, decision.spare && `${decision.spare} reserved`] },
     (!clean || times.fencing) && { phase: 'fenced', name: clean ? 'Isolate' : 'Fence', from: times.fencing, to: times.moving ?? over, result: proof ? ['ok', 'yes', 'proven to be cut off'] : times.fencing && ['bad', 'no', 'not proven yet'] },
-    decision.spare && { phase: 'moved', name: 'Move', from: times.moving, to: times.starting ?? over, result: times.starting && ['ok', 'yes', `volumes and ports are on ${decision.spare}`] },
+    decision.spare && { phase: 'moved', name: 'Move', from: times.moving, to: times.starting ?? over, result: times.starting && ['ok', 'yes', `assigned to ${decision.spare}`] },
     decision.spare && { phase: 'started', name: 'Start', from: times.starting, to: over && Math.max(over, check_passed_at ?? 0), result: started(times, line) },
   ].filter(Boolean);
 }
@@ -102,21 +102,23 @@ function proofs({ intents, proof, decision }) {
   return checks(
     [...newest].map(([name, { end, token }]) => {
       const [tone, shape, text] = outcome(end);
-      return check(shape, tone, h('b', {}, `${name}: `), text, h('span', { class: 'muted' }, ` (log entry ${token})`));
+      return check(shape, tone, h('b', {}, `${name}: `), sentence(text), !isOwner() && h('span', { class: 'muted' }, ` (log entry ${token})`));
     }),
-    accepted === 'operator_and_isolation' && check('person', 'ok', `${values.by} confirmed that it is off: ${values.reason}`),
-    accepted === 'isolation_alone' && check('warn', 'warn', `The policy accepts isolation without a confirmed power-off; it tried for ${values.tried}.`),
+    accepted === 'operator_and_isolation' && check('person', 'ok', sentence(`${values.by} confirmed that it is off: ${values.reason}`)),
+    accepted === 'isolation_alone' && check('warn', 'warn', `The policy accepts isolation without a confirmed power-off; it tried for ${took(millis(values.tried))}.`),
     !newest.size && check('dot', 'rest', 'Nothing was done yet.'));
 }
 
 function story(line, plan, needsWord) {
   const { instance, from, spare, cause, phase, stuck, down_since, reasons } = line;
-  const what = line.clean && cause === 'ordered' ? 'The move was planned.' : `${from} ${CAUSES[cause]}.`, since = `${day(down_since)}, ${clock(down_since)} UTC`;
+  const isMove = cause === 'ordered' && Boolean(line.clean || plan.decision.shutdown);
+  const [went, goes] = isMove ? ['moved', 'is moving'] : cause === 'ordered' ? ['was evacuated', 'is being evacuated'] : ['failed over', 'is failing over'];
+  const what = isMove ? 'The move was planned.' : `${from} ${CAUSES[cause]}.`, since = `${day(down_since)}, ${clock(down_since)} UTC`;
   if (phase === 'failed') return [`${instance} did not start on ${spare}`, `${since}. ${what} ${spare} has the volumes and addresses; the instance’s page says how the service is now.`];
   if (phase === 'done' && awaitsCheck(line)) return [`${instance} was started on ${spare}, but its check has not passed`, `${since}. ${what}`];
-  if (phase === 'done' && plan.decision.stays_stopped) return [`${instance} moved from ${from} to ${spare}, and stays stopped`, `${since}. ${what}`];
-  if (phase === 'done') return instance ? [`${instance} moved from ${from} to ${spare}`, `${since}. Down for ${downtime(line)}. ${what}`] : [`${from} was fenced`, `${since}. ${what}`];
-  if (phase === 'cancelled') return [`The failover of ${instance ?? from} was called off`, `${since}. Nothing was done.`];
+  if (phase === 'done' && plan.decision.stays_stopped) return [`${instance} ${went} from ${from} to ${spare}, and stays stopped`, `${since}. ${what}`];
+  if (phase === 'done') return instance ? [`${instance} ${went} from ${from} to ${spare}`, `${since}. Down for ${downtime(line)}. ${what}`] : [`${from} was fenced`, `${since}. ${what}`];
+  if (phase === 'cancelled') return [`The failover of ${instance ?? from} was cancelled`, `${since}. Nothing was done.`];
   if (phase === 'aborted') return [`The failover of ${instance ?? from} was aborted`, `${since}. An operator has ended it unfinished, and nothing was undone.`];
   if (phase === 'replaced') return [`${spare} did not take over ${instance}`, `${since}. A later failover went on with another spare.`];
   if (needsWord && stuck) {
@@ -124,16 +126,16 @@ function story(line, plan, needsWord) {
     return [`${instance ? `${instance} is down: ` : ''}${from} could not be fenced`, [`Since ${since}. `, because(needsWord), next]];
   }
   if (stuck) return [`The failover of ${instance ?? from} is stuck`, [`Since ${since}. `, sentence(`Reason: ${plan.stuck}.`), ' It goes on by itself once that is fixed.']];
-  return [instance ? `${instance} is moving from ${from} to ${spare}` : `${from} is being fenced`, [`Since ${since}. ${what} `, reasons[0] && sentence(`${cap(why(reasons[0]))}.`)]];
+  return [instance ? `${instance} ${goes} from ${from} to ${spare}` : `${from} is being fenced`, [`Since ${since}. ${what} `, reasons[0] && sentence(`${cap(why(reasons[0]))}.`)]];
 }
 
 const todo = (items) => h('ol', { class: 'todo bare' }, items.map(([title, text, action]) => h('li', {},
   h('div', {}, h('h3', {}, title), h('p', { class: 'muted' }, text)), h('div', { class: 'acts' }, action))));
 
-const waysOut = (id, confirmable) => panel('Ways out', null, todo([
+const nextSteps = (id, confirmable) => panel('Next steps', null, todo([
   ['Repair the device, or correct the inventory', sentence('`hactl apply` takes a new password or address, and drops a volume that is gone. The failover then goes on.')],
-  ...confirmable.map((step) => [`Or do it by hand: ${step.action}`, 'Then confirm it here.', orderButton('confirm', id, { body: step })]),
-  ['Or give up', 'The instance stays down until somebody starts it.', orderButton('abort', id)],
+  ...confirmable.map((step) => [`Or do it yourself: ${step.action}`, 'Then confirm it here.', orderButton('confirm', id, { body: step })]),
+  ['Or abort it', 'The instance stays down until somebody starts it.', orderButton('abort', id)],
 ]));
 
 export async function failoverPage(id) {
@@ -148,7 +150,7 @@ export async function failoverPage(id) {
     head(...story(line, plan, needsWord),
       needsWord && !isOwner() && orderButton('confirm-off', from, { class: 'main' }), plan.phase === 'reserved' && orderButton('cancel', id),
       instance && button(`instances/${instance}`, 'Instance'), !isOwner() && button(`nodes/${from}`, 'Node')),
-    can_abort && Boolean(plan.stuck || confirmable.length) && waysOut(id, confirmable),
+    can_abort && Boolean(plan.stuck || confirmable.length) && nextSteps(id, confirmable),
     plan.phase === 'done' && panel('Where the time went', `${took(end - begin)} in all`, split(parts, begin, end)),
     panel('Step by step', null, waterfall(parts.flatMap((part) => [part, ...all.filter((step) => step.phase === part.phase)]), begin, end)),
     h('div', { class: 'cols' },
@@ -156,14 +158,14 @@ export async function failoverPage(id) {
         !['ordered', 'service_failed'].includes(plan.decision.cause) && panel(`Why ${from} counted as down`, null, evidence(plan.decision.evidence)),
         !isOwner() && panel('What was checked before acting', `policy ${policy[0]}`, checks(gates.map(({ name, found }) => check('yes', 'ok', h('b', {}, `${cap(name)}: `), found))))),
       stack(
-        panel(`Proof that ${from} ${line.clean ? 'has released it' : 'can do no harm'}`, null, proofs(plan)),
+        panel(line.clean ? 'Proof of the clean stop' : `Proof that ${from} can do no harm`, null, proofs(plan)),
         runners_up.length > 0 && panel('Other spares', `${spare} was chosen`, checks(runners_up.map(([name, text]) => check('spare', 'rest', h('b', {}, `${name}: `), text)))),
         diagnosis.length > 0 && panel(`What the BMC of ${from} told`, null, h('ul', { class: 'pad small' }, diagnosis.map((text) => h('li', {}, text)))))),
   ];
 }
 
 const GATES = {
-  armed: () => 'Is automatic failover on?',
+  armed: () => 'Is the cluster armed?',
   maintenance: () => 'Is the node outside maintenance?',
   hold: (limit) => `Are few enough nodes down (${limit} in all at most)?`,
   fences_in_flight: (limit) => `Is there room for another fence (${limit} at a time)?`,
@@ -189,7 +191,7 @@ export async function refusalPage(id) {
   const ending = end ? [`It ended after ${took(end.at - at)}: `, told(end)[2], '.'] : 'It has not ended.';
   return [
     crumb('failovers', 'Failovers'),
-    head(instance ? `${instance} was not moved off ${node}` : `${node} was left alone`, [`${day(at)}, ${clock(at)} UTC. `, ending],
+    head(instance ? `${instance} did not fail over from ${node}` : `${node} was left alone`, [`${day(at)}, ${clock(at)} UTC. `, ending],
       !end && button(`held/${node}`, 'What to do'), failover && button(`failovers/${failover}`, 'Its failover'), button(`nodes/${node}`, 'Node')),
     h('div', { class: 'cols' }, stack(reasons.map(gatePanel)),
       panel(`What the members saw of ${node}`, null, seen ? evidence(seen) : h('p', { class: 'pad' }, verdict ?? 'It is no longer in the history.'))),
@@ -197,16 +199,16 @@ export async function refusalPage(id) {
 }
 
 function remedies(reason, node, instance, policy, group) {
-  const move = ['Or move this one now', `Do that if you know that ${node} itself is broken. It is fenced first.`, orderButton('evacuate', instance)];
+  const evacuate = ['Or evacuate this one now', `Do that if you know that ${node} itself is broken. It is fenced first.`, orderButton('evacuate', instance)];
   const repair = [`Or repair ${node}`, `If it comes back, ${instance} simply goes on.`];
   if (reason?.code === 'hold') {
     return [['Look for the common cause', group?.count > 1 ? commonCause(group.common) : 'Check what the failed nodes share.'],
-      ['Failover resumes by itself', `Once no more than ${reason.values.max} nodes are down, the rest are fenced and moved.`], move,
+      ['Failover resumes by itself', `Once no more than ${reason.values.max} nodes are down, the rest fail over.`], evacuate,
       ['Or raise the limit', 'The policy’s page shows which failovers that would start.', button(`policies/${policy}`, 'Policy')]];
   }
-  if (reason?.code === 'no_fitting_spare') return [['Add a spare that fits', 'The move then begins by itself.'], repair];
-  if (['approval', 'disk_behind'].includes(reason?.code)) return [['Approve the move', sentence(`${cap(why(reason))}.`), orderButton('approve', instance, { class: 'main' })], repair];
-  return [group?.about[0].instance === instance && !group.orders.length ? ['Next step', advice(group.next)] : ['Remove the obstacle', sentence(cap(why(reason)))], move, repair];
+  if (reason?.code === 'no_fitting_spare') return [['Add a spare that fits', 'The failover then begins by itself.'], repair];
+  if (['approval', 'disk_behind'].includes(reason?.code)) return [['Approve the failover', sentence(`${cap(why(reason))}.`), orderButton('approve', instance, { class: 'main' })], repair];
+  return [group?.about[0].instance === instance && !group.orders.length ? ['Next step', advice(group.next)] : ['Remove the obstacle', sentence(cap(why(reason)))], evacuate, repair];
 }
 
 export async function heldPage(name) {
@@ -224,7 +226,7 @@ export async function heldPage(name) {
   const caution = reason?.code === 'hold' && ' So many failures at once are more often the network or the power than the servers.';
   return [
     crumb('failovers', 'Failovers'),
-    head(`${line.name} is down, and was not moved`, [`Down since ${moment(begin)} UTC on ${name}. `, because(reason), caution],
+    head(`${line.name} is down, and has not failed over`, [`Down since ${moment(begin)} UTC on ${name}. `, because(reason), caution],
       button(`instances/${line.name}`, 'Instance'), button(`nodes/${name}`, 'Node')),
     h('div', { class: 'cols' },
       stack(
@@ -233,7 +235,7 @@ export async function heldPage(name) {
       stack(
         panel(`Why ${name} counts as down`, moment(record.judged), evidence(record.evidence)),
         group?.count > 1 && panel('Down for the same reason', many(group.count, 'node'),
-          table([['Node', (it) => link(`held/${it.node}`, it.node), 'name'], ['Instance', (it) => it.instance, 'name']], group.about)))),
+          table([['Node', (it) => link(`held/${it.node}`, it.node)], ['Instance', (it) => it.instance]], group.about)))),
     panel('Step by step', null, waterfall([
       { phase: 'seen', name: 'No heartbeat', from: begin, to: record.judged, result: judged(record.evidence) },
       { phase: 'planned', name: 'Plan', from: record.judged, result: ['bad', 'no', sentence(`stopped: ${why(reason)}`)] },

@@ -3,33 +3,36 @@
 import { get, isOwner, mayOrder, row } from './api.js';
 import { h } from './dom.js';
 import { orderButton, problemText } from './orders.js';
-import { answer, crumb, empty, head, history, link, nodeLink, pairs, panel, search, stack, state, table } from './parts.js';
-import { CONDITIONS, awaitsCheck, because, downtime, isOver, moment, outcome, sentence, whyMoved } from './words.js';
+import { problemPanel } from './overview.js';
+import { answer, crumb, empty, head, history, link, nodeLink, note, pairs, panel, search, stack, state, table } from './parts.js';
+import { awaitsCheck, because, cap, downtime, isOver, looks, moment, outcome, sentence, whyLeft } from './words.js';
 
 const EVENTS_READ_MAX = 100;
 const EVENTS_SHOWN_MAX = 12;
+/** The problems that `status` states. */
+const IN_STATUS = ['instance_down', 'failover_stuck', 'failover_running', 'unprotected'];
 const ORDERS = { shutdown: 'Shut down', start: 'Start', nmi: 'NMI', 'power-off': 'Power off' };
 
 function protection({ protected: isProtected, node, spare, reasons }, { paused }) {
-  if (isProtected) return `It is protected: if ${node} fails, it starts on ${spare ?? 'other hardware'} by itself.`;
+  if (isProtected) return `It is protected: if ${node} fails, it starts on ${spare ?? 'a spare'} by itself.`;
   if (paused?.pause === 'starting') return 'It is protected again as soon as it is up.';
-  if (paused) return `${paused.by} shut it down at ${moment(paused.at)} UTC. It does not fail over until somebody starts it.`;
+  if (paused) return sentence(`${paused.by} shut it down at ${moment(paused.at)} UTC. It does not fail over until somebody starts it.`);
   return [`If ${node} fails, it stays down. `, because(reasons[0])];
 }
 
 function status(line, power) {
   const { condition, node, since, failover, reasons, service } = line;
-  const [shape, tone, word] = CONDITIONS[condition];
+  const [shape, tone, word] = looks(line);
   const isMoving = failover && !isOver(failover.phase);
   const details = failover && [' ', link(`failovers/f${failover.id}`, 'What happened')];
   const title = (text) => h('h2', {}, text);
   if (isMoving) {
-    return answer(shape, failover.stuck ? 'bad' : 'warn', title(failover.stuck ? 'Down: its move is stuck' : `Moving to ${failover.spare}`),
-      `Reason: ${whyMoved(failover)}. `, failover.stuck && because(failover.reasons.find(({ code }) => code === 'power_proof_missing') ?? failover.reasons[0]), details);
+    return answer(shape, failover.stuck ? 'bad' : 'warn', title(failover.stuck ? 'Down: its failover is stuck' : `On the way to ${failover.spare}`),
+      because(failover.stuck ? failover.reasons.find(({ code }) => code === 'power_proof_missing') ?? failover.reasons[0] : { text: whyLeft(failover) }), details);
   }
   if (condition === 'down' && power.paused?.pause === 'starting') return answer(shape, tone, title('Down'), `It was started, and waits for a spare. `, because(reasons[0]));
   if (condition === 'down') {
-    return answer(shape, tone, title('Down'), `${node} failed at ${moment(since)} UTC, and it was not moved. `, because(reasons[0]), ' ',
+    return answer(shape, tone, title('Down'), `${node} failed at ${moment(since)} UTC, and it has not failed over. `, because(reasons[0]), ' ',
       !isOwner() ? link(`held/${node}`, 'What to do') : reasons[0]?.code !== 'approval' && 'Ask the operators.');
   }
   if (condition.startsWith('service_')) {
@@ -37,21 +40,21 @@ function status(line, power) {
     return answer(shape, tone === 'bad' ? tone : 'warn', title(`${word} on ${node}`), `Its state is ${service.condition}${from}. `, service.trouble && sentence(`Reason: ${service.trouble}.`));
   }
   const moved = failover?.phase === 'done' && !awaitsCheck(failover) && !power.paused
-    && [` It moved here at ${moment(failover.back_at)} UTC after ${downtime(failover)} of downtime, because ${whyMoved(failover)}.`, details];
-  return answer(shape, tone === 'ok' && line.protected ? 'ok' : 'warn', title(`${word} on ${node}${line.protected || power.paused ? '' : ', not protected'}`), protection(line, power), moved);
+    && [` It came here at ${moment(failover.back_at)} UTC after ${downtime(failover)} of downtime, because ${whyLeft(failover)}.`, details];
+  return answer(shape, tone === 'bad' || (tone === 'ok' && line.protected) ? tone : 'warn', title(`${word} on ${node}${line.protected || power.paused ? '' : ', not protected'}`), protection(line, power), moved);
 }
 
 function actions({ name, condition, reasons }, { paused, orders }, backupsKept, canRelease, isHeld) {
   const isUp = ['running', 'degraded', 'unknown'].includes(condition) || condition.startsWith('service_');
   const isBusy = orders.some((it) => !it.done && !it.trouble);
   const offered = [
-    reasons[0]?.code === 'approval' && condition === 'down' && ['approve', 'Lets it start on other hardware.', true],
+    reasons[0]?.code === 'approval' && condition === 'down' && ['approve', 'Lets it fail over.', true],
     ['start', 'Starts it after a shutdown.', paused && (paused.pause === 'shut_down' || orders[0]?.trouble) && !isBusy],
-    ['restart', 'Shuts it down cleanly and starts it.', isUp && !isBusy],
+    ['reboot', 'Shuts it down cleanly and starts it.', isUp && !isBusy],
     [...(isHeld ? ['stop-service', 'Stops its service. Its node stays on.'] : ['shutdown', 'Shuts it down cleanly and leaves it off.']), (isUp || ['starting', 'stopping'].includes(condition)) && !isBusy],
     ['backup', backupsKept ? `Snapshots its volumes. The last ${backupsKept} are kept.` : 'Its policy keeps no backups.', backupsKept && condition !== 'moving'],
-    !isOwner() && (canRelease ? ['move-service', 'Stops its service and starts it on a spare.', isUp] : ['move', 'Shuts it down cleanly and starts it on a spare.', isUp]),
-    ['evacuate', 'Switches it off and starts it on other hardware.', condition !== 'moving' && !paused],
+    !isOwner() && (canRelease ? ['move-service', 'Stops its service cleanly and starts it on a spare.', isUp] : ['move', 'Shuts it down cleanly and starts it on a spare.', isUp]),
+    ['evacuate', 'Cuts its node’s power at once and starts it on a spare.', condition !== 'moving' && !paused],
     ['nmi', 'Makes its kernel write a crash dump.', (isUp || condition === 'starting') && !isBusy],
   ];
   return h('ul', { class: 'acts-list' }, offered.filter(Boolean).map(([kind, text, isPossible]) => h('li', {},
@@ -74,18 +77,15 @@ function readLog(name, power) {
 }
 
 function ended(hasEnded, trouble) {
-  if (trouble) return [state('no', 'bad', 'failed'), h('p', { class: 'small muted' }, trouble)];
+  if (trouble) return [state('no', 'bad', 'failed'), note(trouble)];
   return hasEnded ? state('yes', 'ok', 'done') : state('moving', 'busy', 'under way');
 }
 
-const MOVES = { evacuate: 'Move', move: 'Move cleanly', drain: 'Drain' };
-
-function ofWaiting({ kind, name, restore, waiting, until, ...order }) {
-  const note = (text) => h('p', { class: 'small muted' }, sentence(text));
-  const mayWithdraw = !isOwner() || order.by.startsWith('tenant/');
+export function ofWaiting({ kind, name, restore, waiting, until, ...order }) {
+  const mayCancel = !isOwner() || order.by.startsWith('tenant/');
   return {
-    what: restore ? `Restore ha-b${restore}` : MOVES[kind], order,
-    result: [state('dot', 'warn', 'waiting'), waiting.map(note), until && note(`It expires at ${moment(until)} UTC.`), mayWithdraw && orderButton('withdraw', name, { body: { kind } })],
+    what: restore ? `Restore ha-b${restore}` : cap(kind), order,
+    result: [state('dot', 'warn', 'waiting'), waiting.map(note), until && note(`It expires at ${moment(until)} UTC.`), mayCancel && orderButton('cancel-order', name, { body: { kind } })],
   };
 }
 
@@ -96,14 +96,15 @@ function orderList(power, backups, waiting) {
   };
   const all = [...power.orders.map((it) => ({ ...it, what: ORDERS[it.what], result: ended(it.done, it.trouble) })), ...backups.map(ofBackup), ...waiting.map(ofWaiting)];
   // The node's holder process stops a service without a power command, so add a row for such a stop.
-  if (power.paused?.pause === 'shut_down' && !power.orders.some((it) => it.order.at >= power.paused.at)) all.push({ what: 'Stop', order: power.paused, result: state('maintenance', 'rest', 'in force') });
-  if (!all.length) return empty('No orders yet');
-  return table([
-    ['When', (it) => moment(it.order.at), 'nowrap muted wide'],
-    ['Order', ({ what, order }) => [h('b', {}, what), `: ${order.reason}`, h('p', { class: 'small muted' }, `by ${order.by}`)], 'name'],
-    ['Result', (it) => it.result, 'name'],
-  ], all.sort((one, other) => other.order.at - one.order.at));
+  if (power.paused?.pause === 'shut_down' && !power.orders.some((it) => it.order.at >= power.paused.at)) all.push({ what: 'Shut down', order: power.paused, result: state('maintenance', 'rest', 'in force') });
+  return all.length ? orderTable(all.sort((one, other) => other.order.at - one.order.at)) : empty('No orders yet');
 }
+
+export const orderTable = (orders) => table([
+  ['When', (it) => moment(it.order.at), 'nowrap muted'],
+  ['Order', ({ what, order }) => [h('b', {}, what), `: ${order.reason}`, note(`by ${order.by}`)], 'untitled'],
+  ['Result', (it) => it.result],
+], orders);
 
 const words = (...parts) => parts.filter(Boolean).join(' ');
 
@@ -127,18 +128,19 @@ export async function instancePage(name, view) {
   const news = events.filter(({ code }) => !['step_begun', 'step_ended'].includes(code)).slice(-EVENTS_SHOWN_MAX);
   const { networks = [], volumes = [], mounts, addresses, units, boot } = record.instance;
   return [
-    crumb('instances', isOwner() ? 'Your servers' : 'Instances'),
+    crumb('instances', 'Instances'),
     head(name),
     status(line, power),
+    problemPanel(line.problems?.filter(({ problem }) => !IN_STATUS.includes(problem))),
     h('div', { class: 'cols wide-left' },
       stack(consoleLog(name, await readLog(name, power), view), panel('Orders', null, orderList(power, record.backups ?? [], orders.filter((it) => it.instance === name))), panel('History', null, history(news))),
       stack(servicePanel(record.instance, line.service), mayOrder() && panel('Actions', null, actions(line, power, policy.backups?.kept, can_release, Boolean(mounts ?? addresses ?? units))), panel('Details', null, pairs(
         ['Node', nodeLink(line.node)],
         line.spare && ['Spare', nodeLink(line.spare)],
         ['Policy', isOwner() ? line.policy : link(`policies/${line.policy}`, line.policy)],
-        line.project && ['Project', line.project],
+        line.project && ['Tenant', line.project],
         ...networks.map(({ vif, vlan, mac }) => (vif ? ['Port', vif] : [`VLAN ${vlan}`, mac])),
         ...volumes.map(({ volume }, at) => [at || mounts ? 'Volume' : 'Root volume', volume]),
-        boot && ['Starts from', boot.image])))),
+        boot && ['Boots', boot.image])))),
   ];
 }

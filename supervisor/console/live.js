@@ -49,5 +49,7 @@ export function follow(refresh, onSilence) {
   }
 
   document.addEventListener('visibilitychange', connect);
+  // Some orders, such as a check, cause no event.
+  document.addEventListener('ordered', () => wake(true));
   connect();
 }

@@ -1,49 +1,83 @@
+// The node page, also for spares: its state, problems, checks and orders.
 
 import { get, row } from './api.js';
 import { h } from './dom.js';
+import { ofWaiting, orderTable } from './instance.js';
 import { orderButton } from './orders.js';
-import { badge, check, checks, crumb, evidence, head, history, instanceLink, link, nodeLink, pairs, panel, refusalTable, stack } from './parts.js';
-import { cap, moment, sentence, sight, why } from './words.js';
+import { advice, problemPanel } from './overview.js';
+import { badge, check, checks, crumb, evidence, failoverTable, head, history, instanceLink, nodeLink, pairs, panel, refusalTable, stack, state } from './parts.js';
+import { findings } from './providers.js';
+import { cap, millis, moment, sentence, sight, took, variant, why } from './words.js';
 
 const EVENTS_MAX = 12;
+const FAILOVERS_MAX = 5;
 
-const ORDERS = { running: ['drain'], degraded: ['drain', 'fence'], down: ['fence'], fencing: ['confirm-off'], fenced: ['release'] };
+const ORDERS = { running: ['drain'], degraded: ['drain', 'fence'], down: ['fence'], fencing: ['confirm-off'], fenced: ['release'], spare: ['drill'] };
 
 const holderFacts = ({ node, holder, leftovers }) => [
   node.member !== undefined && ['Member', String(node.member)],
   holder && ['Holder', holder.is_silent ? 'silent' : 'reports'],
   ...Object.entries(holder?.status.prepared ?? {}).map(([name, { lacks }]) => [`Spare for ${name}`, sentence(lacks?.join('; ') ?? 'ready')]),
-  leftovers && ['Not released', [...leftovers.volumes.map((it) => it.volume), ...leftovers.addresses].join(', ')],
+  leftovers && ['Not freed', [...leftovers.volumes.map((it) => it.volume), ...leftovers.addresses].join(', ')],
 ];
 
+const DRILL_STAGES = { ordered: 'ordered', starting: 'powered on, waiting for an answer', stopping: 'powering off' };
+const DRILL_RESULTS = { passed: ['yes', 'ok'], failed: ['no', 'bad'], aborted: ['dot', 'rest'] };
+
+function drillState({ stage }) {
+  const [name, ended] = variant(stage);
+  if (name !== 'ended') return state('moving', 'busy', DRILL_STAGES[name]);
+  const [result, text] = variant(ended.result);
+  return state(...DRILL_RESULTS[result], `${result} at ${moment(ended.at)} UTC: ${text}`);
+}
+
+function fencePanel({ name, fencing = [] }, { levels = [], age, pending } = {}, fixes = []) {
+  const level = ({ device, power, findings: faults }) => (faults.length
+    ? faults.map(({ blocks, detail }) => check(...(blocks ? ['no', 'bad'] : ['warn', 'warn']), h('b', {}, `${device}: `), detail))
+    : check('yes', 'ok', h('b', {}, `${device}: `), `passed, power was ${power}`));
+  const unchecked = ({ driver, address }) => check('unknown', 'rest', h('b', {}, `${[driver, address].filter(Boolean).join(':')}: `), 'not checked yet');
+  return panel('Fence devices', pending ? state('moving', 'busy', 'checking…') : levels.length > 0 && `checked ${took(millis(age))} ago`,
+    checks(levels.length ? levels.map(level) : fencing.map(unchecked), fixes.map((fix) => check('dot', 'rest', advice(fix), '.')),
+      !fencing.length && check('warn', 'warn', `${name} has none.`)));
+}
+
 export async function nodePage(name) {
-  const [{ record, view }, line, { events }, refusals] = await Promise.all([
+  const [{ record, view, checks: ports }, line, { events }, refusals, failovers, allOrders] = await Promise.all([
     get(`/v1/nodes/${name}`), row('nodes', name), get('/v1/events', { about: `node/${name}`, limit: EVENTS_MAX }),
-    get('/v1/refusals', { node: name }),
+    get('/v1/refusals', { node: name }), get('/v1/search/failovers', { name, limit: FAILOVERS_MAX }), get('/v1/orders'),
   ]);
-  const { maintenance, cordoned } = record, sights = Object.entries(view.sights);
+  const { maintenance, cordoned, drill } = record, sights = Object.entries(view.sights);
+  const waiting = allOrders.filter((it) => (it.instance ? it.instance === line.instance : it.name === name));
   const canRelease = record.holder && line.instance && (await get(`/v1/instances/${line.instance}`)).can_release;
-  const orders = [...(ORDERS[line.condition] ?? []).map((kind) => (kind === 'drain' && canRelease ? 'drain-service' : kind)), cordoned && 'uncordon', maintenance ? 'end-maintenance' : 'maintenance'];
+  const orders = [
+    ...(ORDERS[line.condition] ?? []).map((kind) => (kind === 'drain' && canRelease ? 'drain-service' : kind)),
+    record.node.fencing?.length && 'check', cordoned ? 'uncordon' : 'cordon', maintenance ? 'end-maintenance' : 'maintenance',
+  ];
   return [
     crumb('nodes', 'Nodes'),
     head(name, null, orders.filter(Boolean).map((kind) => orderButton(kind, name))),
+    problemPanel(line.problems?.filter(({ problem }) => problem !== 'quarantined')),
     h('div', { class: 'cols' },
       stack(
-        panel('Now', badge(line.condition), pairs(
+        panel('Now', badge(line), pairs(
           ['Instance', line.instance ? instanceLink(line.instance) : 'none'],
           line.spare && ['Spare for it', nodeLink(line.spare)],
-          line.failover && ['Failover', link(`failovers/f${line.failover}`, `f${line.failover}`)],
           line.silent_since && ['Last heartbeat', `${moment(line.silent_since)} UTC`],
           ['Power', line.power ?? 'not read'],
           ...Object.entries(line.domains).map(([kind, domain]) => [cap(kind), domain]),
-          ['Fence devices', record.node.fencing?.map(({ driver, address }) => [driver, address].join(' ')).join(', ') || 'none'],
           ...holderFacts(record),
+          cordoned && ['Cordoned', 'no instance fails over to it'],
+          drill && ['Drill', drillState(drill)],
           maintenance && ['Maintenance', `${maintenance.by}: ${maintenance.reason}${maintenance.until ? `, until ${moment(maintenance.until)} UTC` : ''}`],
           ...line.reasons.map((reason) => ['Waits', sentence(why(reason))]))),
+        fencePanel(record.node, view.fence, line.fixes),
+        ports.length > 0 && panel('Provider checks', null, checks(findings(ports))),
         record.verdict.failed
           ? panel('Why it counts as down', moment(record.judged), evidence(record.evidence))
           : sights.length > 0 && panel('What the members see', null, checks(sights.map(([id, seen]) => check('dot', 'rest', h('b', {}, `Member ${id}: `), sight(seen)))))),
       stack(
+        waiting.length > 0 && panel('Waiting orders', null, orderTable(waiting.map(ofWaiting))),
+        failovers.rows.length > 0 && panel('Failovers', null, failoverTable(failovers.rows)),
         refusals.length > 0 && panel('Left alone', null, refusalTable(refusals.slice(0, EVENTS_MAX))),
         panel('History', null, history(events)))),
   ];

@@ -1,5 +1,5 @@
-// Dialogs for operators' and owners' orders. Every order needs a reason; irreversible ones also need a typed name or serial number. No order
-// is sent twice.
+// Dialogs for operators' and owners' orders. An order needs a reason if the API records one; irreversible ones also need a typed name or
+// serial number. No order is sent twice.
 
 import { Refused, isOwner, mayOrder, send } from './api.js';
 import { $, h, show } from './dom.js';
@@ -20,90 +20,118 @@ const ORDERS = {
     what: ['Its operating system is asked to shut down.', 'It stays off, and does not fail over, until somebody starts it.'],
   }),
   'stop-service': (name) => ({
-    ...ofInstance(name, 'shutdown'), label: 'Stop', title: `Stop ${name}?`, typed: true,
+    ...ofInstance(name, 'shutdown'), label: 'Shut down', title: `Shut down ${name}?`, typed: true,
     what: ['Its service is stopped. Its node stays on.', 'It stays stopped, and does not fail over, until somebody starts it.'],
   }),
   start: (name) => ({
     ...ofInstance(name, 'start'), label: 'Start', title: `Start ${name}?`,
-    what: ['It starts on its node, or on a spare if that is fenced.', 'It is protected again as soon as it is up.'],
+    what: ['It starts on its node, or on a spare if that is quarantined.', 'It is protected again as soon as it is up.'],
   }),
-  restart: (name) => ({
-    ...ofInstance(name, 'shutdown'), label: 'Restart', title: `Restart ${name}?`, typed: true, andThen: startWhenOff,
+  reboot: (name) => ({
+    ...ofInstance(name, 'shutdown'), label: 'Reboot', title: `Reboot ${name}?`, typed: true, andThen: startWhenOff,
     what: ['It is shut down cleanly, then started.', 'Keep this page open until then, or it stays off.'],
   }),
   nmi: (name) => ({
     ...ofInstance(name, 'nmi'), label: 'Send NMI', title: `Send an NMI to ${name}?`, typed: true,
-    what: ['Its kernel stops at once and writes a crash dump, if it is set up to.', 'Then it counts as failed and starts on other hardware.'],
+    what: ['Its kernel stops at once and writes a crash dump, if it is set up to.', 'Then it counts as failed and fails over.'],
   }),
   evacuate: (name) => ({
-    ...ofInstance(name, 'evacuate'), label: 'Move', title: `Move ${name} to other hardware?`, typed: true,
-    what: ['It is switched off without a clean shutdown, and starts on a spare with the same networks and volumes.'],
+    ...ofInstance(name, 'evacuate'), label: 'Evacuate', title: `Evacuate ${name}?`, typed: true,
+    what: ['Its node is fenced: the power is cut without a clean shutdown, and unsaved data is lost.', 'It starts on a spare with the same networks and volumes. Without a spare, the order waits.'],
   }),
   move: (name) => ({
-    ...ofInstance(name, 'move'), label: 'Move cleanly', title: `Move ${name} to a spare?`, typed: true,
-    what: ['Its node is shut down cleanly and fenced, and it starts on a spare.'],
+    ...ofInstance(name, 'move'), label: 'Move', title: `Move ${name} to a spare?`, typed: true,
+    what: ['Its node is shut down cleanly and fenced, and it starts on a spare.', 'The node is quarantined until somebody releases it.'],
   }),
   'move-service': (name) => ({
-    ...ofInstance(name, 'move'), label: 'Move cleanly', title: `Move ${name} to a spare?`,
+    ...ofInstance(name, 'move'), label: 'Move', title: `Move ${name} to a spare?`,
     what: ['Its service is stopped, and started on a spare with the same addresses and volumes.', 'Its node stays on and becomes a spare.'],
   }),
   approve: (name) => ({
-    ...ofInstance(name, 'approve'), label: 'Approve', title: `Approve the move of ${name}?`,
+    ...ofInstance(name, 'approve'), label: 'Approve', title: `Approve the failover of ${name}?`,
     what: ['Its node is fenced, and it starts on the spare.'],
   }),
   cancel: (id) => ({
-    path: `/v1/failovers/${id}/cancel`, label: 'Call off', title: `Call off failover ${id}?`,
+    path: `/v1/failovers/${id}/cancel`, label: 'Cancel failover', title: `Cancel failover ${id}?`,
     what: ['The instance stays where it is, even if it is down.'],
   }),
   confirm: (id, { step, action, risk }) => ({
-    path: `/v1/failovers/${id}/confirm`, body: { step }, name: id, label: 'It is done', title: `Have you done this by hand: ${action}?`, typed: true,
+    path: `/v1/failovers/${id}/confirm`, body: { step }, name: id, label: 'Confirm', title: `Have you done this yourself: ${action}?`, typed: true,
     what: ['The failover goes on, and the cluster cannot check your word.', `If it is not done, ${risk}.`],
   }),
   abort: (id) => ({
     path: `/v1/failovers/${id}/abort`, name: id, label: 'Abort', title: `Abort failover ${id}?`, typed: true,
-    what: ['Nothing is undone. The instance stays down until somebody starts it, which begins a new failover.', 'Its node counts as fenced without proof that it is off. If it still runs, its power is cut.'],
+    what: ['Nothing is undone. The instance stays down until somebody starts it, which begins a new failover.', 'Its node is quarantined without proof that it is off. If it still runs, its power is cut.'],
   }),
-  withdraw: (name, { kind }) => ({
-    path: `/v1/orders/${kind}/${name}/cancel`, label: 'Withdraw', title: `Withdraw the order to ${kind} ${name}?`, what: ['Nothing was done for it yet.'],
+  'cancel-order': (name, { kind }) => ({
+    path: `/v1/orders/${kind}/${name}/cancel`, label: 'Cancel order', title: `Cancel the order to ${kind} ${name}?`, what: ['Nothing was done for it yet.'],
   }),
   'confirm-off': (name) => ({
-    ...ofNode(name, 'confirm-off'), label: 'It is off', title: `Is ${name} really off?`, typed: true,
+    ...ofNode(name, 'confirm-off'), label: 'Confirm off', title: `Is ${name} really off?`, typed: true,
     what: ['Say so only if you have seen it: all power cords pulled, or no light on it.', 'If it still runs, two servers may write to one volume and destroy its data.'],
   }),
   fence: (name) => ({
     ...ofNode(name, 'fence'), label: 'Fence', title: `Fence ${name}?`, typed: true,
-    what: ['It is switched off and cut off from its volumes and networks.', 'Its instance starts on a spare.'],
+    what: ['It is powered off and cut off from its volumes and networks.', 'Its instance starts on a spare.'],
   }),
   drain: (name) => ({
-    ...ofNode(name, 'drain'), label: 'Drain', title: `Move the instance off ${name}?`, typed: true,
+    ...ofNode(name, 'drain'), label: 'Drain', title: `Drain ${name}?`, typed: true,
     what: ['It is shut down cleanly and fenced, and its instance starts on a spare.', 'It takes no instance until it is uncordoned.'],
   }),
   'drain-service': (name) => ({
-    ...ofNode(name, 'drain'), label: 'Drain', title: `Move the instance off ${name}?`, typed: true,
+    ...ofNode(name, 'drain'), label: 'Drain', title: `Drain ${name}?`, typed: true,
     what: ['The service is stopped, and started on a spare.', 'The node stays on, and takes no instance until it is uncordoned.'],
   }),
   release: (name) => ({
-    ...ofNode(name, 'release'), label: 'Give back', title: `Give ${name} back as a spare?`,
-    what: ['It is cleaned, and may then take an instance again.'],
+    ...ofNode(name, 'release'), label: 'Release', title: `Release ${name}?`,
+    what: ['It is cleaned, and is then a spare.'],
+  }),
+  check: (name) => ({
+    ...ofNode(name, 'check'), noReason: true, label: 'Check', title: `Check the fence devices of ${name}?`,
+    what: ['The leader logs in to each one and reads the power. It powers nothing on or off.'],
+  }),
+  drill: (name) => ({
+    ...ofNode(name, 'drill'), label: 'Drill', title: `Drill ${name}?`,
+    what: ['It is powered on, and powered off again once it answers.', 'The drill stops if a failover needs this spare.'],
+  }),
+  cordon: (name) => ({
+    ...ofNode(name, 'cordon'), body: { on: true }, noReason: true, label: 'Cordon', title: `Cordon ${name}?`,
+    what: ['No instance fails over to it until it is uncordoned. What runs on it goes on.'],
   }),
   uncordon: (name) => ({
-    ...ofNode(name, 'cordon'), body: { on: false }, label: 'Uncordon', title: `Uncordon ${name}?`, what: ['It may take an instance again.'],
+    ...ofNode(name, 'cordon'), body: { on: false }, noReason: true, label: 'Uncordon', title: `Uncordon ${name}?`, what: ['It may take an instance again.'],
   }),
   maintenance: (name) => ({
     ...ofNode(name, 'maintenance'), body: { on: true }, label: 'Begin maintenance', title: `Put ${name} into maintenance?`,
     what: ['The cluster leaves it alone. Its instance is not protected meanwhile.'],
   }),
   'end-maintenance': (name) => ({
-    ...ofNode(name, 'maintenance'), body: { on: false }, label: 'End maintenance', title: `End the maintenance of ${name}?`,
-    what: ['If it has an instance and is down, it is fenced and the instance is moved.'],
+    ...ofNode(name, 'maintenance'), body: { on: false }, noReason: true, label: 'End maintenance', title: `End the maintenance of ${name}?`,
+    what: ['If it has an instance and is down, it is fenced and the instance fails over.'],
   }),
   arm: () => ({
-    path: '/v1/arm', label: 'Switch on', title: 'Switch automatic failover on?',
-    what: ['Failed nodes are fenced and their instances moved without asking.'],
+    path: '/v1/arm', label: 'Arm', title: 'Arm the cluster?',
+    what: ['Failed nodes are fenced and their instances fail over without asking.'],
   }),
   disarm: () => ({
-    path: '/v1/disarm', label: 'Switch off', title: 'Switch automatic failover off?',
-    what: ['Failures are still seen, but nothing is moved until somebody switches it on.'],
+    path: '/v1/disarm', label: 'Disarm', title: 'Disarm the cluster?',
+    what: ['Failures are still seen, but no failover begins until somebody arms it. Running failovers go on.'],
+  }),
+  'check-provider': (name) => ({
+    path: `/v1/providers/${name}/check`, label: 'Check', title: `Check provider ${name}?`,
+    what: ['The volumes, ports and images that failovers need are checked now. No data is changed.', 'For a reserved volume, a running spare tests that the storage refuses its writes.'],
+  }),
+  transfer: (id) => ({
+    path: '/v1/leader', body: { to: id }, noReason: true, label: 'Transfer leadership', title: `Transfer leadership to member ${id}?`,
+    what: ['Instances keep running, and the new leader goes on with running failovers.'],
+  }),
+  'set-user': (name, { fields, read }) => ({
+    method: 'PUT', path: `/v1/users/${name}`, fields, read, noReason: true, label: 'Change', title: `Change user ${name}?`,
+    what: ['The change counts at once, also in open sessions.'],
+  }),
+  'remove-user': (name) => ({
+    method: 'DELETE', path: `/v1/users/${name}`, name, noReason: true, label: 'Remove', title: `Remove user ${name}?`, typed: true,
+    what: ['Its certificate or token, and its sessions, stop working on every member.'],
   }),
   policy: (name, body) => ({
     method: 'PUT', path: `/v1/policies/${name}`, body, label: 'Save', title: `Change policy ${name}?`,
@@ -159,7 +187,7 @@ async function ask(order, onDone) {
   const reason = h('input', { id: 'reason', maxlength: 250, autocomplete: 'off', autofocus: true });
   const typed = h('input', { id: 'typed', autocomplete: 'off', spellcheck: 'false', autocapitalize: 'off' });
   const go = h('button', { class: order.typed ? 'danger' : 'main', disabled: true }, order.label);
-  const check = () => { go.disabled = !isOpen || !reason.value.trim() || Boolean(confirm && !confirm.fits(typed.value.trim())); };
+  const check = () => { go.disabled = !isOpen || !(order.noReason || reason.value.trim()) || Boolean(confirm && !confirm.fits(typed.value.trim())); };
 
   async function submit(event) {
     event.preventDefault();
@@ -169,16 +197,18 @@ async function ask(order, onDone) {
     tell('Sending…');
     let committed;
     try {
-      committed = await send(order.method ?? 'POST', order.path + (force ? '?force=true' : ''), { ...order.body, reason: reason.value });
+      const body = order.noReason ? order.read?.(form.elements) ?? order.body : { ...order.body, reason: reason.value };
+      committed = await send(order.method ?? 'POST', order.path + (force ? '?force=true' : ''), body);
+      document.dispatchEvent(new Event('ordered'));
       await order.andThen?.(order, committed, reason.value, tell);
-      show($('say'), committed.events.map((it) => it.text).join('. '));
+      show($('say'), sentence(committed.events?.map((it) => it.text).join('. ') ?? 'Sent'));
       if (form.isConnected) dialog.close();
       onDone?.();
     } catch (error) {
       force = error.code === 'breaks_coverage';
       isOpen = !committed && error.code !== 'outcome_unknown';
       go.textContent = force ? `${order.label} anyway` : order.label;
-      tell(force ? `${cap(error.message)}.` : problemText(error), 'bad');
+      tell(force ? sentence(`${cap(error.message)}.`) : problemText(error), 'bad');
       check();
       if (!form.isConnected) dialog.replaceChildren(form);
       if (!dialog.open) dialog.showModal();
@@ -188,10 +218,12 @@ async function ask(order, onDone) {
   const form = h('form', { oninput: check, onsubmit: submit },
     h('h2', { id: 'dialog-title' }, order.title),
     h('ul', { class: 'what' }, order.what.map((text) => h('li', {}, text))),
-    h('label', {}, 'Reason', h('small', {}, 'Others can read it in the log.'), reason),
+    order.fields?.(),
+    !order.noReason && h('label', {}, 'Reason', h('small', {}, 'Others can read it in the log.'), reason),
     confirm && h('label', {}, confirm.label, typed),
     status,
     h('div', { class: 'row' }, h('button', { type: 'button', onclick: () => dialog.close() }, 'Close'), go));
+  check();
   dialog.replaceChildren(form);
   dialog.showModal();
 }

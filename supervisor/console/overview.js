@@ -3,10 +3,12 @@
 import { get } from './api.js';
 import { h, icon } from './dom.js';
 import { orderButton } from './orders.js';
-import { answer, empty, failoverTable, link, panel, table } from './parts.js';
+import { answer, empty, failoverTable, link, panel, table, unbroken } from './parts.js';
 import { because, cap, many, moment, names, number, sentence, sum } from './words.js';
 
 const REPORT_AGE_MAX_MS = 3000;
+
+export const isHeard = (member, by) => member.id === by || (member.report_age_ms ?? Infinity) <= REPORT_AGE_MAX_MS;
 
 export const commonCause = (common) => (common.length
   ? `All of them are in ${common.map((domain) => domain.replace('/', ' ')).join(' and ')}: check its power and switches first.`
@@ -20,16 +22,20 @@ const TITLES = {
   not_acting: () => 'This member has no leader to ask',
   unverified: () => 'The cluster’s records may be out of date',
   not_judging: () => 'Failures cannot be detected',
-  disarmed: () => 'Automatic failover is switched off',
+  disarmed: () => 'The cluster is disarmed',
   failover_stuck: (who, is, { impact, orders, about: [{ node, failover }] }) => `${impact === 'down' ? `${who} is down: ` : ''}${
     orders.includes('confirm-off') ? `${node} could not be fenced` : `failover f${failover} is stuck`}`,
-  failover_running: (who, is, { about: [{ instance, node }] }) => (instance ? `${instance} is moving off ${node}` : `${node} is being fenced`),
-  instance_down: (who, is) => `${who} ${is} down and not being moved`,
+  failover_running: (who, is, { about: [{ instance, node }] }) => (instance ? `${instance} is leaving ${node}` : `${node} is being fenced`),
+  instance_down: (who, is) => `${who} ${is} down and not failing over`,
   service_failed: (who) => `The service of ${who} is down`,
   service_down: (who) => `The service of ${who} is down`,
   service_unknown: (who) => `The service of ${who} is not reported`,
   service_starting: (who) => `The service of ${who} is starting`,
   untold: (who) => `${who} may not come back after a failover`,
+  unfenceable: (who) => `${who} cannot be fenced`,
+  fencing_at_risk: (who) => `Fencing of ${who} is at risk`,
+  spare_failed: (who) => `${who} cannot be used as a spare`,
+  drill_failed: (who) => `The drill of ${who} has failed`,
   degraded: (who, is) => `${who} ${is} degraded`,
   never_heard: (who, is) => `${who} ${is} not monitored yet`,
   unprotected: (who, is) => `${who} ${is} not protected`,
@@ -37,7 +43,7 @@ const TITLES = {
   member_unheard: (who) => `${cap(who)} does not answer`,
   starting: (who, is) => `${who} ${is} starting`,
   stopped: (who, is) => `${who} ${is} stopped`,
-  quarantined: (who, is) => `${who} ${is} fenced`,
+  quarantined: (who, is) => `${who} ${is} quarantined`,
   maintenance: (who, is) => `${who} ${is} in maintenance`,
   order_waiting: (who) => `An order for ${who} is waiting`,
   loss_uncovered: (who) => `No cover for the loss of ${who}`,
@@ -48,35 +54,40 @@ function nameOf({ subject, instance, node, failover, member }) {
   return member ? `member ${member}` : subject.replace(/^(node|instance)\//, '').replace('/', ' ');
 }
 
-function pageOf(problem, { subject, instance, node, failover } = {}) {
+function pageOf(problem, { subject, instance, node, failover, member } = {}) {
   if (failover) return `failovers/f${failover}`;
+  if (member) return 'members';
+  if (subject?.startsWith('user/')) return 'users';
   if (problem === 'instance_down') return `held/${node}`;
   return subject?.startsWith('node/') ? `nodes/${node}` : instance && `instances/${instance}`;
 }
 
-const LOOKS = { critical: ['down', 'bad'], warning: ['warn', 'warn'], info: ['maintenance', 'rest'], fenced: ['fenced', 'rest'], failover_running: ['moving', 'busy'], starting: ['moving', 'busy'] };
+const LOOKS = { critical: ['down', 'bad'], warning: ['warn', 'warn'], info: ['maintenance', 'rest'], quarantined: ['fenced', 'rest'], failover_running: ['moving', 'busy'], starting: ['moving', 'busy'] };
 
 const todo = (mark, title, text, next, ...actions) => h('li', {}, mark,
-  h('div', {}, h('h3', {}, title), text && h('p', { class: 'muted' }, text), next && h('p', { class: 'do' }, next)),
+  unbroken(h('div', {}, h('h3', {}, title), text && h('p', { class: 'muted' }, text), next && h('p', { class: 'do' }, next))),
   h('div', { class: 'acts' }, actions));
 
 function problem(it) {
-  const { code, severity, since, about, count, orders, reason } = it;
+  const { severity, since, about, count, orders, reason } = it;
   const who = names(about.map(nameOf), count), page = pageOf(it.problem, about[0]);
   const title = TITLES[it.problem]?.(who, count === 1 ? 'is' : 'are', it) ?? `Check ${who || 'the cluster'}`;
   const text = ['instance_down', 'unprotected'].includes(it.problem) ? because(reason) : sentence(`${cap(it.text)}.`);
   const next = reason.code === 'hold' && count > 1 ? commonCause(it.common) : it.next && advice(it.next);
   const target = (order) => (['approve', 'evacuate', 'start'].includes(order) ? about[0].instance : about[0]?.node);
-  return todo(icon(...(LOOKS[code] ?? LOOKS[severity] ?? LOOKS.warning)), title, [text, since && ` Since ${moment(since)} UTC.`], next,
+  return todo(icon(...(LOOKS[it.problem] ?? LOOKS[severity] ?? LOOKS.warning)), title, [text, since && ` Since ${moment(since)} UTC.`], next,
     count <= 1 && orders.map((order) => orderButton(order, target(order))),
-    page && h('a', { class: 'button', href: `#/${page}`, 'aria-label': `Details: ${title}` }, 'Details'));
+    page && location.hash !== `#/${page}` && h('a', { class: 'button', href: `#/${page}`, 'aria-label': `Details: ${title}` }, 'Details'));
 }
+
+/** The problems of one page's subject, as the overview shows them. */
+export const problemPanel = (problems = []) => h('div', { hidden: !problems.length }, panel('Needs attention', null, h('ol', { class: 'todo' }, problems.map(problem))));
 
 const firstSteps = (voters) => [
   voters < 3 && [voters === 1 ? 'Add two members' : 'Add a third member', 'Three members survive the loss of one. On the first member, run `ha-supervisord invite`.'],
   ['Describe nodes, spares and instances', 'Run `hactl node add`, `hactl apply -f inventory.toml` or `hactl openstack import`.'],
-  ['Rehearse one move', 'Move an instance to a spare, and give its node back.'],
-  ['Switch automatic failover on', 'Until then the cluster only watches.'],
+  ['Rehearse one move', 'Move an instance to a spare, and release its node.'],
+  ['Arm the cluster', 'Until then the cluster only watches.'],
 ].filter(Boolean);
 
 const has = ({ problems }, code) => problems.some((it) => it.code === code);
@@ -89,8 +100,8 @@ export function verdict(overview) {
   const all = sum(instances), bare = all - covered - down - moving - off;
   const are = (n) => `${number(n)} of ${many(all, 'instance')} ${n === 1 ? 'is' : 'are'}`;
   if (has(overview, 'not_acting')) return ['down', 'bad', 'No leader', 'This member sees no working leader', 'Without a leader nothing can fail over. What follows is what this member last knew.'];
-  if (has(overview, 'unverified')) return ['down', 'bad', 'Not verified', 'Nothing is protected until the records are verified', 'The cluster was restored or recovered, and moves nothing.'];
-  if (has(overview, 'not_judging')) return ['down', 'bad', 'Most nodes silent', 'Most nodes are silent, and nothing is being moved', 'The members suspect their own network, so they fence nothing.'];
+  if (has(overview, 'unverified')) return ['down', 'bad', 'Not verified', 'Nothing is protected until the records are verified', 'The cluster was restored or recovered, and only monitors.'];
+  if (has(overview, 'not_judging')) return ['down', 'bad', 'Most nodes silent', 'Most nodes are silent, and nothing fails over', 'The members suspect their own network, so they fence nothing.'];
   if (!all) return ['warn', 'warn', 'Nothing protected', 'Nothing is protected yet', 'This cluster has no instances.'];
   const outages = overview.problems.filter((it) => it.impact === 'down' && it.severity === 'critical');
   const out = sum(outages.map((it) => it.count));
@@ -101,15 +112,15 @@ export function verdict(overview) {
   }
   const services = (n, what) => [`${number(n)} ${what}`, `${many(n, 'service is', 'services are')} ${what}`];
   if (service_down) return ['down', 'bad', ...services(service_down, 'down'), 'The hardware works, so look at the service itself.'];
-  if (!armed.armed) return ['warn', 'bad', 'Failover is off', 'Automatic failover is off', 'If a node fails, its instance stays down.'];
-  if (moving) return ['moving', 'warn', `${number(moving)} moving`, `${are(moving)} moving to a spare`, 'There is nothing to do yet.'];
+  if (!armed.armed) return ['warn', 'bad', 'Disarmed', 'The cluster is disarmed', 'If a node fails, its instance stays down.'];
+  if (moving) return ['moving', 'warn', `${number(moving)} in failover`, `${are(moving)} on the way to a spare`, 'There is nothing to do yet.'];
   if (down) return ['maintenance', 'warn', `${number(down)} down`, `${are(down)} down for planned work`, 'The list below says who ordered it.'];
   if (degraded) return ['warn', 'warn', `${number(degraded)} degraded`, `${are(degraded)} degraded`, 'If that lasts, it counts as a failure.'];
   if (service_unknown) return ['warn', 'warn', ...services(service_unknown, 'not reported'), 'It is not known whether it runs.'];
   if (unknown) return ['warn', 'warn', `${number(unknown)} not monitored`, `${are(unknown)} not monitored yet`, 'An instance is protected once it has been seen running.'];
   if (bare > 0) return ['warn', 'warn', `${number(bare)} not protected`, `${are(bare)} not protected`, 'Nothing is down.'];
   if (service_starting) return ['moving', 'warn', ...services(service_starting, 'starting'), 'There is nothing to do yet.'];
-  if (all === off) return ['maintenance', 'warn', 'All shut down', 'No instance is running', 'They were shut down on request.'];
+  if (all === off) return ['maintenance', 'warn', 'All stopped', 'No instance is running', 'They were shut down on request.'];
   const untold = overview.problems.find((it) => it.problem === 'untold')?.count;
   if (untold) return ['warn', 'warn', `${number(untold)} not described`, `${are(untold)} not described to the spares`, 'If a node fails, a spare is powered on, but not told what to run.'];
   return ['running', 'ok', 'All protected', all - off === 1 ? 'The running instance is protected' : `All ${number(all - off)} running instances are protected`,
@@ -120,28 +131,29 @@ const fact = (key, isWell, value, ...notes) => h('div', {}, h('dt', {}, key),
   h('dd', { class: 'v' }, isWell ? icon('yes', 'ok') : icon('warn', 'warn'), value), notes.map((note) => note && h('dd', {}, note)));
 
 function facts(overview) {
-  const { armed, members, answered_by, nodes, instances, covered, losses_total, losses_covered } = overview;
+  const { armed, members, answered_by, nodes, spares_usable, instances, covered, losses_total, losses_covered } = overview;
   const voters = members.filter((it) => it.voter), leader = !has(overview, 'not_acting') && members.find((it) => it.leader);
-  const heard = voters.filter((it) => it.id === answered_by || (it.report_age_ms ?? Infinity) <= REPORT_AGE_MAX_MS).length;
-  const mayFail = heard - Math.floor(voters.length / 2) - 1, all = sum(instances);
+  const heard = voters.filter((it) => isHeard(it, answered_by)).length;
+  const mayFail = heard - Math.floor(voters.length / 2) - 1, all = sum(instances), faulty = (nodes.spare ?? 0) - spares_usable;
   const isBlind = ['not_acting', 'not_judging', 'unverified'].some((code) => has(overview, code));
-  const acting = !armed.armed ? 'Off' : isBlind ? 'Not working' : isHeld(overview) ? 'On hold' : 'On';
+  const acting = !armed.armed ? 'Disarmed' : isBlind ? 'Not working' : isHeld(overview) ? 'On hold' : 'Armed';
   return h('dl', { class: 'panel facts' },
-    fact('Automatic failover', acting === 'On', acting,
-      armed.order.at ? `switched ${armed.armed ? 'on' : 'off'} by ${armed.order.by}, ${moment(armed.order.at)}` : 'never switched on',
+    fact('Automatic failover', acting === 'Armed', acting,
+      armed.order.at ? `by ${armed.order.by}, ${moment(armed.order.at)}` : 'never armed',
       !has(overview, 'unverified') && orderButton(armed.armed ? 'disarm' : 'arm', null, { class: 'plain' })),
     fact('Cluster members', leader && heard === voters.length && mayFail > 0, `${heard} of ${voters.length} answer`,
       leader ? `member ${leader.id} leads` : 'no leader', leader && mayFail >= 0 && (mayFail ? `survives losing ${mayFail}` : 'cannot lose another')),
-    fact('Spares left', nodes.spare > 0, number(nodes.spare ?? 0), nodes.moving && `${nodes.moving} reserved for a failover`),
+    fact('Spares left', spares_usable > 0 && !faulty, number(spares_usable),
+      faulty > 0 && link('nodes', `${many(faulty, 'other is', 'others are')} faulty`), nodes.moving && `${nodes.moving} reserved for a failover`),
     fact('Instances with a spare', !isBlind && all > 0 && covered === all - (instances.off ?? 0), `${number(covered)} of ${number(all)}`,
-      instances.off && `${number(instances.off)} shut down`, losses_total > 0 && `failure domains covered: ${losses_covered} of ${losses_total}`));
+      instances.off && `${number(instances.off)} stopped`, losses_total > 0 && `failure domains covered: ${losses_covered} of ${losses_total}`));
 }
 
 function afterLoss({ held, without_spare }) {
   const text = held?.brake ? `no failover: ${held.brake.failed} would be down in all, limit ${held.brake.max}`
-    : held ? 'nothing moves: it would look like a fault of the members’ own network'
+    : held ? 'no failover: it would look like a fault of the members’ own network'
       : without_spare > 0 && `${many(without_spare, 'has', 'have')} no spare`;
-  return h('span', { class: 'tag small' }, text ? icon('warn', 'warn') : icon('yes', 'ok'), h('span', {}, text || 'all of them move'));
+  return h('span', { class: 'tag small' }, text ? icon('warn', 'warn') : icon('yes', 'ok'), h('span', {}, text || 'all fail over'));
 }
 
 export async function overviewPage() {
@@ -161,7 +173,7 @@ export async function overviewPage() {
     facts(overview),
     h('div', { class: 'cols' },
       panel('If a whole rack or feed is lost', losses.length < losses_total && `${losses.length} of ${losses_total}`, losses.length
-        ? table([['Loss of', (it) => it.domain.replace('/', ' '), 'name'], ['Instances', (it) => it.instances, 'num'], ['Then', afterLoss]], losses)
+        ? table([['Loss of', (it) => it.domain.replace('/', ' ')], ['Instances', (it) => it.instances, 'num'], ['Then', afterLoss]], losses)
         : empty('No failure domains', 'Give each node its rack, and this table tells what the loss of a rack would do.')),
       panel('Last failovers', link('failovers', 'all'), failoverTable(failovers))),
   ];

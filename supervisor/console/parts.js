@@ -2,7 +2,7 @@
 
 import { isOwner } from './api.js';
 import { h, icon } from './dom.js';
-import { CAUSES, CONDITIONS, REASONS, awaitsCheck, clock, day, downtime, moment, number, sentence, sight, variant, why } from './words.js';
+import { CAUSES, CONDITIONS, REASONS, awaitsCheck, clock, day, downtime, looks, moment, number, sentence, sight, variant, why } from './words.js';
 
 export const link = (to, ...text) => h('a', { href: `#/${to}` }, text);
 export const button = (to, text) => h('a', { class: 'button', href: `#/${to}` }, text);
@@ -11,10 +11,16 @@ export const instanceLink = (name) => link(`instances/${name}`, name);
 export const crumb = (to, text) => h('p', { class: 'crumb' }, link(to, `‹ ${text}`));
 export const empty = (title, ...text) => h('div', { class: 'empty' }, h('strong', {}, title), text);
 export const state = (shape, tone, text) => h('span', { class: `state ${tone}` }, icon(shape), h('span', {}, text));
-export const badge = (condition) => state(...CONDITIONS[condition]);
 export const stack = (...panels) => h('div', { class: 'stack' }, panels);
 export const check = (shape, tone, ...text) => h('li', {}, icon(shape, tone), h('span', {}, text));
 export const checks = (...lines) => h('ul', { class: 'pad checks' }, lines);
+
+export const note = (text) => h('p', { class: 'small muted' }, sentence(text));
+
+export function badge(row) {
+  const [shape, tone, word, fault] = looks(row);
+  return state(shape, tone, fault ? `${word}, ${fault}` : word);
+}
 
 export const panel = (title, end, ...body) => h('section', { class: 'panel' },
   h('header', {}, h('h2', {}, title), end && h('span', { class: 'end small muted' }, end)), body);
@@ -29,10 +35,25 @@ export const answer = (shape, tone, heading, ...text) => h('section', { class: `
 export const pairs = (...lines) => h('dl', { class: 'pad kv' },
   lines.filter(Boolean).map(([key, value]) => [h('dt', {}, key), h('dd', {}, value)]));
 
-/** Each column is `[title, cell renderer, classes]`; the class `wide` hides it on a phone. */
-export const table = (columns, rows, kind) => h('table', { class: kind },
+/** A longer word may break anywhere, so that any name fits its column. */
+const WORD_MAX = 16;
+
+/** Keeps an element's words whole. Browsers would break `node-1` or `--reason` at a hyphen. */
+export function unbroken(element) {
+  for (const kid of [...element.childNodes]) {
+    if (kid.nodeType !== Node.TEXT_NODE) unbroken(kid);
+    else {
+      kid.replaceWith(...kid.data.split(new RegExp(`(\\S{${WORD_MAX + 1},}|\\S*[-/]\\S*)`))
+        .map((part, at) => (at % 2 ? h('span', { class: part.length > WORD_MAX ? 'breaks' : 'nowrap' }, part) : part)).filter(Boolean));
+    }
+  }
+  return element;
+}
+
+/** Each column is `[title, cell renderer, classes]`; the class `wide` hides it in a narrow window. On a phone, each cell shows its title. */
+export const table = (columns, rows) => unbroken(h('table', { class: 'list' },
   h('thead', {}, h('tr', {}, columns.map(([title, , classes]) => h('th', { class: classes }, title)))),
-  h('tbody', {}, rows.map((row) => h('tr', { class: 'link' }, columns.map(([, cell, classes]) => h('td', { class: classes }, cell(row)))))));
+  h('tbody', {}, rows.map((row) => h('tr', { class: 'link' }, columns.map(([title, cell, classes]) => h('td', { class: classes, 'data-title': title }, cell(row))))))));
 
 /** `view` holds the user's selections on this page; `view.set` updates them and renders again. */
 export const search = (label, view) => h('input', {
@@ -40,10 +61,16 @@ export const search = (label, view) => h('input', {
   oninput: ({ target }) => view.set({ q: target.value, pages: [] }),
 });
 
-export const chips = (counts, view) => h('div', { class: 'chips', role: 'group', 'aria-label': 'Show only' },
-  Object.entries(CONDITIONS).filter(([key]) => counts[key] || view.state === key).map(([key, [shape, tone, word]]) => h('button', {
-    'aria-pressed': view.state === key, onclick: () => view.set({ state: view.state === key ? null : key, pages: [] }),
-  }, icon(shape, tone), word, h('span', { class: 'n' }, number(counts[key] ?? 0)))));
+export function chips({ counts, with_problems }, view) {
+  const all = { ...counts, problems: with_problems }, kinds = { problems: ['warn', 'warn', 'Needs attention'], ...CONDITIONS };
+  return h('div', { class: 'chips', role: 'group', 'aria-label': 'Show only' },
+    Object.entries(kinds).filter(([key]) => all[key] || view.state === key).map(([key, [shape, tone, word]]) => h('button', {
+      'aria-pressed': view.state === key, onclick: () => view.set({ state: view.state === key ? null : key, pages: [] }),
+    }, icon(shape, tone), word, h('span', { class: 'n' }, number(all[key] ?? 0)))));
+}
+
+/** The query for what `search` and `chips` have selected. */
+export const filters = ({ q, state: chosen }) => (chosen === 'problems' ? { q, problems: true } : { q, state: chosen });
 
 export const pager = (next, view) => (next || view.pages.length > 0) && h('div', { class: 'pad row' },
   h('button', { disabled: !view.pages.length, onclick: () => view.set({ pages: view.pages.slice(0, -1) }) }, 'Previous'),
@@ -59,17 +86,17 @@ function result(failover) {
 }
 
 export const refusalTable = (records) => table([
-  ['When', (it) => moment(it.at), 'nowrap muted wide'],
-  ['Instance', (it) => link(`refusals/${it.id}`, it.instance ? `${it.instance} on ${it.node}` : it.node), 'name'],
-  ['Why nothing was done', (it) => sentence(why(it.reasons[0].reason)), 'name'],
+  ['When', (it) => moment(it.at), 'nowrap muted'],
+  ['Instance', (it) => link(`refusals/${it.id}`, it.instance ? `${it.instance} on ${it.node}` : it.node)],
+  ['Why nothing was done', (it) => sentence(why(it.reasons[0].reason))],
 ], records);
 
 export function failoverTable(rows) {
   if (!rows.length) return empty('No failover yet', 'Each failover appears here with its evidence and steps.');
   return table([
-    ['Began', (row) => moment(row.at), 'nowrap muted wide'],
-    ['Instance', (row) => link(`failovers/f${row.id}`, row.instance ?? `f${row.id}`), 'name'],
-    ['From, to', (row) => [row.from, row.spare && ` → ${row.spare}`], 'name'],
+    ['Began', (row) => moment(row.at), 'nowrap muted'],
+    ['Instance', (row) => link(`failovers/f${row.id}`, row.instance ?? `f${row.id}`)],
+    ['From, to', (row) => [row.from, row.spare && ` → ${row.spare}`], 'untitled'],
     ['Result', result],
   ], rows);
 }
@@ -92,11 +119,9 @@ const EVENTS = {
   },
   action_withheld({ node, instance, why: reason }) {
     const [code, values] = variant(reason);
-    return ['warn', 'warn', REASONS[code] && `${instance ?? node} was not moved: ${REASONS[code](values)}`];
+    return ['warn', 'warn', REASONS[code] && `${instance ?? node} did not fail over: ${REASONS[code](values)}`];
   },
-  armed: ({ by, reason }) => ['person', 'rest', `${by} switched automatic failover on: ${reason}`],
-  disarmed: ({ by, reason }) => ['person', 'warn', `${by} switched automatic failover off: ${reason}`],
-  released: ({ by, node, reason }) => ['person', 'rest', `${by} gave ${node} back as a spare: ${reason}`],
+  disarmed: () => ['person', 'warn'],
   started: ({ instance }) => ['yes', 'ok', `${instance} is up again`],
   failover_stuck: () => ['down', 'bad'],
   failover_done: () => ['yes', 'ok'],
@@ -110,7 +135,7 @@ const EVENTS = {
 export function told({ code, values, about, text }, asRecorded) {
   const usual = about.some((object) => object.startsWith('failover/')) ? ['moving', 'busy'] : [values?.by ? 'person' : 'dot', 'rest'];
   const [shape, tone, words] = EVENTS[code]?.(values) ?? usual;
-  return [shape, tone, (!asRecorded && words) || sentence(text)];
+  return [shape, tone, sentence((!asRecorded && words) || text)];
 }
 
 const LINKS_MAX = 3;
@@ -126,7 +151,7 @@ export function history(events, asRecorded) {
     const [shape, tone, words] = told(event, asRecorded);
     return [
       (at === 0 || day(event.at) !== day(newestFirst[at - 1].at)) && h('li', { class: 'day' }, day(event.at)),
-      h('li', {}, h('time', {}, clock(event.at)), icon(shape, tone), h('span', { class: 'txt' }, words, pagesOf(event))),
+      h('li', {}, h('time', {}, clock(event.at)), icon(shape, tone), h('span', { class: 'txt' }, unbroken(h('span', {}, words)), pagesOf(event))),
     ];
   }));
 }

@@ -35,11 +35,11 @@ function valueOf(policy, key) {
 export const policiesPage = async () => [
   head('Policies', 'How carefully instances are protected.'),
   h('section', { class: 'panel' }, table([
-    ['Policy', (it) => link(`policies/${it.name}`, it.name), 'name'],
+    ['Policy', (it) => link(`policies/${it.name}`, it.name)],
     ['Instances', (it) => it.instances],
     ['No heartbeat for', (it) => it.policy.detection.suspect_after],
     ['Mode', (it) => valueOf(it.policy, 'acting.mode'), 'wide'],
-    ['Last change', ({ version, order }) => (version ? `${order.by}: ${order.reason}` : 'preset'), 'name wide'],
+    ['Last change', ({ version, order }) => (version ? `${order.by}: ${order.reason}` : 'preset'), 'wide'],
   ], await get('/v1/policies'))),
 ];
 

@@ -1,7 +1,8 @@
 // Steps on a time axis. A row has `name`, `phase` (its colour), `from`, `to` (absent while it runs) and `result`.
 
 import { h, icon } from './dom.js';
-import { took } from './words.js';
+import { unbroken } from './parts.js';
+import { sentence, took } from './words.js';
 
 const TICKS_MAX = 4;
 const percent = (part, whole) => `${Math.min(100, Math.max(0, (100 * part) / whole))}%`;
@@ -20,11 +21,11 @@ export function waterfall(rows, begin, end) {
       class: !to ? 'open' : isStep && tone === 'bad' ? 'fail' : null, '--x': percent(from - begin, span), '--w': percent((to ?? end) - from, span),
     }))),
     h('td', { class: 'num' }, from && from !== to && took((to ?? end) - from) + (to ? '' : '…')),
-    h('td', { class: tone === 'bad' ? 'bad' : null }, shape && [icon(shape, tone), ' '], text));
+    h('td', { class: tone === 'bad' ? 'bad' : null }, shape && [icon(shape, tone), ' '], typeof text === 'string' ? sentence(text) : text));
   const axis = h('div', { class: 'axis' }, ticks(span).map((at) => h('span', { '--x': percent(at, span) }, at ? took(at) : '0 s')));
-  return h('table', { class: 'wf' },
+  return unbroken(h('table', { class: 'wf' },
     h('thead', {}, h('tr', {}, h('th', {}, 'Step'), h('th', {}, axis), h('th', { class: 'num' }, 'Took'), h('th', {}, 'Result'))),
-    h('tbody', {}, rows.map(line)));
+    h('tbody', {}, rows.map(line))));
 }
 
 /** Renders the phases with a non-zero duration as one stacked bar. */

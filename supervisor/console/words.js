@@ -38,59 +38,91 @@ export const millis = (text) => [...text.matchAll(/(\d+)(ms|[smhd])/g)].reduce((
 /** Splits a serialized API enum into its variant name and values. */
 export const variant = (value) => (typeof value === 'string' ? [value, null] : Object.entries(value)[0]);
 
+/** Drops what only operators can use from a recorded text: epochs, fencing tokens and the scope in a user's name. Rounds durations. */
+export const forOwner = (text) => text
+  .replace(/ \(epoch e?\d+\)| in epoch e\d+|(?<=to boot \S+) e\d+| \(i\d+\)|, token i\d+|(?<=\()i\d+, |\btenant\/[^/\s]+\/(user\/)?/g, '')
+  .replace(/\b(\d+)ms\b/g, (_, ms) => took(Number(ms)));
+
 /** Renders text from the API, with the parts in backticks as code. */
-export const sentence = (text) => text.split('`').map((part, at) => (at % 2 ? h('code', {}, part) : part));
+export const sentence = (text) => (isOwner() ? forOwner(text) : text).split('`').map((part, at) => (at % 2 ? h('code', {}, part) : part));
 
 /** Icon, tone and label for each condition. Round icons are healthy and square ones are not; filled icons have an instance and hollow ones do not. */
 export const CONDITIONS = {
   down: ['down', 'bad', 'Down'],
   service_down: ['down', 'bad', 'Service down'],
-  fencing: ['down', 'bad', 'Being fenced'],
+  fencing: ['down', 'bad', 'Fencing'],
   service_unknown: ['unknown', 'warn', 'Service unknown'],
   degraded: ['warn', 'warn', 'Degraded'],
   moving: ['moving', 'busy', 'In failover'],
-  fenced: ['fenced', 'warn', 'Fenced'],
-  cleaning: ['moving', 'busy', 'Being cleaned'],
+  fenced: ['fenced', 'warn', 'Quarantined'],
+  cleaning: ['moving', 'busy', 'Cleaning'],
   maintenance: ['maintenance', 'rest', 'Maintenance'],
-  stopping: ['maintenance', 'busy', 'Shutting down'],
+  stopping: ['maintenance', 'busy', 'Stopping'],
   starting: ['moving', 'busy', 'Starting'],
   service_starting: ['moving', 'busy', 'Service starting'],
-  off: ['maintenance', 'rest', 'Shut down'],
+  off: ['maintenance', 'rest', 'Stopped'],
   unknown: ['unknown', 'rest', 'Not seen yet'],
   cordoned: ['spare', 'warn', 'Spare, cordoned'],
   spare: ['spare', 'ok', 'Spare'],
   running: ['running', 'ok', 'Running'],
 };
 
+/** What a problem means for a node or an instance, in a few words. */
+const FAULTS = {
+  unfenceable: 'cannot be fenced',
+  fencing_at_risk: 'fencing at risk',
+  spare_failed: 'cannot be used',
+  drill_failed: 'drill failed',
+  hardware_mismatch: 'hardware differs',
+  holder_fault: 'holder fault',
+  probe_fault: 'probe fails',
+  agent_silent: 'heartbeats missing',
+  quarantined_running: 'may still run',
+  not_stopped: 'may still run',
+  backup_failed: 'backup failed',
+  unprotected: 'not protected',
+  last_resort: 'spare may not start',
+  untold: 'may not come back',
+  never_heard: 'not monitored',
+};
+
+/** Returns the icon, tone and label of a node's or an instance's row, and a note on its worst problem. A row with a problem is never green. */
+export function looks({ condition, problems = [] }) {
+  const [shape, tone, word] = CONDITIONS[condition], [worst] = problems;
+  const note = problems.map(({ problem }) => FAULTS[problem]).find(Boolean);
+  if (!worst || ['bad', 'busy'].includes(tone) || (tone === 'warn' && !note)) return [shape, tone, word];
+  return ['warn', worst.severity === 'critical' ? 'bad' : 'warn', word, note ?? 'needs attention'];
+}
+
 export const CAUSES = {
   silent: 'sent no heartbeat and did not answer on the network',
   power_off: 'lost its power',
   gasped: 'had a kernel panic',
   gray_too_long: 'was degraded for too long',
-  ordered: 'was taken out of service on request',
+  ordered: 'was fenced on request',
   did_not_start: 'did not start in time',
   service_failed: 'could not keep the service running',
 };
 
-export const whyMoved = ({ from, cause, clean }) => (clean && cause === 'ordered' ? 'somebody asked for the move' : `${from} ${CAUSES[cause]}`);
+export const whyLeft = ({ from, cause, clean }) => (cause === 'ordered' ? `somebody ${clean ? 'asked for the move' : 'ordered it'}` : `${from} ${CAUSES[cause]}`);
 
 const OWNERS_REASONS = {
-  no_fitting_spare: 'no spare hardware fits it',
-  hold: 'many servers failed at once, so the operators have to look first',
-  would_hold: 'too many other servers are down',
-  disarmed: 'the operators have switched automatic failover off',
-  approval: 'its move needs approval',
-  unfenceable: 'its hardware cannot be switched off remotely',
-  power_proof_missing: 'its old hardware is not confirmed to be off; an operator has to check it',
+  no_fitting_spare: 'no spare fits it',
+  hold: 'many nodes failed at once, so the operators have to look first',
+  would_hold: 'too many other nodes are down',
+  disarmed: 'the operators have disarmed automatic failover',
+  approval: 'its failover needs approval',
+  unfenceable: 'its node cannot be fenced',
+  power_proof_missing: 'its old node is not confirmed to be off; an operator has to check it',
   never_heard: 'it has not been seen running yet',
-  maintenance: 'its hardware is in maintenance',
+  maintenance: 'its node is in maintenance',
 };
 
 export const REASONS = {
   hold: ({ failed, place, max }) => `${many(failed, 'node')} in ${place} failed within a short time, and the safety limit is ${max}`,
   would_hold: ({ place, max }) => `one more failure in ${place} would exceed the safety limit of ${max}`,
-  disarmed: () => 'automatic failover is switched off',
-  approval: ({ spare }) => `the move to ${spare} needs approval`,
+  disarmed: () => 'the cluster is disarmed',
+  approval: ({ spare }) => `the failover to ${spare} needs approval`,
   maintenance: ({ node, reason }) => `${node} is in maintenance (${reason})`,
   power_proof_missing: ({ node, last }) => `${node} is not confirmed to be off${last ? ` (${last})` : ''}`,
   no_fitting_spare({ missing }) {

@@ -53,7 +53,7 @@ terminal.focus();
 addEventListener('hashchange', () => location.reload());
 for (;;) {
   const error = await read().catch((failed) => failed);
-  tell(`Not connected: ${error?.message ?? 'the server moved or the leader changed'}.`);
+  tell(`Not connected: ${error?.message ?? 'the instance left its node or the leader changed'}.`);
   if (['not_authenticated', 'not_allowed', 'not_there', 'bad_request'].includes(error?.code)) break;
   await new Promise((go) => setTimeout(go, RETRY_MS));
 }

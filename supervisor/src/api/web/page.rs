@@ -19,8 +19,8 @@ macro_rules! files {
 const FILES: &[(&str, &[u8])] = files![
     "index.html" "style.css" "icon.svg" "app.js" "api.js" "dom.js" "words.js" "live.js" "orders.js" "parts.js"
     "sign-in.js" "overview.js" "map.js" "lists.js" "failovers.js" "waterfall.js" "instance.js" "node.js"
-    "events.js" "policies.js" "terminal/index.html" "terminal/terminal.js" "terminal/xterm.mjs"
-    "terminal/xterm.css" "terminal/LICENSE"
+    "events.js" "policies.js" "members.js" "providers.js" "users.js" "terminal/index.html"
+    "terminal/terminal.js" "terminal/xterm.mjs" "terminal/xterm.css" "terminal/LICENSE"
 ];
 
 pub(super) fn router() -> io::Result<Router> {
