@@ -129,20 +129,20 @@ fn a_problem_of_a_node_is_in_its_row_and_its_instances_and_makes_a_spare_unusabl
     let mut fixture = larger();
     let usable =
         |fixture: &ClusterFixture| json!(dashboard(fixture).summary(vec![], vec![]))["spares_usable"].take();
-    assert_eq!(usable(&fixture), 2);
+    assert_eq!(usable(&fixture), 1, "n3 is cordoned");
     let findings = vec![policies::FenceFinding::blocking(policies::FenceFault::Password, "RAKP 2")];
     let levels = [policies::DeviceCheck { findings, ..Default::default() }].into();
     let fence = policies::FenceReadiness { levels, ..Default::default() };
-    for node in ["n3", "n7"] {
+    for node in ["n2", "n7"] {
         fixture.view.nodes.entry(name(node)).or_default().fence = Some(fence.clone());
     }
-    assert_eq!(usable(&fixture), 1);
+    assert_eq!(usable(&fixture), 0);
     let (all, search) = (dashboard(&fixture), SearchQuery::default());
     let nodes = json!(all.page(&all.nodes, &search, Dashboard::node_row));
     let first = Vec::from_iter(
         (0..3).map(|at| &nodes["rows"][at]).map(|it| json!([it["name"], it["problems"][0]["problem"]])),
     );
-    assert_eq!(json!(first), json!([["n3", "unfenceable"], ["n7", "unfenceable"], ["n1", null]]));
+    assert_eq!(json!(first), json!([["n2", "unfenceable"], ["n7", "unfenceable"], ["n1", null]]));
     assert_eq!(nodes["rows"][0]["fixes"], json!([policies::FenceFault::Password.fix()]));
     let search = SearchQuery { name: Some("app7".into()), ..search };
     let row =
