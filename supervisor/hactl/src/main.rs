@@ -7,6 +7,9 @@ mod args;
 #[path = "../../src/fixture.rs"]
 mod fixture;
 mod local;
+#[cfg(test)]
+#[path = "../tests/manual/mod.rs"]
+mod manual;
 mod output;
 mod render;
 mod session;
