@@ -2,7 +2,7 @@
 
 use super::{MountSource, block};
 use crate::disk::text;
-use crate::hold::system::program::{self, LOCAL_MAX};
+use crate::hold::system::program;
 use std::path::Path;
 use std::time::Duration;
 use vocabulary::{FileSystem, Mount};
@@ -118,8 +118,8 @@ pub(super) fn lacks(mount: &Mount, is_block: bool) -> Vec<String> {
     );
     if let Some(kind) = kind {
         let is_loaded = text("/proc/filesystems").is_ok_and(|it| it.split_whitespace().any(|it| it == kind));
-        if !is_loaded && let Err(reason) = program::run("modprobe", [format!("fs-{kind}")], LOCAL_MAX) {
-            lacks.push(format!("the kernel lacks {kind}; install its modules ({reason})"));
+        if !is_loaded {
+            lacks.extend(program::modprobe(&format!("fs-{kind}"), kind).err());
         }
     }
     lacks

@@ -163,8 +163,19 @@ pub(crate) fn load_module(module: &str, evidence: &str) -> Result<(), String> {
     if Path::new(evidence).exists() {
         return Ok(());
     }
-    let loaded = run("modprobe", [module], LOCAL_MAX).map(drop);
-    loaded.map_err(|reason| format!("the kernel lacks {module}; install its modules ({reason})"))
+    modprobe(module, module)
+}
+
+/// Loads a kernel module. `feature` names it in the error.
+pub(crate) fn modprobe(module: &str, feature: &str) -> Result<(), String> {
+    modprobe_result(feature, output("modprobe", [module], LOCAL_MAX))
+}
+
+/// Only a modprobe that ran and failed shows that a module is missing. After a timeout, installing modules does not help.
+fn modprobe_result(feature: &str, ended: Result<ProcessOutput, String>) -> Result<(), String> {
+    let ended = ended.map_err(|reason| format!("cannot load the kernel module for {feature}: {reason}"))?;
+    let loaded = ended.success().map(drop);
+    loaded.map_err(|reason| format!("the kernel lacks {feature}; install its modules ({reason})"))
 }
 
 #[cfg(test)]
@@ -188,6 +199,14 @@ mod tests {
         let began = Instant::now();
         let reason = run("sh", ["-c", "sleep 600; true"], Duration::from_millis(50)).unwrap_err();
         assert!(reason.contains("did not finish") && began.elapsed() < LONG, "{reason}");
+    }
+
+    #[test]
+    fn only_a_modprobe_that_fails_advises_installing_modules() {
+        let advice = |script, limit| modprobe_result("nfs", output("sh", ["-c", script], limit)).unwrap_err();
+        assert!(advice("exit 1", LONG).starts_with("the kernel lacks nfs; install its modules"));
+        let late = advice("sleep 600; true", Duration::from_millis(50));
+        assert!(late.starts_with("cannot load the kernel module for nfs: sh did not finish"), "{late}");
     }
 
     #[test]
