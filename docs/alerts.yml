@@ -115,7 +115,7 @@ groups:
       - alert: HaBackupFailed
         expr: max by (severity, name) (ha_problem{code="backup_failed",severity!="info"})
         annotations:
-          summary: "The last scheduled backup of {{ $labels.name }} failed."
+          summary: "The last scheduled instance backup of {{ $labels.name }} failed."
           action: "`hactl instance show {{ $labels.name }}` says why."
       # Every code that has no alert of its own.
       - alert: HaProblem

@@ -285,7 +285,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, name: db}
             exp_annotations:
-              summary: "The last scheduled backup of db failed."
+              summary: "The last scheduled instance backup of db failed."
               action: "`hactl instance show db` says why."
   # The first lost notice counts.
   - interval: 1m

@@ -30,7 +30,7 @@ Usage:
   ha-agent disk enable [--config FILE]     mirror the local disks onto a volume from the next restart on; needs [disk] in FILE
   ha-agent disk enable --dry-run           say what that would do, or why it cannot
   ha-agent disk disable                    stop that at the next restart
-  ha-agent disk void-copy                  in a rescue system: have the copy made anew, because the disk is about to be changed
+  ha-agent disk void-copy                  in a rescue system: have the mirror copy made again, because the disk is about to be changed
   ha-agent inventory                       print this node's hardware as a [node.capabilities] table
   ha-agent --help | --version
 ";

@@ -239,7 +239,8 @@ impl<'a> PlanContext<'a> {
         gates.extend(rollback.as_ref().map(|it| Gate { name: "data".to_owned(), found: it.to_string() }));
         if let Some(epoch) = self.state.expected_epoch(from).filter(|_| cause == Cause::DegradedTooLong) {
             let found = format!(
-                "its holder is silent, so only heartbeats in epoch {epoch} would show that it still runs"
+                "its holder is silent, so only heartbeats in epoch {} would show that it still runs",
+                epoch.0
             );
             gates.push(Gate { name: "service".to_owned(), found });
         }

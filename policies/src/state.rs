@@ -592,19 +592,19 @@ impl fmt::Display for DiskCopy {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match (self.stage, self.older) {
             (CopyStage::Whole, _) if self.percent.is_some() => {
-                write!(f, "whole; the local disk is being filled")
+                write!(f, "in sync; the local disk is being filled from it")
             }
             (CopyStage::Whole, _) if self.differing().is_some() => {
-                write!(f, "written to, but not identical")
+                write!(f, "in use, but differs from the disk")
             }
-            (CopyStage::Whole, _) => write!(f, "whole"),
+            (CopyStage::Whole, _) => write!(f, "in sync"),
             (CopyStage::Apart, Some(older)) => write!(f, "behind since {}", second(older.as_of)),
             (CopyStage::Apart, None) => write!(f, "incomplete, and waiting for its volume"),
             (CopyStage::Copying, Some(older)) => {
                 write!(f, "behind since {}, and catching up", second(older.as_of))
             }
             (CopyStage::Copying, None) if self.was_whole => write!(f, "catching up"),
-            (CopyStage::Copying, None) => write!(f, "being made"),
+            (CopyStage::Copying, None) => write!(f, "being created"),
         }?;
         self.percent.map_or(Ok(()), |percent| write!(f, ", {percent} %"))
     }

@@ -108,7 +108,7 @@ goto ask
         for (role, expected) in [
             (
                 boots(linux, None),
-                "echo boots web in e2 from debian
+                "echo boots web in epoch 2 from debian
 imgfree
 kernel http://h/vmlinuz quiet ha.epoch=2
 initrd http://h/a
@@ -118,7 +118,7 @@ boot
             ),
             (
                 boots(Image::San { uri: "iscsi:h:::1:iqn.t".to_owned() }, Some("iqn.n1")),
-                "echo boots web in e2 from debian\nset initiator-iqn iqn.n1\nsanboot iscsi:h:::1:iqn.t\n",
+                "echo boots web in epoch 2 from debian\nset initiator-iqn iqn.n1\nsanboot iscsi:h:::1:iqn.t\n",
             ),
             (stands, "echo waits as a hot spare in standby\nimgfree\nkernel http://h/vmlinuz \nboot\n"),
             (

@@ -144,10 +144,14 @@ impl Metrics {
                 "Heartbeat replies to nodes with a watchdog, by result.",
                 &["result"],
             )?,
-            detections: counters("ha_detections_total", "Verdicts committed.", &["verdict"])?,
+            detections: counters(
+                "ha_detections_total",
+                "Changes of a node's health; the label value `gray` means degraded.",
+                &["verdict"],
+            )?,
             decisions: counters(
                 "ha_decisions_total",
-                "Decisions committed, refusals included.",
+                "Decisions to fail over, or to take no action.",
                 &["decision"],
             )?,
             guard_blocks: counters(
@@ -366,7 +370,7 @@ fn describe_cluster(r: &Registry, context: ScrapeContext<'_>) -> Result<(), Metr
         let lacks = i64::try_from(last.saturating_sub(index.0)).unwrap_or(i64::MAX);
         behind.with_label_values(&[&member.0.to_string()]).set(lacks);
     }
-    gauge("ha_armed", "1 if automatic failover is on.", u64::from(state.armed.armed))?;
+    gauge("ha_armed", "1 if the cluster is armed.", u64::from(state.armed.armed))?;
     gauge("ha_instances", "Instances in the inventory.", state.instances.len() as u64)?;
     gauge("ha_failover_in_progress", "Failovers in progress.", state.running().count() as u64)?;
     let stuck = state.running().filter(|plan| plan.stuck.is_some()).count() as u64;

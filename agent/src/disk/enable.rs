@@ -193,8 +193,10 @@ pub fn void_copy(out: &mut impl Write) -> io::Result<()> {
     }
     for (disk, DiskLabel { node, content, .. }) in Disk::void_copies()? {
         let result = match content {
-            DiskContent::Own | DiskContent::Mirrored => "its copy is made anew after the next normal start",
-            DiskContent::Filling => "it is incomplete, and will be overwritten from its copy",
+            DiskContent::Own | DiskContent::Mirrored => {
+                "its mirror copy is made again after the next normal start"
+            }
+            DiskContent::Filling => "it is incomplete, and will be overwritten from its mirror copy",
         };
         writeln!(out, "{} of {node}: {result}.", disk.node().display())?;
     }
@@ -227,9 +229,10 @@ pub fn unguarded(file: &Path) -> io::Result<()> {
             return Ok(());
         }
         let (epoch, version, size) = (orders.epoch, orders.version, Bytes(disk.sectors()? * SECTOR));
-        let trouble =
-            Some("the system was started without its guard, so the copy is void; restart it".to_owned());
+        let trouble = Some(
+            "the system was started without its guard, so the mirror copy is invalid; restart it".to_owned(),
+        );
         report = Some(DiskReport { epoch, version, size, mirror: Mirror::Unguarded, trouble, checks: None });
     }
-    Err(io::Error::other("the leader has not yet recorded that the copy is void"))
+    Err(io::Error::other("the leader has not yet recorded that the mirror copy is invalid"))
 }

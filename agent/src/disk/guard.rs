@@ -168,7 +168,7 @@ impl Guard {
                 report.trouble.iter().for_each(|reason| self.log.print(reason));
             }
             Ok(DiskResponse::Runs(_)) => {
-                self.log.print("the instance was described anew; restart to protect its disk");
+                self.log.print("the instance was added again; restart to protect its disk");
             }
             // Only log the reason: stopping a running system is the cluster's job.
             Ok(DiskResponse::Waits(reason) | DiskResponse::Halts(reason)) => {
@@ -242,7 +242,7 @@ impl Guard {
     fn readiness(&mut self, volume: &Disk) -> (Mirror, Option<String>) {
         let room = volume.sectors().and_then(boot_files::area);
         if !volume.has_small_sectors() || room.is_ok_and(|room| room < self.devices.layout.sectors) {
-            let reason = "the volume is smaller than the disks, or has blocks larger than 512 bytes; end the protection and enable it anew";
+            let reason = "the volume is smaller than the disks, or has blocks larger than 512 bytes; end the protection and enable it again";
             return (Mirror::Detached, Some(reason.to_owned()));
         }
         if self.failed.map_or_else(|| volume.is_read_only(), |at| at.elapsed() >= REJOIN_AFTER) {

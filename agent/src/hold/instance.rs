@@ -101,7 +101,7 @@ impl HeldInstance {
         node.exchange.publish(self.status());
         let HoldRecord { service, epoch, reached, .. } = &self.record;
         let reached = reached.map(|it| format!(" ({it})")).unwrap_or_default();
-        let line = format!("{} in {epoch}{reached}: {}", service.instance, self.record.state());
+        let line = format!("{} in epoch {}{reached}: {}", service.instance, epoch.0, self.record.state());
         if line != self.logged {
             log_line(format_args!("{line}"));
             self.logged = line;
@@ -365,7 +365,10 @@ impl HeldInstance {
             .and_then(|()| moving.map_or(Ok(()), verify_gone))
             .and_then(|()| node.run_dir.clear());
         let Err(reason) = result else {
-            log_line(format_args!("{} in {}: released", self.record.service.instance, self.record.epoch));
+            log_line(format_args!(
+                "{} in epoch {}: stopped, volumes and addresses freed",
+                self.record.service.instance, self.record.epoch.0
+            ));
             return Ok(());
         };
         self.fail(node, reason);
@@ -389,5 +392,5 @@ pub(super) fn verify_gone(service: &Service) -> Result<(), String> {
         .chain(paths.map(|path| format!("{path} is still mounted")))
         .chain(addresses.map(|address| format!("address {address} is still there")));
     left.next()
-        .map_or(Ok(()), |what| Err(format!("{what}, and the holder has no record of it; undo it by hand")))
+        .map_or(Ok(()), |what| Err(format!("{what}, and the holder has no record of it; undo it yourself")))
 }

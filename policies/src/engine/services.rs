@@ -126,7 +126,7 @@ impl Engine {
         let ahead = services.reports.iter().find(|(_, report)| state.is_behind(&report.status));
         if let Some((node, _)) = ahead.filter(|_| state.unverified().is_none()) {
             let reason = format!(
-                "{node} holds an instance that it was never given; the members' data may be an old copy"
+                "{node} runs an instance that was never assigned to it; the members may have been rolled back"
             );
             return vec![Command::MarkUnverified { reason }];
         }

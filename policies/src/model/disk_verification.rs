@@ -34,7 +34,7 @@ impl fmt::Display for PendingVerification {
         let doing = if self.order.repair { "repairing and comparing" } else { "comparing" };
         match self.percent {
             Some(percent) => write!(f, "{doing}, {percent} %"),
-            None => write!(f, "{doing} begins when disk and copy are in sync"),
+            None => write!(f, "{doing} begins when disk and mirror copy are in sync"),
         }
     }
 }
@@ -43,9 +43,12 @@ impl fmt::Display for VerificationResult {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let at = second(self.at);
         match self.differing {
-            Some(Bytes(0)) => write!(f, "disk and copy were identical at {at}"),
-            Some(size) => write!(f, "disk and copy differed in up to {size} at {at}"),
-            None => write!(f, "disk and copy were not compared at {at}, because the guard is too old"),
+            Some(Bytes(0)) => write!(f, "disk and mirror copy were identical at {at}"),
+            Some(size) => write!(f, "disk and mirror copy differed in up to {size} at {at}"),
+            None => write!(
+                f,
+                "disk and mirror copy were not compared at {at}, because ha-agent on the node is too old"
+            ),
         }
     }
 }

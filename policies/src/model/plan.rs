@@ -28,19 +28,12 @@ pub enum Verdict {
     Failed(Cause),
 }
 
-impl Verdict {
-    /// The verdict's name for use in a sentence, with "degraded" in place of `gray`.
-    pub(crate) fn prose_name(&self) -> String {
-        if *self == Verdict::Degraded { "degraded".to_owned() } else { self.to_string() }
-    }
-}
-
 impl fmt::Display for Verdict {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Verdict::Unknown => f.pad("unknown"),
             Verdict::Healthy => f.pad("healthy"),
-            Verdict::Degraded => f.pad("gray"),
+            Verdict::Degraded => f.pad("degraded"),
             Verdict::Failed(cause) => f.pad(&format!("failed: {cause}")),
         }
     }
@@ -207,7 +200,7 @@ pub enum Rollback {
 impl fmt::Display for Rollback {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Rollback::Backup(backup) => write!(f, "its volumes are put back to backup {backup}"),
+            Rollback::Backup(backup) => write!(f, "its volumes are restored from backup {backup}"),
             Rollback::Disk(older) => {
                 write!(f, "its disk loses what was written after {}", second(older.as_of))
             }

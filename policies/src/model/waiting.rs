@@ -351,16 +351,13 @@ impl fmt::Display for Waiting {
                 advise(f, format_args!("; check its agent, agent key and probe address"))
             }
             Waiting::NotSeenRunning { node } => {
-                write!(
-                    f,
-                    "{node} has not been seen running it since it was described, so it may run elsewhere"
-                )?;
+                write!(f, "{node} has not been seen running it since it was added, so it may run elsewhere")?;
                 advise(f, format_args!("; start it there, or run `hactl instance evacuate`"))
             }
             Waiting::CannotFinish { why } => {
                 write!(
                     f,
-                    "the move would stop it and could not finish, so it waits until that is mended or its node is off: "
+                    "the move would stop it and could not finish, so it waits until that is fixed or its node is off: "
                 )?;
                 why.fmt(f)
             }
@@ -426,7 +423,7 @@ impl fmt::Display for Waiting {
                 write!(f, "shadow mode, no action taken: {node} would be fenced and {spare} would take over")
             }
             Waiting::Approval { instance, spare, unapproved_after } => {
-                write!(f, "moving {instance} to {spare} needs approval")?;
+                write!(f, "the failover of {instance} to {spare} needs approval")?;
                 advise(f, format_args!(": run `hactl failover approve {instance}`"))?;
                 match unapproved_after {
                     After::Never => Ok(()),
@@ -434,17 +431,20 @@ impl fmt::Display for Waiting {
                 }
             }
             Waiting::NoDiskCopy { is_begun: false } => {
-                write!(f, "its local disk has no copy")?;
+                write!(f, "its local disk has no mirror copy")?;
                 advise(f, format_args!("; run `ha-agent disk enable` on its node, and restart it"))
             }
             Waiting::NoDiskCopy { is_begun: true } => {
-                write!(f, "the copy of its local disk is incomplete; its node must run until it is whole")
+                write!(
+                    f,
+                    "the mirror copy of its local disk is incomplete; its node must run until it is in sync"
+                )
             }
             Waiting::DiskBehind { instance, as_of } => {
                 let as_of = second(*as_of);
                 write!(
                     f,
-                    "the copy of its local disk is behind: a spare would lose what was written after {as_of}"
+                    "the mirror copy of its local disk is behind: a spare would lose what was written after {as_of}"
                 )?;
                 advise(f, format_args!("; to accept that, run `hactl failover approve {instance}`"))
             }
@@ -486,7 +486,7 @@ impl fmt::Display for Waiting {
             Waiting::WouldHold { place, max, failed } => write!(
                 f,
                 "automatic fencing would be on hold: {place} would exceed its limit of {max} failed nodes; \
-                 repair the failed nodes ({}) or put them into maintenance; a fenced one counts for 10 min",
+                 repair the failed nodes ({}) or put them into maintenance; a quarantined one counts for 10 min",
                 failed.join(", ")
             ),
             Waiting::WouldAbstain { silent, watched } => {
@@ -531,15 +531,10 @@ impl fmt::Display for Waiting {
             Waiting::CrashDump { node, max } => {
                 write!(f, "sent an NMI to {node}; waiting up to {max} for its crash dump")
             }
-            Waiting::StartsCold { node, epoch, after } => {
-                write!(
-                    f,
-                    "no heartbeat from {node} within {after} of kexec into epoch {epoch}; power-cycling it"
-                )
+            Waiting::StartsCold { node, after, .. } => {
+                write!(f, "no heartbeat from {node} within {after} of kexec; power-cycling it")
             }
-            Waiting::FirstHeartbeat { node, epoch } => {
-                write!(f, "waiting for the first heartbeat from {node} in epoch {epoch}")
-            }
+            Waiting::FirstHeartbeat { node, .. } => write!(f, "waiting for the first heartbeat from {node}"),
             Waiting::ServiceStopping { node, max, trouble } => {
                 write!(f, "waiting for {node} to stop the service; it is fenced after {max}")?;
                 trouble.iter().try_for_each(|trouble| write!(f, " ({trouble})"))
@@ -557,12 +552,12 @@ impl fmt::Display for Waiting {
             }
             Waiting::HeldElsewhere { node, what } => {
                 write!(f, "{node} may still have {what}")?;
-                advise(f, format_args!("; wait for its holder to release it, or run `hactl fence {node}`"))
+                advise(f, format_args!("; wait for its holder to free it, or run `hactl fence {node}`"))
             }
             Waiting::PlanRunning { plan } => write!(f, "failover {plan} is in progress"),
             Waiting::NothingToMove => write!(f, "it has no instance: nothing to move"),
             Waiting::Quarantined => {
-                write!(f, "quarantined: fenced and not yet released (`hactl node release`)")
+                write!(f, "quarantined until it is released (`hactl node release`)")
             }
             Waiting::Unclean { why } => {
                 write!(f, "quarantined: it could not be cleaned ({why})")?;
@@ -583,7 +578,7 @@ impl fmt::Display for Waiting {
             Waiting::StillRunning { node } => {
                 write!(
                     f,
-                    "waiting for the heartbeats of {node} to stop; if they go on, cut its power yourself and check its BMC"
+                    "waiting for the heartbeats of {node} to stop; if they continue, cut its power yourself and check its BMC"
                 )
             }
             Waiting::QuarantinedButAlive { node } => {

@@ -106,7 +106,8 @@ impl PlanContext<'_> {
         };
         let mut spares = self.state.nodes.spares().filter(|it| it.drilling().is_none());
         let (spare, instance) = (&spares.find(may_run_it)?.node.name, &record.instance.name);
-        let reason = format!("spare {spare} may be running {instance}; the members' data may be an old copy");
+        let reason =
+            format!("spare {spare} may be running {instance}; the members may have been rolled back");
         Some(Command::MarkUnverified { reason })
     }
 

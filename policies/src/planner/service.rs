@@ -73,7 +73,7 @@ impl PlanContext<'_> {
                 _ if spare.has_silent_holder() || matches!(spare.verdict, Verdict::Failed(_)) => {
                     let old = action.node();
                     let last = format!(
-                        "the holder of {name} is silent; to go on without it, check that {old} is off and run `hactl confirm-off {old}`"
+                        "the holder of {name} is silent; to continue without it, check that {old} is off and run `hactl confirm-off {old}`"
                     );
                     Waiting::Retrying { step, last }
                 }
@@ -102,7 +102,7 @@ impl PlanContext<'_> {
         let has_addresses = plan.reached() >= Some(Milestone::AddressesAdded);
         match (plan.service_start(), holding.map(|holding| &holding.state)) {
             (Some(start), _) if start.is_done() => {
-                let seen = format!("{node} holds it in epoch {}, and its units are started", plan.epoch);
+                let seen = format!("its units are started on {node}");
                 return output.propose(self.leader, Step::Finish { plan: plan.id, seen });
             }
             (Some(_), Some(ServiceState::Failed { why })) if has_addresses => {

@@ -144,7 +144,7 @@ impl PlanContext<'_> {
             return seen.then(|| format!("heartbeat from {spare} after its deployment from a volume"));
         }
         seen.then(|| match (has_agent, boots) {
-            (true, true) => format!("heartbeat from {spare} in epoch {}", plan.epoch),
+            (true, true) => format!("heartbeat from {spare}, booted for this failover"),
             (true, false) => format!("heartbeat from {spare}"),
             (false, _) if has_service => format!("{spare} answers its HTTP probe"),
             (false, _) => format!("{spare} answers its ping or TCP probe"),

@@ -346,7 +346,7 @@ mod tests {
         let noon = Now { wall: at(12 * 60), ..LATER };
         assert_eq!(gates(&engine, noon), ["window: inside Mon..Fri 08:00-18:00 UTC"]);
         let evening = Now { wall: at(20 * 60), ..LATER };
-        let expected = "outside the policy's windows until Tue 2026-11-24 08:00 UTC; moving web to s1 needs approval: \
+        let expected = "outside the policy's windows until Tue 2026-11-24 08:00 UTC; the failover of web to s1 needs approval: \
                     run `hactl failover approve web`";
         assert_eq!(gates(&engine, evening), [expected]);
         let approve = Command::Approve { instance: "web".parse().unwrap(), reason: "at once".to_owned() };

@@ -79,7 +79,7 @@ impl fmt::Display for PowerNeed {
             }
             PowerNeed::NotReserved { volume } => write!(
                 f,
-                "volume {} has no lasting reservation now; see the warnings of `hactl instance show`",
+                "volume {} has no persistent reservation now; see the warnings of `hactl instance show`",
                 volume.volume
             ),
             PowerNeed::NoWarmSpare => {
@@ -92,7 +92,7 @@ impl fmt::Display for PowerNeed {
             PowerNeed::Unprovable { check, reason } => {
                 write!(f, "{check} cannot be proven cut off: {reason}")
             }
-            PowerNeed::OlderDisk => write!(f, "the copy of its disk is behind"),
+            PowerNeed::OlderDisk => write!(f, "the mirror copy of its disk is behind"),
         }
     }
 }

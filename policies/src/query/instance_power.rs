@@ -60,9 +60,9 @@ impl PowerRefusal {
             PowerRefusal::Maintenance => "try again when that has ended",
             PowerRefusal::NoFenceDevice => "ask an operator to add one",
             PowerRefusal::InProgress => "wait for it to finish",
-            PowerRefusal::NotShutDown => "if it hangs, move it to other hardware",
+            PowerRefusal::NotShutDown => "if it hangs, evacuate it",
             PowerRefusal::ShutDown => "start it first",
-            PowerRefusal::Down => "move it to other hardware, or wait for its failover",
+            PowerRefusal::Down => "evacuate it, or wait for its failover",
             PowerRefusal::NotUpgraded => "ask an operator to finish the upgrade",
         }
     }

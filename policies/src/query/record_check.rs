@@ -47,7 +47,7 @@ fn node_difference(state: &ClusterState, view: &View, record: &NodeRecord) -> Op
         let found = match reported {
             Some(Epoch::STANDBY) => "it waits as a hot spare".to_owned(),
             Some(seen) if seen == Epoch(0) || seen == epoch => return None,
-            Some(seen) => format!("its agent reports epoch {seen}, not {epoch}"),
+            Some(seen) => format!("its agent reports epoch {}, not {}", seen.0, epoch.0),
             None if !is_watched && power == Some(Power::On) => return None,
             None => format!("it sends no heartbeat and its {powered}"),
         };
@@ -60,14 +60,14 @@ fn node_difference(state: &ClusterState, view: &View, record: &NodeRecord) -> Op
     if let Some(Holding { instance, epoch, .. }) = record.holding().filter(|_| reported.is_some()) {
         let next = format!("hactl instance adopt {instance} --node {name} --reason TEXT");
         let state = record.state.name();
-        return Some((format!("is recorded as {state}, but it holds {instance} in epoch {epoch}"), next));
+        return Some((format!("is recorded as {state}, but it runs {instance} in epoch {}", epoch.0), next));
     }
     let found = match (reported, power) {
         (Some(Epoch(0)), _) if is_warm => return None,
         (Some(Epoch::STANDBY), _) | (None, Some(Power::Off)) => return None,
         (None, None) if record.node.fencing.is_empty() => return None,
         (Some(Epoch(0)), _) => "it is running".to_owned(),
-        (Some(epoch), _) => format!("it runs an instance in epoch {epoch}"),
+        (Some(epoch), _) => format!("it runs an instance in epoch {}", epoch.0),
         (None, Some(Power::On) | None) => format!("its {powered}"),
     };
     let next = format!(
@@ -109,12 +109,12 @@ mod tests {
         for (is_active, epoch, power, expected) in [
             (true, Some(Epoch(1)), on, None),
             (true, Some(Epoch(0)), None, None),
-            (true, Some(Epoch(3)), on, Some("its agent reports epoch e3, not e1")),
+            (true, Some(Epoch(3)), on, Some("its agent reports epoch 3, not 1")),
             (true, Some(Epoch::STANDBY), on, Some("it waits as a hot spare")),
             (true, None, off, Some("it sends no heartbeat and its power is off")),
             (false, None, off, None),
             (false, Some(Epoch::STANDBY), on, None),
-            (false, Some(Epoch(2)), off, Some("it runs an instance in epoch e2")),
+            (false, Some(Epoch(2)), off, Some("it runs an instance in epoch 2")),
             (false, None, on, Some("its power is on")),
             (false, None, None, Some("its power is unknown")),
         ] {

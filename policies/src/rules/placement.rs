@@ -150,7 +150,8 @@ fn healthy(_: &Instance, _: &Spares, spare: &SpareCandidate) -> Option<String> {
         Verdict::Failed(cause) => Some(format!("failed ({cause})")),
         Verdict::Unknown | Verdict::Healthy | Verdict::Degraded => {
             let device = spare.record.node.power_device();
-            (spare.presence.power == LastPower::NoReply).then(|| format!("its {device} does not answer"))
+            (spare.presence.power == LastPower::NoReply)
+                .then(|| format!("no power reading from its {device}"))
         }
     }
 }
@@ -176,7 +177,7 @@ fn fenceable(_: &Instance, _: &Spares, spare: &SpareCandidate) -> Option<String>
 fn is_off(instance: &Instance, _: &Spares, spare: &SpareCandidate) -> Option<String> {
     let Presence { power, waits_hot, is_seen, .. } = spare.presence;
     let (is_ready, reason) = match instance.is_held() {
-        true => (is_seen, "powered on, but not heard; wait for it to boot, or look at its console"),
+        true => (is_seen, "powered on, but silent; wait for it to boot, or look at its console"),
         false => {
             (waits_hot || deploys(instance, spare), "already powered on, so it would not boot the instance")
         }
@@ -192,9 +193,15 @@ fn holder(instance: &Instance, _: &Spares, spare: &SpareCandidate) -> Option<Str
             record.holder.is_none(),
             "no holder has reported from it; power it on, and set it up with `ha-agent join`",
         ),
-        (record.has_silent_holder(), "its holder is silent; see `systemctl status ha-agent-hold` there"),
+        (
+            record.has_silent_holder(),
+            "its holder is silent; check the node's network, and `systemctl status ha-agent-hold` there",
+        ),
         (record.verdict == Verdict::Degraded, "degraded"),
-        (record.leftovers.is_some() || record.holding().is_some(), "it has not released its last instance"),
+        (
+            record.leftovers.is_some() || record.holding().is_some(),
+            "it has not freed the volumes or addresses of its last instance",
+        ),
     ];
     let lacks = || spare.prepared(instance).filter(|it| !it.lacks.is_empty()).map(|it| it.lacks.join("; "));
     obstacles.into_iter().find_map(|(holds, reason)| holds.then(|| reason.to_owned())).or_else(lacks)
@@ -302,7 +309,9 @@ fn boot_mac(instance: &Instance, _: &Spares, spare: &SpareCandidate) -> Option<S
 fn takes_disk(instance: &Instance, _: &Spares, spare: &SpareCandidate) -> Option<String> {
     let needed = instance.disk.as_ref()?.size;
     if spare.record.node.standby.is_none() {
-        return Some("it has no `standby` image, which it needs to start from the copy of a disk".to_owned());
+        return Some(
+            "it has no `standby` image, which it needs to start from the mirror copy of a disk".to_owned(),
+        );
     }
     let largest = spare.capabilities.disks.iter().map(|disks| disks.size).max()?;
     // Allow 2 % less, because declared sizes are rounded.

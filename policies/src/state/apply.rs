@@ -357,7 +357,7 @@ impl ClusterState {
                 let Order { by, reason, pause, .. } = order;
                 let text = match pause {
                     Some(_) if let Some(name) = stopped => format!(
-                        "{name} stays stopped: its node {node} is fenced, and no failover could begin in time (started by {by}: {reason})"
+                        "{name} stays stopped: its node {node} is quarantined, and no failover could begin in time (started by {by}: {reason})"
                     ),
                     None => format!("maintenance of {node} expired (set by {by}: {reason})"),
                     Some(_) => format!(
@@ -478,7 +478,7 @@ impl ClusterState {
                 &[node_key(node)],
                 "node_judged",
                 json!({ "node": node, "verdict": verdict, "evidence": evidence }),
-                format!("{node} is judged {} ({evidence})", verdict.prose_name()),
+                format!("{node} is judged {verdict} ({evidence})"),
             );
         }
         self.note_running(node);

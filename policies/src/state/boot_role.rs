@@ -22,7 +22,7 @@ impl ClusterState {
         };
         if self.unverified().is_some() {
             return BootRole::Waits {
-                why: "the cluster's data may be out of date; run `hactl verify`".to_owned(),
+                why: "the cluster's records may be out of date; run `hactl verify`".to_owned(),
             };
         }
         let instance = match &record.state {
@@ -46,7 +46,7 @@ impl ClusterState {
         };
         if let Some(runs) = runs.filter(|runs| *runs != placed.epoch) {
             return BootRole::Halts {
-                why: format!("{instance} is in epoch {}, no longer in {runs}", placed.epoch),
+                why: format!("{instance} is in epoch {}, no longer in {}", placed.epoch.0, runs.0),
             };
         }
         // A hot spare boots at once, so it must not get its boot role before the `SetBoot` intent is committed (R1).
@@ -176,7 +176,7 @@ pub(crate) mod tests {
         let mut state = described(DOCUMENTS).unwrap();
         let (n1, s1): (NodeId, NodeId) = ("n1".parse().unwrap(), "s1".parse().unwrap());
         assert_eq!(state.node_with_mac("52-54-00-00-00-02".parse().unwrap()), Some(&s1));
-        assert_eq!(role(&state, "n1"), "boots web in e1 from disk");
+        assert_eq!(role(&state, "n1"), "boots web in epoch 1 from disk");
         assert_eq!(role(&state, "s1"), "must not run: s1 is spare");
         let order = Order::new("alice", "moved", Wall(2));
         for cut in [
@@ -200,7 +200,7 @@ pub(crate) mod tests {
             matches!(state.boot_role(&s1, Some(Epoch(2))), BootRole::Boots(booting) if booting.image == Some(image))
         );
         let message = state.boot_role(&s1, Some(Epoch(1))).to_string();
-        assert_eq!(message, "must not run: web is in epoch e2, no longer in e1");
+        assert_eq!(message, "must not run: web is in epoch 2, no longer in 1");
     }
 
     /// `DOCUMENTS` with `s1` as a hot spare and an image that a running Linux can start by kexec.
@@ -251,21 +251,21 @@ pub(crate) mod tests {
         };
         state.nodes.get_mut(&s1).unwrap().state = NodeState::Reserved { plan: plan.id };
         state.plans.insert(plan.id, plan.clone());
-        assert_eq!(role(&state, "s1"), "waits as a hot spare in ram, prepares web in e2 from disk");
+        assert_eq!(role(&state, "s1"), "waits as a hot spare in ram, prepares web in epoch 2 from disk");
         let record = state.instances.get_mut(&web).unwrap();
         (record.node, record.epoch) = (s1.clone(), Epoch(2));
         state.nodes.get_mut(&s1).unwrap().state = NodeState::Active { instance: web };
         plan.phase = Phase::Moving;
         state.plans.insert(plan.id, plan.clone());
-        assert_eq!(role(&state, "s1"), "waits as a hot spare in ram, prepares web in e2 from disk");
+        assert_eq!(role(&state, "s1"), "waits as a hot spare in ram, prepares web in epoch 2 from disk");
         let action = state.boot_action(&plan).unwrap();
         let (token, leader) = (LogIndex(9), LeaderEpoch(1));
         plan.intents.push(Intent { token, leader, at: Wall(2), action, end: None, is_final: false });
         state.plans.insert(plan.id, plan.clone());
-        assert_eq!(role(&state, "s1"), "boots web in e2 from disk");
+        assert_eq!(role(&state, "s1"), "boots web in epoch 2 from disk");
         plan.phase = Phase::Done;
         state.plans.insert(plan.id, plan);
-        assert_eq!(role(&state, "s1"), "boots web in e2 from disk", "at its next start, too");
+        assert_eq!(role(&state, "s1"), "boots web in epoch 2 from disk", "at its next start, too");
     }
 
     #[test]

@@ -130,7 +130,7 @@ impl ClusterState {
         };
         if holder.is_silent {
             return unknown(format!(
-                "the holder of {node} is silent; see `systemctl status ha-agent-hold` there"
+                "the holder of {node} is silent; check the node's network, and `systemctl status ha-agent-hold` there"
             ));
         }
         let Some(holding) = home.holding_of(record) else {

@@ -29,7 +29,7 @@ impl NodeRecord {
                 device.place()
             ),
             Wiring::OutletOff { outlet } => format!(
-                "outlet {} reported off while {node} was running, so its \"off\" proves nothing; switch it on, or correct `plug`",
+                "outlet {} reported off while {node} was running, so its \"off\" proves nothing; power it on, or correct `plug`",
                 device.agents().get(outlet).map(AgentDevice::place).unwrap_or_default()
             ),
             Wiring::Wrong => format!(

@@ -71,7 +71,7 @@ impl Problem {
         let hint = match rejection {
             Rejected::PolicyChanged { .. } => "read the policy again and repeat your change",
             Rejected::PointOfNoReturn { .. } => {
-                "the failover will continue; if it is stuck, `hactl failover show` lists the ways out"
+                "the failover will continue; if it is stuck, `hactl failover show` lists the next steps"
             }
             Rejected::Conflict { first, second, .. }
                 if first.starts_with("node/") && second.starts_with("node/") =>

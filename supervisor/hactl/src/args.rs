@@ -163,16 +163,16 @@ pub(crate) enum Verb {
     Export(ExportArgs),
     /// Add or update nodes from a spreadsheet (CSV) or an Ansible inventory.
     Import(ImportArgs),
-    /// Manage physical servers.
+    /// Manage nodes, the servers that the cluster watches.
     #[command(subcommand)]
     Node(NodeVerb),
     /// Manage instances, the workloads that fail over.
     #[command(subcommand)]
     Instance(InstanceVerb),
-    /// Manage standby servers.
+    /// Manage spares, the nodes that can take over an instance.
     #[command(subcommand)]
     Spare(SpareVerb),
-    /// Manage storage, network and boot back ends.
+    /// Manage providers of storage, network and boot.
     #[command(subcommand)]
     Provider(ProviderVerb),
     /// Import from an OpenStack cloud, or compare with it.
@@ -184,13 +184,13 @@ pub(crate) enum Verb {
     /// List or cancel orders, such as drains and fences, that have not begun.
     #[command(subcommand)]
     Order(OrderVerb),
-    /// Manage who may use the cluster.
+    /// Manage users and their roles.
     #[command(subcommand)]
     User(UserVerb),
     /// Post failovers and problems to Slack, Teams, Google Chat, Alertmanager or another HTTP receiver.
     #[command(subcommand)]
     Webhook(WebhookVerb),
-    /// Save the inventory, policies and placements in an encrypted file.
+    /// Make a cluster backup: the inventory, policies and placements in an encrypted file.
     ///
     /// `ha-supervisord restore` needs the file and a copy of the members' seal.key. Keep that copy elsewhere.
     #[command(
@@ -199,7 +199,7 @@ pub(crate) enum Verb {
     Backup {
         /// The backup file, or a directory in which to create a file with a timestamp in its name.
         path: PathBuf,
-        /// In a directory, delete all but this many backups.
+        /// In a directory, delete all but this many cluster backups.
         #[arg(long, value_name = "COUNT")]
         keep: Option<std::num::NonZeroUsize>,
     },
@@ -244,7 +244,7 @@ pub(crate) enum Verb {
         #[command(flatten)]
         wait: Wait,
     },
-    /// Confirm manually that a node being fenced is off.
+    /// Confirm that a node being fenced is off.
     ///
     /// Only do this if you have checked it yourself. If the node is still running, its volumes can be corrupted.
     #[command(after_help = "Example:\n  hactl confirm-off node-3 --reason 'cable pulled, INC-4711'")]
@@ -257,7 +257,7 @@ pub(crate) enum Verb {
         #[command(flatten)]
         yes: Yes,
     },
-    /// Turn automatic failover on.
+    /// Arm the cluster: failed nodes are fenced, and their instances fail over.
     #[command(after_help = "Example:\n  hactl arm --reason 'inventory checked'")]
     Arm {
         /// Reason, recorded in the event log.
@@ -267,7 +267,7 @@ pub(crate) enum Verb {
         #[arg(long)]
         force: bool,
     },
-    /// Turn automatic failover off; running failovers continue.
+    /// Disarm the cluster: it only monitors. Running failovers continue.
     #[command(
         after_help = "Example:\n  hactl disarm --until 06:00 --reason 'work on the core switch'\n  hactl disarm --reason 'investigating INC-4711'"
     )]
@@ -289,7 +289,7 @@ pub(crate) enum Verb {
         #[arg(long, value_name = "DOMAIN")]
         losing: Option<String>,
     },
-    /// Manage the supervisors that form the cluster.
+    /// Manage members, the supervisors that form the cluster.
     #[command(subcommand)]
     Member(MemberVerb),
     /// Manage failover policies.

@@ -77,7 +77,7 @@ pub(super) enum Verb {
         #[command(flatten)]
         gone: GoneMembers,
     },
-    /// Create the first member of a cluster from a file of `hactl backup`, after all members were lost.
+    /// Create the first member of a cluster from a cluster backup (`hactl backup`), after all members were lost.
     ///
     /// The cluster then only monitors until you have run `hactl verify` and armed it.
     #[command(after_help = "Example:\n  ha-supervisord restore prod.backup --key seal.key --host 10.0.0.1")]
@@ -194,7 +194,7 @@ impl GoneMembers {
         }
         write!(
             std::io::stderr(),
-            "Member {id} ({}) does not answer. If it is only cut off, two clusters will fence the same servers.\n\
+            "Member {id} ({}) does not answer. If it is only cut off, two clusters will fence the same nodes.\n\
              Is it off for good? Type {id} to confirm: ",
             member.address
         )?;

@@ -20,7 +20,7 @@ impl DetectionMetrics {
                 registry,
                 IntCounter::new(
                     "ha_audit_differences_total",
-                    "Nodes and plans that the periodic full check found overlooked. Anything but 0 is a bug: please report it.",
+                    "Nodes and failovers that the periodic full check found overlooked. Anything but 0 is a bug: please report it.",
                 ),
             )?,
             probe_faults: gauges(

@@ -65,7 +65,7 @@ impl<O: Drivers> Loop<O> {
             Output::Incapable(reason) => {
                 self.store.set_capable(reason.is_none());
                 match reason {
-                    Some(reason) => tracing::info!(why = %reason, "this member leaves leading to others"),
+                    Some(reason) => tracing::info!(why = %reason, "this member will not lead"),
                     None => tracing::info!("this member could lead"),
                 }
             }

@@ -68,6 +68,21 @@ impl Caller {
         self.role >= Role::Operator
     }
 
+    /// Rewrites a text for this caller. An owner reads `ann`, where operators read `tenant/shop/user/ann`.
+    pub(crate) fn shorten_names(&self, text: &mut String) {
+        if let Scope::Tenant { tenant, .. } = &self.scope {
+            let prefix = format!("tenant/{tenant}/");
+            *text = text.replace(&format!("{prefix}user/"), "").replace(&prefix, "");
+        }
+    }
+
+    /// The caller's name in a message to the caller.
+    pub(crate) fn short_name(&self) -> String {
+        let mut name = self.name.clone();
+        self.shorten_names(&mut name);
+        name
+    }
+
     pub(crate) fn of_user(name: &UserId, user: &User) -> Caller {
         let (name, scope) = match user.project.clone() {
             None => (format!("user/{name}"), Scope::Cluster),

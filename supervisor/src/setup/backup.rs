@@ -26,11 +26,11 @@ pub struct Backup {
 
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
-    #[error("it is not a file from `hactl backup`, or a newer release wrote it")]
+    #[error("it is not a cluster backup from `hactl backup`, or a newer version wrote it")]
     UnknownFormat,
     #[error("it is damaged, or the key is not the seal.key of the cluster that made it")]
     Decrypt,
-    #[error("its content cannot be read; use the release that made it, or a newer one")]
+    #[error("its content cannot be read; use the version that made it, or a newer one")]
     Content(#[source] serde_json::Error),
     #[error("cannot encrypt the backup")]
     Encrypt,

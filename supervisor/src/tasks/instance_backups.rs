@@ -25,9 +25,11 @@ pub(crate) async fn run(store: Store) {
             match store.propose(proposal).await {
                 Ok((_, Ok(_))) => {}
                 Ok((_, Err(reason))) => {
-                    tracing::info!(%instance, why = %reason, "a scheduled backup has to wait");
+                    tracing::info!(%instance, why = %reason, "a scheduled instance backup has to wait");
                 }
-                Err(error) => tracing::info!(%instance, %error, "cannot order a scheduled backup yet"),
+                Err(error) => {
+                    tracing::info!(%instance, %error, "cannot order a scheduled instance backup yet");
+                }
             }
         }
     }

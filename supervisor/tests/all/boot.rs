@@ -55,7 +55,7 @@ async fn a_node_is_told_what_the_committed_state_says_of_it() {
     let own = format!("\"http://{}\"", daemon.boot);
     apply(&daemon, documents(&own, LINUX)).await;
     let (status, script) = ask(&daemon, "/boot/mac/52-54-00-00-00-01/ipxe").await;
-    let expected = "#!ipxe\necho boots web in e1 from own\nset initiator-iqn iqn.n1\nimgfree\n\
+    let expected = "#!ipxe\necho boots web in epoch 1 from own\nset initiator-iqn iqn.n1\nimgfree\n\
                     kernel http://h/vmlinuz ha.epoch=1 root=web\nboot\n";
     assert_eq!((status, script.as_str()), (200, expected));
     let (status, start) = ask(&daemon, "/boot/start/pxe").await;
@@ -66,7 +66,7 @@ async fn a_node_is_told_what_the_committed_state_says_of_it() {
     );
     assert!(matches!(role(&daemon, "/boot/mac/52:54:00:00:00:01?epoch=1").await, BootRole::Boots(_)));
     for (path, word) in [
-        ("/boot/mac/52:54:00:00:00:01?epoch=7", "web is in epoch e1, no longer in e7"),
+        ("/boot/mac/52:54:00:00:00:01?epoch=7", "web is in epoch 1, no longer in 7"),
         ("/boot/mac/52:54:00:00:00:02", "s1 is spare"),
         ("/boot/node/s1", "s1 is spare"),
     ] {
@@ -160,7 +160,7 @@ async fn our_own_look_sees_what_the_node_will_be_told() {
 
     let both = [nobody.clone(), own.clone()];
     let done = run(&both, 1).await;
-    let read_back = "boots web in e1 from own".to_owned();
+    let read_back = "boots web in epoch 1 from own".to_owned();
     assert_eq!(
         done,
         Outcome::Done(Confirmation::ReadBack(read_back)),

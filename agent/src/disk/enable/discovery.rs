@@ -77,7 +77,7 @@ impl SystemInspector<'_> {
         let mut selection = self.choose_disks(&mounts, config)?;
         if self.is_guarded && !selection.disks.is_empty() {
             return Err(format!(
-                "the system needs {}, which the running mirror lacks; let a RAID 1 finish its rebuild, or end the protection and enable it anew",
+                "the system needs {}, which the running mirror lacks; let a RAID 1 finish its rebuild, or end the protection and enable it again",
                 names(&selection.disks)
             ));
         }

@@ -116,7 +116,7 @@ impl InitrdGenerator {
         match Command::new(name).args(arguments).status().map_err(failed(format!("run {name}")))?.success() {
             true => Ok(()),
             false => {
-                Err(io::Error::other(format!("{name} failed; mend what it says and repeat this command")))
+                Err(io::Error::other(format!("{name} failed; fix what it reports and repeat this command")))
             }
         }
     }

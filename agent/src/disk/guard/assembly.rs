@@ -81,11 +81,11 @@ impl Guard {
         put("/run/ha-agent/epoch", format!("{}\n", epoch.0))?;
         let is_behind = matches!(MirrorDevices::status(), Ok((MirrorHealth::LocalBehind { .. }, _)));
         let source = if is_behind || self.content == DiskContent::Filling {
-            "the copy of its disk"
+            "the mirror copy of its disk"
         } else {
             "its local disk"
         };
-        self.log.print(format_args!("starting {instance} in {epoch} from {source}"));
+        self.log.print(format_args!("starting {instance} in epoch {} from {source}", epoch.0));
         writeln!(io::stdout(), "{READY}")?;
         self.boot_saver.start(self.devices.layout.clone())?;
         self.mounts.start(std::mem::take(&mut self.expendable))

@@ -89,7 +89,7 @@ async fn scenario() {
     let hot = fail_over(&rack, &member, 1, 2).await;
     let console = std::fs::read_to_string(dir.path().join("machines/node-2/console")).unwrap();
     for expected in
-        ["waits as a hot spare in standby", "booting web-1 in e2 from system", "[guest] runs web-1 in 2"]
+        ["waits as a hot spare in standby", "booting web-1 in epoch 2 from system", "[guest] runs web-1 in 2"]
     {
         assert!(console.contains(expected), "{expected:?} is not in {console}");
     }

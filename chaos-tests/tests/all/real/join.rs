@@ -150,7 +150,7 @@ async fn a_wrong_bmc_is_refused_and_a_new_key_endangers_no_server() {
     let join = site.join(&site.add(1, "--instance orders"));
     site.fails(&site.add(2, "--instance orders"), "instance orders already exists");
     assert!(!site.ok(&site.add(2, &format!("--guid {other} --no-agent"))).contains("join"));
-    site.fails(&format!("{join} --uuid {other}"), "could power off the wrong server");
+    site.fails(&format!("{join} --uuid {other}"), "could power off the wrong machine");
     assert!(site.ok(&format!("{join} --uuid {own}")).contains("UUID matches"));
 
     let second = site.join("hactl node join-code node-2");

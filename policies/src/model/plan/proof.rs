@@ -111,7 +111,11 @@ impl fmt::Display for FenceProof {
         match &self.accepted {
             ProofMethod::PowerAndIsolation => write!(f, "power seen off twice, {isolated} verified"),
             ProofMethod::IsolationAlone { tried } => {
-                write!(f, "{isolated} verified; power-off unconfirmed after {tried}, accepted by policy")
+                write!(
+                    f,
+                    "{isolated} verified; power-off unconfirmed after {}, accepted by policy",
+                    tried.rounded()
+                )
             }
             ProofMethod::PowerAlone if self.holds_only_while_off() => write!(f, "power seen off twice"),
             ProofMethod::PowerAlone => write!(f, "power seen off twice; nothing to isolate"),
@@ -119,12 +123,14 @@ impl fmt::Display for FenceProof {
                 write!(f, "{by} confirmed that it is off ({reason}), {isolated} verified")
             }
             ProofMethod::Aborted { by } => {
-                write!(f, "nothing is proven, because {by} aborted the failover; it must stay off")
+                write!(f, "the fence is not proven, because {by} aborted the failover; it must stay off")
             }
             ProofMethod::Released if self.isolation.is_empty() => {
-                write!(f, "its holder has released everything")
+                write!(f, "its holder has freed all volumes and addresses")
             }
-            ProofMethod::Released => write!(f, "its holder has released everything, {isolated} verified"),
+            ProofMethod::Released => {
+                write!(f, "its holder has freed all volumes and addresses, {isolated} verified")
+            }
         }?;
         for address in &self.unproven_addresses {
             write!(f, "; address {address} is not proven gone, accepted by policy")?;

@@ -190,7 +190,7 @@ impl ProblemContext<'_> {
         } else if let Waiting::OutsideWindow { meanwhile, .. } = reason {
             self.advice_for_blocked(record, meanwhile)
         } else if let Waiting::Approval { .. } = reason {
-            approve(format!("to move it (this may cut the power of {node})"))
+            approve(format!("to let it fail over (this may cut the power of {node})"))
         } else if reason.is_data_loss() {
             approve(format!("only if {node} cannot be repaired (this cuts its power and loses those writes)"))
         } else if let Waiting::NotSeenRunning { .. } = reason {
@@ -213,11 +213,21 @@ impl ProblemContext<'_> {
     pub(super) fn advice_for_obstacle(&self, record: &InstanceRecord, reason: &Waiting) -> Option<Advice> {
         let (name, home) = (&record.instance.name, &record.node);
         Some(Advice::manual(match reason {
-            Waiting::NoFittingSpare { .. } => "free or add a spare; see hactl spare list".to_owned(),
+            Waiting::NoFittingSpare { missing } => {
+                // A spare that failed its fence check has a problem of its own. Give the same next step for both.
+                let is_unfenceable = |spare: &&NodeId| {
+                    let fence = self.view.nodes.get(*spare).and_then(|it| it.fence.as_ref());
+                    fence.is_some_and(|it| it.blocker().is_some())
+                };
+                match missing.iter().map(|(spare, _)| spare).find(is_unfenceable) {
+                    Some(spare) => format!("hactl node check {spare}"),
+                    None => "free or add a spare; see hactl spare list".to_owned(),
+                }
+            }
             Waiting::QuorumNeeds { .. } => "start or add members; see hactl member list".to_owned(),
             Waiting::WouldHold { .. } | Waiting::WouldAbstain { .. } | Waiting::Hold { .. } => {
                 let must_stay_off = self.state.nodes.to_reconcile().any(|it| it.must_stay_off());
-                let condition = if must_stay_off { " (unplug a fenced one first)" } else { "" };
+                let condition = if must_stay_off { " (unplug a quarantined one first)" } else { "" };
                 format!(
                     "repair each failed node, or run{condition}: hactl node maintenance on NODE --reason TEXT"
                 )

@@ -113,7 +113,7 @@ impl ProblemContext<'_> {
                 all.push(warning(
                     ProblemCode::MemberOutdated,
                     id,
-                    "runs an older release".to_owned(),
+                    "runs an older version".to_owned(),
                     "upgrade it".to_owned(),
                 ));
             }
@@ -141,7 +141,7 @@ impl ProblemContext<'_> {
         let targets = crate::first_of(targets.map(ToString::to_string), 3);
         let text = format!("has no contact with {}, although other members have", targets.join(", "));
         let next = format!(
-            "check the routes, firewall and installed programs of {id}; meanwhile it leaves leading to others"
+            "check the routes, firewall and installed programs of {id}; meanwhile another member leads"
         );
         (!targets.is_empty()).then(|| warning(ProblemCode::MemberCutOff, id, text, next))
     }

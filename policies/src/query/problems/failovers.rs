@@ -66,7 +66,7 @@ impl ProblemContext<'_> {
         }
         if let Some(intent) = self.state.confirmable(plan).first() {
             let condition =
-                format!("fix the cause, and it goes on; or, only if you did `{}` by hand", intent.action);
+                format!("fix the cause, and it continues; or, only if you did `{}` yourself", intent.action);
             return Advice::when(condition, Remedy::ConfirmStep(plan.id, intent.token));
         }
         let from = &plan.decision.from;
@@ -84,7 +84,7 @@ impl ProblemContext<'_> {
         }
         reasons.iter().rev().find_map(|reason| self.advice_for_wait(plan, reason)).unwrap_or_else(|| {
             match plan.phase {
-                Phase::Reserved => Advice::when("to call it off", Remedy::Cancel(plan.id)),
+                Phase::Reserved => Advice::when("to cancel it", Remedy::Cancel(plan.id)),
                 Phase::Stopping
                 | Phase::Fencing
                 | Phase::Moving
@@ -94,7 +94,7 @@ impl ProblemContext<'_> {
                 | Phase::Cancelled
                 | Phase::Failed
                 | Phase::Aborted => Advice::when(
-                    format!("fix the cause, and it goes on; or end it ({ABORT_EFFECT})"),
+                    format!("fix the cause, and it continues; or end it ({ABORT_EFFECT})"),
                     Remedy::Abort(plan.id),
                 ),
             }

@@ -97,7 +97,7 @@ impl ProblemContext<'_> {
         let node = &record.node;
         let mut text = match (&home.state, &home.verdict) {
             (NodeState::Quarantined { .. }, _) if !self.state.is_stopped(record) => {
-                format!("its node {node} is fenced")
+                format!("its node {node} is quarantined")
             }
             (_, Verdict::Failed(cause))
                 if !self.state.may_be_silent(home) && !self.state.is_stopped(record) =>
@@ -128,12 +128,12 @@ impl ProblemContext<'_> {
         Some(match trouble.or_else(|| self.state.service_health(record)?.trouble) {
             Some(trouble) => {
                 let text =
-                    format!("{by} stopped it ({reason}), but it may still run, unprotected: {trouble}");
+                    format!("{by} shut it down ({reason}), but it may still run, unprotected: {trouble}");
                 problem(ProblemCode::NotStopped, Severity::Warning, text).explained()
             }
             None if !record.instance.is_held() && home.is_seen_running() && home.judged > *at => {
                 let text =
-                    format!("{by} stopped it ({reason}), but {} is up again, unprotected", record.node);
+                    format!("{by} shut it down ({reason}), but {} is up again, unprotected", record.node);
                 let start = Advice::when("if it should run", Remedy::Start(record.instance.name.clone()));
                 problem(ProblemCode::NotStopped, Severity::Warning, text).next(start)
             }

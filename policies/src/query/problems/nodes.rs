@@ -206,11 +206,11 @@ impl ProblemContext<'_> {
             let text = match has_replaced {
                 false => format!("{machine} sends heartbeats under its name, which would hide its failure"),
                 true => format!(
-                    "{machine} has taken the place of the one that was heard first, which may be dead"
+                    "{machine} has taken the place of the one that sent heartbeats first, which may be dead"
                 ),
             };
             let next = format!(
-                "stop ha-agent on the copy, then give the real node a new key: hactl node join-code {name}"
+                "stop ha-agent on the second machine, then give the real node a new key: hactl node join-code {name}"
             );
             add(ProblemCode::SecondSender, text, Advice::manual(next));
         }
@@ -235,7 +235,7 @@ pub fn holder_fault(record: &NodeRecord) -> Option<String> {
         && record.maintenance.is_none()
         && !matches!(record.verdict, Verdict::Failed(_));
     let silent = is_silent_spare.then(|| "its holder is silent, so it cannot take over a service".to_owned());
-    let left = record.leftovers.as_ref().map(|left| format!("has not released {left}"));
+    let left = record.leftovers.as_ref().map(|left| format!("has not freed {left}"));
     let faults = Vec::from_iter(silent.into_iter().chain(left));
     (!faults.is_empty()).then(|| faults.join("; "))
 }

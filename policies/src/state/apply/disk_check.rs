@@ -66,8 +66,8 @@ impl DiskCopy {
         }
         if self.unprotected != before.unprotected {
             let text = match self.unprotected.as_slice() {
-                [] => format!("the copy of {name}'s disk covers all mounts"),
-                mounts => format!("the copy of {name}'s disk does not cover {}", mounts.join(", ")),
+                [] => format!("the mirror copy of {name}'s disk covers all mounts"),
+                mounts => format!("the mirror copy of {name}'s disk does not cover {}", mounts.join(", ")),
             };
             let fields = json!({ "instance": name, "node": node, "unprotected": self.unprotected });
             events.push(&about, "disk_mounts_changed", fields, text);
@@ -90,7 +90,7 @@ impl ClusterState {
         let record = self.instances.get_mut(name).ok_or_else(|| not_found("instance", name))?;
         let node = &record.node;
         let Some(copy) = record.copy.as_deref_mut() else {
-            return refuse("its local disk has no copy; see disks.loss_max".to_owned());
+            return refuse("its local disk has no mirror copy; see disks.loss_max".to_owned());
         };
         if let Some(running) = copy.verifying {
             return refuse(format!("a comparison is ordered already ({running})"));
@@ -102,7 +102,7 @@ impl ClusterState {
             &[instance_key(name), node_key(node)],
             "disk_verify_requested",
             json!({ "by": by, "instance": name, "node": node, "repair": repair, "reason": reason }),
-            format!("{by} requested {what} of the copy of {name}'s disk: {reason}"),
+            format!("{by} requested {what} of the mirror copy of {name}'s disk: {reason}"),
         );
         Ok(())
     }

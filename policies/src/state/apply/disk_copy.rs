@@ -44,7 +44,7 @@ impl ClusterState {
     pub fn disk_response(&self, node: &NodeId) -> DiskResponse {
         if self.unverified().is_some() {
             return DiskResponse::Waits(
-                "the cluster's data may be out of date; run `hactl verify`".to_owned(),
+                "the cluster's records may be out of date; run `hactl verify`".to_owned(),
             );
         }
         let Some(home) = self.nodes.get(node) else {
@@ -206,7 +206,7 @@ impl ClusterState {
             Arc::make_mut(&mut record.instance).disk = None;
         }
         let is_staged = copy.as_ref().is_none_or(|copy| copy.version == events.index);
-        let description = copy.as_ref().map_or_else(|| "given up".to_owned(), ToString::to_string);
+        let description = copy.as_ref().map_or_else(|| "discarded".to_owned(), ToString::to_string);
         let before = std::mem::replace(&mut record.copy, copy.map(Box::new));
         let is_other_loss = before.zip(record.copy.as_ref()).is_some_and(|(before, copy)| {
             copy.push_check_events(&before, events, &name, node);
@@ -218,7 +218,7 @@ impl ClusterState {
                 &[instance_key(&name), node_key(node)],
                 "disk_copy_changed",
                 json!({ "instance": name, "node": node, "stage": stage }),
-                format!("the copy of {name}'s disk is {description}"),
+                format!("the mirror copy of {name}'s disk is {description}"),
             );
         }
         if is_staged || is_other_loss {
@@ -321,13 +321,13 @@ impl ClusterState {
         match (able.next(), able.next(), named) {
             (Some(only), None, _) => Ok(only),
             (Some(_), Some(_), _) => {
-                Err("several providers could hold its copy; set disks.provider".to_owned())
+                Err("several providers could store its mirror copy; set disks.provider".to_owned())
             }
             (None, _, Some(named)) => {
                 Err(format!("disks.provider {named} is not a provider of kind `iscsi` or `openstack`"))
             }
             (None, _, None) => {
-                Err("its copy needs a provider of kind `iscsi` or `openstack`; add one".to_owned())
+                Err("its mirror copy needs a provider of kind `iscsi` or `openstack`; add one".to_owned())
             }
         }
     }

@@ -259,7 +259,7 @@ impl ClusterState {
                 &keys,
                 "instance_assigned",
                 json!({ "failover": id, "instance": instance, "node": spare, "epoch": epoch }),
-                format!("failover {id}: {instance} is now assigned to {spare} (epoch {epoch})"),
+                format!("failover {id}: {instance} is now assigned to {spare}"),
             );
         }
         Ok(())
@@ -302,7 +302,7 @@ impl ClusterState {
         enter(plan, Phase::Done, events.at);
         plan.stuck = None;
         let took = events.at.since(plan.at);
-        let text = format!("failover {id} is done {took} after the decision: {seen}");
+        let text = format!("failover {id} is done {} after the decision: {seen}", took.rounded());
         events.push(
             &plan_keys(plan),
             "failover_done",

@@ -43,7 +43,7 @@ impl ClusterState {
             return wait("not all members are upgraded");
         }
         if self.unverified().is_some() || self.is_behind(status) {
-            return wait("the cluster's data may be out of date; run `hactl verify`");
+            return wait("the cluster's records may be out of date; run `hactl verify`");
         }
         // Waiting until the first report is committed guarantees that a node without a holder record has never received an order.
         if record.holder.is_none() {
@@ -265,7 +265,7 @@ impl ClusterState {
     pub(crate) fn mark_holder_silent(&mut self, events: &mut Events, node: &NodeId) -> Result<(), Rejected> {
         if let Some(holder) = self.node_mut(node)?.holder.as_mut().filter(|holder| !holder.is_silent) {
             holder.is_silent = true;
-            let text = format!("the holder of {node} is silent, although the node sends heartbeats");
+            let text = format!("the holder of {node} is silent");
             events.push(&[node_key(node)], "holder_silent", json!({ "node": node }), text);
         }
         Ok(())

@@ -118,7 +118,7 @@ impl ClusterState {
             OperationPermit::Confirmed { plan: id } => {
                 let plan = self.plan_mut(id)?;
                 plan.intents.push(Intent { is_final: true, ..intent });
-                (plan_keys(plan), format!("failover {id}: {action}, by hand"))
+                (plan_keys(plan), format!("failover {id}: {action}, done by an operator"))
             }
             OperationPermit::Node { order, event } => {
                 let is_power_off = matches!(action, Action::PowerOff { .. });
@@ -159,7 +159,7 @@ impl ClusterState {
         let ended = Intent { end: Some((outcome.clone(), events.at)), ..intent.clone() };
         let done = if ended.is_unproven() { "requested, but cannot be verified" } else { "done" };
         let how = ended.trouble().map_or_else(|| done.to_owned(), |trouble| format!("failed: {trouble}"));
-        let event = format!("{} {how} ({token}, {})", ended.action, events.at.since(ended.at));
+        let event = format!("{} {how} ({token}, {})", ended.action, events.at.since(ended.at).rounded());
         let values = json!({ "action": ended.action, "token": token, "outcome": outcome });
         let end = |intent: &mut Intent| {
             if intent.token == token {

@@ -237,8 +237,7 @@ impl ClusterState {
                     _ if record.has_failed_service() => record.approved = Some(order(reason)),
                     Verdict::Failed(_) => record.approved = Some(order(reason)),
                     Verdict::Unknown | Verdict::Healthy | Verdict::Degraded => {
-                        let (found, expected) =
-                            (format!("judged {}", record.verdict.prose_name()), "failed".to_owned());
+                        let (found, expected) = (format!("judged {}", record.verdict), "failed".to_owned());
                         return Err(Rejected::WrongState { node, found, wanted: expected });
                     }
                 }
@@ -247,7 +246,7 @@ impl ClusterState {
                     &about,
                     "approved",
                     json!({ "by": by, "instance": instance, "node": node, "reason": reason }),
-                    format!("{by} approved moving {instance} off {node}: {reason}"),
+                    format!("{by} approved the failover of {instance} from {node}: {reason}"),
                 );
             }
             Command::Release { node, reason } => {

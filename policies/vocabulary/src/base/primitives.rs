@@ -201,6 +201,23 @@ impl Millis {
     pub const fn secs(seconds: u64) -> Self {
         Millis(seconds * 1000)
     }
+
+    /// A measured time for people, rounded down: `850ms`, `3.5s`, `2m 5s`, `2h 10m`. `Display` is exact, and can be parsed again.
+    pub fn rounded(self) -> String {
+        let seconds = self.0 / 1000;
+        let pair = |large: u64, unit: &str, small: u64, small_unit: &str| match small {
+            0 => format!("{large}{unit}"),
+            _ => format!("{large}{unit} {small}{small_unit}"),
+        };
+        match (seconds, self.0 % 1000 / 100) {
+            (0, _) => format!("{}ms", self.0),
+            (1..10, tenths @ 1..) => format!("{seconds}.{tenths}s"),
+            (1..60, _) => format!("{seconds}s"),
+            (60..3600, _) => pair(seconds / 60, "m", seconds % 60, "s"),
+            (3600..86_400, _) => pair(seconds / 3600, "h", seconds % 3600 / 60, "m"),
+            _ => pair(seconds / 86_400, "d", seconds % 86_400 / 3600, "h"),
+        }
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -313,6 +330,13 @@ pub fn first_of(names: impl IntoIterator<Item = String>, max: usize) -> Vec<Stri
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_measured_time_is_rounded_down_to_what_a_person_reads() {
+        let rounded =
+            [999, 1099, 3507, 10_900, 125_400, 7_859_000, 86_400_000].map(|ms| Millis(ms).rounded());
+        assert_eq!(rounded, ["999ms", "1s", "3.5s", "10s", "2m 5s", "2h 10m", "1d"]);
+    }
 
     #[test]
     fn lengths_of_time_are_read_and_written_in_the_largest_whole_unit() {

@@ -254,7 +254,7 @@ impl fmt::Display for Action {
             }
             Action::AttachVif { node, port, vif, .. } => write!(f, "attach VIF {vif} to {port} of {node}"),
             Action::SetBoot { node, instance, epoch, .. } => {
-                write!(f, "set {node} to boot {instance} {epoch}")
+                write!(f, "set {node} to boot {instance} (epoch {})", epoch.0)
             }
             Action::PowerOn { node } => write!(f, "power on {node}"),
             Action::Claim { node, provider } => write!(f, "claim {node} at {provider}"),
@@ -425,12 +425,12 @@ pub enum UnknownReason {
 impl fmt::Display for UnknownReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            UnknownReason::NoAnswer { waited } => write!(f, "no answer in {waited}"),
+            UnknownReason::NoAnswer { waited } => write!(f, "no answer in {}", waited.rounded()),
             UnknownReason::NotSeen { waited, last } => {
-                write!(f, "accepted, but not confirmed after {waited}; last status: {last}")
+                write!(f, "accepted, but not confirmed after {}; last status: {last}", waited.rounded())
             }
             UnknownReason::Failed { waited, last } => {
-                write!(f, "accepted, and failed after {waited}: {last}")
+                write!(f, "accepted, and failed after {}: {last}", waited.rounded())
             }
             UnknownReason::LeadershipEnded => {
                 write!(

@@ -201,7 +201,7 @@ impl fmt::Display for Observation {
             Observation::Alive { write_stale, few_paths, .. } => {
                 f.write_str("alive")?;
                 if let Some(age) = write_stale {
-                    write!(f, ", last write {age} ago")?;
+                    write!(f, ", last write {} ago", age.rounded())?;
                 }
                 if let Some(FewPaths { heard, wanted }) = few_paths {
                     write!(f, ", heartbeats on {heard} of {wanted} paths")?;
@@ -215,7 +215,12 @@ impl fmt::Display for Observation {
                     ProbeResult::NoReply => "no reply to ping or TCP probe",
                     ProbeResult::NoProbe => "no ping or TCP probe available",
                 };
-                write!(f, "silent for {lasting}{}, {probe}", if *never { " (never seen)" } else { "" })
+                write!(
+                    f,
+                    "silent for {}{}, {probe}",
+                    lasting.rounded(),
+                    if *never { " (never seen)" } else { "" }
+                )
             }
             Observation::ReportedDown(DownReport::Panic) => write!(f, "reported a kernel panic"),
             Observation::ReportedDown(DownReport::Shutdown) => write!(f, "reported a shutdown"),

@@ -67,7 +67,7 @@ impl AgentDevice {
                 "it switches a port, which proves isolation but not power; describe it as a provider of kind `agent`"
             }
             SwitchTarget::Port if has(POWER_AGENTS, name) => {
-                "it switches power; list it under a node's `fencing`"
+                "it controls power; list it under a node's `fencing`"
             }
             SwitchTarget::Power | SwitchTarget::Port => {
                 "not a supported fence agent; see the list in docs/devices/fence-agents.md"
@@ -185,7 +185,9 @@ pub fn check_agent_parameter(key: &str, value: &str) -> Result<(), String> {
         return Err(format!("`{key}` is a secret; move it from `parameters` to `secrets`"));
     }
     if !has(PARAMETERS, key) {
-        return Err(format!("parameter {key:?} is not allowed; remove it (docs/devices/fence-agents.md says why)"));
+        return Err(format!(
+            "parameter {key:?} is not allowed; remove it (docs/devices/fence-agents.md says why)"
+        ));
     }
     let symbols = match key {
         // The prompt may contain more symbols: it is a regular expression that is only matched, never sent.

@@ -25,8 +25,8 @@ pub struct BootAssignment {
 
 impl fmt::Display for BootAssignment {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let source = if self.disk { "the copy of its disk" } else { &self.name };
-        write!(f, "{} in {} from {source}", self.instance, self.epoch)
+        let source = if self.disk { "the mirror copy of its disk" } else { &self.name };
+        write!(f, "{} in epoch {} from {source}", self.instance, self.epoch.0)
     }
 }
 

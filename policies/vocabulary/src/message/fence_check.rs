@@ -154,7 +154,7 @@ impl fmt::Display for FenceFault {
             Self::SessionsFull => "BMC session table full",
             Self::Login => "login refused",
             Self::Unreadable => "power state unreadable",
-            Self::Permission => "no permission to switch power",
+            Self::Permission => "no permission to control power",
             Self::Identity => "BMC belongs to another machine",
             Self::Wiring => "outlets not confirmed",
             Self::SharedAddress => "BMC shared with another node",

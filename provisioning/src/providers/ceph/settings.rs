@@ -59,7 +59,7 @@ impl Settings {
             (None, Some(_)) => return Err("secrets.node_key has no account; set `node_user`".to_owned()),
             (Some(node_user), _) if node_user == user => {
                 return Err(
-                    "node_user: with the members' account a fenced node could unblock itself; create another"
+                    "node_user: with the members' account a quarantined node could unblock itself; create another"
                         .to_owned(),
                 );
             }

@@ -48,18 +48,8 @@ pub fn ago(at: Wall, now: Wall) -> String {
 
 /// The two largest units of a length of time: `850ms`, `12s`, `3m 5s`, `2h 10m`, `9d 4h`.
 pub fn length(length: Millis) -> String {
-    let seconds = length.0 / 1000;
-    let pair = |large: u64, unit: &str, small: u64, small_unit: &str| match small {
-        0 => format!("{large}{unit}"),
-        _ => format!("{large}{unit} {small}{small_unit}"),
-    };
-    match seconds {
-        0 => format!("{}ms", length.0),
-        1..60 => format!("{seconds}s"),
-        60..3600 => pair(seconds / 60, "m", seconds % 60, "s"),
-        3600..86_400 => pair(seconds / 3600, "h", seconds % 3600 / 60, "m"),
-        _ => pair(seconds / 86_400, "d", seconds % 86_400 / 3600, "h"),
-    }
+    let whole = if length.0 < 1000 { length } else { Millis::secs(length.0 / 1000) };
+    whole.rounded()
 }
 
 pub fn timestamp(at: Wall) -> Option<Timestamp> {

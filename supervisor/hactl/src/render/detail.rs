@@ -1,7 +1,7 @@
 //! Detail views of a single node, instance, failover, policy, explanation or event.
 
 use super::layout::one_line;
-use super::{Screen, Tone, counted, failovers, or_dash};
+use super::{Screen, Tone, counted, failovers, or_dash, user_name};
 use crate::local::archive::BundleContents;
 use crate::local::context::ContextDetail;
 use ha_api::base::time;
@@ -188,13 +188,13 @@ fn holder(view: &mut DetailView, record: &NodeRecord, screen: &Screen) {
     view.lines("Links", record.node.links.iter().map(|(link, interface)| format!("{link}={interface}")));
     let Some(holder) = &record.holder else { return };
     let has = record.holding().map_or_else(
-        || "holds nothing".to_owned(),
-        |it| format!("holds {} in epoch {}; service {}", it.instance, it.epoch, it.state),
+        || "runs no service".to_owned(),
+        |it| format!("runs {} in epoch {}; service {}", it.instance, it.epoch.0, it.state),
     );
     let silent = || {
         screen.tint(
             Tone::Bad,
-            &format!("silent; see `systemctl status ha-agent-hold` there\nlast report: {has}"),
+            &format!("silent; check the node's network, and `systemctl status ha-agent-hold` there\nlast report: {has}"),
         )
     };
     view.line("Holder", if holder.is_silent { silent() } else { has.clone() });
@@ -203,7 +203,7 @@ fn holder(view: &mut DetailView, record: &NodeRecord, screen: &Screen) {
         lacks => lacks.iter().map(|reason| format!("{name}: {}", one_line(reason))).collect(),
     });
     view.lines("Spare for", prepared);
-    view.lines("Not released", record.leftovers.as_deref().map(ToString::to_string));
+    view.lines("Not freed", record.leftovers.as_deref().map(ToString::to_string));
 }
 
 fn service(health: &ServiceHealth, screen: &Screen) -> Vec<String> {
@@ -249,7 +249,7 @@ fn device(device: &FenceDevice) -> String {
 fn node_operation(done: &NodeOperation, screen: &Screen) -> String {
     let NodeOperation { order: Order { by, reason, .. }, intent } = done;
     let end = intent.end.as_ref().map_or("in progress".to_owned(), |(outcome, _)| outcome_text(outcome));
-    format!("{}  {} - {end}; {by}: {reason}", screen.at(intent.at), intent.action)
+    format!("{}  {} - {end}; {}: {reason}", screen.at(intent.at), intent.action, user_name(by))
 }
 
 pub(crate) fn power(power: &NodePower, screen: &Screen) -> String {
@@ -282,9 +282,9 @@ pub(crate) fn instance(detail: &InstanceDetail, screen: &Screen) -> String {
     view.lines("Service", detail.line.service.iter().flat_map(|health| service(health, screen)));
     if let Some(Order { by, reason, at, pause, .. }) = &record.pause {
         let label = if *pause == Some(Pause::ShutDown) { "Stopped by" } else { "Started by" };
-        view.line(label, format!("{by}: {reason}, {}", screen.at(*at)));
+        view.line(label, format!("{}: {reason}, {}", user_name(by), screen.at(*at)));
     }
-    view.line("Epoch", record.epoch.to_string());
+    view.line("Epoch", record.epoch.0.to_string());
     let because = detail.because.as_ref().map(|because| format!(" ({because})")).unwrap_or_default();
     view.line("Policy", format!("{}{because}", record.policy));
     view.lines("Tenant", config.tenant.iter().map(ToString::to_string));
@@ -294,7 +294,7 @@ pub(crate) fn instance(detail: &InstanceDetail, screen: &Screen) -> String {
         config.volumes.iter().map(|volume| format!("{} at {}", volume.volume, volume.provider)),
     );
     view.lines(
-        "Disk copy",
+        "Mirror copy",
         record.copy.iter().flat_map(|copy| {
             let place = format!("{} on {} at {}", copy.size, copy.volume.volume, copy.volume.provider);
             [copy.to_string(), place]
@@ -318,7 +318,7 @@ pub(crate) fn instance(detail: &InstanceDetail, screen: &Screen) -> String {
     if let Some(order) = &record.evacuate {
         let Order { by, reason, at, .. } = &order.order;
         let label = if order.destination.is_some() { "Move" } else { "Evacuate" };
-        view.line(label, format!("{by}: {reason}, {}", screen.at(*at)));
+        view.line(label, format!("{}: {reason}, {}", user_name(by), screen.at(*at)));
         view.lines(
             "Expires",
             order.order.until.filter(|_| detail.line.failover.is_none()).map(|at| screen.deadline(at)),
@@ -349,8 +349,8 @@ pub(crate) fn failover(detail: &FailoverDetail, screen: &Screen) -> String {
         view.line("Stuck", screen.tint(Tone::Bad, stuck));
     }
     view.lines("Waiting", detail.waiting.clone());
-    view.lines("Ways out", remedies(detail));
-    view.line("Epoch", plan.epoch.to_string());
+    view.lines("Next steps", remedies(detail));
+    view.line("Epoch", plan.epoch.0.to_string());
     view.line("Policy", format!("{} at version {}", decision.policy.0, decision.policy.1));
     view.lines("Proof", plan.proof.iter().map(ToString::to_string));
     let phases = progress::timeline(plan).into_iter().map(|(at, stage)| {
@@ -386,7 +386,7 @@ fn remedies(FailoverDetail { plan, confirmable, can_abort, .. }: &FailoverDetail
         ways.push(format!("if you have seen that {from} is off: hactl confirm-off {from} --reason TEXT"));
     }
     ways.extend(confirmable.iter().map(|it| {
-        format!("{} by hand, then: hactl failover confirm {id} {} --reason TEXT", it.action, it.step)
+        format!("{} yourself, then: hactl failover confirm {id} {} --reason TEXT", it.action, it.step)
     }));
     ways.push(format!("end it ({ABORT_EFFECT}): hactl failover abort {id} --reason TEXT"));
     ways
@@ -395,6 +395,7 @@ fn remedies(FailoverDetail { plan, confirmable, can_abort, .. }: &FailoverDetail
 /// Formats one backup, with the snapshot of each volume.
 fn backup(backup: &Backup, screen: &Screen) -> String {
     let Order { by, reason, at, .. } = &backup.order;
+    let by = user_name(by);
     let (saved, of) = (backup.completed(), backup.actions.len());
     let state = if backup.is_over() { "" } else { ", in progress" };
     let head =
@@ -491,7 +492,7 @@ pub(crate) fn explanation(explanation: &Explanation, screen: &Screen) -> String 
             "planned" => "Plan",
             "attempted" => "Actions",
             "proved" => "Proof of fencing",
-            "released" => "Proof of release",
+            "released" => "Proof of the clean stop",
             "service" => "Service",
             "reached" => "Phases",
             "done by hand" => "Manual actions",

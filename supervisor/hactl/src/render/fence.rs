@@ -46,9 +46,9 @@ fn steps(level: &DeviceCheck, has_guid: bool) -> Vec<(&'static str, String)> {
         None => "not verified: the device reports no GUID".to_owned(),
     };
     let permission = match level.permission {
-        Permission::Granted => "may switch power",
+        Permission::Granted => "may control power",
         Permission::Denied => "denied",
-        Permission::Unverified => "not verified: this would require switching power",
+        Permission::Unverified => "not verified: this would need a power-off",
     };
     let speed = format!("allow {} for a fence, {} for a power-on", level.fence_needs, level.start_needs);
     let mut steps = vec![

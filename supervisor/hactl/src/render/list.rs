@@ -67,7 +67,7 @@ pub(crate) fn instances(instances: &[InstanceLine], screen: &Screen) -> String {
             instance.name.to_string(),
             instance.node.to_string(),
             health(&instance.verdict, instance.service.as_ref(), instance.pause, screen),
-            instance.epoch.to_string(),
+            instance.epoch.0.to_string(),
             instance.policy.to_string(),
             or_dash(instance.failover.map(|id| id.to_string())),
         ];
@@ -265,7 +265,7 @@ pub(super) fn verdict(verdict: &Verdict, screen: &Screen) -> String {
     match verdict {
         Verdict::Unknown => "unknown".to_owned(),
         Verdict::Healthy => screen.tint(Tone::Good, "healthy"),
-        Verdict::Degraded => screen.tint(Tone::Warning, "gray"),
+        Verdict::Degraded => screen.tint(Tone::Warning, "degraded"),
         Verdict::Failed(_) => screen.tint(Tone::Bad, "failed"),
     }
 }

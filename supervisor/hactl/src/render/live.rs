@@ -162,7 +162,7 @@ fn names(word: &str, in_state: &[&NodeLine], screen: &Screen, width: usize) -> L
         };
         let mark = match (&node.verdict, node.maintenance, node.cordoned) {
             (Verdict::Failed(_), _, _) => ":failed",
-            (Verdict::Degraded, _, _) => ":gray",
+            (Verdict::Degraded, _, _) => ":degraded",
             (Verdict::Unknown | Verdict::Healthy, true, _) => ":maintenance",
             (Verdict::Unknown | Verdict::Healthy, false, true) => ":cordoned",
             (Verdict::Unknown | Verdict::Healthy, false, false) => "",

@@ -97,6 +97,14 @@ pub(crate) fn or_dash(text: Option<String>) -> String {
     text.filter(|text| !text.is_empty()).unwrap_or_else(|| "-".to_owned())
 }
 
+/// Who gave an order: `ann (shop)` for `tenant/shop/user/ann` and `tenant/shop/ann`. Other names stay as they are.
+pub(crate) fn user_name(by: &str) -> String {
+    match by.strip_prefix("tenant/").and_then(|rest| rest.split_once('/')) {
+        Some((tenant, user)) => format!("{} ({tenant})", user.strip_prefix("user/").unwrap_or(user)),
+        None => by.to_owned(),
+    }
+}
+
 #[cfg(test)]
 mod service_tests;
 #[cfg(test)]

@@ -162,7 +162,7 @@ pub(crate) fn coverage(coverage: &Coverage, screen: &Screen) -> String {
         power_on_only_warning(coverage).map(|line| format!("\n{}\n", screen.tint(Tone::Warning, &line))),
     );
     if !coverage.needs_power_off.is_empty() {
-        let title = "If a server dies together with its BMC, these wait for `hactl confirm-off`";
+        let title = "If a node dies together with its BMC, these wait for `hactl confirm-off`";
         text.push_str(&format!("\n{}\n", screen.tint(Tone::Strong, title)));
         let mut by_need: std::collections::BTreeMap<_, Vec<String>> = Default::default();
         for (name, needs) in &coverage.needs_power_off {

@@ -72,6 +72,12 @@ pub(crate) fn golden(name: &str, found: &str) {
 }
 
 #[test]
+fn an_owner_is_shown_by_name_and_tenant() {
+    let names = ["tenant/shop/user/ann", "tenant/shop/ann", "user/ann"].map(super::user_name);
+    assert_eq!(names, ["ann (shop)", "ann (shop)", "user/ann"]);
+}
+
+#[test]
 fn status_says_on_one_screen_what_is_wrong() {
     let fixture = mid_failover();
     golden("status", &status(&status_of(&fixture), &screen()));

@@ -122,7 +122,7 @@ fn verify_machine(node: &Node, joining: &PendingJoin) -> Result<bool, Problem> {
         (&node.name, uuid.chars().filter(char::is_ascii_hexdigit).take(32).collect::<String>());
     Err(refused(
         format!(
-            "this machine has UUID {uuid}, but the BMC of {name} has GUID {guid}, so a fence could power off the wrong server"
+            "this machine has UUID {uuid}, but the BMC of {name} has GUID {guid}, so a fence could power off the wrong machine"
         ),
         format!(
             "if this machine is {name}, run `hactl node set {name} bmc.address=ADDRESS identity.guid={uuid}` and `hactl node check {name}`, \

@@ -48,12 +48,19 @@ pub(crate) async fn commit(
     };
     state.metrics.proposed(result, began.elapsed());
     match outcome {
-        Ok((index, Ok(applied))) => Ok(Json(Committed { index, events: applied.events })),
+        Ok((index, Ok(mut applied))) => {
+            applied.events.iter_mut().for_each(|event| caller.shorten_names(&mut event.text));
+            Ok(Json(Committed { index, events: applied.events }))
+        }
         Ok((_, Err(rejection @ Rejected::NotThere { .. }))) if is_withdrawal => {
             let hint = "it may have begun or finished; see `hactl order list` and `hactl failover list`";
             Err(Problem::new(ErrorCode::Rejected, rejection.to_string(), hint))
         }
-        Ok((_, Err(rejection))) => Err(Problem::rejected(&rejection)),
+        Ok((_, Err(rejection))) => {
+            let mut problem = Problem::rejected(&rejection);
+            caller.shorten_names(&mut problem.error);
+            Err(problem)
+        }
         Err(error) => Err(problem::of_propose(&error)),
     }
 }

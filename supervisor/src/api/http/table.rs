@@ -93,7 +93,7 @@ impl Permissions {
             Scope::Cluster => format!("use credentials with the role {needed}"),
             Scope::Tenant { .. } => "ask for the role operator; in OpenStack, for the role member".to_owned(),
         };
-        let error = format!("{} has the role {} and may not do this", caller.name, caller.role);
+        let error = format!("{} has the role {} and may not do this", caller.short_name(), caller.role);
         Err(Problem::new(ErrorCode::NotAllowed, error, hint))
     }
 

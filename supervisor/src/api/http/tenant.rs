@@ -20,7 +20,7 @@ use policies::{
 };
 
 pub(super) fn not_for_tenants(caller: &Caller) -> Problem {
-    let error = format!("{} may not do this: only cluster operators can", caller.name);
+    let error = format!("{} may not do this: only cluster operators can", caller.short_name());
     let hint = "tenants can use these commands on their own instances and failovers: `instance list` and `show`, \
                 `instance evacuate`, `backup`, `restore`, `shutdown`, `start`, `reboot`, `nmi` and `console`, \
                 `failover list`, `show`, `approve` and `cancel`, `order list` and `cancel`, `explain`, \
@@ -39,7 +39,7 @@ pub(crate) fn may_order(state: &ClusterState, caller: &Caller, order: &Command) 
         {
             let home = state.nodes.get(&instance(state, caller, name)?.node);
             let error = format!("{name} is shut down, starting or in maintenance; nothing was changed");
-            let refusal = Problem::new(ErrorCode::Rejected, error, "move it once it is protected again");
+            let refusal = Problem::new(ErrorCode::Rejected, error, "try again once it is protected");
             if home.is_some_and(|it| it.maintenance.is_some()) { Err(refusal) } else { Ok(()) }
         }
         Command::Withdraw { request: Request::Evacuate(name) | Request::Move(name), .. }
@@ -404,6 +404,16 @@ mod tests {
             let event = crate::api::routes::events::redact_for(&caller, event.clone());
             assert_eq!(shown(format!("{event:?}")), [true, sees], "{caller:?}");
         }
+    }
+
+    #[test]
+    fn only_an_owner_reads_the_users_of_its_tenant_by_their_short_names() {
+        let text = "tenant/shop/user/ann cancelled the order by tenant/shop/eve";
+        let event = Event { text: text.to_owned(), ..Event::default() };
+        let read_by = |caller: Caller| crate::api::routes::events::redact_for(&caller, event.clone()).text;
+        assert_eq!(read_by(caller("shop")), "ann cancelled the order by eve");
+        assert_eq!(read_by(caller("sho")), text);
+        assert_eq!(read_by(Caller { scope: Scope::Cluster, ..caller("shop") }), text);
     }
 
     #[test]

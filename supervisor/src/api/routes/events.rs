@@ -100,11 +100,12 @@ async fn past_events(state: &ApiState, caller: &Caller, filter: &EventsQuery) ->
 }
 
 /// Hides an event's console output from tenants and readers. An owner can see that output in the failover's record, which names the tenant
-/// that the output belongs to.
+/// that the output belongs to. Also shortens the names of a tenant's own users.
 pub(crate) fn redact_for(caller: &Caller, mut event: Event) -> Event {
     if caller.scope != Scope::Cluster || !caller.reads_consoles() {
         event.hide_console_text();
     }
+    caller.shorten_names(&mut event.text);
     event
 }
 

@@ -21,5 +21,8 @@ async fn explanation(
 ) -> Result<Json<Explanation>, Problem> {
     let found = facts(&state, &caller, |facts| explain(facts, &target));
     let hint = "check the name with `hactl node list`, `hactl instance list` or `hactl failover list`";
-    found.map(Json).map_err(|error| Problem::new(ErrorCode::NotThere, error.to_string(), hint))
+    let mut found = found.map_err(|error| Problem::new(ErrorCode::NotThere, error.to_string(), hint))?;
+    let lines = found.sections.iter_mut().flat_map(|section| &mut section.lines).map(|line| &mut line.text);
+    lines.chain(&mut found.waiting).chain([&mut found.answer]).for_each(|text| caller.shorten_names(text));
+    Ok(Json(found))
 }

@@ -133,7 +133,10 @@ async fn read(Call(state, caller): Call, Path(index): Path<String>) -> Result<Js
             || Instant::now() >= until
             || timeout_at(until, live.recv()).await.is_err()
         {
-            return Ok(Json(facts(&state, &caller, |facts| state_of(facts, event, &order, status))));
+            let mut found = facts(&state, &caller, |facts| state_of(facts, event, &order, status));
+            let texts = found.steps.iter_mut().chain(&mut found.trouble).chain([&mut found.order.text]);
+            texts.for_each(|text| caller.shorten_names(text));
+            return Ok(Json(found));
         }
     }
 }

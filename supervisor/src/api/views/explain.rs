@@ -94,10 +94,7 @@ fn explain_instance(facts: Facts<'_>, name: &InstanceId) -> Option<Explanation> 
             .extend(facts.view.nodes.get(&record.node).into_iter().flat_map(|node| node.waiting.clone())),
     }
     let verdict_text = node.map_or_else(|| "unknown".to_owned(), |node| node.verdict.to_string());
-    let mut summary = format!(
-        "{name} is assigned to {} (epoch {}); node health: {verdict_text}",
-        record.node, record.epoch
-    );
+    let mut summary = format!("{name} is assigned to {}; node health: {verdict_text}", record.node);
     summary.extend(health.map(|health| format!("; service: {}", health.condition)));
     if let Some(order) = &record.evacuate {
         let Order { by, reason, .. } = &order.order;

@@ -18,7 +18,7 @@ pub(crate) fn describe(id: MemberId, issue: &MemberIssue) -> (String, String) {
             "repeat the orders that `hactl events` lacks, then run `hactl verify`".to_owned(),
         ),
         MemberIssue::Diverged => (
-            "holds confirmed changes that the cluster has lost in a rollback of other members".to_owned(),
+            "has confirmed changes that the cluster has lost in a rollback of other members".to_owned(),
             format!("compare `hactl events` on {id} with the leader's and repeat what is missing; then {replace}"),
         ),
         MemberIssue::Clone { from } => (

@@ -67,7 +67,7 @@ impl LeaderProxy {
             StatusCode::UNAUTHORIZED => Err(Problem::new(
                 ErrorCode::NotAllowed,
                 "this member accepts your session, but the leader does not; nothing was changed",
-                "use a token from `hactl user add`, and check that all members run this release",
+                "use a token from `hactl user add`, and check that all members run this version",
             )),
             status => {
                 let copied =

@@ -66,7 +66,7 @@ fn sentence(plan: &Plan, phase: Phase, at: Wall) -> String {
         }
         (Phase::Fencing, _) if plan.is_released() => format!("taking volumes and ports from {from}"),
         (Phase::Moving, Some((instance, spare))) if plan.is_released() => {
-            format!("{from} has released {instance} after {took}; moving it to {spare}")
+            format!("{instance} has stopped on {from} after {took}; moving it to {spare}")
         }
         (Phase::Done, Some((instance, spare))) if awaits_check => {
             format!("{instance} is started on {spare} after {took}; its check has not passed yet")

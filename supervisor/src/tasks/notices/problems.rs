@@ -54,7 +54,11 @@ const RULES: [(AlertRule, &[ProblemCode], &str); 18] = [
         &[ProblemCode::Quarantined, ProblemCode::NotIsolated, ProblemCode::QuarantinedRunning],
         "is quarantined",
     ),
-    (("HaAgentSilent", Millis::secs(120)), &[ProblemCode::AgentSilent], "sends heartbeats that do not reach every member"),
+    (
+        ("HaAgentSilent", Millis::secs(120)),
+        &[ProblemCode::AgentSilent],
+        "sends heartbeats that do not reach every member",
+    ),
     (("HaNodeDegraded", Millis::secs(120)), &[ProblemCode::Degraded], "is degraded"),
     (
         ("HaUserExpiring", Millis(0)),

@@ -105,7 +105,7 @@ async fn real_firmware_boots_the_instance_and_a_spare_is_told_to_halt() {
     let urls = format!("\"http://10.0.2.2:1\", \"http://10.0.2.2:{}\"", daemon.boot.port());
     apply(&daemon, documents(&urls, &image)).await;
     let mut node = Machine::start("52:54:00:00:00:01", &daemon);
-    node.shows("boots web in e1 from own").await;
+    node.shows("boots web in epoch 1 from own").await;
     node.shows("/kernel it runs web in 1 on n1").await;
     let mut spare = Machine::start("52:54:00:00:00:02", &daemon);
     spare.shows("must not run: s1 is spare").await;

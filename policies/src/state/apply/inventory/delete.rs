@@ -74,7 +74,7 @@ impl ClusterState {
         }
         if record.leftovers.is_some() {
             return in_use(format!(
-                "it may still have volumes or addresses; wait for its holder to release them, or run `hactl fence {name}`"
+                "it may still have volumes or addresses; wait for its holder to free them, or run `hactl fence {name}`"
             ));
         }
         self.nodes.remove(name);

@@ -75,7 +75,7 @@ impl ClusterState {
         let record = self.instances.get(name).ok_or_else(|| not_found("instance", name))?;
         let what = instance_key(name);
         if let Some(copy) = record.copy.as_ref().filter(|copy| !copy.is_consistent()) {
-            let why = format!("the copy of its disk is {copy}; wait until it is whole");
+            let why = format!("the mirror copy of its disk is {copy}; wait until it is in sync");
             return Err(Rejected::BadValue { what, why });
         }
         if record.instance.all_volumes().next().is_none() {
@@ -187,7 +187,7 @@ impl ClusterState {
         let is_in_service = matches!(home.state, NodeState::Active { .. }) && home.fence_order.is_none();
         let lacks_image = record.instance.disk.is_some() && home.node.standby.is_none();
         let obstacles = [
-            (!is_in_service, "its node is fenced, or about to be"),
+            (!is_in_service, "its node is quarantined, or about to be fenced"),
             (home.node.fencing.is_empty(), "its node has no fence device"),
             (home.cloud().is_some(), "a cloud manages its node"),
             (lacks_image, "its node has no `standby` image"),

@@ -198,7 +198,7 @@ fn push_pause_event(
     let Order { by, reason, until, .. } = order;
     let text = match pause {
         Pause::ShutDown => {
-            format!("{by} stopped {instance}; it does not fail over until it is started: {reason}")
+            format!("{by} shut down {instance}; it does not fail over until it is started: {reason}")
         }
         Pause::Starting => format!("{by} started {instance}; it is protected again once it is up: {reason}"),
     };

@@ -65,7 +65,7 @@ impl ClusterState {
             (record.must_stay_off(), "it must stay off, because its isolation is not proven"),
             (record.cloud().is_some(), "a cloud manages it; use the cloud's rescue mode"),
             (record.node.fencing.is_empty(), "it has no fence device, so it cannot be powered on"),
-            (self.unverified().is_some(), "the cluster's data may be out of date; run `hactl verify`"),
+            (self.unverified().is_some(), "the cluster's records may be out of date; run `hactl verify`"),
             (to.is_unspecified() || to.is_multicast(), "give the address of the one host that may read it"),
         ];
         if let Some((_, why)) = refusals.into_iter().find(|(is_so, _)| *is_so) {

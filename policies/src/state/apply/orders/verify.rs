@@ -86,7 +86,7 @@ impl ClusterState {
             &about,
             "adopted",
             json!({ "by": by, "instance": name, "node": node, "epoch": epoch, "reason": reason }),
-            format!("{by} recorded that {name} runs on {node} (epoch {epoch}): {reason}"),
+            format!("{by} recorded that {name} runs on {node}: {reason}"),
         );
         events.push(
             &about,

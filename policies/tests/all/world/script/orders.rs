@@ -56,7 +56,7 @@ pub(super) fn command(world: &mut World, verb: &str, rest: &[&str]) -> Result<Co
             Command::ConfirmStep {
                 plan,
                 token: last.ok_or("no such step")?.token,
-                reason: "by hand".to_owned(),
+                reason: "done at the array".to_owned(),
             }
         }
         "rename" => {

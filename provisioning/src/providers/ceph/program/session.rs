@@ -72,8 +72,9 @@ impl<'a> Session<'a> {
         // The monitors still serve a blocked client; the OSDs do not.
         if let Some(entry) = blocklist.blocking(&self.client) {
             let (ip, removal) = (self.client.ip(), entry.removal());
-            let reason =
-                format!("this member's address {ip} is blocklisted; if no fenced node has it, run {removal}");
+            let reason = format!(
+                "this member's address {ip} is blocklisted; if no quarantined node has it, run {removal}"
+            );
             return Err(Failure::Refused(Refusal::NotAdmitted(reason)));
         }
         let image = match volume {

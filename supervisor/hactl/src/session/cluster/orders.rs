@@ -2,7 +2,7 @@
 
 use crate::args::Watch;
 use crate::render::layout::one_line;
-use crate::render::{Screen, Tone, or_dash};
+use crate::render::{Screen, Tone, or_dash, user_name};
 use crate::session::inventory::with_upgrade_hint;
 use crate::session::{CliResult, Session, segment};
 use clap::Subcommand;
@@ -60,7 +60,7 @@ fn render_orders(orders: &[OrderLine], screen: &Screen) -> String {
         let expires = or_dash(until.map(|at| format!("in {}", time::length(at.since(screen.now)))));
         let reason =
             restore.map_or_else(|| reason.clone(), |backup| format!("restore from {backup}: {reason}"));
-        vec![kind.clone(), name.clone(), by.clone(), given, expires, reason, waiting]
+        vec![kind.clone(), name.clone(), user_name(by), given, expires, reason, waiting]
     };
     let headers = ["ORDER", "NAME", "BY", "GIVEN", "EXPIRES", "REASON", "WAITING"];
     screen.table(&headers, orders.iter().map(row).collect(), "No orders are pending.")

@@ -15,7 +15,7 @@ pub(crate) fn verification(order: LogIndex, name: &str, copy: Option<&DiskCopy>)
         (Some(running), _) => UnderWay(vec![running.to_string()]),
         (None, Some(result)) if result.is_identical() => Done(vec![result.to_string()]),
         (None, Some(result)) => Ended(vec![], format!("{result}; `hactl status` says what to do")),
-        (None, None) => Ended(vec![], format!("{name} has moved or lost its copy meanwhile")),
+        (None, None) => Ended(vec![], format!("{name} has moved or lost its mirror copy meanwhile")),
     }
 }
 

@@ -58,7 +58,7 @@ pub(crate) struct ColdStart {
     /// Every instance whose node is off.
     #[arg(long)]
     pub(crate) all: bool,
-    /// Also start instances that were stopped with `instance shutdown`.
+    /// Also start instances that were shut down with `instance shutdown`.
     #[arg(long)]
     pub(crate) stopped: bool,
     /// Reason, recorded in the event log.
@@ -143,7 +143,7 @@ impl Session {
                 _ if instance.failover.is_some() => "is being failed over",
                 _ if !matches!(node.state, NodeState::Active { .. }) => match pause {
                     Some(Pause::ShutDown) => {
-                        "is fenced; `hactl instance start` moves its instance to a spare"
+                        "is quarantined; `hactl instance start` moves its instance to a spare"
                     }
                     Some(Pause::Starting) | None => "is being failed over",
                 },

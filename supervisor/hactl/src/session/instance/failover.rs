@@ -27,7 +27,7 @@ pub(crate) enum FailoverVerb {
     /// Approve a pending failover (acting.mode = approval).
     #[command(after_help = "Example:\n  hactl failover approve web --reason 'confirmed on site' --wait")]
     Approve {
-        /// Instance to move; a failover has no id until it starts.
+        /// The instance whose failover waits; a failover has no id until it starts.
         instance: String,
         /// Reason, recorded in the event log.
         #[arg(long)]
@@ -44,7 +44,7 @@ pub(crate) enum FailoverVerb {
         #[arg(long)]
         reason: String,
     },
-    /// Let a stuck failover go on after you have done its failing step by hand.
+    /// Let a stuck failover continue after you have done its failing step yourself.
     ///
     /// The cluster cannot verify the step. If you confirm a volume revocation or a port closure, the old node must be off and stay off.
     #[command(after_help = "Example:\n  hactl failover confirm f1234 --reason 'attached it on the array'")]
@@ -106,7 +106,7 @@ impl Session {
                 let id = failover_id(&id)?;
                 let detail: FailoverDetail = self.client.get(&format!("/v1/failovers/{id}")).await?;
                 let FailingStep { step, action, risk } = select_step(&detail, step)?;
-                let warning = format!("You vouch that `{action}` is done. If it is not, {risk}");
+                let warning = format!("You confirm that `{action}` is done. If it is not, {risk}");
                 self.confirm_name(&id.to_string(), yes, &warning)?;
                 self.order(
                     &format!("/v1/failovers/{id}/confirm"),

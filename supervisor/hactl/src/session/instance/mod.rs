@@ -33,7 +33,7 @@ pub(crate) enum InstanceVerb {
         #[command(flatten)]
         watch: Watch,
     },
-    /// Define a service and start it on its node.
+    /// Add an instance, and start its service on its node.
     ///
     /// The node mounts the volumes, adds the addresses and starts the units. After a failure, a spare does the same. The node and the spare
     /// must have joined with --allow-unit and --allow-path for these units and mounts.
@@ -79,7 +79,7 @@ pub(crate) enum InstanceVerb {
     ColdStart(ColdStart),
     /// After a restore or recovery, record that an instance runs on another node.
     ///
-    /// This changes no server. The previously recorded node becomes a cordoned spare.
+    /// This changes nothing on the nodes. The previously recorded node becomes a cordoned spare.
     #[command(
         after_help = "Example:\n  hactl instance adopt web --node node-4 --reason 'logged in and saw it'"
     )]
@@ -93,7 +93,7 @@ pub(crate) enum InstanceVerb {
         #[arg(long)]
         reason: String,
     },
-    /// Snapshot an instance's volumes while it runs.
+    /// Make an instance backup: a snapshot of each volume, while the instance runs.
     ///
     /// Each snapshot (`ha-bN`) is crash-consistent, but volumes are not captured at the same instant. The policy key backups.kept sets how
     /// many backups are kept.
@@ -118,7 +118,7 @@ pub(crate) enum InstanceVerb {
     VerifyDisk {
         /// Instance name.
         name: String,
-        /// First overwrite the copy where it differs from the local disk.
+        /// First overwrite the mirror copy where it differs from the local disk.
         #[arg(long)]
         repair: bool,
         /// Reason, recorded in the event log.
@@ -127,9 +127,9 @@ pub(crate) enum InstanceVerb {
         #[command(flatten)]
         wait: Wait,
     },
-    /// Start an instance from a backup. Later writes are lost.
+    /// Start an instance from an instance backup. Later writes are lost.
     ///
-    /// Fences the instance's node, and restores all the instance's volumes and the copy of its local disk from the backup. The instance
+    /// Fences the instance's node, and restores all the instance's volumes and the mirror copy of its local disk from the backup. The instance
     /// starts on a spare. The old node's own disk is left unchanged while that node is quarantined.
     #[command(
         after_help = "Example:\n  hactl instance restore web b12 --reason 'the upgrade failed' --wait\n  hactl instance restore web b12 --in-place --reason 'no spare left'"
@@ -150,7 +150,7 @@ pub(crate) enum InstanceVerb {
         #[command(flatten)]
         wait: Wait,
     },
-    /// Stop an instance. It stays stopped and does not fail over.
+    /// Shut an instance down. It stays stopped and does not fail over.
     ///
     /// If the instance has addresses, mounts or units, it is stopped and its node stays on. Otherwise the node is shut down.
     #[command(after_help = "Example:\n  hactl instance shutdown web --reason 'not needed this week' --wait")]

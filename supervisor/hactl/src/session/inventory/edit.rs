@@ -70,7 +70,7 @@ pub(super) fn edited_instance(instance: &Instance, edits: &[KeyEdit]) -> Result<
         return Err("an instance cannot be renamed; delete it and add a new one".to_owned());
     }
     if edits.iter().any(|edit| edit.key == "node") {
-        return Err("its node is not set by hand; use `hactl instance move --to NODE`".to_owned());
+        return Err("its node cannot be set here; use `hactl instance move --to NODE`".to_owned());
     }
     changed(instance, &format!("instance/{}", instance.name), edits, str::to_owned)
 }

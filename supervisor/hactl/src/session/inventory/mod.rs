@@ -206,7 +206,7 @@ fn replaced_keys(applied: &ApplyResponse) -> String {
         it.keys.iter().any(|it| it.key == "agent_key" && it.old.is_some() && it.new.is_some())
     };
     listed(applied.objects.iter().filter(is_replaced).map(|it| &it.object)).map_or(String::new(), |nodes| {
-        format!("warning: {nodes}: agent_key was replaced, so an agent with the old key is no longer heard. To keep a key that came from joining, leave agent_key out.\n")
+        format!("warning: {nodes}: agent_key was replaced, so an agent with the old key is no longer accepted. To keep a key that came from joining, leave agent_key out.\n")
     })
 }
 
@@ -223,7 +223,7 @@ pub(crate) fn with_upgrade_hint(mut error: ClientError) -> CliError {
         && problem.error.contains(" /v1/")
     {
         problem.hint =
-            "this member runs an older release; upgrade the members first. Nothing was changed".to_owned();
+            "this member runs an older version; upgrade the members first. Nothing was changed".to_owned();
     }
     error.into()
 }

@@ -39,7 +39,7 @@ struct NodeAddOutput {
 pub(crate) struct NodeAdd {
     #[command(flatten)]
     pub(crate) node: NewNode,
-    /// Name of the workload that runs on the node (default: none, the node is a spare).
+    /// Name of the instance that runs on the node (default: none, the node is a spare).
     #[arg(long, value_name = "NAME")]
     pub(crate) instance: Option<policies::InstanceId>,
     /// Monitor the node by probes only.
@@ -84,7 +84,7 @@ pub(crate) struct NewNode {
     /// Boot device to set at each power-on: pxe, pxe-uefi, disk, disk-uefi.
     #[arg(long, value_name = "DEVICE")]
     pub(crate) boot_device: Option<BootDevice>,
-    /// The server's own address, probed by ping and on TCP port 22.
+    /// The node's own address, probed by ping and on TCP port 22.
     #[arg(long, value_name = "IP")]
     pub(crate) address: Option<std::net::IpAddr>,
     /// TCP address to probe, e.g. its SSH port.
@@ -96,7 +96,7 @@ pub(crate) struct NewNode {
     /// The GUID that the node's BMC must report before any power-off.
     #[arg(long)]
     pub(crate) guid: Option<String>,
-    /// The member that runs on this server.
+    /// The member that runs on this node.
     #[arg(long, value_name = "ID")]
     pub(crate) member: Option<u64>,
 }
@@ -201,7 +201,7 @@ impl Session {
             warnings.push(format!("warning: {device}: {reason}; {fix}"));
         }
         if add.instance.is_some() && power == Some(Power::Off) {
-            return refuse("the server is powered off, so it cannot be running an instance", "check --bmc");
+            return refuse("the node is powered off, so it cannot be running an instance", "check --bmc");
         }
         let guid = guid.filter(|guid| ha_api::base::guid::is_unique(guid));
         if guid.is_none() {

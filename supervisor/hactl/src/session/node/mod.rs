@@ -27,7 +27,7 @@ use std::process::ExitCode;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum NodeVerb {
-    /// Add a server, and print the command that sets up its agent.
+    /// Add a node, and print the command that sets up its agent.
     ///
     /// The cluster first logs in to the BMC and reads its GUID. Nothing is added if that fails.
     #[command(
@@ -72,7 +72,7 @@ pub(crate) enum NodeVerb {
         #[arg(long, default_value = "new name")]
         reason: String,
     },
-    /// Test a node's fence devices without switching power.
+    /// Test a node's fence devices without powering it off.
     ///
     /// Says how to fix each problem, and exits with 1 if there is one.
     #[command(after_help = "Example:\n  hactl node check node-3")]
@@ -151,7 +151,7 @@ pub(crate) enum NodeVerb {
     Release(NodeRelease),
     /// Show or attach to a node's serial console.
     Console(NodeConsole),
-    /// Read or switch a node's power.
+    /// Power a node on or off, or read its power state.
     #[command(subcommand)]
     Power(PowerVerb),
     /// Crash a node's kernel with an NMI to get a dump.

@@ -194,7 +194,7 @@ async fn a_tenant_sees_its_own_and_what_is_another_s_is_not_there() {
         let (code, stdout, stderr) = run(&daemon, "bob", args);
         assert!(code == 6 && stdout.is_empty(), "{args:?}: {code} {stdout}{stderr}");
         assert!(
-            stderr.contains("tenant/bbbb/bob may not do this") && stderr.contains("`instance evacuate`"),
+            stderr.contains(": bob may not do this") && stderr.contains("`instance evacuate`"),
             "{stderr}"
         );
     }
@@ -214,7 +214,7 @@ async fn a_tenant_moves_its_own_instance_in_its_own_name() {
     };
     let (code, _, stderr) = evacuate("eve", "web-a");
     assert!(
-        code == 6 && stderr.contains("tenant/aaaa/eve has the role reader") && stderr.contains("role member"),
+        code == 6 && stderr.contains(": eve has the role reader") && stderr.contains("role member"),
         "{stderr}"
     );
     for name in ["web-b", "web-x"] {
@@ -228,7 +228,9 @@ async fn a_tenant_moves_its_own_instance_in_its_own_name() {
     assert_eq!((ordered("web-a"), ordered("web-b")), (None, None));
     let (code, stdout, stderr) = evacuate("ann", "web-a");
     assert!(
-        code == 0 && stdout.contains("tenant/aaaa/ann requested evacuation of web-a from n1: fan failing"),
+        code == 0
+            && stdout.contains("ann requested evacuation of web-a from n1: fan failing")
+            && !stdout.contains("tenant/"),
         "{stdout}{stderr}"
     );
     assert_eq!(ordered("web-a").unwrap().order.by, "tenant/aaaa/ann");

@@ -40,8 +40,9 @@ async fn before_arming(
         return Ok(());
     }
     if !force {
-        let error =
-            format!("refused: the cluster's records may be out of date, and the servers differ: {found}");
+        let error = format!(
+            "refused: the cluster's records may be out of date, and the nodes differ from them: {found}"
+        );
         let hint = "nothing was changed; see `hactl verify`. If no instance runs anywhere but on its recorded node, add --force";
         return Err(Problem::new(ErrorCode::Rejected, error, hint));
     }

@@ -21,6 +21,7 @@ async fn take(State(member): State<ApiState>) -> Result<Vec<u8>, Problem> {
         Backup { cluster, taken, members, state: state.without_running_work(taken) }.seal(&member.seal)
     };
     let sealed = tokio::task::spawn_blocking(seal).await;
-    let sealed = sealed.map_err(|error| Problem::internal(format!("cannot make the backup: {error}")))?;
+    let sealed =
+        sealed.map_err(|error| Problem::internal(format!("cannot make the cluster backup: {error}")))?;
     sealed.map_err(|error| Problem::internal(policies::causes(&error)))
 }

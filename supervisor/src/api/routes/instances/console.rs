@@ -56,8 +56,13 @@ impl InstanceConsoleReader {
         let name = parse(name)?;
         let record = state.store.read(|committed| tenant::instance(committed, &caller, &name).cloned())?;
         let console = find(&state, &record.node).await?;
-        let moved =
-            || Problem::new(ErrorCode::NotYet, format!("{name} has only just come to its node"), "try again");
+        let moved = || {
+            Problem::new(
+                ErrorCode::NotYet,
+                format!("{name} has only just been assigned to its node"),
+                "try again",
+            )
+        };
         let from = console.start_offset_for(&occupant(&record)).ok_or_else(moved)?;
         Ok(InstanceConsoleReader { state, caller, name, node: record.node, console, from })
     }

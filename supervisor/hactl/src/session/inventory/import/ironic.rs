@@ -6,7 +6,7 @@ use super::columns::normalize_header;
 use super::table::{Fields, ImportRow, ImportTable, fields};
 use serde_json::Value;
 
-const MANAGED: &str = "Ironic may power a fenced server on again; import nodes that it still manages with `hactl openstack import`";
+const MANAGED: &str = "Ironic may power a quarantined node on again; import nodes that it still manages with `hactl openstack import`";
 /// The prefixes of `driver_info` fields that describe a BMC.
 const PROTOCOLS: [&str; 6] = ["redfish", "ipmi", "drac", "ilo", "irmc", "xclarity"];
 

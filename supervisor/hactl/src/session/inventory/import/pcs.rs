@@ -202,7 +202,7 @@ impl<'a> PcsDevice<'a> {
         if self.is_disabled {
             Some("it is disabled".to_owned())
         } else if !POWER_AGENTS.split(' ').any(|it| it == self.kind()) {
-            Some(format!("{} is not a supported agent that switches power", self.agent))
+            Some(format!("{} is not a supported fence agent that controls power", self.agent))
         } else if !self.hosts.is_empty() && !self.hosts.contains_key(node) {
             Some("it lists only other nodes".to_owned())
         } else if self.is_bmc() && self.hosts.len() > 1 && self.attributes.contains_key("ip") {
@@ -295,7 +295,10 @@ impl PcsConfig<'_> {
                 .push(format!("{id} names no nodes; if it feeds this one too, add it to the fencing level"));
         }
         if others.len() > 1 {
-            warnings.push("several devices and no fencing levels: taken as power supplies that must all be switched off".to_owned());
+            warnings.push(
+                "several devices and no fencing levels: taken as power supplies that must all be powered off"
+                    .to_owned(),
+            );
         }
         bmcs.into_iter().map(|bmc| vec![bmc]).chain([others]).filter(|level| !level.is_empty()).collect()
     }

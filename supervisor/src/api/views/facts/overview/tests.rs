@@ -3,7 +3,8 @@ use crate::fixture::{ClusterFixture, NOW, healthy, held, mid_failover, moved, na
 use ha_api::progress::{OrderProgress, evacuation};
 use policies::query::problems::Severity;
 use policies::{
-    Cause, Command, Documents, Evidence, Level, MemberId, NodeId, Pause, ServiceState, Step, Verdict, Waiting,
+    Cause, Command, DeviceCheck, Documents, Evidence, FenceFault, FenceFinding, FenceReadiness, Level,
+    MemberId, NodeId, Pause, ServiceState, Step, Verdict, Waiting,
 };
 use std::sync::Arc;
 
@@ -60,10 +61,24 @@ fn a_silent_spare_and_leftovers_need_attention() {
     assert_eq!(
         faults(&fixture),
         [
-            "node/n1: has not released address 192.0.2.50",
+            "node/n1: has not freed address 192.0.2.50",
             "node/n2: its holder is silent, so it cannot take over a service"
         ]
     );
+}
+
+#[test]
+fn a_spare_with_a_wrong_bmc_password_gives_one_next_step() {
+    let mut fixture = held();
+    let findings = vec![FenceFinding::blocking(FenceFault::Password, "no")];
+    let levels = [DeviceCheck { findings, ..DeviceCheck::default() }].into();
+    fixture.apply(9, "admin", Command::Cordon { node: name("n2"), on: true });
+    assert!(listed(&fixture, "unprotected").line.next.unwrap().starts_with("free or add a spare"));
+    let spare = fixture.view.nodes.get_mut(&name::<NodeId>("n2")).unwrap();
+    spare.fence = Some(FenceReadiness { levels, ..FenceReadiness::default() });
+    for code in ["unfenceable", "unprotected"] {
+        assert_eq!(listed(&fixture, code).line.next.as_deref(), Some("hactl node check n2"), "{code}");
+    }
 }
 
 #[test]
