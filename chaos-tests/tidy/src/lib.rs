@@ -16,6 +16,7 @@ mod repository;
 mod self_tests;
 mod source;
 mod texts;
+mod wording;
 
 use pinned::Pin;
 use std::collections::BTreeMap;
@@ -153,6 +154,25 @@ fn nothing_is_left_for_later_and_every_exception_has_a_reason() {
 fn no_name_is_a_metaphor() {
     let product = repository::ending(".rs").filter(|(path, _)| source::is_product(path));
     none(product.flat_map(|(path, text)| conventions::metaphors(path, &source::code_of(text).0)));
+}
+
+#[test]
+fn text_for_people_has_no_banned_word() {
+    let places = [
+        "policies/scenarios/",
+        "supervisor/hactl/src/",
+        "supervisor/hactl/testdata/",
+        "supervisor/console/",
+        "docs/alerts.yml",
+    ];
+    for place in places {
+        let mut files = repository::all().filter(|(path, _)| path.starts_with(place));
+        assert!(
+            files.any(|(path, text)| !wording::for_people(path, text).is_empty()),
+            "no text was found in {place}"
+        );
+    }
+    none(repository::all().flat_map(|(path, text)| wording::banned(path, text)));
 }
 
 #[test]
