@@ -2,7 +2,144 @@
 //! Why it exists: a decision that can be read can be discussed; most of our tests are these files.
 //! What it never does: it contains no expectation of its own. `UPDATE_EXPECT=1` rewrites the files; read the diff.
 //!
-//! The format is described in `scenarios/README.md`.
+//! `scenarios/README.md` has an example, and `world/script.rs` is the parser. Lines that start with `#` are
+//! comments.
+//!
+//! # Setup
+//!
+//! Lines:
+//!
+//! * `node NAME [OPTION...]`: a node; off unless it runs an instance.
+//! * `instance NAME on NODE [OPTION...]`: an instance.
+//! * `has NODE TOML`, `requires INSTANCE TOML`: `[node.capabilities]` or `[instance.requires]` on one line,
+//!   after the node or instance.
+//! * `policy NAME [KEY=VALUE...]`: changes a policy; a new one starts as a copy of `quick`.
+//! * `check OBJECT finds RESULT`: the result of provider checks for objects with this prefix (`port n1-1`,
+//!   `volume vol-web`, `image img-web`): `fine`, `unclaimed`, `absent TEXT`, `faulty TEXT`, `unprovable
+//!   TEXT`, or `nothing TEXT` for unknown. Also valid in the timeline.
+//! * `storage NAME`: a provider of kind `iscsi`, for copies of local disks.
+//! * `nas`: a provider of kind `shared`, with the volumes of the instances `db` and `web`.
+//! * `san`, `ceph`: the same with reservations; a provider that fences by blocklist.
+//! * `level N`: the initial cluster level; default: the newest.
+//! * `disarmed`: the cluster starts disarmed.
+//! * `commit TIME`: the commit latency; default: 2ms.
+//! * `domains D D D`: the failure domains of m1, m2 and m3; default: all different.
+//! * `until TIME`: the end of the run; default: 30 s after the last event.
+//!
+//! Options of a node:
+//!
+//! * `on`, `hot`, `absent`: powered on; on and waiting as a hot spare; never runs.
+//! * `levels=1`, `ports=1`: the number of fencing levels and switch ports.
+//! * `outlets=1+2`: adds a level of fence agents, which behaves like the node's BMC; outlet 0 does not exist.
+//! * `bmc=ADDRESS`, `guid=HEX`, `password=TEXT`: the BMC's address, identity and password.
+//! * `ironic`, `standby`: fenced through Ironic; its cloud deploys its standby image.
+//! * `agentless`, `http`, `blind`: has no agent; has an HTTP probe; has no TCP probe.
+//! * `holder`, `member=2`: runs a holder, which takes a step every 100 ms; runs that member.
+//! * `storage=1`: the last byte of its storage address.
+//! * `epoch=N`: the agent reports this epoch after every boot.
+//! * `label.K=V`, `K=V`: a label; a failure domain (`rack=r1`).
+//!
+//! Options of an instance:
+//!
+//! * `policy=quick`, `unnamed`: names this policy; names none.
+//! * `volumes=1`, `networks=1`, `vlan=10`: the number of volumes and networks; the VLAN.
+//! * `noboot`, `kexec`: has no boot source; boots a Linux kernel from the boot service.
+//! * `member=2`: the member runs inside it, and stops and starts with its node.
+//! * `held`, `held=STORAGE`, `address=50`: has a unit, an address, and mounts on `nas` or on that `storage`;
+//!   the last byte of the address.
+//! * `cloud`: uses a cloud for volumes, networks and boot.
+//! * `tenant=T`, `label.K=V`, `K=V`: its tenant; its own label; a label that its spare needs.
+//!
+//! # Timeline
+//!
+//! Each line is `at TIME EVENT`. At time 0 the cluster has settled, m1 leads, and the wall clock reads
+//! 00:00:05 UTC.
+//!
+//! Events:
+//!
+//! * `n1 hangs`, `panics`, `shuts down`, `agent dies` (or `service dies`), `loses power [with its bmc]`,
+//!   `returns`: the node fails or recovers.
+//! * `n1 disk stalls`, `disk recovers`, `second path is cut`, `second path works`: the node degrades or
+//!   recovers.
+//! * `n1 holder stops`, `cannot mount`, `cannot unmount`, `lacks a unit`, `starts slowly`, `cannot run the
+//!   service`, `cannot reach the array`, `proves no reservation`, `finds its address taken`, `recovers`:
+//!   faults of its holder.
+//! * `n1 reboots`, `http fails`, `http works`: it is back at once, and has nothing; its `probe.http`.
+//! * `n1 will not boot`, `will boot`, `will not kexec`: the result of later starts.
+//! * `n1 bmc dies`, `bmc recovers`, `bmc lies`, `bmc reads off`: a lying BMC reports off without cutting the
+//!   power.
+//! * `n1 outlet 2 is dark`: that outlet can be neither read nor controlled.
+//! * `n1 bmc wants PASSWORD`: it refuses power commands with any other.
+//! * `n1 bmc check finds FAULT`, `bmc check passes`, `bmc lists no boot targets`, `bmc resolves to ADDRESS`:
+//!   the result of later fence checks.
+//! * `n1 is checked`: an operator runs `hactl node check`.
+//! * `n1 tells TOML`: the agent reports its hardware to every member.
+//! * `m2 dies`, `restarts`; `leader dies`: a member stops or restarts; an election takes 1 s.
+//! * `m2 is cut off [from n1]`, `recovers`: the member loses or regains contact with all nodes, or one.
+//! * `m2 cannot ask n1`, `may not ping n1`: the member has no route, or no permission for its only probe.
+//! * `m2 is an old copy`, `votes again`: the members learn that it is part of no quorum; that it has caught
+//!   up.
+//! * `m2 lags`, `catches up`: the member receives no log entries; it installs a snapshot.
+//! * `m2 reports are held up`, `reports arrive`: its reports are delayed; they arrive all at once.
+//! * `log loses`, `log works`: members' proposals are dropped; they commit again.
+//! * `leadership moves to m2 [late]`: with `late`, the old leader's proposals reach the log after the
+//!   takeover.
+//! * `all members are upgraded`: raises the cluster level.
+//! * `all members restart`: they start again with the same state and an empty memory.
+//! * `cluster is backed up`, `cluster is restored`: the members later start again with the state of that
+//!   moment, unverified.
+//! * `wall clocks advance TIME`: hours pass at once for the log's time stamps, but not for the members'
+//!   monotonic clocks.
+//! * `ACTION => done`, `takes TIME`, `hangs`, `stays on`, `fails TEXT`, `unprovable TEXT`, `refused KIND
+//!   TEXT`: the outcome of later effects with the prefix ACTION. With `takes`, the command is sent after that
+//!   time, if it is still needed.
+//! * `coverage [with dead bmc]`: prints each instance's spare, and the failure domains whose loss would cause
+//!   a hold, as `cov` lines; also what a failover without the BMC lacks.
+//! * `leader writes JSON`: proposes a `Step` that the planner never would.
+//! * `operator: COMMAND`, `owner: COMMAND`: one of the commands below, by `admin` or by a tenant's user.
+//!
+//! `$plan`, `$token` and `$order` expand to the latest failover, the latest intent and the latest waiting
+//! order.
+//!
+//! ```text
+//! arm | disarm [until=TIME] | note TEXT
+//! cordon|uncordon NODE
+//! maintenance NODE WHY [until=TIME] | maintenance NODE ends
+//! stop|start INSTANCE WHY
+//! shut-down|starting NODE WHY [until=TIME]   only records it, as level 2 does
+//! rename NODE NEW
+//! fence|confirm-off|release|power-on|power-off|power-shutdown|nmi|drill NODE WHY
+//! drain NODE WHY                     allows 30 s for the shutdown
+//! move INSTANCE [to=NODE]
+//! evacuate|approve|backup INSTANCE WHY
+//! restore|restore-in-place INSTANCE BACKUP
+//! check PROVIDER WHY
+//! offer-disk NODE ADDRESS
+//! guard NODE MIRROR                  a report of its disk's guard: ready, in_sync, stalled ...
+//! cancel|abort PLAN WHY
+//! confirm-step PLAN ACTION           its latest step with this prefix
+//! withdraw evacuate|move|drain|fence|release NAME WHY
+//! distrust WHY | adopt INSTANCE NODE
+//! policy NAME KEY=VALUE [check=INDEX] | delete-policy NAME WHY
+//! delete KIND/NAME WHY
+//! force cordon|delete ...            accepts the loss of coverage that the leader reports
+//! node|instance|has|requires ...     as in the setup
+//! ```
+//!
+//! By default a power-off takes 200 ms, a power-on or NMI 100 ms, a shutdown 8 s, a diagnosis 300 ms and any
+//! other effect 20 ms. Heartbeats start
+//! 3 s after a power-on, or 1 s after a hot spare's kexec.
+//!
+//! # Output
+//!
+//! Prefixes:
+//!
+//! * `>`: a line of the timeline.
+//! * `log`: an event from a committed entry.
+//! * `no`: a rejected entry.
+//! * `is`: a member stops or starts with its instance or node.
+//! * `do`, `end`: the start and outcome of an effect.
+//! * `wait`: a new reason for waiting, as `hactl explain` prints it, with its variant's name.
 
 use crate::world;
 use std::path::{Path, PathBuf};

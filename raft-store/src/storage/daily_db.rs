@@ -1,7 +1,7 @@
 //! Storage for expendable data: one sled database per day, so that old data can be deleted a day at a time.
 //!
 //! Why it exists: neither the history nor the flight record may grow without bound, and sled frees purged space only when its directory
-//! is deleted (ADR 0002).
+//! is deleted (`docs/development/decisions.md`).
 //! What it never does: stop the member. A day that fails to open is moved aside and recreated; an expired day is deleted.
 
 use jiff::Timestamp;

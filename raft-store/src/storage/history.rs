@@ -3,7 +3,7 @@
 //! Why it exists: operators ask what happened, weeks later, and the replicated state must not grow for that. Each
 //! member keeps its own copy, fed from the log.
 //! What it never does: stop the member. The history can be lost: sled 0.34's `flush` is not an fsync, it may refuse to open after a
-//! torn write, and it does not free purged space (ADR 0002). So a day that fails to open is moved aside and recreated, an expired day
+//! torn write, and it does not free purged space. So a day that fails to open is moved aside and recreated, an expired day
 //! is deleted, and events are dropped instead of blocking.
 //!
 //! Keys are `index of the entry: u64 big endian | number of the event within it: u32 big endian`, so applying an

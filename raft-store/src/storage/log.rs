@@ -1,6 +1,7 @@
 //! openraft's view of the store: the log and the vote.
 //!
-//! Why it exists: it translates to openraft's types and works around two pitfalls of openraft 0.9 (see ADR 0003).
+//! Why it exists: it translates to openraft's types and works around two pitfalls of openraft 0.9
+//! (`docs/development/decisions.md`).
 //! What it never does: let a follower acknowledge, or a leader commit, what is not on disk (`tail.rs`).
 
 use crate::base::types::{Entry, Types, Vote};

@@ -1,4 +1,4 @@
-//! Reads scenario lines and does what they say. The grammar is in `scenarios/README.md`.
+//! Reads scenario lines and does what they say. The grammar is in `../scenarios.rs`.
 
 mod orders;
 

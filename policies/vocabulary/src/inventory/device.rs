@@ -48,7 +48,7 @@ pub enum FenceDevice {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         boot_device: Option<BootDevice>,
     },
-    /// OpenStack Ironic, for nodes that it manages: Ironic reverts changes that bypass it (`docs/adr/0024`).
+    /// OpenStack Ironic, for nodes that it manages: Ironic reverts changes that bypass it.
     Ironic {
         /// The cloud: a provider of the kind `openstack`.
         provider: ProviderId,
