@@ -440,6 +440,7 @@ impl<'a> PlanContext<'a> {
     }
 
     /// A drain's clean shutdown and the time left for it; `None` once the shutdown has ended.
+    /// A fence always follows, because anything could power the node on again.
     fn pending_shutdown(&self, plan: &Plan, policy: &Policy) -> Option<(Action, Millis)> {
         let action = SHUT_DOWN.ready(self.state, plan).pop().filter(|action| !plan.ended(action))?;
         let requested = plan.intents.iter().find(|intent| intent.action == action);

@@ -5,6 +5,8 @@
 //!
 //! Durations are measured on the member's monotonic clock and stored as durations. Timestamps use its wall clock, so that the records
 //! of several members can be aligned.
+//!
+//! Single heartbeats are not recorded: 10,000 nodes would produce 3 GB an hour.
 
 use crate::model::Verdict;
 use crate::state::{ClusterState, NodeRecord, NodeState};

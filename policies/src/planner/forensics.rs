@@ -3,6 +3,9 @@
 //!
 //! Each of these is requested once, has its own time limit, and delays only the step that would destroy its data. None of them stops a
 //! failover or is part of a fence proof.
+//!
+//! The diagnosis precedes the power-off because some BMCs clear their state then. The wait for a dump lasts
+//! the whole `crash_dump_max`, because BMCs do not show when a dump is complete.
 
 use super::{PlanContext, PlanOutput};
 use crate::model::{Intent, Plan, Subject, Waiting};

@@ -2,6 +2,8 @@
 //!
 //! Some failovers should only run while staff is present, others only at night. This module never reads the clock. Days are written as
 //! in systemd.time(7).
+//!
+//! UTC needs no zone database and has no repeated hour.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;

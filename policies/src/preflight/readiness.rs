@@ -3,6 +3,8 @@
 //! Without these checks, only a failover would reveal a missing port, deleted volume or unserved image. This module does not send requests,
 //! commit results or block failovers. A spare whose port is known to be missing does not fit, and an instance that lacks an object is
 //! uncovered.
+//!
+//! An unknown result rules out no spare: one unreachable switch controller would then stop all failovers.
 
 use crate::model::{Subject, Waiting};
 use crate::state::{ClusterState, InstanceRecord, NodeState};

@@ -423,6 +423,7 @@ impl<'a> CoverageBuilder<'a> {
     }
 
     /// Places the instances of a lost domain one after the other, sorted by name, as a leader would.
+    /// Real failures come in any order, so an optimal matching would promise too much.
     fn place_all(
         &mut self,
         (kind, domain): Domain,

@@ -1,4 +1,6 @@
 //! Chooses a spare: filters the candidates by a list of requirements, then ranks them. Depends only on its arguments.
+//!
+//! Ranking uses ordered rules, not scores, so that each choice can be explained.
 
 use crate::model::{StartMethod, Verdict, is_shared};
 use crate::policy::Spares;

@@ -3,6 +3,8 @@
 //!
 //! With hundreds of instances, operators set a policy once per tier or tenant. A change that makes two matching policies equally
 //! specific is rejected.
+//!
+//! Policies have no priority numbers, so that each selection can be explained from the policies alone.
 
 use crate::model::Rejected;
 use crate::policy::applies::Applies;

@@ -3,6 +3,14 @@
 //!
 //! Policy values are best chosen from real history. The replay has no detection logic of its own: observations, abstention, verdicts and
 //! fencing limits use the production functions. It reports its assumptions in [`ReplayFence::assumed`] and [`Replay::notes`].
+//!
+//! Where the record is silent, the replay assumes:
+//!
+//! * A probe during a short silence got no reply, or the result of a later probe in that silence.
+//! * After a real fence, the node stayed as last seen. After a fence that only the replay made, it has
+//!   recovered once most members receive its heartbeats.
+//! * While a member did not record, it saw nothing and the nodes were not silent.
+//! * A node without an agent was not silent between two probes.
 
 mod compare;
 mod run_state;

@@ -3,6 +3,10 @@
 //! One order covers several volumes, and each snapshot is a separate effect with its own intent (R1). A backup never waits for anything
 //! and never delays a failover: a failover that begins meanwhile takes precedence, and snapshot requests that have not been sent by
 //! then are dropped.
+//!
+//! File systems are not frozen, because the thaw cannot be guaranteed. A backup during a failover is
+//! refused, not queued: it would capture a later state than the operator meant. Backups are off by default
+//! because they fill the storage and delete older ones.
 
 use crate::model::Rejected;
 use crate::state::apply::{Events, instance_key, node_key, not_found};
