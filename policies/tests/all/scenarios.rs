@@ -127,8 +127,7 @@
 //! ```
 //!
 //! By default a power-off takes 200 ms, a power-on or NMI 100 ms, a shutdown 8 s, a diagnosis 300 ms and any
-//! other effect 20 ms. Heartbeats start
-//! 3 s after a power-on, or 1 s after a hot spare's kexec.
+//! other effect 20 ms. Heartbeats start 3 s after a power-on, or 1 s after a hot spare's kexec.
 //!
 //! # Output
 //!
