@@ -11,9 +11,9 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 const RECONNECT_DELAY: Duration = Duration::from_millis(500);
-/// Time during which further events are batched with the first. A failover writes about twenty entries within a second, and each
-/// refresh is a request to the leader. A higher value delays the screen.
-const DEBOUNCE: Duration = Duration::from_millis(100);
+/// Time during which further events are batched with one. It is zero for the first event, so that a short order ends at once, and then
+/// doubles between these bounds: a failover writes about twenty entries within a second, and each refresh is a request to the leader.
+const DEBOUNCE: (Duration, Duration) = (Duration::from_millis(10), Duration::from_millis(100));
 
 /// An endless stream of events.
 pub(crate) struct EventFeed<'a> {
@@ -22,12 +22,13 @@ pub(crate) struct EventFeed<'a> {
     after: Option<LogIndex>,
     stream: Option<Response>,
     buffer: Vec<u8>,
+    debounce: Duration,
 }
 
 impl<'a> EventFeed<'a> {
     /// `query`: the parameters of `/v1/events/follow`.
     pub(crate) fn new(client: &'a Client, query: String) -> EventFeed<'a> {
-        EventFeed { client, query, after: None, stream: None, buffer: vec![] }
+        EventFeed { client, query, after: None, stream: None, buffer: vec![], debounce: Duration::ZERO }
     }
 
     pub(crate) fn from_now(client: &'a Client) -> EventFeed<'a> {
@@ -70,7 +71,13 @@ impl<'a> EventFeed<'a> {
     /// Waits for an event or until `until`. Unreachable members are not an error here; the caller's next request reports them.
     pub(crate) async fn wait_for_event(&mut self, until: Instant) -> Result<(), CliError> {
         match tokio::time::timeout_at(until, self.next()).await {
-            Ok(Ok(_)) => tokio::time::sleep(DEBOUNCE).await,
+            Ok(Ok(_)) => {
+                let next = (2 * self.debounce).clamp(DEBOUNCE.0, DEBOUNCE.1);
+                match std::mem::replace(&mut self.debounce, next) {
+                    Duration::ZERO => return Ok(()),
+                    debounce => tokio::time::sleep(debounce).await,
+                }
+            }
             Ok(Err(CliError::Cluster(_))) => tokio::time::sleep_until(until).await,
             Ok(Err(failure)) => return Err(failure),
             Err(_) => return Ok(()),
