@@ -7,6 +7,7 @@ pub mod boot_role;
 pub(crate) mod claim;
 mod console_text;
 pub(crate) mod execution_target;
+pub(crate) mod holder_pause;
 mod reservation;
 pub mod select;
 pub(crate) mod service_health;

@@ -22,8 +22,10 @@ const RESPONSE_MAX: Duration = Duration::from_millis(HOLDER_POLL.0 + 2_000);
 const LOGIN_MAX: Duration = Duration::from_secs(10);
 /// Minimum time between the starts of two polls that return no change. It doubles with each consecutive error.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
-/// Upper limit of the doubling pause between polls. Higher: a member that has just started and become leader is reached later.
+/// Upper limit of the doubling pause, unless the leader has asked for longer ones. Higher: a member that has just started and become leader is reached later.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
+/// After a pause, the member that answered last is polled this much earlier than the others. If it answers again, they are not polled.
+const LEADER_HEAD_START: Duration = Duration::from_secs(2);
 const ROSTER_EVERY: Duration = Duration::from_secs(5);
 /// A missing leader is logged after this long. An election takes less.
 const NO_LEADER_AFTER: Duration = Duration::from_secs(5);
@@ -97,9 +99,10 @@ impl Client {
 
     /// Returns each member's last error, if no member has responded recently.
     fn errors_without_leader(&self) -> Option<String> {
+        let pause = self.exchange.pause();
         let error = |(address, member): (SocketAddr, Arc<MemberClient>)| {
             let (responded, error) = member.contact.lock().unwrap_or_else(PoisonError::into_inner).clone();
-            let is_silent = responded.is_none_or(|at| at.elapsed() > NO_LEADER_AFTER);
+            let is_silent = responded.is_none_or(|at| at.elapsed() > NO_LEADER_AFTER + pause);
             is_silent.then(|| format!("{address}: {}", error.as_deref().unwrap_or("no answer")))
         };
         Some(self.members().into_iter().map(error).collect::<Option<Vec<_>>>()?.join("; "))
@@ -142,15 +145,21 @@ impl MemberClient {
     }
 }
 
-/// Keeps one long poll open.
+/// Keeps one long poll open, except while the leader has asked for a pause.
 fn keep_polling(member: &Weak<MemberClient>, exchange: &HolderExchange) {
-    let mut pause = PAUSE_MIN;
-    while let Some(member) = member.upgrade() {
+    let (mut pause, mut has_answered) = (PAUSE_MIN, false);
+    loop {
+        if exchange.wait_out_pause(if has_answered { Duration::ZERO } else { LEADER_HEAD_START }) {
+            pause = PAUSE_MIN;
+        }
+        let Some(member) = member.upgrade() else { return };
         let (request, start) = (exchange.request(None), Instant::now());
-        pause = match member.poll(exchange, &request, request.known.as_ref().map(|it| it.tag.clone())) {
+        let has_changed = member.poll(exchange, &request, request.known.as_ref().map(|it| it.tag.clone()));
+        has_answered = has_changed.is_some();
+        pause = match has_changed {
             Some(true) => Duration::ZERO,
             Some(false) => PAUSE_MIN,
-            None => (pause * 2).clamp(PAUSE_MIN, PAUSE_MAX),
+            None => (pause * 2).clamp(PAUSE_MIN, PAUSE_MAX.max(exchange.pause())),
         };
         sleep(pause.saturating_sub(start.elapsed()));
     }

@@ -13,6 +13,9 @@ use vocabulary::{
 /// The leader's order counts as confirmed for this long after the request that fetched it. This time must cover two polls and an election.
 const CONFIRMED_FOR: Millis = Millis::secs(10);
 
+/// The longest pause that a holder takes, whatever a member asks for.
+const REQUESTED_PAUSE_MAX: Duration = Duration::from_secs(60);
+
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct TaggedOrder {
     pub(super) tag: String,
@@ -41,6 +44,8 @@ struct ExchangeState {
     /// The arrival time of the last response before the log index went backwards, as it does when the members are restored from a backup.
     restored_at: Option<Instant>,
     confirmed: Option<Millis>,
+    /// The pause that the newest response asks for, counted from `seen_at`.
+    pause: Duration,
     /// `None` until the reconciler has inspected the node.
     status: Option<HolderStatus>,
     sequence: u64,
@@ -70,7 +75,7 @@ impl HolderExchange {
 
     /// Applies the response to `request`, unless a newer response has already arrived.
     pub(super) fn accept(&self, request: &PollRequest, response: HolderResponse) {
-        let HolderResponse { index, tag, order } = response;
+        let HolderResponse { index, tag, order, pause } = response;
         let known = request.known.clone().filter(|known| known.tag == tag);
         let Some(order) = order.map(|content| Arc::new(TaggedOrder { tag, content })).or(known) else {
             return;
@@ -85,6 +90,10 @@ impl HolderExchange {
         }
         (state.seen, state.seen_at) = (index, Some(Instant::now()));
         state.confirmed = state.confirmed.max(Some(request.sent_since_boot));
+        let pause = Duration::from_millis(pause.0).min(REQUESTED_PAUSE_MAX);
+        if std::mem::replace(&mut state.pause, pause) > pause {
+            self.changed.notify_all();
+        }
         if state.order.as_ref() != Some(&order) {
             let token = order.content.token();
             if let Some(status) = &mut state.status {
@@ -93,6 +102,24 @@ impl HolderExchange {
             (state.order, state.is_woken) = (Some(order), true);
             self.changed.notify_all();
         }
+    }
+
+    /// The pause between polls that the leader last asked for.
+    pub(super) fn pause(&self) -> Duration {
+        self.lock().pause
+    }
+
+    /// Waits until `extra` after the end of that pause; a newer response can shorten or renew it. Returns false if there was nothing to
+    /// wait for.
+    pub(super) fn wait_out_pause(&self, extra: Duration) -> bool {
+        let (mut state, mut has_waited) = (self.lock(), false);
+        while !state.pause.is_zero()
+            && let Some(left) = state.seen_at.and_then(|at| (state.pause + extra).checked_sub(at.elapsed()))
+        {
+            state = self.changed.wait_timeout(state, left).unwrap_or_else(PoisonError::into_inner).0;
+            has_waited = true;
+        }
+        has_waited
     }
 
     pub(super) fn order(&self) -> Option<Arc<TaggedOrder>> {
@@ -218,7 +245,12 @@ mod tests {
             prepare: vec![],
             reservations: vec![],
         };
-        HolderResponse { index: LogIndex(index), tag: index.to_string(), order: Some(order) }
+        HolderResponse {
+            index: LogIndex(index),
+            tag: index.to_string(),
+            order: Some(order),
+            pause: Millis(0),
+        }
     }
 
     #[test]
@@ -235,12 +267,30 @@ mod tests {
     }
 
     #[test]
+    fn a_pause_lasts_until_its_end_or_a_newer_response() {
+        let (exchange, pause) = (exchange(), Millis::secs(50));
+        assert!(!exchange.wait_out_pause(Duration::ZERO));
+        let began = Instant::now();
+        exchange.accept(&exchange.request(None), HolderResponse { pause: Millis(20), ..response(1) });
+        exchange.wait_out_pause(Duration::ZERO);
+        assert!(began.elapsed() >= Duration::from_millis(20));
+        exchange.accept(&exchange.request(None), HolderResponse { pause, ..response(1) });
+        assert_eq!(exchange.pause(), Duration::from_secs(50));
+        let began = Instant::now();
+        std::thread::scope(|scope| {
+            scope.spawn(|| exchange.wait_out_pause(Duration::ZERO));
+            exchange.accept(&exchange.request(None), response(2));
+        });
+        assert!(began.elapsed() < Duration::from_secs(40));
+    }
+
+    #[test]
     fn an_answer_without_an_order_means_the_one_that_its_request_knew() {
         let exchange = exchange();
         exchange.accept(&exchange.request(None), response(1));
         let [a, b] = [(); 2].map(|()| exchange.request(None));
         exchange.accept(&a, response(2));
-        exchange.accept(&b, HolderResponse { index: LogIndex(3), tag: "1".into(), order: None });
+        exchange.accept(&b, HolderResponse { tag: "1".into(), order: None, ..response(3) });
         assert_eq!(exchange.order().unwrap().tag, "1");
     }
 

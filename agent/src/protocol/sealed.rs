@@ -40,6 +40,17 @@ pub struct Responder {
     key: Key,
 }
 
+/// A request that awaits its response.
+pub struct PendingCall(Responder);
+
+impl PendingCall {
+    /// The response, if it is authentic and answers this request.
+    pub fn read_response<T: DeserializeOwned>(self, body: &[u8]) -> Option<T> {
+        let Responder { context, nonce, key } = self.0;
+        open(context, &key, &nonce, body).map(|(_, response)| response)
+    }
+}
+
 impl SealedChannel {
     /// Sends one request, and waits up to `limit` for the response.
     ///
@@ -53,16 +64,25 @@ impl SealedChannel {
         request: &impl Serialize,
         limit: Duration,
     ) -> Result<T, Box<dyn std::error::Error>> {
-        let (nonce, body) = seal(self.requests, key, &[], request)?;
+        let (body, pending) = self.write_request(request, key.clone())?;
         let request = http.post(url).config().proxy(None).timeout_recv_response(None);
         let mut response = request.timeout_global(Some(limit)).build().send(body.as_slice())?;
         let body = response.body_mut().with_config().limit(self.bytes_max as u64).read_to_vec()?;
         Ok(match response.status().as_u16() {
-            200 => open(self.responses, key, &nonce, &body).ok_or("its answer is not authentic")?.1,
+            200 => pending.read_response(&body).ok_or("its answer is not authentic")?,
             400 => return Err("it refuses this node's agent key".into()),
             503 => return Err("not the leader".into()),
             other => return Err(format!("HTTP status {other}").into()),
         })
+    }
+
+    /// The body of a request, and what is needed to read its response.
+    ///
+    /// # Errors
+    /// The request cannot be encoded as JSON.
+    pub fn write_request(&self, request: &impl Serialize, key: Key) -> io::Result<(Vec<u8>, PendingCall)> {
+        let (nonce, body) = seal(self.requests, &key, &[], request)?;
+        Ok((body, PendingCall(Responder { context: self.responses, nonce, key })))
     }
 
     /// The request, if it was made with this key.

@@ -111,6 +111,10 @@ impl Engine {
         match self.capability.holder_polled.map(|at| now.since(at).0 / HOLDER_POLL.0) {
             Some(0 | 1) => targets.record(ReachTarget::Holders, Contact::Answered, now),
             Some(2) => targets.forget(&ReachTarget::Holders),
+            // Holders that pause poll a follower only if the leader does not answer.
+            _ if self.leader != Some(self.me) && self.state.holder_pause_max() > Millis(0) => {
+                targets.forget(&ReachTarget::Holders);
+            }
             Some(_) | None => targets.record(ReachTarget::Holders, Contact::Failed, now),
         }
         let others =

@@ -2,11 +2,14 @@
 //! the `probe.http` results of nodes that have an agent.
 
 use super::*;
+use crate::util::schedule::spread;
 use vocabulary::HOLDER_POLL;
 
 /// A holder process counts as silent after five poll intervals. Lower: an upgrade of the agent raises an alert. Higher: a spare that cannot
 /// take over counts as available for longer.
 const HOLDER_SILENT_AFTER: Millis = Millis(5 * HOLDER_POLL.0);
+/// Maximum number of holders' reports proposed in one pass. Higher: the steps of a failover queue behind more log entries.
+const REPORTS_AT_ONCE_MAX: usize = 400;
 /// The interval between HTTP probes. No failover depends on them.
 const HTTP_EVERY: Millis = Millis(5_000);
 
@@ -26,6 +29,12 @@ pub(super) struct ServiceTracker {
     probed: BTreeMap<NodeId, bool>,
 }
 
+impl ServiceTracker {
+    pub(super) fn pending_reports(&self) -> usize {
+        self.reports.len()
+    }
+}
+
 impl Engine {
     /// Records a holder process's report. Ignores a report that may be a replay or out of date.
     pub(super) fn holder_reported(&mut self, node: NodeId, report: HolderReport, now: Mono) {
@@ -39,7 +48,7 @@ impl Engine {
         if is_current && is_newer && is_valid {
             self.services.newest.insert(node.clone(), (report.boot, report.sequence, report.seen));
             self.services.silent.remove(&node);
-            self.services.silent_at.set(&node, Some(now + HOLDER_SILENT_AFTER));
+            self.services.silent_at.set(&node, Some(silent_at(&self.state, now)));
             self.services.reports.insert(node, report);
         }
     }
@@ -47,7 +56,7 @@ impl Engine {
     /// Restarts the silence timer of the node's holder process, so that a node that has just started gets the full timeout.
     pub(super) fn await_holder(&mut self, node: &NodeId, now: Mono) {
         if self.services.silent_at.contains(node) {
-            self.services.silent_at.set(node, Some(now + HOLDER_SILENT_AFTER));
+            self.services.silent_at.set(node, Some(silent_at(&self.state, now)));
         }
     }
 
@@ -82,12 +91,10 @@ impl Engine {
             return;
         };
         if record.holder.is_some() && !record.has_silent_holder() && !self.services.silent_at.contains(node) {
-            self.services.silent_at.set(node, Some(now + HOLDER_SILENT_AFTER));
+            self.services.silent_at.set(node, Some(silent_at(&self.state, now)));
         }
         if service_url(record).is_some() && !self.services.probe_at.contains(node) {
-            self.services
-                .probe_at
-                .set(node, Some(now + crate::preflight::readiness::spread(node.as_str(), HTTP_EVERY)));
+            self.services.probe_at.set(node, Some(now + spread(node.as_str(), HTTP_EVERY)));
         }
     }
 
@@ -111,7 +118,7 @@ impl Engine {
             // Report a silent holder process only if its node is seen alive.
             match (state.nodes.contains_key(&node), self.leader_state.is_seen(&node, now)) {
                 (true, true) => drop(services.silent.insert(node)),
-                (true, false) => services.silent_at.set(&node, Some(now + HOLDER_SILENT_AFTER)),
+                (true, false) => services.silent_at.set(&node, Some(silent_at(state, now))),
                 (false, _) => {}
             }
         }
@@ -130,7 +137,11 @@ impl Engine {
             );
             return vec![Command::MarkUnverified { reason }];
         }
-        let reports = services.reports.iter().map(|(node, HolderReport { seen, status, .. })| Step::Holder {
+        // The reports that a failover waits for go first, so that they do not queue behind those of a site that is starting.
+        let (urgent, others): (Vec<_>, Vec<_>) =
+            services.reports.iter().partition(|(node, _)| state.plan_of_node(node).is_some());
+        let next = urgent.into_iter().chain(others.into_iter().take(REPORTS_AT_ONCE_MAX));
+        let reports = next.map(|(node, HolderReport { seen, status, .. })| Step::Holder {
             node: node.clone(),
             seen: *seen,
             status: Box::new(status.clone()),
@@ -142,6 +153,11 @@ impl Engine {
             .map(|(node, answers)| Step::HttpProbed { node: node.clone(), answers: *answers });
         reports.chain(silent).chain(probed).map(|step| Command::Lead { leader, step }).collect()
     }
+}
+
+/// When a holder that is heard now counts as silent. It may lose one poll between two pauses.
+fn silent_at(state: &ClusterState, now: Mono) -> Mono {
+    now + HOLDER_SILENT_AFTER + Millis(2 * state.holder_pause_max().0)
 }
 
 /// The URL at which the node's service is probed. A node without an agent has none, because `probe.http` serves as its heartbeat.

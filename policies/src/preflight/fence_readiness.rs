@@ -6,9 +6,10 @@ mod speed;
 
 use crate::model::{Subject, Waiting};
 use crate::preflight::power_need::power_needs;
-use crate::preflight::readiness::{REASONS_MAX, TroubleLookup, spread};
+use crate::preflight::readiness::{REASONS_MAX, TroubleLookup};
 use crate::state::ClusterState;
 use crate::util::pace::pause_after;
+use crate::util::schedule::spread;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -151,7 +152,7 @@ impl FenceChecks {
 
     /// Schedules a comparison: the findings depend on each node's policy, which may have changed.
     pub(crate) fn compare_soon(&mut self, now: Mono) {
-        self.compare_at.get_or_insert(now + COMPARE_EVERY);
+        self.compare_at.get_or_insert(now + COMPARE_EVERY + pause_after(self.nodes.len() * 5));
     }
 
     /// Puts the node at the head of the queue, for `hactl node check`.
@@ -200,7 +201,6 @@ impl FenceChecks {
     }
 
     pub(crate) fn record_result(&mut self, node: &NodeId, levels: Vec<DeviceCheck>, now: Mono) {
-        let compare_at = now + COMPARE_EVERY + pause_after(self.nodes.len() * 5);
         let (true, Some(entry)) = (self.in_flight.remove(node), self.nodes.get_mut(node)) else { return };
         match entry.progress {
             // Repeat the check: it began before the configuration changed, or before the operator's request.
@@ -208,34 +208,43 @@ impl FenceChecks {
             CheckProgress::Running => entry.progress = CheckProgress::AwaitingComparison,
             CheckProgress::AwaitingComparison | CheckProgress::Done => {}
         }
-        if entry.progress == CheckProgress::AwaitingComparison || entry.result.0 != levels {
-            self.compare_at.get_or_insert(compare_at);
-        }
+        let is_new = entry.progress == CheckProgress::AwaitingComparison || entry.result.0 != levels;
         let is_fine = levels.iter().all(|level| level.findings.is_empty());
         // Fence agents cannot detect a wrong password, so they do not back off. If their findings are unchanged, use the normal interval.
         let is_same = entry.result.0.iter().map(|it| &it.findings).eq(levels.iter().map(|it| &it.findings));
         let rests = is_fine || entry.has_agents() && is_same;
         entry.result = (levels, now);
+        if is_new {
+            self.compare_soon(now);
+        }
         self.schedule(node, now + if rests { spread(node.as_str(), CHECK_EVERY) } else { CHECK_AGAIN });
     }
 
     /// Finds nodes whose fence devices control the same machine or are too slow, and publishes the results.
     fn compare(&mut self, state: &ClusterState) {
         let deadlines = speed::Deadlines::of(state);
-        let mut owners: BTreeMap<String, BTreeSet<NodeId>> = BTreeMap::new();
+        // Each identifier with each node that has it.
+        let mut owners: Vec<(&str, &NodeId)> = vec![];
         for (name, entry) in &self.nodes {
-            for identifier in entry.result.0.iter().flat_map(|level| level.peer.iter().chain(&level.guid)) {
-                owners.entry(identifier.clone()).or_default().insert(name.clone());
-            }
+            let identifiers = entry.result.0.iter().flat_map(|level| level.peer.iter().chain(&level.guid));
+            owners.extend(identifiers.map(|identifier| (identifier.as_str(), name)));
         }
-        for (name, entry) in &mut self.nodes {
-            let other = |identifier: &String| owners.get(identifier)?.iter().find(|other| *other != name);
+        owners.sort_unstable();
+        let compared = self.nodes.iter().map(|(name, entry)| {
+            let other = |identifier: &String| {
+                let from = owners.get(owners.partition_point(|(it, _)| *it < identifier.as_str())..)?;
+                let same = from.iter().take_while(|(it, _)| it == identifier);
+                same.map(|(_, owner)| *owner).find(|owner| *owner != name)
+            };
             let mut levels = entry.result.0.clone();
             for (number, level) in levels.iter_mut().enumerate() {
                 level.findings.extend(deadlines.missed(name, number, level));
                 level.findings.extend(shared(&entry.node, level, other));
             }
-            entry.levels = levels.into();
+            if *entry.levels == *levels { Arc::clone(&entry.levels) } else { levels.into() }
+        });
+        for (levels, entry) in Vec::from_iter(compared).into_iter().zip(self.nodes.values_mut()) {
+            entry.levels = levels;
             if entry.progress == CheckProgress::AwaitingComparison {
                 entry.progress = CheckProgress::Done;
             }

@@ -8,6 +8,8 @@
 
 use crate::model::{Subject, Waiting};
 use crate::state::{ClusterState, InstanceRecord, NodeState};
+use crate::util::pace::pause_after;
+use crate::util::schedule::spread;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -34,15 +36,6 @@ const MESSAGE_CHARS_MAX: usize = 300;
 /// This object's check interval. It varies by object so that checks do not coincide.
 fn pause(check: &Check) -> Millis {
     spread(&check.to_string(), CHECK_EVERY)
-}
-
-/// A duration between 0.5 and 1.5 times `mean`, determined by `name`.
-pub(crate) fn spread(name: &str, mean: Millis) -> Millis {
-    // FNV-1a, plus a final mix that separates names that differ in one letter. Any hash that is the same on all members would do.
-    let mix = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
-    let hash: u64 = name.bytes().fold(0xcbf2_9ce4_8422_2325, mix);
-    let hash = (hash ^ (hash >> 32)).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32;
-    Millis(mean.0 / 2 + hash % mean.0)
 }
 
 fn clipped(finding: Finding) -> Finding {
@@ -323,7 +316,7 @@ impl Checks {
     /// Returns the checks to send now.
     pub(crate) fn due(&mut self, now: Mono) -> Vec<Check> {
         let mut due = vec![];
-        for queue in self.queues.values_mut() {
+        for queue in self.queues.values_mut().filter(|it| it.due.first().is_some_and(|(at, _)| *at <= now)) {
             let free = CHECKS_IN_FLIGHT_MAX.saturating_sub(queue.in_flight.len());
             let next = queue.due.iter().take_while(|(at, _)| *at <= now).take(free);
             let next: Vec<(Mono, Arc<Check>)> = next.cloned().collect();
@@ -393,12 +386,19 @@ impl Checks {
 
     /// Unusable spares and instances that could not fail over, each with the reason.
     pub(crate) fn reasons(&mut self, state: &ClusterState, now: Mono) -> &[(Subject, Waiting)] {
-        let old = self.reasons.take().filter(|(at, _)| now.since(*at) < REASONS_EVERY);
+        let every = Millis(REASONS_EVERY.0 + pause_after(self.troubled.len() * 4).0);
+        let old = self.reasons.take().filter(|(at, _)| now.since(*at) < every);
         &self.reasons.insert(old.unwrap_or_else(|| (now, self.reasons_now(state, now)))).1
     }
 
     fn reasons_now(&self, state: &ClusterState, now: Mono) -> Vec<(Subject, Waiting)> {
-        let owners = self.troubled.iter().filter_map(|check| self.objects.get(check));
+        let objects = self.troubled.iter().filter_map(|check| self.objects.get(check));
+        // Dead devices make all their objects inconclusive. Those give no reason at first, and later more than are kept.
+        let (inconclusive, others): (Vec<_>, Vec<_>) = objects
+            .filter_map(|object| Some((object, object.latest.as_ref()?)))
+            .partition(|(_, latest)| matches!(latest.finding, Finding::Inconclusive(_)));
+        let lasting = inconclusive.into_iter().filter(|(_, it)| now.since(it.since) > INCONCLUSIVE_MAX);
+        let owners = others.into_iter().chain(lasting.take(10 * REASONS_MAX)).map(|(object, _)| object);
         let subjects: BTreeSet<Subject> =
             owners.flat_map(|object| &object.owners).map(|owner| affected_subject(owner, state)).collect();
         let trouble = |check: &Check| self.trouble(check, now);

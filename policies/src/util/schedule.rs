@@ -1,7 +1,16 @@
 //! One deadline for each node, sorted by time, so that looking for due nodes costs nothing while none is due.
 
 use std::collections::{BTreeMap, BTreeSet};
-use vocabulary::{Mono, NodeId};
+use vocabulary::{Millis, Mono, NodeId};
+
+/// A duration between 0.5 and 1.5 times `mean`, determined by `name`.
+pub(crate) fn spread(name: &str, mean: Millis) -> Millis {
+    // FNV-1a, plus a final mix that separates names that differ in one letter. Any hash that is the same on all members would do.
+    let mix = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
+    let hash: u64 = name.bytes().fold(0xcbf2_9ce4_8422_2325, mix);
+    let hash = (hash ^ (hash >> 32)).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32;
+    Millis(mean.0 / 2 + hash % mean.0)
+}
 
 #[derive(Clone, Default)]
 pub struct Schedule {
@@ -34,8 +43,14 @@ impl Schedule {
 
     /// Removes the nodes that are due, and returns them in the order of their names.
     pub fn take_due(&mut self, now: Mono) -> Vec<NodeId> {
+        self.take_first_due(now, usize::MAX)
+    }
+
+    /// Like `take_due`, but only the `max` nodes that have waited longest.
+    pub fn take_first_due(&mut self, now: Mono, max: usize) -> Vec<NodeId> {
         let mut due = vec![];
-        while self.by_time.first().is_some_and(|(at, _)| *at <= now)
+        while due.len() < max
+            && self.by_time.first().is_some_and(|(at, _)| *at <= now)
             && let Some((_, node)) = self.by_time.pop_first()
         {
             self.by_node.remove(&node);

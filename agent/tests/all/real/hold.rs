@@ -331,6 +331,19 @@ fn a_failing_unit_is_restarted_within_the_budget_and_can_be_mended() {
 }
 
 #[test]
+fn a_holder_that_pauses_still_restarts_its_service_and_reports_that() {
+    let Some(rig) = Rig::holding(&db()) else { return };
+    rig.leader.pause(Millis::secs(60));
+    let began = std::time::Instant::now();
+    rig.node.run("touch /run/broken; systemctl kill --signal KILL db");
+    rig.state("failed");
+    assert_eq!(rig.starts(), "3");
+    rig.leader.order(release());
+    rig.leader.wait_for(|status| status.holding.is_none());
+    assert!(began.elapsed().as_secs() < 55, "the response to the report has not ended the pause");
+}
+
+#[test]
 fn a_check_that_stops_passing_restarts_the_service_once() {
     let Some(rig) = Rig::holding(&db()) else { return };
     rig.node.run("touch /run/mute");
@@ -473,7 +486,8 @@ fn a_late_order_of_an_old_leader_is_ignored() {
     rig.leader.order(release());
     rig.expect_released();
     let count = rig.leader.report_count();
-    late.answer(Some(&HolderResponse { index: LogIndex(0), tag: "old".into(), order: Some(hold(1, &db())) }));
+    let order = Some(hold(1, &db()));
+    late.answer(Some(&HolderResponse { index: LogIndex(0), tag: "old".into(), order, pause: Millis(0) }));
     assert!(rig.leader.statuses_since(count).iter().all(|it| it.released.is_some()));
     rig.expect_nothing();
 }

@@ -134,7 +134,7 @@ impl WorldState {
             {
                 *due = self.now + if answer.is_some() { 0 } else { PAUSE };
             }
-            let Some(HolderResponse { index, tag, order }) = answer else { continue };
+            let Some(HolderResponse { index, tag, order, pause: _ }) = answer else { continue };
             if index < link.seen && poll.sent <= link.seen_at {
                 self.checkers.scene.sometimes("a holder ignores an overtaken answer");
                 continue;

@@ -8,7 +8,7 @@ use vocabulary::*;
 
 impl ClusterState {
     /// The tasks of a spare's holder process. A spare that a failover has reserved does no drills.
-    pub(crate) fn reservation_tasks(&self, spare: &NodeRecord) -> Vec<ReservationTask> {
+    pub fn reservation_tasks(&self, spare: &NodeRecord) -> Vec<ReservationTask> {
         let task = |kind, token, record: &InstanceRecord, volume: Volume| {
             let location = self.reserved_volume(&volume)?.clone();
             Some(ReservationTask { kind, token, volume, location, owner_key: record.reservations.key })
@@ -26,6 +26,9 @@ impl ClusterState {
                 )
             });
             return preemptions.collect();
+        }
+        if !self.providers.values().any(|it| it.kind.shared_volumes().is_some()) {
+            return vec![];
         }
         let drilled = self.instances.values().filter(|record| !record.reservations.drills.is_empty());
         let volumes = drilled.flat_map(|record| record.instance.volumes.iter().map(move |it| (record, it)));

@@ -82,6 +82,9 @@ pub struct HolderResponse {
     pub tag: String,
     /// `None` if the order is still the one that the request named in `known`.
     pub order: Option<HolderOrder>,
+    /// For this long the holder sends no request to any member, unless its status changes. Zero in a small cluster.
+    #[serde(default)]
+    pub pause: Millis,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

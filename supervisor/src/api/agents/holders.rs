@@ -1,6 +1,7 @@
 //! Serves the nodes' holder processes (`ha-agent hold`) over TCP, on the same port number as the heartbeats.
 
 use super::boot::{agent_key, current_name, login, wrong_key};
+use super::wakeups::Wakeups;
 use crate::api::{ApiPeer, ApiState};
 use crate::execute::holders::{leadership, poll};
 use crate::runtime::RuntimeQuery;
@@ -44,18 +45,22 @@ pub(crate) async fn serve_holders(
         }
     };
     let limits = state.config.api;
+    let (wakeups, events) = (Wakeups::default(), state.store.history().subscribe());
     let router = Router::new()
         .route("/hold/{node}", post(handle_request))
         .layer(DefaultBodyLimit::max(HOLDER.bytes_max))
-        .layer(Extension(reports))
+        .layer(Extension((reports, wakeups.clone())))
         .with_state(state);
-    crate::api::serve(listener, None, limits, router, stop).await;
+    tokio::select! {
+        () = crate::api::serve(listener, None, limits, router, stop) => {}
+        () = wakeups.follow(events) => {}
+    }
 }
 
 async fn handle_request(
     State(state): State<ApiState>,
     Extension(peer): Extension<ApiPeer>,
-    Extension(reports): Extension<mpsc::Sender<Input>>,
+    Extension((reports, wakeups)): Extension<(mpsc::Sender<Input>, Wakeups)>,
     Path(node): Path<NodeId>,
     body: Bytes,
 ) -> Result<impl IntoResponse, Problem> {
@@ -65,7 +70,7 @@ async fn handle_request(
     peer.slot.set_authenticated();
     let body = match request {
         HolderRequest::Poll { report, known } => {
-            let events = state.store.history().subscribe();
+            let events = wakeups.subscribe(&node);
             let response = poll(&state.store, &reports, events, &node, &report, known).await;
             reply.respond(&response.ok_or_else(not_leader)?)
         }

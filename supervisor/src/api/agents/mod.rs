@@ -3,3 +3,4 @@
 pub(crate) mod boot;
 pub(crate) mod holders;
 pub(crate) mod join;
+mod wakeups;

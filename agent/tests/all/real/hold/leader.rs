@@ -25,6 +25,8 @@ struct State {
     /// `None`: it does not lead.
     order: Option<HolderOrder>,
     reports: Vec<HolderReport>,
+    /// The pause for the next response only.
+    pause: Option<vocabulary::Millis>,
 }
 
 /// A request that has been read, and not yet answered.
@@ -84,15 +86,26 @@ impl Leader {
         let is_known = |state: &State| known == Some(state.index.to_string());
         let waits =
             |state: &mut State| state.order.is_none() || is_known(state) && report.seen.0 == state.index;
-        let (state, _) =
+        let (mut state, _) =
             changed.wait_timeout_while(state, Duration::from_millis(HOLDER_POLL.0), waits).unwrap();
+        let pause = state.pause.take().unwrap_or_default();
+        changed.notify_all();
         let answer = state.order.clone().map(|order| HolderResponse {
             index: LogIndex(state.index),
             tag: state.index.to_string(),
             order: (!is_known(&state)).then_some(order),
+            pause,
         });
         drop(state);
         call.answer(answer.as_ref());
+    }
+
+    /// Returns when a response has asked for this pause.
+    pub(super) fn pause(&self, pause: vocabulary::Millis) {
+        let mut state = self.0.0.lock().unwrap();
+        state.pause = Some(pause);
+        let (_state, waited) = self.0.1.wait_timeout_while(state, DEADLINE, |it| it.pause.is_some()).unwrap();
+        assert!(!waited.timed_out(), "the holder has stopped polling");
     }
 
     pub(super) fn order(&self, order: impl Into<Option<HolderOrder>>) {
