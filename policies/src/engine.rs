@@ -268,11 +268,14 @@ pub struct Engine {
     proposals: Proposals,
     outlets: OutletChecks,
     polls: Schedule,
+    /// When the current window of power polls began, and how many it has had.
+    poll_window: (Mono, usize),
     services: services::ServiceTracker,
     capability: capability::Capability,
     second_senders: senders::SecondSenders,
     /// After an expensive pass, observations trigger no further pass until this time (`pace.rs`).
     next_pass: Mono,
+    has_urgent_input: bool,
     audit: audit::Audit,
     waiting: BTreeMap<Subject, Vec<Waiting>>,
 }
@@ -297,10 +300,12 @@ impl Engine {
             proposals: Proposals::default(),
             outlets: OutletChecks::default(),
             polls: Schedule::default(),
+            poll_window: (Mono(0), 0),
             services: services::ServiceTracker::default(),
             capability: capability::Capability::default(),
             second_senders: senders::SecondSenders::default(),
             next_pass: Mono(0),
+            has_urgent_input: false,
             audit: audit::Audit::default(),
             waiting: BTreeMap::new(),
         }
@@ -317,12 +322,17 @@ impl Engine {
     }
 
     pub fn handle(&mut self, now: Now, input: Input) -> Vec<Output> {
+        let mut outputs = self.observe(now, input);
+        outputs.extend(self.decide(now));
+        outputs
+    }
+
+    /// Acts on the inputs that have been observed.
+    pub fn decide(&mut self, now: Now) -> Vec<Output> {
         let mut outputs = vec![];
-        let is_urgent = input.is_urgent();
-        self.record_input(now, input, &mut outputs);
         self.assess(now.mono, &mut outputs);
         self.report(now.mono, &mut outputs);
-        let passes = is_urgent || now.mono >= self.next_pass;
+        let passes = std::mem::take(&mut self.has_urgent_input) || now.mono >= self.next_pass;
         if passes {
             self.reconcile_outlets(now, &mut outputs);
         }
@@ -333,9 +343,10 @@ impl Engine {
         outputs
     }
 
-    /// Records an observation and defers the decision to the next [`Engine::handle`], as a busy leader does (`pace.rs`).
+    /// Records an input and leaves the decision to the next [`Engine::decide`], so that inputs that arrive together share one pass.
     pub fn observe(&mut self, now: Now, input: Input) -> Vec<Output> {
         let mut outputs = vec![];
+        self.has_urgent_input |= input.is_urgent();
         self.record_input(now, input, &mut outputs);
         outputs
     }
@@ -601,7 +612,8 @@ impl Engine {
 
     /// The planner's output now if this member were the leader.
     pub(crate) fn plan_now(&self, now: Now) -> PlanOutput {
-        plan(&self.plan_context(self.leads.unwrap_or_default(), BTreeSet::new(), now))
+        let context = self.plan_context(self.leads.unwrap_or_default(), BTreeSet::new(), now);
+        plan(&PlanContext { begins_max: usize::MAX, ..context })
     }
 
     /// The nodes that run a member which the quorum needs, each with the reason.

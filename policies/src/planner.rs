@@ -64,6 +64,8 @@ pub(crate) struct PlanContext<'a> {
     pub(crate) candidates: OnceCell<Vec<SpareCandidate<'a>>>,
     /// Number of records processed so far (`pace.rs`).
     pub(crate) work: Cell<usize>,
+    /// Once this many failovers are ready to begin, no spare is chosen for further instances.
+    pub(crate) begins_max: usize,
 }
 
 /// Plans for the whole cluster, visiting only the records that need reconciling.
@@ -108,6 +110,10 @@ fn plan_for(context: &PlanContext, nodes: &[&NodeRecord], instances: &[&Instance
 }
 
 impl PlanOutput {
+    fn begins(&self) -> usize {
+        self.commands.iter().filter(|it| matches!(it, Command::Lead { step: Step::Begin(_), .. })).count()
+    }
+
     fn propose(&mut self, leader: LeaderEpoch, step: Step) {
         self.commands.push(Command::Lead { leader, step });
     }
@@ -189,7 +195,7 @@ impl<'a> PlanContext<'a> {
         }
         let failed = || self.moves_failed_service(record, from).then_some(Cause::ServiceFailed);
         let Some(cause) = must_move(record, from).or_else(failed) else { return };
-        if cause != Cause::Ordered && self.rejudged.contains(node) {
+        if cause != Cause::Ordered && self.rejudged.contains(node) || output.begins() >= self.begins_max {
             return;
         }
         match self.decide(record, from, cause) {

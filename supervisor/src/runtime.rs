@@ -50,6 +50,8 @@ const BACKLOG_MAX: usize = 8192;
 const MEMBERS_EVERY: Duration = Duration::from_millis(250);
 /// Capacity of the queue of task results. A full queue slows the tasks that wait for devices, never the loop.
 const TASK_RESULTS_MAX: usize = 4096;
+/// Maximum number of queued inputs that share one decision pass. Lower: concurrent failovers take more passes. Higher: ticks come later.
+const INPUTS_AT_ONCE_MAX: usize = 256;
 
 #[derive(Debug, thiserror::Error)]
 pub enum RuntimeError {
@@ -135,6 +137,9 @@ struct Loop<O: Drivers> {
     reports: mpsc::Receiver<Input>,
     me: MemberId,
     engine: Engine,
+    has_new_inputs: bool,
+    /// The engine's log index when it last shared its records with the store.
+    shared_at: LogIndex,
     results: mpsc::Sender<TaskResult>,
     tasks: JoinSet<()>,
     devices: Handle,
@@ -196,6 +201,8 @@ impl<O: Drivers> Runtime<O> {
             reports,
             me,
             engine,
+            has_new_inputs: false,
+            shared_at: LogIndex(0),
             results,
             tasks,
             voters,
@@ -221,7 +228,10 @@ impl<O: Drivers> Runtime<O> {
             }
             tokio::select! {
                 event = events.recv() => match event {
-                    Some(event) => event_loop.store_event(event)?,
+                    Some(event) => {
+                        let queued = std::iter::from_fn(|| events.try_recv().ok()).take(INPUTS_AT_ONCE_MAX);
+                        std::iter::once(event).chain(queued).try_for_each(|it| event_loop.store_event(it))?;
+                    }
                     None => return Err(RuntimeError::Store("it ended".to_owned())),
                 },
                 Some(batch) = news.recv() => {
@@ -239,16 +249,24 @@ impl<O: Drivers> Runtime<O> {
                 ended = &mut listening => {
                     return Err(RuntimeError::Ingest(ended.map_err(RuntimeError::Task)?.err()));
                 }
-                Some(result) = result_rx.recv() => event_loop.handle_result(result),
-                Some(ended) = event_loop.tasks.join_next() => ended.map_err(RuntimeError::Task)?,
+                Some(result) = result_rx.recv() => {
+                    let queued = std::iter::from_fn(|| result_rx.try_recv().ok()).take(INPUTS_AT_ONCE_MAX);
+                    std::iter::once(result).chain(queued).for_each(|it| event_loop.handle_result(it));
+                }
                 _ = tick.tick() => event_loop.tick(),
                 _ = stop.wait_for(|stop| *stop) => return Ok(()),
+            }
+            event_loop.decide();
+            // A task's memory is freed only when it is joined.
+            while let Some(ended) = event_loop.tasks.try_join_next() {
+                ended.map_err(RuntimeError::Task)?;
             }
         }
     }
 }
 
 impl<O: Drivers> Loop<O> {
+    /// Gives the engine an input. [`Loop::decide`] acts on it.
     fn feed(&mut self, input: Input) {
         let now = clock::now();
         self.recorder.input(now, &input);
@@ -259,7 +277,8 @@ impl<O: Drivers> Loop<O> {
             self.probes.cancel(node);
         }
         let led = self.engine.leads().is_some();
-        let outputs = self.engine.handle(now, input);
+        let outputs = self.engine.observe(now, input);
+        self.has_new_inputs = true;
         self.executor.set_leadership(self.engine.leads());
         if led && self.engine.leads().is_none() {
             // Release the BMC sessions at once: the next leader is about to log in to every BMC.
@@ -267,6 +286,14 @@ impl<O: Drivers> Loop<O> {
         }
         for output in outputs {
             self.handle_output(output);
+        }
+    }
+
+    fn decide(&mut self) {
+        if std::mem::take(&mut self.has_new_inputs) {
+            for output in self.engine.decide(clock::now()) {
+                self.handle_output(output);
+            }
         }
     }
 
@@ -344,6 +371,7 @@ impl<O: Drivers> Loop<O> {
             self.feed(report);
         }
         self.feed(Input::Tick);
+        self.decide();
         while let Ok(query) = self.queries.try_recv() {
             self.handle_query(query);
         }
@@ -355,6 +383,7 @@ impl<O: Drivers> Loop<O> {
             self.reconcile_sessions();
             self.scan_clouds();
             self.finish_member_change();
+            self.share_records();
         }
         if self.members_checked.elapsed() >= MEMBERS_EVERY {
             self.members_checked = Instant::now();
@@ -370,6 +399,12 @@ impl<O: Drivers> Loop<O> {
                 self.metrics.flight(flight_writer);
             }
             self.view.send_replace(Arc::new(self.engine.view(now)));
+        }
+    }
+
+    fn share_records(&mut self) {
+        if std::mem::replace(&mut self.shared_at, self.engine.state().applied) != self.shared_at {
+            self.engine.share_records(&self.store.read(Clone::clone));
         }
     }
 
@@ -454,6 +489,7 @@ impl<O: Drivers> Loop<O> {
             RuntimeQuery::Engine(response) => drop(response.send(self.engine.clone())),
             RuntimeQuery::CheckFence(node, response) => {
                 self.feed(Input::FenceCheckOrdered { node });
+                self.decide();
                 self.view.send_replace(Arc::new(self.engine.view(clock::now())));
                 response.send(()).ok();
             }
@@ -496,7 +532,7 @@ impl<O: Drivers> Loop<O> {
                 if let Command::ApplyInventory(_) | Command::Chunk { last: true, .. } =
                     proposal.command.unforced()
                 {
-                    self.engine.share_records(&self.store.read(Clone::clone));
+                    self.share_records();
                 }
             }
             StoreEvent::Installed(state) => {
@@ -526,7 +562,8 @@ impl<O: Drivers> Loop<O> {
 
     /// Spawns a task for device or node I/O; its results return to the loop.
     fn spawn_device_task(&mut self, work: impl Future<Output: TaskResults> + Send + 'static) {
-        self.tasks.spawn_on(deliver(work, self.results.clone()), &self.devices);
+        // Boxed, because the future is large and each enclosing one would hold a copy.
+        self.tasks.spawn_on(deliver(Box::pin(work), self.results.clone()), &self.devices);
     }
 
     /// Spawns a task for store calls, which must not wait behind device I/O; its result returns to the loop.

@@ -4,7 +4,7 @@
 //! reach them. A member that is cut off from a device keeps trying it, even as a follower, and so notices when the device is reachable
 //! again.
 
-use crate::model::Verdict;
+use crate::model::{Plan, Verdict};
 use crate::state::{ClusterState, NodeState};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -129,8 +129,12 @@ impl Targets {
         let own = self.own_failures(state, timing);
         let is_shown =
             |target: &ReachTarget| own.contains(target) || queried.contains(target) || !target.is_device();
-        self.entries
-            .retain(|target, entry| exists(state, target) && (is_shown(target) || leads && entry.fails()));
+        // Looking every failing device up would be slow. Entries of deleted devices go when they are shown, or when there are too many.
+        let is_crowded = self.entries.len() > state.nodes.len() + state.providers.len() + 2;
+        self.entries.retain(|target, entry| match is_shown(target) {
+            true => exists(state, target),
+            false => leads && entry.fails() && (!is_crowded || exists(state, target)),
+        });
         let (mut report, mut due) = (vec![], vec![]);
         for (target, entry) in self.entries.iter_mut().filter(|(target, _)| is_shown(target)) {
             entry.contradicted =
@@ -178,8 +182,11 @@ impl Targets {
         };
         let mut failing =
             Vec::from_iter(self.entries.iter().filter(|(it, entry)| it.is_device() && counts(it, entry)));
+        let involved = state.nodes.to_reconcile().map(|it| &it.node.name);
+        let involved = BTreeSet::from_iter(involved.chain(state.running().flat_map(Plan::nodes)));
         failing.sort_by_cached_key(|(it, entry)| {
-            Reverse((is_needed_now(state, it), entry.contradicted.is_some(), entry.since))
+            let is_idle = matches!(it, ReachTarget::FenceDevice(node) if !involved.contains(node));
+            Reverse((!is_idle && is_needed_now(state, it), entry.contradicted.is_some(), entry.since))
         });
         failing.into_iter().take(REPORTED_MAX).map(|(target, _)| target.clone()).collect()
     }

@@ -8,6 +8,15 @@ use crate::state::Order;
 /// most of the time. Higher: the failover waits longer after a failed attempt.
 const HAND_OVER_AGAIN: Millis = Millis(5_000);
 
+/// Limits the rate of power polls, so that those that fell due during a stall are not all begun at once. The largest cluster needs 2,000 a
+/// second.
+const POLLS_PER_WINDOW_MAX: usize = 100;
+const POLL_WINDOW: Millis = Millis(30);
+
+/// Failovers begin one at a time, so choosing spares for many more in one pass is wasted. Lower: an instance that cannot move gets its
+/// reason later.
+const BEGINS_MAX: usize = 3;
+
 impl Engine {
     /// The leadership epoch under which this member runs passes, if any.
     pub(super) fn acting_as(&self) -> Option<LeaderEpoch> {
@@ -35,7 +44,13 @@ impl Engine {
                 outputs,
             );
         }
-        for node in self.polls.take_due(now) {
+        let (since, begun) = &mut self.poll_window;
+        if now.since(*since) >= POLL_WINDOW {
+            (*since, *begun) = (now, 0);
+        }
+        let due = self.polls.take_first_due(now, POLLS_PER_WINDOW_MAX - *begun);
+        *begun += due.len();
+        for node in due {
             self.read_power(&node, now, outputs);
         }
         self.check(now, outputs);
@@ -89,6 +104,7 @@ impl Engine {
         let work = context.work.get()
             + self.leader_state.unjudged.len()
             + self.leader_state.found.len()
+            + self.services.pending_reports()
             + self.outlets.levels();
         let holds = |reason: &Waiting| matches!(reason, Waiting::Hold { .. });
         if planned.values().flatten().any(holds) {
@@ -157,6 +173,7 @@ impl Engine {
             failure_counts: counts,
             candidates,
             work,
+            begins_max: BEGINS_MAX,
         }
     }
 

@@ -1,7 +1,7 @@
 //! Checks that precede stopping a node on which a member runs.
 
 use super::{PlanContext, PlanOutput};
-use crate::model::{Command, Gate, Step, Waiting};
+use crate::model::{Gate, Waiting};
 use crate::rules::quorum::Quorum;
 use vocabulary::*;
 
@@ -32,7 +32,7 @@ impl PlanOutput {
     /// Postpones a handover if this pass begins a failover. Otherwise, if all members must move, each leader would hand over to the next and
     /// no move would begin.
     pub(super) fn begin_before_handing_over(&mut self) {
-        if self.commands.iter().any(|command| matches!(command, Command::Lead { step: Step::Begin(_), .. })) {
+        if self.begins() > 0 {
             self.successors.clear();
         }
     }

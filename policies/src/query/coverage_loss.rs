@@ -33,6 +33,9 @@ impl fmt::Display for CoverageLoss {
 ///
 /// An order that would be refused removes no coverage.
 pub fn coverage_losses(state: &ClusterState, view: &View, proposal: &Proposal) -> Vec<CoverageLoss> {
+    if state.instances.is_empty() {
+        return vec![];
+    }
     let mut before = state.clone();
     assume_seen(&mut before, state);
     let mut after = before.clone();

@@ -205,8 +205,7 @@ fn holder(instance: &Instance, _: &Spares, spare: &SpareCandidate) -> Option<Str
             "it has not freed the volumes or addresses of its last instance",
         ),
     ];
-    let lacks = || spare.prepared(instance).filter(|it| !it.lacks.is_empty()).map(|it| it.lacks.join("; "));
-    obstacles.into_iter().find_map(|(holds, reason)| holds.then(|| reason.to_owned())).or_else(lacks)
+    obstacles.into_iter().find_map(|(holds, reason)| holds.then(|| reason.to_owned()))
 }
 
 fn keeps_member(instance: &Instance, _: &Spares, spare: &SpareCandidate) -> Option<String> {
@@ -346,9 +345,13 @@ fn capabilities(instance: &Instance, _: &Spares, spare: &SpareCandidate) -> Opti
     instance.requires.missing(&spare.capabilities)
 }
 
-/// Checks the agent key and the failure domains. If the domains must differ, a spare whose domain is unknown does not fit.
+/// Checks the holder's findings, the agent key and the failure domains. If the domains must differ, a spare whose domain is unknown does not fit.
 pub(crate) fn location_misfit(request: &PlacementRequest, spare: &SpareCandidate) -> Option<String> {
-    // This check is not in `NEEDS`, which is evaluated once for all instances with the same requirements, whatever their project.
+    // These checks are not in `NEEDS`, which is evaluated once for all instances with the same requirements, whatever their name or project.
+    let prepared = spare.prepared(request.instance).filter(|_| request.instance.is_held());
+    if let Some(prepared) = prepared.filter(|it| !it.lacks.is_empty()) {
+        return Some(prepared.lacks.join("; "));
+    }
     if let Some(reason) = spare.record.needs_new_key(request.instance) {
         return Some(reason);
     }

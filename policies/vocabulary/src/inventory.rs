@@ -271,20 +271,24 @@ impl Instance {
             boot,
             needs,
             requires,
-            // These are not compared, because each spare is checked separately for each held instance.
+            // A spare's holder checks these for each instance; placement looks its result up separately.
             addresses: _,
             mounts: _,
             units: _,
             check: _,
         } = self;
         let booted_by = |boot: &Option<Boot>| boot.as_ref().map(|boot| boot.provider.clone());
-        let kinds = |networks: &[Network]| networks.iter().map(std::mem::discriminant).collect::<Vec<_>>();
-        let stores = |it: &Instance| it.all_volumes().map(|it| it.provider.clone()).collect::<BTreeSet<_>>();
+        let stores_within = |a: &Instance, b: &Instance| {
+            a.all_volumes().all(|own| b.all_volumes().any(|it| it.provider == own.provider))
+        };
         let size = |disk: &Option<DiskVolume>| disk.as_ref().map(|disk| disk.size);
-        !self.is_held()
-            && !other.is_held()
-            && kinds(networks) == kinds(&other.networks)
-            && stores(self) == stores(other)
+        self.is_held() == other.is_held()
+            && networks
+                .iter()
+                .map(std::mem::discriminant)
+                .eq(other.networks.iter().map(std::mem::discriminant))
+            && stores_within(self, other)
+            && stores_within(other, self)
             && size(disk) == size(&other.disk)
             && booted_by(boot) == booted_by(&other.boot)
             && *needs == other.needs

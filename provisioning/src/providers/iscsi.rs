@@ -9,9 +9,12 @@ use crate::kind::{self, Kind, ProviderConfig};
 use crate::storage::StorageClient;
 use crate::{Backend, DesiredVolume, Initiators, ProviderError, ProviderReading};
 use async_trait::async_trait;
+use parking_lot::Mutex;
 use reqwest::Url;
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::time::Instant;
 use vocabulary::{Finding, LogIndex, Permit, ProviderKind, StorageLogin, Volume, VolumeId};
 
@@ -24,12 +27,20 @@ fn addresses(kind: &ProviderKind) -> Vec<String> {
 
 fn build(config: &ProviderConfig) -> Result<Backend, ProviderError> {
     let ProviderKind::Iscsi { url, ca, token } = config.kind else { return Err(kind::unknown(config.kind)) };
-    let iscsi = Iscsi(client(url, ca.as_deref(), &config.secret(Some(token))?)?);
+    let client = client(url, ca.as_deref(), &config.secret(Some(token))?)?;
+    let iscsi = Iscsi { client, initiators: Mutex::default() };
     Ok(Backend { volumes: Some(Arc::new(iscsi)), ..Backend::default() })
 }
 
 #[derive(Debug)]
-struct Iscsi(StorageClient);
+struct Iscsi {
+    client: StorageClient,
+    /// The initiators that the storage host last listed, and when.
+    initiators: Mutex<Option<(Instant, BTreeSet<String>)>>,
+}
+
+/// For this long, a list that has all spares is not fetched again. Lower: each volume's check fetches all of a host's initiators.
+const INITIATORS_AGE_MAX: Duration = Duration::from_secs(5);
 
 /// A client for the `ha-storage` at `url`. `ca` is the PEM certificate of the server's CA; it is absent only for plain HTTP on loopback.
 ///
@@ -57,7 +68,7 @@ impl Volumes for Iscsi {
         desired: &DesiredVolume,
         deadline: Instant,
     ) -> Result<ProviderReading, ProviderError> {
-        self.0.look(desired, deadline).await
+        self.client.look(desired, deadline).await
     }
 
     async fn act(
@@ -67,7 +78,7 @@ impl Volumes for Iscsi {
         permit: &dyn Permit,
         deadline: Instant,
     ) -> Result<(), ProviderError> {
-        self.0.act(desired, token, permit, deadline).await
+        self.client.act(desired, token, permit, deadline).await
     }
 
     /// For a failover, also checks that the storage host knows the spares' initiators.
@@ -78,14 +89,22 @@ impl Volumes for Iscsi {
         configured: &Initiators,
         deadline: Instant,
     ) -> Result<Finding, ProviderError> {
-        let found = self.0.check(volume, purpose, configured, deadline).await?;
+        let found = self.client.check(volume, purpose, configured, deadline).await?;
         let is_usable =
             purpose == VolumePurpose::Failover && matches!(found, Finding::Fine | Finding::Unprovable(_));
         if !is_usable || configured.spares.is_empty() {
             return Ok(found);
         }
-        let known = self.0.initiators(deadline).await?;
-        Ok(known.and_then(|known| configured.unknown_spare(&known)).unwrap_or(found))
+        let has_all = |(at, known): &(Instant, _)| {
+            at.elapsed() < INITIATORS_AGE_MAX && configured.unknown_spare(known).is_none()
+        };
+        if self.initiators.lock().as_ref().is_some_and(has_all) {
+            return Ok(found);
+        }
+        let Some(known) = self.client.initiators(deadline).await? else { return Ok(found) };
+        let unknown = configured.unknown_spare(&known);
+        *self.initiators.lock() = Some((Instant::now(), known));
+        Ok(unknown.unwrap_or(found))
     }
 
     async fn login(
@@ -94,6 +113,6 @@ impl Volumes for Iscsi {
         _holder: &str,
         deadline: Instant,
     ) -> Result<StorageLogin, ProviderError> {
-        self.0.login(volume, deadline).await.map(StorageLogin::Iscsi)
+        self.client.login(volume, deadline).await.map(StorageLogin::Iscsi)
     }
 }

@@ -224,10 +224,11 @@ async fn refuse(request: Request, response: impl IntoResponse) -> Response {
 /// not limited.
 async fn limit_time(State(state): State<ApiState>, request: Request, next: Next) -> Response {
     let mut limit = Duration::from_millis(state.config.api.request_time_max.0);
+    let whole_inventory = [routes::inventory::cloud::ROUTE, "/v1/apply", "/v1/apply/dry-run"];
     if request
         .extensions()
         .get::<MatchedPath>()
-        .is_some_and(|route| route.as_str() == routes::inventory::cloud::ROUTE)
+        .is_some_and(|route| whole_inventory.contains(&route.as_str()))
     {
         limit += INVENTORY_TIME_MAX;
     }

@@ -11,6 +11,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
 pub(super) fn run(home: &Home) -> Result<()> {
+    limit_fragmentation();
     let warnings = inspect::warnings(home, clock::wall());
     // Add the warnings to the error: they may explain why the member cannot start.
     let config = load(home).map_err(|error| warnings.iter().cloned().fold(error, anyhow::Error::context))?;
@@ -36,6 +37,19 @@ pub(super) fn run(home: &Home) -> Result<()> {
             () = signals => Ok(()),
         }
     })
+}
+
+/// By default glibc gives threads separate heaps and keeps large freed blocks, so memory that one thread has freed is of no use to the
+/// next. With 10,000 nodes that adds half to the peak (mallopt(3)).
+fn limit_fragmentation() {
+    #[cfg(target_env = "gnu")]
+    for (option, value) in [(nix::libc::M_ARENA_MAX, 1), (nix::libc::M_MMAP_THRESHOLD, 256 << 10)] {
+        // SAFETY: `mallopt` takes no pointers, and no other thread runs yet. If it fails, the default stays.
+        #[expect(unsafe_code, reason = "nix does not wrap this call")]
+        unsafe {
+            nix::libc::mallopt(option, value);
+        }
+    }
 }
 
 /// Waits until this machine has its listen addresses. After a power cut the switch or the DHCP server may come up after this machine.

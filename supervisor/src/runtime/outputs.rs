@@ -4,6 +4,7 @@ use super::*;
 use policies::{
     Contact, Effect, ExecutionTarget, FenceLevel, Outcome, Probe, ReachTarget, Step, UnknownReason, WatchedBy,
 };
+use std::pin::Pin;
 
 /// Time limit for the HTTP probe of a service whose node has an agent.
 const HTTP_PROBE_MAX: Duration = Duration::from_secs(3);
@@ -15,9 +16,8 @@ const OVERDUE_AFTER: Duration = Duration::from_secs(3);
 async fn reporting_delay<T>(
     target: Option<ReachTarget>,
     results: mpsc::Sender<TaskResult>,
-    work: impl Future<Output = T>,
+    mut work: Pin<Box<impl Future<Output = T>>>,
 ) -> T {
-    let mut work = std::pin::pin!(work);
     if let Ok(done) = tokio::time::timeout(OVERDUE_AFTER, &mut work).await {
         return done;
     }
@@ -185,7 +185,7 @@ impl<O: Drivers> Loop<O> {
             // anyway.
             let provider = target.clone().filter(|it| matches!(it, ReachTarget::Provider(_)));
             let began = clock::mono();
-            let outcome = reporting_delay(provider, results, Executor::execute(job)).await;
+            let outcome = reporting_delay(provider, results, Box::pin(Executor::execute(job))).await;
             metrics.effect(&effect.action, &outcome, clock::mono().since(began));
             let result = match &outcome {
                 Outcome::Unknown(UnknownReason::NoAnswer { .. }) => Contact::Failed,
@@ -202,10 +202,11 @@ impl<O: Drivers> Loop<O> {
         if !self.reading_power.insert(node.clone()) {
             return;
         }
-        let (reader, results) = (self.executor.power_reader(at), self.results.clone());
+        let (reader, results) = (self.executor.power_reader(at).map(Box::pin), self.results.clone());
         self.spawn_device_task(async move {
             let (started, target) = (clock::mono(), ReachTarget::FenceDevice(node.clone()));
-            let power = reporting_delay(Some(target.clone()), results, async { reader?.await }).await;
+            let power =
+                reporting_delay(Some(target.clone()), results, Box::pin(async { reader?.await })).await;
             // Only log the cause of a failure, because the fence check reports it. Still send the engine a result, to invalidate the
             // previous power reading.
             let failed = power

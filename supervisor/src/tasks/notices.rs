@@ -100,9 +100,9 @@ async fn observe(
                 (coverage, covered_at) = (find_coverage(member).await?, Instant::now());
             }
             if Instant::now() >= *next_look {
-                *next_look =
-                    Instant::now() + PAUSE_PER_NODE * u32::try_from(view.nodes.len()).unwrap_or(u32::MAX);
                 let state = store.read(Clone::clone);
+                *next_look =
+                    Instant::now() + PAUSE_PER_NODE * u32::try_from(state.nodes.len()).unwrap_or(u32::MAX);
                 let members = listed_members(member, &state, &view);
                 let found = policies::query::problems::problems(&state, &view, &coverage, &members);
                 changes.extend(cluster.changes(problems::of_cluster(&found), now));

@@ -47,15 +47,19 @@ impl Identity {
 /// Returns the GUID in each byte order, in lower case.
 pub fn guid_orders(guid: &str) -> [String; 3] {
     let digits: Vec<char> = guid.to_ascii_lowercase().chars().collect();
-    let bytes: Vec<String> = digits.chunks(2).map(|pair| pair.iter().collect()).collect();
-    let reversed: Vec<String> = bytes.iter().rev().cloned().collect();
+    let bytes: Vec<&[char]> = digits.chunks(2).collect();
+    let reversed: Vec<&[char]> = bytes.iter().rev().copied().collect();
     let mut fields = bytes.clone();
     for (from, to) in [(0, 4), (4, 6), (6, 8)] {
         if let Some(field) = fields.get_mut(from..to) {
             field.reverse();
         }
     }
-    [bytes, reversed, fields].map(|bytes| bytes.concat())
+    [bytes, reversed, fields].map(|bytes| {
+        let mut text = String::with_capacity(guid.len());
+        text.extend(bytes.into_iter().flatten());
+        text
+    })
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@
 use crate::args::Yes;
 use crate::session::follow::wait::is_refused_as;
 use crate::session::{CliError, Session, segment};
-use ha_api::client::ClientError;
+use ha_api::client::{Client, ClientError};
 use ha_api::types::{InstanceDetail, NodeDetail};
 use ha_api::{ErrorCode, Problem};
 use reqwest::Method;
@@ -132,17 +132,28 @@ impl Session {
         body: &impl Serialize,
         force: bool,
     ) -> Result<A, CliError> {
-        let by_force = format!("{path}?force=true");
-        let first = if force { &by_force } else { path };
-        match self.client.order(method.clone(), first, body).await {
-            Err(ClientError::Refused(problem)) if problem.code == ErrorCode::BreaksCoverage => {
-                match std::io::stdin().is_terminal() && confirm_force(&problem)? {
-                    true => Ok(self.client.order(method, &by_force, body).await?),
-                    false => Err(ClientError::Refused(problem).into()),
-                }
+        order_gated(&self.client, method, path, body, force).await
+    }
+}
+
+/// [`Session::order_gated`] through another client.
+pub(crate) async fn order_gated<A: DeserializeOwned>(
+    client: &Client,
+    method: Method,
+    path: &str,
+    body: &impl Serialize,
+    force: bool,
+) -> Result<A, CliError> {
+    let by_force = format!("{path}?force=true");
+    let first = if force { &by_force } else { path };
+    match client.order(method.clone(), first, body).await {
+        Err(ClientError::Refused(problem)) if problem.code == ErrorCode::BreaksCoverage => {
+            match std::io::stdin().is_terminal() && confirm_force(&problem)? {
+                true => Ok(client.order(method, &by_force, body).await?),
+                false => Err(ClientError::Refused(problem).into()),
             }
-            result => Ok(result?),
         }
+        result => Ok(result?),
     }
 }
 

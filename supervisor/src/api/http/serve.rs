@@ -5,7 +5,10 @@
 //! closed after a timeout, or earlier if another connection needs its slot. A slow connection never blocks another.
 
 use crate::base::config::Api;
-use axum::{Extension, Router};
+use axum::Router;
+use hyper::Request;
+use hyper::body::Incoming;
+use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use hyper_util::service::TowerToHyperService;
@@ -56,10 +59,14 @@ pub async fn serve(
             }
             () = wait_for_stop(&mut stop) => break,
         };
+        // A task's memory is freed only when it is joined.
+        std::iter::from_fn(|| connections.try_join_next()).for_each(report);
         let Some((stream, address, vacancy)) = accepted else { continue };
         let (acceptor, router, stop) = (acceptor.clone(), router.clone(), stop.clone());
         connections.spawn(limiter.admit(vacancy, move |slot| {
-            connection(stream, ApiPeer { certificate: None, address, slot }, acceptor, limits, router, stop)
+            let peer = ApiPeer { certificate: None, address, slot };
+            // Boxed, because the future is large and each enclosing one would hold a copy.
+            Box::pin(connection(stream, peer, acceptor, limits, router, stop))
         }));
     }
     let all_ended = async {
@@ -91,7 +98,7 @@ async fn accept(
 
 async fn connection(
     stream: TcpStream,
-    mut peer: ApiPeer,
+    peer: ApiPeer,
     acceptor: Option<TlsAcceptor>,
     limits: Api,
     router: Router,
@@ -105,6 +112,19 @@ async fn connection(
     let Some(acceptor) = acceptor else {
         return serve_requests(stream, peer, header_time, router, stop).await;
     };
+    // Boxed, so that a plain connection does not carry the state of TLS.
+    Box::pin(serve_tls(stream, peer, acceptor, header_time, router, stop)).await;
+}
+
+async fn serve_tls(
+    stream: TcpStream,
+    mut peer: ApiPeer,
+    acceptor: TlsAcceptor,
+    header_time: Duration,
+    router: Router,
+    stop: watch::Receiver<bool>,
+) {
+    let address = peer.address;
     let handshake = acceptor.accept(stream).into_fallible();
     let stream = match tokio::time::timeout(header_time, handshake).await {
         Ok(Ok(stream)) => stream,
@@ -134,7 +154,12 @@ async fn serve_requests(
             std::future::pending::<()>().await;
         }
     };
-    let service = TowerToHyperService::new(router.layer(Extension(peer)));
+    // `Router::layer` would copy every route for each connection.
+    let router = TowerToHyperService::new(router);
+    let service = service_fn(move |mut request: Request<Incoming>| {
+        request.extensions_mut().insert(peer.clone());
+        router.call(request)
+    });
     let mut server = auto::Builder::new(TokioExecutor::new());
     server.http1().timer(TokioTimer::new()).header_read_timeout(header_time);
     server

@@ -10,43 +10,63 @@ use std::collections::BTreeMap;
 
 type FlatKeys = BTreeMap<String, Value>;
 
-/// The changed keys of each object that differs, by `kind/name`.
+/// The changed keys of each object that differs, by `kind/name`. The keys of a new object are listed only `with_created`.
 pub(crate) fn between(
     old: &Documents,
     new: &Documents,
+    with_created: bool,
 ) -> serde_json::Result<BTreeMap<String, Vec<KeyChange>>> {
-    let (old, new, none) = (objects(old)?, objects(new)?, FlatKeys::new());
-    let changes = |object: &String| {
-        let (old, new) = (old.get(object).unwrap_or(&none), new.get(object).unwrap_or(&none));
-        let change = |key: &String| KeyChange {
-            key: key.clone(),
-            old: old.get(key).map(|value| redacted(key, value)),
-            new: new.get(key).map(|value| redacted(key, value)),
-        };
-        (object.clone(), differing(old, new).into_iter().map(change).collect())
-    };
-    Ok(differing(&old, &new).into_iter().map(changes).collect())
+    let mut diff = Diff { changes: BTreeMap::new(), with_created };
+    diff.add("provider", &old.providers, &new.providers, |it| it.name.as_str())?;
+    diff.add("node", &old.nodes, &new.nodes, |it| it.name.as_str())?;
+    diff.add("instance", &old.instances, &new.instances, |it| it.name.as_str())?;
+    diff.add("policy", &old.policies, &new.policies, |it| it.name.as_str())?;
+    Ok(diff.changes)
 }
 
-fn objects(documents: &Documents) -> serde_json::Result<BTreeMap<String, FlatKeys>> {
-    let mut objects = BTreeMap::new();
-    let Documents { providers, nodes, instances, policies } = documents;
-    let all = each("provider", providers).chain(each("node", nodes));
-    for (kind, object) in all.chain(each("instance", instances)).chain(each("policy", policies)) {
-        let mut keys = flatten(&object?);
-        if let Some(Value::String(name)) = keys.remove("name") {
-            objects.insert(format!("{kind}/{name}"), keys);
+struct Diff {
+    changes: BTreeMap<String, Vec<KeyChange>>,
+    with_created: bool,
+}
+
+impl Diff {
+    /// Compares one object at a time, because each takes several kilobytes as a JSON tree.
+    fn add<T: Serialize>(
+        &mut self,
+        kind: &str,
+        old: &[T],
+        new: &[T],
+        name: fn(&T) -> &str,
+    ) -> serde_json::Result<()> {
+        let mut pairs: BTreeMap<&str, [Option<&T>; 2]> =
+            old.iter().map(|it| (name(it), [Some(it), None])).collect();
+        for object in new {
+            pairs.entry(name(object)).or_default()[1] = Some(object);
         }
+        for (name, [old, new]) in pairs {
+            let changes = if old.is_some() || self.with_created { changed_keys(old, new)? } else { vec![] };
+            if !changes.is_empty() || old.is_some() != new.is_some() {
+                self.changes.insert(format!("{kind}/{name}"), changes);
+            }
+        }
+        Ok(())
     }
-    Ok(objects)
 }
 
-/// Serializes lazily, because one object takes several kilobytes as a JSON tree.
-fn each<T: Serialize>(
-    kind: &'static str,
-    list: &[T],
-) -> impl Iterator<Item = (&'static str, serde_json::Result<Value>)> {
-    list.iter().map(move |object| (kind, serde_json::to_value(object)))
+fn changed_keys<T: Serialize>(old: Option<&T>, new: Option<&T>) -> serde_json::Result<Vec<KeyChange>> {
+    let keys = |object: Option<&T>| -> serde_json::Result<FlatKeys> {
+        let mut keys =
+            object.map(serde_json::to_value).transpose()?.as_ref().map(flatten).unwrap_or_default();
+        keys.remove("name");
+        Ok(keys)
+    };
+    let (old, new) = (keys(old)?, keys(new)?);
+    let change = |key: &String| KeyChange {
+        key: key.clone(),
+        old: old.get(key).map(|value| redacted(key, value)),
+        new: new.get(key).map(|value| redacted(key, value)),
+    };
+    Ok(differing(&old, &new).into_iter().map(change).collect())
 }
 
 /// Formats a value, hiding secrets. Also hides cloud-init user data and URLs that contain a login, because both often contain passwords.

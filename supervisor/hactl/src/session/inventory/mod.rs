@@ -12,13 +12,16 @@ pub(crate) use parts::allow_options;
 
 use crate::args::Force;
 use crate::render;
+use crate::session::confirm::order_gated;
 use crate::session::{CliError, CliResult, Session, segment};
 use clap::Args;
 use edit::KeyEdit;
 use ha_api::ErrorCode;
 use ha_api::base::files::FILE_BYTES_MAX;
-use ha_api::client::ClientError;
-use ha_api::types::{AmendRequest, ApplyRequest, ApplyResponse, DryRunResponse, ObjectChange};
+use ha_api::client::{Client, ClientError};
+use ha_api::types::{
+    AmendRequest, ApplyRequest, ApplyResponse, DryRunResponse, INVENTORY_TIME_MAX, ObjectChange,
+};
 use policies::{Documents, NodeId, first_of};
 use reqwest::Method;
 use std::io::{BufRead, IsTerminal, Read, Write};
@@ -28,6 +31,7 @@ use std::process::ExitCode;
 /// Minimum number of nodes and instances for which progress is shown. Fewer are applied almost instantly.
 const PROGRESS_FROM: usize = 1000;
 const PROGRESS_EVERY: std::time::Duration = std::time::Duration::from_millis(500);
+const TIME_PER_OBJECT: std::time::Duration = std::time::Duration::from_millis(2);
 /// Maximum number of names or errors listed in a message; the rest are counted.
 const LISTED_MAX: usize = 20;
 
@@ -148,14 +152,21 @@ impl Session {
         }
         let (total, applying) =
             (documents.nodes.len() + documents.instances.len(), ApplyRequest { documents });
+        let client = self.client_for(&applying.documents);
         let applied: ApplyResponse = tokio::select! {
-            done = self.order_gated(Method::POST, "/v1/apply", &applying, writing.force.force) => done?,
+            done = order_gated(&client, Method::POST, "/v1/apply", &applying, writing.force.force) => done?,
             Err(failure) = self.show_progress(total), if total >= PROGRESS_FROM => return Err(failure),
         };
         let done = self.print(&applied, |applied| render::applied(applied, &self.printer.screen()));
         print_stderr(&render::removed_keys(&applied.objects))?;
         print_stderr(&replaced_keys(&applied))?;
         done
+    }
+
+    /// A client that waits longer, the more objects the members have to check and store.
+    fn client_for(&self, documents: &Documents) -> Client {
+        let objects = u32::try_from(documents.objects()).unwrap_or(u32::MAX);
+        self.client.with_extra_timeout(TIME_PER_OBJECT.saturating_mul(objects).min(INVENTORY_TIME_MAX))
     }
 
     /// Polls and prints the progress of `apply`. Stops silently if a poll fails: `apply` reports errors itself, and older software releases
@@ -190,7 +201,8 @@ impl Session {
         force: bool,
     ) -> Result<DryRunResponse, CliError> {
         let path = format!("/v1/apply/dry-run?force={force}&amend={}", mode == ApplyMode::Amend);
-        self.client.order(Method::POST, &path, &ApplyRequest { documents }).await.map_err(with_upgrade_hint)
+        let client = self.client_for(&documents);
+        client.order(Method::POST, &path, &ApplyRequest { documents }).await.map_err(with_upgrade_hint)
     }
 
     async fn print_dry_run(&self, documents: Documents, mode: ApplyMode, writing: WriteOptions) -> CliResult {

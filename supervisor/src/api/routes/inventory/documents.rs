@@ -18,7 +18,7 @@ use crate::security::seal::{Seal, SealError, hide_node, hide_provider};
 use axum::extract::{Query, State};
 use axum::{Extension, Json};
 use ha_api::security::secrets::UNCHANGED;
-use ha_api::types::{AmendRequest, ApplyRequest, ApplyResponse, ChangeKind, DryRunResponse, ObjectChange};
+use ha_api::types::{AmendRequest, ApplyRequest, ApplyResponse, DryRunResponse, ObjectChange};
 use ha_api::{ErrorCode, Problem};
 use policies::{
     ClusterState, Command, Documents, Instance, LogIndex, PolicyDocument, Proposal, Rejected, first_of,
@@ -107,7 +107,7 @@ async fn apply(
 ) -> Result<Json<ApplyResponse>, Problem> {
     let _held = lock.0.lock().await;
     keep_agent_keys(&state, &mut documents).await?;
-    let prepared = PreparedApply::new(&state, caller.role, documents).await?;
+    let prepared = PreparedApply::new(&state, caller.role, documents, false).await?;
     prepared.commit(&state, &caller, force).await
 }
 
@@ -131,11 +131,11 @@ async fn amend(
 ) -> Result<Json<ApplyResponse>, Problem> {
     let _held = lock.0.lock().await;
     let names = names(&documents);
-    let prepared = PreparedApply::new(&state, caller.role, documents).await?;
+    let prepared = PreparedApply::new(&state, caller.role, documents, false).await?;
     // Confirm leadership again: preparing may run fence agents, which takes long enough for the leader to change.
     state.store.barrier().await.map_err(|_| Problem::no_quorum())?;
     let found = state.store.read(|committed| current(committed, &names));
-    let changed = diff::between(&before, &found).map_err(|error| not_compared(&error))?;
+    let changed = diff::between(&before, &found, false).map_err(|error| not_compared(&error))?;
     if !changed.is_empty() {
         let changed = first_of(changed.into_keys(), NAMED_MAX).join(", ");
         let error = format!("somebody else has just changed {changed}; your change was not made");
@@ -159,7 +159,8 @@ async fn dry_run(
     if !amend {
         keep_agent_keys(&state, &mut documents).await?;
     }
-    let PreparedApply { objects, documents } = PreparedApply::new(&state, caller.role, documents).await?;
+    let PreparedApply { objects, documents } =
+        PreparedApply::new(&state, caller.role, documents, true).await?;
     let refused = match gated(&state, &caller, Command::ApplyInventory(Box::new(documents)), force).await {
         Err(problem) => Some(problem),
         Ok(command) => {
@@ -198,13 +199,20 @@ struct PreparedApply {
 }
 
 impl PreparedApply {
-    async fn new(state: &ApiState, role: Role, documents: Documents) -> Result<PreparedApply, Problem> {
+    /// Only a preview lists the keys of new objects.
+    async fn new(
+        state: &ApiState,
+        role: Role,
+        documents: Documents,
+        is_preview: bool,
+    ) -> Result<PreparedApply, Problem> {
         // Compare against the latest state, or "unchanged" may be wrong.
         state.store.barrier().await.map_err(|_| Problem::no_quorum())?;
         let (committed, seal) = (state.store.read(Clone::clone), state.seal.clone());
-        let prepared =
-            tokio::task::spawn_blocking(move || PreparedApply::against(&committed, &seal, role, documents))
-                .await;
+        let prepared = tokio::task::spawn_blocking(move || {
+            PreparedApply::against(&committed, &seal, role, documents, is_preview)
+        })
+        .await;
         let prepared =
             prepared.map_err(|error| Problem::internal(format!("cannot check the documents: {error}")))??;
         check_kinds_known(state, &prepared.documents)?;
@@ -218,10 +226,11 @@ impl PreparedApply {
         seal: &Seal,
         role: Role,
         mut documents: Documents,
+        is_preview: bool,
     ) -> Result<PreparedApply, Problem> {
         let mut objects = prepare(committed, seal, role, &mut documents)?;
         let old = current(committed, &names(&documents));
-        let mut keys = diff::between(&old, &documents).map_err(|error| not_compared(&error))?;
+        let mut keys = diff::between(&old, &documents, is_preview).map_err(|error| not_compared(&error))?;
         for object in &mut objects {
             object.keys = keys.remove(&object.object).unwrap_or_default();
             // A document never moves an instance, so do not list a changed `node` key.
@@ -239,11 +248,10 @@ impl PreparedApply {
         caller: &Caller,
         force: ForceQuery,
     ) -> Result<Json<ApplyResponse>, Problem> {
-        let PreparedApply { mut objects, documents } = self;
+        let PreparedApply { objects, documents } = self;
         if documents == Documents::default() {
             return Ok(Json(ApplyResponse { objects, index: None }));
         }
-        objects.iter_mut().filter(|it| it.change == ChangeKind::Created).for_each(|it| it.keys.clear());
         let mut command = gated(state, caller, Command::ApplyInventory(Box::new(documents)), force).await?;
         stage(state, caller, &mut command).await?;
         let Json(committed) = propose(state, caller, command).await?;
