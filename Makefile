@@ -53,8 +53,8 @@ bench: rig-demo ## Measure failovers; prints medians and ranges (RUNS=10)
 
 .PHONY: bench-scale
 NODES ?= 10000
-bench-scale: rig-demo ## Measure CPU, memory and detection time with many nodes (NODES=10000; PROGRAMS=DIR: of another build)
-	@target/release/demo --bench-scale $(NODES) $(if $(PROGRAMS),--programs "$(PROGRAMS)")
+bench-scale: rig-demo ## Measure CPU, memory and the loss of a rack with many nodes (NODES=10000; PART=live|dead|rack; PROGRAMS=DIR: of another build)
+	@target/release/demo --bench-scale $(NODES) $(if $(PART),--part $(PART)) $(if $(PROGRAMS),--programs "$(PROGRAMS)")
 
 # If PROGRAMS is a build without the program `cluster`, this tree's starts its members.
 WITH_CLUSTER = $(if $(PROGRAMS),$(if $(wildcard $(PROGRAMS)/cluster),,programs),rig-cluster+demo)

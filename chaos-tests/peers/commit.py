@@ -1,9 +1,11 @@
-"""Three members beside three of etcd: the time of a commit, and from killing the leader to the next commit."""
+"""Three members beside three of etcd: the time of a commit, and from the loss of the leader to the next commit."""
 
 import base64
+import itertools
 import os
 import signal
 import time
+from collections import defaultdict
 from collections.abc import Callable
 from http.client import HTTPConnection
 
@@ -38,29 +40,36 @@ class Etcd:
         request(connection, "POST", "/v3/kv/put", {"key": key, "value": value})
 
 
+# With either, followers stand for election after 250 ms of silence at the earliest. Ours wait `election_max` and then `election_min`.
+OURS_TUNED = '[raft]\nheartbeat = "20ms"\nelection_min = "100ms"\nelection_max = "150ms"\n'
+ETCD_TUNED = "--heartbeat-interval 50 --election-timeout 250"
+SYSTEMS: dict[tuple[str, str], Callable[[Trial], Members]] = {
+    ("ours", "default"): Cluster,
+    ("etcd", "default"): Etcd,
+    ("ours", "tuned"): lambda trial: Cluster(trial, OURS_TUNED),
+    ("etcd", "tuned"): lambda trial: Etcd(trial, ETCD_TUNED),
+}
+# A stopped process closes no connection, like a machine that hangs or loses its network.
+FAULTS = {"silent": signal.SIGSTOP, "killed": signal.SIGKILL}
+
+
 def rows(runs: int) -> Rows:
-    default, tuned = "etcd, default", "etcd, 250 ms election timeout"
-    systems: dict[str, Callable[[Trial], Members]] = {
-        "ours": Cluster,
-        default: Etcd,
-        tuned: lambda trial: Etcd(trial, "--heartbeat-interval 50 --election-timeout 250"),
-    }
-    commits: dict[str, list[float]] = {name: [] for name in systems}
-    takeovers: dict[str, list[float]] = {name: [] for name in systems}
-    for _ in range(runs):
-        for name, start in systems.items():
-            with Trial("commit") as trial:
-                cluster = start(trial)
-                settle()
-                _, connection = leader(cluster, connect(cluster))
-                commits[name] += [timed(cluster.commit, connection, n) for n in range(WARM_UP + COMMITS)][WARM_UP:]
-                takeovers[name].append(takeover(cluster))
-    yield "committed order", "ms", commits["ours"], "etcd put", commits[default]
-    for name in (default, tuned):
-        yield "leader killed to next commit", "s", takeovers["ours"], name, takeovers[name]
+    times: dict[tuple[str, str, str], list[float]] = defaultdict(list)
+    for _, fault, ((name, settings), start) in itertools.product(range(runs), FAULTS, SYSTEMS.items()):
+        with Trial("commit") as trial:
+            cluster = start(trial)
+            settle()
+            _, connection = leader(cluster, connect(cluster))
+            commits = [timed(cluster.commit, connection, n) for n in range(WARM_UP + COMMITS)]
+            times[name, settings, "commit"] += commits[WARM_UP:]
+            times[name, settings, fault].append(takeover(cluster, FAULTS[fault]))
+    yield "committed order", "ms", times["ours", "default", "commit"], "etcd put", times["etcd", "default", "commit"]
+    for fault, settings in itertools.product(FAULTS, ("default", "tuned")):
+        ours, theirs = times["ours", settings, fault], times["etcd", settings, fault]
+        yield f"leader {fault} to next commit, {settings}", "s", ours, f"etcd, {settings}", theirs
 
 
-def takeover(cluster: Members) -> float:
+def takeover(cluster: Members, fault: signal.Signals) -> float:
     connections = connect(cluster)
     for connection in connections.values():
         connection.connect()
@@ -68,8 +77,11 @@ def takeover(cluster: Members) -> float:
     old, _ = leader(cluster, connections)
     del connections[old]
     began = time.perf_counter()
-    os.kill(cluster.pids[old], signal.SIGKILL)
+    os.kill(cluster.pids[old], fault)
     # Writing earlier would measure a request timeout: etcd forwards the write to the dead leader.
     _, connection = leader(cluster, connections)
     cluster.commit(connection, 0)
-    return time.perf_counter() - began
+    took = time.perf_counter() - began
+    if fault == signal.SIGSTOP:
+        os.kill(cluster.pids[old], signal.SIGKILL)
+    return took

@@ -8,17 +8,17 @@ from pathlib import Path
 
 from common import HERE, Failed, Rows, Trial, find, run, until
 
-# The same traffic as bench/fleet.rs sends.
+# The same traffic as bench/fleet/heartbeats.rs sends.
 PERIOD, SLOTS, BEAT_BYTES, SEGMENTS_MAX = 0.25, 250, 64, 64
 PERIODS = 40
 UDP_SEGMENT = 103  # linux/udp.h
 
 
 def rows(nodes: int) -> Rows:
-    output = run(f"demo --dir scale --bench-scale {nodes}", timeout=900)
+    output = run(f"demo --dir scale --bench-scale {nodes} --part live", timeout=900)
     for warning in re.findall(r"warning: .*", output):
         print(warning, file=sys.stderr)
-    cpu, memory = bare_loop(int(find(r"^active nodes healthy +all (\d+)", output)))
+    cpu, memory = bare_loop(nodes)
     for what, unit, pattern, scale, theirs in (
         ("leader's CPU", "µs/s", r"\(leader\) +([\d.]+) %", 0.01, cpu),
         ("follower's CPU", "µs/s", r"\(follower\) +([\d.]+) %", 0.01, cpu),

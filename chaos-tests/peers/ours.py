@@ -1,4 +1,4 @@
-"""Three members with default settings, and an emulated rack whose BMCs are ipmi_sim."""
+"""Three members, and an emulated rack whose BMCs are ipmi_sim."""
 
 import json
 import os
@@ -48,10 +48,11 @@ class Rack:
 
 
 class Cluster:
-    def __init__(self, trial: Trial) -> None:
+    def __init__(self, trial: Trial, config: str = "") -> None:
         command = [os.environ["CLUSTER"], "--dir", ".", "--programs", os.environ["PROGRAMS"], "--name", "bench"]
         for host in MEMBERS.values():
-            command += ["--member", json.dumps({"member": f"{host}:7101", "api": f"{host}:7201", "heartbeat": f"{host}:7301"})]
+            addresses = {"member": f"{host}:7101", "api": f"{host}:7201", "heartbeat": f"{host}:7301"}
+            command += ["--member", json.dumps({**addresses, "config": config})]
         starter = trial.enter_context(subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE))
         trial.callback(starter.terminate)
         if not (line := starter.stdout and starter.stdout.readline()):

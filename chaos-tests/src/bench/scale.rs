@@ -1,9 +1,8 @@
-//! The cost of many nodes for three real members: time to apply and to judge them, CPU and memory.
-//!
-//! Why it exists: the same load can be put on two builds, to compare them.
-//! What it never does: arm the cluster; it measures up to the verdict.
+//! The cost of many nodes for three real members: time to apply and to judge them, CPU, memory, and the loss of a rack.
 
-use super::fleet::EmulatedFleet;
+mod rack_loss;
+
+use super::fleet::{DeviceState, EmulatedFleet, Layout};
 use crate::harness::cluster::{CLUSTER_NAME, Cluster};
 use crate::harness::environment::RigEnvironment;
 use crate::harness::error::{HarnessError, system};
@@ -22,11 +21,15 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// Longest wait for verdicts or power readings.
-const WAIT_MAX: Duration = Duration::from_secs(120);
+const WAIT_MAX: Duration = Duration::from_secs(240);
 /// Longest wait for one response; an overloaded member may never send it.
 const QUERY_MAX: Duration = Duration::from_secs(30);
-/// Two rounds of power readings.
-const REST: Duration = Duration::from_secs(20);
+/// Three rounds of power readings.
+const REST: Duration = Duration::from_secs(30);
+/// Enough for two racks and some single failovers.
+const SPARES: usize = 100;
+/// Holders start at this mean distance. Any faster, and three members and the fleet need more than two cores.
+const HOLDER_START_EVERY: Duration = Duration::from_millis(6);
 const VERDICTS: usize = 5;
 /// Longer heartbeat delays are reported. From 250 ms on, policy `quick` suspects healthy nodes.
 const LAG_MAX: Duration = Duration::from_millis(100);
@@ -41,20 +44,45 @@ struct Member {
 struct Bench {
     cluster: Cluster,
     members: Vec<Member>,
-    crowd: EmulatedFleet,
+    fleet: EmulatedFleet,
 }
 
-/// Measures a cluster with this many nodes, and prints each figure as soon as it is known.
+/// Each part has a new cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub(crate) enum Part {
+    /// At rest, with BMCs, storage and switches that answer
+    Live,
+    /// At rest, with all of them dead
+    Dead,
+    /// Single failovers, then 40 at once
+    Rack,
+}
+
+/// Measures clusters with this many nodes, and prints each figure as soon as it is known.
 ///
 /// # Errors
 /// [`HarnessError`] of the first step that fails or times out.
-pub(crate) async fn bench_scale(home: &WorkDir, nodes: usize) -> Result<(), HarnessError> {
+pub(crate) async fn bench_scale(
+    home: &WorkDir,
+    nodes: usize,
+    only: Option<Part>,
+) -> Result<(), HarnessError> {
+    for part in [Part::Live, Part::Dead, Part::Rack] {
+        if only.is_none_or(|only| only == part) {
+            run(home, Layout { nodes, active: nodes - SPARES }, part).await?;
+        }
+    }
+    Ok(())
+}
+
+async fn run(home: &WorkDir, layout: Layout, part: Part) -> Result<(), HarnessError> {
     let RigEnvironment { mut seats, before_run, .. } = RigEnvironment::loopback()?;
     // The demo's debug logging would distort the figures.
     seats.values_mut().for_each(|seat| seat.around.environment.clear());
     let heartbeats = seats.values().map(|seat| seat.heartbeat).collect();
-    let (program, dir) = (home.program("ha-supervisord"), home.dir());
-    say(&format!("{nodes} nodes, disarmed, {}; logs in {}", program.display(), dir.display()))?;
+    let name = format!("{part:?}").to_lowercase();
+    let (program, dir) = (home.program("ha-supervisord"), &home.room(&name)?);
+    say(&format!("\n{name}: {} nodes, {}; logs in {}", layout.nodes, program.display(), dir.display()))?;
     let cluster = Cluster::start(
         home,
         CLUSTER_NAME,
@@ -71,9 +99,11 @@ pub(crate) async fn bench_scale(home: &WorkDir, nodes: usize) -> Result<(), Harn
         row(&format!("pid, {id}"), &pid.to_string())?;
         members.push(Member { id, pid, client });
     }
-    let mut bench = Bench { cluster, members, crowd: EmulatedFleet::start(nodes, heartbeats).await? };
+    let devices = if part == Part::Dead { DeviceState::Dead } else { DeviceState::Live };
+    let mut bench =
+        Bench { cluster, members, fleet: EmulatedFleet::start(layout, devices, heartbeats).await? };
     let began = crate::harness::clock::now();
-    let measured = bench.measure(dir).await;
+    let measured = bench.measure(dir, part).await;
     // These figures also help to explain a failure.
     let totals = bench.totals(began).await;
     let ended = end_all(bench.cluster.into_processes().collect(), Duration::from_secs(5)).await;
@@ -81,27 +111,56 @@ pub(crate) async fn bench_scale(home: &WorkDir, nodes: usize) -> Result<(), Harn
 }
 
 impl Bench {
-    async fn measure(&mut self, dir: &Path) -> Result<(), HarnessError> {
-        let (file, nodes, active) = (dir.join("inventory.toml"), self.crowd.nodes, self.crowd.active);
-        keep(&file, &self.crowd.inventory)?;
-        let power_only = ["fencing.power_alone=true", "fencing.isolation_alone=never"];
-        let set = ["policy", "set", "quick", "--reason", "benchmark"];
-        self.cluster.hactl(set.into_iter().chain(power_only)).await?;
+    async fn measure(&mut self, dir: &Path, part: Part) -> Result<(), HarnessError> {
+        self.set_up(dir, part).await?;
+        match part {
+            Part::Live | Part::Dead => self.at_rest().await,
+            Part::Rack => self.lose_racks().await,
+        }
+    }
+
+    /// Applies the inventory, and waits until every service runs and every device has been tried.
+    async fn set_up(&mut self, dir: &Path, part: Part) -> Result<(), HarnessError> {
+        let (file, Layout { nodes, active }) = (dir.join("inventory.toml"), self.fleet.layout);
+        keep(&file, &self.fleet.inventory)?;
         let began = Instant::now();
         self.cluster.hactl(["apply", "-f", &file.to_string_lossy()]).await?;
         self.step("hactl apply", &format!("{} s", seconds(began.elapsed())))?;
 
         let applied = Instant::now();
-        self.count("active nodes healthy", active, applied, |node| node.verdict == Verdict::Healthy).await?;
-        let answers = |node: &NodeLine| matches!(node.power.as_deref(), Some("on" | "off"));
-        self.count("BMCs answering", nodes, applied, answers).await?;
+        let is_healthy = |node: &NodeLine| node.instance.is_some() && node.verdict == Verdict::Healthy;
+        self.count("active nodes healthy", active, applied, is_healthy).await?;
+        let is_read: fn(&NodeLine) -> bool = match part {
+            Part::Live | Part::Rack => |node| node.power.as_deref() == Some("on"),
+            Part::Dead => |node| node.power.as_deref() == Some("no answer"),
+        };
+        self.count("BMCs tried", nodes, applied, is_read).await?;
+        let started = Instant::now();
+        self.fleet.start_holders(HOLDER_START_EVERY * u32::try_from(nodes).unwrap_or(u32::MAX));
+        let log = self.cluster.newest_log(MemberId(1));
+        until_every(Duration::from_secs(1), "all holders to settle", WAIT_MAX, &log, async || {
+            self.check()?;
+            Ok(match self.fleet.settled_holders() {
+                settled if settled == nodes => WaitStatus::There(()),
+                settled => WaitStatus::NotYet(settled.to_string()),
+            })
+        })
+        .await?;
+        self.step("holders settled", &format!("all {nodes}, within {:.1} s", started.elapsed().as_secs_f64()))
+    }
+
+    async fn at_rest(&mut self) -> Result<(), HarnessError> {
+        let active = self.fleet.layout.active;
         self.rest().await?;
 
         let began = Instant::now();
-        // It fails if any node needs attention. Detection is still worth measuring then.
-        let status = self.cluster.hactl(["status"]).await.map(drop);
-        let failed = if status.is_ok() { "" } else { ", failed" };
-        self.step("hactl status", &format!("{} s{failed}", seconds(began.elapsed())))?;
+        // The cluster is disarmed, so the exit code says only that. The command must have got its answer.
+        if let Err(error) = self.cluster.hactl(["status"]).await
+            && !causes(&error).contains("NOT PROTECTED")
+        {
+            return Err(error);
+        }
+        self.step("hactl status", &format!("{} s", seconds(began.elapsed())))?;
 
         let mut times = vec![];
         for run in 0..VERDICTS {
@@ -111,8 +170,7 @@ impl Bench {
         self.step(
             "last heartbeat to verdict",
             &format!("{median} s (median of {VERDICTS}; {least} to {most})"),
-        )?;
-        status
+        )
     }
 
     /// Waits until `wanted` nodes match. The list of all nodes is expensive, so it is read once a second.
@@ -163,10 +221,10 @@ impl Bench {
     async fn verdict(&mut self, node: usize) -> Result<Duration, HarnessError> {
         let healthy = |verdict: &Verdict| *verdict == Verdict::Healthy;
         self.wait_for(node, "healthy", healthy).await?;
-        let last_heartbeat = self.crowd.set_silent(node, true)?;
+        let last_heartbeat = self.fleet.set_hung(node..node + 1, true)?;
         self.wait_for(node, "failed", |verdict| matches!(verdict, Verdict::Failed(_))).await?;
         let took = last_heartbeat.elapsed();
-        self.crowd.set_silent(node, false)?;
+        self.fleet.set_hung(node..node + 1, false)?;
         self.wait_for(node, "healthy", healthy).await?;
         Ok(took)
     }
@@ -196,9 +254,6 @@ impl Bench {
     async fn totals(&mut self, since: Wall) -> Result<(), HarnessError> {
         self.report_lag()?;
         self.check()?;
-        for Member { id, pid, .. } in &self.members {
-            row(&format!("peak memory, {id}"), &format!("{} MB", peak_memory(*pid)? / 1_000_000))?;
-        }
         let mut takeovers = 0;
         for Member { id, client, .. } in &self.members {
             // The only events about a member are its takeovers.
@@ -211,6 +266,9 @@ impl Bench {
             let values: Vec<_> = metrics.lines().filter_map(|line| line.strip_prefix(AUDIT)).collect();
             let values = if values.is_empty() { "absent".to_owned() } else { values.join(" ") };
             row(&format!("{AUDIT}, {id}"), values.trim())?;
+        }
+        for Member { id, pid, .. } in &self.members {
+            row(&format!("peak memory, {id}"), &format!("{} MB", peak_memory(*pid)? / 1_000_000))?;
         }
         Ok(())
     }
@@ -226,7 +284,7 @@ impl Bench {
     }
 
     fn check(&mut self) -> Result<(), HarnessError> {
-        self.cluster.check().and_then(|()| self.crowd.check())
+        self.cluster.check().and_then(|()| self.fleet.check())
     }
 
     fn step(&self, what: &str, result: &str) -> Result<(), HarnessError> {
@@ -234,7 +292,7 @@ impl Bench {
     }
 
     fn report_lag(&self) -> Result<(), HarnessError> {
-        match self.crowd.take_lag() {
+        match self.fleet.take_lag() {
             lag if lag <= LAG_MAX => Ok(()),
             lag => say(&format!("  warning: the load generator fell {lag:.0?} behind; rerun with less load")),
         }

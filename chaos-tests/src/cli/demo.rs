@@ -44,9 +44,12 @@ struct Cli {
     /// Measure how long a policy change takes to reach all members, this many times
     #[arg(long, value_name = "RUNS", conflicts_with_all = ["once", "bench", "bench_fence"], value_parser = clap::value_parser!(u16).range(1..))]
     bench_policy: Option<u16>,
-    /// Measure CPU, memory and detection time with this many emulated nodes
-    #[arg(long, value_name = "NODES", conflicts_with_all = ["once", "bmc", "bench", "bench_fence", "bench_policy"], value_parser = clap::value_parser!(u16).range(10..))]
+    /// Measure CPU, memory, detection and the loss of a rack with this many emulated nodes
+    #[arg(long, value_name = "NODES", conflicts_with_all = ["once", "bmc", "bench", "bench_fence", "bench_policy"], value_parser = clap::value_parser!(u16).range(200..))]
     bench_scale: Option<u16>,
+    /// Only this part of it
+    #[arg(long, requires = "bench_scale")]
+    part: Option<bench::scale::Part>,
     /// Measure the ha-supervisord and hactl in this directory
     #[arg(long, value_name = "DIR", requires = "bench_scale")]
     programs: Option<PathBuf>,
@@ -84,7 +87,7 @@ fn run(cli: &Cli) -> Result<()> {
         let kinds = if cli.kind.is_empty() { FailureKind::ALL.to_vec() } else { cli.kind.clone() };
         let work = async {
             if let Some(nodes) = cli.bench_scale {
-                return bench::scale::bench_scale(&home, usize::from(nodes)).await;
+                return bench::scale::bench_scale(&home, usize::from(nodes), cli.part).await;
             }
             match (cli.bench, cli.bench_fence, cli.bench_policy) {
                 (Some(runs), ..) => bench::failover::bench(&home, usize::from(runs)).await,

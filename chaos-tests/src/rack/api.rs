@@ -68,7 +68,7 @@ impl From<ChassisCommand> for Control {
 
 /// Why a request changed nothing.
 #[derive(Debug)]
-enum ApiError {
+pub(crate) enum ApiError {
     Device(DeviceError),
     NoMachine(NodeId),
     Refused(String),
