@@ -71,7 +71,9 @@ impl VolumeWatch {
             | ReservationState::Missing
             | ReservationState::Multipath
             | ReservationState::Unsupported => state.weakness().map(|weakness| {
-                format!("volume {volume}: {weakness}; a failover needs the BMC (docs/devices/shared-volumes.md)")
+                format!(
+                    "volume {volume}: {weakness}; a failover needs the BMC (docs/devices/shared-volumes.md)"
+                )
             }),
         };
         set_warning(&mut self.reading_warning, warning);
