@@ -157,7 +157,8 @@ impl HolderExchange {
         let token = state.order.as_ref().and_then(|order| order.content.token());
         status.released = status.released.filter(|released| Some(*released) == token);
         if state.status.as_ref() != Some(&status) {
-            state.status = Some(status);
+            // End the pause, so that the polls carry the status if its report is lost.
+            (state.status, state.pause) = (Some(status), Duration::ZERO);
             self.changed.notify_all();
         }
     }
@@ -276,6 +277,12 @@ mod tests {
         assert!(began.elapsed() >= Duration::from_millis(20));
         exchange.accept(&exchange.request(None), HolderResponse { pause, ..response(1) });
         assert_eq!(exchange.pause(), Duration::from_secs(50));
+        exchange.publish(HolderStatus {
+            prepared: [("db".parse().unwrap(), Default::default())].into(),
+            ..Default::default()
+        });
+        assert!(!exchange.wait_out_pause(Duration::ZERO), "a new status ends it");
+        exchange.accept(&exchange.request(None), HolderResponse { pause, ..response(1) });
         let began = Instant::now();
         std::thread::scope(|scope| {
             scope.spawn(|| exchange.wait_out_pause(Duration::ZERO));

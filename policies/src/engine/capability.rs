@@ -54,6 +54,13 @@ pub(super) struct Capability {
     handovers: Vec<Mono>,
 }
 
+/// Holders that pause poll a follower only if the leader does not answer. Those of running spares always poll it.
+fn only_leader_is_polled(state: &ClusterState) -> bool {
+    let polls =
+        |it: &NodeRecord| it.verdict == Verdict::Healthy && it.holder.is_some() && !it.has_silent_holder();
+    state.holder_pause_max() > Millis(0) && !state.nodes.spares().any(polls)
+}
+
 impl Engine {
     pub(super) fn assess(&mut self, now: Mono, outputs: &mut Vec<Output>) {
         if now < self.capability.next || self.leader_state.voters.is_empty() {
@@ -111,8 +118,7 @@ impl Engine {
         match self.capability.holder_polled.map(|at| now.since(at).0 / HOLDER_POLL.0) {
             Some(0 | 1) => targets.record(ReachTarget::Holders, Contact::Answered, now),
             Some(2) => targets.forget(&ReachTarget::Holders),
-            // Holders that pause poll a follower only if the leader does not answer.
-            _ if self.leader != Some(self.me) && self.state.holder_pause_max() > Millis(0) => {
+            _ if self.leader != Some(self.me) && only_leader_is_polled(&self.state) => {
                 targets.forget(&ReachTarget::Holders);
             }
             Some(_) | None => targets.record(ReachTarget::Holders, Contact::Failed, now),

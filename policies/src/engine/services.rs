@@ -48,7 +48,7 @@ impl Engine {
         if is_current && is_newer && is_valid {
             self.services.newest.insert(node.clone(), (report.boot, report.sequence, report.seen));
             self.services.silent.remove(&node);
-            self.services.silent_at.set(&node, Some(silent_at(&self.state, now)));
+            self.services.silent_at.set(&node, Some(silent_at(&self.state, &node, now)));
             self.services.reports.insert(node, report);
         }
     }
@@ -56,7 +56,7 @@ impl Engine {
     /// Restarts the silence timer of the node's holder process, so that a node that has just started gets the full timeout.
     pub(super) fn await_holder(&mut self, node: &NodeId, now: Mono) {
         if self.services.silent_at.contains(node) {
-            self.services.silent_at.set(node, Some(silent_at(&self.state, now)));
+            self.services.silent_at.set(node, Some(silent_at(&self.state, node, now)));
         }
     }
 
@@ -91,7 +91,7 @@ impl Engine {
             return;
         };
         if record.holder.is_some() && !record.has_silent_holder() && !self.services.silent_at.contains(node) {
-            self.services.silent_at.set(node, Some(silent_at(&self.state, now)));
+            self.services.silent_at.set(node, Some(silent_at(&self.state, node, now)));
         }
         if service_url(record).is_some() && !self.services.probe_at.contains(node) {
             self.services.probe_at.set(node, Some(now + spread(node.as_str(), HTTP_EVERY)));
@@ -118,7 +118,7 @@ impl Engine {
             // Report a silent holder process only if its node is seen alive.
             match (state.nodes.contains_key(&node), self.leader_state.is_seen(&node, now)) {
                 (true, true) => drop(services.silent.insert(node)),
-                (true, false) => services.silent_at.set(&node, Some(silent_at(state, now))),
+                (true, false) => services.silent_at.set(&node, Some(silent_at(state, &node, now))),
                 (false, _) => {}
             }
         }
@@ -155,9 +155,10 @@ impl Engine {
     }
 }
 
-/// When a holder that is heard now counts as silent. It may lose one poll between two pauses.
-fn silent_at(state: &ClusterState, now: Mono) -> Mono {
-    now + HOLDER_SILENT_AFTER + Millis(2 * state.holder_pause_max().0)
+/// When a holder that is heard now counts as silent. That of an active node may lose one poll between two pauses.
+fn silent_at(state: &ClusterState, node: &NodeId, now: Mono) -> Mono {
+    let is_active = state.nodes.get(node).is_some_and(|it| matches!(it.state, NodeState::Active { .. }));
+    now + HOLDER_SILENT_AFTER + Millis(if is_active { 2 * state.holder_pause_max().0 } else { 0 })
 }
 
 /// The URL at which the node's service is probed. A node without an agent has none, because `probe.http` serves as its heartbeat.

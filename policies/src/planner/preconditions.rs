@@ -33,6 +33,13 @@ impl PlanContext<'_> {
         }
         let trouble = |check: &Check| self.leader_state.checks.trouble(check, self.now);
         let needs_fence = !is_clean || !self.state.can_release(record);
+        // A holder that pauses may not have heard of a start yet. Without its report, the move would shut the node down.
+        let is_starting = record.is_new || record.pause.as_ref().is_some_and(|order| order.is_start());
+        let will_report =
+            from.holder.is_some() && !from.has_silent_holder() && self.state.holder_pause(node).is_some();
+        if is_clean && needs_fence && record.instance.is_held() && is_starting && will_report {
+            return Err(Waiting::FirstHeartbeat { node: node.clone(), epoch: record.epoch });
+        }
         let levels = needs_fence.then(|| self.leader_state.fences.levels(node));
         match (gates::failing_step(self.state, record, from, levels, &trouble), &from.withheld) {
             (Some(reason), _) => Err(Waiting::CannotFinish { why: Box::new(reason) }),

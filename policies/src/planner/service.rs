@@ -34,7 +34,8 @@ impl PlanContext<'_> {
             return self.run_step(plan, policy, action, output);
         };
         let waited = self.holder_wait(self.leader_state.age(stop.token, self.now));
-        let max = (SHUT_DOWN.limit)(plan, policy);
+        // A holder that pauses hears of the order late, and must still get the whole time.
+        let max = Millis((SHUT_DOWN.limit)(plan, policy).0.saturating_add(self.state.holder_pause_max().0));
         let trouble = from.holding().and_then(|holding| {
             let ServiceState::Stopping { trouble } = &holding.state else { return None };
             trouble.clone()

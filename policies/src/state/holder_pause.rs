@@ -20,14 +20,12 @@ impl ClusterState {
     pub fn holder_pause(&self, node: &NodeId) -> Option<Millis> {
         let mean = self.mean_holder_pause()?;
         let is_active = matches!(self.nodes.get(node)?.state, NodeState::Active { .. });
-        // A planned move must leave the holder time to stop the service before the node is powered off.
-        let longest = Millis(self.policy_of_node(node)?.1.policy.takeover.shutdown_deadline.0 / 2);
-        (is_active && self.plan_of_node(node).is_none()).then(|| spread(node.as_str(), mean).min(longest))
+        (is_active && self.plan_of_node(node).is_none()).then(|| spread(node.as_str(), mean))
     }
 
-    /// No holder pauses for longer than this.
+    /// No holder takes longer than this to poll again, including the time that it gives an old leader to answer.
     pub(crate) fn holder_pause_max(&self) -> Millis {
-        self.mean_holder_pause().map_or(Millis(0), |mean| Millis(mean.0 * 3 / 2))
+        self.mean_holder_pause().map_or(Millis(0), |mean| Millis(mean.0 * 3 / 2 + HOLDER_POLL.0))
     }
 
     fn mean_holder_pause(&self) -> Option<Millis> {
@@ -40,7 +38,6 @@ impl ClusterState {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::Command;
     use crate::state::apply::inventory::services::tests::{SITE, apply, describe, site};
 
     fn with_nodes(count: usize) -> ClusterState {
@@ -61,17 +58,5 @@ mod tests {
         let active = pause(&state, "n1").unwrap();
         assert!((Millis::secs(5)..=state.holder_pause_max()).contains(&active), "{active}");
         assert_eq!(pause(&state, "n2"), None);
-    }
-
-    #[test]
-    fn a_pause_leaves_half_of_the_time_for_a_clean_stop() {
-        let mut state = with_nodes(5000);
-        let name = state.instances.values().next().unwrap().policy.clone();
-        let mut policy = state.policies[&name].policy.clone();
-        policy.takeover.shutdown_deadline = Millis::secs(4);
-        let policies = vec![crate::PolicyDocument { name, policy }];
-        let documents = crate::Documents { policies, ..Default::default() };
-        apply(&mut state, Command::ApplyInventory(Box::new(documents))).unwrap();
-        assert_eq!(pause(&state, "n1"), Some(Millis::secs(2)));
     }
 }

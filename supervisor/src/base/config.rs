@@ -278,7 +278,7 @@ pub struct Api {
     ///
     /// Higher: idle unauthenticated peers occupy connections.
     pub header_time_max: Millis,
-    /// Time limit for a response, except for event streams; at least twice `raft.election_max`. Reading a cloud's inventory gets 60 s more.
+    /// Time limit for a response, except for event streams; at least twice `raft.election_max`. `apply` and reading a cloud get 60 s more.
     pub request_time_max: Millis,
 }
 
