@@ -122,8 +122,7 @@ impl Array {
             holders: volume.rights.keys().cloned().collect(),
             sessions,
             newest: volume.newest,
-            unprovable: None,
-            address: None,
+            ..VolumeState::default()
         })
     }
 

@@ -14,7 +14,7 @@ use std::path::PathBuf;
   key = \"/etc/ha-storage/key.pem\"
   token_file = \"/etc/ha-storage/token\"
   state = \"/var/lib/ha-storage\"
-  snapshot_program = \"/usr/local/sbin/ha-snapshot\"
+  # snapshot_program = \"/usr/local/sbin/ha-snapshot\"
 
   [[volume]]
   name = \"web-root\"

@@ -40,7 +40,7 @@ impl StorageClient {
         Ok(StorageClient { base, token: Arc::new(Zeroizing::new(token.to_owned())), http })
     }
 
-    /// The address at which nodes reach a volume that was created on a member's request.
+    /// The address at which nodes reach a volume.
     pub(crate) async fn login(
         &self,
         volume: &VolumeId,
@@ -48,8 +48,9 @@ impl StorageClient {
     ) -> Result<VolumeLogin, ProviderError> {
         let doing = format!("look up the address of {volume}");
         let state: VolumeState = self.read(&doing, ["volumes", volume.as_str()], deadline).await?;
-        let reason = "it is not in the directory of [new_volumes]".to_owned();
-        let login = state.address.map(|address| VolumeLogin { address, chap: None });
+        let reason = "set `portal` in /etc/ha-storage.toml, which needs ha-storage 0.3".to_owned();
+        let login =
+            state.address.or(state.configured_address).map(|address| VolumeLogin { address, chap: None });
         login.ok_or(ProviderError::Refused { doing, reason: Refusal::DeviceRefused(reason) })
     }
 

@@ -18,6 +18,8 @@ use zeroize::Zeroizing;
 /// Longest configuration, key or bearer token file that is read, in bytes. A configuration with a thousand volumes takes a fifth of this
 /// limit.
 const FILE_MAX: u64 = 1024 * 1024;
+/// The well-known port (RFC 7143).
+const ISCSI_PORT: u16 = 3260;
 /// Longest iSCSI name, in bytes (RFC 7143 §4.2.7.2).
 const NAME_MAX: usize = 223;
 /// Longest volume name, in bytes: tgt's `SCSI_SN_LEN`, because the name becomes the disk's serial number.
@@ -35,6 +37,8 @@ const SECRET_MAX: usize = 255;
 pub struct Config {
     /// The address at which members reach `ha-storage`.
     pub listen: SocketAddr,
+    /// The address at which nodes reach tgt to mount a `[[volume]]`.
+    pub portal: Option<SocketAddr>,
     /// The server's certificate chain, PEM; absent only on loopback.
     pub certificate: Option<PathBuf>,
     /// The certificate's private key, PEM.
@@ -178,6 +182,13 @@ impl Config {
             }
         }
         Ok(())
+    }
+
+    /// `portal`, or else that of `[new_volumes]`, or else the usual port at the address of `listen`.
+    pub(super) fn portal(&self) -> Option<SocketAddr> {
+        let usual =
+            Some(self.listen.ip()).filter(|ip| !ip.is_unspecified()).map(|ip| (ip, ISCSI_PORT).into());
+        self.portal.or(self.new_volumes.as_ref().map(|new| new.portal)).or(usual)
     }
 
     pub(super) fn initiator(&self, name: &str) -> Option<&InitiatorConfig> {
@@ -383,6 +394,14 @@ mod tests {
         let twice =
             GOOD.replace("[[initiator]]", "[[initiator]]\nname = \"iqn.2026-01.lab:n1\"\n[[initiator]]");
         assert!(check(&twice).unwrap_err().contains("must be unique"));
+    }
+
+    #[test]
+    fn the_portal_defaults_to_the_address_that_members_use() {
+        let portal = |old, new| toml::from_str::<Config>(&GOOD.replace(old, new)).unwrap().portal();
+        assert_eq!(portal("7400", "7401"), "127.0.0.1:3260".parse().ok());
+        assert_eq!(portal("state", "portal = '10.0.0.2:860'\nstate"), "10.0.0.2:860".parse().ok());
+        assert_eq!(portal("127.0.0.1", "0.0.0.0"), None);
     }
 
     #[test]

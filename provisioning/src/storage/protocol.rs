@@ -20,6 +20,9 @@ pub struct VolumeState {
     /// The address at which nodes reach a volume that was created on a member's request.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub address: Option<String>,
+    /// The same for a `[[volume]]`. Members take `address` as proof that they created the volume, and may overwrite it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub configured_address: Option<String>,
 }
 
 impl VolumeState {

@@ -156,9 +156,11 @@ impl Reconciler {
             .reconcile_volume(&store, volume, &mut DiskResolver::default())
             .await
             .map_err(ChangeError::Unknown)?;
-        let new = self.config.new_volumes.as_ref().filter(|_| self.config.new_volume(name).is_some());
-        let address = new.map(|new| format!("iscsi://{}/{}/{LUN}", new.portal, volume.target));
-        Ok(VolumeState { address, ..state })
+        let url = |portal| format!("iscsi://{portal}/{}/{LUN}", volume.target);
+        Ok(match self.config.new_volumes.as_ref().filter(|_| self.config.new_volume(name).is_some()) {
+            Some(new) => VolumeState { address: Some(url(new.portal)), ..state },
+            None => VolumeState { configured_address: self.config.portal().map(url), ..state },
+        })
     }
 
     /// Creates a volume if it does not exist, and attaches it.
@@ -515,7 +517,7 @@ fn state(record: &VolumeRecord, target: Option<&TgtTarget>, unprovable: Option<S
         Some(target) => (target.rules.clone(), target.sessions.iter().map(|s| s.initiator.clone()).collect()),
         None => (vec![], vec![]),
     };
-    VolumeState { holders, sessions, newest: record.newest, unprovable, address: None }
+    VolumeState { holders, sessions, newest: record.newest, unprovable, ..VolumeState::default() }
 }
 
 /// Compares every volume with all of tgt's exports. Returns a warning for each volume whose revocation could not be proven.

@@ -45,6 +45,17 @@ async fn a_new_volume_is_its_holders_alone_and_outlives_the_daemon() {
 }
 
 #[tokio::test]
+async fn a_service_gets_the_address_of_a_configured_volume_which_never_counts_as_created() {
+    let host = Host::start_with("portal = '127.0.0.1:3261'");
+    let login = host.backend().login(&"v1".parse().unwrap(), N1, Instant::now() + PATIENCE).await.unwrap();
+    let vocabulary::StorageLogin::Iscsi(login) = login else { panic!("{login:?}") };
+    assert_eq!(login.address, format!("iscsi://127.0.0.1:3261/{TARGET}/1"));
+    done(host.carry(&attach(), N1, 1).await);
+    let made = host.carry(&make("v1"), N1, 2).await;
+    assert!(matches!(made, Outcome::Refused(_)), "{made:?}");
+}
+
+#[tokio::test]
 async fn only_a_volume_that_nobody_has_is_restored() {
     let host = Host::start_with_snapshots_and("snapshot_restores = true");
     let first = || fs::read(host.path("v1.img")).unwrap()[0];
