@@ -3,7 +3,7 @@
     lint.py PROGRAMS
 
 lintian must find no error in the .deb files. Each package must have the manual and no developers' page, and every link of its pages must
-lead to a file and a heading of that same package.
+lead to a file and a heading of that same package. The example inventory must be well formed.
 """
 
 import os
@@ -11,6 +11,7 @@ import re
 import subprocess
 import sys
 import tempfile
+import tomllib
 from collections.abc import Iterator
 from pathlib import Path
 from urllib.parse import unquote, urlsplit
@@ -71,6 +72,13 @@ def missing_documentation(prefix: Path) -> Iterator[str]:
                 yield f"{unit.name}: {path} is not in the package"
 
 
+def stray_keys(prefix: Path) -> Iterator[str]:
+    """Finds keys of the example inventory that `hactl apply` refuses, because they are in no object."""
+    for example in prefix.glob("share/ha-supervisor/inventory.toml"):
+        for key in tomllib.loads(example.read_text()).keys() - {"provider", "node", "instance", "policy"}:
+            yield f"{example.name}: {key} belongs to no object"
+
+
 def faults(package: Path, root: Path) -> Iterator[str]:
     root.mkdir()
     subprocess.run(["bash", "-o", "pipefail", "-c", UNPACK[package.suffix], package], cwd=root, check=True)
@@ -80,6 +88,7 @@ def faults(package: Path, root: Path) -> Iterator[str]:
             yield from wrong_files(prefix / "share/doc" / name)
             yield from broken_links(prefix / "share/doc" / name)
     yield from missing_documentation(prefix)
+    yield from stray_keys(prefix)
 
 
 def main(programs: str) -> int:
