@@ -17,7 +17,7 @@ from machines import PASSWORD, RUN, Bmc, sh, site, until
 MEMBERS = {"sup-1": "10.0.0.1", "sup-2": "10.0.0.2", "sup-3": "10.0.0.3"}
 SERVERS = {"db-1": "10.0.1.11", "db-2": "10.0.1.12", "spare-1": "10.0.1.13"}
 GROUPS = {"members": MEMBERS, "servers": SERVERS}
-# ipmi_sim lacks cipher suite 17, so we do what the guide says to do with such a BMC.
+# ipmi_sim lacks cipher suite 17, so we add the option that `node add` advises for such a BMC.
 OLD_BMC = "--cipher-suite 3"
 PAGE = "members.md"
 COMMANDS_MAX, WORDS_MAX = 25, 1500
@@ -108,7 +108,7 @@ def the_guide_leads_to_an_armed_cluster() -> None:
     guide, setup = Path("docs", PAGE).read_text(), section(PAGE, "Separate members")
     print(f"to an armed cluster: {count(setup)} commands, {len(setup.split())} words; the whole page: {len(guide.split())} words")
     assert count("```console\nmembers# a && b \\\n --c\nsup-1# d | e; f\n```") == 9
-    assert count(setup) <= COMMANDS_MAX and len(guide.split()) <= WORDS_MAX and OLD_BMC in setup
+    assert count(setup) <= COMMANDS_MAX and len(guide.split()) <= WORDS_MAX
     for name, bmc in bmcs.items():
         # A container has no firmware of its own.
         hosts[name].run("mount -t tmpfs none /sys/class; mkdir -p /sys/class/dmi/id\n"
