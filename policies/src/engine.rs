@@ -29,7 +29,7 @@ use crate::rules::quorum::Quorum;
 use crate::state::apply::ledger::Operation;
 use crate::state::execution_target::{ExecutionTarget, FenceLevel};
 use crate::state::{ClusterState, NodeRecord, NodeState};
-use crate::util::pace::pause_after;
+use crate::util::pace::{RateLimit, pause_after};
 use crate::util::schedule::Schedule;
 use std::collections::{BTreeMap, BTreeSet};
 use vocabulary::*;
@@ -268,8 +268,8 @@ pub struct Engine {
     proposals: Proposals,
     outlets: OutletChecks,
     polls: Schedule,
-    /// When the current window of power polls began, and how many it has had.
-    poll_window: (Mono, usize),
+    /// Keeps the polls that fell due during a stall from all beginning at once. The largest cluster needs 2,000 a second.
+    poll_rate: RateLimit<100, 30>,
     services: services::ServiceTracker,
     capability: capability::Capability,
     second_senders: senders::SecondSenders,
@@ -300,7 +300,7 @@ impl Engine {
             proposals: Proposals::default(),
             outlets: OutletChecks::default(),
             polls: Schedule::default(),
-            poll_window: (Mono(0), 0),
+            poll_rate: RateLimit::default(),
             services: services::ServiceTracker::default(),
             capability: capability::Capability::default(),
             second_senders: senders::SecondSenders::default(),

@@ -8,11 +8,6 @@ use crate::state::Order;
 /// most of the time. Higher: the failover waits longer after a failed attempt.
 const HAND_OVER_AGAIN: Millis = Millis(5_000);
 
-/// Limits the rate of power polls, so that those that fell due during a stall are not all begun at once. The largest cluster needs 2,000 a
-/// second.
-const POLLS_PER_WINDOW_MAX: usize = 100;
-const POLL_WINDOW: Millis = Millis(30);
-
 /// Failovers begin one at a time, so choosing spares for many more in one pass is wasted. Lower: an instance that cannot move gets its
 /// reason later.
 const BEGINS_MAX: usize = 3;
@@ -44,12 +39,8 @@ impl Engine {
                 outputs,
             );
         }
-        let (since, begun) = &mut self.poll_window;
-        if now.since(*since) >= POLL_WINDOW {
-            (*since, *begun) = (now, 0);
-        }
-        let due = self.polls.take_first_due(now, POLLS_PER_WINDOW_MAX - *begun);
-        *begun += due.len();
+        let due = self.polls.take_first_due(now, self.poll_rate.available(now));
+        self.poll_rate.record(due.len());
         for node in due {
             self.read_power(&node, now, outputs);
         }

@@ -8,7 +8,7 @@ use crate::model::{Subject, Waiting};
 use crate::preflight::power_need::power_needs;
 use crate::preflight::readiness::{REASONS_MAX, TroubleLookup};
 use crate::state::ClusterState;
-use crate::util::pace::pause_after;
+use crate::util::pace::{RateLimit, pause_after};
 use crate::util::schedule::spread;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,7 +21,7 @@ use vocabulary::*;
 const CHECK_EVERY: Millis = Millis(300_000);
 /// The time between checks after a problem was found. After a wrong password, the drivers enforce their own, longer pause.
 const CHECK_AGAIN: Millis = Millis(30_000);
-/// Maximum number of concurrent checks. Lower: dead BMCs hold up the others. Higher: a new leader has a burst of handshakes to compute.
+/// Maximum number of concurrent checks. Lower: dead BMCs hold up the others. Higher: more handshakes at once.
 const IN_FLIGHT_MAX: usize = 32;
 /// Maximum number of concurrent checks of nodes with fence agents, each of which is a Python process.
 const AGENTS_IN_FLIGHT_MAX: usize = 2;
@@ -96,6 +96,8 @@ pub(crate) struct FenceChecks {
     blocked: Vec<NodeId>,
     /// When the nodes' results are next compared; `None` if no result has changed.
     compare_at: Option<Mono>,
+    /// Lower: a new leader knows the devices later. Higher: the logins of its first checks delay failovers.
+    rate: RateLimit<100, 500>,
 }
 
 #[derive(Clone, Debug)]
@@ -176,7 +178,8 @@ impl FenceChecks {
             self.compare(state);
         }
         let mut due = vec![];
-        while self.in_flight.len() < IN_FLIGHT_MAX && self.queue.first().is_some_and(|(at, _)| *at <= now) {
+        let free = IN_FLIGHT_MAX.saturating_sub(self.in_flight.len()).min(self.rate.available(now));
+        while due.len() < free && self.queue.first().is_some_and(|(at, _)| *at <= now) {
             let Some((_, node)) = self.queue.pop_first() else { break };
             let has_agents = |node: &&NodeId| self.nodes.get(*node).is_some_and(FenceCheckEntry::has_agents);
             if has_agents(&&node) && self.in_flight.iter().filter(has_agents).count() >= AGENTS_IN_FLIGHT_MAX
@@ -197,6 +200,7 @@ impl FenceChecks {
             self.in_flight.insert(node.clone());
             due.push((node, by_operator));
         }
+        self.rate.record(due.len());
         due
     }
 

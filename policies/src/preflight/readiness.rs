@@ -8,7 +8,7 @@
 
 use crate::model::{Subject, Waiting};
 use crate::state::{ClusterState, InstanceRecord, NodeState};
-use crate::util::pace::pause_after;
+use crate::util::pace::{RateLimit, pause_after};
 use crate::util::schedule::spread;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -180,7 +180,7 @@ pub(crate) fn unusable_ports(node: &Node, trouble: TroubleLookup) -> Vec<(usize,
     findings.filter_map(|(at, finding)| Some((at, finding.filter(is_unusable)?))).collect()
 }
 
-/// The leader's checks and their results. Lost with the leadership; a new leader checks everything at once.
+/// The leader's checks and their results. Lost with the leadership; a new leader checks everything again.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Checks {
     queues: BTreeMap<ProviderId, CheckQueue>,
@@ -191,6 +191,8 @@ pub(crate) struct Checks {
     unclaimed: BTreeSet<Arc<Check>>,
     /// Cached reasons why spares are unusable and instances not ready, with the time of computation.
     reasons: Option<(Mono, Vec<(Subject, Waiting)>)>,
+    /// Across all providers. Lower: a new leader knows the objects later. Higher: its first checks delay failovers.
+    rate: RateLimit<100, 100>,
 }
 
 #[derive(Clone, Debug)]
@@ -313,11 +315,19 @@ impl Checks {
             .collect()
     }
 
-    /// Returns the checks to send now.
+    /// Returns the checks to send now. If the rate limit does not allow all, the providers that have waited longest go first.
     pub(crate) fn due(&mut self, now: Mono) -> Vec<Check> {
-        let mut due = vec![];
-        for queue in self.queues.values_mut().filter(|it| it.due.first().is_some_and(|(at, _)| *at <= now)) {
-            let free = CHECKS_IN_FLIGHT_MAX.saturating_sub(queue.in_flight.len());
+        let (mut due, available) = (vec![], self.rate.available(now));
+        if available == 0 {
+            return due;
+        }
+        let due_since = |queue: &CheckQueue| queue.due.first().map(|(at, _)| *at).filter(|at| *at <= now);
+        let mut queues = Vec::from_iter(self.queues.values_mut().filter(|it| due_since(it).is_some()));
+        if queues.len() * CHECKS_IN_FLIGHT_MAX > available {
+            queues.sort_by_key(|queue| due_since(queue));
+        }
+        for queue in queues {
+            let free = CHECKS_IN_FLIGHT_MAX.saturating_sub(queue.in_flight.len()).min(available - due.len());
             let next = queue.due.iter().take_while(|(at, _)| *at <= now).take(free);
             let next: Vec<(Mono, Arc<Check>)> = next.cloned().collect();
             for entry in next {
@@ -326,6 +336,7 @@ impl Checks {
                 queue.in_flight.insert(entry.1);
             }
         }
+        self.rate.record(due.len());
         due
     }
 
@@ -489,6 +500,15 @@ mod tests {
         apply_inventory(&mut state, &node("s1", "r1"));
         checks.sync_inventory(&state, Mono(600_000));
         assert_eq!(names(&checks.due(Mono(600_000))), ["port s1 at sw"], "the others have been asked");
+    }
+
+    #[test]
+    fn a_new_leader_begins_a_thousand_checks_a_second_and_reaches_every_object() {
+        let nodes: String = (0..250).map(|i| node(&format!("n{i}"), "r1")).collect();
+        let mut checks = Checks::default();
+        checks.sync_inventory(&cluster(&nodes), Mono(0));
+        let begun = [0, 99, 100, 200].map(|at| respond(&mut checks, Mono(at), |_| Finding::Fine));
+        assert_eq!(begun, [100, 0, 100, 50]);
     }
 
     #[test]

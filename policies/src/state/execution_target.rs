@@ -81,16 +81,19 @@ impl ClusterState {
         let named = |it: &NodeRecord| Some((it.node.name.clone(), it.node.name_at(provider)?));
         let pool = self.policies.get(&record.policy).map(|it| &it.policy.spares.labels);
         let in_pool = |it: &&NodeRecord| pool.into_iter().flatten().all(|label| has(it, label));
-        let spares = self.nodes.spares().filter(|it| could_take(it, &record.instance)).filter(in_pool);
+        let spares = self.nodes.spares().filter(could_take(&record.instance)).filter(in_pool);
         Initiators { active: named(active), spares: spares.filter_map(named).collect() }
     }
 }
 
 /// Whether the spare fits by configuration alone; its health may change before a failover.
-fn could_take(spare: &NodeRecord, instance: &Instance) -> bool {
-    !spare.cordoned
-        && instance.needs.iter().all(|label| has(spare, label))
-        && instance.requires.missing(&spare.capabilities()).is_none()
+fn could_take(instance: &Instance) -> impl Fn(&&NodeRecord) -> bool {
+    let needs_hardware = !instance.requires.is_empty();
+    move |spare| {
+        !spare.cordoned
+            && instance.needs.iter().all(|label| has(spare, label))
+            && !(needs_hardware && instance.requires.missing(&spare.capabilities()).is_some())
+    }
 }
 
 fn has(record: &NodeRecord, (key, value): (&String, &String)) -> bool {
