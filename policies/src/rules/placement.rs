@@ -67,6 +67,12 @@ impl SpareCandidate<'_> {
     fn prepared(&self, instance: &Instance) -> Option<&SpareReadiness> {
         self.record.holder.as_ref()?.status.prepared.get(&instance.name)
     }
+
+    /// True if the holder has yet to check the instance. One that has checked [`PREPARED_MAX`] others never will.
+    fn has_yet_to_check(&self, instance: &Instance) -> bool {
+        let checked = self.record.holder.as_ref().map_or(0, |holder| holder.status.prepared.len());
+        instance.is_held() && checked < PREPARED_MAX && self.prepared(instance).is_none()
+    }
 }
 
 /// The instance to place, with its constraints.
@@ -502,9 +508,8 @@ pub(crate) fn preference<'a>(request: &PlacementRequest, spare: &SpareCandidate<
         (true, false) => StartMethod::PowerCycle,
         (false, _) => StartMethod::PowerOn,
     };
-    let is_unchecked = request.instance.is_held() && spare.prepared(request.instance).is_none();
-    let risk =
-        Risk::of(spare.record, spare.presence.boot_risk, start).max(is_unchecked.then_some(Risk::Unchecked));
+    let unchecked = spare.has_yet_to_check(request.instance).then_some(Risk::Unchecked);
+    let risk = Risk::of(spare.record, spare.presence.boot_risk, start).max(unchecked);
     Preference { risk, shared: shared.count(), start, has_member: node.member.is_some(), node: &node.name }
 }
 
@@ -541,5 +546,23 @@ mod tests {
         let provider = "array".parse().unwrap();
         instance.volumes = vec![Volume { provider, volume: "root".parse().unwrap() }];
         assert!(initiator(&instance, &spares, &spare).is_some());
+    }
+
+    #[test]
+    fn a_spare_that_cannot_check_more_services_is_no_last_resort() {
+        use crate::model::{Command, Step};
+        use crate::state::apply::inventory::services::tests::{SITE, apply, site};
+        let is_unchecked = |others: usize| {
+            let mut state = site(SITE).unwrap();
+            let other = |n| (format!("a{n}").parse().unwrap(), SpareReadiness::default());
+            let status = HolderStatus { prepared: (0..others).map(other).collect(), ..Default::default() };
+            let step =
+                Step::Holder { node: "n2".parse().unwrap(), seen: state.applied, status: status.into() };
+            apply(&mut state, Command::Lead { leader: LeaderEpoch(0), step }).unwrap();
+            let spares = candidates(&state, |_| UNSEEN, &|_| None, Wall(1));
+            spares[0].has_yet_to_check(&state.instances.values().next().unwrap().instance)
+        };
+        assert!(is_unchecked(PREPARED_MAX - 1));
+        assert!(!is_unchecked(PREPARED_MAX));
     }
 }

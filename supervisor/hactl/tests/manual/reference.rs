@@ -280,7 +280,7 @@ const LIMITS: &str = "\
 - An agent: {policies/vocabulary/src/control/observation.rs HEARTBEAT_PATHS_MAX} heartbeat paths \
     with {agent/src/protocol/mod.rs MEMBERS_MAX} members each.
 - A spare checks \
-    {policies/vocabulary/src/message/holder.rs PREPARED_MAX} instances' services beforehand; for the others it is a last resort.
+    {policies/vocabulary/src/message/holder.rs PREPARED_MAX} instances' services beforehand. The others fail over unchecked, and are not fenced by reservation.
 - Connections to a member's port for other members: {raft-store/src/net/listen.rs CONNECTIONS_MAX}.
 - An API error is cut to {supervisor/api/src/problem.rs TEXT_BYTES_MAX bytes}, \
     and a line of the text log to {supervisor/src/base/telemetry.rs LINE_BYTES_MAX bytes}.
