@@ -29,7 +29,7 @@ const REST: Duration = Duration::from_secs(30);
 /// Enough for two racks and some single failovers.
 const SPARES: usize = 100;
 /// Holders start at this mean distance. Any faster, and three members and the fleet need more than two cores.
-const HOLDER_START_EVERY: Duration = Duration::from_millis(6);
+const HOLDER_START_EVERY: Duration = Duration::from_millis(12);
 const VERDICTS: usize = 5;
 /// Longer heartbeat delays are reported. From 250 ms on, policy `quick` suspects healthy nodes.
 const LAG_MAX: Duration = Duration::from_millis(100);

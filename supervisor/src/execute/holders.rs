@@ -15,8 +15,8 @@ use tokio::time::{Instant, timeout_at};
 
 /// How often a member without a lease checks for one; a lease can begin without a new log entry.
 const LEASE_POLL: Duration = Duration::from_millis(200);
-/// A spare's order lists the services that it may get. A list of more than this many is not worked out again after each event.
-const SERVICES_REREAD_MAX: usize = 20;
+/// A spare's order lists the services that it may get. A longer list than this is built only at the end of a poll, not after each event.
+const PROMPT_LIST_MAX: usize = 20;
 /// A holder that has work to do takes this fraction of its pause: 6 s at most, and it acts for 10 s on a confirmed order.
 const BUSY_PAUSE_PARTS: u64 = 5;
 
@@ -37,7 +37,7 @@ pub async fn poll(
     known: Option<String>,
 ) -> Option<HolderResponse> {
     let until = Instant::now() + Duration::from_millis(HOLDER_POLL.0);
-    let (mut is_forwarded, mut unchanged) = (None, None::<HolderResponse>);
+    let mut is_forwarded = None;
     loop {
         let pause = store.read(|state| state.holder_pause(node));
         let is_over = pause.is_some() || Instant::now() >= until;
@@ -56,24 +56,13 @@ pub async fn poll(
                 reports.try_send(Input::Holder { node: node.clone(), report: Box::new(report.clone()) });
             sent.inspect_err(|error| tracing::warn!(%node, %error, "a holder's report is dropped")).is_ok()
         });
-        // Apart from its list of services, a spare's order depends only on these.
-        let essentials = |state: &ClusterState| {
-            state.nodes.get(node).map(|record| (record.state.clone(), state.reservation_tasks(record)))
-        };
-        // The same state gives the same order.
-        if let Some(response) =
-            unchanged.take().filter(|it| is_over && it.index == store.read(|state| state.applied))
-        {
-            return Some(response);
-        }
-        let (index, order, before) = store.read(|state| {
-            let order = state.holder_order(node, &report.status);
-            let is_long =
-                matches!(&order, HolderOrder::Release { prepare, .. } if prepare.len() > SERVICES_REREAD_MAX);
-            (state.applied, order, is_long.then(|| essentials(state)))
+        let must_repeat = report.seen.0 < leader.0;
+        let may_wait = !is_over && !must_repeat && report.status.prepared.len() > PROMPT_LIST_MAX;
+        let (index, (order, tag)) = store.read(|state| {
+            let skips_list = may_wait || state.applied == report.seen;
+            (state.applied, tagged_order(state, node, report, known.as_deref().filter(|_| skips_list)))
         });
-        let tag = tag_of(&order);
-        let (is_new, must_repeat) = (known.as_ref() != Some(&tag), report.seen.0 < leader.0);
+        let is_new = known.as_ref() != Some(&tag);
         if is_new || is_over || must_repeat {
             let pause = match pause.filter(|_| !must_repeat) {
                 Some(pause) if !is_new && is_forwarded && is_settled(&order, report) => pause,
@@ -83,12 +72,26 @@ pub async fn poll(
             return Some(HolderResponse { index, tag, order: is_new.then_some(order), pause });
         }
         drop(order);
-        unchanged = Some(HolderResponse { index, tag, order: None, pause: Millis(0) });
         next_change(&mut events, until).await;
-        while Instant::now() < until && before.as_ref().is_some_and(|it| *it == store.read(essentials)) {
-            next_change(&mut events, until).await;
-        }
     }
+}
+
+/// The node's order and its tag. The first half of a tag covers all but the list of services. If that half matches `known`, the list is taken
+/// to be unchanged, and is left out.
+fn tagged_order(
+    state: &ClusterState,
+    node: &NodeId,
+    report: &HolderReport,
+    known: Option<&str>,
+) -> (HolderOrder, String) {
+    let without_list = state.holder_order_without_list(node, &report.status);
+    let first_half = digest(&without_list);
+    if let Some(known) = known.filter(|known| known.starts_with(&first_half)) {
+        return (without_list, known.to_owned());
+    }
+    let order = state.holder_order(node, &report.status);
+    let tag = first_half + &digest(&order);
+    (order, tag)
 }
 
 /// Whether the holder has carried its order out. Until then it needs the order confirmed every few seconds.
@@ -104,10 +107,10 @@ fn is_settled(order: &HolderOrder, report: &HolderReport) -> bool {
     }
 }
 
-fn tag_of(order: &HolderOrder) -> String {
+fn digest(order: &HolderOrder) -> String {
     // JSON is several times faster to write than the debug form, which cannot fail.
     let bytes = serde_json::to_vec(order).unwrap_or_else(|_| format!("{order:?}").into_bytes());
-    blake3::hash(&bytes).to_hex().to_string()
+    blake3::hash(&bytes).to_hex().chars().take(32).collect()
 }
 
 /// Waits for an event or until `until`, and skips the events that are queued behind it.
@@ -115,4 +118,42 @@ async fn next_change(events: &mut broadcast::Receiver<impl Clone>, until: Instan
     // Ignore the result: an event, a lagged receiver and a timeout all lead to another check.
     timeout_at(until, events.recv()).await.ok();
     *events = events.resubscribe();
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use policies::{BootId, Command, HolderStatus, LogIndex, Proposal, Step, Wall};
+
+    fn apply(state: &mut ClusterState, command: Command) {
+        let proposal = Proposal { at: Wall(0), by: "test".to_owned(), command };
+        state.apply(LogIndex(state.applied.0 + 1), &proposal).unwrap();
+    }
+
+    fn add_service(state: &mut ClusterState, name: &str) {
+        let text = format!("[[node]]\nname = '{name}'\nagent_key = 'sealed:a'\n");
+        let text = format!("{text}[[instance]]\nname = '{name}'\nnode = '{name}'\nunits = ['a.service']");
+        apply(state, Command::ApplyInventory(toml::from_str(&text).unwrap()));
+    }
+
+    #[test]
+    fn a_known_tag_skips_only_the_list_of_services() {
+        let (mut state, spare) = (ClusterState::default(), "spare".parse::<NodeId>().unwrap());
+        let lead = |step| Command::Lead { leader: LeaderEpoch(0), step };
+        let (seen, status) = (LogIndex(0), HolderStatus::default());
+        apply(&mut state, lead(Step::Raise { level: policies::Level::SERVICES }));
+        apply(&mut state, Command::ApplyInventory(toml::from_str("[[node]]\nname = 'spare'").unwrap()));
+        apply(&mut state, lead(Step::Holder { node: spare.clone(), seen, status: status.clone().into() }));
+        let report = HolderReport { boot: BootId(1), sequence: 1, seen, status };
+        let (_, known) = tagged_order(&state, &spare, &report, None);
+
+        add_service(&mut state, "db");
+        assert_eq!(tagged_order(&state, &spare, &report, Some(&known)).1, known);
+        let (order, tag) = tagged_order(&state, &spare, &report, None);
+        assert!(matches!(order, HolderOrder::Release { prepare, .. } if prepare.len() == 1) && tag != known);
+
+        apply(&mut state, Command::MarkUnverified { reason: "restored".to_owned() });
+        let (order, tag) = tagged_order(&state, &spare, &report, Some(&known));
+        assert!(matches!(order, HolderOrder::Wait { .. }) && tag != known);
+    }
 }

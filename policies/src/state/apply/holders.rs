@@ -37,6 +37,18 @@ impl NodeRecord {
 impl ClusterState {
     /// The order for the node's holder process. `status` is what the holder has just reported, which may not be committed yet.
     pub fn holder_order(&self, node: &NodeId, status: &HolderStatus) -> HolderOrder {
+        let mut order = self.holder_order_without_list(node, status);
+        if let (HolderOrder::Release { prepare, .. }, Some(record)) = (&mut order, self.nodes.get(node))
+            && matches!(record.state, NodeState::Spare | NodeState::Reserved { .. })
+        {
+            let held = self.instances.values().filter(|it| it.instance.is_held()).take(PREPARED_MAX);
+            prepare.extend(held.map(|it| self.service_on(it, &record.node)));
+        }
+        order
+    }
+
+    /// The order without the list of services that a spare checks in advance, which is expensive to build.
+    pub fn holder_order_without_list(&self, node: &NodeId, status: &HolderStatus) -> HolderOrder {
         let wait = |why: &str| HolderOrder::Wait { why: why.to_owned() };
         let Some(record) = self.nodes.get(node) else { return wait("the node is not in the inventory") };
         if self.level < Level::SERVICES {
@@ -56,13 +68,8 @@ impl ClusterState {
             // Do not order the holder process to release the service: if the fence cannot be completed, nothing would restart the service.
             NodeState::Fencing { .. } if stop.is_none() => return wait("the node is being fenced"),
             NodeState::Spare | NodeState::Reserved { .. } => {
-                let held = self.instances.values().filter(|it| it.instance.is_held()).take(PREPARED_MAX);
-                let prepare = held.map(|it| self.service_on(it, &record.node)).collect();
-                return HolderOrder::Release {
-                    handover: None,
-                    prepare,
-                    reservations: self.reservation_tasks(record),
-                };
+                let reservations = self.reservation_tasks(record);
+                return HolderOrder::Release { handover: None, prepare: vec![], reservations };
             }
             NodeState::Active { .. }
             | NodeState::Fencing { .. }
