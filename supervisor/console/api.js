@@ -15,6 +15,8 @@ export const session = {
   me: null,
   /** The error that forced the latest reads to use this member's local state instead of the leader's, if any. */
   leaderless: null,
+  /** How often the cache, and `leaderless` with it, has been cleared. */
+  round: 0,
 };
 export const isOwner = () => Boolean(session.me?.project);
 export const mayOrder = () => session.me.role !== 'reader';
@@ -61,6 +63,7 @@ export function get(path, query = {}) {
 /** Clears the cache. Keeps history responses unless `history` is set: they change only with an event, and are expensive. */
 export function forget({ history }) {
   session.leaderless = null;
+  session.round += 1;
   for (const url of answers.keys()) if (history || !/^\/v1\/(events|refusals)/.test(url)) answers.delete(url);
 }
 

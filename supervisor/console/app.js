@@ -84,13 +84,15 @@ function drawFrame() {
 
 /** Renders the page and returns whether it is live; if not, the old content stays. Renders caused by user input do not wait for the overview. */
 async function draw({ isChosen = false } = {}) {
-  const mine = ++begun, drawn = view;
+  const mine = ++begun, drawn = view, { round } = session;
   try {
     const [body, summary] = await Promise.all([content(...address()), isChosen || isOwner() ? overview : get('/v1/overview')]);
     if (mine < shown || drawn !== view || !session.me) return true;
     shown = mine;
     if (!isChosen) {
-      [overview, trouble] = [summary, session.leaderless];
+      overview = summary;
+      // A refresh that began meanwhile has cleared `leaderless`, so these answers may be local ones.
+      if (session.leaderless || round === session.round) trouble = session.leaderless;
       if (!trouble) liveAt = overview?.now ?? Date.now();
     }
     if (!view.isShown) $('main').replaceChildren();

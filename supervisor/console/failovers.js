@@ -1,6 +1,6 @@
 // The failover pages: which instances failed over and why, and which failures were deliberately not acted on.
 
-import { get, isOwner, row } from './api.js';
+import { get, isOwner, mayOrder, row } from './api.js';
 import { h } from './dom.js';
 import { orderButton } from './orders.js';
 import { advice, commonCause } from './overview.js';
@@ -91,7 +91,7 @@ function phases({ at, decision, entered, proof }, line) {
     { phase: 'planned', name: clean ? 'Stop' : 'Plan', from: judgedAt, to: times.fencing ?? times.moving ?? over, result: [null, null, decision.spare && `${decision.spare} reserved`] },
     (!clean || times.fencing) && { phase: 'fenced', name: clean ? 'Isolate' : 'Fence', from: times.fencing, to: times.moving ?? over, result: proof ? ['ok', 'yes', 'proven to be cut off'] : times.fencing && ['bad', 'no', 'not proven yet'] },
     decision.spare && { phase: 'moved', name: 'Move', from: times.moving, to: times.starting ?? over, result: times.starting && ['ok', 'yes', `assigned to ${decision.spare}`] },
-    decision.spare && { phase: 'started', name: 'Start', from: times.starting, to: over && Math.max(over, check_passed_at ?? 0), result: started(times, line) },
+    decision.spare && !decision.stays_stopped && { phase: 'started', name: 'Start', from: times.starting, to: over && Math.max(over, check_passed_at ?? 0), result: started(times, line) },
   ].filter(Boolean);
 }
 
@@ -122,7 +122,7 @@ function story(line, plan, needsWord) {
   if (phase === 'aborted') return [`The failover of ${instance ?? from} was aborted`, `${since}. An operator has ended it unfinished, and nothing was undone.`];
   if (phase === 'replaced') return [`${spare} did not take over ${instance}`, `${since}. A later failover went on with another spare.`];
   if (needsWord && stuck) {
-    const next = isOwner() ? '' : ` Make sure that ${from} is off (pull its power cords), then confirm it here.`;
+    const next = isOwner() ? '' : !mayOrder() ? ' An operator has to confirm that it is off.' : ` Make sure that ${from} is off (pull its power cords), then confirm it here.`;
     return [`${instance ? `${instance} is down: ` : ''}${from} could not be fenced`, [`Since ${since}. `, because(needsWord), next]];
   }
   if (stuck) return [`The failover of ${instance ?? from} is stuck`, [`Since ${since}. `, sentence(`Reason: ${plan.stuck}.`), ' It goes on by itself once that is fixed.']];

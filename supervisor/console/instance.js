@@ -4,7 +4,7 @@ import { get, isOwner, mayOrder, row } from './api.js';
 import { h } from './dom.js';
 import { orderButton, problemText } from './orders.js';
 import { problemPanel } from './overview.js';
-import { answer, crumb, empty, head, history, link, nodeLink, note, pairs, panel, search, stack, state, table } from './parts.js';
+import { answer, crumb, empty, head, history, isStep, link, nodeLink, note, pairs, panel, search, stack, state, table } from './parts.js';
 import { awaitsCheck, because, cap, downtime, isOver, looks, moment, outcome, sentence, whyLeft } from './words.js';
 
 const EVENTS_READ_MAX = 100;
@@ -44,21 +44,23 @@ function status(line, power) {
   return answer(shape, tone === 'bad' || (tone === 'ok' && line.protected) ? tone : 'warn', title(`${word} on ${node}${line.protected || power.paused ? '' : ', not protected'}`), protection(line, power), moved);
 }
 
-function actions({ name, condition, reasons }, { paused, orders }, backupsKept, canRelease, isHeld) {
+function actions({ name, condition, reasons, failover }, { paused, orders }, backupsKept, canRelease, isHeld) {
   const isUp = ['running', 'degraded', 'unknown'].includes(condition) || condition.startsWith('service_');
   const isBusy = orders.some((it) => !it.done && !it.trouble);
+  const isMoving = failover && !isOver(failover.phase), isStopped = condition === 'off', mayMove = isUp || isStopped || condition === 'maintenance';
+  const move = isStopped ? 'Moves it to a spare. It stays stopped.' : `${canRelease ? 'Stops its service' : 'Shuts it down'} cleanly and starts it on a spare.`;
   const offered = [
     reasons[0]?.code === 'approval' && condition === 'down' && ['approve', 'Lets it fail over.', true],
     ['start', 'Starts it after a shutdown.', paused && (paused.pause === 'shut_down' || orders[0]?.trouble) && !isBusy],
     ['reboot', 'Shuts it down cleanly and starts it.', isUp && !isBusy],
     [...(isHeld ? ['stop-service', 'Stops its service. Its node stays on.'] : ['shutdown', 'Shuts it down cleanly and leaves it off.']), (isUp || ['starting', 'stopping'].includes(condition)) && !isBusy],
-    ['backup', backupsKept ? `Snapshots its volumes. The last ${backupsKept} are kept.` : 'Its policy keeps no backups.', backupsKept && condition !== 'moving'],
-    !isOwner() && (canRelease ? ['move-service', 'Stops its service cleanly and starts it on a spare.', isUp] : ['move', 'Shuts it down cleanly and starts it on a spare.', isUp]),
-    ['evacuate', 'Cuts its node’s power at once and starts it on a spare.', condition !== 'moving' && !paused],
+    ['backup', backupsKept ? `Snapshots its volumes. The last ${backupsKept} are kept.` : 'Its policy keeps no backups.', backupsKept && !isMoving],
+    !isOwner() && [canRelease ? 'move-service' : 'move', move, mayMove],
+    ['evacuate', 'Cuts its node’s power at once and starts it on a spare.', !isMoving && !paused && !(isOwner() && condition === 'maintenance')],
     ['nmi', 'Makes its kernel write a crash dump.', (isUp || condition === 'starting') && !isBusy],
   ];
   return h('ul', { class: 'acts-list' }, offered.filter(Boolean).map(([kind, text, isPossible]) => h('li', {},
-    h('p', { class: 'small muted' }, text), orderButton(kind, name, { disabled: !isPossible }))));
+    h('p', { class: 'small muted' }, text), orderButton(kind, name, { body: { isStopped }, disabled: !isPossible }))));
 }
 
 function consoleLog(name, log, view) {
@@ -124,8 +126,7 @@ export async function instancePage(name, view) {
     get(`/v1/instances/${name}`), row('instances', name), get(`/v1/instances/${name}/power`), get('/v1/events', { about: `instance/${name}`, limit: EVENTS_READ_MAX }),
     get(`/v1/instances/${name}/policy`), get('/v1/orders'),
   ]);
-  // Omit step events, which the failover's page shows.
-  const news = events.filter(({ code }) => !['step_begun', 'step_ended'].includes(code)).slice(-EVENTS_SHOWN_MAX);
+  const news = events.filter((it) => !isStep(it)).slice(-EVENTS_SHOWN_MAX);
   const { networks = [], volumes = [], mounts, addresses, units, boot } = record.instance;
   return [
     crumb('instances', 'Instances'),

@@ -8,7 +8,7 @@ import { looks, many, number, sum } from './words.js';
 function slot(node, picked, view) {
   const [shape, tone, word, fault] = looks(node);
   const isTarget = picked?.spare === node.name, isBare = node.condition === 'running' && !node.spare;
-  const note = isTarget ? 'would take over' : isBare ? 'no spare' : node.condition === 'running' && `→ ${node.spare}`;
+  const note = isTarget ? 'would take over' : isBare ? 'not protected' : node.condition === 'running' && `→ ${node.spare}`;
   return h('button', {
     class: `slot ${tone === 'bad' ? 'bad' : isBare || fault ? 'warn' : ''} ${isTarget ? 'target' : ''}`, 'aria-pressed': picked === node,
     onclick: () => view.set({ picked: picked === node ? null : node.name }),

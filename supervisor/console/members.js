@@ -1,6 +1,6 @@
 // The members page: which members answer, which one leads, and their versions.
 
-import { get } from './api.js';
+import { get, session } from './api.js';
 import { h } from './dom.js';
 import { orderButton } from './orders.js';
 import { isHeard, problemPanel } from './overview.js';
@@ -16,6 +16,7 @@ export async function membersPage() {
   const hasLeader = !problems.some(({ code }) => code === 'not_acting');
 
   function condition(member) {
+    if (session.leaderless && member.id !== answered_by) return state('unknown', 'rest', 'Not known');
     if (!isHeard(member, answered_by)) return state('down', 'bad', 'Does not answer');
     if (member.doubt) return state('warn', 'warn', 'Abstains');
     return own.some(({ about }) => about[0].member === member.id) ? state('warn', 'warn', 'Needs attention') : state('running', 'ok', 'Answers');

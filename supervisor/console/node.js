@@ -4,15 +4,18 @@ import { get, row } from './api.js';
 import { h } from './dom.js';
 import { ofWaiting, orderTable } from './instance.js';
 import { orderButton } from './orders.js';
-import { advice, problemPanel } from './overview.js';
-import { badge, check, checks, crumb, evidence, failoverTable, head, history, instanceLink, nodeLink, pairs, panel, refusalTable, stack, state } from './parts.js';
+import { advice, isHeard, problemPanel } from './overview.js';
+import { badge, check, checks, crumb, evidence, failoverTable, head, history, instanceLink, isStep, nodeLink, pairs, panel, refusalTable, stack, state } from './parts.js';
 import { findings } from './providers.js';
 import { cap, millis, moment, sentence, sight, took, variant, why } from './words.js';
 
+const EVENTS_READ_MAX = 100;
 const EVENTS_MAX = 12;
 const FAILOVERS_MAX = 5;
 
-const ORDERS = { running: ['drain'], degraded: ['drain', 'fence'], down: ['fence'], fencing: ['confirm-off'], fenced: ['release'], spare: ['drill'] };
+const ORDERS = {
+  running: ['drain'], maintenance: ['drain'], off: ['drain'], degraded: ['drain', 'fence'], down: ['fence'], fencing: ['confirm-off'], fenced: ['release'], spare: ['drill'],
+};
 
 const holderFacts = ({ node, holder, leftovers }) => [
   node.member !== undefined && ['Member', String(node.member)],
@@ -31,31 +34,39 @@ function drillState({ stage }) {
   return state(...DRILL_RESULTS[result], `${result} at ${moment(ended.at)} UTC: ${text}`);
 }
 
-function fencePanel({ name, fencing = [] }, { levels = [], age, pending } = {}, fixes = []) {
+function fencePanel({ name, fencing = [] }, { levels = [], age, pending } = {}, { fixes = [], power: reading }) {
+  // The last check may be minutes older than the last power reading.
+  const isOutdated = reading === 'no answer' && !levels.some((it) => it.findings.length);
   const level = ({ device, power, findings: faults }) => (faults.length
     ? faults.map(({ blocks, detail }) => check(...(blocks ? ['no', 'bad'] : ['warn', 'warn']), h('b', {}, `${device}: `), detail))
-    : check('yes', 'ok', h('b', {}, `${device}: `), `passed, power was ${power}`));
+    : check(...(isOutdated ? ['dot', 'rest'] : ['yes', 'ok']), h('b', {}, `${device}: `), `passed, power was ${power}`));
   const unchecked = ({ driver, address }) => check('unknown', 'rest', h('b', {}, `${[driver, address].filter(Boolean).join(':')}: `), 'not checked yet');
   return panel('Fence devices', pending ? state('moving', 'busy', 'checking…') : levels.length > 0 && `checked ${took(millis(age))} ago`,
-    checks(levels.length ? levels.map(level) : fencing.map(unchecked), fixes.map((fix) => check('dot', 'rest', advice(fix), '.')),
+    checks(isOutdated && check('no', 'bad', 'The last power reading got no answer.'),
+      levels.length ? levels.map(level) : fencing.map(unchecked), fixes.map((fix) => check('dot', 'rest', advice(fix), '.')),
       !fencing.length && check('warn', 'warn', `${name} has none.`)));
 }
 
 export async function nodePage(name) {
-  const [{ record, view, checks: ports }, line, { events }, refusals, failovers, allOrders] = await Promise.all([
-    get(`/v1/nodes/${name}`), row('nodes', name), get('/v1/events', { about: `node/${name}`, limit: EVENTS_MAX }),
-    get('/v1/refusals', { node: name }), get('/v1/search/failovers', { name, limit: FAILOVERS_MAX }), get('/v1/orders'),
+  const [{ record, view, checks: ports }, line, { events }, refusals, failovers, allOrders, { members, answered_by }] = await Promise.all([
+    get(`/v1/nodes/${name}`), row('nodes', name), get('/v1/events', { about: `node/${name}`, limit: EVENTS_READ_MAX }),
+    get('/v1/refusals', { node: name }), get('/v1/search/failovers', { name, limit: FAILOVERS_MAX }), get('/v1/orders'), get('/v1/overview'),
   ]);
   const { maintenance, cordoned, drill } = record, sights = Object.entries(view.sights);
   const waiting = allOrders.filter((it) => (it.instance ? it.instance === line.instance : it.name === name));
   const canRelease = record.holder && line.instance && (await get(`/v1/instances/${line.instance}`)).can_release;
+  const isStopped = line.instance && (await row('instances', line.instance)).condition === 'off';
+  const isPossible = (kind) => ({ drain: Boolean(line.instance), drill: !drill || Boolean(drill.stage.ended) })[kind] ?? true;
+  // The leader keeps the last report of a member that has gone silent.
+  const seenBy = ([id, seen]) => (members.some((it) => it.id === Number(id) && !isHeard(it, answered_by))
+    ? check('unknown', 'warn', h('b', {}, `Member ${id}: `), 'does not answer') : check('dot', 'rest', h('b', {}, `Member ${id}: `), sight(seen)));
   const orders = [
-    ...(ORDERS[line.condition] ?? []).map((kind) => (kind === 'drain' && canRelease ? 'drain-service' : kind)),
+    ...(ORDERS[line.condition] ?? []).filter(isPossible).map((kind) => (kind === 'drain' && canRelease ? 'drain-service' : kind)),
     record.node.fencing?.length && 'check', cordoned ? 'uncordon' : 'cordon', maintenance ? 'end-maintenance' : 'maintenance',
   ];
   return [
     crumb('nodes', 'Nodes'),
-    head(name, null, orders.filter(Boolean).map((kind) => orderButton(kind, name))),
+    head(name, null, orders.filter(Boolean).map((kind) => orderButton(kind, name, { body: { isStopped } }))),
     problemPanel(line.problems?.filter(({ problem }) => problem !== 'quarantined')),
     h('div', { class: 'cols' },
       stack(
@@ -70,15 +81,15 @@ export async function nodePage(name) {
           drill && ['Drill', drillState(drill)],
           maintenance && ['Maintenance', `${maintenance.by}: ${maintenance.reason}${maintenance.until ? `, until ${moment(maintenance.until)} UTC` : ''}`],
           ...line.reasons.map((reason) => ['Waits', sentence(why(reason))]))),
-        fencePanel(record.node, view.fence, line.fixes),
+        fencePanel(record.node, view.fence, line),
         ports.length > 0 && panel('Provider checks', null, checks(findings(ports))),
-        record.verdict.failed
+        record.verdict.failed && line.condition !== 'off'
           ? panel('Why it counts as down', moment(record.judged), evidence(record.evidence))
-          : sights.length > 0 && panel('What the members see', null, checks(sights.map(([id, seen]) => check('dot', 'rest', h('b', {}, `Member ${id}: `), sight(seen)))))),
+          : sights.length > 0 && panel('What the members see', null, checks(sights.map(seenBy)))),
       stack(
         waiting.length > 0 && panel('Waiting orders', null, orderTable(waiting.map(ofWaiting))),
         failovers.rows.length > 0 && panel('Failovers', null, failoverTable(failovers.rows)),
         refusals.length > 0 && panel('Left alone', null, refusalTable(refusals.slice(0, EVENTS_MAX))),
-        panel('History', null, history(events)))),
+        panel('History', null, history(events.filter((it) => !isStep(it)).slice(-EVENTS_MAX))))),
   ];
 }

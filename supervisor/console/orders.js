@@ -10,6 +10,8 @@ const LOOK_AGAIN_MS = 1000;
 const ofInstance = (name, verb) => ({ path: `/v1/instances/${name}/${verb}`, instance: name });
 const ofNode = (name, verb) => ({ path: `/v1/nodes/${name}/${verb}`, node: name });
 
+const arrives = (isStopped) => (isStopped ? 'is assigned to a spare, where it stays stopped' : 'starts on a spare');
+
 const ORDERS = {
   backup: (name) => ({
     ...ofInstance(name, 'backup'), label: 'Back up', title: `Back up ${name}?`,
@@ -39,13 +41,13 @@ const ORDERS = {
     ...ofInstance(name, 'evacuate'), label: 'Evacuate', title: `Evacuate ${name}?`, typed: true,
     what: ['Its node is fenced: the power is cut without a clean shutdown, and unsaved data is lost.', 'It starts on a spare with the same networks and volumes. Without a spare, the order waits.'],
   }),
-  move: (name) => ({
+  move: (name, { isStopped }) => ({
     ...ofInstance(name, 'move'), label: 'Move', title: `Move ${name} to a spare?`, typed: true,
-    what: ['Its node is shut down cleanly and fenced, and it starts on a spare.', 'The node is quarantined until somebody releases it.'],
+    what: [`Its node is shut down cleanly and fenced, and it ${arrives(isStopped)}.`, 'The node is quarantined until somebody releases it.'],
   }),
-  'move-service': (name) => ({
+  'move-service': (name, { isStopped }) => ({
     ...ofInstance(name, 'move'), label: 'Move', title: `Move ${name} to a spare?`,
-    what: ['Its service is stopped, and started on a spare with the same addresses and volumes.', 'Its node stays on and becomes a spare.'],
+    what: [isStopped ? `It ${arrives(isStopped)}.` : 'Its service is stopped, and started on a spare with the same addresses and volumes.', 'Its node stays on and becomes a spare.'],
   }),
   approve: (name) => ({
     ...ofInstance(name, 'approve'), label: 'Approve', title: `Approve the failover of ${name}?`,
@@ -74,13 +76,13 @@ const ORDERS = {
     ...ofNode(name, 'fence'), label: 'Fence', title: `Fence ${name}?`, typed: true,
     what: ['It is powered off and cut off from its volumes and networks.', 'Its instance starts on a spare.'],
   }),
-  drain: (name) => ({
+  drain: (name, { isStopped }) => ({
     ...ofNode(name, 'drain'), label: 'Drain', title: `Drain ${name}?`, typed: true,
-    what: ['It is shut down cleanly and fenced, and its instance starts on a spare.', 'It takes no instance until it is uncordoned.'],
+    what: [`It is shut down cleanly and fenced, and its instance ${arrives(isStopped)}.`, 'It takes no instance until it is uncordoned.'],
   }),
-  'drain-service': (name) => ({
+  'drain-service': (name, { isStopped }) => ({
     ...ofNode(name, 'drain'), label: 'Drain', title: `Drain ${name}?`, typed: true,
-    what: ['The service is stopped, and started on a spare.', 'The node stays on, and takes no instance until it is uncordoned.'],
+    what: [isStopped ? `Its instance ${arrives(isStopped)}.` : 'The service is stopped, and started on a spare.', 'The node stays on, and takes no instance until it is uncordoned.'],
   }),
   release: (name) => ({
     ...ofNode(name, 'release'), label: 'Release', title: `Release ${name}?`,
@@ -201,7 +203,7 @@ async function ask(order, onDone) {
       committed = await send(order.method ?? 'POST', order.path + (force ? '?force=true' : ''), body);
       document.dispatchEvent(new Event('ordered'));
       await order.andThen?.(order, committed, reason.value, tell);
-      show($('say'), sentence(committed.events?.map((it) => it.text).join('. ') ?? 'Sent'));
+      show($('say'), committed.events?.map((it) => [sentence(it.text, reason.value), '. ']) ?? 'Sent');
       if (form.isConnected) dialog.close();
       onDone?.();
     } catch (error) {

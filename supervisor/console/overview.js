@@ -27,6 +27,17 @@ const TITLES = {
     orders.includes('confirm-off') ? `${node} could not be fenced` : `failover f${failover} is stuck`}`,
   failover_running: (who, is, { about: [{ instance, node }] }) => (instance ? `${instance} is leaving ${node}` : `${node} is being fenced`),
   instance_down: (who, is) => `${who} ${is} down and not failing over`,
+  start_expired: (who) => `The start of ${who} has expired`,
+  unjudged: (who, is) => `${who} ${is} silent, and the members cannot decide`,
+  not_stopped: (who) => `${who} may still run`,
+  quarantined_running: (who, is) => `${who} ${is} quarantined, but may still run`,
+  not_isolated: (who, is) => `${who} ${is} quarantined, but may still have access`,
+  unclean: (who) => `${who} could not be cleaned`,
+  agent_silent: (who) => `Heartbeats of ${who} are missing`,
+  hardware_mismatch: (who) => `The hardware of ${who} differs from the inventory`,
+  backup_failed: (who) => `The backup of ${who} has failed`,
+  user_expiring: (who) => `The access of ${who} expires`,
+  member_abstains: (who) => `${cap(who)} abstains`,
   service_failed: (who) => `The service of ${who} is down`,
   service_down: (who) => `The service of ${who} is down`,
   service_unknown: (who) => `The service of ${who} is not reported`,
@@ -72,7 +83,9 @@ function problem(it) {
   const { severity, since, about, count, orders, reason } = it;
   const who = names(about.map(nameOf), count), page = pageOf(it.problem, about[0]);
   const title = TITLES[it.problem]?.(who, count === 1 ? 'is' : 'are', it) ?? `Check ${who || 'the cluster'}`;
-  const text = ['instance_down', 'unprotected'].includes(it.problem) ? because(reason) : sentence(`${cap(it.text)}.`);
+  // A group shares the kind of its reason. The details are those of its first subject.
+  const whose = count > 1 && !['hold', 'would_hold', 'disarmed'].includes(reason.code) && nameOf(about[0]);
+  const text = ['instance_down', 'unprotected'].includes(it.problem) ? because(reason, whose) : sentence(`${cap(it.text)}.`);
   const next = reason.code === 'hold' && count > 1 ? commonCause(it.common) : it.next && advice(it.next);
   const target = (order) => (['approve', 'evacuate', 'start'].includes(order) ? about[0].instance : about[0]?.node);
   return todo(icon(...(LOOKS[it.problem] ?? LOOKS[severity] ?? LOOKS.warning)), title, [text, since && ` Since ${moment(since)} UTC.`], next,
@@ -106,7 +119,7 @@ export function verdict(overview) {
   const outages = overview.problems.filter((it) => it.impact === 'down' && it.severity === 'critical');
   const out = sum(outages.map((it) => it.count));
   if (out) {
-    const text = isHeld(overview) ? 'Automatic failover has stopped itself, because so many nodes failed at once.' : `${out === 1 ? 'It stays' : 'They stay'} down until you do what is listed below.`;
+    const text = isHeld(overview) ? 'Automatic failover is on hold, because so many nodes failed at once.' : `${out === 1 ? 'It stays' : 'They stay'} down until you do what is listed below.`;
     const who = names(outages.flatMap((it) => it.about.map(({ instance }) => instance)).sort(), out);
     return ['down', 'bad', `${number(out)} down`, `${who} ${out === 1 ? 'is down and needs' : 'are down and need'} you`, text];
   }
@@ -152,7 +165,7 @@ function facts(overview) {
 function afterLoss({ held, without_spare }) {
   const text = held?.brake ? `no failover: ${held.brake.failed} would be down in all, limit ${held.brake.max}`
     : held ? 'no failover: it would look like a fault of the members’ own network'
-      : without_spare > 0 && `${many(without_spare, 'has', 'have')} no spare`;
+      : without_spare > 0 && `${number(without_spare)} would stay down`;
   return h('span', { class: 'tag small' }, text ? icon('warn', 'warn') : icon('yes', 'ok'), h('span', {}, text || 'all fail over'));
 }
 

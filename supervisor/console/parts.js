@@ -78,7 +78,7 @@ export const pager = (next, view) => (next || view.pages.length > 0) && h('div',
 
 function result(failover) {
   const { phase, stuck, instance } = failover;
-  if (stuck) return state('down', 'bad', isOwner() ? 'stuck' : 'needs you');
+  if (stuck) return state('down', 'bad', 'stuck');
   if (phase === 'failed') return state('down', 'bad', 'service did not start');
   if (phase === 'done' && awaitsCheck(failover)) return state('warn', 'warn', 'check not passed');
   if (phase === 'done') return state('yes', 'ok', instance ? `back after ${downtime(failover)}` : 'fenced');
@@ -123,6 +123,7 @@ const EVENTS = {
   },
   disarmed: () => ['person', 'warn'],
   started: ({ instance }) => ['yes', 'ok', `${instance} is up again`],
+  step_ended: (values) => values.outcome && !values.outcome.done && ['no', 'bad'],
   failover_stuck: () => ['down', 'bad'],
   failover_done: () => ['yes', 'ok'],
   failover_failed: () => ['down', 'bad'],
@@ -134,9 +135,12 @@ const EVENTS = {
 /** Returns an event's icon, tone and text. `asRecorded` forces the recorded text, which is what a search matches. */
 export function told({ code, values, about, text }, asRecorded) {
   const usual = about.some((object) => object.startsWith('failover/')) ? ['moving', 'busy'] : [values?.by ? 'person' : 'dot', 'rest'];
-  const [shape, tone, words] = EVENTS[code]?.(values) ?? usual;
-  return [shape, tone, sentence((!asRecorded && words) || text)];
+  const [shape, tone, words] = EVENTS[code]?.(values) || usual;
+  return [shape, tone, sentence((!asRecorded && words) || text, values?.by && values.reason)];
 }
+
+/** True for a step of a failover. The failover's page shows those, so other histories omit them. */
+export const isStep = ({ code, about }) => ['step_begun', 'step_ended'].includes(code) && about.some((object) => object.startsWith('failover/'));
 
 const LINKS_MAX = 3;
 

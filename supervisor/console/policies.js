@@ -11,14 +11,14 @@ const TYPING_PAUSE_MS = 300;
 const VERSIONS_SHOWN_MAX = 5;
 
 const KEYS = [
-  ['Noticing', [
+  ['Detection', [
     ['detection.suspect_after', 'No heartbeat for', 'After this silence a node is probed.'],
     ['detection.gray_after', 'Degraded for', 'Then it counts as down, even if it answers on the network.']]],
   ['Fencing', [
     ['fencing.isolation_alone', 'Go on without power proof after', 'With “never”, a node with a dead BMC waits for a person.'],
     ['fencing.crash_dump_max', 'Time for a crash dump', 'With 0ms, none is asked for.']]],
   ['Safety limits', [
-    ['brakes.hold_above_failed', 'Stop if more nodes are down than', 'In the whole cluster.'],
+    ['brakes.hold_above_failed', 'Hold if more nodes are down than', 'In the whole cluster.'],
     ['brakes.hold_above_failed_per_domain', 'The same for one failure domain', ''],
     ['brakes.fences_in_flight_max', 'Fences at the same time', '']]],
   ['Spares', [

@@ -43,8 +43,12 @@ export const forOwner = (text) => text
   .replace(/ \(epoch e?\d+\)| in epoch e\d+|(?<=to boot \S+) e\d+| \(i\d+\)|, token i\d+|(?<=\()i\d+, |\btenant\/[^/\s]+\/(user\/)?/g, '')
   .replace(/\b(\d+)ms\b/g, (_, ms) => took(Number(ms)));
 
-/** Renders text from the API, with the parts in backticks as code. */
-export const sentence = (text) => (isOwner() ? forOwner(text) : text).split('`').map((part, at) => (at % 2 ? h('code', {}, part) : part));
+/** Renders text from the API, with the parts in backticks as code. `typed` is a person's reason within it, which is shown as it was typed. */
+export function sentence(text, typed) {
+  const quoted = `: ${typed}`, start = typed ? text.lastIndexOf(quoted) : -1;
+  if (start >= 0) return [...sentence(text.slice(0, start)), quoted, ...sentence(text.slice(start + quoted.length))];
+  return (isOwner() ? forOwner(text) : text).split(/`(.*?)`/s).map((part, at) => (at % 2 ? h('code', {}, part) : part));
+}
 
 /** Icon, tone and label for each condition. Round icons are healthy and square ones are not; filled icons have an instance and hollow ones do not. */
 export const CONDITIONS = {
@@ -90,6 +94,7 @@ const FAULTS = {
 export function looks({ condition, problems = [] }) {
   const [shape, tone, word] = CONDITIONS[condition], [worst] = problems;
   const note = problems.map(({ problem }) => FAULTS[problem]).find(Boolean);
+  if (condition === 'fencing' && problems.some(({ problem }) => problem === 'failover_stuck')) return [shape, tone, word, 'stuck'];
   if (!worst || ['bad', 'busy'].includes(tone) || (tone === 'warn' && !note)) return [shape, tone, word];
   return ['warn', worst.severity === 'critical' ? 'bad' : 'warn', word, note ?? 'needs attention'];
 }
@@ -108,7 +113,7 @@ export const whyLeft = ({ from, cause, clean }) => (cause === 'ordered' ? `someb
 
 const OWNERS_REASONS = {
   no_fitting_spare: 'no spare fits it',
-  hold: 'many nodes failed at once, so the operators have to look first',
+  hold: 'many nodes failed at once, so failovers are on hold until the operators have looked',
   would_hold: 'too many other nodes are down',
   disarmed: 'the operators have disarmed automatic failover',
   approval: 'its failover needs approval',
@@ -140,7 +145,7 @@ export function why(reason) {
 }
 
 /** Formats a reason as a full sentence. The prefix avoids capitalizing a name at its start. */
-export const because = (reason) => sentence(`Reason: ${why(reason)}.`);
+export const because = (reason, whose) => sentence(`Reason${whose ? ` for ${whose}` : ''}: ${why(reason)}.`);
 
 const KERNEL = { mute: 'no answer on the network', asking: 'network check not finished', answers: 'but answers on the network' };
 
