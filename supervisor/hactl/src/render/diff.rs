@@ -1,9 +1,9 @@
 //! Renders inventory changes key by key.
 
 use super::{Screen, Tone, applied, table};
-use ha_api::types::{ApplyResponse, KeyChange, ObjectChange};
+use ha_api::types::{ApplyResponse, DryRunResponse, KeyChange, ObjectChange};
 
-pub(crate) fn diff(objects: &[ObjectChange], suffix: &str, screen: &Screen) -> String {
+fn changed_keys(object: &ObjectChange, screen: &Screen) -> String {
     let line = |KeyChange { key, old, new }: &KeyChange| {
         let (tone, text) = match (old, new) {
             (Some(old), Some(new)) => (Tone::Warning, format!("~ {key} = {old} -> {new}")),
@@ -12,11 +12,26 @@ pub(crate) fn diff(objects: &[ObjectChange], suffix: &str, screen: &Screen) -> S
         };
         format!("  {}\n", screen.tint(tone, &text.replace(char::is_control, " ")))
     };
+    object.keys.iter().map(line).collect()
+}
+
+pub(crate) fn diff(objects: &[ObjectChange], suffix: &str, screen: &Screen) -> String {
     let object = |object: &ObjectChange| {
         let head = applied(&ApplyResponse { objects: vec![object.clone()], index: None }, screen);
-        format!("{}{suffix}\n{}", head.trim_end(), object.keys.iter().map(line).collect::<String>())
+        format!("{}{suffix}\n{}", head.trim_end(), changed_keys(object, screen))
     };
     objects.iter().map(object).collect()
+}
+
+/// The changes that a dry run found. If the cluster would refuse them, no object is called created or configured.
+pub(crate) fn dry_run(preview: &DryRunResponse, screen: &Screen) -> String {
+    if preview.refused.is_none() {
+        return diff(&preview.objects, " (dry run)", screen);
+    }
+    let object = |object: &ObjectChange| {
+        format!("{} would not be applied (dry run)\n{}", object.object, changed_keys(object, screen))
+    };
+    preview.objects.iter().map(object).collect()
 }
 
 /// A warning with the keys that `apply` has removed, and their values; empty if there are none.

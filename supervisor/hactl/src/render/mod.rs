@@ -19,7 +19,7 @@ pub(crate) use detail::{
     applied, bundle, committed, context, effective_policy, events, explanation, failover, instance, node,
     policy, policy_history, power,
 };
-pub(crate) use diff::{diff, import_columns, removed_keys};
+pub(crate) use diff::{diff, dry_run, import_columns, removed_keys};
 pub(crate) use fence::node_check;
 pub(crate) use inventory::{drift, import};
 pub(crate) use layout::sanitize;

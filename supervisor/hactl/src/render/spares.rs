@@ -12,7 +12,7 @@ const COVERS_MAX: usize = 3;
 pub(crate) fn spares(spares: &[SpareLine], screen: &Screen) -> String {
     let row = |spare: &SpareLine| {
         let state = match (spare.cordoned, spare.maintenance) {
-            (false, false) if spare.holder.is_some() && spare.fits == 0 && !spare.misses.is_empty() => {
+            (false, false) if spare.fits == 0 && !spare.misses.is_empty() => {
                 screen.tint(Tone::Warning, "unfit")
             }
             (false, false) => screen.tint(Tone::Good, "ready"),

@@ -207,7 +207,7 @@ impl Session {
 
     async fn print_dry_run(&self, documents: Documents, mode: ApplyMode, writing: WriteOptions) -> CliResult {
         let preview = self.dry_run(documents, mode, writing.force.force).await?;
-        self.print(&preview, |preview| render::diff(&preview.objects, " (dry run)", &self.printer.screen()))?;
+        self.print(&preview, |preview| render::dry_run(preview, &self.printer.screen()))?;
         preview.refused.map_or(Ok(ExitCode::SUCCESS), |problem| Err(ClientError::Refused(problem).into()))
     }
 }

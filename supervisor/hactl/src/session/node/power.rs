@@ -16,19 +16,21 @@ pub(crate) enum PowerVerb {
         /// Node name.
         name: String,
     },
-    /// Power on a free spare or a node in maintenance.
+    /// Power on a free spare, or a node that is in maintenance or whose instance is stopped.
     ///
     /// A quarantined node must be released first.
     #[command(after_help = "Example:\n  hactl node power on node-3 --reason 'new DIMMs are in' --wait")]
     On(PowerOn),
-    /// Shut down the operating system of a free spare or a node in maintenance.
+    /// Shut down a node's operating system.
     ///
+    /// For free spares, and nodes that are in maintenance or whose instance is stopped.
     /// Fails if the node is still on after the policy's takeover.shutdown_deadline. It never cuts the power.
     #[command(after_help = "Example:\n  hactl node power shutdown node-3 --reason 'new DIMMs' --wait")]
     Shutdown(PowerOrder),
     /// Power off a node immediately, without a shutdown.
     ///
-    /// For free spares, quarantined nodes and nodes in maintenance. Use `node drain` for a node in service.
+    /// For free spares, and nodes that are quarantined, in maintenance or whose instance is stopped.
+    /// Use `node drain` for a node in service.
     #[command(
         after_help = "Example:\n  hactl node power off node-3 --reason 'new DIMMs' --wait\n  hactl node power off node-3 --reason 'new DIMMs' --yes node-3"
     )]

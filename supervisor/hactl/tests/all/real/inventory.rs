@@ -94,6 +94,7 @@ async fn apply_takes_an_export_back_and_names_what_a_short_document_removes() {
         code == 1 && stdout.contains("+ initiator = (secret)") && why.contains("0 ports"),
         "{stdout}{why}"
     );
+    assert!(stdout.starts_with("node/n1 would not be applied (dry run)\n"), "{stdout}");
     assert_eq!(daemon.store.read(|state| state.applied), applied);
 
     let (stdout, warned) = piped(&daemon, "apply -f -", short);

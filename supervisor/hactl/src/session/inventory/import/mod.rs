@@ -96,11 +96,7 @@ impl Session {
     async fn confirm_import(&self, documents: &Documents, route: ApplyMode) -> Result<(), CliError> {
         // Force the dry run, so that it does not fail on lost coverage; the real request asks the user about the loss.
         let preview = self.dry_run(documents.clone(), route, true).await?;
-        print_stderr(&render::diff(
-            &preview.objects,
-            " (dry run)",
-            &Screen { colour: false, ..self.printer.screen() },
-        ))?;
+        print_stderr(&render::dry_run(&preview, &Screen { colour: false, ..self.printer.screen() }))?;
         match preview.refused {
             Some(problem) => Err(ClientError::Refused(problem).into()),
             None if prompt_yes_no("Import this?")? => Ok(()),
