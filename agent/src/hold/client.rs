@@ -25,7 +25,8 @@ const PAUSE_MIN: Duration = Duration::from_millis(50);
 /// Upper limit of the doubling pause, unless the leader has asked for longer ones. Higher: a member that has just started and become leader is reached later.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// After a pause, the member that answered last is polled this much earlier than the others. If it answers again, they are not polled.
-const LEADER_HEAD_START: Duration = Duration::from_secs(2);
+/// The leader's deadlines allow for one [`HOLDER_POLL`].
+const LEADER_HEAD_START: Duration = Duration::from_millis(HOLDER_POLL.0);
 const ROSTER_EVERY: Duration = Duration::from_secs(5);
 /// A missing leader is logged after this long. An election takes less.
 const NO_LEADER_AFTER: Duration = Duration::from_secs(5);
@@ -156,12 +157,13 @@ fn keep_polling(member: &Weak<MemberClient>, exchange: &HolderExchange) {
         let (request, start) = (exchange.request(None), Instant::now());
         let has_changed = member.poll(exchange, &request, request.known.as_ref().map(|it| it.tag.clone()));
         has_answered = has_changed.is_some();
+        let requested = exchange.pause();
         pause = match has_changed {
             Some(true) => Duration::ZERO,
             Some(false) => PAUSE_MIN,
-            None => (pause * 2).clamp(PAUSE_MIN, PAUSE_MAX.max(exchange.pause())),
+            None => (pause * 2).clamp(PAUSE_MIN, PAUSE_MAX.max(requested)),
         };
-        sleep(pause.saturating_sub(start.elapsed()));
+        exchange.back_off(pause.saturating_sub(start.elapsed()), requested);
     }
 }
 

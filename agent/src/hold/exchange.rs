@@ -90,7 +90,9 @@ impl HolderExchange {
         }
         (state.seen, state.seen_at) = (index, Some(Instant::now()));
         state.confirmed = state.confirmed.max(Some(request.sent_since_boot));
-        let pause = Duration::from_millis(pause.0).min(REQUESTED_PAUSE_MAX);
+        // The pause was granted for the request's status. A newer one may not have reached the leader.
+        let is_reported = state.status.as_ref() == Some(&request.report.status);
+        let pause = Duration::from_millis(if is_reported { pause.0 } else { 0 }).min(REQUESTED_PAUSE_MAX);
         if std::mem::replace(&mut state.pause, pause) > pause {
             self.changed.notify_all();
         }
@@ -120,6 +122,11 @@ impl HolderExchange {
             has_waited = true;
         }
         has_waited
+    }
+
+    /// Waits for `limit`, or until a new status or a response makes the pause shorter than `requested`.
+    pub(super) fn back_off(&self, limit: Duration, requested: Duration) {
+        drop(self.changed.wait_timeout_while(self.lock(), limit, |state| state.pause >= requested));
     }
 
     pub(super) fn order(&self) -> Option<Arc<TaggedOrder>> {
@@ -289,6 +296,23 @@ mod tests {
             exchange.accept(&exchange.request(None), response(2));
         });
         assert!(began.elapsed() < Duration::from_secs(40));
+    }
+
+    #[test]
+    fn a_new_status_ends_a_backoff_and_a_late_response_begins_no_pause() {
+        let exchange = exchange();
+        let pausing = || HolderResponse { pause: Millis::secs(50), ..response(1) };
+        exchange.accept(&exchange.request(None), pausing());
+        let (late, requested, began) = (exchange.request(None), exchange.pause(), Instant::now());
+        exchange.back_off(Duration::from_millis(20), requested);
+        assert!(began.elapsed() >= Duration::from_millis(20));
+        std::thread::scope(|scope| {
+            scope.spawn(|| exchange.back_off(requested, requested));
+            exchange.publish(HolderStatus { released: Some(LogIndex(1)), ..HolderStatus::default() });
+        });
+        assert!(began.elapsed() < Duration::from_secs(40));
+        exchange.accept(&late, pausing());
+        assert_eq!(exchange.pause(), Duration::ZERO);
     }
 
     #[test]
