@@ -56,7 +56,6 @@ pub use state::apply::orders::admission::{ADMISSION, AdmissionRow, AdmissionRule
 pub use state::apply::orders::withdraw::ORDER_WAIT_MAX;
 pub use state::apply::policy_versions::{POLICIES_MAX, VERSIONS_RETAINED_MAX};
 pub use state::execution_target::{ExecutionTarget, FenceLevel};
-pub use state::holder_pause::NODES_WITHOUT_PAUSE_MAX;
 pub use state::select::*;
 pub use state::service_health::{ServiceCondition, ServiceHealth};
 pub use state::*;

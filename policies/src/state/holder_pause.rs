@@ -9,7 +9,7 @@ use crate::util::schedule::spread;
 use vocabulary::{HOLDER_POLL, Millis, NodeId};
 
 /// Up to this many nodes, no holder pauses. Half of the default `api.connections_max`, because a holder reports on a second connection.
-pub const NODES_WITHOUT_PAUSE_MAX: usize = 250;
+const NODES_WITHOUT_PAUSE_MAX: usize = 250;
 /// The mean pause grows by this much for each node, which keeps the leader at about 500 polls a second.
 const PAUSE_PER_NODE: Millis = Millis(2);
 /// The longest mean pause. Higher: a planned move begins later.
@@ -23,7 +23,7 @@ impl ClusterState {
         (is_active && self.plan_of_node(node).is_none()).then(|| spread(node.as_str(), mean))
     }
 
-    /// No holder takes longer than this to poll again, including the time that it gives an old leader to answer.
+    /// No holder takes longer than this to poll again, including the [`HOLDER_POLL`] that it gives an old leader to answer.
     pub(crate) fn holder_pause_max(&self) -> Millis {
         self.mean_holder_pause().map_or(Millis(0), |mean| Millis(mean.0 * 3 / 2 + HOLDER_POLL.0))
     }
