@@ -33,12 +33,9 @@ impl PlanContext<'_> {
         }
         let trouble = |check: &Check| self.leader_state.checks.trouble(check, self.now);
         let needs_fence = !is_clean || !self.state.can_release(record);
-        // A holder that pauses may not have heard of a start yet. Without its report, the move would shut the node down.
-        let is_starting = record.is_new || record.pause.as_ref().is_some_and(|order| order.is_start());
-        let will_report =
-            from.holder.is_some() && !from.has_silent_holder() && self.state.holder_pause(node).is_some();
-        if is_clean && needs_fence && record.instance.is_held() && is_starting && will_report {
-            return Err(Waiting::FirstHeartbeat { node: node.clone(), epoch: record.epoch });
+        // Without the holder's report of the instance, the move would shut the node down.
+        if is_clean && needs_fence && self.reports_after_pause(from) {
+            return Err(Waiting::ServiceStarting { node: node.clone(), reached: None, trouble: None });
         }
         let levels = needs_fence.then(|| self.leader_state.fences.levels(node));
         match (gates::failing_step(self.state, record, from, levels, &trouble), &from.withheld) {
@@ -50,6 +47,19 @@ impl PlanContext<'_> {
             }
             (None, _) => Ok(()),
         }
+    }
+
+    /// Whether the node's holder process pauses, and will report the node's instance once it has heard its order. A holder that cannot give
+    /// up an earlier instance never does.
+    fn reports_after_pause(&self, from: &NodeRecord) -> bool {
+        let node = &from.node.name;
+        let is_stuck =
+            from.holding().is_some_and(|it| matches!(it.state, ServiceState::Stopping { trouble: Some(_) }));
+        self.state.holder_pause(node).is_some()
+            && !is_stuck
+            && from.holder.as_ref().is_some_and(|it| {
+                !it.is_silent && matches!(self.state.holder_order(node, &it.status), HolderOrder::Hold(_))
+            })
     }
 
     /// Plans while the state is unverified: only operators' own device commands run.

@@ -35,7 +35,11 @@ impl PlanContext<'_> {
         };
         let waited = self.holder_wait(self.leader_state.age(stop.token, self.now));
         // A holder that pauses hears of the order late, and must still get the whole time.
-        let max = Millis((SHUT_DOWN.limit)(plan, policy).0.saturating_add(self.state.holder_pause_max().0));
+        let is_stopping = from.holding().is_some_and(|it| matches!(it.state, ServiceState::Stopping { .. }));
+        let heard_after = from.holder.as_ref().filter(|_| is_stopping).map(|it| it.since.since(stop.at));
+        let pause_max = self.state.holder_pause_max();
+        let late = heard_after.map_or(pause_max, |after| after.min(pause_max));
+        let max = Millis((SHUT_DOWN.limit)(plan, policy).0.saturating_add(late.0));
         let trouble = from.holding().and_then(|holding| {
             let ServiceState::Stopping { trouble } = &holding.state else { return None };
             trouble.clone()
