@@ -10,6 +10,7 @@
 //! Lines:
 //!
 //! * `node NAME [OPTION...]`: a node; off unless it runs an instance.
+//! * `unused COUNT nodes`: nodes that have only a name. Above 250 nodes, the holders of active nodes pause.
 //! * `instance NAME on NODE [OPTION...]`: an instance.
 //! * `has NODE TOML`, `requires INSTANCE TOML`: `[node.capabilities]` or `[instance.requires]` on one line,
 //!   after the node or instance.
@@ -64,6 +65,7 @@
 //! * `n1 holder stops`, `cannot mount`, `cannot unmount`, `lacks a unit`, `starts slowly`, `cannot run the
 //!   service`, `cannot reach the array`, `proves no reservation`, `finds its address taken`, `recovers`:
 //!   faults of its holder.
+//! * `n1 holder polls`: its pause ends now, so that the next one begins at a known time.
 //! * `n1 reboots`, `http fails`, `http works`: it is back at once, and has nothing; its `probe.http`.
 //! * `n1 will not boot`, `will boot`, `will not kexec`: the result of later starts.
 //! * `n1 bmc dies`, `bmc recovers`, `bmc lies`, `bmc reads off`: a lying BMC reports off without cutting the

@@ -1,18 +1,24 @@
 //! A node's holder. It polls the leader, and takes one step between two polls.
+//!
+//! In a large cluster it pauses as `supervisor/src/execute/holders.rs` tells it to, and follows its last order meanwhile.
 
 use super::World;
 use policies::*;
 use std::collections::BTreeSet;
 
 const STEP: u64 = 100;
+/// A holder that has work to do takes this fraction of its pause.
+const BUSY_PAUSE_PARTS: u64 = 5;
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Holder {
     status: HolderStatus,
     seen: LogIndex,
     /// The start of its machine to which `status` belongs.
     boot: u64,
     polled: u64,
+    order: Option<HolderOrder>,
+    paused_until: u64,
     /// As the script names them: `stops`, `cannot mount`, ...
     faults: BTreeSet<String>,
 }
@@ -34,6 +40,7 @@ impl Holder {
         match words.join(" ") {
             fault if FAULTS.contains(&fault.as_str()) => drop(self.faults.insert(fault)),
             word if word == "recovers" => self.faults.clear(),
+            word if word == "polls" => (self.polled, self.paused_until) = (0, 0),
             other => return Err(other),
         }
         Ok(())
@@ -45,6 +52,21 @@ impl Holder {
 
     fn has(&self, fault: &str) -> bool {
         self.faults.contains(fault)
+    }
+
+    /// Whether its last order leads to a new status, which ends a pause.
+    fn has_news(&self) -> bool {
+        let mut next = self.clone();
+        self.order.iter().for_each(|order| next.obey(order.clone()));
+        next.status != self.status
+    }
+
+    fn is_settled(&self) -> bool {
+        match (&self.order, &self.status.holding) {
+            (Some(HolderOrder::Hold(_)), Some(holding)) => holding.state == ServiceState::Running,
+            (Some(HolderOrder::Release { .. }), None) => true,
+            (_, _) => false,
+        }
     }
 
     fn obey(&mut self, order: HolderOrder) {
@@ -183,14 +205,21 @@ impl World {
         for (node, machine) in self.machines.iter_mut().filter(|(_, machine)| machine.kernel_answers()) {
             let Some(holder) = machine.holder.as_mut().filter(|it| !it.has("stops")) else { continue };
             if holder.boot != machine.starts {
-                (holder.boot, holder.status, holder.seen) =
-                    (machine.starts, HolderStatus::default(), LogIndex(0));
+                let faults = std::mem::take(&mut holder.faults);
+                *holder = Holder { boot: machine.starts, polled: holder.polled, faults, ..Holder::default() };
             }
             if self.now < holder.polled + STEP || leader.cut_off.contains(node) {
                 continue;
             }
+            if self.now < holder.paused_until && !holder.has_news() {
+                continue;
+            }
             let state = leader.engine.state();
-            holder.obey(state.holder_order(node, &holder.status));
+            let (order, before) = (state.holder_order(node, &holder.status), holder.status.clone());
+            holder.obey(order.clone());
+            let is_same = holder.order.replace(order) == holder.order && holder.status == before;
+            let parts = if is_same && holder.is_settled() { 1 } else { BUSY_PAUSE_PARTS };
+            holder.paused_until = self.now + state.holder_pause(node).map_or(0, |pause| pause.0 / parts);
             (holder.seen, holder.polled) = (state.applied, self.now);
             let (boot, seen, status) = (BootId(holder.boot), holder.seen, holder.status.clone());
             let report = Box::new(HolderReport { boot, sequence: self.now, seen, status });

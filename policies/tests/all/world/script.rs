@@ -163,6 +163,11 @@ fn describe(world: &mut World, documents: &mut Documents, words: &[&str]) -> Res
             }
             documents.instances.push(instance);
         }
+        ["unused", count, "nodes"] => {
+            for number in 0..parse::<u32>(count)? {
+                documents.nodes.push(toml_table(&[&format!("name = 'x{number}'")])?);
+            }
+        }
         ["nas"] => documents.providers.push(holder::nas()?),
         ["san"] => documents.providers.push(holder::san()?),
         ["ceph"] => documents.providers.push(holder::ceph()?),
