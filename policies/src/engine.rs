@@ -400,7 +400,7 @@ impl Engine {
                     self.probe(node.clone(), now, outputs);
                 }
                 self.liveness.set(&node, self.liveness_of(&node));
-                self.await_holder(&node, now);
+                self.await_holder(&node, &change, now);
                 if let WatchChange::Silent { .. } | WatchChange::DownReport(_) = change
                     && let Some(member) = self.state.member_on(&node).filter(|member| *member != self.me)
                 {

@@ -54,9 +54,14 @@ impl Engine {
     }
 
     /// Restarts the silence timer of the node's holder process, so that a node that has just started gets the full timeout.
-    pub(super) fn await_holder(&mut self, node: &NodeId, now: Mono) {
+    pub(super) fn await_holder(&mut self, node: &NodeId, change: &WatchChange, now: Mono) {
         if self.services.silent_at.contains(node) {
-            self.services.silent_at.set(node, Some(silent_at(&self.state, node, now)));
+            // A holder that starts with its node has not been told to pause.
+            let known = self.services.newest.get(node).map(|(boot, ..)| boot);
+            let has_rebooted =
+                matches!(change, WatchChange::Alive { boot, .. } if known.is_some_and(|it| it != boot));
+            let at = if has_rebooted { now + HOLDER_SILENT_AFTER } else { silent_at(&self.state, node, now) };
+            self.services.silent_at.set(node, Some(at));
         }
     }
 
@@ -158,7 +163,9 @@ impl Engine {
 /// When a holder that is heard now counts as silent. That of an active node may lose one poll between two pauses.
 fn silent_at(state: &ClusterState, node: &NodeId, now: Mono) -> Mono {
     let is_active = state.nodes.get(node).is_some_and(|it| matches!(it.state, NodeState::Active { .. }));
-    now + HOLDER_SILENT_AFTER + Millis(if is_active { 2 * state.holder_pause_max().0 } else { 0 })
+    // After a restore, a node that is recorded as a spare may be active.
+    let may_pause = is_active || state.unverified().is_some();
+    now + HOLDER_SILENT_AFTER + Millis(if may_pause { 2 * state.holder_pause_max().0 } else { 0 })
 }
 
 /// The URL at which the node's service is probed. A node without an agent has none, because `probe.http` serves as its heartbeat.
