@@ -234,7 +234,7 @@ pub struct Acting {
     /// `never`: wait for a human.
     #[serde(default)]
     pub unapproved_after: After,
-    /// When `mode` applies, by the leader's clock; empty: always.
+    /// When `mode` applies, by the cluster's time; empty: always.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub windows: Vec<Window>,
     /// The mode outside the windows; absent: `approval`.

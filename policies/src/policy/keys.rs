@@ -280,7 +280,7 @@ pub const KEYS: &[PolicyKey] = &[
     key(
         "acting.windows",
         ValueKind::Windows,
-        "hours in which `mode` applies, in UTC by the leader's clock (`Mon..Fri 08:00-18:00, Sat 22:00-02:00`, `00:00-06:00`); none: always",
+        "hours in which `mode` applies, in UTC by the cluster's time (`Mon..Fri 08:00-18:00, Sat 22:00-02:00`, `00:00-06:00`); none: always",
     ),
     optional(
         "acting.outside",
