@@ -39,7 +39,7 @@ function status(line, power) {
     const from = service.since ? ` since ${moment(service.since)} UTC` : '';
     return answer(shape, tone === 'bad' ? tone : 'warn', title(`${word} on ${node}`), `Its state is ${service.condition}${from}. `, service.trouble && sentence(`Reason: ${service.trouble}.`));
   }
-  const moved = failover?.phase === 'done' && !awaitsCheck(failover) && !power.paused
+  const moved = failover?.phase === 'done' && !awaitsCheck(failover) && !power.paused && !failover.stays_stopped
     && [` It came here at ${moment(failover.back_at)} UTC after ${downtime(failover)} of downtime, because ${whyLeft(failover)}.`, details];
   return answer(shape, tone === 'bad' || (tone === 'ok' && line.protected) ? tone : 'warn', title(`${word} on ${node}${line.protected || power.paused ? '' : ', not protected'}`), protection(line, power), moved);
 }

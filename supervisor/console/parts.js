@@ -80,6 +80,7 @@ function result(failover) {
   const { phase, stuck, instance } = failover;
   if (stuck) return state('down', 'bad', 'stuck');
   if (phase === 'failed') return state('down', 'bad', 'service did not start');
+  if (phase === 'done' && failover.stays_stopped) return state('yes', 'ok', 'moved while stopped');
   if (phase === 'done' && awaitsCheck(failover)) return state('warn', 'warn', 'check not passed');
   if (phase === 'done') return state('yes', 'ok', instance ? `back after ${downtime(failover)}` : 'fenced');
   return ['cancelled', 'replaced', 'aborted'].includes(phase) ? state('dot', 'rest', phase) : state('moving', 'busy', failover.clean && phase === 'fencing' ? 'isolating' : phase);

@@ -87,15 +87,16 @@ pub(crate) fn faults(state: &ApiState, committed: &ClusterState, view: &View) ->
         .issues()
         .into_iter()
         .map(|(id, it)| fault(member_issues::code(&it))((id, member_issues::describe(id, &it))));
-    let never_seen = unseen_nodes(committed, view).into_iter().map(|(id, nodes)| {
-        (
-            id,
+    let never_seen =
+        unseen_nodes(committed, view).into_iter().filter(|(id, _)| view.is_up(*id)).map(|(id, nodes)| {
             (
-                format!("has never received a heartbeat from {}", format_nodes(&nodes)),
-                UPDATE_AGENTS_HINT.to_owned(),
-            ),
-        )
-    });
+                id,
+                (
+                    format!("has never received a heartbeat from {}", format_nodes(&nodes)),
+                    UPDATE_AGENTS_HINT.to_owned(),
+                ),
+            )
+        });
     let expiring =
         super::certificates::expiry_warnings(state).map(fault(problems::ProblemCode::CertificateExpiring));
     let unannounced = policies::query::problems::webhook_faults(committed, &state.cache.own_webhooks());

@@ -149,6 +149,9 @@ pub(in crate::api) struct FailoverRow {
     back_at: Option<Wall>,
     /// True if the old node's holder process stops the service, and the node stays on.
     clean: bool,
+    /// True if the instance was stopped, and is not started on the spare.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    stays_stopped: bool,
     /// True if the spare's holder process starts the service.
     starts_service: bool,
     /// When the service first passed its check on the spare.
@@ -265,6 +268,7 @@ pub(super) fn failover_row(state: &ClusterState, view: &View, plan: &Plan) -> Fa
         down_since_exact: judged.is_some() || *cause == Cause::Ordered,
         back_at: plan.entered.iter().find(|(phase, _)| *phase == Phase::Done).map(|(_, at)| *at),
         clean: is_clean_move(state, plan),
+        stays_stopped: plan.decision.stays_stopped,
         starts_service: plan.service_start().is_some(),
         check_passed_at: plan.milestones.iter().find(|it| it.0 == Milestone::CheckPassed).map(|it| it.1),
         reasons: view.plans.get(&plan.id).into_iter().flatten().map(CodedReason::of).collect(),
