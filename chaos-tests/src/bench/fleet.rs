@@ -20,7 +20,7 @@ use ha_agent::protocol::key::Key;
 pub(crate) use inventory::{Layout, RACK_NODES};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use parking_lot::Mutex;
-use policies::{Epoch, InstanceId, Power};
+use policies::{Epoch, InstanceId, LogIndex, Power};
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -58,6 +58,8 @@ struct Site {
     devices: Arc<Devices>,
     /// When each instance last started, and on which node.
     starts: Mutex<BTreeMap<InstanceId, (Instant, usize)>>,
+    /// The member that answered a holder last, and its log index.
+    last_response: Mutex<Option<(SocketAddr, LogIndex)>>,
     /// The longest delay of a heartbeat.
     worst_lag: Mutex<Duration>,
 }
@@ -106,8 +108,8 @@ impl EmulatedFleet {
         api.bind((Ipv4Addr::LOCALHOST, 0).into())?;
         let (mut inventory, mut tasks) = (layout.providers(api.local_addr()?), JoinSet::new());
         let devices = Arc::new(Devices::new(layout)?);
-        let (servers, starts, worst_lag) = Default::default();
-        let site = Arc::new(Site { members, servers, devices, starts, worst_lag });
+        let (servers, starts, last_response, worst_lag) = Default::default();
+        let site = Arc::new(Site { members, servers, devices, starts, last_response, worst_lag });
         for (n, ip) in (0..layout.nodes).zip(FIRST_BMC..) {
             let (secrets, bmc) = (inventory::Secrets::draw(), SocketAddr::from((ip, bmc_port)));
             inventory += &layout.documents(n, &secrets, bmc, probe.local_addr()?);

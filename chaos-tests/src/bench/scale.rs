@@ -30,6 +30,8 @@ const REST: Duration = Duration::from_secs(30);
 const SPARES: usize = 100;
 /// Holders start at this mean distance. Any faster, and three members and the fleet need more than two cores.
 const HOLDER_START_EVERY: Duration = Duration::from_millis(12);
+/// The cluster that loses a rack, unless that part is run alone. A larger one leaves the failovers almost nothing of two cores.
+const RACK_PART_NODES: usize = 1000;
 const VERDICTS: usize = 5;
 /// Longer heartbeat delays are reported. From 250 ms on, policy `quick` suspects healthy nodes.
 const LAG_MAX: Duration = Duration::from_millis(100);
@@ -69,6 +71,7 @@ pub(crate) async fn bench_scale(
 ) -> Result<(), HarnessError> {
     for part in [Part::Live, Part::Dead, Part::Rack] {
         if only.is_none_or(|only| only == part) {
+            let nodes = if only.is_none() && part == Part::Rack { nodes.min(RACK_PART_NODES) } else { nodes };
             run(home, Layout { nodes, active: nodes - SPARES }, part).await?;
         }
     }
@@ -136,9 +139,10 @@ impl Bench {
         };
         self.count("BMCs tried", nodes, applied, is_read).await?;
         let started = Instant::now();
-        self.fleet.start_holders(HOLDER_START_EVERY * u32::try_from(nodes).unwrap_or(u32::MAX));
+        let within = HOLDER_START_EVERY * u32::try_from(nodes).unwrap_or(u32::MAX);
+        self.fleet.start_holders(within);
         let log = self.cluster.newest_log(MemberId(1));
-        until_every(Duration::from_secs(1), "all holders to settle", WAIT_MAX, &log, async || {
+        until_every(Duration::from_secs(1), "all holders to settle", within + WAIT_MAX, &log, async || {
             self.check()?;
             Ok(match self.fleet.settled_holders() {
                 settled if settled == nodes => WaitStatus::There(()),

@@ -1,4 +1,6 @@
-//! An emulated `ha-agent hold`. It polls as the real one does, and takes a fixed time to start a service.
+//! An emulated `ha-agent hold`. It takes a fixed time to start a service.
+//!
+//! Once settled, it polls as the real one does. Until then it knows the leader from the other holders, which halves the cost of the set-up.
 
 use super::{Site, inventory};
 use futures::StreamExt;
@@ -24,7 +26,7 @@ const RESPONSE_MAX: Duration = Duration::from_secs(4);
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 pub(super) async fn run(site: Arc<Site>, n: usize, delay: Duration) -> io::Result<()> {
-    let server = || site.servers.lock().get(n).map(|it| (it.runs(), it.key.clone()));
+    let server = || site.servers.lock().get(n).map(|it| (it.runs(), it.key.clone(), it.is_settled));
     let mut report =
         HolderReport { boot: BootId(1), sequence: 0, seen: LogIndex(0), status: HolderStatus::default() };
     let (mut pause, mut known, mut retry_after) = (delay, None, RETRY_AFTER);
@@ -32,7 +34,11 @@ pub(super) async fn run(site: Arc<Site>, n: usize, delay: Duration) -> io::Resul
     let mut leader = None;
     loop {
         sleep(std::mem::replace(&mut pause, retry_after)).await;
-        let Some((true, key)) = server() else { continue };
+        let Some((true, key, is_settled)) = server() else { continue };
+        if let Some((member, index)) = site.last_response.lock().filter(|_| !is_settled) {
+            leader = Some(member);
+            report.seen = if known.is_none() { index } else { report.seen };
+        }
         report.sequence += 1;
         let request = HolderRequest::Poll { report: report.clone(), known: known.clone() };
         let response = match first_response(leader.take().as_slice(), n, &request, &key).await {
@@ -40,6 +46,7 @@ pub(super) async fn run(site: Arc<Site>, n: usize, delay: Duration) -> io::Resul
             None => first_response(&site.members, n, &request, &key).await,
         };
         let Some((member, response)) = response else { continue };
+        *site.last_response.lock() = Some((member, response.index));
         (report.seen, known) = (response.index, Some(response.tag));
         pause = Duration::from_millis(response.pause.0);
         (leader, retry_after) = ((!pause.is_zero()).then_some(member), pause.max(RETRY_AFTER));
