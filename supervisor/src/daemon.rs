@@ -70,6 +70,8 @@ pub enum DaemonError {
 const ENGINE_QUERIES_MAX: usize = 4;
 /// Maximum number of reports from the nodes' holder processes that are queued for the next tick.
 const REPORTS_MAX: usize = 4096;
+/// On an overloaded member, requests get a third of the processor time that a thread of Raft, the engine or a fence gets.
+const REQUESTS_NICE: i32 = 5;
 
 /// Runs the member until `stop` becomes true.
 ///
@@ -84,8 +86,8 @@ pub async fn run(home: &Home, config: Config, stop: watch::Receiver<bool>) -> Re
     let certificates = Certificates::new(home, config.me(), credentials.clone()).map_err(DaemonError::Tls)?;
     metrics.health.certificates(&certificates.of(config.me()));
 
-    let requests = Pool::new("requests").map_err(DaemonError::Threads)?;
-    let devices = Pool::new("devices").map_err(DaemonError::Threads)?;
+    let requests = Pool::new("requests", REQUESTS_NICE).map_err(DaemonError::Threads)?;
+    let devices = Pool::new("devices", 0).map_err(DaemonError::Threads)?;
     let listen = |address, what| listen(&requests, address, what);
 
     let heartbeat_addr = config.member.heartbeat_socket().map_err(address)?;

@@ -19,6 +19,10 @@ const LEASE_POLL: Duration = Duration::from_millis(200);
 const PROMPT_LIST_MAX: usize = 20;
 /// A holder that has work to do takes this fraction of its pause: 6 s at most, and it acts for 10 s on a confirmed order.
 const BUSY_PAUSE_PARTS: u64 = 5;
+/// The pause before a holder repeats its report to a new leader. Without one, it would repeat it to every member.
+const REPEAT_PAUSE: Millis = Millis(1);
+/// The pause after a holder has reported that its service failed: long enough to commit the order to stop it.
+const FAILED_PAUSE: Millis = Millis(200);
 
 /// Returns the leadership epoch if this member holds the lease now.
 pub(crate) fn leadership(store: &Store) -> Option<LeaderEpoch> {
@@ -64,7 +68,14 @@ pub async fn poll(
         });
         let is_new = known.as_ref() != Some(&tag);
         if is_new || is_over || must_repeat {
-            let pause = match pause.filter(|_| !must_repeat) {
+            let has_failed = report
+                .status
+                .holding
+                .as_ref()
+                .is_some_and(|it| matches!(it.state, ServiceState::Failed { .. }));
+            let pause = match pause {
+                Some(_) if must_repeat => REPEAT_PAUSE,
+                Some(_) if is_new && has_failed => FAILED_PAUSE,
                 Some(pause) if !is_new && is_forwarded && is_settled(&order, report) => pause,
                 Some(pause) => Millis(pause.0 / BUSY_PAUSE_PARTS),
                 None => Millis(0),
@@ -86,6 +97,9 @@ fn tagged_order(
 ) -> (HolderOrder, String) {
     let without_list = state.holder_order_without_list(node, &report.status);
     let first_half = digest(&without_list);
+    if !matches!(without_list, HolderOrder::Release { .. }) {
+        return (without_list, first_half);
+    }
     if let Some(known) = known.filter(|known| known.starts_with(&first_half)) {
         return (without_list, known.to_owned());
     }

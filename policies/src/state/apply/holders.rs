@@ -87,7 +87,9 @@ impl ClusterState {
         if plan.is_some_and(|plan| plan.phase >= Phase::Moving && plan.service_start().is_none()) {
             return wait("the failover has not reached its last step");
         }
-        if let Some(why) = self.held_elsewhere(placed).filter(|_| record.holding_of(placed).is_none()) {
+        if record.holding_of(placed).is_none()
+            && let Some(why) = self.held_elsewhere(placed)
+        {
             return wait(&why.to_string());
         }
         let policy = self.policies.get(&placed.policy).filter(|_| record.maintenance.is_none());

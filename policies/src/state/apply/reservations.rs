@@ -8,7 +8,7 @@ use vocabulary::*;
 
 impl ClusterState {
     /// The tasks of a spare's holder process. A spare that a failover has reserved does no drills.
-    pub fn reservation_tasks(&self, spare: &NodeRecord) -> Vec<ReservationTask> {
+    pub(crate) fn reservation_tasks(&self, spare: &NodeRecord) -> Vec<ReservationTask> {
         let task = |kind, token, record: &InstanceRecord, volume: Volume| {
             let location = self.reserved_volume(&volume)?.clone();
             Some(ReservationTask { kind, token, volume, location, owner_key: record.reservations.key })

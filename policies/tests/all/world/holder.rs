@@ -7,6 +7,8 @@ use policies::*;
 use std::collections::BTreeSet;
 
 const STEP: u64 = 100;
+/// The pause after a holder has reported that its service failed, in ms.
+const FAILED_PAUSE: u64 = 200;
 /// A holder that has work to do takes this fraction of its pause.
 const BUSY_PAUSE_PARTS: u64 = 5;
 
@@ -219,7 +221,13 @@ impl World {
             holder.obey(order.clone());
             let is_same = holder.order.replace(order) == holder.order && holder.status == before;
             let parts = if is_same && holder.is_settled() { 1 } else { BUSY_PAUSE_PARTS };
-            holder.paused_until = self.now + state.holder_pause(node).map_or(0, |pause| pause.0 / parts);
+            let has_failed = holder
+                .status
+                .holding
+                .as_ref()
+                .is_some_and(|it| matches!(it.state, ServiceState::Failed { .. }));
+            let pause = |full: Millis| if has_failed && !is_same { FAILED_PAUSE } else { full.0 / parts };
+            holder.paused_until = self.now + state.holder_pause(node).map_or(0, pause);
             (holder.seen, holder.polled) = (state.applied, self.now);
             let (boot, seen, status) = (BootId(holder.boot), holder.seen, holder.status.clone());
             let report = Box::new(HolderReport { boot, sequence: self.now, seen, status });
