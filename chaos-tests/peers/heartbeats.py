@@ -16,8 +16,7 @@ UDP_SEGMENT = 103  # linux/udp.h
 
 def rows(nodes: int) -> Rows:
     output = run(f"demo --dir scale --bench-scale {nodes} --part live", timeout=900)
-    for warning in re.findall(r"warning: .*", output):
-        print(warning, file=sys.stderr)
+    print(output, file=sys.stderr)
     cpu, memory = bare_loop(nodes)
     for what, unit, pattern, scale, theirs in (
         ("leader's CPU", "µs/s", r"\(leader\) +([\d.]+) %", 0.01, cpu),

@@ -46,6 +46,7 @@ pub(crate) struct EmulatedFleet {
     pub(crate) inventory: String,
     site: Arc<Site>,
     tasks: JoinSet<io::Result<()>>,
+    holders: JoinSet<io::Result<()>>,
     /// Every node's probe address. Connections time out, as they do at a dead server.
     _probe: TcpListener,
     /// Keeps the port of dead devices from being used for anything else.
@@ -139,15 +140,19 @@ impl EmulatedFleet {
         };
         let weak = Arc::downgrade(&site);
         tasks.spawn_blocking(move || heartbeats::send(&weak));
-        Ok(EmulatedFleet { layout, inventory, site, tasks, _probe: probe, _dead_port: dead_port })
+        let holders = JoinSet::new();
+        Ok(EmulatedFleet { layout, inventory, site, tasks, holders, _probe: probe, _dead_port: dead_port })
     }
 
-    /// Starts the holders, evenly within `within`.
-    pub(crate) fn start_holders(&mut self, within: Duration) {
-        for n in 0..self.layout.nodes {
-            let delay = within.mul_f64(rand::random());
-            self.tasks.spawn(holder::run(self.site.clone(), n, delay));
+    /// Starts the holders one after the other, the spares' last.
+    pub(crate) fn start_holders(&mut self, distance: Duration) {
+        for (n, turn) in (0..self.layout.nodes).zip(0..) {
+            self.holders.spawn(holder::run(self.site.clone(), n, distance * turn));
         }
+    }
+
+    pub(crate) fn stop_holders(&mut self) {
+        self.holders = JoinSet::new();
     }
 
     pub(crate) fn settled_holders(&self) -> usize {
@@ -192,7 +197,9 @@ impl EmulatedFleet {
 
     /// Fails if the heartbeats, a holder or a device have stopped.
     pub(crate) fn check(&mut self) -> Result<(), HarnessError> {
-        let Some(ended) = self.tasks.try_join_next() else { return Ok(()) };
+        let Some(ended) = self.tasks.try_join_next().or_else(|| self.holders.try_join_next()) else {
+            return Ok(());
+        };
         ended.map_err(io::Error::other).flatten().map_err(system("run the load generator"))
     }
 }

@@ -28,8 +28,8 @@ const QUERY_MAX: Duration = Duration::from_secs(30);
 const REST: Duration = Duration::from_secs(30);
 /// Enough for two racks and some single failovers.
 const SPARES: usize = 100;
-/// Holders start at this mean distance. Any faster, and three members and the fleet need more than two cores.
-const HOLDER_START_EVERY: Duration = Duration::from_millis(12);
+/// Holders start at this distance. Any faster, and three members and the fleet need more than two cores.
+const HOLDER_START_EVERY: Duration = Duration::from_millis(22);
 /// The cluster that loses a rack, unless that part is run alone. A larger one leaves the failovers almost nothing of two cores.
 const RACK_PART_NODES: usize = 1000;
 const VERDICTS: usize = 5;
@@ -140,7 +140,7 @@ impl Bench {
         self.count("BMCs tried", nodes, applied, is_read).await?;
         let started = Instant::now();
         let within = HOLDER_START_EVERY * u32::try_from(nodes).unwrap_or(u32::MAX);
-        self.fleet.start_holders(within);
+        self.fleet.start_holders(HOLDER_START_EVERY);
         let log = self.cluster.newest_log(MemberId(1));
         until_every(Duration::from_secs(1), "all holders to settle", within + WAIT_MAX, &log, async || {
             self.check()?;
@@ -258,6 +258,8 @@ impl Bench {
     async fn totals(&mut self, since: Wall) -> Result<(), HarnessError> {
         self.report_lag()?;
         self.check()?;
+        // The queries below are expensive, and would time out beside the holders.
+        self.fleet.stop_holders();
         let mut takeovers = 0;
         for Member { id, client, .. } in &self.members {
             // The only events about a member are its takeovers.
