@@ -23,8 +23,8 @@ impl Initiators {
         let (node, configured) = self.active.as_ref()?;
         let foreign = users.into_iter().find(|user| *user != configured)?.escape_debug();
         Some(Finding::Faulty(format!(
-            "held by {foreign}, but the initiator of {node} is {configured}; correct the node's `initiator`, or \
-             revoke the other at the storage"
+            "held by {foreign}, but the initiator of {node} is {configured}; after a restore, see \
+             `hactl instance adopt`; otherwise correct the node's `initiator`, or revoke the other at the storage"
         )))
     }
 
