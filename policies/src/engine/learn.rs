@@ -123,7 +123,7 @@ impl Engine {
                 self.recheck(now);
             }
             Command::CheckProvider { provider, .. } => {
-                self.leader_state.checks.recheck_provider(provider, now);
+                self.leader_state.checks.recheck_provider(provider);
             }
             Command::Arm { .. } => self.leader_state.orders_since = now,
             // A drill begins with a fresh power reading.

@@ -8,6 +8,8 @@ use vocabulary::*;
 
 /// How long a new leader trusts its predecessor's finding that a move cannot finish, while its own checks complete.
 const CHECKS_MAX: Millis = Millis(60_000);
+/// The same for each node, if that is longer. The rate limits allow two fence checks and ten provider checks in this time.
+const CHECKS_PER_NODE_MAX: Millis = Millis(10);
 
 impl PlanContext<'_> {
     /// Keeps an instance on a working node while a step of the move is known to fail.
@@ -37,11 +39,12 @@ impl PlanContext<'_> {
         if is_clean && needs_fence && self.reports_after_pause(from) {
             return Err(Waiting::ServiceStarting { node: node.clone(), reached: None, trouble: None });
         }
+        let checks_max = CHECKS_MAX.max(Millis(self.state.nodes.len() as u64 * CHECKS_PER_NODE_MAX.0));
         let levels = needs_fence.then(|| self.leader_state.fences.levels(node));
         match (gates::failing_step(self.state, record, from, levels, &trouble), &from.withheld) {
             (Some(reason), _) => Err(Waiting::CannotFinish { why: Box::new(reason) }),
             (None, Some(reason @ Waiting::CannotFinish { .. }))
-                if self.now.since(self.leader_state.took_over) < CHECKS_MAX =>
+                if self.now.since(self.leader_state.took_over) < checks_max =>
             {
                 Err(reason.clone())
             }

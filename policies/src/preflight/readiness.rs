@@ -295,11 +295,11 @@ impl Checks {
         }
     }
 
-    /// Makes all checks at the provider due at once.
-    pub(crate) fn recheck_provider(&mut self, provider: &ProviderId, now: Mono) {
+    /// Makes all checks at the provider due at once, ahead of those at other providers.
+    pub(crate) fn recheck_provider(&mut self, provider: &ProviderId) {
         if let Some(queue) = self.queues.get_mut(provider) {
             queue.due =
-                std::mem::take(&mut queue.due).into_iter().map(|(at, check)| (at.min(now), check)).collect();
+                std::mem::take(&mut queue.due).into_iter().map(|(_, check)| (Mono(0), check)).collect();
         }
     }
 
@@ -509,6 +509,17 @@ mod tests {
         checks.sync_inventory(&cluster(&nodes), Mono(0));
         let begun = [0, 99, 100, 200].map(|at| respond(&mut checks, Mono(at), |_| Finding::Fine));
         assert_eq!(begun, [100, 0, 100, 50]);
+    }
+
+    #[test]
+    fn an_operators_check_goes_ahead_of_the_backlog() {
+        let volumes = "volumes = [{ provider = \"z\", volume = \"v1\" }]";
+        let documents = [PROVIDER.replace("sw", "z"), node("n1", "r1"), instance("web", "n1", volumes)];
+        let mut checks = Checks::default();
+        checks.sync_inventory(&cluster(&documents.concat()), Mono(1));
+        checks.rate.record(99);
+        checks.recheck_provider(&"z".parse().unwrap());
+        assert_eq!(names(&checks.due(Mono(1))), ["volume v1 at z"]);
     }
 
     #[test]
