@@ -69,6 +69,8 @@ test('a cluster in trouble', async (t) => {
     await audit(page, `failovers/f${id}`);
     await page.shows('and stays stopped', 'h1');
     assert.doesNotMatch(await page.text('.wf'), /answers/);
+    await page.visit('nodes/node-2');
+    await page.shows('moved while stopped');
   });
 
   await step('a stuck failover is called stuck, and its dead BMC is not green', async () => {
