@@ -187,6 +187,9 @@ pub(crate) fn holding(state: ServiceState, reached: Option<Milestone>, epoch: Ep
         owners: Owners::default(),
         unreserved: Default::default(),
         is_address_taken: false,
+        obstacle: None,
+        failed_stops: Default::default(),
+        wwids: Default::default(),
         warnings: vec![],
     };
     HolderStatus { holding: Some(holding), ..HolderStatus::default() }

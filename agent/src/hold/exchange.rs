@@ -69,13 +69,19 @@ impl HolderExchange {
         // Derive the sequence from the clock, so that it keeps growing across restarts of the holder process.
         state.sequence = (state.sequence + 1).max(now().0 * 1000);
         let status = state.status.clone().unwrap_or_default();
-        let report = HolderReport { boot: self.boot, sequence: state.sequence, seen: state.seen, status };
+        let report = HolderReport {
+            boot: self.boot,
+            machine: Default::default(),
+            sequence: state.sequence,
+            seen: state.seen,
+            status,
+        };
         PollRequest { report, known: state.order.clone(), sent: Instant::now(), sent_since_boot: now() }
     }
 
     /// Applies the response to `request`, unless a newer response has already arrived.
     pub(super) fn accept(&self, request: &PollRequest, response: HolderResponse) {
-        let HolderResponse { index, tag, order, pause } = response;
+        let HolderResponse { index, tag, order, pause, .. } = response;
         let known = request.known.clone().filter(|known| known.tag == tag);
         let Some(order) = order.map(|content| Arc::new(TaggedOrder { tag, content })).or(known) else {
             return;
@@ -254,6 +260,7 @@ mod tests {
             reservations: vec![],
         };
         HolderResponse {
+            watch: None,
             index: LogIndex(index),
             tag: index.to_string(),
             order: Some(order),

@@ -229,6 +229,7 @@ impl HoldReconciler {
             released: order.content.token(),
             prepared: spare.prepared.clone(),
             reservations: spare.reservations.reports(),
+            ..HolderStatus::default()
         });
         let is_due = spare.inspected_at.is_none_or(|at| at.elapsed() >= INSPECT_EVERY);
         // A failover waits for the reservation tasks, and a trial login would hold them up.

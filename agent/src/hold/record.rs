@@ -150,6 +150,9 @@ impl HoldRecord {
                 .cloned()
                 .collect(),
             is_address_taken: self.is_address_taken && self.stage == HoldStage::Taking,
+            obstacle: None,
+            failed_stops: Default::default(),
+            wwids: Default::default(),
         }
     }
 

@@ -78,6 +78,9 @@ impl HolderSnapshot {
             owners: Owners::default(),
             unreserved: Default::default(),
             is_address_taken: false,
+            obstacle: None,
+            failed_stops: Default::default(),
+            wwids: Default::default(),
             warnings: vec![],
         };
         let (holding, released) = match self.stage {
@@ -140,7 +143,8 @@ impl World {
         let holder = &mut self.holders[place];
         let sent = holder.delayed.take_if(|_| is_delayed).unwrap_or(holder.now);
         let (sequence, seen, status) = (sent.sequence, sent.seen, sent.status());
-        let report = Box::new(HolderReport { boot: BootId(1), sequence, seen, status });
+        let report =
+            Box::new(HolderReport { boot: BootId(1), machine: Default::default(), sequence, seen, status });
         for member in Vec::from_iter(self.answering()) {
             self.feed(member, Input::Holder { node: node(place), report: report.clone() });
         }

@@ -80,7 +80,7 @@ pub async fn poll(
                 Some(pause) => Millis(pause.0 / BUSY_PAUSE_PARTS),
                 None => Millis(0),
             };
-            return Some(HolderResponse { index, tag, order: is_new.then_some(order), pause });
+            return Some(HolderResponse { index, tag, order: is_new.then_some(order), pause, watch: None });
         }
         drop(order);
         next_change(&mut events, until).await;
@@ -158,7 +158,7 @@ mod tests {
         apply(&mut state, lead(Step::Raise { level: policies::Level::SERVICES }));
         apply(&mut state, Command::ApplyInventory(toml::from_str("[[node]]\nname = 'spare'").unwrap()));
         apply(&mut state, lead(Step::Holder { node: spare.clone(), seen, status: status.clone().into() }));
-        let report = HolderReport { boot: BootId(1), sequence: 1, seen, status };
+        let report = HolderReport { boot: BootId(1), machine: Default::default(), sequence: 1, seen, status };
         let (_, known) = tagged_order(&state, &spare, &report, None);
 
         add_service(&mut state, "db");

@@ -166,6 +166,7 @@ fn with_units(units: &[&str]) -> Service {
 
 fn hold_with(epoch: u64, service: &Service, supervision: Option<Supervision>) -> HolderOrder {
     HolderOrder::Hold(Box::new(ServiceAssignment {
+        claims: None,
         epoch: Epoch(epoch),
         service: service.clone(),
         supervision,
@@ -487,7 +488,13 @@ fn a_late_order_of_an_old_leader_is_ignored() {
     rig.expect_released();
     let count = rig.leader.report_count();
     let order = Some(hold(1, &db()));
-    late.answer(Some(&HolderResponse { index: LogIndex(0), tag: "old".into(), order, pause: Millis(0) }));
+    late.answer(Some(&HolderResponse {
+        index: LogIndex(0),
+        tag: "old".into(),
+        order,
+        pause: Millis(0),
+        watch: None,
+    }));
     assert!(rig.leader.statuses_since(count).iter().all(|it| it.released.is_some()));
     rig.expect_nothing();
 }

@@ -138,6 +138,9 @@ impl Machine {
                     unreserved: Default::default(),
                     warnings: vec![],
                     is_address_taken: false,
+                    obstacle: None,
+                    failed_stops: Default::default(),
+                    wwids: Default::default(),
                 };
                 HolderStatus { holding: Some(holding), ..HolderStatus::default() }
             }

@@ -95,8 +95,13 @@ impl World {
             }
             if is_changed || is_due || is_new || is_awaited {
                 self.queued += 1;
-                let report =
-                    Box::new(HolderReport { boot, sequence: self.queued, seen: self.state.applied, status });
+                let report = Box::new(HolderReport {
+                    boot,
+                    machine: Default::default(),
+                    sequence: self.queued,
+                    seen: self.state.applied,
+                    status,
+                });
                 self.observe(Input::Holder { node, report });
                 has_reported = true;
             }

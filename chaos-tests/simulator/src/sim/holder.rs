@@ -93,6 +93,9 @@ impl SimHolderRecord {
             unreserved: Default::default(),
             warnings: vec![],
             is_address_taken: false,
+            obstacle: None,
+            failed_stops: Default::default(),
+            wwids: Default::default(),
         };
         SimHolderRecord { assignment: assignment.clone(), holding, restarts: 0 }
     }

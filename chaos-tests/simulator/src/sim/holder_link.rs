@@ -80,7 +80,13 @@ impl WorldState {
             }
             let poll = SentPoll {
                 node: node.clone(),
-                report: HolderReport { boot, sequence, seen: link.seen, status: status.clone() },
+                report: HolderReport {
+                    boot,
+                    machine: Default::default(),
+                    sequence,
+                    seen: link.seen,
+                    status: status.clone(),
+                },
                 known: link.tag.clone().filter(|_| is_due),
                 order: link.order.clone(),
                 member,
@@ -134,7 +140,7 @@ impl WorldState {
             {
                 *due = self.now + if answer.is_some() { 0 } else { PAUSE };
             }
-            let Some(HolderResponse { index, tag, order, pause: _ }) = answer else { continue };
+            let Some(HolderResponse { index, tag, order, .. }) = answer else { continue };
             if index < link.seen && poll.sent <= link.seen_at {
                 self.checkers.scene.sometimes("a holder ignores an overtaken answer");
                 continue;

@@ -27,8 +27,13 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 pub(super) async fn run(site: Arc<Site>, n: usize, delay: Duration) -> io::Result<()> {
     let server = || site.servers.lock().get(n).map(|it| (it.runs(), it.key.clone(), it.is_settled));
-    let mut report =
-        HolderReport { boot: BootId(1), sequence: 0, seen: LogIndex(0), status: HolderStatus::default() };
+    let mut report = HolderReport {
+        boot: BootId(1),
+        machine: Default::default(),
+        sequence: 0,
+        seen: LogIndex(0),
+        status: HolderStatus::default(),
+    };
     let (mut pause, mut known, mut retry_after) = (delay, None, RETRY_AFTER);
     // Set during a pause that this member has asked for.
     let mut leader = None;
@@ -86,6 +91,9 @@ fn running(ServiceAssignment { epoch, service, .. }: ServiceAssignment) -> Holdi
         owners: Default::default(),
         warnings: vec![],
         is_address_taken: false,
+        obstacle: None,
+        failed_stops: Default::default(),
+        wwids: Default::default(),
         unreserved: [].into(),
     }
 }

@@ -97,6 +97,7 @@ impl ClusterState {
             epoch: placed.epoch,
             service: self.service_on(placed, &record.node),
             supervision: policy.map(|it| it.policy.services.supervision()),
+            claims: None,
         }))
     }
 
@@ -367,6 +368,9 @@ mod tests {
             owners: Owners { users: [("postgres".to_owned(), 101)].into(), ..Owners::default() },
             unreserved: Default::default(),
             is_address_taken: false,
+            obstacle: None,
+            failed_stops: Default::default(),
+            wwids: Default::default(),
             warnings: vec![],
         };
         HolderStatus { holding: Some(holding), ..HolderStatus::default() }

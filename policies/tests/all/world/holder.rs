@@ -105,6 +105,7 @@ impl Holder {
                     released: handover.map(|it| it.token),
                     prepared,
                     reservations,
+                    ..HolderStatus::default()
                 };
             }
         }
@@ -144,6 +145,9 @@ impl Holder {
                 .collect(),
             warnings: vec![],
             is_address_taken,
+            obstacle: None,
+            failed_stops: Default::default(),
+            wwids: Default::default(),
         };
         self.status = HolderStatus { holding: Some(holding), ..HolderStatus::default() };
     }
@@ -230,7 +234,13 @@ impl World {
             holder.paused_until = self.now + state.holder_pause(node).map_or(0, pause);
             (holder.seen, holder.polled) = (state.applied, self.now);
             let (boot, seen, status) = (BootId(holder.boot), holder.seen, holder.status.clone());
-            let report = Box::new(HolderReport { boot, sequence: self.now, seen, status });
+            let report = Box::new(HolderReport {
+                boot,
+                machine: Default::default(),
+                sequence: self.now,
+                seen,
+                status,
+            });
             reports.push(Input::Holder { node: node.clone(), report });
         }
         reports.into_iter().for_each(|report| self.feed(id, report));

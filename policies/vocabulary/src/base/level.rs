@@ -18,8 +18,10 @@ impl Level {
     pub const PROOFS: Level = Level(2);
     /// Held instances, shared volumes, members on nodes, planned moves.
     pub const SERVICES: Level = Level(3);
+    /// Orders are bound to a boot and volumes to a WWID; strays hold a start back; a spare that is heard is not fenced.
+    pub const INSPECTIONS: Level = Level(4);
     /// The highest cluster level that this program supports.
-    pub const NEWEST: Level = Level::SERVICES;
+    pub const NEWEST: Level = Level::INSPECTIONS;
 
     /// The highest level that both this program and a peer that announced `theirs` support.
     pub fn shared_with(theirs: u32) -> Level {

@@ -6,7 +6,7 @@
 use crate::base::primitives::*;
 use crate::inventory::Volume;
 use crate::inventory::service::{Address, Mount, ServiceCheck, UnitName};
-use crate::inventory::shared_volume::SharedVolume;
+use crate::inventory::shared_volume::{SharedVolume, Wwid};
 use crate::message::disk::VolumeLogin;
 use crate::message::reservation::{ReservationReport, ReservationTask};
 use core::net::{IpAddr, SocketAddr};
@@ -17,6 +17,9 @@ use utoipa::ToSchema;
 
 /// Maximum time that a member keeps a poll open. If lower, there are more requests. If higher, a silent holder is noticed later.
 pub const HOLDER_POLL: Millis = Millis(2_000);
+/// A report that rests on an older inspection is stale. Lower: a reload of a busy systemd makes a service `unknown`. Higher: a dead service
+/// is listed as running for longer.
+pub const INSPECTION_AGE_MAX: Millis = Millis::secs(10);
 /// Maximum number of instances for which one spare is checked. Bounds the size of the holder's order, of its report and of the node's
 /// record.
 pub const PREPARED_MAX: usize = 200;
@@ -85,6 +88,19 @@ pub struct HolderResponse {
     /// For this long the holder sends no request to any member, unless its status changes. Zero in a small cluster.
     #[serde(default)]
     pub pause: Millis,
+    /// Sent whenever `order` is, and covered by `tag`. `None` from members below [`Level::INSPECTIONS`](crate::Level::INSPECTIONS).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub watch: Option<WatchList>,
+}
+
+/// The services that a holder looks for on its node in every round, whatever its order. It reports what it finds of those that it does not
+/// hold in [`HolderStatus::strays`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WatchList {
+    /// Grows whenever the leader needs a new inspection. The holder returns it in [`HolderStatus::inspected`].
+    pub revision: LogIndex,
+    /// At most [`PREPARED_MAX`].
+    pub services: Vec<Service>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -122,6 +138,10 @@ pub struct ServiceAssignment {
     pub service: Service,
     /// The limits for restarting the service. `None` in maintenance: the service is then started once, and neither repaired nor restarted.
     pub supervision: Option<Supervision>,
+    /// The WWIDs that the cluster has claimed for this instance. A holder that finds another WWID on a volume reports it in
+    /// [`Holding::wwids`], and mounts the volume only once it is listed here. `None` from members that record no claims.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub claims: Option<BTreeMap<VolumeId, Wwid>>,
 }
 
 /// An order to release a service so that another node can take it over. The holder confirms the release only when it finds no trace of the
@@ -193,6 +213,8 @@ pub struct Owners {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HolderReport {
     pub boot: BootId,
+    #[serde(default, skip_serializing_if = "MachineId::is_unknown")]
+    pub machine: MachineId,
     /// Grows within one boot, also across restarts of the holder.
     pub sequence: u64,
     /// The [`HolderResponse::index`] of the newest response that the holder has accepted; 0 before the first. The holder acquires only what
@@ -200,6 +222,25 @@ pub struct HolderReport {
     /// replays.
     pub seen: LogIndex,
     pub status: HolderStatus,
+}
+
+/// Identifies the hardware that a holder runs on, which a copy of its disk does not share: one hash for each network card, of the card's
+/// permanent address and the mainboard's UUID. Empty from a holder of release 0.3.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct MachineId(pub BTreeSet<u32>);
+
+impl MachineId {
+    /// Maximum number of hashes.
+    pub const PARTS_MAX: usize = 16;
+
+    pub fn is_unknown(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// True if both are known to be one machine. One common card is enough, so that a card can be added or replaced.
+    pub fn is_same_as(&self, other: &MachineId) -> bool {
+        !self.0.is_disjoint(&other.0)
+    }
 }
 
 /// A holder's status. Every change is written to the log, so it contains no times or counters that change on their own.
@@ -218,6 +259,30 @@ pub struct HolderStatus {
     /// The results so far of the current order's [`ReservationTask`]s.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub reservations: Vec<ReservationReport>,
+    /// What is in use on the node of instances that it does not hold. A part stays listed until an inspection shows it absent.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub strays: BTreeMap<InstanceId, Strays>,
+    /// The newest [`WatchList::revision`] that an inspection has covered, 0 before the first. `None` from a holder of release 0.3.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub inspected: Option<LogIndex>,
+    /// Why the holder has had no complete inspection for [`INSPECTION_AGE_MAX`]. The rest of the status is then what it last knew.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stale: Option<String>,
+}
+
+/// The parts of one instance that are in use on a node that does not hold it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct Strays {
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub volumes: BTreeSet<Volume>,
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    #[schema(value_type = BTreeSet<String>)]
+    pub addresses: BTreeSet<IpAddr>,
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub units: BTreeSet<UnitName>,
+    /// One sentence for each part: where it was found, and the command that ends its use.
+    pub findings: Vec<String>,
 }
 
 /// The result of a spare's advance check for one instance.
@@ -252,6 +317,28 @@ pub struct Holding {
     /// The volumes that should be reserved, but whose reservation would prove no fence. `warnings` has the reasons.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub unreserved: BTreeSet<VolumeId>,
+    /// Why the take-over does not get its mounts and addresses. `state` has the sentence.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub obstacle: Option<Obstacle>,
+    /// The units whose last stop failed. What they had set up may still be in use, so the holder confirms no release.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub failed_stops: BTreeSet<UnitName>,
+    /// The WWIDs that the connected volumes show on this node.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub wwids: BTreeMap<VolumeId, Wwid>,
+}
+
+/// What keeps a take-over from its mounts and addresses. The holder names a fault only once it has outlasted a few attempts, and goes on
+/// trying.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Obstacle {
+    /// A fault of this node, such as a missing unit, a full `/run` or no path to the storage. Another node may succeed.
+    Node,
+    /// A fault of a volume, such as a damaged file system. Every node would find the same.
+    Volume,
+    /// A file system check is running. That is no fault, however long it takes.
+    FileSystemCheck,
 }
 
 /// The steps of a take-over, in sequence. A step with nothing to do is reached at once.
@@ -329,21 +416,28 @@ impl HolderStatus {
     pub fn check(&self) -> Result<(), String> {
         let holding = self.holding.iter();
         let lists = self.prepared.values().map(|it| &it.lacks).chain(holding.clone().map(|it| &it.warnings));
+        let lists = lists.chain(self.strays.values().map(|it| &it.findings));
         let names = holding.clone().flat_map(|it| it.owners.users.keys().chain(it.owners.groups.keys()));
-        let sentences = lists.clone().flatten().chain(names).map(String::as_str);
+        let sentences = lists.clone().flatten().chain(names).chain(&self.stale).map(String::as_str);
         let sentences = sentences.chain(self.reservations.iter().map(|it| it.result.text()));
         let mut sentences = sentences.chain(holding.clone().filter_map(|it| it.state.trouble()));
         // During a configuration change, a node may have both the old and the new parts.
-        let mut counts = holding.flat_map(|it| {
+        let counts = holding.flat_map(|it| {
             [
                 it.volumes.len(),
                 it.unreserved.len(),
                 it.addresses.len(),
                 it.owners.users.len(),
                 it.owners.groups.len(),
+                it.failed_stops.len(),
+                it.wwids.len(),
             ]
         });
+        let strays =
+            self.strays.values().flat_map(|it| [it.volumes.len(), it.addresses.len(), it.units.len()]);
+        let mut counts = counts.chain(strays);
         let is_too_large = self.prepared.len() > PREPARED_MAX
+            || self.strays.len() > PREPARED_MAX
             || self.reservations.len() > LIST_MAX
             || lists.clone().any(|list| list.len() > LACKS_MAX)
             || counts.any(|count| count > 2 * LIST_MAX)

@@ -91,6 +91,7 @@ impl Leader {
         let pause = state.pause.take().unwrap_or_default();
         changed.notify_all();
         let answer = state.order.clone().map(|order| HolderResponse {
+            watch: None,
             index: LogIndex(state.index),
             tag: state.index.to_string(),
             order: (!is_known(&state)).then_some(order),

@@ -84,6 +84,9 @@ async fn a_move_is_refused_without_a_spare_and_can_be_cancelled() {
         owners: Owners::default(),
         unreserved: Default::default(),
         is_address_taken: false,
+        obstacle: None,
+        failed_stops: Default::default(),
+        wwids: Default::default(),
         warnings: vec![],
     };
     report("n1", Some(holding)).await;

@@ -1,0 +1,48 @@
+//! What systemd and the control groups show of one unit that a service names.
+
+use vocabulary::UnitName;
+
+/// A unit together with its *members*: the units that it starts, such as a target's services or a timer's.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct UnitReading {
+    /// A target is active only while the members that should keep running do.
+    pub activity: Activity,
+    /// Differs for each start of the unit.
+    pub invocation: String,
+    /// The unit or a member that is active, is about to start, or still has a process.
+    pub in_use: Option<UnitName>,
+    pub last_stop: LastStop,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Activity {
+    Active,
+    Activating,
+    Deactivating,
+    /// Contains a message that says how the unit ended.
+    Down(String),
+}
+
+/// What systemd still shows of the last stop of a unit and its members.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum LastStop {
+    /// Neither the unit nor a member is in the state `failed`: it runs, has stopped cleanly, or `systemctl reset-failed` was run.
+    Clean,
+    /// A stop command of this unit or member has failed or timed out.
+    Failed(UnitName),
+    /// The unit or a member is in the state `failed`, and no stop command shows a failure. A reload erases those results, so this does
+    /// not cancel an earlier [`LastStop::Failed`].
+    NotShown,
+}
+
+impl UnitReading {
+    /// A unit that has never run.
+    pub fn inactive(unit: &UnitName) -> UnitReading {
+        UnitReading {
+            activity: Activity::Down(format!("{unit} is not running; see `systemctl status {unit}`")),
+            invocation: String::new(),
+            in_use: None,
+            last_stop: LastStop::Clean,
+        }
+    }
+}
