@@ -1,5 +1,34 @@
-//! The decisions of a node's holder process.
+//! The decisions of a node's holder process: which step takes, repairs or releases an instance next, and what to report.
+//!
+//! It has no I/O, clock or threads, so that the deterministic tests run the same code as `ha-agent hold`. An executor repeats:
+//!
+//! ```text
+//! Holder::finish   for each action that has ended
+//! Holder::scope    which parts to look for; the executor inspects the machine
+//! Holder::decide   the status to report and the actions to start; the executor saves the record first
+//! ```
 
+#![deny(clippy::wildcard_enum_match_arm)]
+
+mod action;
+mod error;
+mod holder;
+mod inspection;
+mod instance;
+mod lifecycle;
+mod record;
+mod round;
+mod strays;
+mod tasks;
+mod time;
 mod unit;
 
+pub use action::{Action, ActionError, ActionResult, CheckPace, Outcome, VolumeReading};
+pub use holder::{Decision, Holder};
+pub use inspection::{AddressReading, Device, Inspection, MountReading, Observation, Presence, Scope};
+pub use lifecycle::CheckError;
+pub use record::{HoldRecord, MountSource, PlacedAddress, VolumeConnection, units_and_check};
+pub use round::{CONFIRMED_FOR, Instructions, Round};
+pub use tasks::TaskId;
+pub use time::TICK;
 pub use unit::{Activity, LastStop, UnitReading};

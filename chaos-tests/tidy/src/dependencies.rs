@@ -4,10 +4,13 @@ use crate::manifest::{self, Value};
 use std::collections::BTreeSet;
 
 /// Which of our crates each of them may use, in its library and in its tests.
-const ALLOWED: [(&str, &[&str]); 20] = [
+const ALLOWED: [(&str, &[&str]); 22] = [
     ("tidy", &[]),
     ("vocabulary", &[]),
-    ("policies", &["vocabulary"]),
+    ("holder", &["vocabulary"]),
+    ("emulated-node", &["vocabulary", "holder"]),
+    // Only its scenarios use the holder.
+    ("policies", &["vocabulary", "holder", "emulated-node"]),
     ("transport", &["vocabulary"]),
     ("raft-store", &["vocabulary", "policies", "transport"]),
     // Shared by `fencing` and `provisioning`, which do not depend on each other.
@@ -16,7 +19,7 @@ const ALLOWED: [(&str, &[&str]); 20] = [
     ("fencing", &["vocabulary", "transport", "openstack", "fence-agents"]),
     // Only its tests use `policies`: what is imported from a cloud must pass `apply`.
     ("provisioning", &["vocabulary", "policies", "transport", "openstack", "fence-agents"]),
-    ("ha-agent", &["vocabulary"]),
+    ("ha-agent", &["vocabulary", "holder"]),
     ("ha-api", &["vocabulary", "policies", "transport", "openstack"]),
     (
         "supervisor",
@@ -70,6 +73,8 @@ const ALLOWED: [(&str, &[&str]); 20] = [
         &[
             "checkers",
             "operator",
+            "holder",
+            "emulated-node",
             "policies",
             "raft-store",
             "fencing",
@@ -80,7 +85,7 @@ const ALLOWED: [(&str, &[&str]); 20] = [
         ],
     ),
     (TEST_SUPPORT, &["vocabulary", "openstack"]),
-    ("operator", &["policies"]),
+    ("operator", &["policies", "holder", "emulated-node"]),
     ("small-worlds", &["policies"]),
     ("chaos-tests-fuzz", &["vocabulary", "chaos-tests"]),
 ];

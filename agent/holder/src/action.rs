@@ -1,0 +1,223 @@
+//! What the holder has its executor do, and how that ends.
+//!
+//! `Target` is the executor's description of where a volume is. The holder only records it and hands it back.
+
+use crate::lifecycle::CheckError;
+use crate::record::{PlacedAddress, VolumeConnection};
+use vocabulary::{
+    Address, LogIndex, Millis, Mount, MountPath, Owners, Service, ServiceMount, UnitName, Wwid,
+};
+
+/// Unless its comment names an outcome, an action ends with [`Outcome::Done`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Action<Target> {
+    /// Fails if the node does not allow the service, or cannot use its units and paths.
+    Admit(Service),
+    /// Ends with [`Outcome::AddressLocated`]. Fails if the address would change the way to a member or to one of the volumes.
+    LocateAddress {
+        address: Address,
+        mounts: Vec<ServiceMount>,
+    },
+    /// Asks whether another machine has one of the addresses. Reports progress once the first probe has gone unanswered.
+    ProbeAddresses(Vec<PlacedAddress>),
+    AddAddress(PlacedAddress),
+    RemoveAddress(PlacedAddress),
+    /// Ends with [`Outcome::VolumeLocated`]. If the volume is no longer at the `recorded` target, disconnects that first. Without a
+    /// leader, a target that `was_connected` is used again.
+    LocateVolume {
+        wanted: ServiceMount,
+        recorded: Option<Target>,
+        was_connected: bool,
+    },
+    /// Ends with [`Outcome::Connected`].
+    Connect {
+        path: MountPath,
+        target: Target,
+    },
+    /// Ends with [`Outcome::Volume`]. Changes the reservation only under an order that a leader has confirmed after `confirmed_after`.
+    Reserve {
+        path: MountPath,
+        target: Target,
+        key: LogIndex,
+        confirmed_after: Option<Millis>,
+    },
+    /// Gives systemd the service's mount units, and binds its units to them.
+    LoadUnitFiles(Service),
+    CheckFileSystem {
+        mount: Mount,
+        connection: VolumeConnection,
+    },
+    /// Ends with [`Outcome::Pending`] if the mount is still under way.
+    Mount {
+        mount: Mount,
+        connection: VolumeConnection,
+    },
+    /// Ends with [`Outcome::FailedMount`] if one of the file systems has aborted.
+    ProbeMounts(Vec<MountPath>),
+    /// Also cancels a mount that is under way.
+    Unmount(MountPath),
+    /// Fails while anything uses the device.
+    Disconnect {
+        path: MountPath,
+        target: Target,
+    },
+    /// Lets systemd start these units and mounts.
+    Permit {
+        units: Vec<UnitName>,
+        mounts: Vec<(MountPath, VolumeConnection)>,
+    },
+    /// Makes systemd refuse to start these units, so that a start that is still on its way has no effect.
+    Revoke(Vec<UnitName>),
+    Start(UnitName),
+    Stop(UnitName),
+    /// Ends with [`Outcome::Checked`].
+    CheckService {
+        service: Service,
+        pace: CheckPace,
+    },
+    /// Ends with [`Outcome::Owners`].
+    FindOwners(Service),
+    /// Ends with [`Outcome::Warnings`]: settings of the node that would harm a failover.
+    FindWarnings(Service),
+    /// Ends with [`Outcome::VolumeDescribed`].
+    DescribeVolume {
+        mount: Mount,
+        connection: VolumeConnection,
+    },
+    /// Ends with [`Outcome::Volume`]. Reads the blocklist, or renews the reservation as `Reserve` does. If the last reading `was_sound`,
+    /// the executor may go on reading for some seconds while nothing changes.
+    WatchVolume {
+        path: MountPath,
+        target: Target,
+        key: Option<LogIndex>,
+        confirmed_after: Option<Millis>,
+        was_sound: bool,
+    },
+    /// Fails if a blocklist entry for the node's `storage_addresses` would not stop its client of the volume.
+    CompareStorageAddresses {
+        wanted: ServiceMount,
+        target: Target,
+    },
+    /// Removes all permits, once the node holds nothing.
+    Clear,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CheckPace {
+    Once,
+    /// Repeats the check with this pause, until it passes or a second is over.
+    UntilPassed(Millis),
+}
+
+pub type ActionResult<Target> = Result<Outcome<Target>, ActionError>;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Outcome<Target> {
+    Done,
+    Pending,
+    /// The executor has not started the action, because the leader's order had changed.
+    NotStarted,
+    AddressLocated(PlacedAddress),
+    VolumeLocated(Target),
+    Connected {
+        connection: VolumeConnection,
+        wwid: Option<Wwid>,
+    },
+    VolumeDescribed {
+        wwid: Option<Wwid>,
+        warnings: Vec<String>,
+    },
+    Volume(VolumeReading),
+    FailedMount(String),
+    Checked(Result<(), CheckError>),
+    Owners(Owners),
+    Warnings(Vec<String>),
+}
+
+/// Whether the storage would let a spare cut this node off, and whether it has done so.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum VolumeReading {
+    /// This node has the reservation. `weakness` is why a failover could not use that as its proof.
+    Reserved {
+        weakness: Option<String>,
+    },
+    /// There is no reservation, and no leader has confirmed that this node may take one.
+    Unreserved {
+        weakness: String,
+    },
+    /// The volume cannot be reserved.
+    Unreservable {
+        weakness: String,
+    },
+    /// Somebody else has the reservation. A `newer_key` is a successor's.
+    Refused {
+        why: String,
+        newer_key: Option<String>,
+    },
+    NotBlocklisted,
+    Blocklisted,
+    /// The storage fences by other means, of which the node sees nothing.
+    NothingToRead,
+}
+
+/// Why an action has failed, by whose fault it is. Each sentence names the next step.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ActionError {
+    /// Another node may succeed.
+    #[error("{0}")]
+    Node(String),
+    /// Every node would find the same.
+    #[error("{0}")]
+    Volume(String),
+    /// Another machine answers on an address.
+    #[error("{0}")]
+    AddressTaken(String),
+}
+
+impl<Target> Action<Target> {
+    /// Steps run one at a time, and a release waits for a running one. All other actions run beside them.
+    pub(crate) fn is_step(&self) -> bool {
+        match self {
+            Action::LocateAddress { .. }
+            | Action::AddAddress(_)
+            | Action::RemoveAddress(_)
+            | Action::LocateVolume { .. }
+            | Action::Connect { .. }
+            | Action::Reserve { .. }
+            | Action::LoadUnitFiles(_)
+            | Action::CheckFileSystem { .. }
+            | Action::Mount { .. }
+            | Action::ProbeMounts(_)
+            | Action::Unmount(_)
+            | Action::Disconnect { .. }
+            | Action::Permit { .. }
+            | Action::Revoke(_)
+            | Action::Stop(_)
+            | Action::Clear => true,
+            Action::Admit(_)
+            | Action::ProbeAddresses(_)
+            | Action::Start(_)
+            | Action::CheckService { .. }
+            | Action::FindOwners(_)
+            | Action::FindWarnings(_)
+            | Action::DescribeVolume { .. }
+            | Action::WatchVolume { .. }
+            | Action::CompareStorageAddresses { .. } => false,
+        }
+    }
+
+    /// True for a step of a take-over, which may start only once the record is saved. A release must work on a full `/run` too.
+    pub fn needs_saved_record(&self) -> bool {
+        matches!(
+            self,
+            Action::LocateAddress { .. }
+                | Action::AddAddress(_)
+                | Action::LocateVolume { .. }
+                | Action::Connect { .. }
+                | Action::Reserve { .. }
+                | Action::LoadUnitFiles(_)
+                | Action::Mount { .. }
+                | Action::Permit { .. }
+        )
+    }
+}

@@ -1,0 +1,82 @@
+//! Permits an instance's units to start, and stops them for good.
+
+use super::{HeldInstance, Progress, act};
+use crate::action::Action;
+use crate::error::HoldError;
+use crate::inspection::Inspection;
+use crate::record::units_and_check;
+use crate::round::Round;
+use crate::unit::LastStop;
+use vocabulary::UnitName;
+
+impl<Target: Clone> HeldInstance<Target> {
+    pub(super) fn permit(&self) -> Progress<Target> {
+        if self.is_permitted {
+            return Ok(());
+        }
+        let mounts =
+            self.record.volumes.iter().filter_map(|it| Some((it.path().clone(), it.connection.clone()?)));
+        act(Action::Permit { units: self.record.units.clone(), mounts: mounts.collect() })
+    }
+
+    /// True while the units have their permits and all their mounts.
+    pub(super) fn may_run(&self, round: &Round<'_>) -> bool {
+        let has_mounts = self.record.service.mounts.iter().all(|it| self.is_mounted(round, it) == Ok(true));
+        self.is_permitted && has_mounts && self.failed_mount.is_none()
+    }
+
+    pub(super) fn drop_surplus_units(&mut self, round: &Round<'_>) -> Progress<Target> {
+        let is_wanted = |unit: &UnitName| units_and_check(&self.record.service).any(|it| it == unit);
+        let surplus = Vec::from_iter(self.record.units.iter().filter(|it| !is_wanted(it)).cloned());
+
+        self.stop_units(round, &surplus)?;
+        self.record.units.retain(|it| !surplus.contains(it));
+        Ok(())
+    }
+
+    /// Called before a mount is added or removed.
+    pub(super) fn stop_all_units(&self, round: &Round<'_>) -> Progress<Target> {
+        self.stop_units(round, &self.record.units)
+    }
+
+    /// Revokes the units' permits, then stops the units in reverse. `Ok` once their processes are seen to be gone.
+    fn stop_units(&self, round: &Round<'_>, units: &[UnitName]) -> Progress<Target> {
+        if !units.iter().all(|it| self.revoked.contains(it)) {
+            return act(Action::Revoke(units.to_vec()));
+        }
+
+        for unit in units.iter().rev() {
+            let Some(in_use) = round.inspection.unit(unit)?.and_then(|it| it.in_use.as_ref()) else {
+                continue;
+            };
+            if self.attempt.stopped.contains(unit) {
+                return Err(HoldError::StillRuns(in_use.clone()).into());
+            }
+            return act(Action::Stop(unit.clone()));
+        }
+        Ok(())
+    }
+
+    /// Remembers each failed stop until the unit is seen to run, or to have been reset.
+    pub(crate) fn note_failed_stops(&mut self, inspection: &Inspection, handed_over: &[UnitName]) {
+        let record = &mut self.record;
+        let units =
+            Vec::from_iter(record.units.iter().chain(handed_over).chain(record.failed_stops.keys()).cloned());
+
+        for unit in units {
+            let Ok(reading) = inspection.unit(&unit) else { continue };
+            match reading.map(|it| &it.last_stop) {
+                Some(LastStop::Failed(failed)) => drop(record.failed_stops.insert(unit, failed.clone())),
+                Some(LastStop::Clean) | None => drop(record.failed_stops.remove(&unit)),
+                Some(LastStop::NotShown) => {}
+            }
+        }
+    }
+
+    pub(super) fn expect_no_failed_stop(&self) -> Progress<Target> {
+        match self.record.failed_stops.values().next() {
+            Some(unit) => Err(HoldError::FailedStop(unit.clone()).into()),
+            None => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,276 @@
+//! Records which of an instance's resources this node has or may have acquired. The record is saved before each step, so that a restarted
+//! holder process can resume or undo the step.
+
+use crate::lifecycle::Lifecycle;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use vocabulary::{
+    Address, BootId, Epoch, Holding, LogIndex, Milestone, Millis, MountPath, Owners, Service,
+    ServiceAssignment, ServiceCheck, ServiceMount, ServiceState, Supervision, UnitName, VolumeId,
+    VolumeSource, Wwid,
+};
+
+/// The next version of the holder reads this after an upgrade, so a new field needs a default.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct HoldRecord<Target> {
+    pub(crate) boot: BootId,
+    pub(crate) epoch: Epoch,
+    /// The service definition that the leader sent last, without `owners`.
+    pub(crate) ordered: Service,
+    /// The reason why `ordered` was refused, and so differs from `service`.
+    pub(crate) refusal: Option<String>,
+    /// The service that the node reconciles with.
+    pub(crate) service: Service,
+    pub(crate) supervision: Option<Supervision>,
+    pub(crate) stage: HoldStage,
+    pub(crate) volumes: Vec<TakenVolume<Target>>,
+    pub(crate) addresses: Vec<TakenAddress>,
+    /// The service's units, including the health check's unit.
+    pub(crate) units: Vec<UnitName>,
+    pub(crate) reached: Option<Milestone>,
+    pub(crate) lifecycle: Lifecycle,
+    /// The state to report while something other than the units is wrong.
+    pub(crate) trouble: Option<ServiceState>,
+    pub(crate) owners: Owners,
+    /// Warnings that are not specific to a volume.
+    pub(crate) warnings: Vec<String>,
+    /// The newest reservation key of this epoch. Members that are restored from a backup may order an older one.
+    #[serde(default)]
+    pub(crate) reservation_key: LogIndex,
+    /// The last attempt at the take-over found another machine on one of the addresses.
+    #[serde(default)]
+    pub(crate) is_address_taken: bool,
+    /// As in [`ServiceAssignment::claims`].
+    #[serde(default)]
+    pub(crate) claims: Option<BTreeMap<VolumeId, Wwid>>,
+    /// For each unit whose last stop has failed, that unit or the member that failed. systemd forgets this in a reload.
+    #[serde(default)]
+    pub(crate) failed_stops: BTreeMap<UnitName, UnitName>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum HoldStage {
+    /// No service has been accepted, and nothing is acquired.
+    Refused,
+    /// Some mounts or addresses of `service` are not acquired yet.
+    Taking,
+    /// All mounts and addresses have been in place; from now on the holder repairs any that go missing.
+    Holding,
+    Releasing,
+    /// The storage refuses this node. The holder gives up everything, and starts again only on an order that a leader confirms after `at`.
+    Fenced {
+        at: Millis,
+    },
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct TakenVolume<Target> {
+    pub(crate) wanted: ServiceMount,
+    pub(crate) target: Target,
+    /// `None` until it is connected.
+    pub(crate) connection: Option<VolumeConnection>,
+    #[serde(default)]
+    pub(crate) wwid: Option<Wwid>,
+    pub(crate) warnings: Vec<String>,
+}
+
+/// What to mount.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MountSource {
+    /// A device, or `HOST:/PATH`.
+    pub what: String,
+    pub is_block: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VolumeConnection {
+    pub source: MountSource,
+    /// The number of a block device. It identifies the mount even after the device has gone.
+    pub device: Option<u64>,
+}
+
+/// An address with the interface of this node that carries it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PlacedAddress {
+    pub address: Address,
+    /// The interface's name. If the address has a `vlan`, this is the VLAN interface, which may not exist yet.
+    pub interface: String,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct TakenAddress {
+    pub(crate) wanted: Address,
+    pub(crate) placed: PlacedAddress,
+    /// The probe has found no other machine with the address.
+    pub(crate) is_probed: bool,
+}
+
+impl<Target> HoldRecord<Target> {
+    pub(crate) fn new(boot: BootId, epoch: Epoch, service: &Service, now: Millis) -> Self {
+        HoldRecord {
+            boot,
+            epoch,
+            ordered: without_parts(service),
+            refusal: None,
+            service: without_parts(service),
+            supervision: None,
+            stage: HoldStage::Refused,
+            volumes: vec![],
+            addresses: vec![],
+            units: vec![],
+            reached: None,
+            lifecycle: Lifecycle::new(now),
+            trouble: None,
+            owners: Owners::default(),
+            warnings: vec![],
+            reservation_key: LogIndex::default(),
+            is_address_taken: false,
+            claims: None,
+            failed_stops: BTreeMap::new(),
+        }
+    }
+
+    /// The boot in which the record was written. It says nothing about a later one.
+    pub fn boot(&self) -> BootId {
+        self.boot
+    }
+
+    /// The service that the node reconciles with. It has no parts during a release.
+    pub fn service(&self) -> &Service {
+        &self.service
+    }
+
+    /// The epoch for the node's heartbeats, from when the units may start until they are stopped.
+    pub fn running_epoch(&self) -> Option<Epoch> {
+        let has_stopped = self.stage == HoldStage::Releasing && self.units.is_empty();
+        (self.has_run() && !has_stopped).then_some(self.epoch)
+    }
+
+    pub(crate) fn is_of(&self, assignment: &ServiceAssignment) -> bool {
+        self.epoch == assignment.epoch && self.service.instance == assignment.service.instance
+    }
+
+    pub(crate) fn reach(&mut self, milestone: Milestone) {
+        self.reached = self.reached.max(Some(milestone));
+    }
+
+    /// True once the mounts and addresses have all been in place.
+    pub(crate) fn has_run(&self) -> bool {
+        self.reached >= Some(Milestone::AddressesAdded)
+    }
+
+    pub(crate) fn has_nothing(&self) -> bool {
+        self.volumes.is_empty() && self.addresses.is_empty() && self.units.is_empty()
+    }
+
+    pub(crate) fn volume(&self, wanted: &ServiceMount) -> Option<&TakenVolume<Target>> {
+        self.volumes.iter().find(|it| is_same_mount(&it.wanted, wanted))
+    }
+
+    pub(crate) fn volume_at(&mut self, path: &MountPath) -> Option<&mut TakenVolume<Target>> {
+        self.volumes.iter_mut().find(|it| it.path() == path)
+    }
+
+    /// The mounts that the node has or is about to acquire.
+    pub(crate) fn mounts(&self) -> impl Iterator<Item = &ServiceMount> {
+        self.service.mounts.iter().chain(self.volumes.iter().map(|it| &it.wanted))
+    }
+
+    /// The addresses that the node has or is about to acquire.
+    pub(crate) fn all_addresses(&self) -> impl Iterator<Item = &Address> {
+        self.service.addresses.iter().chain(self.addresses.iter().map(|it| &it.wanted))
+    }
+
+    fn state(&self) -> ServiceState {
+        let state = self.trouble.clone().unwrap_or_else(|| self.lifecycle.state());
+        match (self.stage, state) {
+            (HoldStage::Releasing, state @ ServiceState::Stopping { .. }) => state,
+            (HoldStage::Releasing, _) => ServiceState::Stopping { trouble: None },
+            (HoldStage::Fenced { .. }, _) => {
+                let trouble = self.trouble.as_ref().and_then(ServiceState::trouble);
+                let reason = self.refusal.as_deref().unwrap_or("this node is fenced");
+                ServiceState::Failed { why: format!("{reason}; {}", trouble.unwrap_or("see `hactl status`")) }
+            }
+            (_, ServiceState::Running | ServiceState::Starting { .. }) if self.refusal.is_some() => {
+                ServiceState::Starting { trouble: self.refusal.clone() }
+            }
+            (_, state) => state,
+        }
+    }
+
+    pub(crate) fn holding(&self) -> Holding {
+        let volume_warnings = self.volumes.iter().flat_map(|it| &it.warnings);
+        let wwid = |it: &TakenVolume<Target>| Some((it.wanted.mount.volume.clone(), it.wwid.clone()?));
+        Holding {
+            instance: self.service.instance.clone(),
+            epoch: self.epoch,
+            volumes: self.mounts().map(ServiceMount::volume).collect(),
+            addresses: self.all_addresses().map(|it| it.address.ip).collect(),
+            reached: self.reached,
+            state: self.state(),
+            owners: self.owners.clone(),
+            warnings: self.warnings.iter().chain(volume_warnings).cloned().collect(),
+            is_address_taken: self.is_address_taken && self.stage == HoldStage::Taking,
+            unreserved: Default::default(),
+            obstacle: None,
+            failed_stops: self.failed_stops.values().cloned().collect(),
+            wwids: self.volumes.iter().filter_map(wwid).collect(),
+        }
+    }
+
+    /// The volumes that must be unmounted: those that are no longer wanted, and those below a mount that is added or removed.
+    pub(crate) fn surplus_volumes(&self) -> Vec<&TakenVolume<Target>> {
+        let wanted = &self.service.mounts;
+        let is_wanted = |taken: &ServiceMount| wanted.iter().any(|it| is_same_mount(it, taken));
+        let going = self.volumes.iter().map(|it| &it.wanted).filter(|it| !is_wanted(it));
+        let coming = wanted.iter().filter(|it| self.volume(it).is_none());
+        let changed = Vec::from_iter(going.chain(coming).map(|it| &it.mount.path));
+        self.volumes.iter().filter(|it| changed.iter().any(|path| it.path().is_within(path))).collect()
+    }
+}
+
+impl<Target> TakenVolume<Target> {
+    pub(crate) fn path(&self) -> &MountPath {
+        &self.wanted.mount.path
+    }
+}
+
+/// The service's units, and the unit of its health check.
+pub fn units_and_check(service: &Service) -> impl Iterator<Item = &UnitName> {
+    let check = service.check.iter().filter_map(|check| match check {
+        ServiceCheck::Unit(unit) => Some(unit),
+        ServiceCheck::Tcp(_) | ServiceCheck::Postgresql(_) | ServiceCheck::Http(_) => None,
+    });
+    service.units.iter().chain(check)
+}
+
+pub(crate) fn without_parts(service: &Service) -> Service {
+    Service {
+        instance: service.instance.clone(),
+        mounts: vec![],
+        addresses: vec![],
+        units: vec![],
+        check: None,
+        owners: Owners::default(),
+    }
+}
+
+pub(crate) fn without_reservation_keys(service: &Service) -> Service {
+    let mounts = service.mounts.iter().map(|it| ServiceMount { reservation_key: None, ..it.clone() });
+    Service { mounts: mounts.collect(), ..service.clone() }
+}
+
+/// Whether two entries describe the same mount. Adding a `wwid` to a volume that has a `url`, or the reverse, is no reason to stop a
+/// service, and neither is a new reservation key.
+fn is_same_mount(a: &ServiceMount, b: &ServiceMount) -> bool {
+    let is_same_source = match (&a.source, &b.source) {
+        (VolumeSource::Shared(a), VolumeSource::Shared(b)) => {
+            let urls = a.url.as_ref().zip(b.url.as_ref()).map(|(a, b)| a == b);
+            let wwids = a.wwid.as_ref().zip(b.wwid.as_ref()).map(|(a, b)| a.canonical() == b.canonical());
+            urls.or(wwids).is_some() && urls.into_iter().chain(wwids).all(|is_equal| is_equal)
+        }
+        (a, b) => a == b,
+    };
+    a.mount == b.mount && a.provider == b.provider && is_same_source
+}

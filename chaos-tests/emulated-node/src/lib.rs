@@ -1,0 +1,185 @@
+//! A node whose holder is the real one (the crate `holder`), and whose kernel, systemd and storage are emulated.
+//!
+//! It stands in for the executor of `ha-agent hold`, in virtual time. It decides nothing.
+
+mod machine;
+
+pub use machine::{Fault, Machine, UnitState};
+
+use holder::{Action, ActionError, ActionResult, HoldRecord, Holder, Instructions, Round, TaskId};
+use std::collections::BTreeMap;
+use vocabulary::{BootId, Epoch, HolderOrder, HolderStatus, Millis, UnitName, Volume, WatchList};
+
+/// Rounds in one instant. A holder that needs more is in a loop.
+const ROUNDS_MAX: usize = 1_000;
+
+/// What the holder last heard from a leader.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Heard<'a> {
+    pub order: Option<&'a HolderOrder>,
+    pub watch: Option<&'a WatchList>,
+    /// When the newest request was sent that a leader has answered. Never 0.
+    pub confirmed_at: Option<Millis>,
+}
+
+/// The world around the node: the storage, the network and the passing of time.
+pub trait Surroundings {
+    /// How long the action takes. Its effect comes at its end.
+    fn duration(&mut self, _action: &Action<Volume>) -> Millis {
+        Millis(0)
+    }
+
+    /// Ends the action in the machine's place, for example because the storage refuses the node.
+    fn intercept(&mut self, _action: &Action<Volume>) -> Option<ActionResult<Volume>> {
+        None
+    }
+}
+
+/// Everything works, and takes no time.
+impl Surroundings for () {}
+
+#[derive(Clone, Debug)]
+pub struct EmulatedNode {
+    pub machine: Machine,
+    boot: BootId,
+    holder: Holder<Volume>,
+    saved: Option<HoldRecord<Volume>>,
+    running: Vec<Running>,
+    status: Option<HolderStatus>,
+}
+
+#[derive(Clone, Debug)]
+struct Running {
+    task: TaskId,
+    action: Action<Volume>,
+    ends_at: Millis,
+}
+
+impl EmulatedNode {
+    pub fn new(boot: BootId, now: Millis) -> EmulatedNode {
+        let holder = Holder::new(boot, None, now);
+        EmulatedNode { machine: Machine::default(), boot, holder, saved: None, running: vec![], status: None }
+    }
+
+    /// The machine loses all that was set up on it. Its faults stay.
+    pub fn reboot(&mut self, boot: BootId, now: Millis) {
+        let machine = self.machine.rebooted();
+        *self = EmulatedNode { machine, ..EmulatedNode::new(boot, now) };
+    }
+
+    /// The holder process is killed, and the next one starts from the saved record.
+    pub fn restart_holder(&mut self, now: Millis) {
+        self.holder = Holder::new(self.boot, self.saved.clone(), now);
+        self.running.clear();
+        self.status = None;
+    }
+
+    pub fn boot(&self) -> BootId {
+        self.boot
+    }
+
+    /// `None` until the holder has run a round.
+    pub fn status(&self) -> Option<&HolderStatus> {
+        self.status.as_ref()
+    }
+
+    /// The epoch that the node's heartbeats carry.
+    pub fn epoch(&self) -> Epoch {
+        self.saved.as_ref().and_then(HoldRecord::running_epoch).unwrap_or(Epoch(0))
+    }
+
+    /// True while an action is under way.
+    pub fn is_busy(&self) -> bool {
+        !self.running.is_empty()
+    }
+
+    /// Runs rounds until nothing more happens at this time. Returns when the next round is due, unless the order or the machine changes.
+    ///
+    /// # Panics
+    /// The holder starts actions without end.
+    #[expect(clippy::panic, reason = "a test has found a fault")]
+    pub fn run(&mut self, now: Millis, heard: Heard<'_>, surroundings: &mut impl Surroundings) -> Millis {
+        let allowed_units = named_units(heard);
+        let Heard { order, watch, confirmed_at } = heard;
+        let instructions =
+            Instructions { order, watch, confirmed_at, allowed_units: &allowed_units, forbidden: None };
+
+        for _ in 0..ROUNDS_MAX {
+            self.finish_actions(now, surroundings);
+            let next_round = self.run_round(now, instructions, surroundings);
+
+            let next_end =
+                self.running.iter().filter(|it| !self.machine.delays(&it.action)).map(|it| it.ends_at).min();
+            if next_end.is_none_or(|at| at > now) {
+                return next_end.map_or(next_round, |at| at.min(next_round));
+            }
+        }
+        panic!("the holder does not come to rest: {:?}", self.running);
+    }
+
+    fn finish_actions(&mut self, now: Millis, surroundings: &mut impl Surroundings) {
+        let has_ended = |it: &Running| it.ends_at <= now && !self.machine.delays(&it.action);
+        let (ended, running) = std::mem::take(&mut self.running).into_iter().partition(has_ended);
+        self.running = running;
+
+        for Running { task, action, .. } in ended {
+            // The real executor ends a reading that is no longer wanted before that changes a reservation.
+            if matches!(action, Action::WatchVolume { .. }) && !self.holder.awaits(task) {
+                continue;
+            }
+            let result = surroundings.intercept(&action).unwrap_or_else(|| self.machine.perform(&action));
+            self.holder.finish(task, result, now);
+        }
+    }
+
+    fn run_round(
+        &mut self,
+        now: Millis,
+        instructions: Instructions<'_>,
+        surroundings: &mut impl Surroundings,
+    ) -> Millis {
+        let inspection = self.machine.inspect(&self.holder.scope(&instructions), now);
+        let prepared = match instructions.order {
+            Some(HolderOrder::Release { prepare, .. }) => {
+                Vec::from_iter(prepare.iter().map(|it| &it.instance))
+            }
+            Some(HolderOrder::Wait { .. }) => {
+                Vec::from_iter(self.status.iter().flat_map(|it| it.prepared.keys()))
+            }
+            Some(HolderOrder::Hold(_)) | None => vec![],
+        };
+        let lacks = BTreeMap::from_iter(prepared.into_iter().map(|it| (it.clone(), self.machine.lacks())));
+        let decision =
+            self.holder.decide(&Round { now, instructions, inspection: &inspection, lacks: &lacks });
+
+        let is_full = self.machine.faults.contains(&Fault::RunIsFull);
+        if !is_full || self.holder.record().is_none() {
+            self.saved = self.holder.record().cloned();
+        }
+        self.status = Some(decision.status);
+
+        let mut next_round = decision.next_round;
+        for (task, action) in decision.actions {
+            if is_full && action.needs_saved_record() {
+                let error =
+                    ActionError::Node("cannot write /run/ha/holder.json: No space left on device".to_owned());
+                self.holder.finish(task, Err(error), now);
+                next_round = now;
+            } else {
+                let ends_at = Millis(now.0 + surroundings.duration(&action).0);
+                self.running.push(Running { task, action, ends_at });
+            }
+        }
+        next_round
+    }
+}
+
+/// The node allows every unit that the cluster names.
+fn named_units(heard: Heard<'_>) -> Vec<UnitName> {
+    let prepared = match heard.order {
+        Some(HolderOrder::Release { prepare, .. }) => prepare.as_slice(),
+        Some(HolderOrder::Hold(_) | HolderOrder::Wait { .. }) | None => &[],
+    };
+    let services = heard.watch.iter().flat_map(|it| &it.services).chain(prepared);
+    services.flat_map(|it| it.units.clone()).collect()
+}
