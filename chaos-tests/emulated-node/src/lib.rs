@@ -74,6 +74,18 @@ impl EmulatedNode {
         self.status = None;
     }
 
+    /// Like [`Self::restart_holder`], but the actions that are under way take effect, and no holder learns of that.
+    pub fn restart_holder_after_effects(&mut self, now: Millis, surroundings: &mut impl Surroundings) {
+        self.finish_actions(Millis(u64::MAX), surroundings);
+        self.restart_holder(now);
+    }
+
+    /// Like [`Self::restart_holder`], after somebody has deleted the record.
+    pub fn restart_holder_without_record(&mut self, now: Millis) {
+        self.saved = None;
+        self.restart_holder(now);
+    }
+
     pub fn boot(&self) -> BootId {
         self.boot
     }
@@ -99,10 +111,13 @@ impl EmulatedNode {
     /// The holder starts actions without end.
     #[expect(clippy::panic, reason = "a test has found a fault")]
     pub fn run(&mut self, now: Millis, heard: Heard<'_>, surroundings: &mut impl Surroundings) -> Millis {
-        let allowed_units = named_units(heard);
+        let mut allowed_units = named_units(heard);
+        allowed_units.retain(|it| !self.machine.own_units.contains(it));
+        let forbidden = self.holder.record().and_then(|it| self.machine.objection(it.service()));
+
         let Heard { order, watch, confirmed_at } = heard;
-        let instructions =
-            Instructions { order, watch, confirmed_at, allowed_units: &allowed_units, forbidden: None };
+        let (allowed_units, forbidden) = (allowed_units.as_slice(), forbidden.as_deref());
+        let instructions = Instructions { order, watch, confirmed_at, allowed_units, forbidden };
 
         for _ in 0..ROUNDS_MAX {
             self.finish_actions(now, surroundings);
@@ -174,7 +189,7 @@ impl EmulatedNode {
     }
 }
 
-/// The node allows every unit that the cluster names.
+/// Every unit that the cluster names.
 fn named_units(heard: Heard<'_>) -> Vec<UnitName> {
     let prepared = match heard.order {
         Some(HolderOrder::Release { prepare, .. }) => prepare.as_slice(),

@@ -7,7 +7,7 @@ use holder::{
     VolumeConnection, VolumeReading,
 };
 use std::collections::{BTreeMap, BTreeSet};
-use vocabulary::{Millis, MountPath, Owners, UnitName, Volume, Wwid};
+use vocabulary::{Millis, MountPath, Owners, Service, UnitName, Volume, Wwid};
 
 const INTERFACE: &str = "eth0";
 
@@ -58,6 +58,8 @@ pub struct Machine {
     pub connected: BTreeSet<Volume>,
     /// What the volumes show. One that is not listed has no WWID.
     pub wwids: BTreeMap<Volume, Wwid>,
+    /// The units that `[hold]` does not allow.
+    pub own_units: BTreeSet<UnitName>,
     permits: BTreeSet<UnitName>,
     /// The volume of each connection, by the connection's device.
     devices: BTreeMap<String, Volume>,
@@ -74,7 +76,8 @@ fn node_fault(why: String) -> ActionResult<Volume> {
 
 impl Machine {
     pub(crate) fn rebooted(&self) -> Machine {
-        Machine { faults: self.faults.clone(), wwids: self.wwids.clone(), ..Machine::default() }
+        let Machine { faults, wwids, own_units, .. } = self.clone();
+        Machine { faults, wwids, own_units, ..Machine::default() }
     }
 
     fn has(&self, fault: Fault) -> bool {
@@ -97,6 +100,21 @@ impl Machine {
     /// As `systemctl reset-failed`.
     pub fn reset_failed(&mut self) {
         self.units.retain(|_, state| matches!(state, UnitState::Running(_) | UnitState::Abandoned));
+    }
+
+    /// As `systemctl daemon-reload`, which erases the results of stop commands.
+    pub fn reload_systemd(&mut self) {
+        for state in self.units.values_mut() {
+            if let UnitState::StopFailed { is_shown } = state {
+                *is_shown = false;
+            }
+        }
+    }
+
+    /// Why `[hold]` does not allow the service.
+    pub(crate) fn objection(&self, service: &Service) -> Option<String> {
+        let unit = service.units.iter().find(|it| self.own_units.contains(it))?;
+        Some(format!("[hold] does not allow {unit}"))
     }
 
     /// What a spare finds in advance.
@@ -188,7 +206,9 @@ impl Machine {
         }
 
         match action {
-            Action::Admit(_) => self.lacks().pop().map_or(Ok(Outcome::Done), node_fault),
+            Action::Admit(service) => {
+                self.objection(service).or(self.lacks().pop()).map_or(Ok(Outcome::Done), node_fault)
+            }
             Action::LocateAddress { address, .. } => Ok(Outcome::AddressLocated(PlacedAddress {
                 address: address.clone(),
                 interface: INTERFACE.to_owned(),
