@@ -293,7 +293,8 @@ impl<Target: Clone> Holder<Target> {
                 // The holder has no record of what is left. Make one, so that its reports show it.
                 (Err(Halt::Fail(_)), Some(Handover { epoch, service, .. })) => {
                     let record = HoldRecord::new(self.boot, *epoch, service, round.now);
-                    self.instance = Some(HeldInstance::new(record));
+                    let instance = self.instance.insert(HeldInstance::new(record));
+                    instance.note_failed_stops(round.inspection, &service.units);
                 }
                 (progress, _) => return progress.is_ok(),
             }
