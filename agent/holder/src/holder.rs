@@ -339,6 +339,7 @@ impl<Target: Clone> Holder<Target> {
     fn watch_for_strays(&mut self, round: &Round<'_>) -> bool {
         let mut strays = BTreeMap::new();
         let mut awaits_devices = false;
+        let mut knows_all_parts = true;
 
         // The parts of the node's own instance are its to adopt.
         let held = self.record().filter(|it| matches!(it.stage, HoldStage::Taking | HoldStage::Holding));
@@ -352,16 +353,17 @@ impl<Target: Clone> Holder<Target> {
             }
             let findings = self.foreign_parts(service, round);
             awaits_devices |= findings.iter().any(|it| it.usage == Err(Unknown::NotInspected));
+            knows_all_parts &= findings.iter().all(|it| it.usage.is_ok());
             if let Some(found) = strays_of(&findings, self.strays.get(&service.instance)) {
                 strays.insert(service.instance.clone(), found);
             }
         }
         self.strays = strays;
 
-        // A device that does not answer must not hold back every start for ever.
+        // A part that cannot be read must not hold back every start for ever.
         let has_waited_enough = has_lasted(self.devices_after, INSPECTION_AGE_MAX, round.now);
         if let Some(watch) = round.instructions.watch
-            && (!awaits_devices || has_waited_enough)
+            && (knows_all_parts || has_waited_enough)
         {
             self.inspected = watch.revision;
         }
