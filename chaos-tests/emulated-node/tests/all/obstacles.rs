@@ -1,0 +1,88 @@
+//! A take-over that does not get on says whose fault that is. The leader decides by it whether another spare would help.
+
+use crate::rig::*;
+use emulated_node::Fault;
+use vocabulary::*;
+
+/// A spare with this fault that has just been ordered to hold [`db`].
+fn taking_with(fault: Fault) -> Rig {
+    let mut rig = Rig::spare();
+    rig.add_fault(fault);
+    rig.follow(hold(assignment(&db())));
+    rig
+}
+
+#[test]
+fn an_obstacle_is_named_once_it_lasts_and_until_it_ends() {
+    let cases = [
+        (Fault::LacksUnit, Obstacle::Node),
+        (Fault::CannotConnect, Obstacle::Node),
+        (Fault::RunIsFull, Obstacle::Node),
+        (Fault::DamagedVolume, Obstacle::Volume),
+        (Fault::SlowCheck, Obstacle::FileSystemCheck),
+    ];
+    for (fault, obstacle) in cases {
+        let mut rig = taking_with(fault);
+        assert_eq!(rig.holding().obstacle, None, "{fault:?}");
+
+        rig.run_for(Millis::secs(4));
+        rig.run_checking(Millis::secs(120), |rig| {
+            assert_eq!(rig.holding().obstacle, Some(obstacle), "{fault:?}")
+        });
+        assert!(rig.machine().mounts.is_empty());
+
+        rig.recover();
+        rig.expect_running(&db());
+        assert_eq!(rig.holding().obstacle, None);
+    }
+}
+
+#[test]
+fn a_spare_with_a_fault_hands_back_cleanly() {
+    for fault in [Fault::LacksUnit, Fault::CannotConnect, Fault::RunIsFull, Fault::DamagedVolume] {
+        let mut rig = taking_with(fault);
+        rig.run_for(RETRIED);
+        rig.follow(hand_over(&db()));
+        rig.expect_released();
+    }
+}
+
+#[test]
+fn nothing_is_taken_while_the_record_cannot_be_saved() {
+    let mut rig = taking_with(Fault::RunIsFull);
+    rig.run_for(RETRIED);
+
+    rig.expect_trouble("No space left");
+    assert!(rig.changes().is_empty());
+}
+
+#[test]
+fn a_repeated_check_of_a_damaged_volume_stays_a_fault_of_the_volume() {
+    let mut rig = taking_with(Fault::DamagedVolume);
+    rig.run_for(RETRIED);
+    rig.add_fault(Fault::SlowCheck);
+    rig.run_checking(RETRIED, |rig| assert_eq!(rig.holding().obstacle, Some(Obstacle::Volume)));
+}
+
+#[test]
+fn a_release_waits_for_a_running_file_system_check_and_mounts_nothing() {
+    let mut rig = taking_with(Fault::SlowCheck);
+    rig.follow(hand_over(&db()));
+    rig.run_for(RETRIED);
+    assert_eq!(rig.status().released, None);
+
+    rig.recover();
+    rig.expect_released();
+    assert!(!rig.changes().contains(&"mount /srv/db".to_owned()));
+}
+
+#[test]
+fn a_volume_that_is_mounted_elsewhere_on_the_node_is_not_mounted_again() {
+    let mut rig = Rig::spare();
+    rig.mount_by_hand(&db());
+    rig.follow(hold(assignment(&db())));
+    rig.run_for(RETRIED);
+
+    rig.expect_trouble("umount /mnt");
+    assert_eq!((rig.holding().obstacle, rig.node.machine.mounts.len()), (Some(Obstacle::Node), 1));
+}
