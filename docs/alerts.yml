@@ -10,6 +10,11 @@ groups:
         annotations:
           summary: "{{ $labels.name }} has been down for 5 minutes."
           action: "`hactl status` says why, and what to do."
+      - alert: HaSecondWriter
+        expr: max by (severity, name, node) (ha_problem{code=~"strays|volume_claimed",severity!="info"})
+        annotations:
+          summary: "A volume, an address or a unit of {{ $labels.name }} is also in use elsewhere."
+          action: "`hactl status` says what {{ $labels.node }} has found, and what to do."
       - alert: HaFailoverStuck
         expr: max by (severity, about, name) (ha_problem{code="failover_stuck",severity!="info"})
         for: 1m
@@ -119,7 +124,7 @@ groups:
           action: "`hactl instance show {{ $labels.name }}` says why."
       # Every code that has no alert of its own.
       - alert: HaProblem
-        expr: max by (severity, code, about) (ha_problem{code!~"failover_stuck|instance_down|service_failed|service_unknown|disarmed|unverified|unprotected|unfenceable|fencing_at_risk|unjudged|never_heard|drill_failed|hardware_mismatch|unclean|member_silent|member_unheard|quarantined|not_isolated|quarantined_running|agent_silent|degraded|user_expiring|backup_failed|certificate_expiring|untold",severity!="info"})
+        expr: max by (severity, code, about) (ha_problem{code!~"strays|volume_claimed|failover_stuck|instance_down|service_failed|service_unknown|disarmed|unverified|unprotected|unfenceable|fencing_at_risk|unjudged|never_heard|drill_failed|hardware_mismatch|unclean|member_silent|member_unheard|quarantined|not_isolated|quarantined_running|agent_silent|degraded|user_expiring|backup_failed|certificate_expiring|untold",severity!="info"})
         for: 10m
         annotations:
           summary: "{{ $labels.about }} has the problem {{ $labels.code }}."

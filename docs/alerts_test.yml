@@ -314,6 +314,18 @@ tests:
             exp_annotations:
               summary: "n1 cannot be fenced: unreachable."
               action: "`hactl node check n1` says how to fix it."
+  # A spare has the volume of an instance mounted.
+  - interval: 15s
+    input_series:
+      - {series: 'ha_problem{instance="m1",code="strays",severity="critical",about="instance/a",name="a",node="n2"}', values: '1+0x20'}
+    alert_rule_test:
+      - eval_time: 15s
+        alertname: HaSecondWriter
+        exp_alerts:
+          - exp_labels: {severity: critical, name: "a", node: "n2"}
+            exp_annotations:
+              summary: "A volume, an address or a unit of a is also in use elsewhere."
+              action: "`hactl status` says what n2 has found, and what to do."
   # Services fail or are not reported. n3 and n4 are in maintenance.
   - interval: 15s
     input_series:

@@ -4,6 +4,7 @@
 mod audit;
 mod capability;
 mod finality;
+mod holder_boots;
 mod lead;
 mod learn;
 mod outlets;

@@ -13,6 +13,8 @@ pub mod select;
 pub(crate) mod service_health;
 pub(crate) mod wiring;
 
+pub use apply::binding::{HolderBinding, HolderIdentity};
+pub use apply::claims::FoundWwids;
 pub use blocklist::Blocklisting;
 pub use reservation::{ReservationDrill, Reservations};
 
@@ -73,6 +75,12 @@ pub struct ClusterState {
     pub access: Arc<Access>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub webhook: Option<Arc<Webhook>>,
+    /// The newest log entry that changed what the holder processes look for, or asked for a new inspection (`strays.rs`).
+    #[serde(default, skip_serializing_if = "is_before_first_entry")]
+    pub watch_revision: LogIndex,
+    /// The claims of volumes that have no configured `wwid` (`claims.rs`).
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub found_wwids: Arc<FoundWwids>,
 }
 
 /// Whether the state can be trusted to say what runs where (`verify.rs`).
@@ -99,6 +107,11 @@ impl Verification {
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde's skip_serializing_if wants a reference")]
 fn is_zero(epoch: &Epoch) -> bool {
     epoch.0 == 0
+}
+
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde's skip_serializing_if wants a reference")]
+fn is_before_first_entry(index: &LogIndex) -> bool {
+    index.0 == 0
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -245,6 +258,12 @@ pub struct HolderRecord {
     /// The report was made while the node was in maintenance, where the holder process restarts nothing.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub in_maintenance: bool,
+    /// The boot that made the report, and gets the node's orders.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub binding: Option<HolderBinding>,
+    /// The report was made before the cluster's records became unverified.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_outdated: bool,
 }
 
 /// Volumes and addresses that a node may still hold and must release (`leftovers.rs`).
@@ -379,6 +398,7 @@ impl Indexed for NodeRecord {
             || self.has_open_operation()
             || self.drilling().is_some()
             || self.leftovers.is_some()
+            || self.strays().next().is_some()
             || self.has_failed_service()
     }
 }
@@ -540,6 +560,9 @@ pub struct InstanceRecord {
     pub is_new: bool,
     #[serde(skip_serializing_if = "Reservations::is_empty")]
     pub reservations: Reservations,
+    /// The revision that the other nodes' inspections must cover before the instance takes a volume or an address (`strays.rs`).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub needs_revision: Option<LogIndex>,
 }
 
 impl InstanceRecord {
@@ -632,6 +655,8 @@ struct StoredInstance {
     is_new: bool,
     #[serde(default)]
     reservations: Reservations,
+    #[serde(default)]
+    needs_revision: Option<LogIndex>,
 }
 
 impl From<StoredInstance> for InstanceRecord {
@@ -648,6 +673,7 @@ impl From<StoredInstance> for InstanceRecord {
             pause,
             is_new,
             reservations,
+            needs_revision,
         } = stored;
         let policy = policy.or_else(|| instance.policy.clone()).unwrap_or_default();
         InstanceRecord {
@@ -662,6 +688,7 @@ impl From<StoredInstance> for InstanceRecord {
             pause,
             is_new,
             reservations,
+            needs_revision,
         }
     }
 }
@@ -744,6 +771,8 @@ impl Default for ClusterState {
             retired: BTreeSet::new(),
             access: Arc::default(),
             webhook: None,
+            watch_revision: LogIndex(0),
+            found_wwids: Arc::default(),
         }
     }
 }

@@ -129,6 +129,8 @@ const EVENTS = {
   failover_done: () => ['yes', 'ok'],
   failover_failed: () => ['down', 'bad'],
   holder_silent: () => ['warn', 'warn'],
+  second_holder: ({ is_reporting: isReporting }) => (isReporting ? ['warn', 'warn'] : ['yes', 'ok']),
+  strays_changed: ({ parts }) => (parts ? ['warn', 'bad'] : ['yes', 'ok']),
   http_probed: ({ answers }) => (answers ? ['yes', 'ok'] : ['down', 'bad']),
   service_changed: ({ state: now }) => ({ running: ['yes', 'ok'], restarting: ['warn', 'warn'], failed: ['down', 'bad'] })[now] ?? ['dot', 'rest'],
 };

@@ -198,7 +198,10 @@ pub(crate) fn holding(state: ServiceState, reached: Option<Milestone>, epoch: Ep
 impl ClusterFixture {
     pub(crate) fn report(&mut self, seconds: u64, node: &str, status: HolderStatus) {
         let seen = self.state.applied;
-        self.apply_step(seconds, Step::Holder { node: name(node), seen, status: Box::new(status) });
+        self.apply_step(
+            seconds,
+            Step::Holder { node: name(node), seen, status: Box::new(status), sender: None },
+        );
     }
 
     /// Reports that the node's holder process has started the units of the instance `orders`, with this result.

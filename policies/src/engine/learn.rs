@@ -208,6 +208,7 @@ impl Engine {
             | Step::MarkStuck { .. }
             | Step::Fail { .. }
             | Step::HolderSilent { .. }
+            | Step::SecondHolder { .. }
             | Step::HttpProbed { .. }
             | Step::Started { .. }
             | Step::ExpireOrder { .. }

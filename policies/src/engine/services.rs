@@ -1,7 +1,10 @@
 //! What the leader learns about services, and commits when it changes: the reports of the nodes' holder processes, a holder's silence, and
 //! the `probe.http` results of nodes that have an agent.
 
+use super::holder_boots::{HolderBoots, Listening};
 use super::*;
+use crate::model::command::level::status_at_level_3;
+use crate::state::HolderIdentity;
 use crate::util::schedule::spread;
 use vocabulary::HOLDER_POLL;
 
@@ -19,7 +22,8 @@ pub(super) struct ServiceTracker {
     /// The boot id, sequence number and `seen` index of each holder process's newest report.
     newest: BTreeMap<NodeId, (BootId, u64, LogIndex)>,
     /// Reports that the log may not have yet.
-    reports: BTreeMap<NodeId, HolderReport>,
+    reports: BTreeMap<NodeId, PendingReport>,
+    boots: HolderBoots,
     silent_at: Schedule,
     silent: BTreeSet<NodeId>,
     probe_at: Schedule,
@@ -29,6 +33,21 @@ pub(super) struct ServiceTracker {
     probed: BTreeMap<NodeId, bool>,
 }
 
+#[derive(Clone, Debug)]
+struct PendingReport {
+    report: HolderReport,
+    /// The entry that had bound the node's holder process when the report was admitted.
+    bound_at: Option<LogIndex>,
+}
+
+impl PendingReport {
+    /// False if another boot has been bound since the report was admitted. Committing the report would undo that.
+    fn is_still_admitted(&self, state: &ClusterState, node: &NodeId) -> bool {
+        let binding = state.nodes.get(node).and_then(NodeRecord::binding);
+        binding.is_none_or(|it| Some(it.since) == self.bound_at || it.identity.has_sent(&self.report))
+    }
+}
+
 impl ServiceTracker {
     pub(super) fn pending_reports(&self) -> usize {
         self.reports.len()
@@ -36,21 +55,39 @@ impl ServiceTracker {
 }
 
 impl Engine {
-    /// Records a holder process's report. Ignores a report that may be a replay or out of date.
-    pub(super) fn holder_reported(&mut self, node: NodeId, report: HolderReport, now: Mono) {
+    /// Records a holder process's report. Ignores a report that may be a replay or out of date, or that comes from a boot that gets no
+    /// orders.
+    pub(super) fn holder_reported(&mut self, node: NodeId, mut report: HolderReport, now: Mono) {
+        let Some(record) = self.state.nodes.get(&node) else { return };
         let is_current = self.leads.is_some_and(|leader| report.seen.0 >= leader.0);
         let is_newer =
             self.services.newest.get(&node).is_none_or(|(boot, sequence, seen)| match *boot == report.boot {
                 true => report.sequence > *sequence,
                 false => report.seen >= *seen,
             });
-        let is_valid = self.state.nodes.contains_key(&node) && report.status.check().is_ok();
-        if is_current && is_newer && is_valid {
-            self.services.newest.insert(node.clone(), (report.boot, report.sequence, report.seen));
-            self.services.silent.remove(&node);
-            self.services.silent_at.set(&node, Some(silent_at(&self.state, &node, now)));
-            self.services.reports.insert(node, report);
+        let is_valid = report.status.check().is_ok() && report.machine.0.len() <= MachineId::PARTS_MAX;
+        // The reports of two boots that run side by side have no order.
+        let is_other_boot = record.binding().is_some_and(|it| !it.identity.has_sent(&report));
+        if !is_current || !is_valid || !(is_newer || is_other_boot) {
+            return;
         }
+
+        let silent_at = silent_at(&self.state, &node, now);
+        if self.state.level >= Level::INSPECTIONS {
+            let since = self.leader_state.orders_since;
+            let listening = Listening { now, since, silent_after: silent_at.since(now) };
+            if !self.services.boots.admit(&self.state, record, &report, listening) {
+                return;
+            }
+        } else {
+            report.status = status_at_level_3(&report.status);
+        }
+
+        self.services.newest.insert(node.clone(), (report.boot, report.sequence, report.seen));
+        self.services.silent.remove(&node);
+        self.services.silent_at.set(&node, Some(silent_at));
+        let bound_at = record.binding().map(|binding| binding.since);
+        self.services.reports.insert(node, PendingReport { report, bound_at });
     }
 
     /// Restarts the silence timer of the node's holder process, so that a node that has just started gets the full timeout.
@@ -93,8 +130,13 @@ impl Engine {
     pub(super) fn sync_services(&mut self, node: &NodeId, now: Mono) {
         let Some(record) = self.state.nodes.get(node) else {
             self.services.newest.remove(node);
+            self.services.boots.forget(node);
             return;
         };
+        if record.binding().is_some_and(|binding| binding.since == self.state.applied) {
+            self.services.boots.note_bound(record, now);
+        }
+        self.services.boots.sync(record, now);
         if record.holder.is_some() && !record.has_silent_holder() && !self.services.silent_at.contains(node) {
             self.services.silent_at.set(node, Some(silent_at(&self.state, node, now)));
         }
@@ -127,7 +169,9 @@ impl Engine {
                 (false, _) => {}
             }
         }
-        services.reports.retain(|node, report| state.is_holder_report_new(node, report));
+        services.reports.retain(|node, it| {
+            it.is_still_admitted(state, node) && state.is_holder_report_new(node, &it.report)
+        });
         let record = |node: &NodeId| state.nodes.get(node);
         services
             .silent
@@ -135,28 +179,35 @@ impl Engine {
         services
             .probed
             .retain(|node, answers| record(node).is_some_and(|it| *answers != it.http_failing.is_none()));
-        let ahead = services.reports.iter().find(|(_, report)| state.is_behind(&report.status));
+        let ahead = services.reports.iter().find(|(_, it)| state.is_behind(&it.report.status));
         if let Some((node, _)) = ahead.filter(|_| state.unverified().is_none()) {
             let reason = format!(
                 "{node} runs an instance that was never assigned to it; the members may have been rolled back"
             );
             return vec![Command::MarkUnverified { reason }];
         }
+        let second_holders = services.boots.updates(state, now);
         // The reports that a failover waits for go first, so that they do not queue behind those of a site that is starting.
         let (urgent, others): (Vec<_>, Vec<_>) =
             services.reports.iter().partition(|(node, _)| state.plan_of_node(node).is_some());
         let next = urgent.into_iter().chain(others.into_iter().take(REPORTS_AT_ONCE_MAX));
-        let reports = next.map(|(node, HolderReport { seen, status, .. })| Step::Holder {
+        let reports = next.map(|(node, PendingReport { report, .. })| Step::Holder {
             node: node.clone(),
-            seen: *seen,
-            status: Box::new(status.clone()),
+            seen: report.seen,
+            status: Box::new(report.status.clone()),
+            sender: (state.level >= Level::INSPECTIONS).then(|| HolderIdentity::of(report)),
         });
         let silent = services.silent.iter().map(|node| Step::HolderSilent { node: node.clone() });
         let probed = services
             .probed
             .iter()
             .map(|(node, answers)| Step::HttpProbed { node: node.clone(), answers: *answers });
-        reports.chain(silent).chain(probed).map(|step| Command::Lead { leader, step }).collect()
+        reports
+            .chain(silent)
+            .chain(second_holders)
+            .chain(probed)
+            .map(|step| Command::Lead { leader, step })
+            .collect()
     }
 }
 

@@ -1,7 +1,7 @@
 //! Entries of the replicated log: the only thing that changes state. Applied in `apply.rs`.
 
 mod chunks;
-mod level;
+pub(crate) mod level;
 mod rejected;
 
 pub use rejected::Rejected;
@@ -538,6 +538,14 @@ pub enum Step {
         /// See [`vocabulary::HolderReport::seen`].
         seen: LogIndex,
         status: Box<HolderStatus>,
+        /// The boot that made the report. It gets the node's orders from now on. `None` below cluster level 4.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        sender: Option<crate::state::HolderIdentity>,
+    },
+    /// The holder process of a second machine has started or stopped reporting under the node's name.
+    SecondHolder {
+        node: NodeId,
+        is_reporting: bool,
     },
     HolderSilent {
         node: NodeId,
@@ -683,7 +691,9 @@ impl Step {
             Step::Judge { node, .. } => Some((Topic::Verdict, node)),
             Step::Withhold { node, .. } => Some((Topic::Refusal, node)),
             Step::Discover { node, .. } => Some((Topic::Hardware, node)),
-            Step::Holder { node, .. } | Step::HolderSilent { node } => Some((Topic::Holder, node)),
+            Step::Holder { node, .. } | Step::HolderSilent { node } | Step::SecondHolder { node, .. } => {
+                Some((Topic::Holder, node))
+            }
             Step::HttpProbed { node, .. } => Some((Topic::Http, node)),
             _ => None,
         }

@@ -225,6 +225,8 @@ pub enum Waiting {
     ServiceStarting { node: NodeId, reached: Option<Milestone>, trouble: Option<String> },
     /// Another node may still have a volume or an address of the instance.
     HeldElsewhere { node: NodeId, what: String },
+    /// A node that does not hold the instance uses one of its volumes, addresses or units.
+    Strays { node: NodeId, what: String },
     /// A failover is under way.
     PlanRunning { plan: PlanId },
     /// The node failed, but has no instance to move.
@@ -553,6 +555,10 @@ impl fmt::Display for Waiting {
             Waiting::HeldElsewhere { node, what } => {
                 write!(f, "{node} may still have {what}")?;
                 advise(f, format_args!("; wait for its holder to free it, or run `hactl fence {node}`"))
+            }
+            Waiting::Strays { node, what } => {
+                write!(f, "{node} does not hold the instance, but uses its {what}")?;
+                advise(f, format_args!("; end that use (see `hactl status`), or run `hactl fence {node}`"))
             }
             Waiting::PlanRunning { plan } => write!(f, "failover {plan} is in progress"),
             Waiting::NothingToMove => write!(f, "it has no instance: nothing to move"),

@@ -7,6 +7,7 @@ mod cluster;
 mod failovers;
 mod instances;
 mod nodes;
+mod writers;
 
 pub use crate::model::severity::Severity;
 pub use advice::{Advice, Remedy, last_resort_advice};
@@ -55,6 +56,10 @@ pub enum ProblemCode {
     Unverified,
     /// Too many members abstain.
     NotJudging,
+    /// A node uses a volume, an address or a unit of an instance that it does not hold.
+    Strays,
+    /// A volume is the same disk as another volume.
+    VolumeClaimed,
     /// A failover cannot continue.
     FailoverStuck,
     /// A node has failed, and its failover cannot start.
@@ -115,6 +120,8 @@ pub enum ProblemCode {
     AgentSilent,
     /// Two machines send heartbeats as one node.
     SecondSender,
+    /// The holders of two machines report as one node.
+    SecondHolder,
     /// A member cannot run a probe.
     ProbeFault,
     /// A node's holder has a fault.
@@ -228,6 +235,7 @@ pub fn problems(
     let context = ProblemContext { state, view, coverage, plans };
     let mut all = context.of_failovers();
     context.of_nodes(&mut all);
+    context.of_writers(&mut all);
     context.of_instances(&mut all);
     context.of_orders(&mut all);
     context.of_members(members, &mut all);

@@ -1,4 +1,6 @@
-//! Compares the cluster's records with power readings, heartbeats and storage checks, after a restore or recovery.
+//! Compares the cluster's records with power readings, heartbeats, holders' reports and storage checks, after a restore or recovery.
+
+mod holders;
 
 use crate::{Check, ClusterState, Epoch, Finding, Holding, NodeId, NodeRecord, NodeState, Power, View};
 
@@ -17,9 +19,14 @@ pub fn differences(state: &ClusterState, view: &View) -> Vec<RecordDifference> {
         let what = format!("is in phase {} and continues when the cluster is armed", plan.phase);
         line(format!("failover/{}", plan.id), (what, format!("hactl failover show {}", plan.id)))
     });
-    let nodes = state.nodes.iter();
-    let nodes =
-        nodes.filter_map(|(name, it)| Some(line(format!("node/{name}"), node_difference(state, view, it)?)));
+    let nodes = state.nodes.iter().flat_map(|(name, record)| {
+        // A node that has another role than recorded differs in all its parts, too.
+        let found = match node_difference(state, view, record) {
+            Some(difference) => vec![difference],
+            None => holders::differences(state, record, reported_epoch(view, name).is_some()),
+        };
+        found.into_iter().map(move |difference| line(format!("node/{name}"), difference))
+    });
     let volumes = view.troubles().filter_map(|checked| {
         let (Check::Volume(volume), Finding::Absent(_) | Finding::Faulty(_)) =
             (&*checked.check, &checked.finding)
@@ -131,8 +138,14 @@ mod tests {
             NodeView { observations: [(MemberId(1), alive)].into(), ..NodeView::default() },
         );
         for is_silent in [false, true] {
-            let holder =
-                HolderRecord { status: Default::default(), since: Wall(0), is_silent, in_maintenance: false };
+            let holder = HolderRecord {
+                status: Default::default(),
+                since: Wall(0),
+                is_silent,
+                in_maintenance: false,
+                binding: None,
+                is_outdated: false,
+            };
             let record = NodeRecord {
                 state: NodeState::Spare,
                 holder: Some(Box::new(holder)),

@@ -114,7 +114,7 @@ pub(crate) fn pass(input: &GateInput) -> Result<Vec<Gate>, Waiting> {
         .then(|| if is_forecast { counts.hold_with(from, brakes) } else { counts.hold(brakes) });
     let in_flight = if is_forecast { counts.in_trouble } else { counts.in_flight };
     gates.extend(Limits { hold, settles: counts.settles, in_flight, begun: counts.begun }.pass(brakes)?);
-    instance.and_then(|record| state.held_elsewhere(record)).map_or(Ok(gates), Err)
+    instance.and_then(|record| state.move_blocker(record, from)).map_or(Ok(gates), Err)
 }
 
 /// Why a failover would begin but not complete. `levels` is the result of the node's fence check, if the node would be fenced.

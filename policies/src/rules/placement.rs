@@ -205,6 +205,8 @@ fn holder(instance: &Instance, _: &Spares, spare: &SpareCandidate) -> Option<Str
             record.has_silent_holder(),
             "its holder is silent; check the node's network, and `systemctl status ha-agent-hold` there",
         ),
+        // The one that gets the orders may be the copy, which the node's fence devices do not switch.
+        (record.has_second_holder(), "the holders of two machines report as it; see `hactl status`"),
         (record.verdict == Verdict::Degraded, "degraded"),
         (
             record.leftovers.is_some() || record.holding().is_some(),
@@ -556,8 +558,12 @@ mod tests {
             let mut state = site(SITE).unwrap();
             let other = |n| (format!("a{n}").parse().unwrap(), SpareReadiness::default());
             let status = HolderStatus { prepared: (0..others).map(other).collect(), ..Default::default() };
-            let step =
-                Step::Holder { node: "n2".parse().unwrap(), seen: state.applied, status: status.into() };
+            let step = Step::Holder {
+                node: "n2".parse().unwrap(),
+                seen: state.applied,
+                status: status.into(),
+                sender: None,
+            };
             apply(&mut state, Command::Lead { leader: LeaderEpoch(0), step }).unwrap();
             let spares = candidates(&state, |_| UNSEEN, &|_| None, Wall(1));
             spares[0].has_yet_to_check(&state.instances.values().next().unwrap().instance)

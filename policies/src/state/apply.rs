@@ -1,6 +1,8 @@
 //! Applies log entries to the state. Total and deterministic: the same entries give the same state on every member. It never reads the
 //! clock and never trusts the proposer: a plan's preconditions are checked again here.
 
+pub(crate) mod binding;
+pub(crate) mod claims;
 pub(crate) mod disk_check;
 pub(crate) mod disk_copy;
 mod failover;
@@ -14,6 +16,7 @@ pub(crate) mod orders;
 pub(crate) mod policy_versions;
 mod reservations;
 pub(crate) mod steps;
+pub(crate) mod strays;
 pub(crate) mod users;
 pub(crate) mod webhook;
 
@@ -218,6 +221,7 @@ impl ClusterState {
             }
             Command::Start { instance, reason } => {
                 self.start(events, instance, Order::new(by, reason, events.at))?;
+                self.require_inspection(instance, events.index);
             }
             Command::Rename { node, to, reason } => {
                 let mut next = self.clone();
@@ -320,7 +324,12 @@ impl ClusterState {
             Step::Place { plan, tried } => self.place(events, *plan, *tried)?,
             Step::Finish { plan, seen } => self.finish(events, *plan, seen)?,
             Step::Fail { plan, why } => self.fail(events, *plan, why)?,
-            Step::Holder { node, seen, status } => self.apply_holder_report(events, node, *seen, status)?,
+            Step::Holder { node, seen, status, sender } => {
+                self.apply_holder_report(events, node, *seen, status, sender.as_ref())?;
+            }
+            Step::SecondHolder { node, is_reporting } => {
+                self.note_second_holder(events, node, *is_reporting)?
+            }
             Step::HolderSilent { node } => self.mark_holder_silent(events, node)?,
             Step::HttpProbed { node, answers } => self.apply_http_probe(events, node, *answers)?,
             Step::MarkStuck { plan, why } => {

@@ -65,6 +65,9 @@
 //! * `n1 holder stops`, `cannot mount`, `cannot unmount`, `lacks a unit`, `starts slowly`, `cannot run the
 //!   service`, `cannot reach the array`, `proves no reservation`, `finds its address taken`, `recovers`:
 //!   faults of its holder.
+//! * `n1 holder inspects`, `inspects slowly`, `finds db mounted`, `finds nothing`, `finds wwid WWID`: it follows
+//!   the watch list; its inspection does not end; what it finds on its machine.
+//! * `n1 holder is old`, `is copied`, `copy stops`: it reports no machine id; a second machine reports as n1.
 //! * `n1 holder polls`: its pause ends now, so that the next one begins at a known time.
 //! * `n1 reboots`, `http fails`, `http works`: it is back at once, and has nothing; its `probe.http`.
 //! * `n1 will not boot`, `will boot`, `will not kexec`: the result of later starts.
@@ -97,6 +100,8 @@
 //!   time, if it is still needed.
 //! * `coverage [with dead bmc]`: prints each instance's spare, and the failure domains whose loss would cause
 //!   a hold, as `cov` lines; also what a failover without the BMC lacks.
+//! * `problems`, `verify`: prints the problems of instances and nodes, or what `hactl verify` finds, as `say`
+//!   lines.
 //! * `leader writes JSON`: proposes a `Step` that the planner never would.
 //! * `operator: COMMAND`, `owner: COMMAND`: one of the commands below, by `admin` or by a tenant's user.
 //!

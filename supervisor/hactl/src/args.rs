@@ -246,6 +246,8 @@ pub(crate) enum Verb {
     },
     /// Confirm that a node being fenced is off.
     ///
+    /// It also frees what a dead node's holder last reported, when `hactl status` advises that.
+    ///
     /// Only do this if you have checked it yourself. If the node is still running, its volumes can be corrupted.
     #[command(after_help = "Example:\n  hactl confirm-off node-3 --reason 'cable pulled, INC-4711'")]
     ConfirmOff {

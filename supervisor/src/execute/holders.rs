@@ -62,9 +62,12 @@ pub async fn poll(
         });
         let must_repeat = report.seen.0 < leader.0;
         let may_wait = !is_over && !must_repeat && report.status.prepared.len() > PROMPT_LIST_MAX;
-        let (index, (order, tag)) = store.read(|state| {
+        let (index, order, tag, watch) = store.read(|state| {
             let skips_list = may_wait || state.applied == report.seen;
-            (state.applied, tagged_order(state, node, report, known.as_deref().filter(|_| skips_list)))
+            let (order, tag) = tagged_order(state, node, report, known.as_deref().filter(|_| skips_list));
+            let gets_watch = known.as_ref() != Some(&tag) && state.check_holder_bound(node, report).is_ok();
+            let watch = if gets_watch { state.holder_watch(node) } else { None };
+            (state.applied, order, tag, watch)
         });
         let is_new = known.as_ref() != Some(&tag);
         if is_new || is_over || must_repeat {
@@ -80,23 +83,30 @@ pub async fn poll(
                 Some(pause) => Millis(pause.0 / BUSY_PAUSE_PARTS),
                 None => Millis(0),
             };
-            return Some(HolderResponse { index, tag, order: is_new.then_some(order), pause, watch: None });
+            return Some(HolderResponse { index, tag, order: is_new.then_some(order), pause, watch });
         }
         drop(order);
         next_change(&mut events, until).await;
     }
 }
 
-/// The node's order and its tag. The first half of a tag covers all but the list of services. If that half matches `known`, the list is taken
-/// to be unchanged, and is left out.
+/// The node's order and its tag. The first half of a tag covers the revision of the watch list, and all of the order but a spare's
+/// list of services. If that half matches `known`, the spare's list is taken to be unchanged, and is left out.
 fn tagged_order(
     state: &ClusterState,
     node: &NodeId,
     report: &HolderReport,
     known: Option<&str>,
 ) -> (HolderOrder, String) {
+    if let Err(why) = state.check_holder_bound(node, report) {
+        let order = HolderOrder::Wait { why };
+        let tag = digest(&order);
+        return (order, tag);
+    }
+
     let without_list = state.holder_order_without_list(node, &report.status);
-    let first_half = digest(&without_list);
+    let revision = state.holder_watch_revision(node).map(|it| format!("{:016x}", it.0));
+    let first_half = format!("{}{}.", digest(&without_list), revision.unwrap_or_default());
     if !matches!(without_list, HolderOrder::Release { .. }) {
         return (without_list, first_half);
     }
@@ -157,7 +167,10 @@ mod tests {
         let (seen, status) = (LogIndex(0), HolderStatus::default());
         apply(&mut state, lead(Step::Raise { level: policies::Level::SERVICES }));
         apply(&mut state, Command::ApplyInventory(toml::from_str("[[node]]\nname = 'spare'").unwrap()));
-        apply(&mut state, lead(Step::Holder { node: spare.clone(), seen, status: status.clone().into() }));
+        apply(
+            &mut state,
+            lead(Step::Holder { node: spare.clone(), seen, status: status.clone().into(), sender: None }),
+        );
         let report = HolderReport { boot: BootId(1), machine: Default::default(), sequence: 1, seen, status };
         let (_, known) = tagged_order(&state, &spare, &report, None);
 
@@ -169,5 +182,25 @@ mod tests {
         apply(&mut state, Command::MarkUnverified { reason: "restored".to_owned() });
         let (order, tag) = tagged_order(&state, &spare, &report, Some(&known));
         assert!(matches!(order, HolderOrder::Wait { .. }) && tag != known);
+    }
+
+    #[test]
+    fn only_the_bound_boot_gets_the_order_and_its_tag_follows_the_watch_list() {
+        let (mut state, node) = (ClusterState::default(), "db".parse::<NodeId>().unwrap());
+        let lead = |step| Command::Lead { leader: LeaderEpoch(0), step };
+        let (seen, status) = (LogIndex(0), HolderStatus::default());
+        let report = HolderReport { boot: BootId(1), machine: Default::default(), sequence: 1, seen, status };
+        let sender = Some(policies::HolderIdentity::of(&report));
+        apply(&mut state, lead(Step::Raise { level: policies::Level::INSPECTIONS }));
+        add_service(&mut state, "db");
+        apply(&mut state, lead(Step::Holder { node: node.clone(), seen, status: Box::default(), sender }));
+
+        let (order, known) = tagged_order(&state, &node, &report, None);
+        assert!(matches!(order, HolderOrder::Hold(_)));
+        let copy = HolderReport { boot: BootId(2), ..report.clone() };
+        assert!(matches!(tagged_order(&state, &node, &copy, None).0, HolderOrder::Wait { .. }));
+
+        add_service(&mut state, "web");
+        assert_ne!(tagged_order(&state, &node, &report, Some(&known)).1, known);
     }
 }

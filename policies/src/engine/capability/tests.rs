@@ -134,7 +134,8 @@ fn cut_off_from_holders(nodes: usize, has_running_spare: bool) -> Vec<u64> {
     if has_running_spare {
         let (leader, node) = (trio.engines[&1].leads().unwrap(), || "x2".parse().unwrap());
         let healthy = Step::Judge { node: node(), verdict: Verdict::Healthy, evidence: Evidence::default() };
-        let report = Step::Holder { node: node(), seen: LogIndex(trio.index), status: Box::default() };
+        let report =
+            Step::Holder { node: node(), seen: LogIndex(trio.index), status: Box::default(), sender: None };
         for step in [healthy, report] {
             trio.commit(&Command::Lead { leader, step });
         }

@@ -2,7 +2,7 @@
 
 use super::{Command, Documents, PowerAction, Request, Step};
 use crate::model::waiting::Waiting;
-use vocabulary::{Confirmation, FenceDevice, Level, Outcome};
+use vocabulary::{Confirmation, FenceDevice, HolderStatus, Holding, Level, Outcome};
 
 impl Command {
     /// The lowest cluster level at which this command may be proposed.
@@ -59,6 +59,9 @@ impl Command {
 impl Step {
     pub(crate) fn required_level(&self) -> Level {
         match self {
+            Step::Holder { sender: Some(_), .. } | Step::SecondHolder { .. } => Level::INSPECTIONS,
+            Step::Holder { status, .. } if **status != status_at_level_3(status) => Level::INSPECTIONS,
+            Step::Withhold { why: Waiting::Strays { .. }, .. } => Level::INSPECTIONS,
             Step::Withhold {
                 why:
                     Waiting::CannotFinish { .. }
@@ -97,6 +100,19 @@ impl Step {
             | Step::Discover { .. } => Level::FIRST,
         }
     }
+}
+
+/// The status without the fields of level 4. Members of release 0.3 would drop them, and reach another state.
+pub(crate) fn status_at_level_3(status: &HolderStatus) -> HolderStatus {
+    let HolderStatus { holding, released, prepared, reservations, strays: _, inspected: _, stale: _ } =
+        status.clone();
+    let holding = holding.map(|holding| Holding {
+        obstacle: None,
+        failed_stops: Default::default(),
+        wwids: Default::default(),
+        ..holding
+    });
+    HolderStatus { holding, released, prepared, reservations, ..HolderStatus::default() }
 }
 
 impl Documents {

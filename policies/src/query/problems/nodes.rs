@@ -210,7 +210,7 @@ impl ProblemContext<'_> {
                 ),
             };
             let next = format!(
-                "stop ha-agent on the second machine, then give the real node a new key: hactl node join-code {name}"
+                "stop ha-agent and ha-agent-hold on the second machine, then give the real node a new key: hactl node join-code {name}"
             );
             add(ProblemCode::SecondSender, text, Advice::manual(next));
         }

@@ -223,6 +223,9 @@ impl ClusterState {
         if proof.leaves_nothing_held() {
             record.forget_holding();
             record.note_unmapped();
+            if !is_released {
+                record.forget_inspection();
+            }
         }
         if is_released {
             record.state = NodeState::Spare;

@@ -6,8 +6,12 @@
 //! failover ends.
 
 use crate::model::{Phase, Plan, Rejected};
+use crate::state::apply::strays::push_stray_events;
 use crate::state::apply::{Events, instance_key, node_key, plan_keys};
-use crate::state::{ClusterState, HolderRecord, InstanceRecord, NodeRecord, NodeState, Verification};
+use crate::state::{
+    ClusterState, HolderBinding, HolderIdentity, HolderRecord, InstanceRecord, NodeRecord, NodeState,
+    Verification,
+};
 use serde_json::json;
 use vocabulary::*;
 
@@ -35,7 +39,15 @@ impl NodeRecord {
 }
 
 impl ClusterState {
-    /// The order for the node's holder process. `status` is what the holder has just reported, which may not be committed yet.
+    /// The order and the watch list for the holder process that has sent `report`.
+    pub fn answer_holder(&self, node: &NodeId, report: &HolderReport) -> (HolderOrder, Option<WatchList>) {
+        match self.check_holder_bound(node, report) {
+            Ok(()) => (self.holder_order(node, &report.status), self.holder_watch(node)),
+            Err(why) => (HolderOrder::Wait { why }, None),
+        }
+    }
+
+    /// The order for the node's bound holder process. `status` is what the holder has just reported, which may not be committed yet.
     pub fn holder_order(&self, node: &NodeId, status: &HolderStatus) -> HolderOrder {
         let mut order = self.holder_order_without_list(node, status);
         if let (HolderOrder::Release { prepare, .. }, Some(record)) = (&mut order, self.nodes.get(node))
@@ -61,6 +73,19 @@ impl ClusterState {
         if record.holder.is_none() {
             return wait("its first report is being recorded");
         }
+
+        let order = self.intended_order(record);
+        let placed = self.instance_on(node).filter(|_| matches!(order, HolderOrder::Hold(_)));
+        match placed.and_then(|placed| self.start_blocker(placed, record)) {
+            Some(why) => HolderOrder::Wait { why },
+            None => order,
+        }
+    }
+
+    /// The order that follows from the records, if they are right and no other node is in the way.
+    pub(crate) fn intended_order(&self, record: &NodeRecord) -> HolderOrder {
+        let wait = |why: &str| HolderOrder::Wait { why: why.to_owned() };
+        let node = &record.node.name;
         let plan = self.plan_of_node(node);
         let stop = plan.and_then(Plan::service_stop).filter(|stop| stop.action.node() == node);
         let placed = match &record.state {
@@ -87,17 +112,12 @@ impl ClusterState {
         if plan.is_some_and(|plan| plan.phase >= Phase::Moving && plan.service_start().is_none()) {
             return wait("the failover has not reached its last step");
         }
-        if record.holding_of(placed).is_none()
-            && let Some(why) = self.held_elsewhere(placed)
-        {
-            return wait(&why.to_string());
-        }
         let policy = self.policies.get(&placed.policy).filter(|_| record.maintenance.is_none());
         HolderOrder::Hold(Box::new(ServiceAssignment {
             epoch: placed.epoch,
             service: self.service_on(placed, &record.node),
             supervision: policy.map(|it| it.policy.services.supervision()),
-            claims: None,
+            claims: self.claims_of(&placed.instance),
         }))
     }
 
@@ -110,31 +130,45 @@ impl ClusterState {
     }
 
     fn service_on(&self, record: &InstanceRecord, node: &Node) -> Service {
-        let instance = &record.instance;
+        let mut service = self.described_service(&record.instance, node);
+        for mount in &mut service.mounts {
+            let provider = self.providers.get(&mount.provider);
+            let reserved = provider.and_then(|it| it.kind.reserved_volume(&mount.mount.volume));
+            mount.reservation_key = reserved.map(|_| record.reservations.key);
+        }
+
+        let holding = self.nodes.get(&record.node).and_then(|home| home.holding_of(record));
+        if let Some(holding) = holding.filter(|_| record.node != node.name) {
+            service.owners = holding.owners.clone();
+        }
+        service
+    }
+
+    /// The service as far as it follows from the inventory: without reservation keys and owners.
+    pub(super) fn described_service(&self, instance: &Instance, node: &Node) -> Service {
         let mount = |mount: &Mount| {
             let provider = &instance.volumes.iter().find(|it| it.volume == mount.volume)?.provider;
             let shared =
                 self.providers.get(provider)?.kind.shared_volumes().and_then(|it| it.get(&mount.volume));
             let source = shared.cloned().map_or(VolumeSource::Provider, VolumeSource::Shared);
-            let reserved = self.providers.get(provider)?.kind.reserved_volume(&mount.volume);
-            let reservation_key = reserved.map(|_| record.reservations.key);
-            Some(ServiceMount { mount: mount.clone(), provider: provider.clone(), source, reservation_key })
+            Some(ServiceMount {
+                mount: mount.clone(),
+                provider: provider.clone(),
+                source,
+                reservation_key: None,
+            })
         };
         let address = |address: &Address| {
             let link = address.link.as_ref().map(|link| node.links.get(link).unwrap_or(link).clone());
             Address { link, ..address.clone() }
         };
-        let holding = self.nodes.get(&record.node).and_then(|home| home.holding_of(record));
         Service {
             instance: instance.name.clone(),
             mounts: instance.mounts.iter().filter_map(mount).collect(),
             addresses: instance.addresses.iter().map(address).collect(),
             units: instance.units.clone(),
             check: instance.check.clone(),
-            owners: holding
-                .filter(|_| record.node != node.name)
-                .map(|it| it.owners.clone())
-                .unwrap_or_default(),
+            owners: Owners::default(),
         }
     }
 
@@ -150,7 +184,17 @@ impl ClusterState {
     /// True if committing the report would change anything.
     pub(crate) fn is_holder_report_new(&self, node: &NodeId, report: &HolderReport) -> bool {
         self.nodes.get(node).is_some_and(|record| {
-            record.holder.as_ref().is_none_or(|known| known.is_silent || known.status != report.status)
+            let is_known = |known: &HolderRecord| {
+                !known.is_silent && !known.is_outdated && known.status == report.status
+            };
+            let is_bound = record
+                .binding()
+                .is_some_and(|it| it.identity.boot == report.boot && it.identity.machine == report.machine);
+            let changes_binding = self.level >= Level::INSPECTIONS && !is_bound;
+
+            !record.holder.as_deref().is_some_and(is_known)
+                || changes_binding
+                || self.grantable_claim(node).is_some()
                 || record.leftovers_after(report.seen, report.status.holding.as_ref()) != record.leftovers
                 || record.is_unmapped_by(report.seen, &report.status)
         })
@@ -162,6 +206,7 @@ impl ClusterState {
         node: &NodeId,
         seen: LogIndex,
         status: &HolderStatus,
+        sender: Option<&HolderIdentity>,
     ) -> Result<(), Rejected> {
         status.check().map_err(|why| Rejected::BadValue { what: node_key(node), why })?;
         let record = self.node_mut(node)?;
@@ -172,8 +217,20 @@ impl ClusterState {
         let since =
             old.as_ref().filter(|old| stage(&old.status) == stage(status)).map_or(events.at, |old| old.since);
         let in_maintenance = record.maintenance.is_some();
-        record.holder =
-            Some(Box::new(HolderRecord { status: status.clone(), since, is_silent: false, in_maintenance }));
+        let old_binding = old.as_ref().and_then(|old| old.binding.as_ref());
+        let binding = match sender {
+            Some(sender) => Some(HolderBinding::after_report(old_binding, sender, events.index)),
+            None => old_binding.cloned(),
+        };
+        let is_newly_bound = binding.as_ref().is_some_and(|it| it.since == events.index);
+        record.holder = Some(Box::new(HolderRecord {
+            status: status.clone(),
+            since,
+            is_silent: false,
+            in_maintenance,
+            binding,
+            is_outdated: false,
+        }));
         record.leftovers = record.leftovers_after(seen, status.holding.as_ref());
         if record.is_unmapped_by(seen, status) {
             record.note_unmapped();
@@ -191,7 +248,13 @@ impl ClusterState {
         }
         self.note_foreign_parts(node, events.index);
         self.note_running(node);
-        push_holder_events(events, node, old.as_deref(), status);
+
+        push_holder_events(events, node, old.as_deref(), status, is_newly_bound);
+        let old_status = old.map(|old| old.status).unwrap_or_default();
+        push_stray_events(events, node, &old_status.strays, &status.strays);
+        self.push_inspection_events(events, &old_status, status);
+
+        self.grant_claims(events, node);
         self.apply_reservation_reports(events, node, &status.reservations)?;
         self.advance_plan(events, node, status)
     }
@@ -305,8 +368,14 @@ impl ClusterState {
     }
 }
 
-fn push_holder_events(events: &mut Events, node: &NodeId, old: Option<&HolderRecord>, new: &HolderStatus) {
-    if old.is_none_or(|old| old.is_silent) {
+fn push_holder_events(
+    events: &mut Events,
+    node: &NodeId,
+    old: Option<&HolderRecord>,
+    new: &HolderStatus,
+    is_newly_bound: bool,
+) {
+    if is_newly_bound || old.is_none_or(|old| old.is_silent) {
         events.push(
             &[node_key(node)],
             "holder_heard",
@@ -352,7 +421,7 @@ mod tests {
 
     fn report(state: &mut ClusterState, node: &str, status: &HolderStatus) -> HolderOrder {
         let (node, seen): (NodeId, _) = (node.parse().unwrap(), state.applied);
-        let step = Step::Holder { node: node.clone(), seen, status: Box::new(status.clone()) };
+        let step = Step::Holder { node: node.clone(), seen, status: Box::new(status.clone()), sender: None };
         apply(state, Command::Lead { leader: LeaderEpoch(0), step }).unwrap();
         state.holder_order(&node, status)
     }

@@ -2,7 +2,7 @@
 //!
 //! No other node gets these volumes and addresses until the node that had them has reported that they are gone, or has been powered off.
 
-use crate::model::{Rejected, Waiting};
+use crate::model::{Rejected, Verdict, Waiting};
 use crate::state::apply::instance_key;
 use crate::state::{ClusterState, InstanceRecord, Leftovers, NodeRecord, NodeState};
 use core::net::IpAddr;
@@ -41,7 +41,7 @@ impl NodeRecord {
         (!left.volumes.is_empty() || !left.addresses.is_empty()).then_some(left)
     }
 
-    fn is_proven_off(&self) -> bool {
+    pub(crate) fn is_proven_off(&self) -> bool {
         matches!(&self.state, NodeState::Quarantined { proof, .. } if proof.leaves_nothing_held())
     }
 
@@ -86,9 +86,19 @@ impl ClusterState {
         }
     }
 
-    /// Why the instance's node may not start the instance yet: another node may still hold one of its volumes or addresses.
+    /// Why the instance's node may not start the instance yet: another node has leftovers or strays of it.
     pub(crate) fn held_elsewhere(&self, record: &InstanceRecord) -> Option<Waiting> {
-        held_by(self.nodes.to_reconcile(), record)
+        let mut others = self.nodes.to_reconcile().filter(|other| other.node.name != record.node);
+        let strays = others.find_map(|other| other.strays_of(&record.instance.name));
+        strays.or_else(|| held_by(self.nodes.to_reconcile(), record))
+    }
+
+    /// Why the instance could not start on a spare. Strays on its own node count in a planned move: the holder process could not confirm
+    /// the release, and the node would be powered off.
+    pub(crate) fn move_blocker(&self, record: &InstanceRecord, from: &NodeRecord) -> Option<Waiting> {
+        let is_planned = record.evacuate.as_ref().is_some_and(|order| order.shutdown.is_some());
+        let stays_on = is_planned && !matches!(from.verdict, Verdict::Failed(_));
+        self.held_elsewhere(record).or_else(|| from.strays_of(&record.instance.name).filter(|_| stays_on))
     }
 
     /// Rejects an instance that is configured with a volume or address that another node may still hold.

@@ -27,6 +27,7 @@ impl ClusterState {
         }
         let is_new = self.level < Level::SERVICES && level >= Level::SERVICES;
         self.level = level;
+        self.revise_watch_lists(events.index);
         if is_new {
             self.migrate_to_level_3(events);
         }

@@ -209,6 +209,8 @@ impl ClusterState {
                     && record.may_write_if_unblocked()
                 {
                     self.node_mut(node)?.note_unmapped();
+                } else if record.awaits_holder_confirmed_off() {
+                    self.node_mut(node)?.forget_bound_holder();
                 } else {
                     let next = self.instance_on(node).map(|it| {
                         let instance = &it.instance.name;

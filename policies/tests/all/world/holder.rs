@@ -4,7 +4,7 @@
 
 use super::World;
 use policies::*;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 const STEP: u64 = 100;
 /// The pause after a holder has reported that its service failed, in ms.
@@ -23,9 +23,29 @@ pub(super) struct Holder {
     paused_until: u64,
     /// As the script names them: `stops`, `cannot mount`, ...
     faults: BTreeSet<String>,
+    /// What a person has done to the machine. It survives a reboot.
+    machine: MachineFacts,
+    /// The holder of a server that was installed from this one's image.
+    copy: Option<Box<Holder>>,
 }
 
-const FAULTS: [&str; 9] = [
+#[derive(Clone, Default)]
+struct MachineFacts {
+    /// It follows the watch list. Otherwise it reports no inspection.
+    inspects: bool,
+    /// It reports no machine id, like a holder of release 0.3.
+    is_unknown: bool,
+    /// The instances whose volumes are mounted by hand.
+    mounted: BTreeSet<InstanceId>,
+    /// The WWID that each of its volumes shows.
+    wwid: Option<Wwid>,
+}
+
+/// The boot id and the machine id of a copy.
+const COPY: u32 = 1_000;
+
+const FAULTS: [&str; 10] = [
+    "inspects slowly",
     "stops",
     "cannot mount",
     "cannot unmount",
@@ -39,6 +59,26 @@ const FAULTS: [&str; 9] = [
 
 impl Holder {
     pub(super) fn script(&mut self, words: &[&str]) -> Result<(), String> {
+        match words {
+            ["inspects"] => self.machine.inspects = true,
+            ["is", "old"] => self.machine.is_unknown = true,
+            ["finds", name, "mounted"] => {
+                self.machine.inspects = true;
+                self.machine.mounted.insert(name.parse().map_err(|why: BadName| why.to_string())?);
+            }
+            ["finds", "nothing"] => self.machine.mounted.clear(),
+            ["finds", "wwid", wwid] => self.machine.wwid = Some(wwid.parse()?),
+            ["is", "copied"] => {
+                let machine = self.machine.clone();
+                self.copy = Some(Box::new(Holder { boot: COPY.into(), machine, ..Holder::default() }));
+            }
+            ["copy", "stops"] => self.copy = None,
+            _ => return self.script_fault(words),
+        }
+        Ok(())
+    }
+
+    fn script_fault(&mut self, words: &[&str]) -> Result<(), String> {
         match words.join(" ") {
             fault if FAULTS.contains(&fault.as_str()) => drop(self.faults.insert(fault)),
             word if word == "recovers" => self.faults.clear(),
@@ -71,7 +111,50 @@ impl Holder {
         }
     }
 
+    fn report(&self, sequence: u64) -> HolderReport {
+        let hardware = if self.boot == u64::from(COPY) { COPY } else { 1 };
+        let machine = MachineId((!self.machine.is_unknown).then_some(hardware).into_iter().collect());
+        HolderReport {
+            boot: BootId(self.boot),
+            machine,
+            sequence,
+            seen: self.seen,
+            status: self.status.clone(),
+        }
+    }
+
+    /// Gets the leader's answer, and takes one step.
+    fn poll(&mut self, state: &ClusterState, node: &NodeId) -> HolderOrder {
+        let (order, watch) = state.answer_holder(node, &self.report(0));
+        self.obey(order.clone());
+        if let Some(watch) = watch.filter(|_| self.machine.inspects && !self.has("inspects slowly")) {
+            self.inspect(&watch);
+        }
+        self.seen = state.applied;
+        order
+    }
+
+    fn inspect(&mut self, watch: &WatchList) {
+        let held = self.status.holding.as_ref().map(|it| &it.instance);
+        let is_stray =
+            |it: &&Service| self.machine.mounted.contains(&it.instance) && held != Some(&it.instance);
+        let strays = |service: &Service| Strays {
+            volumes: service.mounts.iter().map(ServiceMount::volume).collect(),
+            findings: vec!["it is mounted at /mnt; run `umount /mnt`".to_owned()],
+            ..Strays::default()
+        };
+        let found = watch.services.iter().filter(is_stray).map(|it| (it.instance.clone(), strays(it)));
+        self.status.strays = found.collect();
+        self.status.inspected = Some(watch.revision);
+    }
+
     fn obey(&mut self, order: HolderOrder) {
+        let (strays, inspected) = (self.status.strays.clone(), self.status.inspected);
+        self.follow(order);
+        (self.status.strays, self.status.inspected) = (strays, inspected);
+    }
+
+    fn follow(&mut self, order: HolderOrder) {
         match order {
             HolderOrder::Wait { .. } => {}
             HolderOrder::Hold(assignment) => self.take(&assignment),
@@ -111,11 +194,16 @@ impl Holder {
         }
     }
 
-    fn take(&mut self, ServiceAssignment { epoch, service, .. }: &ServiceAssignment) {
+    fn take(&mut self, ServiceAssignment { epoch, service, claims, .. }: &ServiceAssignment) {
         let starting = |trouble: Option<&str>| ServiceState::Starting { trouble: trouble.map(str::to_owned) };
         let before = self.status.holding.as_ref().filter(|it| it.epoch == *epoch).and_then(|it| it.reached);
         let is_address_taken = self.has("finds its address taken");
+        let found = |it: &ServiceMount| Some((it.mount.volume.clone(), self.machine.wwid.clone()?));
+        let wwids = BTreeMap::from_iter(service.mounts.iter().filter_map(found));
+        let lacks_claim =
+            claims.as_ref().is_some_and(|claims| wwids.iter().any(|(name, it)| claims.get(name) != Some(it)));
         let (reached, state) = match before {
+            None if lacks_claim => (None, starting(None)),
             None if is_address_taken => (None, starting(Some("another machine answers on the address"))),
             None if self.has("cannot mount") => (None, starting(Some("no file system"))),
             None => (Some(Milestone::Mounted), starting(None)),
@@ -147,7 +235,7 @@ impl Holder {
             is_address_taken,
             obstacle: None,
             failed_stops: Default::default(),
-            wwids: Default::default(),
+            wwids,
         };
         self.status = HolderStatus { holding: Some(holding), ..HolderStatus::default() };
     }
@@ -212,7 +300,15 @@ impl World {
             let Some(holder) = machine.holder.as_mut().filter(|it| !it.has("stops")) else { continue };
             if holder.boot != machine.starts {
                 let faults = std::mem::take(&mut holder.faults);
-                *holder = Holder { boot: machine.starts, polled: holder.polled, faults, ..Holder::default() };
+                let (facts, copy) = (holder.machine.clone(), holder.copy.take());
+                *holder = Holder {
+                    boot: machine.starts,
+                    polled: holder.polled,
+                    faults,
+                    machine: facts,
+                    copy,
+                    ..Holder::default()
+                };
             }
             if self.now < holder.polled + STEP || leader.cut_off.contains(node) {
                 continue;
@@ -221,8 +317,8 @@ impl World {
                 continue;
             }
             let state = leader.engine.state();
-            let (order, before) = (state.holder_order(node, &holder.status), holder.status.clone());
-            holder.obey(order.clone());
+            let before = holder.status.clone();
+            let order = holder.poll(state, node);
             let is_same = holder.order.replace(order) == holder.order && holder.status == before;
             let parts = if is_same && holder.is_settled() { 1 } else { BUSY_PAUSE_PARTS };
             let has_failed = holder
@@ -232,16 +328,17 @@ impl World {
                 .is_some_and(|it| matches!(it.state, ServiceState::Failed { .. }));
             let pause = |full: Millis| if has_failed && !is_same { FAILED_PAUSE } else { full.0 / parts };
             holder.paused_until = self.now + state.holder_pause(node).map_or(0, pause);
-            (holder.seen, holder.polled) = (state.applied, self.now);
-            let (boot, seen, status) = (BootId(holder.boot), holder.seen, holder.status.clone());
-            let report = Box::new(HolderReport {
-                boot,
-                machine: Default::default(),
-                sequence: self.now,
-                seen,
-                status,
-            });
-            reports.push(Input::Holder { node: node.clone(), report });
+            holder.polled = self.now;
+            reports.push(Input::Holder { node: node.clone(), report: Box::new(holder.report(self.now)) });
+        }
+
+        // A copy has its own power.
+        for (node, machine) in &mut self.machines {
+            let copy = machine.holder.as_mut().and_then(|it| it.copy.as_mut());
+            let Some(copy) = copy.filter(|it| self.now >= it.polled + STEP) else { continue };
+            copy.poll(leader.engine.state(), node);
+            copy.polled = self.now;
+            reports.push(Input::Holder { node: node.clone(), report: Box::new(copy.report(self.now)) });
         }
         reports.into_iter().for_each(|report| self.feed(id, report));
     }

@@ -437,6 +437,8 @@ pub(super) fn act(world: &mut World, line: &str) -> Result<(), String> {
             Ok(())
         }
         ["coverage"] => coverage(world, false),
+        ["problems"] => problems(world),
+        ["verify"] => verify(world),
         ["coverage", "with", "dead", "bmc"] => coverage(world, true),
         ["log", "works"] => {
             world.log_loses = false;
@@ -545,10 +547,38 @@ fn leader_writes(world: &mut World, json: &str) -> Result<(), String> {
     Ok(())
 }
 
+fn leaders_view(world: &World) -> Result<View, String> {
+    let leader = world.leader.ok_or("no leader")?;
+    Ok(world.members.get(&leader).ok_or("no leader")?.engine.view(world.clock(leader)))
+}
+
+/// Prints the problems of instances and nodes, as `hactl status` lists them.
+fn problems(world: &mut World) -> Result<(), String> {
+    use policies::query::problems::{MemberFacts, problems};
+    let view = leaders_view(world)?;
+    let all = problems(&world.truth, &view, &Coverage::of(&world.truth, &view), &MemberFacts::default());
+    for problem in all.iter().filter(|it| it.instance.is_some() || it.node.is_some()) {
+        let next = problem.next.as_ref().map(|it| format!(" -> {it}")).unwrap_or_default();
+        world.say("say", &format!("{:?} {}: {}{next}", problem.severity, problem.subject, problem.text));
+    }
+    Ok(())
+}
+
+/// Prints the leader's answer to `hactl verify`.
+fn verify(world: &mut World) -> Result<(), String> {
+    let differences = policies::query::record_check::differences(&world.truth, &leaders_view(world)?);
+    if differences.is_empty() {
+        world.say("say", "no difference");
+    }
+    for difference in differences {
+        world.say("say", &format!("{} {} -> {}", difference.about, difference.what, difference.next));
+    }
+    Ok(())
+}
+
 /// Prints the leader's answer to `hactl coverage`.
 fn coverage(world: &mut World, with_dead_bmc: bool) -> Result<(), String> {
-    let leader = world.leader.ok_or("no leader")?;
-    let view = world.members.get(&leader).ok_or("no leader")?.engine.view(world.clock(leader));
+    let view = leaders_view(world)?;
     let coverage = Coverage::of(&world.truth, &view);
     for (name, cover) in &coverage.instances {
         let text = match (cover, coverage.last_resorts.get(name)) {

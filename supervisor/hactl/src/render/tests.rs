@@ -226,6 +226,7 @@ fn wide_lists_have_more_columns() {
             policy: name("cautious"),
             backups: vec![],
             reservations: Default::default(),
+            needs_revision: None,
         },
     );
     let (facts, screen) = (fixture.facts(), Screen { wide: true, ..screen() });
@@ -326,7 +327,10 @@ fn a_node_shows_what_was_declared_what_was_found_and_what_is_missing() {
         epoch: Epoch(1),
         evacuate: None,
         policy: name("quick"),
-        backups: vec![], reservations: Default::default() };
+        backups: vec![],
+        reservations: Default::default(),
+        needs_revision: None,
+    };
     fixture.state.instances.insert(name("db"), instance);
     let (facts, screen) = (fixture.facts(), screen());
     golden("node_show_hardware", &node(&facts.node(&name("n3")).unwrap(), &screen));

@@ -144,6 +144,7 @@ pub(crate) fn part(state: &ClusterState, view: &View, tenant: &TenantId) -> (Clu
         if let Some(holder) = &mut record.holder {
             holder.status.prepared.clear();
             holder.status.reservations.clear();
+            holder.status.strays.retain(|instance, _| own.instances.contains_key(instance));
             holder.status.holding.take_if(|it| !own.instances.contains_key(&it.instance));
         }
         // The node may have belonged to another tenant, so hide the operations that this tenant did not order. Keep the operation that
@@ -260,6 +261,7 @@ pub(crate) fn redact_reason(reason: Waiting) -> Waiting {
         | Waiting::ServiceStopping { .. }
         | Waiting::ServiceStarting { .. }
         | Waiting::HeldElsewhere { .. }
+        | Waiting::Strays { .. }
         | Waiting::PowerProofMissing { .. }
         | Waiting::NothingToIsolate { .. }
         | Waiting::InFlight { .. }
@@ -442,6 +444,7 @@ mod tests {
         let (mut state, view) = two_tenants();
         let mut status = crate::fixture::holding(policies::ServiceState::Running, None, policies::Epoch(1));
         status.prepared.insert(name("payroll"), policies::SpareReadiness::default());
+        status.strays.insert(name("payroll"), policies::Strays::default());
         let volumes = status.holding.as_ref().unwrap().volumes.clone();
         let node = state.nodes.get_mut(&name("n1")).unwrap();
         node.holder = Some(Box::new(policies::HolderRecord {
@@ -449,6 +452,8 @@ mod tests {
             since: Wall(1),
             is_silent: false,
             in_maintenance: false,
+            binding: None,
+            is_outdated: false,
         }));
         node.leftovers = Some(Box::new(policies::Leftovers { volumes, ..Default::default() }));
         let own = serde_json::to_string(&part(&state, &view, &name("shop")).0).unwrap();

@@ -31,6 +31,7 @@ impl ClusterState {
             }
             Object::Instance(instance) => {
                 let (node, freed) = self.delete_instance(instance, order, events.index)?;
+                self.revise_watch_lists(events.index);
                 let about = [instance_key(instance), node_key(&node)];
                 events.push(&about, "deleted", values, text);
                 events.push(&about, "node_freed", json!({ "node": node }), freed);

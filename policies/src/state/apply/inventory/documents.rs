@@ -58,6 +58,12 @@ impl ClusterState {
         documents: &Documents,
     ) -> Result<Vec<Event>, Rejected> {
         self.check_sizes(documents)?;
+        self.drop_ended_claims(&documents.providers);
+        let known_conflicts = self.conflicts();
+        if self.changes_watch_lists(documents) {
+            self.revise_watch_lists(index);
+        }
+
         let (mut events, has_keys) = (Events::new(index, at), self.level >= vocabulary::Level::SERVICES);
         let mut push_event = |about: String, keys: Option<Vec<String>>| {
             push_object_event(&mut events, by, &about, keys.map(|keys| if has_keys { keys } else { vec![] }));
@@ -94,6 +100,7 @@ impl ClusterState {
                 .get(&instance.name)
                 .map(|old| changed_keys(&*old.instance, &merged(&old.instance)));
             self.apply_instance(instance, index)?;
+            self.require_inspection(&instance.name, index);
             self.note_key_known(&instance.name);
             push_event(format!("instance/{}", instance.name), keys);
         }
@@ -109,6 +116,7 @@ impl ClusterState {
         self.check_claims()?;
         self.check_members()?;
         self.check_services()?;
+        self.check_no_new_conflict(&known_conflicts)?;
         self.check_storage_addresses()?;
         self.check_leftovers(&documents.instances)?;
         if self.level >= vocabulary::Level::PROOFS {
@@ -341,6 +349,7 @@ impl ClusterState {
             pause: None,
             is_new: self.level >= vocabulary::Level::SERVICES,
             reservations: Reservations::default(),
+            needs_revision: None,
         };
         record.renew_reservation_key(index);
         self.instances.insert(instance.name.clone(), record);

@@ -3,6 +3,7 @@
 pub(crate) mod bmc_address;
 pub(crate) mod chunks;
 pub(crate) mod colocated;
+mod conflicts;
 pub(crate) mod correction;
 pub(crate) mod delete;
 pub(crate) mod documents;

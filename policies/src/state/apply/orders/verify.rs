@@ -35,6 +35,11 @@ impl ClusterState {
         if self.level >= vocabulary::Level::SERVICES {
             self.end_drills(events, "the cluster's records may be out of date");
         }
+        if self.level >= Level::INSPECTIONS {
+            for holder in self.nodes.values_mut().filter_map(|record| record.holder.as_mut()) {
+                holder.is_outdated = true;
+            }
+        }
         Ok(())
     }
 

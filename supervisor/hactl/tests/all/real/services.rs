@@ -66,7 +66,7 @@ async fn a_move_is_refused_without_a_spare_and_can_be_cancelled() {
     let leader = daemon.store.read(|state| state.leadership.unwrap().epoch);
     let report = async |node: &str, holding| {
         let status = Box::new(HolderStatus { holding, ..HolderStatus::default() });
-        let step = Step::Holder { node: node.parse().unwrap(), seen: LogIndex(0), status };
+        let step = Step::Holder { node: node.parse().unwrap(), seen: LogIndex(0), status, sender: None };
         propose(&daemon, Command::Lead { leader, step }).await;
     };
     report("n1", None).await;

@@ -192,6 +192,14 @@ pub(crate) fn rejection(mut copy: ClusterState, command: Command) -> Option<Reje
     copy.apply(LogIndex(copy.applied.0 + 1), &proposal).err()
 }
 
+/// Refuses to give an instance the address of a member, which the replicated state does not know.
+fn check_member_addresses(state: &ApiState, documents: &Documents) -> Result<(), Problem> {
+    let members = state.store.members().into_iter();
+    let addresses = Vec::from_iter(members.flat_map(|it| [(it.id, it.address), (it.id, it.api)]));
+    let checked = state.store.read(|committed| committed.check_member_addresses(documents, &addresses));
+    checked.map_err(|rejected| Problem::rejected(&rejected))
+}
+
 struct PreparedApply {
     objects: Vec<ObjectChange>,
     /// The changed objects only, with their secrets sealed.
@@ -216,6 +224,7 @@ impl PreparedApply {
         let prepared =
             prepared.map_err(|error| Problem::internal(format!("cannot check the documents: {error}")))??;
         check_kinds_known(state, &prepared.documents)?;
+        check_member_addresses(state, &prepared.documents)?;
         let fits = Agents::new(state.seal.clone()).validate(&prepared.documents).await;
         fits.map_err(|reason| Problem::bad_request(reason, "nothing was changed"))?;
         Ok(prepared)

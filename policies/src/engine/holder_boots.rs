@@ -1,0 +1,137 @@
+//! Decides which of the boots that report under one node's name gets the node's orders (`state/apply/binding.rs`).
+//!
+//! | the other boot runs on | it replaces the bound boot |
+//! | --- | --- |
+//! | the same machine | once the bound boot has missed one poll |
+//! | an unknown machine | once the bound boot has been silent |
+//! | another machine | once the bound boot has been silent, and is known to hold nothing |
+
+use crate::model::Step;
+use crate::state::{ClusterState, NodeRecord};
+use std::collections::BTreeMap;
+use vocabulary::{HOLDER_POLL, HolderReport, Millis, Mono, NodeId};
+
+/// A boot that runs reports within this time. Lower: a copy of a virtual machine with the same hardware ids replaces the original.
+/// Higher: a service returns later after a fast reboot.
+const POLL_MISSED_AFTER: Millis = Millis(HOLDER_POLL.0 + 1_000);
+/// A second holder is forgotten after this long without a report. It must be longer than the pause of a holder that waits, 6 s.
+const FORGET_AFTER: Millis = Millis::secs(15);
+
+/// When the boots were heard. It is lost with the leadership.
+#[derive(Clone, Debug, Default)]
+pub(super) struct HolderBoots {
+    bound_heard: BTreeMap<NodeId, Mono>,
+    waiting: BTreeMap<NodeId, WaitingBoot>,
+}
+
+/// A boot that reports, and gets no orders.
+#[derive(Clone, Copy, Debug)]
+struct WaitingBoot {
+    heard: Mono,
+    /// False while it may be the node itself, after a reboot.
+    is_second_machine: bool,
+}
+
+/// The leader's time, for judging the silence of a bound boot.
+#[derive(Clone, Copy)]
+pub(super) struct Listening {
+    pub(super) now: Mono,
+    /// Since when the leader could have heard a report.
+    pub(super) since: Mono,
+    /// After this long, the node's holder process counts as silent.
+    pub(super) silent_after: Millis,
+}
+
+impl HolderBoots {
+    /// Notes the report. Returns true if it comes from the bound boot, or from one that takes its place.
+    pub(super) fn admit(
+        &mut self,
+        state: &ClusterState,
+        record: &NodeRecord,
+        report: &HolderReport,
+        listening: Listening,
+    ) -> bool {
+        let (node, now) = (&record.node.name, listening.now);
+        let bound_heard = self.bound_heard.get(node).copied();
+        let quiet_for = now.since(bound_heard.unwrap_or_default().max(listening.since));
+        let is_silent = quiet_for >= listening.silent_after;
+
+        let Some(binding) = record.binding() else {
+            // A record of level 3 names no boot. The boot that holds its instance is the node, and not a copy that reports first.
+            let reported = report.status.holding.as_ref().map(|it| (&it.instance, it.epoch));
+            let agrees = record.holding().is_none_or(|it| reported == Some((&it.instance, it.epoch)));
+            let is_admitted = agrees || is_silent;
+            if is_admitted {
+                self.bound_heard.insert(node.clone(), now);
+            }
+            return is_admitted;
+        };
+        if binding.identity.has_sent(report) {
+            self.bound_heard.insert(node.clone(), now);
+            return true;
+        }
+        // A boot that has ended never saw the entry that replaced it, so this may be a replay.
+        if report.seen < binding.since {
+            return false;
+        }
+
+        let is_other_machine = binding.identity.is_other_machine(&report.machine);
+        let was_replaced = binding.replaced == Some(report.boot);
+        let is_reboot = binding.identity.machine.is_same_as(&report.machine) && !was_replaced;
+        let replaces = if is_reboot {
+            quiet_for >= POLL_MISSED_AFTER
+        } else if is_other_machine {
+            is_silent && !state.may_hold_parts(record)
+        } else {
+            is_silent
+        };
+        if replaces {
+            if !is_reboot {
+                self.waiting.remove(node);
+            }
+            return true;
+        }
+
+        let earlier = self.waiting.get(node);
+        let both_run = earlier.is_some_and(|it| it.is_second_machine || bound_heard > Some(it.heard));
+        let is_second_machine = is_other_machine || was_replaced || both_run;
+        self.waiting.insert(node.clone(), WaitingBoot { heard: now, is_second_machine });
+        false
+    }
+
+    /// Gives a second holder that an earlier leader has committed the time to report to this one.
+    pub(super) fn sync(&mut self, record: &NodeRecord, now: Mono) {
+        if record.has_second_holder() {
+            let waiting = WaitingBoot { heard: now, is_second_machine: true };
+            self.waiting.entry(record.node.name.clone()).or_insert(waiting);
+        }
+    }
+
+    /// Starts the silence of a boot that has just been bound, and forgets that it waited.
+    pub(super) fn note_bound(&mut self, record: &NodeRecord, now: Mono) {
+        self.bound_heard.insert(record.node.name.clone(), now);
+        if !record.has_second_holder() {
+            self.waiting.remove(&record.node.name);
+        }
+    }
+
+    pub(super) fn forget(&mut self, node: &NodeId) {
+        self.bound_heard.remove(node);
+        self.waiting.remove(node);
+    }
+
+    /// The steps that commit which nodes have a second holder.
+    pub(super) fn updates(&mut self, state: &ClusterState, now: Mono) -> Vec<Step> {
+        let mut steps = vec![];
+        self.waiting.retain(|node, waiting| {
+            let Some(binding) = state.nodes.get(node).and_then(NodeRecord::binding) else { return false };
+            let is_recent = now.since(waiting.heard) < FORGET_AFTER;
+            let is_reporting = is_recent && waiting.is_second_machine;
+            if is_reporting != binding.has_second_holder {
+                steps.push(Step::SecondHolder { node: node.clone(), is_reporting });
+            }
+            is_recent || binding.has_second_holder
+        });
+        steps
+    }
+}

@@ -1,0 +1,89 @@
+//! Problems that could give a volume or an address two users: strays, one disk under two names, and a copied server.
+
+use super::{Advice, Impact, Problem, ProblemCode, ProblemContext, ProblemSubject, Remedy, Severity};
+use crate::state::apply::claims::{Claimant, WantedClaim};
+use crate::state::apply::strays::stray_parts;
+use crate::state::{InstanceRecord, NodeRecord};
+use vocabulary::{InstanceId, Strays};
+
+impl ProblemContext<'_> {
+    pub(super) fn of_writers(&self, all: &mut Vec<Problem>) {
+        for record in self.state.nodes.values() {
+            all.extend(record.strays().filter_map(|(name, strays)| self.strays(record, name, strays)));
+            all.extend(self.second_holder(record));
+        }
+        for record in self.state.instances.values() {
+            all.extend(self.state.wanted_claims(record).filter_map(|it| self.refused_claim(record, &it)));
+        }
+    }
+
+    fn strays(&self, found_on: &NodeRecord, name: &InstanceId, strays: &Strays) -> Option<Problem> {
+        let (node, record) = (&found_on.node.name, self.state.instances.get(name)?);
+        // The instance's own node is about to take these parts over, and reports it if it cannot.
+        if record.node == *node && !self.state.is_stopped(record) {
+            return None;
+        }
+
+        let mut text = format!("{node} does not hold it, but uses its {}", stray_parts(strays));
+        if !strays.findings.is_empty() {
+            text = format!("{text}: {}", strays.findings.join("; "));
+        }
+        let next = if found_on.awaits_holder_confirmed_off() {
+            Advice::when(format!("once you have seen that {node} is off"), Remedy::ConfirmOff(node.clone()))
+        } else {
+            Advice::manual(format!("end that use on {node}; until then, {name} starts on no other node"))
+        };
+        let subject = ProblemSubject::Instance(name.clone());
+        Some(Problem {
+            node: Some(node.clone()),
+            impact: Some(Impact::Unprotected),
+            reason: found_on.strays_of(name),
+            ..Problem::new(ProblemCode::Strays, Severity::Critical, subject, text).next(next)
+        })
+    }
+
+    fn refused_claim(&self, record: &InstanceRecord, wanted: &WantedClaim) -> Option<Problem> {
+        let name = &record.instance.name;
+        let (other, next) = match self.state.other_claimant(wanted)? {
+            Claimant::Instance { instance, volume } => (
+                format!("volume {} of {instance}", volume.volume),
+                format!("correct the volume's `url`, or remove the volume from {name}"),
+            ),
+            Claimant::Leftover { node, volume } => (
+                format!("volume {}, which {node} has not freed", volume.volume),
+                format!("wait for the holder of {node} to free it, or run `hactl fence {node}`"),
+            ),
+        };
+
+        let text = format!(
+            "volume {} of {name} is the same disk (WWID {}) as {other}",
+            wanted.volume.volume, wanted.wwid
+        );
+        let subject = ProblemSubject::Instance(name.clone());
+        Some(Problem {
+            node: Some(record.node.clone()),
+            impact: Some(Impact::Unprotected),
+            ..Problem::new(ProblemCode::VolumeClaimed, Severity::Critical, subject, text)
+                .next(Advice::manual(next))
+        })
+    }
+
+    fn second_holder(&self, record: &NodeRecord) -> Option<Problem> {
+        let name = record.has_second_holder().then_some(&record.node.name)?;
+        let is_blocking = record.has_silent_holder() && self.state.may_hold_parts(record);
+        let (severity, text, next) = if is_blocking {
+            let text = "its holder is silent and may still have volumes; another machine reports as it, and gets no orders";
+            let condition = "if the server was replaced, once you have seen that the old one is off";
+            (Severity::Critical, text, Advice::when(condition, Remedy::ConfirmOff(name.clone())))
+        } else {
+            let next = format!(
+                "stop ha-agent and ha-agent-hold on the copy, then give the real node a new key: hactl node join-code {name}"
+            );
+            (Severity::Warning, "the holders of two machines report as it", Advice::manual(next))
+        };
+        Some(
+            Problem::new(ProblemCode::SecondHolder, severity, ProblemSubject::Node(name.clone()), text)
+                .next(next),
+        )
+    }
+}

@@ -1,0 +1,152 @@
+//! Binds a node's orders to one boot of one machine.
+//!
+//! A server that was installed from another's image has that node's name and key. Only the bound holder process gets orders, and only its
+//! reports are committed. The leader decides when another boot takes its place (`engine/holder_boots.rs`).
+
+use crate::model::{Rejected, Verdict};
+use crate::state::apply::{Events, node_key};
+use crate::state::{ClusterState, NodeRecord, NodeState};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use utoipa::ToSchema;
+use vocabulary::{BootId, HolderReport, Level, LogIndex, MachineId, NodeId};
+
+/// One boot of one machine.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct HolderIdentity {
+    #[schema(value_type = u64)]
+    pub boot: BootId,
+    #[serde(default, skip_serializing_if = "MachineId::is_unknown")]
+    pub machine: MachineId,
+}
+
+impl HolderIdentity {
+    pub fn of(report: &HolderReport) -> HolderIdentity {
+        HolderIdentity { boot: report.boot, machine: report.machine.clone() }
+    }
+
+    /// True if the report comes from this boot. Its machine id may have changed, as when the holder was upgraded or a card was added.
+    pub(crate) fn has_sent(&self, report: &HolderReport) -> bool {
+        self.boot == report.boot && !self.is_other_machine(&report.machine)
+    }
+
+    /// True if both machines are known, and differ.
+    pub(crate) fn is_other_machine(&self, machine: &MachineId) -> bool {
+        !self.machine.is_unknown() && !machine.is_unknown() && !self.machine.is_same_as(machine)
+    }
+}
+
+/// The holder process that gets a node's orders.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct HolderBinding {
+    pub identity: HolderIdentity,
+    /// The log entry that bound this boot.
+    pub since: LogIndex,
+    /// The boot that was bound before.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<u64>)]
+    pub replaced: Option<BootId>,
+    /// The holder process of another machine also reports under the node's name.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_second_holder: bool,
+}
+
+impl HolderBinding {
+    /// The binding after a report of `sender` has been committed at `index`.
+    pub(super) fn after_report(old: Option<&Self>, sender: &HolderIdentity, index: LogIndex) -> Self {
+        let is_same_boot =
+            |old: &&Self| old.identity.boot == sender.boot && !old.identity.is_other_machine(&sender.machine);
+        if let Some(old) = old.filter(is_same_boot) {
+            return HolderBinding { identity: sender.clone(), ..old.clone() };
+        }
+
+        // A reboot of the node does not end its copy.
+        let has_second_holder =
+            old.is_some_and(|old| old.has_second_holder && old.identity.machine.is_same_as(&sender.machine));
+        let replaced = old.map(|old| old.identity.boot);
+        HolderBinding { identity: sender.clone(), since: index, replaced, has_second_holder }
+    }
+}
+
+impl NodeRecord {
+    /// `None` until a holder process has reported at cluster level 4.
+    pub fn binding(&self) -> Option<&HolderBinding> {
+        self.holder.as_ref()?.binding.as_ref()
+    }
+
+    pub fn has_second_holder(&self) -> bool {
+        self.binding().is_some_and(|binding| binding.has_second_holder)
+    }
+
+    /// True if only an operator can say that the machine of the bound holder process is off: the holder is not heard, and it has left
+    /// strays or another machine waits for its place.
+    pub(crate) fn awaits_holder_confirmed_off(&self) -> bool {
+        let is_heard = self.verdict == Verdict::Healthy && !self.has_silent_holder();
+        let is_in_the_way = self.has_second_holder() || self.strays().next().is_some();
+        is_in_the_way && !is_heard
+    }
+
+    /// Forgets the bound holder process and all that it had, because its machine is off.
+    pub(crate) fn forget_bound_holder(&mut self) {
+        self.forget_holding();
+        self.forget_inspection();
+        if let Some(holder) = &mut self.holder {
+            holder.binding = None;
+        }
+    }
+}
+
+impl ClusterState {
+    /// Checks that the report comes from the boot that gets the node's orders.
+    ///
+    /// # Errors
+    /// Why the sender has to wait.
+    pub fn check_holder_bound(&self, node: &NodeId, report: &HolderReport) -> Result<(), String> {
+        let Some(record) = self.nodes.get(node).filter(|_| self.level >= Level::INSPECTIONS) else {
+            return Ok(());
+        };
+        match record.binding() {
+            None => Err("its first report is being recorded".to_owned()),
+            Some(binding) if binding.identity.has_sent(report) => Ok(()),
+            Some(binding) if binding.has_second_holder => {
+                Err(format!("another machine gets the orders of {node}; see `hactl status`"))
+            }
+            Some(_) => Err(format!("another boot gets the orders of {node}, until it has been silent")),
+        }
+    }
+
+    /// True if the bound holder process may have a volume, an address or a unit of any instance.
+    pub(crate) fn may_hold_parts(&self, record: &NodeRecord) -> bool {
+        if record.is_proven_off() {
+            return false;
+        }
+
+        let has_reported_parts =
+            record.holding().is_some() || record.leftovers.is_some() || record.strays().next().is_some();
+        let runs_service = self
+            .instance_on(&record.node.name)
+            .is_some_and(|placed| placed.instance.is_held() && !self.is_stopped(placed));
+        let may_take_reservations = matches!(record.state, NodeState::Reserved { .. });
+        has_reported_parts || runs_service || may_take_reservations
+    }
+
+    pub(crate) fn note_second_holder(
+        &mut self,
+        events: &mut Events,
+        node: &NodeId,
+        is_reporting: bool,
+    ) -> Result<(), Rejected> {
+        let binding = self.node_mut(node)?.holder.as_mut().and_then(|holder| holder.binding.as_mut());
+        let Some(binding) = binding.filter(|it| it.has_second_holder != is_reporting) else { return Ok(()) };
+        binding.has_second_holder = is_reporting;
+
+        let text = if is_reporting {
+            format!("the holder of a second machine reports as {node}, and gets no orders")
+        } else {
+            format!("the second machine no longer reports as {node}")
+        };
+        let values = json!({ "node": node, "is_reporting": is_reporting });
+        events.push(&[node_key(node)], "second_holder", values, text);
+        Ok(())
+    }
+}

@@ -1,0 +1,191 @@
+//! Strays: parts of an instance that are in use on a node that does not hold it.
+//!
+//! Leftovers are what the cluster has handed out and not got back (`leftovers.rs`). Strays are what the holder processes find, whoever set
+//! it up. Both hold a start back through [`ClusterState::held_elsewhere`]. Neither stops a service that runs.
+
+use crate::model::{Documents, Verdict, Waiting};
+use crate::state::apply::{Events, instance_key, node_key};
+use crate::state::{ClusterState, InstanceRecord, NodeRecord};
+use serde_json::json;
+use std::collections::BTreeMap;
+use vocabulary::*;
+
+impl NodeRecord {
+    /// The strays that the node's holder process last reported, unless the node is proven off.
+    pub fn strays(&self) -> impl Iterator<Item = (&InstanceId, &Strays)> {
+        self.holder.iter().filter(|_| !self.is_proven_off()).flat_map(|holder| &holder.status.strays)
+    }
+
+    /// Why the instance may not start on any other node, if this one has strays of it.
+    pub(crate) fn strays_of(&self, instance: &InstanceId) -> Option<Waiting> {
+        let (_, strays) = self.strays().find(|(name, _)| *name == instance)?;
+        Some(Waiting::Strays { node: self.node.name.clone(), what: stray_parts(strays) })
+    }
+
+    /// Forgets what the holder process found on a node that has lost its power since.
+    pub(crate) fn forget_inspection(&mut self) {
+        if let Some(holder) = &mut self.holder {
+            holder.status.strays.clear();
+            holder.status.inspected = None;
+        }
+    }
+
+    /// The revision that the holder process has covered, if it can be expected to cover a newer one.
+    fn inspected(&self) -> Option<LogIndex> {
+        let holder = self.holder.as_ref()?;
+        let is_heard = self.verdict == Verdict::Healthy && !holder.is_silent && !self.is_proven_off();
+        holder.status.inspected.filter(|_| is_heard && holder.status.stale.is_none())
+    }
+}
+
+/// `volume data, address 192.0.2.50`
+pub(crate) fn stray_parts(strays: &Strays) -> String {
+    let volumes = strays.volumes.iter().map(|it| format!("volume {}", it.volume));
+    let addresses = strays.addresses.iter().map(|it| format!("address {it}"));
+    let units = strays.units.iter().map(|it| format!("unit {it}"));
+    Vec::from_iter(volumes.chain(addresses).chain(units)).join(", ")
+}
+
+/// True if one of the strays is a volume or an address that the instance has yet to add to `holding`.
+fn adds_any_of(instance: &Instance, holding: &Holding, strays: &Strays) -> bool {
+    let mut volumes = instance.volumes.iter().filter(|it| !holding.volumes.contains(it));
+    let addresses = instance.addresses.iter().map(|it| it.address.ip);
+    let mut addresses = addresses.filter(|it| !holding.addresses.contains(it));
+    volumes.any(|it| strays.volumes.contains(it)) || addresses.any(|it| strays.addresses.contains(&it))
+}
+
+fn has_all_parts(instance: &Instance, holding: &Holding) -> bool {
+    instance.volumes.iter().all(|it| holding.volumes.contains(it))
+        && instance.addresses.iter().all(|it| holding.addresses.contains(&it.address.ip))
+}
+
+impl ClusterState {
+    /// The services that the node's holder process looks for. The list changes only with [`Self::holder_watch_revision`].
+    pub fn holder_watch(&self, node: &NodeId) -> Option<WatchList> {
+        let (revision, record) = (self.holder_watch_revision(node)?, self.nodes.get(node)?);
+        let held = self.instances.values().filter(|it| it.instance.is_held()).take(PREPARED_MAX);
+        let services = held.map(|it| self.described_service(&it.instance, &record.node)).collect();
+        Some(WatchList { revision, services })
+    }
+
+    /// `None` if the node gets no list. In a large cluster, an active node gets none: each change would be sent to thousands of them.
+    pub fn holder_watch_revision(&self, node: &NodeId) -> Option<LogIndex> {
+        let gets_list = self.level >= Level::INSPECTIONS && self.holder_pause(node).is_none();
+        gets_list.then_some(self.watch_revision)
+    }
+
+    /// True if the documents may change a service on some node's list.
+    pub(crate) fn changes_watch_lists(&self, documents: &Documents) -> bool {
+        let has_new_links =
+            |node: &Node| self.nodes.get(&node.name).is_some_and(|old| old.node.links != node.links);
+        !documents.instances.is_empty()
+            || !documents.providers.is_empty()
+            || documents.nodes.iter().any(has_new_links)
+    }
+
+    /// Has every holder process get its list again, and inspect its node.
+    pub(crate) fn revise_watch_lists(&mut self, index: LogIndex) {
+        if self.level >= Level::INSPECTIONS {
+            self.watch_revision = index;
+        }
+    }
+
+    /// Makes a held instance wait for a new inspection of the other nodes before it takes a volume or an address.
+    pub(crate) fn require_inspection(&mut self, name: &InstanceId, index: LogIndex) {
+        let is_held = self.instances.get(name).is_some_and(|it| it.instance.is_held());
+        if !is_held || self.level < Level::INSPECTIONS {
+            return;
+        }
+        self.revise_watch_lists(index);
+        if let Some(record) = self.instances.get_mut(name) {
+            record.needs_revision = Some(index);
+        }
+    }
+
+    /// Why the instance's node may not yet set up what it lacks of the instance.
+    pub(crate) fn start_blocker(&self, record: &InstanceRecord, home: &NodeRecord) -> Option<String> {
+        let in_use = match home.holding_of(record) {
+            Some(holding) if has_all_parts(&record.instance, holding) => return None,
+            Some(holding) => self.new_part_in_use(record, holding),
+            None => self.held_elsewhere(record),
+        };
+        if let Some(reason) = in_use {
+            return Some(reason.to_string());
+        }
+
+        let (node, name) = (self.uninspected_node(record)?, &record.instance.name);
+        Some(format!("{node} has not yet checked that it uses no part of {name}"))
+    }
+
+    /// The strays that keep a node that already holds the instance from adding a volume or an address.
+    fn new_part_in_use(&self, record: &InstanceRecord, holding: &Holding) -> Option<Waiting> {
+        let (instance, name) = (&record.instance, &record.instance.name);
+        let is_in_the_way = |other: &&NodeRecord| {
+            other.node.name != record.node
+                && other.strays().any(|(of, strays)| of == name && adds_any_of(instance, holding, strays))
+        };
+        self.nodes.to_reconcile().find(is_in_the_way)?.strays_of(name)
+    }
+
+    /// A node that has yet to look for the instance as it is now. A failover waits for none.
+    fn uninspected_node(&self, record: &InstanceRecord) -> Option<&NodeId> {
+        let needed = record.needs_revision?;
+        if self.plan_of_instance(&record.instance.name).is_some() {
+            return None;
+        }
+
+        let is_behind = |name: &NodeId, other: &NodeRecord| {
+            other.inspected().is_some_and(|covered| covered < needed)
+                && self.holder_watch_revision(name).is_some()
+        };
+        let mut others = self.nodes.iter().filter(|(name, _)| **name != record.node);
+        others.find(|(name, other)| is_behind(name, other)).map(|(name, _)| name)
+    }
+
+    /// Pushes an event for each instance whose start waited for this inspection last. The event wakes the poll of the instance's node.
+    pub(super) fn push_inspection_events(&self, events: &mut Events, old: &HolderStatus, new: &HolderStatus) {
+        if old.inspected.is_none() || old.inspected >= new.inspected {
+            return;
+        }
+
+        let was_awaited =
+            |it: &&InstanceRecord| old.inspected < it.needs_revision && it.needs_revision <= new.inspected;
+        for record in self.instances.values().filter(was_awaited).filter(|it| !self.is_stopped(it)) {
+            let Some(home) = self.nodes.get(&record.node) else { continue };
+            let is_complete = home.holding_of(record).is_some_and(|it| has_all_parts(&record.instance, it));
+            if is_complete || self.start_blocker(record, home).is_some() {
+                continue;
+            }
+            let (instance, node) = (&record.instance.name, &record.node);
+            events.push(
+                &[instance_key(instance), node_key(node)],
+                "nodes_inspected",
+                json!({ "instance": instance, "node": node }),
+                format!("no other node reports a part of {instance}"),
+            );
+        }
+    }
+}
+
+/// The events leave the findings out: a tenant may read them, and the node may be another tenant's.
+pub(super) fn push_stray_events(
+    events: &mut Events,
+    node: &NodeId,
+    old: &BTreeMap<InstanceId, Strays>,
+    new: &BTreeMap<InstanceId, Strays>,
+) {
+    let mut push = |instance: &InstanceId, parts: Option<String>, text: String| {
+        let values = json!({ "instance": instance, "node": node, "parts": parts });
+        events.push(&[instance_key(instance), node_key(node)], "strays_changed", values, text);
+    };
+    for (instance, strays) in new {
+        let parts = stray_parts(strays);
+        if old.get(instance).is_none_or(|known| stray_parts(known) != parts) {
+            let text = format!("{node} does not hold {instance}, but uses its {parts}");
+            push(instance, Some(parts), text);
+        }
+    }
+    for instance in old.keys().filter(|it| !new.contains_key(*it)) {
+        push(instance, None, format!("{node} has no stray part of {instance} any more"));
+    }
+}
