@@ -60,6 +60,11 @@ pub enum Input {
     Leader {
         leader: Option<MemberId>,
     },
+    /// When this member's lease ends; `None` if it has none. Deadlines against nodes count only time under the lease. An engine that never
+    /// gets this input counts all time.
+    Lease {
+        until: Option<Mono>,
+    },
     Voters(Vec<MemberId>),
     /// The members that are part of no quorum: their data is out of date, or their disk hangs.
     Unfit(Vec<MemberId>),
@@ -374,6 +379,7 @@ impl Engine {
                 self.proposals.forget();
                 self.sync_all_nodes(now, outputs);
             }
+            Input::Lease { until } => self.leader_state.lease.record(until, now),
             Input::Voters(voters) => {
                 self.leader_state.voters = voters.into_iter().collect();
                 let voters = &self.leader_state.voters;
@@ -517,17 +523,18 @@ impl Engine {
         let is_shutdown =
             |it: &Operation| matches!(it.intent.action, Action::ShutDown { .. }) && it.intent.end.is_none();
         let Some(operation) = self.state.operation(token).filter(is_shutdown) else { return false };
-        let limit = match (self.state.plans.owner_of(token), outcome) {
+        match (self.state.plans.owner_of(token), outcome) {
             (Some(plan), Outcome::Refused(Refusal::LeaseEnded | Refusal::Unreachable(_))) => {
-                plan.decision.shutdown.filter(|_| plan.phase == Phase::Stopping)
+                let limit = plan.decision.shutdown.filter(|_| plan.phase == Phase::Stopping);
+                limit.is_some_and(|limit| self.leader_state.age_under_lease(token, now) < limit)
             }
             // Retry a manual command only after a lost lease. If the BMC is unreachable, the caller is told at once.
             (None, Outcome::Refused(Refusal::LeaseEnded)) if self.leads == Some(operation.intent.leader) => {
-                self.state.policy_of_operation(&operation).map(|policy| policy.takeover.shutdown_deadline)
+                let policy = self.state.policy_of_operation(&operation);
+                policy.is_some_and(|it| self.leader_state.age(token, now) < it.takeover.shutdown_deadline)
             }
-            (_, Outcome::Refused(_) | Outcome::Done(_) | Outcome::Unknown(_)) => None,
-        };
-        limit.is_some_and(|limit| self.leader_state.age(token, now) < limit)
+            (_, Outcome::Refused(_) | Outcome::Done(_) | Outcome::Unknown(_)) => false,
+        }
     }
 
     /// Records the power state read by a fence or a start, which is newer than the last poll.
@@ -654,7 +661,7 @@ fn is_expected_alive(state: &ClusterState, record: &NodeRecord) -> bool {
         true => {
             plan.phase == Phase::Reserved || plan.phase == Phase::Stopping && plan.service_stop().is_some()
         }
-        false => plan.has_live_spare(),
+        false => record.has_come_up_for(plan),
     };
     carries && state.plan_of_node(&record.node.name).is_none_or(is_watched)
 }

@@ -11,6 +11,7 @@ mod preconditions;
 pub(crate) mod quarantine;
 mod service;
 mod start;
+mod takeover;
 
 use crate::detect::observations::Observations;
 use crate::model::*;
@@ -19,7 +20,9 @@ use crate::policy::{Acting, After, Mode, Policy};
 use crate::rules::gates::{self, GateInput, Trigger};
 use crate::rules::leader_state::LeaderState;
 use crate::rules::limits::{FailureCounts, check_concurrency};
-use crate::rules::placement::{Choice, PlacementRequest, SpareCandidate, candidates, choose, choose_named};
+use crate::rules::placement::{
+    Choice, PlacementRequest, SpareCandidate, candidates, choose, choose_except, choose_named,
+};
 use crate::state::apply::steps::contradicts;
 use crate::state::apply::steps::failover::{ATTACH, ISOLATE, POWER_OFF, RESTORE, SHUT_DOWN, StepRule};
 use crate::state::{ClusterState, Destination, InstanceRecord, NodeRecord, NodeState};
@@ -238,7 +241,11 @@ impl<'a> PlanContext<'a> {
             return Err(Waiting::FirstHeartbeat { node: record.node.clone(), epoch: record.epoch });
         }
         let rollback = self.state.rollback(record)?;
-        let shutdown = shutdown(record, from, &cause, &policy.policy);
+        let hands_back = cause == Cause::DidNotStart && self.can_hand_back(record, from);
+        let shutdown = match hands_back {
+            true => Some(policy.policy.takeover.shutdown_deadline),
+            false => shutdown(record, from, &cause, &policy.policy),
+        };
         if matches!(cause, Cause::Ordered | Cause::ServiceFailed) {
             self.can_finish(record, from, shutdown.is_some())?;
         }
@@ -262,6 +269,7 @@ impl<'a> PlanContext<'a> {
         let destination = record.evacuate.as_ref().and_then(|order| order.destination.as_ref());
         let choice = match destination.filter(|_| shutdown.is_some()) {
             _ if self.state.restores_in_place(record) => Ok(Choice::in_place(from)),
+            _ if cause == Cause::DidNotStart => self.choose_next_spare(&request, hands_back),
             Some(Destination::Spare(to)) => choose_named(self.state, self.candidates(), &request, to),
             Some(Destination::AnySpare) | None => choose(self.state, self.candidates(), &request),
         };
@@ -281,7 +289,8 @@ impl<'a> PlanContext<'a> {
         gates.extend(self.check_acting_mode(&request, &cause, &policy.policy.acting, &spare)?);
         // Check the quorum last, so that the leader does not hand over for a failover that cannot begin. Skip the check if the node's holder
         // process gives up the instance: the node then stays on, and so does its member.
-        if shutdown.is_none() || !self.state.can_release(record) {
+        let stays_on = hands_back || (shutdown.is_some() && self.state.can_release(record));
+        if !stays_on {
             gates.extend(self.may_stop(&from.node.name)?);
         }
         // Store these fields only at a cluster level that supports them. Older software would drop them, and the members' states would
@@ -305,6 +314,21 @@ impl<'a> PlanContext<'a> {
             was_down: is_stored && was_down,
             preempts: if start == StartMethod::Warm { self.state.preemptable(record) } else { vec![] },
         })
+    }
+
+    /// Chooses the successor of a spare that is given up. One that has already handed the instance back is tried again only if the
+    /// instance would otherwise stay on a spare that is dead.
+    fn choose_next_spare(
+        &self,
+        request: &PlacementRequest,
+        hands_back: bool,
+    ) -> Result<Choice, Vec<(NodeId, String)>> {
+        let plan = self.state.plan_of_node(&request.from.node.name);
+        let handed_back = plan.map(|plan| self.state.handed_back(plan)).unwrap_or_default();
+        match choose_except(self.state, self.candidates(), request, &handed_back) {
+            Err(_) if !hands_back => choose(self.state, self.candidates(), request),
+            choice => choice,
+        }
     }
 
     fn pass_gates(
@@ -451,7 +475,8 @@ impl<'a> PlanContext<'a> {
     fn pending_shutdown(&self, plan: &Plan, policy: &Policy) -> Option<(Action, Millis)> {
         let action = SHUT_DOWN.ready(self.state, plan).pop().filter(|action| !plan.ended(action))?;
         let requested = plan.intents.iter().find(|intent| intent.action == action);
-        let used = requested.map_or(Millis(0), |requested| self.leader_state.age(requested.token, self.now));
+        let used = requested
+            .map_or(Millis(0), |requested| self.leader_state.age_under_lease(requested.token, self.now));
         let left = (SHUT_DOWN.limit)(plan, policy).0.saturating_sub(used.0);
         // Allow a minimum time, so that a new leader can check whether the shutdown has finished.
         Some((action, Millis(left).max(SHUTDOWN_RECHECK_MIN)))
@@ -513,16 +538,19 @@ impl<'a> PlanContext<'a> {
             |it: &Intent| it.end.is_none() || self.leader_state.ended_within(it.token, deadline, self.now);
         if restores.iter().chain(&actions).all(|action| plan.did(action)) {
             self.start(plan, policy, output);
-        } else if self.leader_state.in_phase(plan.id, self.now) >= deadline
+        } else if self.leader_state.in_phase_under_lease(plan.id, self.now) >= deadline
             && !plan.intents.iter().any(|intent| restores.contains(&intent.action) && is_recent(intent))
         {
             self.give_up(plan, output);
         }
     }
 
-    /// Gives up on a spare that does not come up. Failovers only roll forward (R4): the spare is fenced like any failed node, and the next
-    /// spare is taken.
+    /// Gives up on a spare that does not come up. Failovers only roll forward (R4): the spare hands the instance back or is fenced, and the
+    /// next spare is taken.
     fn give_up(&self, plan: &Plan, output: &mut PlanOutput) {
+        if !self.leader_state.lease.has_lease(self.now) {
+            return;
+        }
         let instance = plan.decision.instance.as_ref().and_then(|name| self.state.instances.get(name));
         let spare = plan.decision.spare.as_ref().and_then(|name| self.state.nodes.get(name));
         let (Some(record), Some(spare)) = (instance, spare) else { return };
@@ -655,7 +683,8 @@ impl<'a> PlanContext<'a> {
         let reason =
             reasons.iter().rev().find(|reason| !goes_on && !resolves_itself(reason)).map(Waiting::to_string);
         let overdue = self.leader_state.in_phase(plan.id, self.now) >= limit;
-        match (overdue, &plan.stuck, reason) {
+        let is_checking = reasons.iter().any(|reason| matches!(reason, Waiting::FileSystemCheck { .. }));
+        match (overdue && !is_checking, &plan.stuck, reason) {
             (true, stuck, Some(reason)) if stuck.as_ref() != Some(&reason) => {
                 output.propose(self.leader, Step::MarkStuck { plan: plan.id, why: Some(reason) });
             }

@@ -8,6 +8,7 @@ pub(crate) mod claim;
 mod console_text;
 pub(crate) mod execution_target;
 pub(crate) mod holder_pause;
+mod holder_report;
 mod reservation;
 pub mod select;
 pub(crate) mod service_health;

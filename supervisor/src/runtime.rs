@@ -133,8 +133,6 @@ struct Loop<O: Drivers> {
     metrics: Metrics,
     ingest_counters: Arc<Counters>,
     view: watch::Sender<Arc<View>>,
-    queries: mpsc::Receiver<RuntimeQuery>,
-    reports: mpsc::Receiver<Input>,
     me: MemberId,
     engine: Engine,
     has_new_inputs: bool,
@@ -178,7 +176,7 @@ impl<O: Drivers> Runtime<O> {
             view,
             ..
         } = self;
-        let Runtime { queries: questions, reports, me, domain, flight_writer: tape, devices, .. } = self;
+        let Runtime { mut queries, mut reports, me, domain, flight_writer: tape, devices, .. } = self;
         let IngestHandle { commands, batches: mut news, task: mut listening } = ingest;
         let (results, mut result_rx) = mpsc::channel(TASK_RESULTS_MAX);
         let boot = BootId(rand::random());
@@ -197,8 +195,6 @@ impl<O: Drivers> Runtime<O> {
             metrics,
             ingest_counters: heard,
             view,
-            queries: questions,
-            reports,
             me,
             engine,
             has_new_inputs: false,
@@ -253,6 +249,11 @@ impl<O: Drivers> Runtime<O> {
                     let queued = std::iter::from_fn(|| result_rx.try_recv().ok()).take(INPUTS_AT_ONCE_MAX);
                     std::iter::once(result).chain(queued).for_each(|it| event_loop.handle_result(it));
                 }
+                Some(report) = reports.recv() => {
+                    let queued = std::iter::from_fn(|| reports.try_recv().ok()).take(INPUTS_AT_ONCE_MAX);
+                    std::iter::once(report).chain(queued).for_each(|it| event_loop.feed(it));
+                }
+                Some(query) = queries.recv() => event_loop.handle_query(query),
                 _ = tick.tick() => event_loop.tick(),
                 _ = stop.wait_for(|stop| *stop) => return Ok(()),
             }
@@ -290,10 +291,16 @@ impl<O: Drivers> Loop<O> {
     }
 
     fn decide(&mut self) {
-        if std::mem::take(&mut self.has_new_inputs) {
-            for output in self.engine.decide(clock::now()) {
-                self.handle_output(output);
-            }
+        if !self.has_new_inputs {
+            return;
+        }
+        // Before every pass, so that the engine also notices a stall of this process: the lease that it last heard of has then run out.
+        let until = self.engine.leads().and_then(|leader| self.store.lease_end_of(leader));
+        self.feed(Input::Lease { until });
+
+        self.has_new_inputs = false;
+        for output in self.engine.decide(clock::now()) {
+            self.handle_output(output);
         }
     }
 
@@ -367,14 +374,8 @@ impl<O: Drivers> Loop<O> {
             self.voters.clone_from(&voters);
             self.feed(Input::Voters(voters));
         }
-        while let Ok(report) = self.reports.try_recv() {
-            self.feed(report);
-        }
         self.feed(Input::Tick);
         self.decide();
-        while let Ok(query) = self.queries.try_recv() {
-            self.handle_query(query);
-        }
         let pause = PAUSE_PER_NODE * u32::try_from(self.engine.state().nodes.len()).unwrap_or(u32::MAX);
         if self.consoles_checked.elapsed() >= LISTEN_EVERY.max(2 * pause) {
             self.consoles_checked = Instant::now();

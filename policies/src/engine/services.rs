@@ -20,6 +20,7 @@ pub(super) struct ServiceTracker {
     newest: BTreeMap<NodeId, (BootId, u64, LogIndex)>,
     /// Reports that the log may not have yet.
     reports: BTreeMap<NodeId, HolderReport>,
+    /// When each holder process counts as silent, on the lease clock.
     silent_at: Schedule,
     silent: BTreeSet<NodeId>,
     probe_at: Schedule,
@@ -48,7 +49,9 @@ impl Engine {
         if is_current && is_newer && is_valid {
             self.services.newest.insert(node.clone(), (report.boot, report.sequence, report.seen));
             self.services.silent.remove(&node);
-            self.services.silent_at.set(&node, Some(silent_at(&self.state, &node, now)));
+            self.services
+                .silent_at
+                .set(&node, Some(silent_at(&self.state, &node, self.leader_state.lease.read(now))));
             self.services.reports.insert(node, report);
         }
     }
@@ -56,6 +59,7 @@ impl Engine {
     /// Restarts the silence timer of the node's holder process, so that a node that has just started gets the full timeout.
     pub(super) fn await_holder(&mut self, node: &NodeId, change: &WatchChange, now: Mono) {
         if self.services.silent_at.contains(node) {
+            let now = self.leader_state.lease.read(now);
             // A holder that starts with its node has not been told to pause.
             let known = self.services.newest.get(node).map(|(boot, ..)| boot);
             let has_rebooted =
@@ -96,7 +100,9 @@ impl Engine {
             return;
         };
         if record.holder.is_some() && !record.has_silent_holder() && !self.services.silent_at.contains(node) {
-            self.services.silent_at.set(node, Some(silent_at(&self.state, node, now)));
+            self.services
+                .silent_at
+                .set(node, Some(silent_at(&self.state, node, self.leader_state.lease.read(now))));
         }
         if service_url(record).is_some() && !self.services.probe_at.contains(node) {
             self.services.probe_at.set(node, Some(now + spread(node.as_str(), HTTP_EVERY)));
@@ -119,11 +125,12 @@ impl Engine {
             services.probe_at.set(&node, Some(now + HTTP_EVERY));
             outputs.push(Output::ProbeHttp { node, url: url.clone() });
         }
-        for node in services.silent_at.take_due(now) {
+        let lease_time = self.leader_state.lease.read(now);
+        for node in services.silent_at.take_due(lease_time) {
             // Report a silent holder process only if its node is seen alive.
             match (state.nodes.contains_key(&node), self.leader_state.is_seen(&node, now)) {
                 (true, true) => drop(services.silent.insert(node)),
-                (true, false) => services.silent_at.set(&node, Some(silent_at(state, &node, now))),
+                (true, false) => services.silent_at.set(&node, Some(silent_at(state, &node, lease_time))),
                 (false, _) => {}
             }
         }
@@ -151,7 +158,8 @@ impl Engine {
             seen: *seen,
             status: Box::new(status.clone()),
         });
-        let silent = services.silent.iter().map(|node| Step::HolderSilent { node: node.clone() });
+        let silent = services.silent.iter().filter(|_| self.leader_state.lease.has_lease(now));
+        let silent = silent.map(|node| Step::HolderSilent { node: node.clone() });
         let probed = services
             .probed
             .iter()
@@ -160,7 +168,7 @@ impl Engine {
     }
 }
 
-/// When a holder that is heard now counts as silent. That of an active node may lose one poll between two pauses.
+/// When a holder that is heard now counts as silent, on the lease clock. That of an active node may lose one poll between two pauses.
 fn silent_at(state: &ClusterState, node: &NodeId, now: Mono) -> Mono {
     let is_active = state.nodes.get(node).is_some_and(|it| matches!(it.state, NodeState::Active { .. }));
     // After a restore, a node that is recorded as a spare may be active.

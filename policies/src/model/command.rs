@@ -527,7 +527,7 @@ pub enum Step {
         plan: PlanId,
         seen: String,
     },
-    /// The spare has the volumes and addresses, but the service does not start. Another spare would do no better.
+    /// The spare has the instance, but the service does not start. Another spare would do no better.
     Fail {
         plan: PlanId,
         why: String,

@@ -74,6 +74,8 @@ pub enum Waiting {
         #[schema(no_recursion)]
         why: Box<Waiting>,
     },
+    /// The move does not begin: the node is healthy, but its holder process could not confirm the release, so the node would be fenced.
+    WouldPowerOff { node: NodeId, why: String },
     /// The node is degraded: it is reachable, so the longer timeout applies.
     #[serde(rename = "gray")]
     Degraded { after: Millis },
@@ -223,6 +225,8 @@ pub enum Waiting {
     },
     /// The spare's holder process has not started the service's units yet.
     ServiceStarting { node: NodeId, reached: Option<Milestone>, trouble: Option<String> },
+    /// The spare checks a file system before it mounts it. No deadline applies.
+    FileSystemCheck { node: NodeId },
     /// Another node may still have a volume or an address of the instance.
     HeldElsewhere { node: NodeId, what: String },
     /// A failover is under way.
@@ -250,6 +254,19 @@ impl Waiting {
     /// True if a move would lose data of the local disk. An operator's approval accepts that loss.
     pub(crate) fn is_data_loss(&self) -> bool {
         matches!(self, Waiting::DiskBehind { .. } | Waiting::UnprotectedMounts { .. })
+    }
+
+    /// True if something has gone wrong, so that the wait may last until a person acts.
+    pub(crate) fn is_error(&self) -> bool {
+        matches!(
+            self,
+            Waiting::CannotFinish { .. }
+                | Waiting::WouldPowerOff { .. }
+                | Waiting::HeldElsewhere { .. }
+                | Waiting::Retrying { .. }
+                | Waiting::ServiceStopping { trouble: Some(_), .. }
+                | Waiting::ServiceStarting { trouble: Some(_), .. }
+        )
     }
 
     /// Returns this reason with its list of spares cut to the first few.
@@ -360,6 +377,10 @@ impl fmt::Display for Waiting {
                     "the move would stop it and could not finish, so it waits until that is fixed or its node is off: "
                 )?;
                 why.fmt(f)
+            }
+            Waiting::WouldPowerOff { node, why } => {
+                write!(f, "the move waits, because it would end in a power-off of {node}: {why}")?;
+                advise(f, format_args!("; repair that, or use `hactl instance evacuate` to cut the power"))
             }
             Waiting::Degraded { after } => write!(
                 f,
@@ -549,6 +570,9 @@ impl fmt::Display for Waiting {
                 };
                 write!(f, "waiting for {node} to {step}")?;
                 trouble.iter().try_for_each(|trouble| write!(f, " ({trouble})"))
+            }
+            Waiting::FileSystemCheck { node } => {
+                write!(f, "waiting for {node} to finish a file system check, however long that takes")
             }
             Waiting::HeldElsewhere { node, what } => {
                 write!(f, "{node} may still have {what}")?;

@@ -85,7 +85,7 @@ impl PlanContext<'_> {
                 "power-on refused ({reason}); run `hactl node check {node}`"
             ))));
         }
-        let waited = self.leader_state.age(on.token, self.now);
+        let waited = self.leader_state.age_under_lease(on.token, self.now);
         // Keep the spare on until its outlets' wiring is confirmed, which is possible only while the spare runs.
         let record = self.state.nodes.get(node)?;
         let is_confirmed =

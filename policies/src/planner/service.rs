@@ -1,14 +1,13 @@
-//! The steps that a node's holder process carries out, and the move of a service that has failed.
+//! The steps of a fence that a node's holder process carries out, and the move of a service that has failed. `takeover.rs` has the start.
 //!
 //! These steps send no effect: the holder learns of a step once it is committed, and its report ends the step (`holders.rs`).
 
 use super::{PlanContext, PlanOutput};
 use crate::model::{Plan, Step, Subject, Verdict, Waiting};
 use crate::policy::Policy;
-use crate::policy::addresses::UnprovenAddress;
-use crate::state::apply::steps::failover::{POWER_ON, PREEMPT, SHUT_DOWN, START_SERVICE};
-use crate::state::{HolderRecord, InstanceRecord, NodeRecord};
-use vocabulary::{Action, Milestone, Millis, Outcome, ReservationResult, ServiceState, UnknownReason};
+use crate::state::apply::steps::failover::{PREEMPT, SHUT_DOWN};
+use crate::state::{InstanceRecord, NodeRecord};
+use vocabulary::{Action, Millis, Outcome, ReservationResult, ServiceState, UnknownReason};
 
 impl PlanContext<'_> {
     /// The first step of a planned move, until it has ended.
@@ -16,13 +15,14 @@ impl PlanContext<'_> {
         SHUT_DOWN.ready(self.state, plan).pop().filter(|action| action.is_for_holder() && !plan.ended(action))
     }
 
-    /// The part of a wait that counts against a holder process. Time without a leader does not count, because the holder can then neither
-    /// receive steps nor report.
-    fn holder_wait(&self, waited: Millis) -> Millis {
-        waited.min(self.now.since(self.leader_state.orders_since))
+    /// The part of a wait in which holder processes have been getting orders from this leader.
+    pub(super) fn since_orders(&self, waited: Millis) -> Millis {
+        let ordering_for = self.now.since(self.leader_state.orders_since);
+        waited.min(self.leader_state.lease.counted(ordering_for, self.now))
     }
 
-    /// Waits for the report of the old node's holder process. If the node fails or the time runs out, the step fails and a fence follows.
+    /// Waits for the report of the old node's holder process. If the node fails, a unit's stop fails or the time runs out, the step fails
+    /// and a fence follows.
     pub(super) fn stop_service(
         &self,
         plan: &Plan,
@@ -33,7 +33,7 @@ impl PlanContext<'_> {
         let (Some(stop), Some(from)) = (plan.service_stop(), self.state.nodes.get(action.node())) else {
             return self.run_step(plan, policy, action, output);
         };
-        let waited = self.holder_wait(self.leader_state.age(stop.token, self.now));
+        let waited = self.since_orders(self.leader_state.age_under_lease(stop.token, self.now));
         // A holder that pauses hears of the order late, and must still get the whole time.
         let is_stopping = from.holding().is_some_and(|it| matches!(it.state, ServiceState::Stopping { .. }));
         let heard_after = from.holder.as_ref().filter(|_| is_stopping).map(|it| it.since.since(stop.at));
@@ -45,17 +45,23 @@ impl PlanContext<'_> {
             trouble.clone()
         });
         let node = from.node.name.clone();
-        if waited < max && !matches!(from.verdict, Verdict::Failed(_)) {
-            let trouble =
-                if from.has_silent_holder() { Some("its holder is silent".to_owned()) } else { trouble };
+
+        let failed_stop = from.failed_stop();
+        let is_over = waited >= max || matches!(from.verdict, Verdict::Failed(_)) || failed_stop.is_some();
+        if !is_over || !self.leader_state.lease.has_lease(self.now) {
+            let trouble = from.holder_fault().or(trouble);
             return output.wait(Subject::Plan(plan.id), Waiting::ServiceStopping { node, max, trouble });
         }
         // While a fence is not possible, keep waiting for a late report.
         if let Err(reason) = self.may_stop(&node) {
             return output.wait(Subject::Plan(plan.id), reason);
         }
-        let unknown_reason = trouble
-            .map_or(UnknownReason::NoAnswer { waited }, |last| UnknownReason::NotSeen { waited, last });
+
+        let unknown_reason = match (failed_stop, trouble) {
+            (Some(last), _) => UnknownReason::Failed { waited, last },
+            (None, Some(last)) => UnknownReason::NotSeen { waited, last },
+            (None, None) => UnknownReason::NoAnswer { waited },
+        };
         output.propose(
             self.leader,
             Step::Resolve { token: stop.token, outcome: Outcome::Unknown(unknown_reason) },
@@ -90,57 +96,6 @@ impl PlanContext<'_> {
                 }
             };
             output.wait(Subject::Plan(plan.id), reason);
-        }
-    }
-
-    /// Powers on a cold spare, instructs its holder process, and waits for the service's units. The deadline ends once the addresses are
-    /// added. After that, the recovery time depends on the service's log, and would be the same on any other spare.
-    pub(super) fn start_service(
-        &self,
-        plan: &Plan,
-        policy: &Policy,
-        spare: &NodeRecord,
-        output: &mut PlanOutput,
-    ) {
-        let (node, subject) = (&spare.node.name, Subject::Plan(plan.id));
-        let holding = self.state.carried(plan).and_then(|record| spare.holding_of(record));
-        let has_addresses = plan.reached() >= Some(Milestone::AddressesAdded);
-        match (plan.service_start(), holding.map(|holding| &holding.state)) {
-            (Some(start), _) if start.is_done() => {
-                let seen = format!("its units are started on {node}");
-                return output.propose(self.leader, Step::Finish { plan: plan.id, seen });
-            }
-            (Some(_), Some(ServiceState::Failed { why })) if has_addresses => {
-                return output.propose(self.leader, Step::Fail { plan: plan.id, why: why.clone() });
-            }
-            (Some(_), state) => {
-                let silent = || spare.has_silent_holder().then_some("its holder is silent");
-                let trouble = silent().or_else(|| state?.trouble()).map(str::to_owned);
-                output.wait(
-                    subject,
-                    Waiting::ServiceStarting { node: node.clone(), reached: plan.reached(), trouble },
-                );
-            }
-            (None, _) => {
-                let ready = START_SERVICE.ready(self.state, plan).pop();
-                if let Some(action) = ready.or_else(|| POWER_ON.ready(self.state, plan).pop()) {
-                    self.run_step(plan, policy, &action, output);
-                }
-            }
-        }
-        let is_late =
-            self.holder_wait(self.cold_start_elapsed(plan, policy)) >= policy.takeover.start_deadline;
-        // If an old node still answers on an address, every other spare would find the same. The deadline begins again once it has stopped.
-        let is_recent =
-            |holder: &HolderRecord| self.wall.since(holder.since) < policy.takeover.start_deadline;
-        let is_blameless = policy.addresses.unproven == UnprovenAddress::Accept
-            && holding
-                .is_some_and(|it| it.is_address_taken || spare.holder.as_deref().is_some_and(is_recent));
-        let has_failed = plan.has_live_spare() && matches!(spare.verdict, Verdict::Failed(_));
-        if has_failed && !self.rejudged.contains(node)
-            || is_late && (!has_addresses && !is_blameless || spare.has_silent_holder())
-        {
-            self.give_up(plan, output);
         }
     }
 

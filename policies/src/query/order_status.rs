@@ -105,10 +105,11 @@ impl OrderTracker {
         };
         let switches = events.iter().any(|it| it.code == "step_begun");
         let service = value::<ServiceCondition>(event, "service");
-        let is_done = goal == Goal::Stop && !switches && service != Some(ServiceCondition::Stopping)
-            || goal == Goal::Start { is_held: true }
-                && !switches
-                && service == Some(ServiceCondition::Running);
+        let is_done =
+            goal == Goal::Stop && !switches && service.is_none_or(|it| it == ServiceCondition::Stopped)
+                || goal == Goal::Start { is_held: true }
+                    && !switches
+                    && service == Some(ServiceCondition::Running);
         tracker.end = is_done.then_some(OrderStatus::Done);
         tracker.node = event.about.iter().find_map(|it| it.strip_prefix("node/")?.parse().ok());
         (tracker.goal, tracker.instance) = (goal, value(event, "instance"));
@@ -293,13 +294,17 @@ impl OrderTracker {
                 open(instance.and_then(|it| it.backing_up()).map(|it| it.id.0 == self.index.0), Running)
             }
             Goal::Drill => open(node.and_then(|it| it.drilling()).map(|it| it.id == self.index), Running),
-            // A holder process that went down with its node reports no stop.
+            // The holder process of a node that was powered off reports no stop.
             Goal::Stop if !state.is_open(self.index) => {
                 match instance.and_then(|it| state.service_health(it)).map(|it| it.condition) {
                     Some(ServiceCondition::Stopped) if instance.is_some_and(|it| it.instance.is_held()) => {
                         Done
                     }
-                    condition => open(condition.map(|it| it == ServiceCondition::Stopping), Running),
+                    condition => {
+                        let may_run =
+                            |it| matches!(it, ServiceCondition::Stopping | ServiceCondition::Unknown);
+                        open(condition.map(may_run), Running)
+                    }
                 }
             }
             // A node that was healthy before the power-on command ended has not rebooted, so do not wait for a new report from its holder

@@ -6,6 +6,7 @@ use crate::policy::{Detection, Policy};
 use crate::preflight::fence_readiness::{FenceChecks, start_blocker};
 use crate::preflight::readiness::Checks;
 use crate::preflight::risk::Risk;
+use crate::rules::lease_clock::LeaseClock;
 use crate::state::ClusterState;
 use std::collections::{BTreeMap, BTreeSet};
 use vocabulary::*;
@@ -130,6 +131,8 @@ pub(crate) struct LeaderState {
     /// Since when the nodes' holder processes have been getting orders from this leader: since it took over, or since the cluster's data was
     /// verified.
     pub(crate) orders_since: Mono,
+    /// Measures the deadlines against nodes.
+    pub(crate) lease: LeaseClock,
 }
 
 impl LeaderState {
@@ -352,6 +355,16 @@ impl LeaderState {
     /// How long ago this member applied the intent.
     pub(crate) fn age(&self, token: LogIndex, now: Mono) -> Millis {
         self.intents.get(&token).map_or(Millis(0), |(began, _)| now.since(*began))
+    }
+
+    /// Like `age`, but only the time under the lease. Use this for a deadline against a node.
+    pub(crate) fn age_under_lease(&self, token: LogIndex, now: Mono) -> Millis {
+        self.lease.counted(self.age(token, now), now)
+    }
+
+    /// Like `in_phase`, but only the time under the lease. Use this for a deadline against a node.
+    pub(crate) fn in_phase_under_lease(&self, plan: PlanId, now: Mono) -> Millis {
+        self.lease.counted(self.in_phase(plan, now), now)
     }
 
     /// How long ago this member applied the intent's outcome.

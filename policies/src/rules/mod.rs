@@ -3,6 +3,7 @@
 pub(crate) mod gates;
 pub(crate) mod judge;
 pub(crate) mod leader_state;
+pub(crate) mod lease_clock;
 pub(crate) mod limits;
 pub(crate) mod outlet_checks;
 pub(crate) mod placement;

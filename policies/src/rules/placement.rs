@@ -11,7 +11,7 @@ use crate::preflight::risk::{Risk, safest};
 use crate::rules::leader_state::{LastPower, Presence};
 use crate::state::{ClusterState, NodeRecord};
 use std::borrow::Cow;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use vocabulary::*;
 
 /// Maximum number of other spares named in a decision. Bounds its log entry.
@@ -205,6 +205,10 @@ fn holder(instance: &Instance, _: &Spares, spare: &SpareCandidate) -> Option<Str
             record.has_silent_holder(),
             "its holder is silent; check the node's network, and `systemctl status ha-agent-hold` there",
         ),
+        (
+            record.stale_reason().is_some(),
+            "its holder cannot inspect the node; see `journalctl -u ha-agent-hold` there",
+        ),
         (record.verdict == Verdict::Degraded, "degraded"),
         (
             record.leftovers.is_some() || record.holding().is_some(),
@@ -397,11 +401,23 @@ pub(crate) fn choose(
     candidates: &[SpareCandidate],
     request: &PlacementRequest,
 ) -> Result<Choice, Vec<(NodeId, String)>> {
+    choose_except(state, candidates, request, &BTreeSet::new())
+}
+
+/// Like [`choose`], without the spares that have handed the instance back.
+pub(crate) fn choose_except(
+    state: &ClusterState,
+    candidates: &[SpareCandidate],
+    request: &PlacementRequest,
+    handed_back: &BTreeSet<NodeId>,
+) -> Result<Choice, Vec<(NodeId, String)>> {
     let mut missing = vec![];
     let choices =
         request.spares.relaxation_levels().into_iter().filter_map(|RelaxationLevel { gives_up, spares }| {
             let request = PlacementRequest { spares: &spares, ..*request };
-            choose_by(state, candidates, &request, gives_up).map_err(|misfits| missing = misfits).ok()
+            choose_by(state, candidates, &request, handed_back, gives_up)
+                .map_err(|misfits| missing = misfits)
+                .ok()
         });
     safest(choices, |choice| choice.risk).ok_or(missing)
 }
@@ -426,6 +442,7 @@ fn choose_by(
     state: &ClusterState,
     candidates: &[SpareCandidate],
     request: &PlacementRequest,
+    handed_back: &BTreeSet<NodeId>,
     gives_up: Vec<Relaxation>,
 ) -> Result<Choice, Vec<(NodeId, String)>> {
     let own = state.plan_of_node(&request.from.node.name).map(|plan| plan.id);
@@ -435,7 +452,11 @@ fn choose_by(
     for spare in candidates {
         let misfit =
             misfit(request.instance, request.spares, spare).or_else(|| location_misfit(request, spare));
-        match misfit.or_else(|| in_other_failover(spare, own)) {
+        let has_tried = || {
+            let has_handed_back = handed_back.contains(&spare.record.node.name);
+            has_handed_back.then(|| "it could not start the instance earlier in this failover".to_owned())
+        };
+        match misfit.or_else(has_tried).or_else(|| in_other_failover(spare, own)) {
             Some(misfit) => misfits.push((&spare.record.node.name, misfit)),
             None => {
                 let preference = preference(request, spare);

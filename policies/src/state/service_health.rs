@@ -1,11 +1,11 @@
 //! Whether an instance's service runs, as far as the cluster knows. Status, metrics and the console only render this.
 
-use crate::model::{Intent, Verdict};
+use crate::model::{Cause, FenceProof, Intent, Phase, Plan, Verdict};
 use crate::state::{ClusterState, InstanceRecord, NodeRecord, NodeState, Order};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use utoipa::ToSchema;
-use vocabulary::{Epoch, ServiceState, Wall};
+use vocabulary::{Action, Epoch, Holding, Milestone, Obstacle, ServiceState, Wall};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
@@ -17,7 +17,7 @@ pub enum ServiceCondition {
     Stopping,
     /// Stopped on purpose.
     Stopped,
-    /// There is no report.
+    /// There is no report, or it may no longer be true.
     Unknown,
 }
 
@@ -75,22 +75,95 @@ impl fmt::Display for ServiceHealth {
     }
 }
 
-/// The health of an instance that this order has stopped.
-fn stop_health(record: &InstanceRecord, home: &NodeRecord, order: &Order) -> ServiceHealth {
-    let may_run = matches!(home.state, NodeState::Active { .. } | NodeState::Fencing { earlier: None, .. })
-        && !matches!(home.verdict, Verdict::Failed(_));
-    let stopping = if record.instance.is_held() {
-        // Match the instance in any epoch: after a restore, the instance's record may be older than what runs on the node.
-        home.holding().filter(|it| may_run && it.instance == record.instance.name).map(|holding| {
-            let is_stopping = matches!(holding.state, ServiceState::Stopping { .. });
-            holding.state.trouble().filter(|_| is_stopping).map(str::to_owned)
-        })
-    } else {
-        home.shutdown_for(order).filter(|it| !it.is_done() && may_run).map(Intent::trouble)
+/// The health of a held instance that this order has stopped. It is stopped only if its holder process said so, or its node is proven off.
+fn held_stop_health(record: &InstanceRecord, home: &NodeRecord, order: &Order) -> ServiceHealth {
+    let stopped = ServiceHealth::new(ServiceCondition::Stopped, None);
+    if is_proven_off(home) {
+        return stopped;
+    }
+
+    // Match the instance in any epoch: after a restore, the instance's record may be older than what runs on the node.
+    let holding = home.holding().filter(|it| it.instance == record.instance.name);
+    if holding.is_none() && is_empty_report_final(home, order) {
+        return stopped;
+    }
+    if let Some(trouble) = unreachable_reason(home).or_else(|| unreliable_report(home)) {
+        return ServiceHealth::new(ServiceCondition::Unknown, Some(trouble));
+    }
+
+    let Some(holding) = holding else { return stopped };
+    let is_stopping = matches!(holding.state, ServiceState::Stopping { .. });
+    let trouble = holding.state.trouble().filter(|_| is_stopping).map(str::to_owned);
+    ServiceHealth::new(ServiceCondition::Stopping, home.failed_stop_with_remedy().or(trouble))
+}
+
+/// True if a fence or a later command has seen the node's power off, and nothing shows that it has run since.
+fn is_proven_off(home: &NodeRecord) -> bool {
+    let is_switched_off = |intent: &Intent| {
+        let is_off = matches!(intent.action, Action::PowerOff { .. } | Action::ShutDown { .. });
+        let has_run_since =
+            home.holder.as_ref().is_some_and(|it| it.since > intent.at && it.status.holding.is_some());
+        let has_returned = home.verdict == Verdict::Healthy && home.judged > intent.at;
+        is_off && intent.is_done() && !has_run_since && !has_returned
     };
-    match stopping {
-        Some(trouble) => ServiceHealth::new(ServiceCondition::Stopping, trouble),
-        None => ServiceHealth::new(ServiceCondition::Stopped, None),
+    let is_down = home.proof().is_some() || matches!(home.verdict, Verdict::Failed(_));
+
+    home.proof().is_some_and(FenceProof::leaves_nothing_held)
+        || (is_down && home.operation_intents().next_back().is_some_and(is_switched_off))
+}
+
+/// Whether a report without the instance still holds after the holder process has fallen silent. A report from before the order does
+/// not, unless the node is off: an order to start may have reached the node after it.
+fn is_empty_report_final(home: &NodeRecord, order: &Order) -> bool {
+    let Some(holder) = &home.holder else { return false };
+    let is_after_order = holder.since >= order.at && home.stale_reason().is_none();
+    is_after_order || home.verdict == Verdict::Failed(Cause::PowerOff)
+}
+
+/// Why nothing can be learned from the node, with the next step.
+fn unreachable_reason(home: &NodeRecord) -> Option<String> {
+    let node = &home.node.name;
+    if home.proof().is_some() {
+        return Some(format!(
+            "{node} is quarantined, but was not seen off; run `hactl node power off {node}`"
+        ));
+    }
+    matches!(home.verdict, Verdict::Failed(_)).then(|| {
+        format!(
+            "{node} has failed, and has not confirmed the stop; bring it back, or run `hactl fence {node}`"
+        )
+    })
+}
+
+/// Why the holder's report says nothing about the present, with the next step.
+fn unreliable_report(home: &NodeRecord) -> Option<String> {
+    let node = &home.node.name;
+    if home.holder.is_none() {
+        return Some(format!(
+            "no holder has reported from {node}; set it up with `ha-agent join`, and open TCP 7301 to the members"
+        ));
+    }
+    if home.has_silent_holder() {
+        return Some(format!(
+            "the holder of {node} is silent; check the node's network, and `systemctl status ha-agent-hold` there"
+        ));
+    }
+    home.stale_reason().map(|why| format!("the holder of {node} cannot inspect the node: {why}"))
+}
+
+/// The health of an instance that this order has stopped by shutting its node down.
+fn shutdown_health(home: &NodeRecord, order: &Order) -> ServiceHealth {
+    // Of all verdicts, only this one includes a power reading.
+    let reads_off = home.verdict == Verdict::Failed(Cause::PowerOff);
+    let may_run = matches!(home.state, NodeState::Active { .. } | NodeState::Fencing { earlier: None, .. })
+        && !reads_off;
+    let Some(shutdown) = home.shutdown_for(order).filter(|it| !it.is_done() && may_run) else {
+        return ServiceHealth::new(ServiceCondition::Stopped, None);
+    };
+
+    match unreachable_reason(home).filter(|_| shutdown.end.is_some()) {
+        Some(trouble) => ServiceHealth::new(ServiceCondition::Unknown, Some(trouble)),
+        None => ServiceHealth::new(ServiceCondition::Stopping, shutdown.trouble()),
     }
 }
 
@@ -99,7 +172,11 @@ impl ClusterState {
     pub fn service_health(&self, record: &InstanceRecord) -> Option<ServiceHealth> {
         let home = self.nodes.get(&record.node)?;
         if let Some(order) = self.pause_of(record).filter(|order| !order.is_start()) {
-            return Some(ServiceHealth { since: Some(order.at), ..stop_health(record, home, order) });
+            let health = match record.instance.is_held() {
+                true => held_stop_health(record, home, order),
+                false => shutdown_health(home, order),
+            };
+            return Some(ServiceHealth { since: Some(order.at), ..health });
         }
         let is_up =
             matches!(home.state, NodeState::Active { .. }) && !matches!(home.verdict, Verdict::Failed(_));
@@ -121,17 +198,8 @@ impl ClusterState {
     }
 
     fn reported_health(&self, record: &InstanceRecord, home: &NodeRecord) -> ServiceHealth {
-        let node = &record.node;
-        let unknown = |trouble| ServiceHealth::new(ServiceCondition::Unknown, Some(trouble));
-        let Some(holder) = &home.holder else {
-            return unknown(format!(
-                "no holder has reported from {node}; set it up with `ha-agent join`, and open TCP 7301 to the members"
-            ));
-        };
-        if holder.is_silent {
-            return unknown(format!(
-                "the holder of {node} is silent; check the node's network, and `systemctl status ha-agent-hold` there"
-            ));
+        if let Some(trouble) = unreliable_report(home) {
+            return ServiceHealth::new(ServiceCondition::Unknown, Some(trouble));
         }
         let Some(holding) = home.holding_of(record) else {
             let old = || home.holding()?.state.trouble().map(str::to_owned);
@@ -139,6 +207,7 @@ impl ClusterState {
             return ServiceHealth::new(ServiceCondition::Starting, trouble);
         };
         let condition = match holding.state {
+            ServiceState::Starting { .. } if self.needs_repair(holding) => ServiceCondition::Failed,
             ServiceState::Starting { .. } => ServiceCondition::Starting,
             ServiceState::Running => ServiceCondition::Running,
             ServiceState::Restarting { .. } => ServiceCondition::Restarting,
@@ -146,7 +215,23 @@ impl ClusterState {
             ServiceState::Stopping { .. } => ServiceCondition::Stopping,
         };
         let trouble = holding.state.trouble().map(str::to_owned);
-        ServiceHealth { condition, since: Some(holder.since), trouble, warnings: holding.warnings.clone() }
+        let warnings = holding.warnings.iter().cloned().chain(home.failed_stop_with_remedy()).collect();
+        ServiceHealth { condition, since: home.holder.as_ref().map(|it| it.since), trouble, warnings }
+    }
+
+    /// True if a start lacks its mounts or addresses, and the cluster will do nothing more about that.
+    fn needs_repair(&self, holding: &Holding) -> bool {
+        let has_failed = |plan: &Plan| {
+            plan.phase == Phase::Failed
+                && plan.epoch == holding.epoch
+                && plan.decision.instance.as_ref() == Some(&holding.instance)
+                && plan.reached() < Some(Milestone::AddressesAdded)
+        };
+        match holding.obstacle {
+            Some(Obstacle::Volume) => true,
+            Some(Obstacle::FileSystemCheck) => false,
+            Some(Obstacle::Node) | None => self.plans.values().any(has_failed),
+        }
     }
 
     /// The epoch that the node's heartbeats must carry, if they are the only sign that the node still runs its instance. That is the case

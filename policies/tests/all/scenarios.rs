@@ -63,8 +63,9 @@
 //! * `n1 disk stalls`, `disk recovers`, `second path is cut`, `second path works`: the node degrades or
 //!   recovers.
 //! * `n1 holder stops`, `cannot mount`, `cannot unmount`, `lacks a unit`, `starts slowly`, `cannot run the
-//!   service`, `cannot reach the array`, `proves no reservation`, `finds its address taken`, `recovers`:
-//!   faults of its holder.
+//!   service`, `cannot reach the array`, `proves no reservation`, `finds its address taken`, `finds the
+//!   volume damaged`, `has a full /run`, `checks the file system slowly`, `fails to stop`, `cannot inspect`,
+//!   `recovers`: faults of its holder. One that `cannot mount` names no obstacle, as in release 0.3.
 //! * `n1 holder polls`: its pause ends now, so that the next one begins at a known time.
 //! * `n1 reboots`, `http fails`, `http works`: it is back at once, and has nothing; its `probe.http`.
 //! * `n1 will not boot`, `will boot`, `will not kexec`: the result of later starts.
@@ -84,6 +85,9 @@
 //! * `m2 lags`, `catches up`: the member receives no log entries; it installs a snapshot.
 //! * `m2 reports are held up`, `reports arrive`: its reports are delayed; they arrive all at once.
 //! * `log loses`, `log works`: members' proposals are dropped; they commit again.
+//! * `leader loses its quorum`, `regains its quorum`: meanwhile it has no lease, nothing commits, and holders
+//!   follow their last order.
+//! * `status`: prints each service's condition and the instances' problems, as `stat` lines.
 //! * `leadership moves to m2 [late]`: with `late`, the old leader's proposals reach the log after the
 //!   takeover.
 //! * `all members are upgraded`: raises the cluster level.

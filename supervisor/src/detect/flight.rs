@@ -147,6 +147,7 @@ impl Recorder {
             | Input::Applied { .. }
             | Input::Installed(_)
             | Input::Leader { .. }
+            | Input::Lease { .. }
             | Input::Voters(_)
             | Input::Unfit(_)
             | Input::Capable(_)

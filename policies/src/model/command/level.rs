@@ -59,6 +59,8 @@ impl Command {
 impl Step {
     pub(crate) fn required_level(&self) -> Level {
         match self {
+            Step::Withhold { why: Waiting::WouldPowerOff { .. }, .. } => Level::INSPECTIONS,
+            Step::Replace { decision, .. } if decision.is_hand_back() => Level::INSPECTIONS,
             Step::Withhold {
                 why:
                     Waiting::CannotFinish { .. }

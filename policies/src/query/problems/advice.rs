@@ -248,7 +248,7 @@ impl ProblemContext<'_> {
             Waiting::UnprotectedMounts { .. } => {
                 format!("on {home}, run `ha-agent disk enable --dry-run`; it says what to correct")
             }
-            Waiting::HeldElsewhere { node, .. } => holder_journal(node),
+            Waiting::HeldElsewhere { node, .. } | Waiting::WouldPowerOff { node, .. } => holder_journal(node),
             Waiting::Shadow { .. } => format!("change the mode; see hactl policy get {}", record.policy),
             Waiting::CannotFinish { why: reason } | Waiting::OutsideWindow { meanwhile: reason, .. } => {
                 return self.advice_for_obstacle(record, reason);

@@ -1,6 +1,6 @@
 //! Problems of running or stuck failovers, and of operators' orders that are still pending.
 
-use super::advice::power_alone;
+use super::advice::{holder_journal, power_alone};
 use super::{Advice, Impact, Problem, ProblemCode, ProblemContext, ProblemSubject, Remedy, Severity};
 use crate::model::{Phase, Plan, Request, Verdict, Waiting};
 use crate::policy::window::utc;
@@ -39,7 +39,8 @@ impl ProblemContext<'_> {
             None => {
                 let waits =
                     if reasons.is_empty() { "in progress".to_owned() } else { self.text(reasons, None) };
-                let severity = if is_harmless { Severity::Info } else { Severity::Warning };
+                let has_error = reasons.iter().any(Waiting::is_error);
+                let severity = if is_harmless && !has_error { Severity::Info } else { Severity::Warning };
                 Problem::new(
                     ProblemCode::FailoverRunning,
                     severity,
@@ -104,6 +105,11 @@ impl ProblemContext<'_> {
     #[expect(clippy::wildcard_enum_match_arm, reason = "an abort ends any other wait")]
     fn advice_for_wait(&self, plan: &Plan, reason: &Waiting) -> Option<Advice> {
         match reason {
+            Waiting::ServiceStarting { node, trouble: Some(_), .. }
+                if self.state.nodes.get(node)?.has_current_report() =>
+            {
+                Some(Advice::manual(format!("fix the cause, and it continues; {}", holder_journal(node))))
+            }
             Waiting::NothingToIsolate { .. } => Some(power_alone(&plan.decision.policy.0)),
             Waiting::OldNodeOn { node } if self.state.nodes.get(node)?.maintenance.is_none() => {
                 let condition = format!("only after you have unplugged {node}");
@@ -139,9 +145,15 @@ impl ProblemContext<'_> {
             text.extend(
                 (!reasons.is_empty()).then(|| format!(": {}", self.text(reasons.iter().copied(), None))),
             );
-            let problem = Problem::new(ProblemCode::OrderWaiting, Severity::Info, subject, text)
+            let has_error = reasons.iter().any(|reason| reason.is_error());
+            let severity = if has_error { Severity::Warning } else { Severity::Info };
+            let condition = match reasons.first() {
+                Some(Waiting::WouldPowerOff { .. }) => "repair that, and the move begins; or withdraw it",
+                Some(_) | None => "to withdraw it",
+            };
+            let problem = Problem::new(ProblemCode::OrderWaiting, severity, subject, text)
                 .because(reasons.first().copied())
-                .next(Advice::when("to withdraw it", Remedy::Withdraw(request)));
+                .next(Advice::when(condition, Remedy::Withdraw(request)));
             let instance = record.map(|record| record.instance.name.clone());
             all.push(Problem { instance, node: Some(node), since: Some(*at), ..problem });
         }

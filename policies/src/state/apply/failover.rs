@@ -50,11 +50,17 @@ impl ClusterState {
         }
         let mut next = self.clone();
         let waited = plan.service_start().map_or(Millis(0), |start| events.at.since(start.at));
-        next.end_service_start(events, old, &Outcome::Unknown(UnknownReason::NoAnswer { waited }))?;
+        let hands_back = self.level >= Level::INSPECTIONS && decision.is_hand_back();
+        let trouble = self.node(&decision.from)?.holding().and_then(|it| it.state.trouble());
+        let unknown_reason = match trouble.filter(|_| hands_back) {
+            Some(last) => UnknownReason::Failed { waited, last: last.to_owned() },
+            None => UnknownReason::NoAnswer { waited },
+        };
+        next.end_service_start(events, old, &Outcome::Unknown(unknown_reason))?;
         if let Some(plan) = next.plans.get_mut(&old) {
             enter(plan, Phase::Replaced, events.at);
             plan.stuck = None;
-            let text = format!("failover {old} gives up on {}: {}", decision.from, decision.cause);
+            let text = format!("failover {old} gives up on {}: {}", decision.from, decision.cause_text());
             events.push(
                 &plan_keys(plan),
                 "failover_replaced",
@@ -62,8 +68,10 @@ impl ClusterState {
                 text,
             );
         }
-        // The abandoned spare did not start, so its earlier verdict no longer applies.
-        next.node_mut(&decision.from)?.verdict = Verdict::Failed(Cause::DidNotStart);
+        // The earlier verdict of a spare that is to be fenced no longer applies.
+        if !hands_back {
+            next.node_mut(&decision.from)?.verdict = Verdict::Failed(Cause::DidNotStart);
+        }
         next.create_plan(events, decision)?;
         *self = next;
         Ok(())
@@ -345,9 +353,11 @@ impl ClusterState {
         enter(plan, Phase::Failed, events.at);
         plan.stuck = None;
         let values = json!({ "failover": id, "instance": plan.decision.instance, "why": why });
-        let text = format!(
-            "failover {id} has failed: the spare has the volumes and addresses, but the service does not start: {why}"
-        );
+        let situation = match plan.reached() >= Some(vocabulary::Milestone::AddressesAdded) {
+            true => "the spare has the volumes and addresses, but the service does not start",
+            false => "the spare keeps the instance and goes on trying",
+        };
+        let text = format!("failover {id} has failed: {situation}: {why}");
         events.push(&plan_keys(plan), "failover_failed", values, text);
         Ok(())
     }

@@ -105,8 +105,8 @@ impl ClusterState {
     /// intent is committed (R1), even if a holder reports for the first time afterwards.
     pub fn is_stopped_by_holder(&self, plan: &Plan) -> bool {
         let is_to_begin = plan.decision.shutdown.is_some() && plan.intents.is_empty();
-        plan.service_stop().is_some()
-            || is_to_begin && self.carried(plan).is_some_and(|it| self.can_release(it))
+        let can_release = |record| plan.decision.is_hand_back() || self.can_release(record);
+        plan.service_stop().is_some() || (is_to_begin && self.carried(plan).is_some_and(can_release))
     }
 
     fn service_on(&self, record: &InstanceRecord, node: &Node) -> Service {

@@ -25,7 +25,7 @@ pub(super) struct Holder {
     faults: BTreeSet<String>,
 }
 
-const FAULTS: [&str; 9] = [
+const FAULTS: [&str; 14] = [
     "stops",
     "cannot mount",
     "cannot unmount",
@@ -35,6 +35,18 @@ const FAULTS: [&str; 9] = [
     "cannot reach the array",
     "proves no reservation",
     "finds its address taken",
+    "finds the volume damaged",
+    "has a full /run",
+    "checks the file system slowly",
+    "fails to stop",
+    "cannot inspect",
+];
+
+/// The faults that a holder names as an obstacle, each with its sentence. A holder of release 0.3 names none: it `cannot mount`.
+const OBSTACLES: [(&str, Obstacle, &str); 3] = [
+    ("has a full /run", Obstacle::Node, "cannot write /run/ha: No space left on device"),
+    ("finds the volume damaged", Obstacle::Volume, "the volume fails its check; run `e2fsck`"),
+    ("checks the file system slowly", Obstacle::FileSystemCheck, "e2fsck is running"),
 ];
 
 impl Holder {
@@ -72,7 +84,17 @@ impl Holder {
     }
 
     fn obey(&mut self, order: HolderOrder) {
+        self.status.stale = self.has("cannot inspect").then(|| "systemd does not answer".to_owned());
+        if self.status.stale.is_some() {
+            return;
+        }
         match order {
+            HolderOrder::Release { .. } if self.has("fails to stop") && self.status.holding.is_some() => {
+                if let Some(holding) = &mut self.status.holding {
+                    holding.state = ServiceState::Stopping { trouble: None };
+                    holding.failed_stops.extend(format!("{}.service", holding.instance).parse());
+                }
+            }
             HolderOrder::Wait { .. } => {}
             HolderOrder::Hold(assignment) => self.take(&assignment),
             HolderOrder::Release { .. } if self.has("cannot unmount") && self.status.holding.is_some() => {
@@ -115,7 +137,11 @@ impl Holder {
         let starting = |trouble: Option<&str>| ServiceState::Starting { trouble: trouble.map(str::to_owned) };
         let before = self.status.holding.as_ref().filter(|it| it.epoch == *epoch).and_then(|it| it.reached);
         let is_address_taken = self.has("finds its address taken");
+        let obstacle = OBSTACLES.into_iter().find(|(fault, ..)| before.is_none() && self.has(fault));
+        let failed_stops = self.status.holding.as_ref().filter(|_| self.has("fails to stop"));
+        let failed_stops = failed_stops.map(|it| it.failed_stops.clone()).unwrap_or_default();
         let (reached, state) = match before {
+            None if let Some((_, _, trouble)) = obstacle => (None, starting(Some(trouble))),
             None if is_address_taken => (None, starting(Some("another machine answers on the address"))),
             None if self.has("cannot mount") => (None, starting(Some("no file system"))),
             None => (Some(Milestone::Mounted), starting(None)),
@@ -145,8 +171,8 @@ impl Holder {
                 .collect(),
             warnings: vec![],
             is_address_taken,
-            obstacle: None,
-            failed_stops: Default::default(),
+            obstacle: obstacle.map(|(_, obstacle, _)| obstacle),
+            failed_stops,
             wwids: Default::default(),
         };
         self.status = HolderStatus { holding: Some(holding), ..HolderStatus::default() };
@@ -218,6 +244,12 @@ impl World {
                 continue;
             }
             if self.now < holder.paused_until && !holder.has_news() {
+                continue;
+            }
+            // A leader without a lease neither answers nor takes a report.
+            if self.uncommitted.is_some() {
+                holder.polled = self.now;
+                holder.order.clone().into_iter().for_each(|order| holder.obey(order));
                 continue;
             }
             let state = leader.engine.state();

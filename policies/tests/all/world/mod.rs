@@ -127,6 +127,8 @@ struct World {
     commit_delay: u64,
     /// What members propose is lost.
     log_loses: bool,
+    /// While the leader has no quorum: the entries that wait for one.
+    uncommitted: Option<Vec<Event>>,
     last_commit: u64,
     busy_until: u64,
     reasons: BTreeMap<Subject, BTreeSet<String>>,
@@ -153,6 +155,7 @@ impl World {
             checks: vec![],
             commit_delay: 2,
             log_loses: false,
+            uncommitted: None,
             last_commit: 0,
             busy_until: QUIET_AFTER,
             reasons: BTreeMap::new(),
@@ -382,6 +385,7 @@ impl World {
                 self.say(">", &line);
                 return script::act(self, &line).map_err(|why| format!("line {number}: {why}"));
             }
+            Event::Commit { .. } if let Some(uncommitted) = &mut self.uncommitted => uncommitted.push(event),
             Event::Commit { from, ticket, command, by } => self.commit(from, ticket, command, by),
             Event::Answered { to, ticket } => self.feed(to, Input::ProposalDone { ticket, index: None }),
             Event::Asked { to, node } => {

@@ -436,6 +436,9 @@ pub(super) fn act(world: &mut World, line: &str) -> Result<(), String> {
             world.log_loses = true;
             Ok(())
         }
+        ["leader", "loses", "its", "quorum"] => lose_quorum(world),
+        ["leader", "regains", "its", "quorum"] => regain_quorum(world),
+        ["status"] => status(world),
         ["coverage"] => coverage(world, false),
         ["coverage", "with", "dead", "bmc"] => coverage(world, true),
         ["log", "works"] => {
@@ -546,6 +549,44 @@ fn leader_writes(world: &mut World, json: &str) -> Result<(), String> {
 }
 
 /// Prints the leader's answer to `hactl coverage`.
+fn lose_quorum(world: &mut World) -> Result<(), String> {
+    let leader = world.leader.ok_or("no leader")?;
+    world.uncommitted = Some(vec![]);
+    world.feed(leader, Input::Lease { until: None });
+    Ok(())
+}
+
+fn regain_quorum(world: &mut World) -> Result<(), String> {
+    let leader = world.leader.ok_or("no leader")?;
+    for commit in world.uncommitted.take().ok_or("it has its quorum")? {
+        world.commit_in_turn(commit);
+    }
+    world.feed(leader, Input::Lease { until: Some(Mono(u64::MAX)) });
+    Ok(())
+}
+
+/// Prints the condition of each service, and the problems that concern an instance.
+fn status(world: &mut World) -> Result<(), String> {
+    use policies::query::problems::{MemberFacts, problems};
+
+    let leader = world.leader.ok_or("no leader")?;
+    let view = world.members.get(&leader).ok_or("no leader")?.engine.view(world.clock(leader));
+    let state = world.truth.clone();
+    for (name, record) in &state.instances {
+        if let Some(health) = state.service_health(record) {
+            world.say("stat", &format!("{name} is {}", health.condition));
+        }
+    }
+
+    let all = problems(&state, &view, &Coverage::of(&state, &view), &MemberFacts::default());
+    for problem in all.iter().filter(|it| it.instance.is_some()) {
+        let next = problem.next.as_ref().map(|next| format!(". Next: {next}")).unwrap_or_default();
+        let (severity, code) = (variant(&problem.severity), variant(&problem.code));
+        world.say("stat", &format!("{severity} [{code}] {}{next}", problem.text));
+    }
+    Ok(())
+}
+
 fn coverage(world: &mut World, with_dead_bmc: bool) -> Result<(), String> {
     let leader = world.leader.ok_or("no leader")?;
     let view = world.members.get(&leader).ok_or("no leader")?.engine.view(world.clock(leader));

@@ -259,6 +259,8 @@ pub(crate) fn redact_reason(reason: Waiting) -> Waiting {
         | Waiting::StillRunning { .. }
         | Waiting::ServiceStopping { .. }
         | Waiting::ServiceStarting { .. }
+        | Waiting::FileSystemCheck { .. }
+        | Waiting::WouldPowerOff { .. }
         | Waiting::HeldElsewhere { .. }
         | Waiting::PowerProofMissing { .. }
         | Waiting::NothingToIsolate { .. }

@@ -35,6 +35,7 @@ pub(super) fn start_service(state: &ClusterState, plan: &Plan) -> Vec<Action> {
 pub(super) fn diagnose(state: &ClusterState, plan: &Plan) -> Vec<Action> {
     match plan.decision.cause {
         Cause::Ordered | Cause::ServiceFailed => vec![],
+        Cause::DidNotStart if plan.decision.is_hand_back() => vec![],
         Cause::Silent
         | Cause::PowerOff
         | Cause::ReportedDown
@@ -48,6 +49,7 @@ pub(super) fn diagnose(state: &ClusterState, plan: &Plan) -> Vec<Action> {
 pub(super) fn crash_dump(state: &ClusterState, plan: &Plan) -> Vec<Action> {
     match plan.decision.cause {
         Cause::Ordered | Cause::ServiceFailed | Cause::PowerOff | Cause::ReportedDown => vec![],
+        Cause::DidNotStart if plan.decision.is_hand_back() => vec![],
         Cause::Silent | Cause::DegradedTooLong | Cause::DidNotStart => {
             at_old_bmc(state, plan, |node| Action::Interrupt { node })
         }

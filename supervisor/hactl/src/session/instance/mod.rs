@@ -48,8 +48,9 @@ pub(crate) enum InstanceVerb {
     Set(InstanceSet),
     /// Stop an instance cleanly and start it on a spare.
     ///
-    /// If the instance has addresses, mounts or units, it is stopped and its node becomes a spare; the node is fenced only if stopping
-    /// fails. For any other instance, the node is shut down and fenced, which you must confirm.
+    /// If the instance has addresses, mounts or units, it is stopped and its node becomes a spare. The node is powered off if a unit fails
+    /// to stop, or if it has not freed everything after `takeover.shutdown_deadline`. While that is known in advance, the move waits.
+    /// For any other instance, the node is shut down and fenced, which you must confirm.
     #[command(
         after_help = "Example:\n  hactl instance move orders --reason 'kernel update' --wait\n  hactl instance move orders --to node-2 --reason rehearsal"
     )]

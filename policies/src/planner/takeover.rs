@@ -1,0 +1,148 @@
+//! Waits for a spare's holder process to take an instance over, and decides what follows if it does not.
+//!
+//! A power cut helps only against a spare that cannot be heard. One that is heard hands the instance back if the fault is its own, and
+//! otherwise keeps the instance: every other spare would find the same.
+
+use super::{PlanContext, PlanOutput};
+use crate::model::{Plan, Step, Subject, Verdict, Waiting};
+use crate::policy::Policy;
+use crate::state::apply::steps::failover::{POWER_ON, START_SERVICE};
+use crate::state::{InstanceRecord, NodeRecord};
+use vocabulary::{Holding, Level, Milestone, Obstacle, ServiceState};
+
+/// What follows for a take-over whose units are not started yet.
+enum NextStep {
+    Wait,
+    /// Take the next spare. This one hands the instance back if it can, and is fenced otherwise.
+    GiveUp,
+    /// End the failover. The spare keeps the instance, and its holder goes on trying.
+    Fail {
+        why: String,
+    },
+}
+
+impl PlanContext<'_> {
+    /// Powers on a cold spare, instructs its holder process, and waits for the service's units.
+    pub(super) fn start_service(
+        &self,
+        plan: &Plan,
+        policy: &Policy,
+        spare: &NodeRecord,
+        output: &mut PlanOutput,
+    ) {
+        let Some(record) = self.state.carried(plan) else { return };
+        let start = plan.service_start();
+        if start.is_some_and(|start| start.is_done()) {
+            let seen = format!("its units are started on {}", spare.node.name);
+            return output.propose(self.leader, Step::Finish { plan: plan.id, seen });
+        }
+
+        if start.is_none() {
+            let ready = START_SERVICE.ready(self.state, plan).pop();
+            if let Some(action) = ready.or_else(|| POWER_ON.ready(self.state, plan).pop()) {
+                self.run_step(plan, policy, &action, output);
+            }
+        }
+
+        let elapsed = self.cold_start_elapsed(plan, policy);
+        let is_late = self.since_orders(elapsed) >= policy.takeover.start_deadline;
+        match self.next_step(plan, spare, spare.holding_of(record), is_late) {
+            NextStep::Wait => {}
+            NextStep::GiveUp => self.give_up(plan, output),
+            NextStep::Fail { why } => return output.propose(self.leader, Step::Fail { plan: plan.id, why }),
+        }
+
+        // Last, so that the holder's own words are what a stuck failover names.
+        if start.is_some() {
+            output.wait(Subject::Plan(plan.id), self.start_progress(plan, record, spare, is_late));
+        }
+    }
+
+    fn next_step(
+        &self,
+        plan: &Plan,
+        spare: &NodeRecord,
+        holding: Option<&Holding>,
+        is_late: bool,
+    ) -> NextStep {
+        let has_addresses = plan.reached() >= Some(Milestone::AddressesAdded);
+        if has_addresses && let Some(ServiceState::Failed { why }) = holding.map(|it| &it.state) {
+            return NextStep::Fail { why: why.clone() };
+        }
+
+        let has_failed = spare.has_come_up_for(plan) && matches!(spare.verdict, Verdict::Failed(_));
+        if has_failed {
+            let has_recovered = self.rejudged.contains(&spare.node.name);
+            return if has_recovered { NextStep::Wait } else { NextStep::GiveUp };
+        }
+        if !self.is_heard(plan, spare) {
+            return if is_late { NextStep::GiveUp } else { NextStep::Wait };
+        }
+
+        // With the addresses added, the time to start depends on the service's log, and would be the same on any other spare.
+        match holding.filter(|_| !has_addresses) {
+            Some(holding) => self.next_step_at_obstacle(holding, is_late),
+            None => NextStep::Wait,
+        }
+    }
+
+    /// What follows for a spare that is heard, and lacks its mounts or addresses.
+    fn next_step_at_obstacle(&self, holding: &Holding, is_late: bool) -> NextStep {
+        let fail = || {
+            let why = holding
+                .state
+                .trouble()
+                .unwrap_or("its holder has not finished within takeover.start_deadline");
+            NextStep::Fail { why: why.to_owned() }
+        };
+
+        // A machine that answers on an address may be about to go down, so it gets until the deadline.
+        match holding.obstacle.filter(|_| !holding.is_address_taken) {
+            Some(Obstacle::FileSystemCheck) => NextStep::Wait,
+            Some(Obstacle::Volume) => fail(),
+            Some(Obstacle::Node) if self.state.level >= Level::INSPECTIONS => NextStep::GiveUp,
+            Some(Obstacle::Node) | None if is_late => fail(),
+            Some(Obstacle::Node) | None => NextStep::Wait,
+        }
+    }
+
+    /// True if the spare runs, and its holder process reports what it sees now.
+    fn is_heard(&self, plan: &Plan, spare: &NodeRecord) -> bool {
+        // A cold spare has no verdict until it has come up.
+        let runs = match spare.has_come_up_for(plan) {
+            true => !matches!(spare.verdict, Verdict::Failed(_)),
+            false => self.leader_state.is_seen(&spare.node.name, self.now),
+        };
+        runs && spare.has_current_report()
+    }
+
+    /// True if a spare that is given up can release the instance as in a planned move, and so keeps its power.
+    pub(super) fn can_hand_back(&self, record: &InstanceRecord, spare: &NodeRecord) -> bool {
+        let plan = self.state.plan_of_node(&spare.node.name);
+        self.state.level >= Level::INSPECTIONS
+            && record.instance.is_held()
+            && plan.is_some_and(|plan| self.is_heard(plan, spare))
+    }
+
+    fn start_progress(
+        &self,
+        plan: &Plan,
+        record: &InstanceRecord,
+        spare: &NodeRecord,
+        is_late: bool,
+    ) -> Waiting {
+        let node = spare.node.name.clone();
+        let trouble = match (spare.holder_fault(), spare.holding_of(record)) {
+            (Some(fault), _) => Some(fault),
+            (None, Some(holding)) if holding.obstacle == Some(Obstacle::FileSystemCheck) => {
+                return Waiting::FileSystemCheck { node };
+            }
+            (None, Some(holding)) => holding.state.trouble().map(str::to_owned),
+            (None, None) => {
+                let held_elsewhere = self.state.held_elsewhere(record).map(|reason| reason.to_string());
+                held_elsewhere.or_else(|| is_late.then(|| "its holder has not begun".to_owned()))
+            }
+        };
+        Waiting::ServiceStarting { node, reached: plan.reached(), trouble }
+    }
+}
