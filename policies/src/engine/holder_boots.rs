@@ -17,7 +17,7 @@ const POLL_MISSED_AFTER: Millis = Millis(HOLDER_POLL.0 + 1_000);
 /// A second holder is forgotten after this long without a report. It must be longer than the pause of a holder that waits, 6 s.
 const FORGET_AFTER: Millis = Millis::secs(15);
 
-/// When the boots were heard. It is lost with the leadership.
+/// When the boots were heard, on the lease clock. It is lost with the leadership.
 #[derive(Clone, Debug, Default)]
 pub(super) struct HolderBoots {
     bound_heard: BTreeMap<NodeId, Mono>,

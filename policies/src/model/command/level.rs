@@ -62,6 +62,8 @@ impl Step {
             Step::Holder { sender: Some(_), .. } | Step::SecondHolder { .. } => Level::INSPECTIONS,
             Step::Holder { status, .. } if **status != status_at_level_3(status) => Level::INSPECTIONS,
             Step::Withhold { why: Waiting::Strays { .. }, .. } => Level::INSPECTIONS,
+            Step::Withhold { why: Waiting::WouldPowerOff { .. }, .. } => Level::INSPECTIONS,
+            Step::Replace { decision, .. } if decision.is_hand_back() => Level::INSPECTIONS,
             Step::Withhold {
                 why:
                     Waiting::CannotFinish { .. }
