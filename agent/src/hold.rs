@@ -7,24 +7,28 @@
 //! It asks all members for its order, by TCP at their heartbeat addresses. Without a leader it keeps and repairs what it has, and takes
 //! nothing new. After a reboot it has nothing. `cargo test -p ha-agent real::hold` runs it under systemd in namespaces, as root.
 
+mod actions;
 mod admission;
 mod check;
 mod client;
+mod context;
 mod exchange;
-mod instance;
+mod inspector;
+mod locations;
 pub mod network;
 mod readiness;
 mod reconciler;
-mod record;
 mod reservation_tasks;
 mod run_dir;
+mod settings;
+mod spare;
 pub mod storage;
 pub mod system;
 mod task;
 
 use crate::config::{Config, HoldConfig};
 use nix::time::{ClockId, clock_gettime};
-use reconciler::{HoldReconciler, TICK};
+use reconciler::HoldReconciler;
 use run_dir::RunDir;
 use std::convert::Infallible;
 use std::fmt;
@@ -65,7 +69,7 @@ fn wait_for_section(file: &Path, config: Config) -> Result<Config, String> {
     log_line(format_args!("{} has no section [hold]; waiting for one", file.display()));
     let mut last_error = String::new();
     loop {
-        std::thread::sleep(TICK);
+        std::thread::sleep(Duration::from_millis(holder::TICK.0));
         match Config::read(file).map_err(|error| vocabulary::causes(&error)) {
             Ok(config) if config.hold.is_some() => return Ok(config),
             Err(error) if error != last_error => {

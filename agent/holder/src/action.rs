@@ -85,7 +85,7 @@ pub enum Action<Target> {
         connection: VolumeConnection,
     },
     /// Ends with [`Outcome::Volume`]. Reads the blocklist, or renews the reservation as `Reserve` does. If the last reading `was_sound`,
-    /// the executor may go on reading for some seconds while nothing changes.
+    /// the executor may go on reading for some seconds while nothing changes, and then end with [`Outcome::Done`].
     WatchVolume {
         path: MountPath,
         target: Target,

@@ -139,14 +139,18 @@ impl<Target: Clone> Holder<Target> {
             scope.paths.extend(service.mounts.iter().map(|it| (it.mount.path.clone(), None)));
         }
 
+        let assigned = instructions.assignment().into_iter().flat_map(|it| &it.service.mounts);
+        let held = self.record().into_iter().flat_map(HoldRecord::mounts);
+        for volume in assigned.chain(held).map(|it| it.volume()) {
+            scope.devices.retain(|device, _| device.volume != volume);
+        }
+
         if let Some(record) = self.record() {
+            scope.has_instance = true;
             scope.units.extend(record.units.iter().chain(record.failed_stops.keys()).cloned());
             scope.addresses.extend(record.all_addresses().map(|it| it.address.ip));
             scope.placed.extend(record.addresses.iter().map(|it| it.placed.clone()));
             scope.paths.extend(record.volumes.iter().map(|it| (it.path().clone(), it.connection.clone())));
-            for volume in record.mounts().map(|it| it.volume()) {
-                scope.devices.retain(|device, _| device.volume != volume);
-            }
         }
         scope
     }

@@ -57,6 +57,8 @@ pub struct Scope {
     pub devices: BTreeMap<Device, ServiceMount>,
     /// The holder waits for observations of the devices that began later than this.
     pub devices_after: Millis,
+    /// If false, [`Inspection::is_shutting_down`] is not needed.
+    pub has_instance: bool,
 }
 
 /// An observation of each part of a [`Scope`]. A part that is missing has not been inspected yet.

@@ -10,7 +10,7 @@ use crate::protocol::key::Key;
 use crate::protocol::sealed::HOLDER;
 use serde::de::DeserializeOwned;
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, PoisonError, Weak, mpsc};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -74,6 +74,10 @@ impl Client {
 
     fn members(&self) -> BTreeMap<SocketAddr, Arc<MemberClient>> {
         self.members.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    pub(super) fn member_addresses(&self) -> Vec<IpAddr> {
+        self.members().keys().map(SocketAddr::ip).collect()
     }
 
     /// Replaces the set of polled members. The threads of a removed member end by themselves.

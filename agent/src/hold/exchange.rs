@@ -3,15 +3,13 @@
 //! One lock covers both, so that a report's `seen` and `status` always fit together.
 
 use super::now;
+use holder::CONFIRMED_FOR;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use vocabulary::{
-    BootId, HolderOrder, HolderReport, HolderResponse, HolderStatus, LACKS_MAX, LIST_MAX, LogIndex, Millis,
+    BootId, HolderOrder, HolderReport, HolderResponse, HolderStatus, INSPECTION_AGE_MAX, MachineId, WatchList, LACKS_MAX, LIST_MAX, LogIndex, Millis,
     PREPARED_MAX, ReservationResult, SENTENCE_MAX, ServiceState,
 };
-
-/// The leader's order counts as confirmed for this long after the request that fetched it. This time must cover two polls and an election.
-const CONFIRMED_FOR: Millis = Millis::secs(10);
 
 /// The longest pause that a holder takes, whatever a member asks for.
 const REQUESTED_PAUSE_MAX: Duration = Duration::from_secs(60);
@@ -20,6 +18,7 @@ const REQUESTED_PAUSE_MAX: Duration = Duration::from_secs(60);
 pub(super) struct TaggedOrder {
     pub(super) tag: String,
     pub(super) content: HolderOrder,
+    pub(super) watch: Option<WatchList>,
 }
 
 pub(super) struct PollRequest {
@@ -31,6 +30,7 @@ pub(super) struct PollRequest {
 
 pub(super) struct HolderExchange {
     boot: BootId,
+    machine: MachineId,
     state: Mutex<ExchangeState>,
     changed: Condvar,
 }
@@ -48,13 +48,15 @@ struct ExchangeState {
     pause: Duration,
     /// `None` until the reconciler has inspected the node.
     status: Option<HolderStatus>,
+    /// When the main loop last ended a round.
+    published_at: Millis,
     sequence: u64,
     is_woken: bool,
 }
 
 impl HolderExchange {
-    pub(super) fn new(boot: BootId) -> HolderExchange {
-        HolderExchange { boot, state: Mutex::default(), changed: Condvar::new() }
+    pub(super) fn new(boot: BootId, machine: MachineId) -> HolderExchange {
+        HolderExchange { boot, machine, state: Mutex::default(), changed: Condvar::new() }
     }
 
     fn lock(&self) -> MutexGuard<'_, ExchangeState> {
@@ -68,10 +70,16 @@ impl HolderExchange {
         let mut state = self.changed.wait_while(self.lock(), waiting).unwrap_or_else(PoisonError::into_inner);
         // Derive the sequence from the clock, so that it keeps growing across restarts of the holder process.
         state.sequence = (state.sequence + 1).max(now().0 * 1000);
+        // The polls go on while the main loop hangs, so they must not vouch for its last status.
+        if now().0.saturating_sub(state.published_at.0) > INSPECTION_AGE_MAX.0
+            && let Some(status) = &mut state.status
+        {
+            status.stale.get_or_insert_with(|| "its inspection does not end; see `journalctl -u ha-agent-hold`".to_owned());
+        }
         let status = state.status.clone().unwrap_or_default();
         let report = HolderReport {
             boot: self.boot,
-            machine: Default::default(),
+            machine: self.machine.clone(),
             sequence: state.sequence,
             seen: state.seen,
             status,
@@ -81,9 +89,9 @@ impl HolderExchange {
 
     /// Applies the response to `request`, unless a newer response has already arrived.
     pub(super) fn accept(&self, request: &PollRequest, response: HolderResponse) {
-        let HolderResponse { index, tag, order, pause, .. } = response;
+        let HolderResponse { index, tag, order, pause, watch } = response;
         let known = request.known.clone().filter(|known| known.tag == tag);
-        let Some(order) = order.map(|content| Arc::new(TaggedOrder { tag, content })).or(known) else {
+        let Some(order) = order.map(|content| Arc::new(TaggedOrder { tag, content, watch })).or(known) else {
             return;
         };
         let mut state = self.lock();
@@ -103,6 +111,10 @@ impl HolderExchange {
             self.changed.notify_all();
         }
         if state.order.as_ref() != Some(&order) {
+            // A holder that has just started has not looked for strays, and its status would tell the leader that they are gone.
+            if state.order.is_none() && order.watch.is_some() {
+                state.status = None;
+            }
             let token = order.content.token();
             if let Some(status) = &mut state.status {
                 status.released = status.released.filter(|released| Some(*released) == token);
@@ -139,6 +151,16 @@ impl HolderExchange {
         self.lock().order.clone()
     }
 
+    /// The order, and when the newest request was sent that a leader has answered.
+    pub(super) fn confirmed_order(&self) -> (Option<Arc<TaggedOrder>>, Option<Millis>) {
+        let state = self.lock();
+        (state.order.clone(), state.confirmed)
+    }
+
+    pub(super) fn is_in_force(&self, order: &Arc<TaggedOrder>) -> bool {
+        self.lock().has(order)
+    }
+
     /// Whether `order` is current, and a leader has confirmed it recently.
     pub(super) fn is_confirmed(&self, order: &Arc<TaggedOrder>) -> bool {
         self.is_confirmed_since(order, Millis(0))
@@ -151,29 +173,21 @@ impl HolderExchange {
         state.has(order) && state.confirmed.is_some_and(is_recent)
     }
 
-    pub(super) fn publish(&self, status: HolderStatus) {
-        self.set_status(&mut self.lock(), status);
-    }
-
-    /// Publishes `status` only if `order` is still current. The holder uses this to announce what it is about to acquire.
-    pub(super) fn publish_under(&self, order: &Arc<TaggedOrder>, status: HolderStatus) -> bool {
-        let mut state = self.lock();
-        let is_in_force = state.has(order);
-        if is_in_force {
-            self.set_status(&mut state, status);
-        }
-        is_in_force
-    }
-
-    fn set_status(&self, state: &mut ExchangeState, mut status: HolderStatus) {
+    /// Publishes `status` only if the `order` that it was decided under is still current, and returns whether it is.
+    pub(super) fn publish_under(&self, order: Option<&Arc<TaggedOrder>>, mut status: HolderStatus) -> bool {
         clip(&mut status);
-        let token = state.order.as_ref().and_then(|order| order.content.token());
-        status.released = status.released.filter(|released| Some(*released) == token);
+        let mut state = self.lock();
+        if state.order.as_ref().map(Arc::as_ptr) != order.map(Arc::as_ptr) {
+            return false;
+        }
+
+        state.published_at = now();
         if state.status.as_ref() != Some(&status) {
             // End the pause, so that the polls carry the status if its report is lost.
             (state.status, state.pause) = (Some(status), Duration::ZERO);
             self.changed.notify_all();
         }
+        true
     }
 
     pub(super) fn wake(&self) {
@@ -202,6 +216,9 @@ fn clip(status: &mut HolderStatus) {
     };
     status.prepared = std::mem::take(&mut status.prepared).into_iter().take(PREPARED_MAX).collect();
     status.prepared.values_mut().for_each(|it| clip_list(&mut it.lacks));
+    status.strays = std::mem::take(&mut status.strays).into_iter().take(PREPARED_MAX).collect();
+    status.strays.values_mut().for_each(|it| clip_list(&mut it.findings));
+    status.stale.iter_mut().for_each(clip_text);
     for report in &mut status.reservations {
         let (ReservationResult::Proven(text)
         | ReservationResult::Unproven(text)
@@ -242,8 +259,14 @@ mod tests {
     use super::*;
     use vocabulary::SpareReadiness;
 
+    impl HolderExchange {
+        fn publish(&self, status: HolderStatus) {
+            assert!(self.publish_under(self.order().as_ref(), status));
+        }
+    }
+
     fn exchange() -> HolderExchange {
-        let exchange = HolderExchange::new(BootId(1));
+        let exchange = HolderExchange::new(BootId(1), MachineId::default());
         exchange.publish(HolderStatus::default());
         exchange
     }
@@ -338,13 +361,22 @@ mod tests {
         exchange.accept(&exchange.request(None), response(1));
         let old = exchange.order().unwrap();
         let released = HolderStatus { released: Some(LogIndex(1)), ..HolderStatus::default() };
-        assert!(exchange.publish_under(&old, released.clone()) && exchange.is_confirmed(&old));
+        assert!(exchange.publish_under(Some(&old), released.clone()) && exchange.is_confirmed(&old));
         assert_eq!(exchange.request(None).report.status, released);
         exchange.accept(&exchange.request(None), response(2));
         assert_eq!(exchange.request(None).report.status.released, None);
-        assert!(!exchange.publish_under(&old, released.clone()) && !exchange.is_confirmed(&old));
-        exchange.publish(released);
+        assert!(!exchange.publish_under(Some(&old), released.clone()) && !exchange.is_confirmed(&old));
         assert_eq!(exchange.request(None).report.status.released, None);
+    }
+
+    #[test]
+    fn a_status_that_the_main_loop_does_not_renew_is_stale() {
+        let exchange = exchange();
+        assert_eq!(exchange.request(None).report.status.stale, None);
+        exchange.lock().published_at = Millis(now().0 - INSPECTION_AGE_MAX.0 - 1);
+        assert!(exchange.request(None).report.status.stale.is_some());
+        exchange.publish(HolderStatus::default());
+        assert_eq!(exchange.request(None).report.status.stale, None);
     }
 
     #[test]

@@ -1,148 +1,101 @@
-//! Finds what a spare lacks for the instances that it may take over. Read-only; runs in its own thread.
+//! Finds what a spare lacks for the instances that it may take over, and loads their unit files in advance. Runs in its own thread.
+//!
+//! What is in use on the node is no part of this: the inspection of every round finds that.
 
-use super::client::Client;
-use super::instance::volumes;
-use super::storage::{self, StorageTarget, VolumeLocation, VolumeSharing};
-use super::system::mounts::{self, MountState, MountTable};
-use super::system::systemd::{self, Unit};
-use super::system::unit_files::{self, Files, GUARD};
-use super::system::{conditions, owners};
-use super::{admission, network, units_and_check};
+use super::context::NodeContext;
+use super::exchange::TaggedOrder;
+use super::network::Network;
+use super::storage::{self, VolumeSharing};
+use super::system::systemd::SystemdError;
+use super::system::unit_files::{self, Files};
+use super::system::{mounts, owners};
+use super::{admission, run_dir, settings};
 use crate::config::HoldConfig;
-use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
-use vocabulary::{HolderRequest, InstanceId, Service, ServiceMount, SpareReadiness, Volume, VolumeSource};
+use vocabulary::{InstanceId, PREPARED_MAX, Service, ServiceMount, VolumeSource};
 
-/// Where systemd looks for a program that is named without a path; see systemd.service(5).
-const PROGRAM_DIRS: [&str; 6] =
-    ["/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin", "/sbin", "/bin"];
-/// How long a volume's address from a provider is cached. Lower: every spare adds load on the storage's API.
-const LOGIN_CACHED_FOR: Duration = Duration::from_secs(300);
-/// The same for an answer that depends on the node's `storage_addresses`, so that a correction shows soon.
-const LOGIN_CACHED_BRIEFLY_FOR: Duration = Duration::from_secs(15);
+/// One sentence for each thing that is missing, with the remedy.
+pub(super) type Lacks = BTreeMap<InstanceId, Vec<String>>;
 
-/// The cached volume addresses from providers, with the time of each lookup.
-pub(super) type Logins = BTreeMap<Volume, (Instant, Result<StorageTarget, String>)>;
-
-pub(super) struct Inspection {
-    pub(super) allowed: Option<HoldConfig>,
-    pub(super) run_dir: PathBuf,
-    pub(super) client: Arc<Client>,
-    pub(super) logins: Logins,
+pub(super) struct ReadinessCheck {
+    pub(super) node: Arc<NodeContext>,
+    pub(super) order: Arc<TaggedOrder>,
+    pub(super) allowed: Option<Arc<HoldConfig>>,
+    /// The instances of which a part is in use here.
+    pub(super) with_strays: BTreeSet<InstanceId>,
 }
 
-pub(super) struct Readiness {
-    pub(super) prepared: BTreeMap<InstanceId, SpareReadiness>,
-    /// The unit files to load in advance. If two instances need different contents for one file, the later instance loads its version at
-    /// take-over.
-    pub(super) files: Files,
-    pub(super) logins: Logins,
-}
+impl ReadinessCheck {
+    /// `None` if a new order has cut the check short.
+    pub(super) fn run(&self, services: &[Service]) -> Option<Lacks> {
+        let node = &self.node;
+        let guards = settings::install_guards(node, self.allowed.as_deref());
+        let mut common = Vec::from_iter(guards.and_then(|()| run_dir::expect_writable(&node.run_dir)).err());
+        let network = Network::read().inspect_err(|error| common.push(error.to_string())).ok();
 
-impl Inspection {
-    pub(super) fn run<'a>(mut self, services: impl Iterator<Item = &'a Service>) -> Readiness {
-        self.logins.retain(|_, (at, login)| is_fresh(*at, login));
-        let (mut prepared, mut files) = (BTreeMap::new(), Files::new());
-        for service in services {
-            let mut lacks = self.obstacles(service).unwrap_or_else(|error| vec![error]);
-            // Load the unit files only if there is no obstacle: tying a running unit to an absent mount would stop the unit.
-            if lacks.is_empty() {
-                for (file, text) in unit_files::of_service(&self.run_dir, service) {
-                    files.entry(file).or_insert(text);
-                }
+        // If two instances need different contents for one file, the later instance loads its version at take-over.
+        let (mut all_lacks, mut files) = (Lacks::new(), Files::new());
+        for service in services.iter().take(PREPARED_MAX) {
+            if !node.exchange.is_in_force(&self.order) {
+                return None;
             }
-            lacks.extend(service.addresses.iter().flat_map(network::lacks));
+
+            let mut lacks = self.prepare_units(service, &mut files).unwrap_or_else(|error| vec![error.to_string()]);
             lacks.extend(service.mounts.iter().flat_map(|it| self.volume_lacks(it)));
+            if let Some(network) = &network {
+                let peers = node.peers(&service.mounts);
+                lacks.extend(service.addresses.iter().flat_map(|it| network.lacks(it, &peers)));
+            }
             lacks.extend(owners::differences(&service.owners));
-            let unique =
-                lacks.iter().enumerate().filter(|(at, it)| !lacks.iter().take(*at).any(|other| other == *it));
-            prepared.insert(
-                service.instance.clone(),
-                SpareReadiness { lacks: unique.map(|(_, it)| it.clone()).collect() },
-            );
+            all_lacks.insert(service.instance.clone(), lacks);
         }
-        Readiness { prepared, files, logins: self.logins }
+
+        let _writing = node.lock_unit_files();
+        // Under a newer order, these files could replace those of a take-over.
+        if !node.exchange.is_in_force(&self.order) {
+            return None;
+        }
+        common.extend(unit_files::set_runtime(&node.run_dir, &files).err());
+
+        for lacks in all_lacks.values_mut() {
+            let mut seen = BTreeSet::new();
+            lacks.extend(common.iter().cloned());
+            lacks.retain(|it| seen.insert(it.clone()));
+        }
+        Some(all_lacks)
     }
 
-    /// The problems with the service's units and mount points.
-    fn obstacles(&self, service: &Service) -> Result<Vec<String>, String> {
-        let (units, table) =
-            (systemd::show(units_and_check(service).map(|it| it.as_str()))?, MountTable::read()?);
-        let mut lacks = admission::not_allowed(self.allowed.as_ref(), service);
-        lacks.extend(admission::unusable(service, &units));
-        for unit in units.iter().filter(|it| admission::not_loaded(it).is_none()) {
-            let name = &unit.name;
-            if !unit.is_stopped() && unit.get("Type") != "oneshot" {
-                lacks.push(format!(
-                    "{name} runs here, although this node does not hold it; run `systemctl stop {name}`"
-                ));
-            }
-            let is_allowed = self.allowed.iter().flat_map(|it| &it.units).any(|it| it.as_str() == name);
-            if is_allowed && !unit.list("DropInPaths").any(|it| it.ends_with(GUARD)) {
-                lacks.push(format!("{name} could start without an order, for its drop-in {GUARD} is not loaded; see `journalctl -u ha-agent-hold`"));
-            }
-            lacks.extend(missing_program(unit, service));
-            let mounts = Vec::from_iter(service.mounts.iter().map(|it| Path::new(it.mount.path.as_str())));
-            // Ignore files that appear only at take-over: those on the mounts, and the unit's start permit.
-            let later = [mounts.as_slice(), &[&self.run_dir]].concat();
-            let missing = conditions::missing_files(name, &systemd::cat(name)?, &later);
-            lacks.extend(
-                missing.iter().map(|file| format!("{name} needs {}; install or copy it", file.display())),
-            );
-        }
-        for path in service.mounts.iter().map(|it| &it.mount.path) {
-            lacks.extend(mounts::mounted_at_boot(path));
-            if let MountState::Other { source, .. } = table.at(path, None) {
-                lacks.push(format!(
-                    "{source} is mounted at {path}, although this node does not hold it; run `umount {path}`"
-                ));
+    /// Returns the problems with the service's units and mount points. If there are none, adds its unit files to `files`.
+    fn prepare_units(&self, service: &Service, files: &mut Files) -> Result<Vec<String>, SystemdError> {
+        let (allowed, run_dir) = (self.allowed.as_deref(), &self.node.run_dir);
+        let mut lacks = admission::not_allowed(allowed, service);
+        lacks.extend(admission::unusable(service)?);
+        lacks.extend(admission::unit_lacks(service, allowed, run_dir)?);
+        lacks.extend(service.mounts.iter().filter_map(|it| mounts::mounted_at_boot(&it.mount.path)));
+
+        // Tying a running unit to an absent mount would stop the unit.
+        if lacks.is_empty() && !self.with_strays.contains(&service.instance) {
+            for (file, text) in unit_files::of_service(run_dir, service)? {
+                files.entry(file).or_insert(text);
             }
         }
         Ok(lacks)
     }
 
-    fn volume_lacks(&mut self, wanted: &ServiceMount) -> Vec<String> {
-        let target = || volumes::target(&self.client, wanted, HolderRequest::Login);
-        let (target, sharing) = match (&wanted.source, wanted.reservation_key) {
-            (VolumeSource::Shared(_), None) => (target(), VolumeSharing::Open),
-            (VolumeSource::Shared(_), Some(_)) => (target(), VolumeSharing::Reserved),
-            (VolumeSource::Provider, _) => (
-                self.logins.entry(wanted.volume()).or_insert_with(|| (Instant::now(), target())).1.clone(),
-                VolumeSharing::Exclusive,
-            ),
+    fn volume_lacks(&self, wanted: &ServiceMount) -> Vec<String> {
+        let sharing = match (&wanted.source, wanted.reservation_key) {
+            (VolumeSource::Shared(_), None) => VolumeSharing::Open,
+            (VolumeSource::Shared(_), Some(_)) => VolumeSharing::Reserved,
+            (VolumeSource::Provider, _) => VolumeSharing::Exclusive,
         };
-        match target {
+        // Some providers return a volume's address only to the node that has the volume. A spare then has nothing to test.
+        let may_be_refused = sharing == VolumeSharing::Exclusive && admission::is_installed("iscsiadm");
+
+        match self.node.locations.recent(wanted, may_be_refused) {
             Ok(target) => storage::lacks(&target, &wanted.mount, sharing),
-            // Some providers return a volume's address only to the node that has the volume. A spare then has nothing to test.
-            Err(_) if is_installed("iscsiadm") => vec![],
-            Err(reason) => {
-                vec![format!(
-                    "{reason}; if it is an iSCSI volume: iscsiadm is not installed; install open-iscsi"
-                )]
-            }
+            Err(_) if may_be_refused => vec![],
+            Err(reason) => vec![format!("{reason}; if it is an iSCSI volume: iscsiadm is not installed; install open-iscsi")],
         }
     }
-}
-
-fn is_fresh(at: Instant, login: &Result<StorageTarget, String>) -> bool {
-    let is_brief = match login {
-        Ok(target) => matches!(target.volume, VolumeLocation::Rbd(_)),
-        Err(_) => !is_installed("iscsiadm"),
-    };
-    at.elapsed() < if is_brief { LOGIN_CACHED_BRIEFLY_FOR } else { LOGIN_CACHED_FOR }
-}
-
-fn is_installed(program: &str) -> bool {
-    // If `program` is an absolute path, `join` ignores the directory.
-    PROGRAM_DIRS.iter().any(|dir| Path::new(dir).join(program).is_file())
-}
-
-fn missing_program(unit: &Unit, service: &Service) -> Option<String> {
-    let program = unit.program()?;
-    let is_elsewhere = ["RootDirectory", "RootImage"].iter().any(|it| !unit.get(it).is_empty())
-        || service.mounts.iter().any(|it| Path::new(program).starts_with(it.mount.path.as_str()));
-    (!is_elsewhere && !is_installed(program))
-        .then(|| format!("{} runs {program}, which is not installed; install it", unit.name))
 }

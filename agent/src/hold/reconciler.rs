@@ -1,251 +1,183 @@
-//! The holder's main loop. It reconciles the node with the leader's current order whenever that order changes, and otherwise every second.
+//! The holder's main loop: inspect the node, let [`Holder`] decide, and start its actions. It decides nothing itself.
 
+use super::actions::{self, TaskContext};
 use super::client::Client;
+use super::context::NodeContext;
 use super::exchange::{HolderExchange, TaggedOrder};
-use super::instance::{HeldInstance, verify_gone};
-use super::log_line;
+use super::inspector::Inspector;
 use super::network::Announcer;
-use super::readiness::{Inspection, Logins, Readiness};
-use super::record::{HoldRecord, HoldStage};
-use super::reservation_tasks::ReservationTasks;
 use super::run_dir::RunDir;
-use super::system::unit_files;
-use super::task::Task;
-use crate::config::{Config, HoldConfig};
-use std::cell::RefCell;
+use super::settings::Settings;
+use super::spare::Spare;
+use super::storage::StorageTarget;
+use super::{admission, log_line, now, spawn};
+use crate::config::Config;
+use holder::{Action, ActionError, ActionResult, Decision, Holder, Instructions, Outcome, PlacedAddress, Round, TaskId};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
-use vocabulary::{
-    BootId, Handover, HolderOrder, HolderStatus, InstanceId, PREPARED_MAX, Service, ServiceAssignment,
-    SpareReadiness, causes,
-};
+use std::sync::mpsc::{self, Receiver, Sender};
+use std::time::Duration;
+use vocabulary::{HolderOrder, HolderStatus};
 
-/// Interval between rounds. Higher: a failed unit or a deleted address is noticed later.
-pub(super) const TICK: Duration = Duration::from_secs(1);
-/// Interval between inspections of a spare. Each opens connections to the storage.
-const INSPECT_EVERY: Duration = Duration::from_secs(10);
-/// An error that persists is logged again after this long.
-const REPEAT_AFTER: Duration = Duration::from_secs(600);
-
-pub(super) struct NodeContext {
-    pub(super) exchange: Arc<HolderExchange>,
-    pub(super) client: Arc<Client>,
-    pub(super) announcer: Announcer,
-    pub(super) run_dir: RunDir,
-    /// The `[hold]` section; `None` if it has been removed from the configuration.
-    pub(super) allowed: Option<HoldConfig>,
-    /// The result of installing the guard drop-ins for the allowed units.
-    pub(super) guards: Result<(), String>,
-    logged_errors: RefCell<BTreeMap<String, Instant>>,
-}
-
-impl NodeContext {
-    /// Logs an error that has no place in the status.
-    pub(super) fn log_error(&self, error: &str) {
-        let mut logged_errors = self.logged_errors.borrow_mut();
-        logged_errors.retain(|_, at| at.elapsed() < REPEAT_AFTER);
-        logged_errors.entry(error.to_owned()).or_insert_with(|| {
-            log_line(format_args!("{error}"));
-            Instant::now()
-        });
-    }
+enum TaskEvent {
+    Progressed(TaskId),
+    Finished(TaskId, Box<ActionResult<StorageTarget>>),
 }
 
 pub(super) struct HoldReconciler {
-    file: PathBuf,
-    boot: BootId,
-    node: NodeContext,
-    configured_at: Option<Instant>,
-    instance: Option<HeldInstance>,
-    spare: SpareState,
-}
-
-#[derive(Default)]
-struct SpareState {
-    /// The leader's order that `inspection` was started for.
-    order: Option<Arc<TaggedOrder>>,
-    inspection: Option<Task<Readiness>>,
-    inspected_at: Option<Instant>,
-    prepared: BTreeMap<InstanceId, SpareReadiness>,
-    logins: Logins,
-    reservations: ReservationTasks,
+    holder: Holder<StorageTarget>,
+    node: Arc<NodeContext>,
+    run_dir: RunDir,
+    settings: Settings,
+    inspector: Inspector,
+    spare: Spare,
+    events: (Sender<TaskEvent>, Receiver<TaskEvent>),
+    /// A task sees that its result is no longer wanted when its entry is dropped.
+    running: BTreeMap<TaskId, Arc<()>>,
+    announced: Vec<PlacedAddress>,
+    logged_state: String,
 }
 
 impl HoldReconciler {
     pub(super) fn new(file: PathBuf, config: Config, run_dir: RunDir) -> Result<HoldReconciler, String> {
-        let instance = run_dir.load(config.boot)?.map(HeldInstance::new);
-        let announcer =
-            Announcer::start().map_err(|error| format!("cannot start to announce addresses: {error}"))?;
-        let exchange = Arc::new(HolderExchange::new(config.boot));
+        let holder = Holder::new(config.boot, run_dir.load(config.boot)?, now());
+        let announcer = Announcer::start().map_err(|error| format!("cannot start to announce addresses: {error}"))?;
+        let exchange = Arc::new(HolderExchange::new(config.boot, crate::node::hardware::machine_id()));
         let client = Client::start(&config, exchange.clone());
-        let (allowed, logged_errors) = (config.hold, RefCell::default());
-        let node =
-            NodeContext { exchange, client, announcer, run_dir, allowed, guards: Ok(()), logged_errors };
+
         Ok(HoldReconciler {
-            file,
-            boot: config.boot,
-            node,
-            configured_at: None,
-            instance,
-            spare: SpareState::default(),
+            holder,
+            node: Arc::new(NodeContext::new(exchange, client, announcer, run_dir.path().to_owned())),
+            run_dir,
+            settings: Settings::new(file, config.hold),
+            inspector: Inspector::default(),
+            spare: Spare::default(),
+            events: mpsc::channel(),
+            running: BTreeMap::new(),
+            announced: Vec::new(),
+            logged_state: String::new(),
         })
     }
 
     pub(super) fn run(mut self) -> ! {
         loop {
-            if self.configured_at.is_none_or(|at| at.elapsed() >= TICK) {
-                self.configure();
-            }
-            let pause = self.follow();
+            let pause = self.run_round();
             self.node.exchange.wait(pause);
         }
     }
 
-    /// Reads `[hold]` again, and installs the guard drop-ins for its units. A file with an error changes nothing.
-    fn configure(&mut self) {
-        let node = &mut self.node;
-        match Config::read(&self.file).map(|config| config.hold) {
-            Ok(Some(allowed)) if allowed.run_dir() != node.run_dir.path() => {
-                node.log_error(
-                    "run_dir has changed; keeping the old [hold]. Change it back, or reboot this node",
-                );
+    /// Returns the time until the next round.
+    fn run_round(&mut self) -> Duration {
+        if self.settings.refresh(&self.node, self.holder.record().map(|it| it.service())) {
+            self.spare.check_again();
+        }
+        self.collect_events();
+
+        let (order, confirmed_at) = self.node.exchange.confirmed_order();
+        self.spare.collect(order.as_ref());
+        let allowed = self.settings.allowed();
+        let held = self.holder.record().map(|it| it.service());
+        let forbidden = held.and_then(|it| admission::not_allowed(allowed.as_deref(), it).into_iter().next());
+        let instructions = Instructions {
+            order: order.as_ref().map(|it| &it.content),
+            watch: order.as_ref().and_then(|it| it.watch.as_ref()),
+            confirmed_at,
+            allowed_units: allowed.as_ref().map_or(&[], |it| &it.units),
+            forbidden: forbidden.as_deref(),
+        };
+
+        let scope = self.holder.scope(&instructions);
+        let inspection = self.inspector.inspect(&self.node, &scope, instructions.order);
+        let round = Round { now: now(), instructions, inspection: &inspection, lacks: self.spare.lacks() };
+        let decision = self.holder.decide(&round);
+
+        let pause = Duration::from_millis(decision.next_round.0.saturating_sub(now().0));
+        self.carry_out(decision, order.as_ref());
+        pause
+    }
+
+    fn collect_events(&mut self) {
+        for event in self.events.1.try_iter() {
+            match event {
+                TaskEvent::Progressed(task) => self.holder.note_progress(task),
+                TaskEvent::Finished(task, result) => self.holder.finish(task, *result, now()),
             }
-            Ok(allowed) if allowed != node.allowed => {
-                log_line(format_args!("[hold] has changed"));
-                (node.allowed, self.spare.order) = (allowed, None);
-                // Remove the unit files that were loaded in advance: a unit that is no longer allowed must not stay tied to a mount that
-                // this node does not hold.
-                let held = self.instance.iter().map(|it| &it.record.service);
-                let files = held.flat_map(|it| unit_files::of_service(node.run_dir.path(), it)).collect();
-                if let Err(error) = unit_files::keep_runtime(node.run_dir.path(), &files) {
-                    node.log_error(&error);
+        }
+    }
+
+    fn carry_out(&mut self, decision: Decision<StorageTarget>, order: Option<&Arc<TaggedOrder>>) {
+        let Decision { mut status, actions, announced, lines, .. } = decision;
+        lines.iter().for_each(|line| self.node.log_once(line));
+        self.log_state(&status);
+        self.running.retain(|task, _| self.holder.awaits(*task));
+
+        if announced != self.announced {
+            self.node.announcer.set(announced.clone());
+            self.announced = announced;
+        }
+
+        match order.map(|it| (it, &it.content)) {
+            Some((order, HolderOrder::Release { prepare, reservations, .. })) if status.holding.is_none() => {
+                status.reservations = self.spare.follow_reservations(&self.node, reservations);
+                self.spare.keep_checking(&self.node, order, prepare, self.settings.allowed(), &status.strays);
+            }
+            Some((_, HolderOrder::Hold(_))) => self.spare = Spare::default(),
+            Some((_, HolderOrder::Release { .. } | HolderOrder::Wait { .. })) | None => {}
+        }
+
+        // The record and the status name what an action may acquire before it starts.
+        let saved = self.run_dir.save(self.holder.record()).inspect_err(|error| self.node.log_once(error));
+        let is_in_force = self.node.exchange.publish_under(order, status);
+        for (task, action) in actions {
+            let result = match &saved {
+                _ if !is_in_force => Ok(Outcome::NotStarted),
+                Err(error) if action.needs_saved_record() => Err(ActionError::Node(error.clone())),
+                Ok(()) | Err(_) => {
+                    self.start(task, action, order);
+                    continue;
                 }
-            }
-            Ok(_) => {}
-            Err(error) => node.log_error(&format!("{}; keeping the old [hold]", causes(&error))),
-        }
-        node.guards =
-            unit_files::set_guards(node.run_dir.path(), node.allowed.as_ref().map_or(&[], |it| &it.units));
-        if let Err(error) = &node.guards {
-            node.log_error(error);
-        }
-        self.configured_at = Some(Instant::now());
-    }
-
-    /// Runs one round. Returns the time until the next.
-    fn follow(&mut self) -> Duration {
-        if let Some(instance) = &mut self.instance {
-            instance.order = None;
-        }
-        let Some(order) = self.node.exchange.order() else { return self.keep() };
-        match &order.content {
-            HolderOrder::Hold(assignment) => self.hold(&order, assignment),
-            HolderOrder::Release { handover, prepare, reservations } => {
-                match self.release(handover.as_deref()) {
-                    Ok(()) => {
-                        self.spare.reservations.follow(&self.node.exchange, reservations);
-                        self.prepare(&order, prepare)
-                    }
-                    Err(pause) => pause,
-                }
-            }
-            HolderOrder::Wait { .. } => self.keep(),
-        }
-    }
-
-    /// Keeps the node's current resources and acquires no new ones. If the node has begun to release them, finishes that.
-    fn keep(&mut self) -> Duration {
-        if let Some(instance) = self.instance.as_mut().filter(|it| it.record.stage != HoldStage::Releasing) {
-            return instance.hold(&self.node);
-        }
-        if let Err(pause) = self.release(None) {
-            return pause;
-        }
-        self.node
-            .exchange
-            .publish(HolderStatus { prepared: self.spare.prepared.clone(), ..HolderStatus::default() });
-        TICK
-    }
-
-    fn release(&mut self, handover: Option<&Handover>) -> Result<(), Duration> {
-        if let Some(Handover { epoch, service, .. }) = handover
-            && self.instance.is_none()
-            && verify_gone(service).is_err()
-        {
-            // The record is lost. Create a new one, so that the reports show what is left.
-            self.instance = Some(HeldInstance::new(HoldRecord::new(self.boot, *epoch, service)));
-        }
-        let moving = handover.map(|it| &it.service);
-        self.instance.as_mut().map_or(Ok(()), |it| it.release(&self.node, moving))?;
-        self.instance = None;
-        Ok(())
-    }
-
-    fn hold(&mut self, order: &Arc<TaggedOrder>, assignment: &ServiceAssignment) -> Duration {
-        if self.instance.as_ref().is_some_and(|it| !it.record.is_of(assignment))
-            && let Err(pause) = self.release(None)
-        {
-            return pause;
-        }
-        if !self.node.exchange.is_confirmed(order) {
-            return self.keep();
-        }
-        self.spare = SpareState::default();
-        let is_new = self.instance.is_none();
-        let new = || HeldInstance::new(HoldRecord::new(self.boot, assignment.epoch, &assignment.service));
-        let instance = self.instance.get_or_insert_with(new);
-        if !instance.accept(&self.node, order, assignment) {
-            self.instance.take_if(|_| is_new);
-            return Duration::ZERO;
-        }
-        if instance.record.stage == HoldStage::Releasing {
-            return self.keep();
-        }
-        instance.order = Some(order.clone());
-        instance.hold(&self.node)
-    }
-
-    /// Prepares the node as a spare. Called when the node runs no instance.
-    fn prepare(&mut self, order: &Arc<TaggedOrder>, services: &[Service]) -> Duration {
-        let (node, spare) = (&self.node, &mut self.spare);
-        if !spare.order.as_ref().is_some_and(|it| Arc::ptr_eq(it, order)) {
-            (spare.order, spare.inspection, spare.inspected_at) = (Some(order.clone()), None, None);
-            spare.prepared.retain(|instance, _| services.iter().any(|it| it.instance == *instance));
-        }
-        if let Some(Readiness { mut prepared, files, logins }) = Task::finished(&mut spare.inspection) {
-            // Discard the result if the leader replaced its order, because that cut the inspection short.
-            if !node.exchange.order().is_some_and(|it| Arc::ptr_eq(&it, order)) {
-                return Duration::ZERO;
-            }
-            if let Err(error) = unit_files::set_runtime(node.run_dir.path(), &files) {
-                prepared.values_mut().for_each(|it| it.lacks.push(error.clone()));
-            }
-            (spare.prepared, spare.logins, spare.inspected_at) = (prepared, logins, Some(Instant::now()));
-        }
-        node.exchange.publish(HolderStatus {
-            holding: None,
-            released: order.content.token(),
-            prepared: spare.prepared.clone(),
-            reservations: spare.reservations.reports(),
-            ..HolderStatus::default()
-        });
-        let is_due = spare.inspected_at.is_none_or(|at| at.elapsed() >= INSPECT_EVERY);
-        // A failover waits for the reservation tasks, and a trial login would hold them up.
-        if spare.inspection.is_none() && is_due && !spare.reservations.is_any_in_first_attempt() {
-            let inspection = Inspection {
-                allowed: node.allowed.clone(),
-                run_dir: node.run_dir.path().to_owned(),
-                client: node.client.clone(),
-                logins: spare.logins.clone(),
             };
-            let (exchange, order, services) = (node.exchange.clone(), order.clone(), services.to_vec());
-            spare.inspection = Some(Task::start(&node.exchange, "inspect", move || {
-                let is_in_force = |_: &&Service| exchange.order().is_some_and(|it| Arc::ptr_eq(&it, &order));
-                inspection.run(services.iter().take(PREPARED_MAX).take_while(is_in_force))
-            }));
+            self.holder.finish(task, result, now());
+            self.node.exchange.wake();
         }
-        TICK
+    }
+
+    fn start(&mut self, task: TaskId, action: Action<StorageTarget>, order: Option<&Arc<TaggedOrder>>) {
+        let (events, exchange) = (self.events.0.clone(), self.node.exchange.clone());
+        let report = move |event| {
+            if events.send(event).is_ok() {
+                exchange.wake();
+            }
+        };
+        let context = TaskContext {
+            node: self.node.clone(),
+            allowed: self.settings.allowed(),
+            order: order.cloned(),
+            is_wanted: Arc::downgrade(self.running.entry(task).or_default()),
+        };
+
+        spawn("action", move || {
+            let result = actions::perform(action, &context, || report(TaskEvent::Progressed(task)));
+            report(TaskEvent::Finished(task, Box::new(result)));
+        });
+    }
+
+    fn log_state(&mut self, status: &HolderStatus) {
+        let line = status.holding.as_ref().map_or_else(String::new, |holding| {
+            let reached = holding.reached.map(|it| format!(" ({it})")).unwrap_or_default();
+            format!("{} in epoch {}{reached}: {}", holding.instance, holding.epoch.0, holding.state)
+        });
+        if line != self.logged_state && !line.is_empty() {
+            log_line(format_args!("{line}"));
+        }
+        self.logged_state = line;
+
+        let strays = status.strays.iter().flat_map(|(instance, it)| it.findings.iter().map(move |it| (instance, it)));
+        for (instance, finding) in strays {
+            self.node.log_once(&format!("this node does not hold {instance}, but {finding}"));
+        }
+        let warnings = status.holding.iter().flat_map(|it| &it.warnings);
+        warnings.chain(&status.stale).for_each(|line| self.node.log_once(line));
     }
 }

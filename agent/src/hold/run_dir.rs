@@ -1,17 +1,25 @@
 //! The holder's files in `/run/ha`: its lock, its record, the epoch, and a permit for each unit that may start.
 
-use super::record::HoldRecord;
+use super::storage::StorageTarget;
+use holder::HoldRecord;
 use crate::node::file::replace;
 use std::fs::{self, File, Permissions, TryLockError};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
-use vocabulary::{BootId, Epoch};
+use vocabulary::BootId;
 
 const RECORD: &str = "holder.json";
+const EPOCH: &str = "epoch";
+/// Bytes that a spare writes to see whether a take-over could save its record and permits.
+const TRIAL_SIZE: usize = 32 << 10;
+
+type Record = HoldRecord<StorageTarget>;
 
 pub(super) struct RunDir {
     path: PathBuf,
+    /// The record as it was last written; empty if there is none. `None` until the first save.
+    saved: Option<String>,
     _lock: File,
 }
 
@@ -43,7 +51,7 @@ impl RunDir {
         // Make the lock file private: whoever can open it can take the lock.
         lock.set_permissions(Permissions::from_mode(0o600)).map_err(failed)?;
         match lock.try_lock() {
-            Ok(()) => Ok(RunDir { path: path.to_owned(), _lock: lock }),
+            Ok(()) => Ok(RunDir { path: path.to_owned(), saved: None, _lock: lock }),
             Err(TryLockError::Error(error)) => Err(failed(error)),
             Err(TryLockError::WouldBlock) => {
                 Err(format!("another holder uses {}; see `systemctl status ha-agent-hold`", path.display()))
@@ -55,12 +63,12 @@ impl RunDir {
         &self.path
     }
 
-    pub(super) fn load(&self, boot: BootId) -> Result<Option<HoldRecord>, String> {
+    pub(super) fn load(&self, boot: BootId) -> Result<Option<Record>, String> {
         let file = self.path.join(RECORD);
         let unreadable = |reason: String| {
             format!("cannot read {}: {reason}; what this node holds is unknown, so reboot it", file.display())
         };
-        let record: HoldRecord = match fs::read(&file) {
+        let record: Record = match fs::read(&file) {
             Ok(bytes) => serde_json::from_slice(&bytes).map_err(|error| unreadable(error.to_string()))?,
             // A missing record is an error if permits exist, because the record was then deleted. Reporting that the node holds nothing
             // would let another node mount its volumes.
@@ -71,49 +79,65 @@ impl RunDir {
             }
             Err(error) => return Err(unreadable(error.to_string())),
         };
-        if record.boot == boot {
+        if record.boot() == boot {
             return Ok(Some(record));
         }
         // The record is from an earlier boot: the directory is not in memory, and has outlived a reboot.
-        self.clear().map(|()| None)
+        clear_permits(&self.path).map(|()| None)
     }
 
-    pub(super) fn save(&self, record: &HoldRecord) -> Result<(), String> {
-        let json =
-            serde_json::to_string(record).map_err(|error| format!("cannot encode the record: {error}"))?;
-        update(&self.path.join(RECORD), &json, 0o600)
-    }
-
-    /// Removes the permits, device links, epoch and record, once the node holds nothing.
-    pub(super) fn clear(&self) -> Result<(), String> {
-        for dir in ["permits", "devices"] {
-            entries(&self.path.join(dir))?.iter().try_for_each(|file| remove(file))?;
-        }
-        self.set_epoch(None)?;
-        remove(&self.path.join(RECORD))
-    }
-
-    pub(super) fn set_epoch(&self, epoch: Option<Epoch>) -> Result<(), String> {
-        let file = self.path.join("epoch");
-        epoch.map_or_else(|| remove(&file), |epoch| update(&file, &format!("{}\n", epoch.0), 0o644))
-    }
-
-    pub(super) fn permit(&self, unit: &str) -> Result<(), String> {
-        update(&permit_file(&self.path, unit), "", 0o644)
-    }
-
-    pub(super) fn revoke(&self, unit: &str) -> Result<(), String> {
-        remove(&permit_file(&self.path, unit))
-    }
-
-    pub(super) fn link_device(&self, mount_unit: &str, device: &str) -> Result<(), String> {
-        let link = device_link(&self.path, mount_unit);
-        if fs::read_link(&link).is_ok_and(|target| target == Path::new(device)) {
+    /// Writes the record and the epoch, or removes them if the node holds nothing.
+    pub(super) fn save(&mut self, record: Option<&Record>) -> Result<(), String> {
+        let json = record.map(serde_json::to_string).transpose();
+        let json = json.map_err(|error| format!("cannot encode the record: {error}"))?.unwrap_or_default();
+        if self.saved.as_ref() == Some(&json) {
             return Ok(());
         }
-        remove(&link)?;
-        symlink(device, &link).map_err(|error| cannot("write", &link, &error))
+
+        let (record_file, epoch_file) = (self.path.join(RECORD), self.path.join(EPOCH));
+        match record.and_then(Record::running_epoch) {
+            Some(epoch) => update(&epoch_file, &format!("{}\n", epoch.0), 0o644)?,
+            None => remove(&epoch_file)?,
+        }
+        match record {
+            Some(_) => update(&record_file, &json, 0o600)?,
+            None => remove(&record_file)?,
+        }
+        self.saved = Some(json);
+        Ok(())
     }
+}
+
+/// Removes the permits and the device links, once the node holds nothing.
+pub(super) fn clear_permits(run_dir: &Path) -> Result<(), String> {
+    for dir in ["permits", "devices"] {
+        entries(&run_dir.join(dir))?.iter().try_for_each(|file| remove(file))?;
+    }
+    Ok(())
+}
+
+pub(super) fn permit(run_dir: &Path, unit: &str) -> Result<(), String> {
+    let file = permit_file(run_dir, unit);
+    File::create(&file).map(drop).map_err(|error| cannot("write", &file, &error))
+}
+
+pub(super) fn revoke(run_dir: &Path, unit: &str) -> Result<(), String> {
+    remove(&permit_file(run_dir, unit))
+}
+
+pub(super) fn link_device(run_dir: &Path, mount_unit: &str, device: &str) -> Result<(), String> {
+    let link = device_link(run_dir, mount_unit);
+    if fs::read_link(&link).is_ok_and(|target| target == Path::new(device)) {
+        return Ok(());
+    }
+    remove(&link)?;
+    symlink(device, &link).map_err(|error| cannot("write", &link, &error))
+}
+
+pub(super) fn expect_writable(run_dir: &Path) -> Result<(), String> {
+    let file = run_dir.join("trial");
+    let written = fs::write(&file, [0; TRIAL_SIZE]).map_err(|error| cannot("write", &file, &error));
+    remove(&file).and(written)
 }
 
 fn cannot(verb: &str, file: &Path, error: &io::Error) -> String {
@@ -130,8 +154,10 @@ pub(super) fn update(file: &Path, text: &str, mode: u32) -> Result<(), String> {
         return Ok(());
     }
     let dir = file.parent().unwrap_or(Path::new("/"));
+    // Each file has a temporary name of its own, because several threads write to one directory.
+    let temporary = dir.join(format!(".{}.new", file.file_name().unwrap_or_default().display()));
     fs::create_dir_all(dir)
-        .and_then(|()| replace(file, &dir.join(".ha-agent.new"), text.as_bytes(), Some(mode)))
+        .and_then(|()| replace(file, &temporary, text.as_bytes(), Some(mode)))
         .map_err(|error| cannot("write", file, &error))
 }
 

@@ -1,4 +1,4 @@
-//! Runs blocking work in the background, so that the reconciler can react to a new order meanwhile.
+//! Runs blocking work in the background, so that the main loop can react to a new order meanwhile.
 
 use super::exchange::HolderExchange;
 use std::sync::Arc;
@@ -9,18 +9,22 @@ use std::time::Duration;
 pub(super) struct Task<T>(Receiver<T>);
 
 impl<T: Send + 'static> Task<T> {
-    /// Starts the work, and wakes the reconciler when the result is ready.
-    pub(super) fn start(
-        exchange: &Arc<HolderExchange>,
-        name: &str,
-        work: impl FnOnce() -> T + Send + 'static,
-    ) -> Task<T> {
+    /// Starts the work, and wakes the main loop when the result is ready.
+    pub(super) fn start(exchange: &Arc<HolderExchange>, name: &str, work: impl FnOnce() -> T + Send + 'static) -> Task<T> {
         let ((done, result), exchange) = (mpsc::channel(), exchange.clone());
         super::spawn(name, move || {
             if done.send(work()).is_ok() {
                 exchange.wake();
             }
         });
+        Task(result)
+    }
+
+    /// Starts work whose result can wait for the next round.
+    pub(super) fn start_quietly(name: &str, work: impl FnOnce() -> T + Send + 'static) -> Task<T> {
+        let (done, result) = mpsc::channel();
+        // Sending fails if the task was dropped.
+        super::spawn(name, move || drop(done.send(work())));
         Task(result)
     }
 

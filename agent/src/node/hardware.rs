@@ -19,7 +19,7 @@ use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, sync_channel};
 use std::time::Duration;
 pub use traits::least_important;
-use vocabulary::{
+use vocabulary::{MachineId, 
     BootMode, Bytes, CAPABILITY_LINES_MAX, CAPABILITY_TEXT_MAX, CPUS_MAX, Capabilities, DiskKind, Disks,
     Gpus, Nics, PciId, Rdma, Speed,
 };
@@ -239,6 +239,25 @@ fn nics(root: &Path, remarks: &mut Vec<String>) -> Vec<Nics> {
     }
     let nics = found.into_iter().map(|((speed, rdma), count)| Nics { speed, count, rdma });
     nics.take(CAPABILITY_LINES_MAX).collect()
+}
+
+/// What tells this machine from a copy of its disk. A container has no ports, and is known by its other Ethernet links.
+pub(crate) fn machine_id() -> MachineId {
+    let board = text(Path::new("/sys/class/dmi/id/product_uuid")).unwrap_or_default();
+    let mut links = entries(Path::new("/sys/class/net"));
+    if links.iter().any(|link| is_port(link)) {
+        links.retain(|link| is_port(link));
+    } else {
+        links.retain(|link| text(&link.join("type")).as_deref() == Some(ETHERNET));
+    }
+
+    let hash = |link: &PathBuf| {
+        // A bond gives its own address to its ports.
+        let address = text(&link.join("bonding_slave/perm_hwaddr")).or_else(|| text(&link.join("address")))?;
+        let digest = blake3::hash(format!("{board} {address}").as_bytes());
+        digest.as_bytes().first_chunk().copied().map(u32::from_le_bytes)
+    };
+    MachineId(links.iter().filter_map(hash).take(MachineId::PARTS_MAX).collect())
 }
 
 /// True for a port of a built-in network card. False for a bridge, virtual function, representor, radio or USB device.

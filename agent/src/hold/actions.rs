@@ -1,0 +1,119 @@
+//! Carries out one action of the holder on the machine. Each runs in a thread of its own, and may block.
+
+mod fencing;
+mod volumes;
+
+use super::check::Checker;
+use super::context::NodeContext;
+use super::exchange::TaggedOrder;
+use super::network::{self, Network, NetworkError, ProbeError};
+use super::storage::{self, StorageTarget};
+use super::system::{mounts, owners, systemd, unit_files};
+use super::{admission, run_dir, settings};
+use crate::config::HoldConfig;
+use holder::{Action, ActionError, ActionResult, CheckPace, Outcome, PlacedAddress, VolumeConnection};
+use std::fmt::Display;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+use vocabulary::{Address, MountPath, Service, ServiceMount, UnitName};
+
+pub(super) struct TaskContext {
+    pub(super) node: Arc<NodeContext>,
+    pub(super) allowed: Option<Arc<HoldConfig>>,
+    /// The order under which the action was decided.
+    pub(super) order: Option<Arc<TaggedOrder>>,
+    /// Dangles once the holder no longer waits for the result.
+    pub(super) is_wanted: Weak<()>,
+}
+
+type Performed = ActionResult<StorageTarget>;
+
+fn node_fault(error: impl Display) -> ActionError {
+    ActionError::Node(error.to_string())
+}
+
+fn done(result: Result<(), impl Display>) -> Performed {
+    result.map(|()| Outcome::Done).map_err(node_fault)
+}
+
+pub(super) fn perform(action: Action<StorageTarget>, context: &TaskContext, report_progress: impl FnOnce()) -> Performed {
+    let node = &*context.node;
+    match action {
+        Action::Admit(service) => done(admit(context, &service)),
+        Action::LoadUnitFiles(service) => {
+            let _writing = node.lock_unit_files();
+            done(unit_files::ensure_runtime(&node.run_dir, &service))
+        }
+        Action::Permit { units, mounts } => done(permit(node, &units, &mounts)),
+        Action::Revoke(units) => done(units.iter().try_for_each(|it| run_dir::revoke(&node.run_dir, it.as_str()))),
+        Action::Clear => done(run_dir::clear_permits(&node.run_dir)),
+
+        Action::LocateAddress { address, mounts } => {
+            locate_address(node, &address, &mounts).map(Outcome::AddressLocated).map_err(node_fault)
+        }
+        Action::ProbeAddresses(addresses) => match network::probe(&addresses, report_progress) {
+            Err(taken @ ProbeError::Taken { .. }) => Err(ActionError::AddressTaken(taken.to_string())),
+            other => done(other),
+        },
+        Action::AddAddress(placed) => done(network::ensure(&placed).map(|_| node.announcer.again())),
+        Action::RemoveAddress(placed) => done(network::remove(&placed)),
+
+        Action::LocateVolume { wanted, recorded, was_connected } => volumes::locate(node, &wanted, recorded, was_connected),
+        Action::Connect { target, .. } => volumes::connect(&target),
+        Action::CheckFileSystem { mount, connection } => volumes::check(&mount, &connection),
+        Action::Mount { mount, connection } => volumes::mount(node, &mount, &connection),
+        Action::ProbeMounts(paths) => Ok(volumes::find_failed_mount(paths).map_or(Outcome::Done, Outcome::FailedMount)),
+        Action::Unmount(path) => done(volumes::unmount(node, &path)),
+        Action::Disconnect { path, target } => volumes::disconnect(node, &path, &target),
+        Action::DescribeVolume { mount, connection } => Ok(Outcome::VolumeDescribed {
+            wwid: storage::wwid(&connection.source),
+            warnings: storage::warnings(&connection.source, &mount),
+        }),
+
+        Action::Reserve { target, key, confirmed_after, .. } => fencing::reserve(context, &target, key, confirmed_after),
+        Action::WatchVolume { target, key, confirmed_after, was_sound, .. } => {
+            fencing::watch(context, &target, key, confirmed_after, was_sound)
+        }
+        Action::CompareStorageAddresses { wanted, target } => done(fencing::compare_addresses(node, &wanted, target)),
+
+        Action::Start(unit) => done(systemd::start(&unit)),
+        Action::Stop(unit) => done(systemd::stop(&unit)),
+        Action::CheckService { service, pace } => Ok(check_service(&service, pace)),
+        Action::FindOwners(service) => Ok(Outcome::Owners(owners::find(&service))),
+        Action::FindWarnings(service) => find_warnings(node, &service),
+    }
+}
+
+fn admit(context: &TaskContext, service: &Service) -> Result<(), String> {
+    let refuse = |refusals: Vec<String>| refusals.into_iter().next().map_or(Ok(()), Err);
+    refuse(admission::not_allowed(context.allowed.as_deref(), service))?;
+    settings::install_guards(&context.node, context.allowed.as_deref())?;
+    refuse(admission::unusable(service).map_err(|error| error.to_string())?)
+}
+
+fn permit(node: &NodeContext, units: &[UnitName], mounts: &[(MountPath, VolumeConnection)]) -> Result<(), String> {
+    mounts.iter().try_for_each(|(path, connection)| volumes::permit(node, path, connection))?;
+    units.iter().try_for_each(|unit| run_dir::permit(&node.run_dir, unit.as_str()))
+}
+
+fn locate_address(node: &NodeContext, address: &Address, mounts: &[ServiceMount]) -> Result<PlacedAddress, NetworkError> {
+    let network = Network::read()?;
+    let placed = network.locate(address)?;
+    network.check_routes(&placed, &node.peers(mounts))?;
+    Ok(placed)
+}
+
+fn check_service(service: &Service, pace: CheckPace) -> Outcome<StorageTarget> {
+    let Some(checker) = Checker::of(service) else { return Outcome::Done };
+    Outcome::Checked(match pace {
+        CheckPace::Once => checker.run(),
+        CheckPace::UntilPassed(pause) => checker.run_until_passed(Duration::from_millis(pause.0)),
+    })
+}
+
+fn find_warnings(node: &NodeContext, service: &Service) -> Performed {
+    let mut warnings = Vec::from_iter(service.mounts.iter().filter_map(|it| mounts::mounted_at_boot(&it.mount.path)));
+    warnings.extend(admission::warnings(service).map_err(node_fault)?);
+    warnings.extend(node.announcer.failures());
+    Ok(Outcome::Warnings(warnings))
+}

@@ -1,0 +1,107 @@
+//! Connects, checks and mounts a volume, and undoes that. Never formats, unmounts lazily or kills processes.
+
+use super::{Performed, done, node_fault};
+use crate::hold::context::NodeContext;
+use crate::hold::storage::{self, StorageError, StorageTarget};
+use crate::hold::system::mounts::{self, MountTable};
+use crate::hold::system::systemd::{self, MountProgress, SystemdError};
+use crate::hold::task::Task;
+use crate::hold::{admission, run_dir};
+use holder::{ActionError, Outcome, VolumeConnection};
+use std::fs::File;
+use std::io::ErrorKind;
+use std::time::Duration;
+use vocabulary::{HolderRequest, Mount, MountPath, ServiceMount};
+
+/// How long to wait for a mount before checking that the leader's order is still current.
+const MOUNT_WAIT: Duration = Duration::from_secs(2);
+/// Timeout for probing the mounts. A file system that takes longer is waiting for its storage, and has not failed.
+const PROBE_WAIT: Duration = Duration::from_secs(5);
+
+impl From<StorageError> for ActionError {
+    fn from(error: StorageError) -> ActionError {
+        if error.is_volume_fault() { ActionError::Volume(error.to_string()) } else { node_fault(error) }
+    }
+}
+
+pub(super) fn locate(node: &NodeContext, wanted: &ServiceMount, recorded: Option<StorageTarget>, was_connected: bool) -> Performed {
+    let target = match (node.locations.ask(wanted, HolderRequest::Connect), recorded) {
+        (Ok(target), Some(recorded)) if !target.volume.is_same_as(&recorded.volume) => {
+            storage::disconnect(&recorded)?;
+            target
+        }
+        (Ok(target), _) => target,
+        // A repair must work without a leader.
+        (Err(_), Some(recorded)) if was_connected => recorded,
+        // The leader's answer would be the same for every node.
+        (Err(error), _) => return Err(ActionError::Volume(error)),
+    };
+    Ok(Outcome::VolumeLocated(target))
+}
+
+pub(super) fn connect(target: &StorageTarget) -> Performed {
+    let source = storage::connect(target)?;
+    let wwid = storage::wwid(&source);
+    Ok(Outcome::Connected { connection: mounts::connection(source).map_err(node_fault)?, wwid })
+}
+
+pub(super) fn check(mount: &Mount, connection: &VolumeConnection) -> Performed {
+    storage::check(&connection.source, mount)?;
+    Ok(Outcome::Done)
+}
+
+pub(super) fn permit(node: &NodeContext, path: &MountPath, connection: &VolumeConnection) -> Result<(), String> {
+    let unit = mounts::unit_name(path);
+    if connection.source.is_block {
+        run_dir::link_device(&node.run_dir, &unit, &connection.source.what)?;
+    }
+    run_dir::permit(&node.run_dir, &unit)
+}
+
+pub(super) fn mount(node: &NodeContext, Mount { volume, path, .. }: &Mount, connection: &VolumeConnection) -> Performed {
+    // Check for symbolic links only now, because the path may lead through a volume that is mounted above it.
+    if let Some(refusal) = admission::symlink_on_the_way(path) {
+        return Err(ActionError::Node(refusal));
+    }
+    permit(node, path, connection).map_err(node_fault)?;
+
+    let unit = mounts::unit_name(path);
+    match systemd::start_mount(&unit, MOUNT_WAIT) {
+        Ok(MountProgress::Mounted) => Ok(Outcome::Done),
+        Ok(MountProgress::Pending) => Ok(Outcome::Pending),
+        // The device has passed its check here, so the fault is in the file system or in the mount's options.
+        Err(SystemdError::JobFailed { .. }) => {
+            Err(ActionError::Volume(format!("cannot mount volume {volume} at {path}; see `journalctl -u '{unit}'`")))
+        }
+        Err(error) => Err(node_fault(error)),
+    }
+}
+
+/// Finds a failed file system by syncing each mount. One that has aborted refuses to sync.
+pub(super) fn find_failed_mount(paths: Vec<MountPath>) -> Option<String> {
+    let failure = |path: &MountPath| {
+        let error = File::open(path.as_str()).and_then(|directory| directory.sync_all()).err()?;
+        // Ignore "permission denied": root may have no access to an NFS share.
+        (error.kind() != ErrorKind::PermissionDenied).then(|| format!("the file system at {path} has failed: {error}"))
+    };
+    let probe = Task::start_quietly("mounts", move || paths.iter().find_map(failure));
+    Task::finish_within(&mut Some(probe), PROBE_WAIT)?
+}
+
+pub(super) fn unmount(node: &NodeContext, path: &MountPath) -> Result<(), String> {
+    let unit = mounts::unit_name(path);
+    run_dir::revoke(&node.run_dir, &unit)?;
+
+    let stopped = systemd::stop_mount(&unit);
+    if MountTable::read()?.at(path, None).is_some() {
+        return Err(format!(
+            "cannot unmount {path}; end what still uses it (`fuser -vm {path}`), or see `journalctl -u '{unit}'`"
+        ));
+    }
+    stopped.map_err(|error| error.to_string())
+}
+
+pub(super) fn disconnect(node: &NodeContext, path: &MountPath, target: &StorageTarget) -> Performed {
+    run_dir::revoke(&node.run_dir, &mounts::unit_name(path)).map_err(node_fault)?;
+    done(storage::disconnect(target))
+}

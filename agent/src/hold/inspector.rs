@@ -1,0 +1,173 @@
+//! Reads what the node shows of the parts that the holder asks for: systemd, the network, the mount table and the devices, once each.
+
+use super::context::NodeContext;
+use super::network::Network;
+use super::system::mounts::MountTable;
+use super::system::systemd;
+use super::task::Task;
+use super::{now, storage};
+use holder::{AddressReading, Device, Inspection, MountReading, Observation, Presence, Scope, TICK, UnitReading};
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+use vocabulary::{HolderOrder, INSPECTION_AGE_MAX, Millis, MountPath, ServiceMount, UnitName};
+
+/// How long a round waits for the devices. One whose storage is gone may take minutes to open.
+const DEVICES_WAIT: Duration = Duration::from_millis(200);
+
+type Observations<Part, Reading> = BTreeMap<Part, Observation<Reading>>;
+
+#[derive(Default)]
+pub(super) struct Inspector {
+    devices: Observations<Device, String>,
+    device_scan: Option<Task<Observations<Device, String>>>,
+    device_scan_began: Millis,
+}
+
+impl Inspector {
+    pub(super) fn inspect(&mut self, node: &Arc<NodeContext>, scope: &Scope, order: Option<&HolderOrder>) -> Inspection {
+        let devices = self.inspect_devices(node, scope, order);
+        let mut inspection = Inspection {
+            units: inspect_units(scope),
+            addresses: inspect_addresses(scope),
+            mounts: inspect_mounts(scope),
+            devices,
+            is_shutting_down: false,
+        };
+        // Asked last: a shutdown that has stopped a unit or unmounted a volume has begun before.
+        inspection.is_shutting_down = scope.has_instance && systemd::is_shutting_down().is_ok_and(|it| it);
+        inspection
+    }
+
+    /// Runs in a thread of its own, so the observations may be older than the round.
+    fn inspect_devices(
+        &mut self,
+        node: &Arc<NodeContext>,
+        scope: &Scope,
+        order: Option<&HolderOrder>,
+    ) -> Observations<Device, String> {
+        if let Some(devices) = Task::finished(&mut self.device_scan) {
+            self.devices = devices;
+        }
+
+        let age = Millis(now().0.saturating_sub(self.device_scan_began.0));
+        let is_asked_for = self.device_scan_began <= scope.devices_after;
+        let is_incomplete = scope.devices.keys().any(|it| !self.devices.contains_key(it));
+        let is_due = age >= TICK || is_asked_for || is_incomplete;
+
+        if self.device_scan.is_none() && is_due && !scope.devices.is_empty() {
+            let handed_over = match order {
+                Some(HolderOrder::Release { handover: Some(handover), .. }) => handover.service.mounts.clone(),
+                Some(HolderOrder::Release { .. } | HolderOrder::Hold(_) | HolderOrder::Wait { .. }) | None => vec![],
+            };
+            let (node, wanted) = (node.clone(), scope.devices.clone());
+            self.device_scan_began = now();
+            self.device_scan = Some(Task::start_quietly("devices", move || scan_devices(&node, wanted, &handed_over)));
+
+            // A take-over does not wait for the devices of other instances.
+            let wait = if matches!(order, Some(HolderOrder::Hold(_))) { Duration::ZERO } else { DEVICES_WAIT };
+            if let Some(devices) = Task::finish_within(&mut self.device_scan, wait) {
+                self.devices = devices;
+            }
+        } else if self.device_scan.is_some() && age >= INSPECTION_AGE_MAX {
+            return cannot_tell(now(), scope.devices.keys(), &"a disk does not answer; see `journalctl -k`");
+        }
+
+        self.devices.retain(|device, _| scope.devices.contains_key(device));
+        self.devices.clone()
+    }
+}
+
+fn scan_devices(
+    node: &NodeContext,
+    wanted: BTreeMap<Device, ServiceMount>,
+    handed_over: &[ServiceMount],
+) -> Observations<Device, String> {
+    let at = now();
+    let (mut observations, mut devices, mut targets) = (Observations::new(), Vec::new(), Vec::new());
+    for (device, mount) in wanted {
+        let asked = || handed_over.contains(&mount).then(|| node.locations.recent(&mount, false).ok())?;
+        match node.locations.known(&mount).or_else(asked) {
+            Some(target) => {
+                devices.push(device);
+                targets.push(target);
+            }
+            // A provider's storage admits only the node that has the instance, and the cluster revokes that access itself.
+            None => drop(observations.insert(device, Observation { at, presence: Presence::Absent })),
+        }
+    }
+
+    let table = match MountTable::read() {
+        Ok(table) => table,
+        Err(error) => return cannot_tell(at, devices.iter().chain(observations.keys()), &error),
+    };
+    for (device, usage) in devices.into_iter().zip(storage::usage(&targets, &table)) {
+        let presence = match usage {
+            Ok(usage) => presence_of(usage.map(|it| it.to_string())),
+            Err(error) => Presence::CannotTell(error.to_string()),
+        };
+        observations.insert(device, Observation { at, presence });
+    }
+    observations
+}
+
+fn inspect_units(scope: &Scope) -> Observations<UnitName, UnitReading> {
+    let at = now();
+    if scope.units.is_empty() {
+        return Observations::new();
+    }
+
+    match systemd::read(&Vec::from_iter(scope.units.iter().cloned())) {
+        Ok(units) => units.into_iter().map(|(unit, it)| (unit, Observation { at, presence: it.into() })).collect(),
+        Err(error) => cannot_tell(at, scope.units.iter(), &error),
+    }
+}
+
+fn inspect_addresses(scope: &Scope) -> Observations<IpAddr, AddressReading> {
+    let at = now();
+    if scope.addresses.is_empty() {
+        return Observations::new();
+    }
+    let network = match Network::read() {
+        Ok(network) => network,
+        Err(error) => return cannot_tell(at, scope.addresses.iter(), &error),
+    };
+
+    let observe = |ip: &IpAddr| {
+        let mut placed = scope.placed.iter().filter(|it| it.address.address.ip == *ip);
+        let reading = network.find(*ip).map(|interface| AddressReading {
+            interface: interface.to_owned(),
+            is_complete: placed.all(|it| network.is_complete(it)),
+        });
+        (*ip, Observation { at, presence: presence_of(reading) })
+    };
+    scope.addresses.iter().map(observe).collect()
+}
+
+fn inspect_mounts(scope: &Scope) -> Observations<MountPath, MountReading> {
+    let at = now();
+    if scope.paths.is_empty() {
+        return Observations::new();
+    }
+    let table = match MountTable::read() {
+        Ok(table) => table,
+        Err(error) => return cannot_tell(at, scope.paths.keys(), &error),
+    };
+
+    let observe = |path, connection| Observation { at, presence: presence_of(table.at(path, connection)) };
+    scope.paths.iter().map(|(path, connection)| (path.clone(), observe(path, connection.as_ref()))).collect()
+}
+
+fn presence_of<T>(reading: Option<T>) -> Presence<T> {
+    reading.map_or(Presence::Absent, Presence::Present)
+}
+
+fn cannot_tell<'a, Part: Clone + Ord + 'a, Reading>(
+    at: Millis,
+    parts: impl Iterator<Item = &'a Part>,
+    error: &impl Display,
+) -> Observations<Part, Reading> {
+    parts.map(|part| (part.clone(), Observation { at, presence: Presence::CannotTell(error.to_string()) })).collect()
+}

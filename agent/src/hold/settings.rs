@@ -1,0 +1,99 @@
+//! Follows `[hold]` in the configuration file, and keeps the guards of its units installed.
+
+use super::context::NodeContext;
+use super::log_line;
+use super::system::unit_files::{self, Files};
+use super::task::Task;
+use crate::config::{Config, HoldConfig};
+use std::os::unix::fs::MetadataExt;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use vocabulary::{Service, causes};
+
+/// Interval between comparisons of the guards. Higher: a unit that a target newly wants stays unguarded for longer.
+const GUARDS_EVERY: Duration = Duration::from_secs(10);
+
+/// The inode, the size and the time of the last change.
+type FileVersion = (u64, u64, i64, i64);
+
+pub(super) struct Settings {
+    file: PathBuf,
+    version: Option<FileVersion>,
+    /// `None` if the section has been removed from the file.
+    allowed: Option<Arc<HoldConfig>>,
+    guards: Option<Task<()>>,
+    guards_at: Option<Instant>,
+}
+
+impl Settings {
+    pub(super) fn new(file: PathBuf, allowed: Option<HoldConfig>) -> Settings {
+        Settings { file, version: None, allowed: allowed.map(Arc::new), guards: None, guards_at: None }
+    }
+
+    pub(super) fn allowed(&self) -> Option<Arc<HoldConfig>> {
+        self.allowed.clone()
+    }
+
+    /// Returns true if the section has changed. `held` is the service that the node holds.
+    pub(super) fn refresh(&mut self, node: &Arc<NodeContext>, held: Option<&Service>) -> bool {
+        let has_changed = self.read(node);
+        if has_changed {
+            log_line(format_args!("[hold] has changed"));
+            // A unit that is no longer allowed must not stay tied to a mount that this node does not hold.
+            if let Err(error) = drop_prepared_files(node, held) {
+                node.log_once(&error);
+            }
+            self.guards_at = None;
+        }
+
+        Task::finished(&mut self.guards);
+        if self.guards.is_none() && self.guards_at.is_none_or(|at| at.elapsed() >= GUARDS_EVERY) {
+            let (node, allowed) = (node.clone(), self.allowed());
+            self.guards_at = Some(Instant::now());
+            self.guards = Some(Task::start_quietly("guards", move || {
+                if let Err(error) = install_guards(&node, allowed.as_deref()) {
+                    node.log_once(&error);
+                }
+            }));
+        }
+        has_changed
+    }
+
+    /// A file with an error changes nothing.
+    fn read(&mut self, node: &NodeContext) -> bool {
+        let version = self.file.metadata().ok().map(|it| (it.ino(), it.size(), it.ctime(), it.ctime_nsec()));
+        if version.is_some() && version == self.version {
+            return false;
+        }
+
+        match Config::read(&self.file).map(|config| config.hold) {
+            Ok(Some(allowed)) if allowed.run_dir() != node.run_dir => {
+                node.log_once("run_dir has changed; keeping the old [hold]. Change it back, or reboot this node");
+                false
+            }
+            Ok(allowed) => {
+                let has_changed = allowed.as_ref() != self.allowed.as_deref();
+                self.version = version;
+                self.allowed = allowed.map(Arc::new);
+                has_changed
+            }
+            Err(error) => {
+                node.log_once(&format!("{}; keeping the old [hold]", causes(&error)));
+                false
+            }
+        }
+    }
+}
+
+pub(super) fn install_guards(node: &NodeContext, allowed: Option<&HoldConfig>) -> Result<(), String> {
+    let _writing = node.lock_unit_files();
+    unit_files::set_guards(&node.run_dir, allowed.map_or(&[], |it| &it.units))
+}
+
+/// Removes the unit files that were loaded in advance.
+fn drop_prepared_files(node: &NodeContext, held: Option<&Service>) -> Result<(), String> {
+    let kept = held.map_or(Ok(Files::new()), |it| unit_files::of_service(&node.run_dir, it));
+    let _writing = node.lock_unit_files();
+    unit_files::keep_runtime(&node.run_dir, &kept.map_err(|error| error.to_string())?)
+}

@@ -1,0 +1,81 @@
+//! The background work of a node that holds nothing: its advance checks, and its reservation tasks.
+
+use super::context::NodeContext;
+use super::exchange::TaggedOrder;
+use super::readiness::{Lacks, ReadinessCheck};
+use super::reservation_tasks::ReservationTasks;
+use super::task::Task;
+use crate::config::HoldConfig;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use vocabulary::{HolderOrder, InstanceId, ReservationReport, ReservationTask, Service, Strays};
+
+/// Interval between advance checks. Each opens connections to the storage.
+const CHECK_EVERY: Duration = Duration::from_secs(10);
+
+#[derive(Default)]
+pub(super) struct Spare {
+    /// The leader's order that `check` was started for.
+    order: Option<Arc<TaggedOrder>>,
+    check: Option<Task<Option<Lacks>>>,
+    checked_at: Option<Instant>,
+    lacks: Lacks,
+    reservations: ReservationTasks,
+}
+
+impl Spare {
+    pub(super) fn lacks(&self) -> &Lacks {
+        &self.lacks
+    }
+
+    pub(super) fn check_again(&mut self) {
+        self.check = None;
+        self.checked_at = None;
+    }
+
+    /// Takes the result of a check that has ended. A new order cuts a check short, so its result is then discarded.
+    pub(super) fn collect(&mut self, order: Option<&Arc<TaggedOrder>>) {
+        if self.order.as_ref().map(Arc::as_ptr) != order.map(Arc::as_ptr) {
+            self.order = order.cloned();
+            self.check_again();
+            if let Some(HolderOrder::Release { prepare, .. }) = order.map(|it| &it.content) {
+                self.lacks.retain(|instance, _| prepare.iter().any(|it| it.instance == *instance));
+            }
+        }
+
+        if let Some(Some(lacks)) = Task::finished(&mut self.check) {
+            self.lacks = lacks;
+            self.checked_at = Some(Instant::now());
+        }
+    }
+
+    pub(super) fn follow_reservations(&mut self, node: &NodeContext, tasks: &[ReservationTask]) -> Vec<ReservationReport> {
+        self.reservations.follow(&node.exchange, tasks);
+        self.reservations.reports()
+    }
+
+    pub(super) fn keep_checking(
+        &mut self,
+        node: &Arc<NodeContext>,
+        order: &Arc<TaggedOrder>,
+        services: &[Service],
+        allowed: Option<Arc<HoldConfig>>,
+        strays: &BTreeMap<InstanceId, Strays>,
+    ) {
+        let is_due = self.check.is_none() && self.checked_at.is_none_or(|at| at.elapsed() >= CHECK_EVERY);
+        // A failover waits for the reservation tasks, and a trial login would hold them up.
+        if !is_due || self.reservations.is_any_in_first_attempt() {
+            return;
+        }
+
+        let check = ReadinessCheck {
+            node: node.clone(),
+            order: order.clone(),
+            allowed,
+            with_strays: strays.keys().cloned().collect(),
+        };
+        let services = services.to_vec();
+        self.check = Some(Task::start(&node.exchange, "readiness", move || check.run(&services)));
+    }
+}
