@@ -17,7 +17,9 @@ from typing import Any
 HERE = Path(__file__).resolve().parent
 PATIENCE = 60
 # The level that a cluster of this tree's programs reaches.
-LEVEL = 3
+LEVEL = 4
+# The level that brought services and stopped instances.
+SERVICES_LEVEL = 3
 
 
 @dataclass(frozen=True)
@@ -28,8 +30,17 @@ class Release:
     # Its recorded data has users' credentials and a backup file.
     has_users: bool
 
+    @property
+    def has_services(self) -> bool:
+        """It knows the keys of a service, and its recorded data has a service and a stopped instance."""
+        return self.level >= SERVICES_LEVEL
 
-RELEASES = [Release("f055d52", 1, "0.1.0", has_users=False), Release("1a15dda", 2, "0.1.0", has_users=True)]
+
+RELEASES = [
+    Release("f055d52", 1, "0.1.0", has_users=False),
+    Release("1a15dda", 2, "0.1.0", has_users=True),
+    Release("234af4f", 3, "0.3.0", has_users=True),
+]
 
 
 def run(*command: object, check: bool = True, stdin: str = "") -> subprocess.CompletedProcess[str]:

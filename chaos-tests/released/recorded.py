@@ -62,6 +62,8 @@ def data_opens(site: Site, release: Release, new: Path, calls: Path) -> Iterator
         site.member(number, new)
     until(f"the recorded members start and reach level {LEVEL}", lambda: level(new) == LEVEL)
     yield from answers_stay(new, calls, LASTING)
+    if release.has_services:
+        yield from answers_stay(new, calls, ["instance-show-orders", "instance-show-web-4"])
     routes = json.loads(get(f"{API}/openapi.json")[1])["paths"]
     for path, methods in json.loads((calls / "openapi.json").read_text())["paths"].items():
         yield from (f"route {method} {path} is gone" for method in methods if method not in routes.get(path, {}))

@@ -6,7 +6,7 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
-from common import LEVEL, Release, Site, ask, get, level, run, until
+from common import LEVEL, SERVICES_LEVEL, Release, Site, ask, get, level, run, until
 
 
 def addresses(n: int) -> list[str]:
@@ -37,7 +37,7 @@ def hactl_at_member_2(new: Path, *verb: str, stdin: str = "", check: bool = Fals
     return run(new / "hactl", "--context", "m1/second.toml", *verb, stdin=stdin, check=check)
 
 
-def use_newest_keys(new: Path) -> Iterator[tuple[str, subprocess.CompletedProcess[str]]]:
+def use_service_keys(new: Path) -> Iterator[tuple[str, subprocess.CompletedProcess[str]]]:
     """Makes valid changes that need level 3, each for one key alone."""
     instance = json.loads(hactl_at_member_2(new, "export", "instance/web-1", "-o", "json", check=True).stdout)["instance"][0]
     del instance["boot"], instance["volumes"]
@@ -51,16 +51,16 @@ def use_newest_keys(new: Path) -> Iterator[tuple[str, subprocess.CompletedProces
     yield "restarts_max", hactl_at_member_2(new, "policy", "set", "patient", "services.restarts_max=5", "--reason", "upgrade")
 
 
-def newest_keys_are_refused(new: Path) -> Iterator[str]:
+def service_keys_are_refused(new: Path) -> Iterator[str]:
     """While member 1 alone is old."""
-    for key, done in use_newest_keys(new):
+    for key, done in use_service_keys(new):
         said = " ".join(done.stderr.split())
-        if not done.returncode or f"needs cluster level {LEVEL}" not in said or not said.endswith("ha-supervisord on m1"):
+        if not done.returncode or f"needs cluster level {SERVICES_LEVEL}" not in said or not said.endswith("ha-supervisord on m1"):
             yield f"`{key}` is not refused with the member to upgrade: {done.stdout}{said}"
 
 
-def newest_keys_are_accepted(new: Path) -> Iterator[str]:
-    for key, done in use_newest_keys(new):
+def service_keys_are_accepted(new: Path) -> Iterator[str]:
+    for key, done in use_service_keys(new):
         if done.returncode or f'"{key}"' not in run(new / "hactl", "export", "-o", "json").stdout:
             yield f"`{key}` is not stored at level {LEVEL}: {done.stderr}"
 
@@ -98,7 +98,8 @@ def upgrade(site: Site, release: Release, old: Path, new: Path) -> Iterator[str]
     run(old / "rack", "do", "--dir", "rack", "hang", "node-3")
     both = [("web-2", "done"), ("web-3", "done")]
     until("web-3 moves under a new leader, and the old member follows", lambda: moved(new) == both and in_step(began))
-    yield from newest_keys_are_refused(new)
+    if not release.has_services:
+        yield from service_keys_are_refused(new)
     until(f"the level stays {release.level} while an old member runs", lambda: level(new) == release.level)
 
     # The way back: the old program goes on with the store of a member that has led under the new one, and leads.
@@ -123,4 +124,4 @@ def upgrade(site: Site, release: Release, old: Path, new: Path) -> Iterator[str]
     replace(3)
     # These nodes have no holder.
     run(new / "hactl", "disarm", "--reason", "new keys")
-    yield from newest_keys_are_accepted(new)
+    yield from service_keys_are_accepted(new)
