@@ -41,6 +41,13 @@ TEST = Settings(
 )
 
 
+@dataclass
+class Answer:
+    code: int
+    # Standard output and standard error.
+    text: str
+
+
 class Cluster:
     def __init__(self, site: Site, nodes: list[str], settings: Settings) -> None:
         """`nodes` are the servers that can run the instance. It starts on n2."""
@@ -62,9 +69,21 @@ class Cluster:
         context = self.site.servers["n1"].root / "var/lib/ha/hactl.toml"
         return output_of(["bash", "-c", f"{self.site.usr}/bin/hactl --context {context} {arguments}"], stdin, check)
 
+    def ask(self, arguments: str, stdin: str = "") -> Answer:
+        """As `hactl`, for a command that may be refused."""
+        text, _, code = self.hactl(f"{arguments} 2>&1; printf '\\n%s' $?", stdin).rpartition("\n")
+        return Answer(int(code), text.strip())
+
     def read(self, arguments: str) -> Any:
         """Tries again during an election."""
         return json.loads(until(f"`hactl {arguments}` answers", lambda: self.hactl(f"{arguments} -o json")))
+
+    def status(self) -> Any:
+        """None without a quorum."""
+        answer = self.ask("status -o json")
+        if answer.code not in (0, 1) or not answer.text.startswith("{"):
+            return None
+        return json.JSONDecoder().raw_decode(answer.text)[0]
 
     def set_policy(self, changes: str) -> None:
         self.hactl(f"policy set quick {changes} --reason test --force")
@@ -94,21 +113,20 @@ class Cluster:
     def move(self, to: Server) -> None:
         self.hactl(f"instance move {INSTANCE} --to {to.name} --reason test --wait=80s")
 
+    def is_protected(self) -> bool:
+        """Requires that `hactl status` finds nothing wrong, and that all nodes are on and healthy."""
+        status = json.loads(self.hactl("status -o json", check=False).partition("\nhactl:")[0] or "{}")
+        # On a loaded host, one reading of a BMC may take a second.
+        attention = [it for it in status.get("attention", ["no answer"]) if not re.search("disarmed|too slow", str(it))]
+        require(not attention, f"needs attention: {attention}")
+        self.hactl("coverage")
+        nodes = {it["name"]: (it["state_name"], it["verdict"], it["power"]) for it in self.read("node list")}
+        is_ready = all(it in (("active", "healthy", "on"), ("spare", "healthy", "on")) for it in nodes.values())
+        require(is_ready, f"nodes: {nodes}")
+        return True
+
     def wait_until_protected(self) -> None:
-        """Until `hactl status` finds nothing wrong, and all nodes are on and healthy."""
-
-        def is_protected() -> bool:
-            status = json.loads(self.hactl("status -o json", check=False).partition("\nhactl:")[0] or "{}")
-            # On a loaded host, one reading of a BMC may take a second.
-            attention = [it for it in status.get("attention", ["no answer"]) if not re.search("disarmed|too slow", str(it))]
-            require(not attention, f"needs attention: {attention}")
-            self.hactl("coverage")
-            nodes = {it["name"]: (it["state_name"], it["verdict"], it["power"]) for it in self.read("node list")}
-            is_ready = all(it in (("active", "healthy", "on"), ("spare", "healthy", "on")) for it in nodes.values())
-            require(is_ready, f"nodes: {nodes}")
-            return True
-
-        until("the instance is protected", is_protected)
+        until("the instance is protected", self.is_protected)
 
     def wait_for_failover(self, count: int) -> Any:
         """Until the last of so many failovers is done."""

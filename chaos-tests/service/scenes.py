@@ -7,6 +7,7 @@ from .client import SERVICE_ADDRESS, query
 from .cluster import INSTANCE, MEMBERS
 from .commands import require, throughout, until
 from .disk import DEVICE
+from .faults.soak import short_run
 from .server import Server
 from .site import MOUNT_POINT, UNIT, Site
 from .trial import Trial
@@ -119,19 +120,6 @@ def drain(trial: Trial) -> None:
     require(node["state_name"] == "spare" and node["cordoned"], f"the drained node is not a cordoned spare: {node}")
     require(trial.power_commands() == commands, f"a BMC got a command: {trial.power_commands()}")
     trial.cluster.hactl(f"node uncordon {old.name}")
-
-
-def a_move_whose_holder_is_stopped_becomes_a_fence(trial: Trial) -> None:
-    old = trial.place(on_leader=False)
-
-    def move_without_holder(server: Server) -> None:
-        server.run("systemctl stop ha-agent-hold")
-        trial.cluster.hactl(f"instance move {INSTANCE} --reason test --wait=80s")
-
-    trial.cluster.set_policy("takeover.shutdown_deadline=3s")
-    trial.fail(old, move_without_holder)
-    trial.cluster.set_policy("takeover.shutdown_deadline=1m")
-    trial.cluster.release(old)
 
 
 def a_cold_spare_is_powered_on(trial: Trial) -> None:
@@ -291,6 +279,12 @@ def the_holder_of_a_renamed_node_goes_on(trial: Trial) -> None:
     cluster.hactl(f"node rename renamed {holder.name}")
 
 
+def drawn_faults(trial: Trial) -> None:
+    """The short run of `make soak-faults`."""
+    print()
+    short_run(trial)
+
+
 def a_join_fails_if_the_holder_cannot_report(trial: Trial) -> None:
     spare, drop_in = trial.cluster.spares()[-1], "/etc/systemd/system/ha-agent-hold.service.d/cut.conf"
     spare.write(drop_in, "[Service]\nPrivateNetwork=yes\n")
@@ -350,7 +344,6 @@ ON_FOUR_SERVERS = [
     the_node_of_the_leader_hangs,
     planned_move_and_back,
     drain,
-    a_move_whose_holder_is_stopped_becomes_a_fence,
     a_cold_spare_is_powered_on,
     a_killed_postgres_is_restarted_in_place,
     a_database_that_replays_its_log_is_starting,
@@ -361,6 +354,7 @@ ON_FOUR_SERVERS = [
     maintenance_leaves_a_stopped_service_and_a_rebooting_node_alone,
     a_stopped_service_stays_stopped_when_it_is_moved,
     the_holder_of_a_renamed_node_goes_on,
+    drawn_faults,
     a_join_fails_if_the_holder_cannot_report,
     everything_returns_after_a_power_cut,
 ]

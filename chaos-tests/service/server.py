@@ -83,8 +83,13 @@ class Server:
             return began
 
     def cut_cable(self) -> None:
-        """Until its next boot. It runs on and still reaches the volume, as over Fibre Channel."""
+        """Until `mend_cable` or its next boot. It runs on and still reaches the volume, as over Fibre Channel."""
         shell(f"ip link set {self.name} down")
+
+    def mend_cable(self) -> None:
+        with self.power:
+            if self.is_on():
+                shell(f"ip link set {self.name} up")
 
     def power_off(self) -> None:
         """What it has not flushed to the volume is lost. Its own disk loses nothing."""

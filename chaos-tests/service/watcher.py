@@ -9,6 +9,9 @@ from .commands import require
 from .server import Server, process_name
 
 PAUSE_SECONDS = 0.05
+# Some faults give the instance further units: one runs a process of this name, and one adds this address by itself.
+WORKER = "worker"
+GATEWAY_ADDRESS = "192.0.2.51"
 
 
 def held_by(server: Server) -> set[str]:
@@ -17,12 +20,25 @@ def held_by(server: Server) -> set[str]:
         routes = Path(f"/proc/{server.init}/net/fib_trie").read_text()
     except OSError:
         routes = ""  # It is off.
+    names = {pid: process_name(pid) for pid in server.processes()}
+    checks = [pid for pid, name in names.items() if name and name.startswith("e2fsck")]
     parts = {
         "address": f"-- {SERVICE_ADDRESS}\n" in routes,
         "mount": server.disk.is_mounted(),
-        "postgres": "postgres" in map(process_name, server.processes()),
+        "postgres": "postgres" in names.values(),
+        "e2fsck": any(has_open(pid, server.disk.number) for pid in checks),
+        "worker": WORKER in names.values(),
+        "gateway address": f"-- {GATEWAY_ADDRESS}\n" in routes,
     }
     return {part for part, is_there in parts.items() if is_there}
+
+
+def has_open(pid: str, device: int) -> bool:
+    """The watcher never tries an exclusive open itself: that would make a mount fail."""
+    try:
+        return any(it.stat().st_rdev == device for it in Path(f"/proc/{pid}/fd").iterdir())
+    except (FileNotFoundError, ProcessLookupError):
+        return False
 
 
 class Watcher:
@@ -35,6 +51,8 @@ class Watcher:
         self.servers = list(servers)
         self.looks = 0
         self.conflicts: list[dict[str, set[str]]] = []
+        # The servers that may have parts at the same time, because a person has given one of them a part.
+        self.excused: set[str] = set()
         self._stop = threading.Event()
         self._thread = threading.Thread(target=self._watch, daemon=True)
         for server in self.servers:
@@ -51,9 +69,10 @@ class Watcher:
         return {server.name: parts for server in self.servers if (parts := held_by(server))}
 
     def look(self) -> None:
-        first = self.holders()
+        excused, first = self.excused, self.holders()
+        is_excused = first.keys() <= excused | self.excused
         # Servers are read one after the other, so one pass can see both ends of a correct move. Two passes cannot.
-        if len(first) > 1 and len(first.keys() & self.holders().keys()) > 1:
+        if len(first) > 1 and not is_excused and len(first.keys() & self.holders().keys()) > 1:
             self.conflicts.append(first)
         self.looks += 1
 

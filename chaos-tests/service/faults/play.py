@@ -1,0 +1,144 @@
+"""What a fault works with: the site, waits during which the judges are heard, orders, and changes that undo themselves."""
+
+import random
+import time
+from collections.abc import Callable
+from contextlib import ExitStack
+from typing import Any
+
+from ..cluster import INSTANCE, Answer, instance_document
+from ..commands import Failed, require
+from ..server import Server
+from ..trial import Trial
+from .judges import RETURN_SECONDS, Finding, Judge, Judges
+
+# How long a fault watches for what must not happen. A holder inspects its node every second.
+WATCH_SECONDS = 4
+# What a fault shortens a deadline to, in order to outlast it.
+SHORT_DEADLINE_SECONDS = 8
+# The values of the policy `quick` that faults change.
+USUAL_POLICY = {
+    "takeover.step_deadline": "10s",
+    "takeover.start_deadline": "2m",
+    "takeover.shutdown_deadline": "1m",
+    "acting.mode": "automatic",
+}
+PAUSE_SECONDS = 0.2
+
+
+class Play:
+    """One fault. It begins with a protected instance on `active`, and three warm spares."""
+
+    def __init__(self, trial: Trial, judges: Judges, choices: random.Random) -> None:
+        self.site, self.cluster, self.client, self.watcher = trial.site, trial.cluster, trial.client, trial.watcher
+        self.judges, self.random = judges, choices
+        self.active = self.cluster.holder()
+        self.spares = [it for it in self.cluster.nodes.values() if it is not self.active]
+        self.spare = choices.choice(self.spares)
+        self.last_error = ""
+        # Closing it ends the fault. After a finding it stays open, because the site is given up.
+        self.undo = ExitStack()
+        # Closed once the service is back: what the fault has changed in the cluster's documents.
+        self.afterwards = ExitStack()
+
+    def within(self, seconds: float, check: Callable[[], object], every: float = PAUSE_SECONDS) -> bool:
+        """Whether it comes true in time. `Failed` counts as not yet, and is kept in `last_error`."""
+        deadline, self.last_error = time.monotonic() + seconds, ""
+        while True:
+            is_last = time.monotonic() > deadline
+            self.judges.check()
+            try:
+                if check():
+                    return True
+            except Failed as error:
+                self.last_error = str(error)
+            if is_last:
+                return False
+            time.sleep(every)
+
+    def until(self, what: str, check: Callable[[], object], every: float = PAUSE_SECONDS) -> None:
+        """Waits for something without which the fault cannot be played."""
+        came_true = self.within(RETURN_SECONDS, check, every)
+        require(came_true, f"not within {RETURN_SECONDS} s: {what}. {self.last_error}")
+
+    def watch(self, seconds: float = WATCH_SECONDS) -> None:
+        """Lets the fault last so long."""
+        self.within(seconds, lambda: False)
+
+    def commits_since(self, since: float, not_on: Server | None = None) -> bool:
+        last = self.client.commits[-1]
+        return last.at > since and not (not_on and last.server == not_on.name)
+
+    def expect_service(self, not_on: Server | None = None) -> None:
+        """The service must return by itself, although the fault lasts."""
+        since = time.time()
+        if not self.within(RETURN_SECONDS, lambda: self.commits_since(since, not_on)):
+            where = f" on another server than {not_on.name}" if not_on else ""
+            raise Finding(Judge.RETURN, f"no commit{where} for {RETURN_SECONDS} s, although a spare is fit")
+
+    def condition(self) -> str:
+        return str(self.cluster.instance()["service"]["condition"])
+
+    def open_failovers(self) -> list[Any]:
+        status = self.cluster.status()
+        if status is None:
+            raise Failed("the cluster does not answer")
+        return list(status["failovers"])
+
+    def change(self, server: Server, script: str, undo: str) -> None:
+        """Changes something that does not outlast the server's boot."""
+        boot = server.init
+        server.run(script)
+        self.undo.callback(lambda: server.run(undo) if server.is_on() and server.init == boot else None)
+
+    def set_policy(self, changes: dict[str, str]) -> None:
+        self.cluster.set_policy(" ".join(f"{key}={value}" for key, value in changes.items()))
+        self.afterwards.callback(self.cluster.set_policy, " ".join(f"{key}={USUAL_POLICY[key]}" for key in changes))
+
+    def shorten_deadlines(self) -> None:
+        self.set_policy({key: f"{SHORT_DEADLINE_SECONDS}s" for key in USUAL_POLICY if key.endswith("_deadline")})
+
+    def outlast_deadlines(self) -> None:
+        self.watch(SHORT_DEADLINE_SECONDS + WATCH_SECONDS)
+
+    def apply(self, old: str, new: str) -> Answer:
+        """Applies the instance's document with one text replaced."""
+        document = instance_document(self.active.name)
+        require(old in document, f"the instance's document has no {old!r}")
+        answer = self.cluster.ask("apply -f -", document.replace(old, new))
+        if answer.code == 0:
+            self.afterwards.callback(lambda: self.cluster.hactl("apply -f -", instance_document(self.cluster.holder().name)))
+        return answer
+
+    def order(self, command: str) -> Answer:
+        """Gives an order that must be accepted."""
+        answer = self.try_order(command)
+        require(answer.code == 0, f"`hactl {command}` exited with {answer.code}: {answer.text}")
+        return answer
+
+    def try_order(self, command: str) -> Answer:
+        answer = self.cluster.ask(f"{command} --reason test")
+        self.judges.check()
+        return answer
+
+    def begin_move(self) -> Answer:
+        return self.order(f"instance move {INSTANCE} --to {self.spare.name}")
+
+    def move(self) -> None:
+        self.order(f"instance move {INSTANCE} --to {self.spare.name} --wait={RETURN_SECONDS}s")
+        self.judges.check_done("instance move", self.active)
+        self.expect_service(not_on=self.active)
+
+    def try_shutdown(self, seconds: int) -> Answer:
+        answer = self.try_order(f"instance shutdown {INSTANCE} --yes {INSTANCE} --wait={seconds}s")
+        if answer.code == 0:
+            self.judges.check_done("instance shutdown", *self.cluster.nodes.values())
+        return answer
+
+    def shut_down(self) -> None:
+        answer = self.try_shutdown(RETURN_SECONDS)
+        require(answer.code == 0, f"the shutdown exited with {answer.code}: {answer.text}")
+
+    def start(self) -> None:
+        self.order(f"instance start {INSTANCE} --wait={RETURN_SECONDS}s")
+        self.expect_service()
