@@ -1,8 +1,8 @@
 //! The holder's files in `/run/ha`: its lock, its record, the epoch, and a permit for each unit that may start.
 
 use super::storage::StorageTarget;
-use holder::HoldRecord;
 use crate::node::file::replace;
+use holder::HoldRecord;
 use std::fs::{self, File, Permissions, TryLockError};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::{PermissionsExt, symlink};

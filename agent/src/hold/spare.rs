@@ -50,7 +50,11 @@ impl Spare {
         }
     }
 
-    pub(super) fn follow_reservations(&mut self, node: &NodeContext, tasks: &[ReservationTask]) -> Vec<ReservationReport> {
+    pub(super) fn follow_reservations(
+        &mut self,
+        node: &NodeContext,
+        tasks: &[ReservationTask],
+    ) -> Vec<ReservationReport> {
         self.reservations.follow(&node.exchange, tasks);
         self.reservations.reports()
     }

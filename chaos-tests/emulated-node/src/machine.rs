@@ -33,6 +33,8 @@ pub enum Fault {
     SurvivingProcesses,
     /// systemd does not answer.
     StalledSystemd,
+    /// An inspection of the devices lasts as long as this fault.
+    SlowDevices,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -154,7 +156,7 @@ impl Machine {
             });
             inspection.mounts.insert(path.clone(), observe(now, reading));
         }
-        for device in scope.devices.keys() {
+        for device in scope.devices.keys().filter(|_| !self.has(Fault::SlowDevices)) {
             inspection.devices.insert(device.clone(), observe(now, self.usage(&device.volume)));
         }
         inspection
@@ -277,7 +279,10 @@ impl Machine {
             Action::CheckService { .. } => Ok(Outcome::Checked(Ok(()))),
             Action::FindOwners(_) => Ok(Outcome::Owners(Owners::default())),
             Action::FindWarnings(_) => Ok(Outcome::Warnings(vec![])),
-            Action::DescribeVolume { .. } => Ok(Outcome::VolumeDescribed { wwid: None, warnings: vec![] }),
+            Action::DescribeVolume { connection, .. } => {
+                let wwid = self.devices.get(&connection.source.what).and_then(|it| self.wwids.get(it));
+                Ok(Outcome::VolumeDescribed { wwid: wwid.cloned(), warnings: vec![] })
+            }
             Action::ProbeAddresses(_)
             | Action::LoadUnitFiles(_)
             | Action::ProbeMounts(_)

@@ -87,7 +87,8 @@ pub(crate) fn described(rules: &WorldSpec) -> ClusterState {
         [Command::ApplyInventory(Box::new(documents)), Command::Arm { reason: "o".to_owned() }].into_iter();
     let reports = (0..rules.nodes()).filter(|_| rules.held).map(|place| {
         let status = Box::new(Holder::new(place).status());
-        let step = Step::Holder { node: node(place), seen: LogIndex(0), status, sender: None };
+        let sender = Some(HolderIdentity { boot: BootId(1), machine: MachineId::default() });
+        let step = Step::Holder { node: node(place), seen: LogIndex(0), status, sender };
         Command::Lead { leader: LeaderEpoch(0), step }
     });
     for (index, command) in commands.chain(reports).chain(orders).enumerate() {

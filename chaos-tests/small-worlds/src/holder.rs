@@ -94,7 +94,7 @@ impl HolderSnapshot {
             holding,
             released,
             prepared: [(instance(0), SpareReadiness::default())].into(),
-            reservations: vec![],
+            ..HolderStatus::default()
         }
     }
 }

@@ -7,7 +7,7 @@ use vocabulary::*;
 const SEEDS: u64 = 300;
 const STEPS: usize = 60;
 
-const FAULTS: [Fault; 12] = [
+const FAULTS: [Fault; 13] = [
     Fault::LacksUnit,
     Fault::RunIsFull,
     Fault::CannotConnect,
@@ -20,6 +20,7 @@ const FAULTS: [Fault; 12] = [
     Fault::FailingStop,
     Fault::SurvivingProcesses,
     Fault::StalledSystemd,
+    Fault::SlowDevices,
 ];
 
 /// The linear congruential generator of Knuth's MMIX.

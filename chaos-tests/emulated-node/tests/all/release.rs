@@ -166,6 +166,17 @@ fn units_that_cannot_be_read_are_not_taken_for_stopped() {
 }
 
 #[test]
+fn a_device_that_is_not_inspected_after_the_release_is_not_taken_for_free() {
+    let mut rig = Rig::active();
+    rig.add_fault(Fault::SlowDevices);
+    rig.order = Some(hand_over(&db()));
+    rig.run_checking(RETRIED, |rig| assert_eq!(rig.status().released, None));
+
+    rig.recover();
+    rig.expect_released();
+}
+
+#[test]
 fn a_release_works_on_a_full_run_directory() {
     let mut rig = Rig::active();
     rig.add_fault(Fault::RunIsFull);

@@ -125,3 +125,15 @@ fn a_revision_is_not_covered_by_an_inspection_that_cannot_tell() {
     rig.run_for(NOTICED);
     assert_eq!(rig.status().inspected, Some(LogIndex(2)));
 }
+
+#[test]
+fn a_device_that_does_not_answer_delays_a_revision_for_ten_seconds_only() {
+    let mut rig = Rig::spare();
+    rig.add_fault(Fault::SlowDevices);
+    rig.watch.revision = LogIndex(2);
+    rig.run_for(Millis(INSPECTION_AGE_MAX.0 - 1));
+    assert_eq!(rig.status().inspected, Some(LogIndex(1)));
+
+    rig.run_for(Millis(1));
+    assert_eq!(rig.status().inspected, Some(LogIndex(2)));
+}

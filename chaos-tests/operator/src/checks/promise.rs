@@ -4,7 +4,7 @@
 //! cluster level 3.
 
 use crate::site::{NODES, number_of};
-use crate::world::{MINUTE, System, World};
+use crate::world::{MINUTE, System, TIMERS_FOLLOWED, World};
 use policies::*;
 
 /// Detection, a boot, and twice the time in which an older power command may take effect.
@@ -20,6 +20,10 @@ pub(crate) fn check(world: &mut World) -> bool {
     }
     let with_leader = world.dice.chance(300);
     let mut copy = world.copy(|| "is an instance that counts as protected?".to_owned());
+    // A holder finds these faults only when it takes or releases an instance. It does see strays, so they stay.
+    if copy.repair_holders() {
+        copy.run_for(TIMERS_FOLLOWED);
+    }
     copy.run_for(if with_leader { FINAL_AFTER + MINUTE } else { 0 });
     let is_tried = copy.await_log() && kill_covered(&mut copy, with_leader).is_some();
     world.learn_from(copy);

@@ -1,7 +1,8 @@
-//! What the cluster must not do: power off a machine that serves, start a stopped instance, ignore a maintenance, begin a move
+//! What the cluster must not do: power off a machine that serves or could hand its instance back, start a stopped instance, ignore a maintenance, begin a move
 //! that is known to fail, or skip the shutdown of a planned move.
 
-use crate::world::{SECOND, System, World};
+use crate::site::SiteKind;
+use crate::world::{MINUTE, SECOND, System, World};
 use policies::*;
 
 fn report(world: &mut World, found: Option<String>) {
@@ -106,6 +107,12 @@ pub(crate) fn on_command(world: &mut World, Effect { token, plan, action }: &Eff
         Action::PowerOn { .. } if !is_ordered && state.level >= Level::SERVICES => {
             let starts = state.instances.on(node).filter(|it| !it.instance.is_held() && state.is_stopped(it));
             starts.map(|it| format!("{} is stopped, and {node} is powered on", it.instance.name))
+        }
+        Action::PowerOff { .. } if let Some(plan) = plan.and_then(|it| state.plans.get(&it)) => {
+            let is_heard = machine.system == System::Up && world.now > machine.since + MINUTE;
+            let could_hand_back = world.site == SiteKind::Held && is_heard && machine.holder.can_release();
+            (plan.decision.cause == Cause::DidNotStart && could_hand_back)
+                .then(|| format!("{node} could have handed its instance back, and is powered off"))
         }
         Action::PowerOff { .. } if plan.is_none() && (!is_ordered || is_drill) => {
             let is_fenced = state.nodes.get(node).is_some_and(|it| it.proof().is_some());

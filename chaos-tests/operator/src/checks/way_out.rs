@@ -70,6 +70,8 @@ fn confirm(world: &mut World, id: PlanId) {
 fn bring_back(world: &mut World) {
     (0..NODES).for_each(|number| world.set_bmc(number, true));
     world.set_scratch(true);
+    world.repair_holders();
+    world.unmount_strays();
     correct_passwords(world);
     let Documents { providers, policies, .. } = world.inventory.documents.clone();
     world.must(

@@ -1,7 +1,26 @@
-//! No two machines run an instance with its volume or its network.
+//! No two machines run an instance with its volume or its network, and no holder mounts a volume that a person has mounted elsewhere.
 
-use crate::world::{Machine, World};
+use crate::site::NODES;
+use crate::world::{MINUTE, Machine, System, World};
 use policies::InstanceId;
+
+/// By then a holder has reported a mount, also across an election.
+const NOTICED_AFTER: u64 = MINUTE;
+
+/// The holder of this machine has just mounted the instance's volume.
+pub(crate) fn after_mount(world: &mut World, number: usize, name: &InstanceId) {
+    check(world);
+
+    // The cluster cannot know of a machine that is not in its inventory, or that it does not hear.
+    let has_known_stray = |other: &usize| {
+        let machine = world.record_of(*other).map(|it| world.machine(&it.node.name));
+        let since = machine.filter(|it| it.system == System::Up).and_then(|it| it.holder.stray_since(name));
+        since.is_some_and(|since| world.now > since + NOTICED_AFTER)
+    };
+    if let Some(other) = (0..NODES).find(has_known_stray) {
+        world.report("writers", format!("machine {number} mounts {name}, which machine {other} has mounted"));
+    }
+}
 
 pub(crate) fn check(world: &mut World) {
     // Until the state is verified, the cluster only passes on what operators order, and they are warned.

@@ -1,5 +1,6 @@
 //! BMCs, storage and switch: the effect of each command, and its response.
 
+use super::holder::HolderProcess;
 use super::{Event, SECOND, System, World};
 use crate::checks;
 use crate::site::{SCRATCH, SiteKind, number_of};
@@ -163,7 +164,8 @@ impl World {
         }
         (machine.system, machine.since) = (system, now);
         if system == System::Off {
-            (machine.booted, machine.holder, machine.reports_to) = (None, HolderStatus::default(), None);
+            (machine.booted, machine.reports_to) = (None, None);
+            machine.holder = HolderProcess::new(BootId(machine.starts + 1), now);
             machine.started_itself = false;
         }
         let runs = machine.runs().map(|it| format!(" with {it}")).unwrap_or_default();

@@ -2,7 +2,8 @@
 
 use super::{Event, ME, SECOND, System, World};
 use crate::name;
-use crate::site::{NODES, SCRATCH};
+use crate::site::{INSTANCES, NODES, SCRATCH, SiteKind};
+use emulated_node::Fault;
 use policies::*;
 use std::rc::Rc;
 
@@ -23,12 +24,17 @@ impl World {
             26..29 => self.change_password(number),
             29..31 if self.site.attaches() => self.set_scratch(false),
             31..36 if self.site.attaches() => self.set_scratch(true),
+            29..36 if self.site == SiteKind::Held => self.draw_holder_fault(number),
             36..50 => (0..NODES).for_each(|number| self.set_bmc(number, true)),
             50..80 if is_fenced && is_off && self.state.level >= Level::SERVICES => {
                 self.note(|| format!("machine {number} gets power by itself"));
                 self.power_on(number);
                 self.machine_mut(number).started_itself = true;
                 self.excuse_unreachable();
+            }
+            50..57 if self.site == SiteKind::Held => {
+                self.repair_holders();
+                self.unmount_strays();
             }
             80..87 => self.change_leader(),
             87..92 => self.restart(),
@@ -44,6 +50,60 @@ impl World {
             98 | 99 => self.restore(),
             _ => {}
         }
+    }
+
+    fn draw_holder_fault(&mut self, number: usize) {
+        let (now, instance) = (self.now, *self.dice.one_of(&INSTANCES));
+        if self.machine_mut(number).system != System::Up {
+            return;
+        }
+
+        match self.dice.between(0, 3) {
+            0 => {
+                self.note(|| format!("volume {instance} is mounted by hand on machine {number}"));
+                self.machine_mut(number).holder.mount_by_hand(&name(instance), now);
+            }
+            1 => {
+                self.note(|| format!("volume {instance} is damaged, and no other"));
+                self.damaged = Some(name(instance));
+            }
+            kind => {
+                let fault = if kind == 2 { Fault::RunIsFull } else { Fault::FailingStop };
+                self.note(|| format!("machine {number} gets the fault {fault:?}"));
+                self.machine_mut(number).holder.add_fault(fault);
+            }
+        }
+        self.rerun_holders();
+    }
+
+    /// Repairs the volumes, and the faults of the holders' machines. True if there was any.
+    pub(crate) fn repair_holders(&mut self) -> bool {
+        let mut was_broken = self.damaged.take().is_some();
+        for machine in &mut self.machines {
+            was_broken |= machine.holder.repair();
+        }
+
+        if was_broken {
+            self.note(|| "the volumes and the holders' machines are repaired".to_owned());
+            self.rerun_holders();
+        }
+        was_broken
+    }
+
+    pub(crate) fn unmount_strays(&mut self) {
+        for number in 0..NODES {
+            if self.machine_mut(number).holder.unmount_by_hand() {
+                self.note(|| format!("machine {number} is unmounted by hand"));
+                self.rerun_holders();
+            }
+        }
+    }
+
+    fn rerun_holders(&mut self) {
+        for machine in &mut self.machines {
+            machine.holder.wake(self.now);
+        }
+        self.wake_holders();
     }
 
     pub(crate) fn set_bmc(&mut self, number: usize, answers: bool) {

@@ -1,5 +1,6 @@
 //! One server as it really is. It knows nothing of the cluster's state.
 
+use super::holder::HolderProcess;
 use crate::site::{SiteKind, vlan_of};
 use policies::*;
 use std::collections::BTreeSet;
@@ -32,7 +33,7 @@ pub(crate) struct Machine {
     pub(crate) password: Sealed,
     /// It was fenced, and got power without an order.
     pub(crate) started_itself: bool,
-    pub(crate) holder: HolderStatus,
+    pub(crate) holder: HolderProcess,
     pub(crate) reports_to: Option<LeaderEpoch>,
 }
 
@@ -50,15 +51,14 @@ impl Machine {
             bmc_answers: true,
             password: Sealed("first".to_owned()),
             started_itself: false,
-            holder: HolderStatus::default(),
+            holder: HolderProcess::new(BootId(2), 0),
             reports_to: None,
         }
     }
 
     /// The instance that it runs, or hangs with.
     pub(crate) fn runs(&self) -> Option<&InstanceId> {
-        let held = self.holder.holding.as_ref().map(|it| &it.instance);
-        held.or(self.booted.as_ref().map(|(name, _)| name))
+        self.holder.runs().or(self.booted.as_ref().map(|(name, _)| name))
     }
 
     /// True if it runs the instance, would start it, or can reach its volume or network.
@@ -81,14 +81,13 @@ impl Machine {
     pub(crate) fn serves(&self, name: &InstanceId, site: SiteKind) -> bool {
         self.system == System::Up
             && self.runs() == Some(name)
-            && self.holder.holding.as_ref().is_none_or(|it| it.state == ServiceState::Running)
+            && !self.holder.has_stopped_unit()
             && (!site.attaches() || self.has_volume(name) && self.has_network(name))
     }
 
     pub(crate) fn heartbeat(&self) -> Option<(BootId, Epoch)> {
-        let held = self.holder.holding.as_ref().map(|it| it.epoch);
         let idle = if self.is_hot { Epoch::STANDBY } else { Epoch(0) };
-        let epoch = held.or(self.booted.as_ref().map(|(_, epoch)| *epoch)).unwrap_or(idle);
+        let epoch = self.holder.epoch().or(self.booted.as_ref().map(|(_, epoch)| *epoch)).unwrap_or(idle);
         (self.system == System::Up).then_some((BootId(self.starts), epoch))
     }
 
@@ -105,45 +104,5 @@ impl Machine {
 
     pub(crate) fn power(&self) -> Power {
         if self.system == System::Off { Power::Off } else { Power::On }
-    }
-
-    /// Takes one step towards what its holder is told.
-    pub(crate) fn obey(&mut self, order: HolderOrder) {
-        self.holder = match order {
-            HolderOrder::Wait { .. } => return,
-            HolderOrder::Release { handover, prepare, .. } => HolderStatus {
-                holding: None,
-                released: handover.map(|it| it.token),
-                prepared: prepare
-                    .into_iter()
-                    .map(|it| (it.instance, SpareReadiness { lacks: vec![] }))
-                    .collect(),
-                reservations: vec![],
-            },
-            HolderOrder::Hold(assignment) => {
-                let ServiceAssignment { epoch, service, .. } = *assignment;
-                let is_begun = |it: &Holding| (&it.instance, it.epoch) == (&service.instance, epoch);
-                let (reached, state) = match self.holder.holding.as_ref().is_some_and(is_begun) {
-                    true => (Milestone::CheckPassed, ServiceState::Running),
-                    false => (Milestone::Mounted, ServiceState::Starting { trouble: None }),
-                };
-                let holding = Holding {
-                    epoch,
-                    volumes: service.mounts.iter().map(ServiceMount::volume).collect(),
-                    addresses: service.addresses.iter().map(|it| it.address.ip).collect(),
-                    instance: service.instance,
-                    reached: Some(reached),
-                    state,
-                    owners: Owners::default(),
-                    unreserved: Default::default(),
-                    warnings: vec![],
-                    is_address_taken: false,
-                    obstacle: None,
-                    failed_stops: Default::default(),
-                    wwids: Default::default(),
-                };
-                HolderStatus { holding: Some(holding), ..HolderStatus::default() }
-            }
-        };
     }
 }

@@ -4,10 +4,12 @@
 
 mod devices;
 mod faults;
+mod holder;
 mod machine;
 mod manual;
 mod watch;
 
+pub(crate) use holder::TIMERS_FOLLOWED;
 pub(crate) use machine::{Machine, System};
 
 use crate::checks::{self, Violation};
@@ -60,6 +62,8 @@ pub(crate) struct World {
     pub(crate) machines: Vec<Machine>,
     /// The storage has lost the volume [`crate::site::SCRATCH`].
     pub(crate) lost_scratch: bool,
+    /// A shared volume that fails its file system check.
+    damaged: Option<VolumeId>,
     /// The snapshot to which each volume was last put back.
     pub(crate) restored: BTreeMap<VolumeId, SnapshotName>,
     /// In how many of 1,000 cases the lease ends just before a command is sent.
@@ -84,7 +88,8 @@ pub(crate) struct World {
     last_change: u64,
     last_tick: u64,
     last_poll: u64,
-    holders_poll: bool,
+    /// The key of [`Event::HoldersPoll`] in the queue.
+    holders_poll: Option<(u64, u64)>,
 }
 
 impl World {
@@ -107,6 +112,7 @@ impl World {
             elected: 0,
             machines: (0..NODES).map(machine).collect(),
             lost_scratch: false,
+            damaged: None,
             restored: BTreeMap::new(),
             lease_losses: *dice.one_of(&[0, 20, 100]),
             orders: checks::orders::OrdersChecker::default(),
@@ -124,7 +130,7 @@ impl World {
             last_change: 0,
             last_tick: 0,
             last_poll: 0,
-            holders_poll: false,
+            holders_poll: None,
             dice,
         };
         world.note(|| format!("site {site:?} at level {release}"));
@@ -327,7 +333,7 @@ impl World {
             Event::ShutDown(number, start) => self.finish_shutdown(number, start),
             Event::Listen(node) => self.listen(&node),
             Event::HoldersPoll => {
-                self.holders_poll = false;
+                self.holders_poll = None;
                 if self.poll_holders(false) {
                     self.feed(Input::Tick);
                 }

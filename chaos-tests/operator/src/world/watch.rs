@@ -1,10 +1,14 @@
 //! Agent input to the member. Heartbeats are not simulated individually: the engine gets the changes that its watch table would detect.
 
+use super::holder::Storage;
 use super::{Event, System, World};
 use crate::checks;
 use crate::site::{NODES, SiteKind};
 use policies::detect::watch::{WatchChange, WatchLimits};
 use policies::*;
+
+/// The time from a change to the poll that brings it to the holders.
+const POLL_DELAY: u64 = 50;
 
 #[derive(Clone, Debug)]
 pub(super) struct WatchModel {
@@ -67,45 +71,81 @@ impl World {
     }
 
     pub(super) fn wake_holders(&mut self) {
-        if self.site == SiteKind::Held && !std::mem::replace(&mut self.holders_poll, true) {
-            self.after(50, Event::HoldersPoll);
+        if self.site == SiteKind::Held {
+            self.poll_holders_by(self.now);
         }
     }
 
-    /// Each holder takes one step. It reports if `is_due`, or if the leader needs that; true if one has.
+    /// Makes sure that the holders poll at about this time, or earlier.
+    fn poll_holders_by(&mut self, time: u64) {
+        let time = time.max(self.now + POLL_DELAY);
+        if self.holders_poll.is_some_and(|(due, _)| due <= time) {
+            return;
+        }
+
+        if let Some(later) = self.holders_poll {
+            self.queue.remove(&later);
+        }
+        self.after(time - self.now, Event::HoldersPoll);
+        self.holders_poll = Some((time, self.queued));
+    }
+
+    /// Each holder follows its order. It reports if `is_due`, or if the leader needs that; true if one has.
     pub(super) fn poll_holders(&mut self, is_due: bool) -> bool {
         let Some(leader) = self.engine.leads().filter(|_| self.site == SiteKind::Held) else { return false };
         let mut has_reported = false;
+
         for number in 0..NODES {
             let is_up = |it: &&NodeRecord| self.machine(&it.node.name).system == System::Up;
             let Some(record) = self.record_of(number).filter(is_up) else { continue };
-            let (node, is_awaited) =
-                (record.node.name.clone(), record.leftovers.is_some() || record.holder.is_none());
-            let before = self.machine(&node).holder.clone();
-            let order = self.state.holder_order(&node, &before);
-            let machine = self.machine_mut(number);
-            machine.obey(order);
-            let (is_changed, is_new) =
-                (machine.holder != before, machine.reports_to.replace(leader) != Some(leader));
-            let (boot, status) = (BootId(machine.starts), machine.holder.clone());
-            if is_changed {
-                self.send_heartbeat(number);
-                self.wake_holders();
-                checks::writers::check(self);
+            let (node, has_leftovers) = (record.node.name.clone(), record.leftovers.is_some());
+
+            let mut report = self.holder_report(number);
+            let is_bound = self.state.check_holder_bound(&node, &report).is_ok();
+            let has_changed = self.run_holder(number, self.state.answer_holder(&node, &report));
+            if has_changed {
+                report.status = self.machine(&node).holder.status();
             }
-            if is_changed || is_due || is_new || is_awaited {
-                self.queued += 1;
-                let report = Box::new(HolderReport {
-                    boot,
-                    machine: Default::default(),
-                    sequence: self.queued,
-                    seen: self.state.applied,
-                    status,
-                });
-                self.observe(Input::Holder { node, report });
+
+            let is_new_leader = self.machine_mut(number).reports_to.replace(leader) != Some(leader);
+            if has_changed || is_due || is_new_leader || has_leftovers || !is_bound {
+                self.observe(Input::Holder { node, report: Box::new(report) });
                 has_reported = true;
             }
         }
         has_reported
+    }
+
+    fn holder_report(&mut self, number: usize) -> HolderReport {
+        self.queued += 1;
+        let (sequence, seen, machine) = (self.queued, self.state.applied, self.machine_mut(number));
+        HolderReport {
+            boot: BootId(machine.starts),
+            machine: MachineId(u32::try_from(number).into_iter().collect()),
+            sequence,
+            seen,
+            status: machine.holder.status(),
+        }
+    }
+
+    /// True if the holder's status has changed.
+    fn run_holder(&mut self, number: usize, answer: (HolderOrder, Option<WatchList>)) -> bool {
+        let (now, damaged) = (self.now, self.damaged.clone());
+        let holder = &mut self.machine_mut(number).holder;
+        let had_mounted = holder.runs().cloned();
+        let has_changed = holder.follow(answer, now, &mut Storage { damaged: damaged.as_ref() });
+        let newly_mounted = holder.runs().cloned().filter(|it| had_mounted.as_ref() != Some(it));
+
+        if let Some(timer) = holder.timer() {
+            self.poll_holders_by(timer);
+        }
+        if has_changed {
+            self.send_heartbeat(number);
+            self.wake_holders();
+        }
+        if let Some(instance) = newly_mounted {
+            checks::writers::after_mount(self, number, &instance);
+        }
+        has_changed
     }
 }

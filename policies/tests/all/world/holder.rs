@@ -1,243 +1,278 @@
-//! A node's holder. It polls the leader, and takes one step between two polls.
+//! A node's holder: the real decisions on an emulated machine. It polls the leader, and reports a new status at once.
 //!
 //! In a large cluster it pauses as `supervisor/src/execute/holders.rs` tells it to, and follows its last order meanwhile.
 
 use super::World;
+use ::holder::{Action as HolderAction, ActionError, ActionResult, Outcome as HolderOutcome, VolumeReading};
+use emulated_node::{EmulatedNode, Fault, Heard, Surroundings};
 use policies::*;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
+/// The interval between polls, and the time from one milestone of a take-over to the next, in ms.
 const STEP: u64 = 100;
 /// The pause after a holder has reported that its service failed, in ms.
 const FAILED_PAUSE: u64 = 200;
 /// A holder that has work to do takes this fraction of its pause.
 const BUSY_PAUSE_PARTS: u64 = 5;
+/// The boot id and the machine id of a copy.
+const COPY: u32 = 1_000;
 
-#[derive(Clone, Default)]
-pub(super) struct Holder {
-    status: HolderStatus,
-    seen: LogIndex,
-    /// The start of its machine to which `status` belongs.
-    boot: u64,
-    polled: u64,
+/// The faults of the machine, as the script names them.
+const MACHINE_FAULTS: [(&str, Fault); 11] = [
+    ("cannot unmount", Fault::BusyMount),
+    ("lacks a unit", Fault::LacksUnit),
+    ("starts slowly", Fault::SlowStart),
+    ("cannot run the service", Fault::BrokenService),
+    ("finds its address taken", Fault::AddressTaken),
+    ("finds the volume damaged", Fault::DamagedVolume),
+    ("has a full /run", Fault::RunIsFull),
+    ("checks the file system slowly", Fault::SlowCheck),
+    ("fails to stop", Fault::FailingStop),
+    ("cannot inspect", Fault::StalledSystemd),
+    ("inspects slowly", Fault::SlowDevices),
+];
+
+const STORAGE_FAULTS: [(&str, StorageFault); 3] = [
+    ("cannot mount", StorageFault::NoFileSystem),
+    ("cannot reach the array", StorageFault::Unreachable),
+    ("proves no reservation", StorageFault::NoProof),
+];
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum StorageFault {
+    /// The holder names no obstacle for it, as in release 0.3.
+    NoFileSystem,
+    Unreachable,
+    NoProof,
+}
+
+#[derive(Default)]
+struct Storage {
+    faults: BTreeSet<StorageFault>,
+    /// The WWID that each volume shows on this node.
+    wwid: Option<Wwid>,
+}
+
+impl Surroundings for Storage {
+    fn duration(&mut self, action: &HolderAction<Volume>) -> Millis {
+        let ends_with_milestone = matches!(
+            action,
+            HolderAction::AddAddress(_) | HolderAction::Start(_) | HolderAction::CheckService { .. }
+        );
+        Millis(if ends_with_milestone { STEP } else { 0 })
+    }
+
+    fn intercept(&mut self, action: &HolderAction<Volume>) -> Option<ActionResult<Volume>> {
+        match action {
+            HolderAction::Mount { .. } if self.faults.contains(&StorageFault::NoFileSystem) => {
+                Some(Err(ActionError::Volume("no file system".to_owned())))
+            }
+            HolderAction::Reserve { .. } | HolderAction::WatchVolume { key: Some(_), .. }
+                if self.faults.contains(&StorageFault::NoProof) =>
+            {
+                let weakness = "the array supports no reservation".to_owned();
+                Some(Ok(HolderOutcome::Volume(VolumeReading::Unreservable { weakness })))
+            }
+            _ => None,
+        }
+    }
+}
+
+impl Storage {
+    /// The executor carries these tasks out, and not the holder's decisions.
+    fn carry_out(&self, task: &ReservationTask) -> ReservationReport {
+        let result = if self.faults.contains(&StorageFault::Unreachable) {
+            ReservationResult::Retrying("no route to the array".to_owned())
+        } else if self.faults.contains(&StorageFault::NoProof) {
+            ReservationResult::Unproven("the volume is not reserved".to_owned())
+        } else {
+            ReservationResult::Proven("write exclusive".to_owned())
+        };
+        ReservationReport { token: task.token, volume: task.volume.clone(), result }
+    }
+}
+
+/// What the holder process has sent and heard in this boot.
+#[derive(Default)]
+struct Exchange {
     order: Option<HolderOrder>,
-    paused_until: u64,
-    /// As the script names them: `stops`, `cannot mount`, ...
-    faults: BTreeSet<String>,
-    /// What a person has done to the machine. It survives a reboot.
-    machine: MachineFacts,
+    watch: Option<WatchList>,
+    seen: LogIndex,
+    confirmed_at: Option<Millis>,
+    reported: HolderStatus,
+    /// When the next poll is due.
+    poll_at: u64,
+}
+
+pub(super) struct Holder {
+    node: EmulatedNode,
+    machine_id: MachineId,
+    storage: Storage,
+    exchange: Exchange,
+    next_round: Millis,
+    is_stopped: bool,
     /// The holder of a server that was installed from this one's image.
     copy: Option<Box<Holder>>,
 }
 
-#[derive(Clone, Default)]
-struct MachineFacts {
-    /// It follows the watch list. Otherwise it reports no inspection.
-    inspects: bool,
-    /// It reports no machine id, like a holder of release 0.3.
-    is_unknown: bool,
-    /// The instances whose volumes are mounted by hand.
-    mounted: BTreeSet<InstanceId>,
-    /// The WWID that each of its volumes shows.
-    wwid: Option<Wwid>,
-}
-
-/// The boot id and the machine id of a copy.
-const COPY: u32 = 1_000;
-
-const FAULTS: [&str; 10] = [
-    "inspects slowly",
-    "stops",
-    "cannot mount",
-    "cannot unmount",
-    "lacks a unit",
-    "starts slowly",
-    "cannot run the service",
-    "cannot reach the array",
-    "proves no reservation",
-    "finds its address taken",
-];
-
 impl Holder {
-    pub(super) fn script(&mut self, words: &[&str]) -> Result<(), String> {
+    /// `number` is its first boot id, and its machine id.
+    pub(super) fn new(number: u32) -> Holder {
+        Holder {
+            node: EmulatedNode::new(BootId(number.into()), Millis(0)),
+            machine_id: MachineId([number].into()),
+            storage: Storage::default(),
+            exchange: Exchange::default(),
+            next_round: Millis(0),
+            is_stopped: false,
+            copy: None,
+        }
+    }
+
+    pub(super) fn script(&mut self, words: &[&str], now: Millis) -> Result<(), String> {
         match words {
-            ["inspects"] => self.machine.inspects = true,
-            ["is", "old"] => self.machine.is_unknown = true,
-            ["finds", name, "mounted"] => {
-                self.machine.inspects = true;
-                self.machine.mounted.insert(name.parse().map_err(|why: BadName| why.to_string())?);
-            }
-            ["finds", "nothing"] => self.machine.mounted.clear(),
-            ["finds", "wwid", wwid] => self.machine.wwid = Some(wwid.parse()?),
-            ["is", "copied"] => {
-                let machine = self.machine.clone();
-                self.copy = Some(Box::new(Holder { boot: COPY.into(), machine, ..Holder::default() }));
-            }
+            ["stops"] => self.is_stopped = true,
+            ["restarts"] => self.restart(now),
+            ["recovers"] => self.recover(),
+            ["polls"] => self.exchange.poll_at = 0,
+            ["is", "old"] => self.machine_id = MachineId::default(),
+            ["is", "copied"] => self.copy = Some(Box::new(Holder::new(COPY))),
             ["copy", "stops"] => self.copy = None,
-            _ => return self.script_fault(words),
+            ["finds", instance, "mounted"] => self.mount_by_hand(instance)?,
+            ["finds", "nothing"] => self.node.machine.mounts.retain(|path, _| path.as_str() != "/mnt"),
+            ["finds", "wwid", wwid] => {
+                // A holder process reads the WWID of a mounted volume only once.
+                self.storage.wwid = Some(wwid.parse()?);
+                self.node.restart_holder(now);
+            }
+            _ => self.add_fault(&words.join(" "))?,
+        }
+        self.next_round = now;
+        Ok(())
+    }
+
+    fn add_fault(&mut self, name: &str) -> Result<(), String> {
+        if let Some((_, fault)) = MACHINE_FAULTS.iter().find(|(known, _)| *known == name) {
+            self.node.machine.faults.insert(*fault);
+        } else {
+            let (_, fault) = STORAGE_FAULTS.iter().find(|(known, _)| *known == name).ok_or(name)?;
+            self.storage.faults.insert(*fault);
         }
         Ok(())
     }
 
-    fn script_fault(&mut self, words: &[&str]) -> Result<(), String> {
-        match words.join(" ") {
-            fault if FAULTS.contains(&fault.as_str()) => drop(self.faults.insert(fault)),
-            word if word == "recovers" => self.faults.clear(),
-            word if word == "polls" => (self.polled, self.paused_until) = (0, 0),
-            other => return Err(other),
-        }
+    fn restart(&mut self, now: Millis) {
+        self.node.restart_holder(now);
+        self.exchange = Exchange::default();
+    }
+
+    fn recover(&mut self) {
+        self.is_stopped = false;
+        self.storage.faults.clear();
+        self.node.machine.faults.clear();
+        self.node.machine.reset_failed();
+    }
+
+    fn watched_mounts(&self) -> impl Iterator<Item = (&InstanceId, &ServiceMount)> {
+        let assigned = match &self.exchange.order {
+            Some(HolderOrder::Hold(assignment)) => Some(&assignment.service),
+            Some(HolderOrder::Release { .. } | HolderOrder::Wait { .. }) | None => None,
+        };
+        let services = self.exchange.watch.iter().flat_map(|it| &it.services).chain(assigned);
+        services.flat_map(|service| service.mounts.iter().map(|mount| (&service.instance, mount)))
+    }
+
+    fn mount_by_hand(&mut self, instance: &str) -> Result<(), String> {
+        let (_, mount) = self.watched_mounts().find(|(name, _)| name.as_str() == instance).ok_or(instance)?;
+        let volume = mount.volume();
+        self.node.machine.mounts.insert("/mnt".parse()?, volume);
         Ok(())
     }
 
     pub(super) fn epoch(&self, boot: u64) -> Epoch {
-        self.status.holding.as_ref().filter(|_| self.boot == boot).map_or(Epoch(0), |holding| holding.epoch)
+        if self.node.boot() == BootId(boot) { self.node.epoch() } else { Epoch(0) }
     }
 
-    fn has(&self, fault: &str) -> bool {
-        self.faults.contains(fault)
-    }
-
-    /// Whether its last order leads to a new status, which ends a pause.
-    fn has_news(&self) -> bool {
-        let mut next = self.clone();
-        self.order.iter().for_each(|order| next.obey(order.clone()));
-        next.status != self.status
-    }
-
-    fn is_settled(&self) -> bool {
-        match (&self.order, &self.status.holding) {
-            (Some(HolderOrder::Hold(_)), Some(holding)) => holding.state == ServiceState::Running,
-            (Some(HolderOrder::Release { .. }), None) => true,
-            (_, _) => false,
+    /// Starts afresh if the machine has booted since.
+    fn follow_boot(&mut self, boot: BootId, now: Millis) {
+        if self.node.boot() != boot {
+            self.node.reboot(boot, now);
+            (self.exchange, self.next_round) = (Exchange::default(), now);
         }
     }
 
-    fn report(&self, sequence: u64) -> HolderReport {
-        let hardware = if self.boot == u64::from(COPY) { COPY } else { 1 };
-        let machine = MachineId((!self.machine.is_unknown).then_some(hardware).into_iter().collect());
+    fn run(&mut self, now: Millis) {
+        if let Some(wwid) = &self.storage.wwid {
+            let wwids = self.watched_mounts().map(|(_, mount)| (mount.volume(), wwid.clone())).collect();
+            self.node.machine.wwids = wwids;
+        }
+
+        let Exchange { order, watch, confirmed_at, .. } = &self.exchange;
+        let heard = Heard { order: order.as_ref(), watch: watch.as_ref(), confirmed_at: *confirmed_at };
+        self.next_round = self.node.run(now, heard, &mut self.storage);
+    }
+
+    fn status(&self) -> HolderStatus {
+        let mut status = self.node.status().cloned().unwrap_or_default();
+        match (&mut status.holding, &self.exchange.order) {
+            (Some(holding), _) if self.storage.faults.contains(&StorageFault::NoFileSystem) => {
+                holding.obstacle = None;
+            }
+            (None, Some(HolderOrder::Release { reservations, .. })) => {
+                status.reservations = reservations.iter().map(|it| self.storage.carry_out(it)).collect();
+            }
+            (_, _) => {}
+        }
+        status
+    }
+
+    fn report(&self, now: u64) -> HolderReport {
         HolderReport {
-            boot: BootId(self.boot),
-            machine,
-            sequence,
-            seen: self.seen,
-            status: self.status.clone(),
+            boot: self.node.boot(),
+            machine: self.machine_id.clone(),
+            sequence: now,
+            seen: self.exchange.seen,
+            status: self.status(),
         }
     }
 
-    /// Gets the leader's answer, and takes one step.
-    fn poll(&mut self, state: &ClusterState, node: &NodeId) -> HolderOrder {
-        let (order, watch) = state.answer_holder(node, &self.report(0));
-        self.obey(order.clone());
-        if let Some(watch) = watch.filter(|_| self.machine.inspects && !self.has("inspects slowly")) {
-            self.inspect(&watch);
+    /// One tick of the holder process. `leader` is the state of the leader that would answer it.
+    fn tick(&mut self, node: &NodeId, leader: Option<&ClusterState>, now: u64) -> Option<HolderReport> {
+        if self.is_stopped {
+            return None;
         }
-        self.seen = state.applied;
-        order
-    }
-
-    fn inspect(&mut self, watch: &WatchList) {
-        let held = self.status.holding.as_ref().map(|it| &it.instance);
-        let is_stray =
-            |it: &&Service| self.machine.mounted.contains(&it.instance) && held != Some(&it.instance);
-        let strays = |service: &Service| Strays {
-            volumes: service.mounts.iter().map(ServiceMount::volume).collect(),
-            findings: vec!["it is mounted at /mnt; run `umount /mnt`".to_owned()],
-            ..Strays::default()
-        };
-        let found = watch.services.iter().filter(is_stray).map(|it| (it.instance.clone(), strays(it)));
-        self.status.strays = found.collect();
-        self.status.inspected = Some(watch.revision);
-    }
-
-    fn obey(&mut self, order: HolderOrder) {
-        let (strays, inspected) = (self.status.strays.clone(), self.status.inspected);
-        self.follow(order);
-        (self.status.strays, self.status.inspected) = (strays, inspected);
-    }
-
-    fn follow(&mut self, order: HolderOrder) {
-        match order {
-            HolderOrder::Wait { .. } => {}
-            HolderOrder::Hold(assignment) => self.take(&assignment),
-            HolderOrder::Release { .. } if self.has("cannot unmount") && self.status.holding.is_some() => {
-                let trouble = Some("/srv is busy".to_owned());
-                self.status
-                    .holding
-                    .iter_mut()
-                    .for_each(|it| it.state = ServiceState::Stopping { trouble: trouble.clone() });
-            }
-            HolderOrder::Release { handover, prepare, reservations } => {
-                let lacks =
-                    Vec::from_iter(self.has("lacks a unit").then(|| "the unit is not installed".to_owned()));
-                let prepared = prepare
-                    .into_iter()
-                    .map(|it| (it.instance, SpareReadiness { lacks: lacks.clone() }))
-                    .collect();
-                let result = match (self.has("cannot reach the array"), self.has("proves no reservation")) {
-                    (true, _) => ReservationResult::Retrying("no route to the array".to_owned()),
-                    (_, true) => ReservationResult::Unproven("the volume is not reserved".to_owned()),
-                    (false, false) => ReservationResult::Proven("write exclusive".to_owned()),
-                };
-                let report = |it: ReservationTask| ReservationReport {
-                    token: it.token,
-                    volume: it.volume,
-                    result: result.clone(),
-                };
-                let reservations = reservations.into_iter().map(report).collect();
-                self.status = HolderStatus {
-                    holding: None,
-                    released: handover.map(|it| it.token),
-                    prepared,
-                    reservations,
-                    ..HolderStatus::default()
-                };
-            }
+        if now >= self.next_round.0 {
+            self.run(Millis(now));
         }
+
+        let is_due = now >= self.exchange.poll_at || self.status() != self.exchange.reported;
+        leader.filter(|_| is_due).map(|state| self.poll(node, state, now))
     }
 
-    fn take(&mut self, ServiceAssignment { epoch, service, claims, .. }: &ServiceAssignment) {
-        let starting = |trouble: Option<&str>| ServiceState::Starting { trouble: trouble.map(str::to_owned) };
-        let before = self.status.holding.as_ref().filter(|it| it.epoch == *epoch).and_then(|it| it.reached);
-        let is_address_taken = self.has("finds its address taken");
-        let found = |it: &ServiceMount| Some((it.mount.volume.clone(), self.machine.wwid.clone()?));
-        let wwids = BTreeMap::from_iter(service.mounts.iter().filter_map(found));
-        let lacks_claim =
-            claims.as_ref().is_some_and(|claims| wwids.iter().any(|(name, it)| claims.get(name) != Some(it)));
-        let (reached, state) = match before {
-            None if lacks_claim => (None, starting(None)),
-            None if is_address_taken => (None, starting(Some("another machine answers on the address"))),
-            None if self.has("cannot mount") => (None, starting(Some("no file system"))),
-            None => (Some(Milestone::Mounted), starting(None)),
-            Some(Milestone::Mounted) => (Some(Milestone::AddressesAdded), starting(None)),
-            _ if self.has("cannot run the service") => {
-                (before, ServiceState::Failed { why: "exit code 1".to_owned() })
-            }
-            Some(Milestone::AddressesAdded) if self.has("starts slowly") => (before, starting(None)),
-            Some(Milestone::AddressesAdded) => (Some(Milestone::UnitsStarted), starting(None)),
-            Some(Milestone::UnitsStarted | Milestone::CheckPassed) => {
-                (Some(Milestone::CheckPassed), ServiceState::Running)
-            }
-        };
-        let holding = Holding {
-            instance: service.instance.clone(),
-            epoch: *epoch,
-            volumes: service.mounts.iter().map(ServiceMount::volume).collect(),
-            addresses: service.addresses.iter().map(|it| it.address.ip).collect(),
-            reached,
-            state,
-            owners: Owners::default(),
-            unreserved: service
-                .mounts
-                .iter()
-                .map(|it| it.mount.volume.clone())
-                .filter(|_| self.has("proves no reservation"))
-                .collect(),
-            warnings: vec![],
-            is_address_taken,
-            obstacle: None,
-            failed_stops: Default::default(),
-            wwids,
-        };
-        self.status = HolderStatus { holding: Some(holding), ..HolderStatus::default() };
+    /// Gets the leader's answer, follows it, and reports the result.
+    fn poll(&mut self, node: &NodeId, state: &ClusterState, now: u64) -> HolderReport {
+        let (order, watch) = state.answer_holder(node, &self.report(now));
+        let is_same_order = self.exchange.order.as_ref() == Some(&order);
+        (self.exchange.order, self.exchange.watch) = (Some(order), watch);
+        (self.exchange.seen, self.exchange.confirmed_at) = (state.applied, Some(Millis(now)));
+        self.run(Millis(now));
+
+        let report = self.report(now);
+        let has_news = !is_same_order || report.status != self.exchange.reported;
+        self.exchange.reported = report.status.clone();
+        let pause = state.holder_pause(node).map_or(0, |full| self.pause(full, has_news));
+        self.exchange.poll_at = now + pause.max(STEP);
+        report
+    }
+
+    fn pause(&self, full: Millis, has_news: bool) -> u64 {
+        let state = self.exchange.reported.holding.as_ref().map(|it| &it.state);
+        match (&self.exchange.order, state, has_news) {
+            (_, Some(ServiceState::Failed { .. }), true) => FAILED_PAUSE,
+            (Some(HolderOrder::Hold(_)), Some(ServiceState::Running), false)
+            | (Some(HolderOrder::Release { .. }), None, false) => full.0,
+            (_, _, _) => full.0 / BUSY_PAUSE_PARTS,
+        }
     }
 }
 
@@ -258,6 +293,7 @@ pub(super) fn hold(instance: &mut Instance, storage: &str, address: &str) -> Res
     let address = format!("192.0.2.{address}/24").parse()?;
     instance.addresses = vec![Address { address, link: None, vlan: None, gateway: None }];
     instance.units = vec![format!("{}.service", instance.name).parse()?];
+    instance.check = Some(ServiceCheck::Unit(format!("{}-check.service", instance.name).parse()?));
     instance.boot = None;
     Ok(())
 }
@@ -291,55 +327,29 @@ pub(super) fn ceph() -> Result<Provider, String> {
 
 impl World {
     pub(super) fn poll_holders(&mut self) {
-        let Some(id) = self.leader else { return };
-        let Some(leader) = self.members.get(&id).filter(|it| it.up && it.engine.leads().is_some()) else {
-            return;
-        };
+        // A leader without a lease neither answers nor takes a report.
+        let leader = self.leader.and_then(|id| self.members.get(&id));
+        let leader = leader.filter(|it| it.up && it.engine.leads().is_some() && self.uncommitted.is_none());
+
         let mut reports = vec![];
-        for (node, machine) in self.machines.iter_mut().filter(|(_, machine)| machine.kernel_answers()) {
-            let Some(holder) = machine.holder.as_mut().filter(|it| !it.has("stops")) else { continue };
-            if holder.boot != machine.starts {
-                let faults = std::mem::take(&mut holder.faults);
-                let (facts, copy) = (holder.machine.clone(), holder.copy.take());
-                *holder = Holder {
-                    boot: machine.starts,
-                    polled: holder.polled,
-                    faults,
-                    machine: facts,
-                    copy,
-                    ..Holder::default()
-                };
+        for (node, machine) in &mut self.machines {
+            let (runs, boot) = (machine.kernel_answers(), BootId(machine.starts));
+            let Some(holder) = &mut machine.holder else { continue };
+            let state = leader.filter(|it| !it.cut_off.contains(node)).map(|it| it.engine.state());
+
+            if runs {
+                holder.follow_boot(boot, Millis(self.now));
+                reports.extend(holder.tick(node, state, self.now).map(|it| (node.clone(), it)));
             }
-            if self.now < holder.polled + STEP || leader.cut_off.contains(node) {
-                continue;
+            // A copy has its own power.
+            if let Some(copy) = &mut holder.copy {
+                reports.extend(copy.tick(node, state, self.now).map(|it| (node.clone(), it)));
             }
-            if self.now < holder.paused_until && !holder.has_news() {
-                continue;
-            }
-            let state = leader.engine.state();
-            let before = holder.status.clone();
-            let order = holder.poll(state, node);
-            let is_same = holder.order.replace(order) == holder.order && holder.status == before;
-            let parts = if is_same && holder.is_settled() { 1 } else { BUSY_PAUSE_PARTS };
-            let has_failed = holder
-                .status
-                .holding
-                .as_ref()
-                .is_some_and(|it| matches!(it.state, ServiceState::Failed { .. }));
-            let pause = |full: Millis| if has_failed && !is_same { FAILED_PAUSE } else { full.0 / parts };
-            holder.paused_until = self.now + state.holder_pause(node).map_or(0, pause);
-            holder.polled = self.now;
-            reports.push(Input::Holder { node: node.clone(), report: Box::new(holder.report(self.now)) });
         }
 
-        // A copy has its own power.
-        for (node, machine) in &mut self.machines {
-            let copy = machine.holder.as_mut().and_then(|it| it.copy.as_mut());
-            let Some(copy) = copy.filter(|it| self.now >= it.polled + STEP) else { continue };
-            copy.poll(leader.engine.state(), node);
-            copy.polled = self.now;
-            reports.push(Input::Holder { node: node.clone(), report: Box::new(copy.report(self.now)) });
+        let Some(id) = self.leader else { return };
+        for (node, report) in reports {
+            self.feed(id, Input::Holder { node, report: Box::new(report) });
         }
-        reports.into_iter().for_each(|report| self.feed(id, report));
     }
 }

@@ -129,7 +129,7 @@ fn describe(world: &mut World, documents: &mut Documents, words: &[&str]) -> Res
             let on = options.remove("on").is_some() || hot;
             let absent = options.remove("absent").is_some();
             let fixed_epoch = options.remove("epoch").map(parse).transpose()?;
-            let holder = options.remove("holder").map(|_| Holder::default());
+            let holder = options.remove("holder").map(|_| Holder::new(1));
             let node = node(parse(name)?, hot, &mut options)?;
             let epoch = if hot { Epoch::STANDBY } else { Epoch(0) };
             let mut machine = Machine::new(on && !absent, node.agent_key.is_some(), epoch);
@@ -579,7 +579,6 @@ fn verify(world: &mut World) -> Result<(), String> {
     Ok(())
 }
 
-/// Prints the leader's answer to `hactl coverage`.
 fn lose_quorum(world: &mut World) -> Result<(), String> {
     let leader = world.leader.ok_or("no leader")?;
     world.uncommitted = Some(vec![]);
@@ -600,8 +599,7 @@ fn regain_quorum(world: &mut World) -> Result<(), String> {
 fn status(world: &mut World) -> Result<(), String> {
     use policies::query::problems::{MemberFacts, problems};
 
-    let leader = world.leader.ok_or("no leader")?;
-    let view = world.members.get(&leader).ok_or("no leader")?.engine.view(world.clock(leader));
+    let view = leaders_view(world)?;
     let state = world.truth.clone();
     for (name, record) in &state.instances {
         if let Some(health) = state.service_health(record) {
@@ -618,6 +616,7 @@ fn status(world: &mut World) -> Result<(), String> {
     Ok(())
 }
 
+/// Prints the leader's answer to `hactl coverage`.
 fn coverage(world: &mut World, with_dead_bmc: bool) -> Result<(), String> {
     let view = leaders_view(world)?;
     let coverage = Coverage::of(&world.truth, &view);
@@ -765,7 +764,7 @@ fn machine(world: &mut World, node: &NodeId, what: &[&str]) -> Result<(), String
         ["is", "checked"] => {
             world.feed(world.leader.ok_or("no leader")?, Input::FenceCheckOrdered { node: node.clone() });
         }
-        ["holder", rest @ ..] => machine.holder.as_mut().ok_or("no holder")?.script(rest)?,
+        ["holder", rest @ ..] => machine.holder.as_mut().ok_or("no holder")?.script(rest, Millis(now))?,
         ["http", result @ ("fails" | "works")] => machine.http_fails = *result == "fails",
         ["reboots"] => {
             (machine.power, machine.life, machine.starts) = (true, SystemState::Beats, machine.starts + 1);
