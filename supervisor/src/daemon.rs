@@ -228,11 +228,7 @@ async fn check_addresses(store: &Store, config: &Config) -> Result<(), DaemonErr
 
 fn listen(pool: &Pool, address: SocketAddr, what: &'static str) -> Result<TcpListener, DaemonError> {
     let _entered = pool.handle.enter();
-    let listener = std::net::TcpListener::bind(address).and_then(|listener| {
-        listener.set_nonblocking(true)?;
-        TcpListener::from_std(listener)
-    });
-    listener.map_err(|source| DaemonError::Listen { address, what, source })
+    api::listen(address).map_err(|source| DaemonError::Listen { address, what, source })
 }
 
 /// Closes the flight record. Must run before the store releases its lock, or the next process could mistake files that are still open for

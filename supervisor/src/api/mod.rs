@@ -15,6 +15,7 @@ pub use agents::boot::boot_router;
 pub(crate) use agents::holders::serve_holders;
 pub(crate) use agents::join::reply_to_joins;
 pub use cache::ApiCache;
+pub(crate) use http::serve::listen;
 pub use http::serve::{ApiPeer, serve};
 pub use openapi::description;
 pub(crate) use routes::cluster::invitations::reconcile as reconcile_invitations;

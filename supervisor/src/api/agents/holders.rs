@@ -2,7 +2,7 @@
 
 use super::boot::{agent_key, current_name, login, wrong_key};
 use super::wakeups::Wakeups;
-use crate::api::{ApiPeer, ApiState};
+use crate::api::{ApiPeer, ApiState, listen};
 use crate::execute::holders::{leadership, poll};
 use crate::runtime::RuntimeQuery;
 use axum::body::Bytes;
@@ -18,12 +18,9 @@ use policies::{
 };
 use std::net::SocketAddr;
 use std::time::Duration;
-use tokio::net::{TcpListener, TcpSocket};
 use tokio::sync::{mpsc, watch};
 
 const BIND_RETRY_DELAY: Duration = Duration::from_secs(5);
-/// The default of 128 overflows in a large cluster, and a spare whose connection is dropped tries again only after a second.
-const BACKLOG: u32 = 1024;
 
 /// Serves until `stop`. If the port is in use, it retries instead of failing, because earlier software releases could start without this
 /// port.
@@ -57,13 +54,6 @@ pub(crate) async fn serve_holders(
         () = crate::api::serve(listener, None, limits, router, stop) => {}
         () = wakeups.follow(events) => {}
     }
-}
-
-fn listen(address: SocketAddr) -> std::io::Result<TcpListener> {
-    let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
-    socket.set_reuseaddr(true)?;
-    socket.bind(address)?;
-    socket.listen(BACKLOG)
 }
 
 async fn handle_request(

@@ -18,10 +18,13 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio_rustls::TlsAcceptor;
+
+/// The default of 128 overflows in a large cluster, and a spare whose connection is dropped tries again only after a second.
+const BACKLOG: u32 = 1024;
 
 /// What the accept loop adds to every request.
 #[derive(Clone, Debug)]
@@ -38,6 +41,14 @@ const AUTH_GRACE_PERIOD: Duration = Duration::from_secs(1);
 
 /// Time that in-flight requests get to finish at shutdown.
 const SHUTDOWN_GRACE_PERIOD: Duration = Duration::from_secs(2);
+
+/// The listener belongs to the runtime in which this is called.
+pub(crate) fn listen(address: SocketAddr) -> std::io::Result<TcpListener> {
+    let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+    socket.set_reuseaddr(true)?;
+    socket.bind(address)?;
+    socket.listen(BACKLOG)
+}
 
 /// Serves HTTPS, or plain HTTP without `tls`, until `stop` becomes true or its sender is dropped. Then lets in-flight requests finish.
 pub async fn serve(
