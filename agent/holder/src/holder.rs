@@ -323,8 +323,8 @@ impl<Target: Clone> Holder<Target> {
         let record = self.record();
         let is_own = |part: &Part| match part {
             Part::Unit(unit) => {
-                !round.instructions.allowed_units.contains(unit)
-                    || record.is_some_and(|it| it.units.contains(unit))
+                let is_held = record.is_some_and(|it| it.units.contains(unit) || it.failed_stops.contains_key(unit));
+                is_held || !round.instructions.allowed_units.contains(unit)
             }
             Part::MountPoint(path) => record.is_some_and(|it| it.mounts().any(|it| it.mount.path == *path)),
             Part::Device(device) => {
