@@ -175,3 +175,40 @@ pub(super) fn entries(dir: &Path) -> Result<Vec<PathBuf>, String> {
         listed => listed.map_err(|error| cannot("read", dir, &error)),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use holder::{Holder, Inspection, Instructions, Round};
+    use std::collections::BTreeMap;
+    use vocabulary::{Epoch, Millis, ServiceState};
+
+    const BOOT: BootId = BootId(13_528_431_637_923_913_890);
+
+    /// The first decision of a holder that finds this record, and has not inspected anything yet.
+    fn first_decision(json: &str) -> holder::Decision<StorageTarget> {
+        let dir = tempfile::tempdir().unwrap();
+        fs::write(dir.path().join(RECORD), json).unwrap();
+        let record = RunDir::lock(dir.path()).unwrap().load(BOOT).unwrap();
+
+        let (now, inspection, lacks) = (Millis::secs(3_600), Inspection::default(), BTreeMap::new());
+        let round = Round { now, instructions: Instructions::default(), inspection: &inspection, lacks: &lacks };
+        Holder::new(BOOT, record, now).decide(&round)
+    }
+
+    #[test]
+    fn the_running_service_of_release_0_3_is_kept_untouched() {
+        let decision = first_decision(include_str!("../../../chaos-tests/released/234af4f/holder-running.json"));
+        let holding = decision.status.holding.unwrap();
+        assert_eq!((holding.epoch, holding.state), (Epoch(1), ServiceState::Running));
+        assert_eq!((holding.volumes.len(), holding.addresses.len()), (1, 1));
+        assert_eq!(decision.actions, []);
+    }
+
+    #[test]
+    fn a_release_that_release_0_3_has_begun_still_reports_its_volume() {
+        let decision = first_decision(include_str!("../../../chaos-tests/released/234af4f/holder-releasing.json"));
+        let holding = decision.status.holding.unwrap();
+        assert_eq!((holding.state.name(), holding.volumes.len()), ("stopping", 1));
+    }
+}
