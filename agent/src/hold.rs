@@ -86,21 +86,21 @@ pub fn check_config(allowed: &HoldConfig) -> Result<String, String> {
     let names = Vec::from_iter(allowed.units.iter().map(UnitName::as_str));
     let paths = list(allowed.paths.iter().map(|it| it.as_str()).collect());
     let mut text = format!("[hold] allows units: {}; paths: {paths}\n", list(names.clone()));
-    let units = system::systemd::show(names).unwrap_or_else(|error| {
+    let units = names.iter().map(|name| Ok((*name, system::systemd::describe(name)?)));
+    let units = units.collect::<Result<Vec<_>, String>>().unwrap_or_else(|error| {
         text += &format!("warning: the units are not checked: {error}\n");
         vec![]
     });
-    for unit in units.iter().filter(|it| it.get("Type") == "oneshot") {
-        text += &format!(
-            "{} is a one-shot unit: it can be an instance's check, but not one of its units\n",
-            unit.name
-        );
+    for (name, _) in units.iter().filter(|(_, unit)| unit.is_one_shot) {
+        text +=
+            &format!("{name} is a one-shot unit: it can be an instance's check, but not one of its units\n");
     }
     text.extend(
         allowed.paths.iter().filter_map(system::mounts::mounted_at_boot).map(|it| format!("warning: {it}\n")),
     );
     let symlinks = allowed.paths.iter().filter_map(admission::symlink_on_the_way);
-    match Vec::from_iter(units.iter().filter_map(admission::not_loaded).chain(symlinks)).as_slice() {
+    let not_loaded = units.iter().filter_map(|(name, unit)| admission::not_loaded(name, unit));
+    match Vec::from_iter(not_loaded.chain(symlinks)).as_slice() {
         [] => Ok(text),
         errors => Err(format!("[hold]: {}", errors.join(". "))),
     }

@@ -1,11 +1,16 @@
 //! The reasons to refuse a service: `[hold]` does not allow it, or its units and paths cannot be used.
 
-use super::system::systemd::Unit;
-use super::system::{mounts, unit_files};
+use super::system::systemd::{self, Description, LeftOut, SystemdError};
+use super::system::unit_files::{self, GUARD};
+use super::system::{conditions, mounts};
 use super::units_and_check;
 use crate::config::{HoldConfig, toml_list};
 use std::path::Path;
 use vocabulary::{MountPath, Service};
+
+/// Where systemd looks for a program that is named without a path; see systemd.service(5).
+const PROGRAM_DIRS: [&str; 6] =
+    ["/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin", "/sbin", "/bin"];
 
 /// Returns the parts of the service that `[hold]` does not allow, each with the configuration line that would allow it.
 pub(super) fn not_allowed(allowed: Option<&HoldConfig>, service: &Service) -> Vec<String> {
@@ -28,31 +33,119 @@ pub(super) fn not_allowed(allowed: Option<&HoldConfig>, service: &Service) -> Ve
     units.into_iter().chain(paths).collect()
 }
 
-/// Returns the unusable units and paths. `units` are those of the service and its check.
-pub(super) fn unusable(service: &Service, units: &[Unit]) -> Vec<String> {
-    let unit = |unit: &Unit| {
-        let (name, is_one_shot) = (&unit.name, unit.get("Type") == "oneshot");
-        not_loaded(unit).or_else(|| match (service.units.iter().any(|it| it.as_str() == name), is_one_shot) {
+/// Returns the unusable units and paths.
+pub(super) fn unusable(service: &Service) -> Result<Vec<String>, SystemdError> {
+    let mut reasons = vec![];
+    for name in units_and_check(service) {
+        let unit = systemd::describe(name.as_str())?;
+        let wrong_type = match (service.units.contains(name), unit.is_one_shot) {
             (true, true) => Some(format!(
                 "{name} is a one-shot unit, so its state says nothing about the service; in `units`, name the unit that \
                  runs the daemon, as postgresql@15-main.service does for postgresql.service"
             )),
-            (false, false) => Some(format!("the check {name} must be a service with Type=oneshot; change its type")),
+            (false, false) => {
+                Some(format!("the check {name} must be a service with Type=oneshot; change its type"))
+            }
             (true, false) | (false, true) => None,
-        })
-    };
-    let path = |path: &MountPath| {
+        };
+        reasons.extend(not_loaded(name.as_str(), &unit).or(wrong_type));
+    }
+
+    for path in service.mounts.iter().map(|it| &it.mount.path) {
         let foreign = unit_files::foreign_mount_unit(&mounts::unit_name(path));
         let foreign =
             foreign.map(|file| format!("{path} has a mount unit of its own; remove {}", file.display()));
-        symlink_on_the_way(path).or(foreign)
-    };
-    units.iter().filter_map(unit).chain(service.mounts.iter().filter_map(|it| path(&it.mount.path))).collect()
+        reasons.extend(symlink_on_the_way(path).or(foreign));
+    }
+    Ok(reasons)
 }
 
-pub(super) fn not_loaded(unit: &Unit) -> Option<String> {
-    let name = &unit.name;
-    match unit.get("LoadState") {
+/// Returns what the service's units and their members lack on this node: a guard, a program, a file or a required unit. It does not
+/// repeat [`not_allowed`] and [`unusable`].
+pub(super) fn unit_lacks(
+    service: &Service,
+    allowed: Option<&HoldConfig>,
+    run_dir: &Path,
+) -> Result<Vec<String>, SystemdError> {
+    // Ignore files that appear only at take-over: those on the mounts, and the start permits.
+    let mounts = service.mounts.iter().map(|it| Path::new(it.mount.path.as_str()));
+    let later = Vec::from_iter(mounts.chain([run_dir]));
+
+    let mut lacks = vec![];
+    for named in units_and_check(service) {
+        let group = systemd::group(named)?;
+        let is_allowed = allowed.is_some_and(|it| it.units.contains(named));
+        for unit in group.units().filter(|it| it.load_state == "loaded") {
+            let is_member = unit.id != group.unit.id;
+            let name = if is_member { &unit.id } else { named.as_str() };
+            if is_allowed && !unit.is_guarded() {
+                lacks.push(format!(
+                    "{name} could start without an order, for its drop-in {GUARD} is not loaded; see `journalctl -u ha-agent-hold`"
+                ));
+            }
+
+            // systemd skips a member whose condition is false, and the service runs without it.
+            let mut files = conditions::missing_files(&unit.conditions, &later);
+            if is_member && !files.is_empty() {
+                continue;
+            }
+            files.extend(conditions::missing_files(&unit.asserts, &later));
+            lacks.extend(missing_program(name, unit, &later));
+            lacks.extend(
+                files.iter().map(|file| format!("{name} needs {}; install or copy it", file.display())),
+            );
+        }
+
+        for left_out in &group.left_out {
+            if let LeftOut::NotInstalled { unit, is_required: true } = left_out {
+                lacks.push(format!("{named} needs {unit}, which is not installed; install it"));
+            }
+        }
+    }
+    Ok(lacks)
+}
+
+/// Returns the units that the service starts, but that do not move with it.
+pub(super) fn warnings(service: &Service) -> Result<Vec<String>, SystemdError> {
+    let mut groups = vec![];
+    for name in units_and_check(service) {
+        groups.push((name, systemd::group(name)?));
+    }
+    let moves = |unit: &String| groups.iter().flat_map(|(_, group)| group.units()).any(|it| it.id == *unit);
+
+    let warning = |name, left_out: &LeftOut| {
+        match left_out {
+        LeftOut::StartedAtBoot { unit } => (!moves(unit)).then(|| format!(
+            "{name} starts {unit}, which is enabled at boot and so keeps running after a move; if it belongs to the service, run \
+             `systemctl disable {unit}` on every node, or give it PartOf={name}"
+        )),
+        LeftOut::Shared { unit, with } => (!moves(unit)).then(|| format!(
+            "{name} starts {unit}, which {with} starts too and so keeps running after a move; if it belongs to the service, give \
+             it PartOf={name}"
+        )),
+        LeftOut::NotInstalled { unit, .. } => {
+            Some(format!("{name} starts {unit}, which is not installed; install it, or remove the dependency"))
+        }
+    }
+    };
+    let left_out = groups.iter().flat_map(|(name, group)| group.left_out.iter().map(move |it| (name, it)));
+    Ok(left_out.filter_map(|(name, it)| warning(name, it)).collect())
+}
+
+fn missing_program(name: &str, unit: &Description, later: &[&Path]) -> Option<String> {
+    let program = unit.program.as_ref()?;
+    let comes_later = later.iter().any(|it| Path::new(program).starts_with(it));
+    (!comes_later && !is_installed(program))
+        .then(|| format!("{name} runs {program}, which is not installed; install it"))
+}
+
+pub(super) fn is_installed(program: &str) -> bool {
+    // If `program` is an absolute path, `join` ignores the directory.
+    PROGRAM_DIRS.iter().any(|dir| Path::new(dir).join(program).is_file())
+}
+
+pub(super) fn not_loaded(name: &str, unit: &Description) -> Option<String> {
+    match unit.load_state.as_str() {
         "loaded" => None,
         "not-found" => Some(format!("unit {name} is not installed; install it")),
         "masked" => Some(format!("unit {name} is masked; run `systemctl unmask {name}`")),

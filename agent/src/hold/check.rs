@@ -3,13 +3,13 @@
 mod postgresql;
 
 use super::instance::lifecycle::CheckError;
-use super::system::systemd;
+use super::system::systemd::{self, SystemdError};
 use postgresql::Ping;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, TcpStream};
 use std::num::NonZeroU16;
 use std::time::{Duration, Instant};
-use vocabulary::{HttpUrl, Service, ServiceCheck};
+use vocabulary::{HttpUrl, Service, ServiceCheck, UnitName};
 
 /// Timeout of one check. Lower: a busy service is restarted. Higher: a hung one is noticed later.
 const CHECK_MAX: Duration = Duration::from_secs(10);
@@ -51,7 +51,7 @@ impl Checker {
                 }
             }
             ServiceCheck::Http(url) => get(url).map_err(failed),
-            ServiceCheck::Unit(unit) => run_unit(unit.as_str()).map_err(failed),
+            ServiceCheck::Unit(unit) => run_unit(unit).map_err(failed),
         }
     }
 
@@ -62,15 +62,17 @@ impl Checker {
     }
 }
 
-fn run_unit(name: &str) -> Result<(), String> {
-    let start = Instant::now();
+fn run_unit(name: &UnitName) -> Result<(), String> {
     match systemd::run_once(name, CHECK_MAX) {
         Ok(()) => Ok(()),
-        Err(_) if start.elapsed() >= CHECK_MAX => {
+        Err(SystemdError::StillStarting { .. }) => {
             systemd::stop(name)?;
             Err(format!("no result in {} s; see `journalctl -u {name}`", CHECK_MAX.as_secs()))
         }
-        Err(error) => Err(error),
+        Err(SystemdError::StartFailed { result, .. }) => {
+            Err(format!("its result is \"{result}\"; see `journalctl -u {name}`"))
+        }
+        Err(error) => Err(error.to_string()),
     }
 }
 

@@ -14,7 +14,7 @@ use super::network::{PlacedAddress, ProbeError};
 use super::reconciler::{NodeContext, TICK};
 use super::record::{HoldRecord, HoldStage, without_parts, without_reservation_keys};
 use super::system::mounts::{self, MountState, MountTable};
-use super::system::systemd::{self, Unit};
+use super::system::systemd;
 use super::system::unit_files;
 use super::task::Task;
 use super::{admission, log_line, now, units_and_check};
@@ -43,11 +43,6 @@ pub(super) struct HeldInstance {
     volume_watches: BTreeMap<MountPath, VolumeWatch>,
     pub(super) announced: Vec<PlacedAddress>,
     pub(super) watch: BackgroundTasks,
-    /// Caches the service's units to save two systemd requests in a take-over. Set only if these units and the health check's unit were just
-    /// seen stopped and have no start permit.
-    pub(super) stopped_units: Option<Vec<Unit>>,
-    /// The service's units, and the units that they require.
-    related_units: Vec<String>,
     /// When the node's mounts and addresses are next compared with the service's.
     due: Instant,
     /// The number of consecutive failures to reconcile the mounts and addresses.
@@ -69,8 +64,6 @@ impl HeldInstance {
             volume_watches: BTreeMap::new(),
             announced: vec![],
             watch: BackgroundTasks::default(),
-            stopped_units: None,
-            related_units: vec![],
             due: Instant::now(),
             failures: 0,
             may_run: false,
@@ -93,6 +86,11 @@ impl HeldInstance {
             .filter(is_unreserved)
             .map(|it| it.mount.volume.clone())
             .collect();
+        for reading in systemd::read(&self.record.ordered.units).unwrap_or_default().into_values() {
+            if let holder::LastStop::Failed(unit) = reading.last_stop {
+                holding.failed_stops.insert(unit);
+            }
+        }
         HolderStatus { holding: Some(holding), ..HolderStatus::default() }
     }
 
@@ -145,28 +143,21 @@ impl HeldInstance {
         }
         self.record.ordered = ordered;
         match units {
-            Ok(units) => self.change_to_ordered(units),
+            Ok(()) => self.change_to_ordered(),
             Err(refusal) => self.record.refusal = Some(refusal),
         }
         true
     }
 
-    fn admit(&self, node: &NodeContext, service: &Service) -> Result<Vec<Unit>, String> {
+    fn admit(&self, node: &NodeContext, service: &Service) -> Result<(), String> {
         let refuse = |refusals: Vec<String>| refusals.into_iter().next().map_or(Ok(()), Err);
         refuse(admission::not_allowed(node.allowed.as_ref(), service))?;
         node.guards.clone()?;
-        let units = systemd::show(units_and_check(service).map(|it| it.as_str()))?;
-        refuse(admission::unusable(service, &units)).map(|()| units)
+        refuse(admission::unusable(service)?)
     }
 
-    fn change_to_ordered(&mut self, mut units: Vec<Unit>) {
+    fn change_to_ordered(&mut self) {
         let record = &mut self.record;
-        self.related_units =
-            units.iter().flat_map(|it| it.list("Requires").chain([it.name.clone()])).collect();
-        if record.units.is_empty() && units.iter().all(Unit::is_stopped) {
-            units.truncate(record.ordered.units.len());
-            self.stopped_units = Some(units);
-        }
         if record.stage == HoldStage::Releasing {
             record.lifecycle = Lifecycle::new(now());
         }
@@ -248,7 +239,6 @@ impl HeldInstance {
                 TICK
             });
         }
-        self.stopped_units = None;
         if let Err(error) = self.commit(node) {
             node.log_error(&error);
         }
@@ -293,6 +283,7 @@ impl HeldInstance {
         let paths = self.record.service.mounts.iter().map(|it| &it.mount.path);
         self.record.warnings =
             paths.filter_map(mounts::mounted_at_boot).chain(self.forbidden(node)).collect();
+        self.record.warnings.extend(admission::warnings(&self.record.service)?);
         self.record.warnings.extend(node.announcer.failures());
         self.drop_surplus(node)?;
         // Once a service has run, an address error must not stop its supervision.
@@ -321,8 +312,7 @@ impl HeldInstance {
             // Stop the units first: a running unit would write into the empty mount point.
             self.stop_all_units(node)?;
         }
-        let files = unit_files::of_service(node.run_dir.path(), &self.record.service);
-        unit_files::ensure_runtime(node.run_dir.path(), &files, &self.related_units)?;
+        unit_files::ensure_runtime(node.run_dir.path(), &self.record.service)?;
         missing.iter().try_for_each(|wanted| self.mount(node, wanted))?;
         self.record.service.mounts.clone().iter().try_for_each(|wanted| self.permit_mount(node, wanted))?;
         if self.record.reached.is_none() {
@@ -357,7 +347,7 @@ impl HeldInstance {
             self.record.service = without_parts(&self.record.service);
             self.volume_watches.clear();
             (self.record.stage, self.record.trouble) = (HoldStage::Releasing, None);
-            (self.failures, self.may_run, self.stopped_units) = (0, false, None);
+            (self.failures, self.may_run) = (0, false);
         }
         let result = self
             .commit(node)
@@ -384,8 +374,12 @@ impl HeldInstance {
 pub(super) fn verify_gone(service: &Service) -> Result<(), String> {
     let Service { units, mounts, addresses, .. } = service;
     let (table, present) = (MountTable::read()?, addresses::present()?);
-    let units = systemd::show(units.iter().map(|it| it.as_str()))?;
-    let units = units.iter().filter(|it| !it.is_stopped()).map(|it| format!("{} still runs", it.name));
+    let units = systemd::read(units)?;
+    let failed = units.values().filter_map(|it| match &it.last_stop {
+        holder::LastStop::Failed(unit) => Some(format!("the stop of {unit} has failed")),
+        holder::LastStop::Clean | holder::LastStop::NotShown => None,
+    });
+    let units = units.values().flat_map(|it| &it.in_use).map(|it| format!("{it} still runs")).chain(failed);
     let paths = mounts.iter().map(|it| &it.mount.path).filter(|it| table.at(it, None) != MountState::Nothing);
     let addresses = addresses.iter().map(|it| it.address).filter(|it| present.contains(&it.ip));
     let mut left = units

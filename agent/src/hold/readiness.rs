@@ -1,23 +1,20 @@
 //! Finds what a spare lacks for the instances that it may take over. Read-only; runs in its own thread.
 
+use super::admission::is_installed;
 use super::client::Client;
 use super::instance::volumes;
 use super::storage::{self, StorageTarget, VolumeLocation, VolumeSharing};
 use super::system::mounts::{self, MountState, MountTable};
-use super::system::systemd::{self, Unit};
-use super::system::unit_files::{self, Files, GUARD};
-use super::system::{conditions, owners};
-use super::{admission, network, units_and_check};
+use super::system::unit_files::{self, Files};
+use super::system::{owners, systemd};
+use super::{admission, network};
 use crate::config::HoldConfig;
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use vocabulary::{HolderRequest, InstanceId, Service, ServiceMount, SpareReadiness, Volume, VolumeSource};
 
-/// Where systemd looks for a program that is named without a path; see systemd.service(5).
-const PROGRAM_DIRS: [&str; 6] =
-    ["/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin", "/sbin", "/bin"];
 /// How long a volume's address from a provider is cached. Lower: every spare adds load on the storage's API.
 const LOGIN_CACHED_FOR: Duration = Duration::from_secs(300);
 /// The same for an answer that depends on the node's `storage_addresses`, so that a correction shows soon.
@@ -49,7 +46,7 @@ impl Inspection {
             let mut lacks = self.obstacles(service).unwrap_or_else(|error| vec![error]);
             // Load the unit files only if there is no obstacle: tying a running unit to an absent mount would stop the unit.
             if lacks.is_empty() {
-                for (file, text) in unit_files::of_service(&self.run_dir, service) {
+                for (file, text) in unit_files::of_service(&self.run_dir, service).unwrap_or_default() {
                     files.entry(file).or_insert(text);
                 }
             }
@@ -68,30 +65,15 @@ impl Inspection {
 
     /// The problems with the service's units and mount points.
     fn obstacles(&self, service: &Service) -> Result<Vec<String>, String> {
-        let (units, table) =
-            (systemd::show(units_and_check(service).map(|it| it.as_str()))?, MountTable::read()?);
+        let (units, table) = (systemd::read(&service.units)?, MountTable::read()?);
         let mut lacks = admission::not_allowed(self.allowed.as_ref(), service);
-        lacks.extend(admission::unusable(service, &units));
-        for unit in units.iter().filter(|it| admission::not_loaded(it).is_none()) {
-            let name = &unit.name;
-            if !unit.is_stopped() && unit.get("Type") != "oneshot" {
-                lacks.push(format!(
-                    "{name} runs here, although this node does not hold it; run `systemctl stop {name}`"
-                ));
-            }
-            let is_allowed = self.allowed.iter().flat_map(|it| &it.units).any(|it| it.as_str() == name);
-            if is_allowed && !unit.list("DropInPaths").any(|it| it.ends_with(GUARD)) {
-                lacks.push(format!("{name} could start without an order, for its drop-in {GUARD} is not loaded; see `journalctl -u ha-agent-hold`"));
-            }
-            lacks.extend(missing_program(unit, service));
-            let mounts = Vec::from_iter(service.mounts.iter().map(|it| Path::new(it.mount.path.as_str())));
-            // Ignore files that appear only at take-over: those on the mounts, and the unit's start permit.
-            let later = [mounts.as_slice(), &[&self.run_dir]].concat();
-            let missing = conditions::missing_files(name, &systemd::cat(name)?, &later);
-            lacks.extend(
-                missing.iter().map(|file| format!("{name} needs {}; install or copy it", file.display())),
-            );
+        lacks.extend(admission::unusable(service)?);
+        for name in units.values().flat_map(|it| &it.in_use) {
+            lacks.push(format!(
+                "{name} runs here, although this node does not hold it; run `systemctl stop {name}`"
+            ));
         }
+        lacks.extend(admission::unit_lacks(service, self.allowed.as_ref(), &self.run_dir)?);
         for path in service.mounts.iter().map(|it| &it.mount.path) {
             lacks.extend(mounts::mounted_at_boot(path));
             if let MountState::Other { source, .. } = table.at(path, None) {
@@ -132,17 +114,4 @@ fn is_fresh(at: Instant, login: &Result<StorageTarget, String>) -> bool {
         Err(_) => !is_installed("iscsiadm"),
     };
     at.elapsed() < if is_brief { LOGIN_CACHED_BRIEFLY_FOR } else { LOGIN_CACHED_FOR }
-}
-
-fn is_installed(program: &str) -> bool {
-    // If `program` is an absolute path, `join` ignores the directory.
-    PROGRAM_DIRS.iter().any(|dir| Path::new(dir).join(program).is_file())
-}
-
-fn missing_program(unit: &Unit, service: &Service) -> Option<String> {
-    let program = unit.program()?;
-    let is_elsewhere = ["RootDirectory", "RootImage"].iter().any(|it| !unit.get(it).is_empty())
-        || service.mounts.iter().any(|it| Path::new(program).starts_with(it.mount.path.as_str()));
-    (!is_elsewhere && !is_installed(program))
-        .then(|| format!("{} runs {program}, which is not installed; install it", unit.name))
 }

@@ -118,7 +118,9 @@ impl HoldReconciler {
                 // Remove the unit files that were loaded in advance: a unit that is no longer allowed must not stay tied to a mount that
                 // this node does not hold.
                 let held = self.instance.iter().map(|it| &it.record.service);
-                let files = held.flat_map(|it| unit_files::of_service(node.run_dir.path(), it)).collect();
+                let files = held
+                    .flat_map(|it| unit_files::of_service(node.run_dir.path(), it).unwrap_or_default())
+                    .collect();
                 if let Err(error) = unit_files::keep_runtime(node.run_dir.path(), &files) {
                     node.log_error(&error);
                 }

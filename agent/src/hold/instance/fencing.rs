@@ -249,7 +249,7 @@ impl HeldInstance {
         record.refusal = Some(format!("this node is fenced: {reason}"));
         (record.stage, record.trouble) = (HoldStage::Fenced { at: now() }, None);
         (self.failures, self.due, self.may_run) = (0, Instant::now(), false);
-        (self.stopped_units, self.failed_mount) = (None, None);
+        self.failed_mount = None;
     }
 
     /// Undoes the take-over of a fenced node. The addresses go first, because a unit that waits for its storage may be slow to stop.

@@ -1,6 +1,6 @@
 //! Decides the state of a service, and which unit to start or stop. Pure: the time and the units' states are arguments.
 
-use crate::hold::system::systemd::Activity;
+use holder::Activity;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use vocabulary::{Millis, ServiceState, Supervision};

@@ -5,14 +5,13 @@ use super::lifecycle::{CheckError, ServiceObservation, UnitAction, UnitState};
 use crate::hold::check::Checker;
 use crate::hold::reconciler::{NodeContext, TICK};
 use crate::hold::system::owners;
-use crate::hold::system::systemd::{self, Activity, Unit};
+use crate::hold::system::systemd;
 use crate::hold::task::Task;
 use crate::hold::{log_line, now, units_and_check};
+use holder::{Activity, UnitReading};
 use std::time::{Duration, Instant};
 use vocabulary::{Milestone, Owners, ServiceState, UnitName};
 
-/// How long to wait for a start. A unit that takes longer is polled.
-const START_WAIT: Duration = Duration::from_secs(600);
 /// Poll interval for a service that is changing state, unless the reconciler is woken earlier.
 const CHANGING_TICK: Duration = Duration::from_millis(200);
 /// Check intervals: in the first seconds of a start, later in a start, and once the check has passed.
@@ -42,11 +41,10 @@ impl HeldInstance {
             log_line(format_args!("{error}"));
         }
         let checked = Task::finished(&mut self.watch.check);
-        let units = match self.stopped_units.take() {
-            Some(units) => units,
-            None => systemd::show(self.record.service.units.iter().map(UnitName::as_str))?,
-        };
-        let states = Vec::from_iter(units.iter().map(|it| self.watch.state_of(it)));
+        let units = self.record.service.units.clone();
+        let readings = systemd::read(&units)?;
+        let states =
+            Vec::from_iter(units.iter().filter_map(|it| Some(self.watch.state_of(it, readings.get(it)?))));
         let are_active = states.iter().all(|it| it.activity == Activity::Active);
         let has_started = self.record.reached >= Some(Milestone::UnitsStarted);
         if has_started && !are_active && systemd::is_shutting_down()? {
@@ -79,26 +77,30 @@ impl HeldInstance {
         let is_restarting = matches!(state, ServiceState::Restarting { .. });
         if are_active && !is_restarting {
             self.keep_checking(node, &states);
-            self.keep_finding_owners(node, units);
+            self.keep_finding_owners(node);
         }
         let is_unwatched =
             self.watch.start.is_none() && !are_active && matches!(state, ServiceState::Starting { .. });
         Ok(if is_restarting || is_unwatched { CHANGING_TICK } else { TICK })
     }
 
-    fn act(&mut self, node: &NodeContext, action: UnitAction, units: &[Unit]) -> Result<Duration, String> {
+    fn act(
+        &mut self,
+        node: &NodeContext,
+        action: UnitAction,
+        units: &[UnitName],
+    ) -> Result<Duration, String> {
         match action {
             UnitAction::Start(at) => {
                 let Some(unit) = units.get(at) else { return Ok(TICK) };
-                let name = unit.name.clone();
-                systemd::reset_if_failed(unit)?;
-                self.watch.starting = name.clone();
+                let name = unit.clone();
+                self.watch.starting = name.to_string();
                 self.watch.start =
-                    Some(Task::start(&node.exchange, "start", move || systemd::start(&name, START_WAIT)));
+                    Some(Task::start(&node.exchange, "start", move || Ok(systemd::start(&name)?)));
                 Ok(TICK)
             }
             UnitAction::Stop(at) => {
-                units.get(at).map_or(Ok(TICK), |it| systemd::stop(&it.name).map(|()| Duration::ZERO))
+                units.get(at).map_or(Ok(TICK), |it| Ok(systemd::stop(it).map(|()| Duration::ZERO)?))
             }
             UnitAction::ProbeMounts => {
                 self.probe_mounts(node);
@@ -123,14 +125,13 @@ impl HeldInstance {
     }
 
     /// Refreshes the owners in a task, because reading a mount whose storage is gone may hang.
-    fn keep_finding_owners(&mut self, node: &NodeContext, units: Vec<Unit>) {
+    fn keep_finding_owners(&mut self, node: &NodeContext) {
         if let Some(owners) = Task::finished(&mut self.watch.owners) {
             self.record.owners = owners;
         }
         if self.watch.owners.is_none() && self.watch.owners_at.is_none_or(|at| at.elapsed() >= OWNERS_EVERY) {
-            let paths = Vec::from_iter(self.record.service.mounts.iter().map(|it| it.mount.path.clone()));
-            self.watch.owners =
-                Some(Task::start(&node.exchange, "owners", move || owners::find(&units, &paths)));
+            let service = self.record.service.clone();
+            self.watch.owners = Some(Task::start(&node.exchange, "owners", move || owners::find(&service)));
             self.watch.owners_at = Some(Instant::now());
         }
     }
@@ -154,30 +155,27 @@ impl HeldInstance {
     fn stop_units(&mut self, node: &NodeContext, names: &[UnitName]) -> Result<(), String> {
         self.watch = BackgroundTasks::default();
         names.iter().try_for_each(|name| node.run_dir.revoke(name.as_str()))?;
-        if self.stopped_units.is_some() {
-            return Ok(());
-        }
         for name in names.iter().rev() {
             // A lost mount counts against the restart limit; a change of the service does not.
             if !self.is_repairing() {
                 self.record.lifecycle.forget_unit(name.as_str(), now());
             }
             self.commit(node)?;
-            systemd::stop(name.as_str())?;
+            systemd::stop(name)?;
         }
         Ok(())
     }
 }
 
 impl BackgroundTasks {
-    fn state_of(&self, unit: &Unit) -> UnitState {
-        let activity = match unit.activity() {
+    fn state_of(&self, name: &UnitName, unit: &UnitReading) -> UnitState {
+        let activity = match unit.activity.clone() {
             // Count the unit as starting: systemd may not have received the start request yet.
-            Activity::Down(_) if self.start.is_some() && self.starting == unit.name && unit.is_stopped() => {
+            Activity::Down(_) if self.start.is_some() && self.starting == name.as_str() => {
                 Activity::Activating
             }
             activity => activity,
         };
-        UnitState { name: unit.name.clone(), activity, invocation: unit.get("InvocationID").to_owned() }
+        UnitState { name: name.to_string(), activity, invocation: unit.invocation.clone() }
     }
 }

@@ -6,7 +6,7 @@ use crate::hold::reconciler::NodeContext;
 use crate::hold::record::{HoldStage, TakenVolume, is_same_mount};
 use crate::hold::storage::{self, StorageTarget, VolumeLocation};
 use crate::hold::system::mounts::{self, MountState, MountTable};
-use crate::hold::system::systemd::{self, Activity};
+use crate::hold::system::systemd::{self, MountProgress};
 use crate::hold::task::Task;
 use crate::hold::{admission, log_line};
 use std::fs::File;
@@ -112,11 +112,10 @@ impl HeldInstance {
         self.permit_mount(node, wanted)?;
         loop {
             self.may_take(node)?;
-            let Err(error) = systemd::start(&unit, MOUNT_WAIT) else { break };
-            let Some(state) = systemd::show([unit.as_str()])?.pop() else { return Err(error) };
-            if !matches!(state.activity(), Activity::Active | Activity::Activating) {
-                systemd::reset_if_failed(&state)?;
-                return Err(format!("cannot mount volume {volume} at {path}; see `journalctl -u '{unit}'`"));
+            match systemd::start_mount(&unit, MOUNT_WAIT) {
+                Ok(MountProgress::Mounted) => break,
+                Ok(MountProgress::Pending) => {}
+                Err(error) => return Err(format!("cannot mount volume {volume} at {path}: {error}")),
             }
         }
         match self.mount_state(&MountTable::read()?, wanted) {
@@ -200,7 +199,7 @@ fn unmount(node: &NodeContext, taken: &TakenVolume) -> Result<(), String> {
         // Stop the mount unit even if nothing is mounted: a mount may still be under way.
         MountState::Nothing | MountState::Volume => {}
     }
-    let stopped = systemd::stop(&unit);
+    let stopped = systemd::stop_mount(&unit).map_err(String::from);
     if found()? != MountState::Nothing {
         return Err(format!(
             "cannot unmount {path}; end what still uses it (`fuser -vm {path}`), or see `journalctl -u '{unit}'`"

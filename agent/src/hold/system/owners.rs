@@ -1,16 +1,30 @@
 //! The users and groups of a service. Files on a volume keep their numeric ids, so these must be the same on every node.
 
-use super::program;
-use super::systemd::Unit;
+use super::{program, systemd};
+use crate::hold::log_line;
+use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
-use std::time::Duration;
-use vocabulary::{MountPath, Owners};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+use systemd::{Description, SystemdError};
+use vocabulary::{Owners, Service};
 
 /// Timeout for a lookup, which may query a slow directory service.
 const LOOKUP_MAX: Duration = Duration::from_secs(5);
+/// How long an entry from a directory service is kept. Its ids hardly ever change, and each lookup starts a program.
+const FOUND_CACHED_FOR: Duration = Duration::from_secs(24 * 3600);
+/// The same for a key that was not found, perhaps because the directory service was down. A new local entry shows at once.
+const UNKNOWN_CACHED_FOR: Duration = Duration::from_secs(600);
+
+/// A name and its id.
+type Entry = (String, u32);
+/// The answers of `getent` by database and key, with the time at which each expires.
+type Lookups = BTreeMap<(String, String), (Instant, Option<Entry>)>;
+
+static LOOKUPS: Mutex<Lookups> = Mutex::new(BTreeMap::new());
 
 /// Looks up a name or id, and returns both. A static binary cannot load the system's name services, so it falls back to `getent`.
-fn look_up(database: &str, key: &str) -> Option<(String, u32)> {
+fn look_up(database: &str, key: &str) -> Option<Entry> {
     let find = |text: String| {
         text.lines().find_map(|line| {
             let mut fields = line.split(':');
@@ -18,24 +32,57 @@ fn look_up(database: &str, key: &str) -> Option<(String, u32)> {
             Some((name.to_owned(), id.parse().ok().filter(|_| name == key || id == key)?))
         })
     };
-    let local = std::fs::read_to_string(format!("/etc/{database}")).ok().and_then(find);
+    if let Some(local) = std::fs::read_to_string(format!("/etc/{database}")).ok().and_then(find) {
+        return Some(local);
+    }
+
+    let lookups = || LOOKUPS.lock().unwrap_or_else(PoisonError::into_inner);
+    let question = (database.to_owned(), key.to_owned());
+    if let Some((_, entry)) = lookups().get(&question).filter(|(expiry, _)| Instant::now() < *expiry) {
+        return entry.clone();
+    }
+
     // `getent` fails for an unknown key.
-    local.or_else(|| program::run("getent", ["--", database, key], LOOKUP_MAX).ok().and_then(find))
+    let entry = program::run("getent", ["--", database, key], LOOKUP_MAX).ok().and_then(find);
+    let cached_for = if entry.is_some() { FOUND_CACHED_FOR } else { UNKNOWN_CACHED_FOR };
+    lookups().insert(question, (Instant::now() + cached_for, entry.clone()));
+    entry
 }
 
-/// The users and groups that the units run as, or that own the mounts' roots. Root is omitted, since it is the same everywhere.
-pub(crate) fn find(units: &[Unit], paths: &[MountPath]) -> Owners {
-    let units = Vec::from_iter(units.iter().filter(|it| it.get("DynamicUser") != "yes"));
+/// The users and groups that the units and their members run as, or that own the mounts' roots. Root is omitted, since it is the same
+/// everywhere. While systemd does not answer, only the mounts' owners are found.
+pub(crate) fn find(service: &Service) -> Owners {
+    let (units, pids) = units_and_processes(service).unwrap_or_else(|error| {
+        log_line(format_args!("cannot find the users of {}: {error}", service.instance));
+        (vec![], vec![])
+    });
+
     // Also use the owners of the running processes: Debian's PostgreSQL unit has no `User=`, and changes its user itself.
-    let processes = units.iter().map(|it| it.get("MainPID")).filter(|pid| !pid.is_empty());
-    let owned = processes.map(|pid| format!("/proc/{pid}")).chain(paths.iter().map(ToString::to_string));
+    let processes = pids.iter().map(|pid| format!("/proc/{pid}"));
+    let owned = processes.chain(service.mounts.iter().map(|it| it.mount.path.to_string()));
     let owned = Vec::from_iter(owned.filter_map(|path| std::fs::metadata(path).ok()));
-    let ids = |database: &str, property: &str, id_of: fn(&std::fs::Metadata) -> u32| {
-        let named = units.iter().map(|it| it.get(property).to_owned()).filter(|it| !it.is_empty());
+
+    let ids = |database: &str, name_of: fn(&Description) -> &String, id_of: fn(&std::fs::Metadata) -> u32| {
+        let named = units.iter().map(|it| name_of(it).clone()).filter(|it| !it.is_empty());
         let keys = named.chain(owned.iter().map(|it| id_of(it).to_string()));
         keys.filter_map(|key| look_up(database, &key)).filter(|(_, id)| *id != 0).collect()
     };
-    Owners { users: ids("passwd", "User", MetadataExt::uid), groups: ids("group", "Group", MetadataExt::gid) }
+    Owners {
+        users: ids("passwd", |unit| &unit.user, MetadataExt::uid),
+        groups: ids("group", |unit| &unit.group, MetadataExt::gid),
+    }
+}
+
+/// The units that run as a fixed user, and their main processes.
+fn units_and_processes(service: &Service) -> Result<(Vec<Arc<Description>>, Vec<u32>), SystemdError> {
+    let (mut units, mut pids) = (vec![], vec![]);
+    for name in &service.units {
+        for unit in systemd::group(name)?.units().filter(|it| !it.has_dynamic_user) {
+            pids.extend(systemd::main_pid(unit)?);
+            units.push(unit.clone());
+        }
+    }
+    Ok((units, pids))
 }
 
 /// How this node's ids differ from those of the node that holds the instance.

@@ -1,7 +1,8 @@
 //! The unit files and drop-ins that the holder gives systemd.
 //!
 //! A *guard* in `/etc` lets an allowed unit start only with the holder's permit, which a reboot erases. The files in `/run` tie an
-//! instance's units to its mounts. A spare loads them beforehand, because a reload would slow the take-over down.
+//! instance's units to its mounts. A spare loads them beforehand, because a reload would slow the take-over down. A unit's members get
+//! the same drop-ins, and start with the permit of the allowed unit.
 //!
 //! ```text
 //! /etc/systemd/system/UNIT.d/50-ha-agent-guard.conf    lets UNIT start only with its permit in /run/ha/permits
@@ -9,11 +10,14 @@
 //! /run/systemd/system/PATH.mount                       mounts a volume, with nosuid,nodev,_netdev
 //! ```
 
-use super::{mounts, systemd};
+use super::mounts;
+use super::systemd::{self, Group, SystemdError};
 use crate::hold::run_dir::{self, device_link, permit_file};
 use crate::hold::units_and_check;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
 use vocabulary::{Service, ServiceMount, UnitName, VolumeSource, VolumeUrl};
 
 const PERSISTENT: &str = "/etc/systemd/system";
@@ -23,6 +27,18 @@ const BINDING: &str = "51-ha-agent-mounts.conf";
 /// Marks the mount units that the holder has written.
 const HEADER: &str = "# Written by `ha-agent hold`, which overwrites changes.\n";
 const NFS_PORT: u16 = 2049;
+/// How soon a guard is put back that was removed by hand, if nothing else changes.
+const GUARDS_COMPARED_EVERY: Duration = Duration::from_secs(30);
+/// A unit that two allowed units share becomes a member only once both are guarded, so new guards can call for more.
+const GUARD_ROUNDS_MAX: usize = 3;
+
+static INSTALLED_GUARDS: Mutex<Option<InstalledGuards>> = Mutex::new(None);
+
+struct InstalledGuards {
+    files: Files,
+    generation: u64,
+    compared_at: Instant,
+}
 
 /// Contents by path.
 pub(crate) type Files = BTreeMap<PathBuf, String>;
@@ -35,40 +51,95 @@ pub(crate) fn has_guards() -> Result<bool, String> {
     Ok(!present(PERSISTENT, GUARD)?.is_empty())
 }
 
-/// Installs the guard drop-in for these units, and removes it from all others.
+/// Installs the guard drop-in for these units and their members, and removes it from all others.
 pub(crate) fn set_guards(run_dir: &Path, units: &[UnitName]) -> Result<(), String> {
-    let guard = |unit: &UnitName| {
-        let text = format!(
-            "{HEADER}# The cluster starts this unit on the node that holds its instance. To start it yourself, remove it from\n\
-             # [hold] in agent.toml.\n[Unit]\nAssertPathExists={}\n",
-            permit_file(run_dir, unit.as_str()).display()
-        );
-        (drop_in(PERSISTENT, unit.as_str(), GUARD), text)
-    };
-    replace(run_dir, &present(PERSISTENT, GUARD)?, &units.iter().map(guard).collect())
+    let mut installed = INSTALLED_GUARDS.lock().unwrap_or_else(PoisonError::into_inner);
+    for _ in 0..GUARD_ROUNDS_MAX {
+        let (generation, files) = (systemd::generation(), guards(run_dir, units)?);
+        let is_installed = installed.as_ref().is_some_and(|it| {
+            it.files == files
+                && it.generation == generation
+                && it.compared_at.elapsed() < GUARDS_COMPARED_EVERY
+        });
+        if is_installed {
+            break;
+        }
+
+        *installed = None;
+        replace(run_dir, &present(PERSISTENT, GUARD)?, &files)?;
+        *installed = Some(InstalledGuards { files, generation, compared_at: Instant::now() });
+    }
+    Ok(())
 }
 
-/// The mount units of a service, and the drop-ins of its units.
-pub(crate) fn of_service(run_dir: &Path, service: &Service) -> Files {
+fn guards(run_dir: &Path, allowed: &[UnitName]) -> Result<Files, SystemdError> {
+    let groups = allowed.iter().map(systemd::group).collect::<Result<Vec<_>, _>>()?;
+    let mut starters: BTreeMap<&str, BTreeSet<&UnitName>> = BTreeMap::new();
+    for (name, group) in allowed.iter().zip(&groups) {
+        for unit in members(group).chain([group.unit.id.as_str()]) {
+            starters.entry(unit).or_default().insert(name);
+        }
+    }
+
+    // An allowed unit has its guard under the name in `[hold]`, which may be an alias.
+    let named = allowed.iter().zip(&groups).map(|(name, group)| (name.as_str(), group.unit.id.as_str()));
+    let members = groups.iter().flat_map(|it| members(it)).map(|id| (id, id));
+    let guard =
+        |(name, id)| Some((drop_in(PERSISTENT, name, GUARD), guard(run_dir, name, starters.get(id)?)));
+    Ok(named.chain(members).filter_map(guard).collect())
+}
+
+/// The text that lets `unit` start with the permit of any of `starters`.
+fn guard(run_dir: &Path, unit: &str, starters: &BTreeSet<&UnitName>) -> String {
+    let names = Vec::from_iter(starters.iter().map(|it| it.as_str()));
+    let allowed = if names == [unit] { "it".to_owned() } else { names.join(" and ") };
+    let mut text = format!(
+        "{HEADER}# The cluster starts this unit on the node that holds its instance. To start it yourself, remove {allowed} from\n\
+         # [hold] in agent.toml.\n[Unit]\n"
+    );
+
+    // Of the lines with `|`, one must hold. A single line has none, or an alternative of the unit's own could stand in for it.
+    let prefix = if names.len() > 1 { "|" } else { "" };
+    for name in names {
+        text += &format!("AssertPathExists={prefix}{}\n", permit_file(run_dir, name).display());
+    }
+    text
+}
+
+/// The names under which a group's members take drop-ins.
+fn members(group: &Group) -> impl Iterator<Item = &str> {
+    group.members.iter().map(|it| &it.unit.id).chain(&group.templates).map(String::as_str)
+}
+
+/// The mount units of a service, and the drop-ins of its units and their members.
+pub(crate) fn of_service(run_dir: &Path, service: &Service) -> Result<Files, SystemdError> {
     let mount_units = Vec::from_iter(service.mounts.iter().map(|it| mounts::unit_name(&it.mount.path)));
     let mut files = Files::new();
     for (name, mount) in mount_units.iter().zip(&service.mounts) {
         files.insert(Path::new(RUNTIME).join(name), mount_unit(run_dir, name, mount));
     }
-    for unit in units_and_check(service) {
-        let mut lines = String::new();
-        if !mount_units.is_empty() {
-            lines += &format!("BindsTo={0}\nAfter={0}\n", mount_units.join(" "));
+
+    let mut add = |unit: &str, lines: &str| {
+        if !lines.is_empty() {
+            files.insert(drop_in(RUNTIME, unit, BINDING), format!("{HEADER}[Unit]\n{lines}"));
         }
+    };
+    let mut binding = String::new();
+    if !mount_units.is_empty() {
+        binding = format!("BindsTo={0}\nAfter={0}\n", mount_units.join(" "));
+    }
+    for unit in units_and_check(service) {
+        members(&*systemd::group(unit)?).for_each(|member| add(member, &binding));
+    }
+    for unit in units_and_check(service) {
+        let mut lines = binding.clone();
         if !service.units.contains(unit) {
             // The health check runs every few seconds, so turn off systemd's start limit and its logging of each run.
             lines += "StartLimitIntervalSec=0\n[Service]\nLogLevelMax=notice\nSyslogLevel=notice\n";
         }
-        if !lines.is_empty() {
-            files.insert(drop_in(RUNTIME, unit.as_str(), BINDING), format!("{HEADER}[Unit]\n{lines}"));
-        }
+        add(unit.as_str(), &lines);
     }
-    files
+    Ok(files)
 }
 
 /// The text of a mount unit. `_netdev` and `After=` make a shutdown unmount the volume while the network and the storage's daemons are still
@@ -116,8 +187,17 @@ pub(crate) fn keep_runtime(run_dir: &Path, files: &Files) -> Result<(), String> 
     replace(run_dir, &surplus, &Files::new())
 }
 
-/// Like [`set_runtime`], but avoids a reload by keeping other instances' files. Files for a `related` unit are still removed.
-pub(crate) fn ensure_runtime(run_dir: &Path, files: &Files, related: &[String]) -> Result<(), String> {
+/// Like [`set_runtime`] for the files of one service, but avoids a reload by keeping other instances' files. Those for the service's units,
+/// and for the units that they require, are still removed.
+pub(crate) fn ensure_runtime(run_dir: &Path, service: &Service) -> Result<(), String> {
+    let files = &of_service(run_dir, service)?;
+    let mut related = vec![];
+    for name in units_and_check(service) {
+        let group = systemd::group(name)?;
+        related.extend(members(&group).chain([name.as_str()]).map(str::to_owned));
+        related.extend(group.units().flat_map(|it| it.requires.clone()));
+    }
+
     let is_related = |file: &PathBuf| {
         related
             .iter()

@@ -3,6 +3,7 @@
 mod fencing;
 mod leader;
 mod machine;
+mod units;
 
 use super::isolation::wait_until;
 use leader::{Call, Leader};

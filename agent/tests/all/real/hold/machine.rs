@@ -95,6 +95,10 @@ impl Machine {
         wait_until("the machine's processes have ended", || on_host(&remove).status.success());
     }
 
+    pub(super) fn signal_systemd(&self, signal: Signal) {
+        kill(Pid::from_raw(self.init().parse().unwrap()), signal).unwrap();
+    }
+
     fn init(&self) -> &str {
         &self.running.as_ref().unwrap().1
     }

@@ -1,0 +1,325 @@
+//! Finds the *members* of a unit: the units that it starts, and that are guarded, watched and stopped with it.
+//!
+//! The node's own units are never members, because guarding or stopping ssh or the network would cut the node off. In doubt a unit is
+//! left out.
+
+use super::description::{self, Description, describe};
+use super::{SystemdError, lock};
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+use vocabulary::UnitName;
+
+/// Units that belong to the node even where nothing shows it, by the part of their name before `@` or the suffix. Many are started on
+/// demand, so that no other unit wants them.
+const NODE_UNITS: [&str; 24] = [
+    "basic",
+    "dbus",
+    "default",
+    "getty",
+    "graphical",
+    "ha-agent",
+    "ha-agent-hold",
+    "ifup",
+    "iscsi",
+    "iscsid",
+    "multi-user",
+    "multipathd",
+    "network",
+    "network-online",
+    "networking",
+    "nfs-client",
+    "open-iscsi",
+    "polkit",
+    "rpc-gssd",
+    "rpc-statd",
+    "rpcbind",
+    "ssh",
+    "sshd",
+    "sysinit",
+];
+/// The same, by the beginning of the name.
+const NODE_UNIT_FAMILIES: [&str; 4] = ["NetworkManager", "dbus-", "rpc-statd-", "systemd-"];
+/// The one unit of those families that runs a user's workload.
+const CONTAINER: &str = "systemd-nspawn";
+
+/// The groups, with the revision of the descriptions that they were found in.
+static CACHE: Mutex<(u64, BTreeMap<UnitName, Arc<Group>>)> = Mutex::new((0, BTreeMap::new()));
+
+#[derive(Debug)]
+pub(crate) struct Group {
+    pub(crate) unit: Arc<Description>,
+    pub(crate) members: Vec<Member>,
+    /// The templates, such as `echo@.service`, of which a socket with `Accept=yes` starts an instance for each connection.
+    pub(crate) templates: Vec<String>,
+    pub(crate) left_out: Vec<LeftOut>,
+}
+
+#[derive(Debug)]
+pub(crate) struct Member {
+    pub(crate) unit: Arc<Description>,
+    /// The group's unit is a target, which counts as active only while this member is.
+    pub(super) should_keep_running: bool,
+}
+
+/// A unit that the group starts, and that is no member.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum LeftOut {
+    StartedAtBoot { unit: String },
+    Shared { unit: String, with: String },
+    NotInstalled { unit: String, is_required: bool },
+}
+
+impl Group {
+    /// The unit itself, then its members.
+    pub(crate) fn units(&self) -> impl Iterator<Item = &Arc<Description>> {
+        [&self.unit].into_iter().chain(self.members.iter().map(|it| &it.unit))
+    }
+}
+
+pub(crate) fn group(unit: &UnitName) -> Result<Arc<Group>, SystemdError> {
+    let revision = description::revision();
+    {
+        let mut cache = lock(&CACHE);
+        if cache.0 != revision {
+            *cache = (revision, BTreeMap::new());
+        }
+        if let Some(group) = cache.1.get(unit) {
+            return Ok(group.clone());
+        }
+    }
+
+    let group = Arc::new(find(describe(unit.as_str())?, &describe)?);
+    let mut cache = lock(&CACHE);
+    if cache.0 == revision {
+        cache.1.insert(unit.clone(), group.clone());
+    }
+    Ok(group)
+}
+
+type Describe<'a> = &'a dyn Fn(&str) -> Result<Arc<Description>, SystemdError>;
+
+fn find(unit: Arc<Description>, describe: Describe<'_>) -> Result<Group, SystemdError> {
+    // Leaving one unit out puts it outside the group, and with it what it wants. So search again until nothing changes.
+    let mut left_out = vec![];
+    let mut excluded = vec![];
+    let units = loop {
+        let units = reachable(&unit, &excluded, describe)?;
+        let Some((id, reason)) = first_shared(&units, describe)? else { break units };
+        excluded.push(id);
+        left_out.push(reason);
+    };
+
+    for starter in units.iter().filter(|it| it.kind() != "service" && !is_node_unit(it)) {
+        let required = starter.requires.iter().chain(&starter.triggers).map(|name| (name, true));
+        for (name, is_required) in required.chain(starter.wants.iter().map(|name| (name, false))) {
+            if is_candidate(starter, name) && describe(name)?.load_state == "not-found" {
+                left_out.push(LeftOut::NotInstalled { unit: name.clone(), is_required });
+            }
+        }
+    }
+
+    let running = if unit.kind() == "target" { started_at_once(&units) } else { vec![] };
+    let member = |unit: &Arc<Description>| Member {
+        unit: unit.clone(),
+        should_keep_running: running.contains(&unit.id) && !unit.is_one_shot && unit.load_state == "loaded",
+    };
+    Ok(Group {
+        members: units.iter().skip(1).map(member).collect(),
+        templates: units
+            .iter()
+            .filter(|it| it.accepts)
+            .map(|it| format!("{}@.service", it.prefix()))
+            .collect(),
+        left_out,
+        unit,
+    })
+}
+
+/// `unit`, then what it starts or consists of, the nearest first.
+fn reachable(
+    unit: &Arc<Description>,
+    excluded: &[String],
+    describe: Describe<'_>,
+) -> Result<Vec<Arc<Description>>, SystemdError> {
+    let mut units = vec![unit.clone()];
+    let mut next = 0;
+    while let Some(parent) = units.get(next).cloned() {
+        next += 1;
+        let names = [&parent.requires, &parent.wants, &parent.triggers, &parent.consists_of];
+        let mut names =
+            Vec::from_iter(names.into_iter().flatten().filter(|name| is_candidate(&parent, name)));
+        names.sort();
+        for name in names {
+            let child = describe(name)?;
+            let is_new = !excluded.contains(&child.id) && units.iter().all(|it| it.id != child.id);
+            if is_new && is_followed(&parent, &child) {
+                units.push(child);
+            }
+        }
+    }
+    Ok(units)
+}
+
+/// False for mounts, slices and devices, and for the short-lived instances that a socket has started for its connections.
+fn is_candidate(parent: &Description, name: &str) -> bool {
+    let is_connection = parent.accepts && name.starts_with(&format!("{}@", parent.prefix()));
+    name.parse::<UnitName>().is_ok() && !is_connection
+}
+
+fn is_followed(parent: &Description, child: &Description) -> bool {
+    if is_node_unit(parent) || is_node_unit(child) || child.load_state == "not-found" {
+        return false;
+    }
+    // A service, a socket or a timer also wants what it merely uses.
+    let suffix = child.prefix().strip_prefix(parent.prefix());
+    let is_named_after_parent = suffix.is_some_and(|it| it.is_empty() || it.starts_with('-'));
+    parent.kind() == "target"
+        || parent.triggers.contains(&child.id)
+        || child.stops_with.contains(&parent.id)
+        || child.stops_when_unneeded
+        || is_named_after_parent
+}
+
+fn is_node_unit(unit: &Description) -> bool {
+    let is_listed = |name: &String| {
+        let prefix = name.split_once('@').or_else(|| name.rsplit_once('.')).map_or("", |(prefix, _)| prefix);
+        let is_of_family = NODE_UNIT_FAMILIES.iter().any(|it| prefix.starts_with(it)) && prefix != CONTAINER;
+        // Only `default.target` and the like are systemd's; a service may have such a name.
+        let is_plain_word = ["basic", "default", "graphical"].contains(&prefix) && !name.ends_with(".target");
+        is_of_family || (NODE_UNITS.contains(&prefix) && !is_plain_word)
+    };
+    unit.is_special || unit.names.iter().any(is_listed)
+}
+
+/// The first member that a unit outside the group starts too, unless it is stopped with the group anyway.
+fn first_shared(
+    units: &[Arc<Description>],
+    describe: Describe<'_>,
+) -> Result<Option<(String, LeftOut)>, SystemdError> {
+    for (at, member) in units.iter().enumerate().skip(1) {
+        // Two of the node's units that are parts of each other must not keep each other in the group.
+        let is_part_of = |(other_at, other): (usize, &Arc<Description>)| {
+            member.stops_with.contains(&other.id) && (other_at < at || !other.stops_with.contains(&member.id))
+        };
+        if units.iter().enumerate().any(is_part_of) {
+            continue;
+        }
+
+        for name in member.started_by.iter().filter(|name| units.iter().all(|it| it.id != **name)) {
+            let (starter, unit) = (describe(name)?, member.id.clone());
+            let is_in_other_group = starter.is_guarded() && is_followed(&starter, member);
+            if is_in_other_group {
+                continue;
+            }
+            let reason = if starter.kind() == "target" && is_node_unit(&starter) {
+                LeftOut::StartedAtBoot { unit }
+            } else {
+                LeftOut::Shared { unit, with: name.clone() }
+            };
+            return Ok(Some((member.id.clone(), reason)));
+        }
+    }
+    Ok(None)
+}
+
+/// The units that a start of the first one starts, without those that wait for a trigger.
+fn started_at_once(units: &[Arc<Description>]) -> Vec<String> {
+    let mut started = Vec::from_iter(units.first());
+    let mut next = 0;
+    while let Some(parent) = started.get(next).copied() {
+        next += 1;
+        for child in
+            units.iter().filter(|it| parent.requires.contains(&it.id) || parent.wants.contains(&it.id))
+        {
+            if started.iter().all(|it| it.id != child.id) {
+                started.push(child);
+            }
+        }
+    }
+    started.into_iter().map(|it| it.id.clone()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The group of the first unit, given lines such as `a.target Wants b.service`.
+    fn group_of(lines: &[&str]) -> Group {
+        let lines = Vec::from_iter(lines.iter().map(|it| Vec::from_iter(it.split(' '))));
+        let related = |id: &str, kinds: &[&str], from: usize| {
+            let lines = lines.iter().filter(|it| it[from] == id && kinds.contains(&it[1]));
+            Vec::from_iter(lines.map(|it| it[2 - from].to_owned()))
+        };
+        let describe = |id: &str| {
+            Ok(Arc::new(Description {
+                id: id.to_owned(),
+                names: vec![id.to_owned()],
+                load_state: "loaded".to_owned(),
+                wants: related(id, &["Wants"], 0),
+                triggers: related(id, &["Triggers"], 0),
+                stops_with: related(id, &["PartOf"], 0),
+                consists_of: related(id, &["PartOf"], 2),
+                started_by: related(id, &["Wants", "Triggers"], 2),
+                ..Description::default()
+            }))
+        };
+        find(describe(lines[0][0]).unwrap(), &describe).unwrap()
+    }
+
+    fn members(group: &Group) -> Vec<&str> {
+        group.members.iter().map(|it| it.unit.id.as_str()).collect()
+    }
+
+    #[test]
+    fn the_units_of_the_node_are_no_members_nor_is_what_they_want() {
+        let group = group_of(&[
+            "app.target Wants worker.service",
+            "app.target Wants rpcbind.service",
+            "app.target Wants network-online.target",
+            "app.target Wants srv.mount",
+            "app.target Wants cron.service",
+            "app.target Wants cups.service",
+            "network-online.target Wants wait.service",
+            "multi-user.target Wants cron.service",
+            "cron.service Wants cron-helper.service",
+            "cups.socket Triggers cups.service",
+        ]);
+        assert_eq!(members(&group), ["worker.service"]);
+        let shared = LeftOut::Shared { unit: "cups.service".into(), with: "cups.socket".into() };
+        assert_eq!(group.left_out, [LeftOut::StartedAtBoot { unit: "cron.service".into() }, shared]);
+    }
+
+    #[test]
+    fn an_enabled_unit_is_a_member_only_as_a_part_of_the_group() {
+        let group = group_of(&[
+            "app.target Wants a.service",
+            "app.target Wants b.service",
+            "a.service PartOf b.service",
+            "b.service PartOf a.service",
+            "part.service PartOf app.target",
+            "multi-user.target Wants a.service",
+            "multi-user.target Wants b.service",
+            "multi-user.target Wants part.service",
+        ]);
+        assert_eq!(members(&group), ["part.service"]);
+    }
+
+    #[test]
+    fn a_service_has_only_its_own_helpers() {
+        let group = group_of(&[
+            "shop.service Wants shop-mail.service",
+            "shop.service Wants shopping.service",
+            "shop.service Wants redis.service",
+            "indexer.service PartOf shop.service",
+        ]);
+        assert_eq!(members(&group), ["indexer.service", "shop-mail.service"]);
+        assert!(group.members.iter().all(|it| !it.should_keep_running));
+    }
+
+    #[test]
+    fn a_triggered_service_need_not_keep_running() {
+        let group = group_of(&["app.target Wants backup.timer", "backup.timer Triggers dump.service"]);
+        assert_eq!(members(&group), ["backup.timer", "dump.service"]);
+        assert_eq!(Vec::from_iter(group.members.iter().map(|it| it.should_keep_running)), [true, false]);
+    }
+}

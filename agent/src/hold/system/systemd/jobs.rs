@@ -1,0 +1,183 @@
+//! Starts and stops units, and waits for systemd's signal that the job has finished.
+
+use super::description::{self, Description};
+use super::group::{Group, group};
+use super::state::{self, State, States};
+use super::{REQUEST_MAX, SystemdError, bus};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use vocabulary::UnitName;
+use zbus::zvariant::OwnedObjectPath;
+
+/// How long one call waits for a start. The job continues afterwards.
+const START_MAX: Duration = Duration::from_secs(600);
+/// How long one call waits for a stop. The job continues afterwards, and the holder waits again.
+const STOP_MAX: Duration = Duration::from_secs(10);
+/// Rounds of stop requests in one call. A socket or a timer may start one more unit while it is being stopped.
+const STOP_ROUNDS_MAX: usize = 3;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum MountProgress {
+    Mounted,
+    Pending,
+}
+
+struct Job {
+    path: OwnedObjectPath,
+    /// The generation in which the job was last known to exist.
+    generation: u64,
+}
+
+enum JobOutcome {
+    /// With systemd's word for the result, such as `done`.
+    Finished(String),
+    /// The job has finished while there was no connection.
+    Missed,
+    Pending,
+}
+
+/// Starts the unit. First it clears the failed states in its group, and with them systemd's own limit on starts.
+pub(crate) fn start(unit: &UnitName) -> Result<(), SystemdError> {
+    let (groups, states) = read_group(unit)?;
+    for failed in groups.iter().flat_map(|it| states.of_group(it)).filter(|it| it.is_failed()) {
+        reset_failed(&failed.id)?;
+    }
+    run("StartUnit", unit.as_str(), START_MAX)
+}
+
+/// Runs a one-shot unit, also if it has `RemainAfterExit=`. The job continues after a timeout.
+pub(crate) fn run_once(unit: &UnitName, limit: Duration) -> Result<(), SystemdError> {
+    run("RestartUnit", unit.as_str(), limit)
+}
+
+/// Stops the unit and its members, and cancels their pending starts. A unit whose stop fails stays `failed`, which is no error here.
+pub(crate) fn stop(unit: &UnitName) -> Result<(), SystemdError> {
+    let deadline = Instant::now() + STOP_MAX;
+    group(unit)?.units().try_for_each(|it| description::look_for_new_parts(it))?;
+
+    let mut refusal = None;
+    let mut rounds = 0;
+    loop {
+        let (groups, states) = read_group(unit)?;
+        let running = Vec::from_iter(groups.iter().flat_map(|it| stop_order(it, &states)));
+        let Some(first) = running.first() else {
+            let left = groups.iter().flat_map(|it| states.of_group(it)).find(|it| it.has_processes_left);
+            return left.map_or(Ok(()), |it| Err(SystemdError::ProcessesLeft { unit: it.id.clone() }));
+        };
+        if rounds == STOP_ROUNDS_MAX || Instant::now() >= deadline {
+            return Err(refusal.unwrap_or_else(|| SystemdError::StillRunning { unit: first.id.clone() }));
+        }
+        rounds += 1;
+
+        let mut jobs = vec![];
+        for state in running {
+            match Job::enqueue("StopUnit", &state.id, STOP_MAX) {
+                Ok(job) => jobs.push(job),
+                // It may have ended meanwhile, or have `RefuseManualStop=` and end with another unit.
+                Err(error @ SystemdError::Refused { .. }) => refusal = Some(error),
+                Err(error) => return Err(error),
+            }
+        }
+        for job in jobs {
+            job.wait(deadline)?;
+        }
+    }
+}
+
+/// Starts a mount unit, and waits up to `limit`. After a failure the unit is ready for another attempt.
+pub(crate) fn start_mount(name: &str, limit: Duration) -> Result<MountProgress, SystemdError> {
+    match run("StartUnit", name, limit) {
+        Ok(()) => Ok(MountProgress::Mounted),
+        Err(SystemdError::StillStarting { .. }) => Ok(MountProgress::Pending),
+        Err(error @ SystemdError::StartFailed { .. }) if state::listed(name)?.is_failed() => {
+            reset_failed(name).and(Err(error))
+        }
+        Err(error) => Err(error),
+    }
+}
+
+/// Stops a mount unit, and cancels a pending start.
+pub(crate) fn stop_mount(name: &str) -> Result<(), SystemdError> {
+    if state::listed(name)?.is_down() {
+        return Ok(());
+    }
+    Job::enqueue("StopUnit", name, STOP_MAX)?.wait(Instant::now() + STOP_MAX)?;
+    if state::listed(name)?.is_down() {
+        Ok(())
+    } else {
+        Err(SystemdError::StillRunning { unit: name.to_owned() })
+    }
+}
+
+fn read_group(unit: &UnitName) -> Result<(Vec<Arc<Group>>, States), SystemdError> {
+    States::read(|| Ok(vec![group(unit)?]))
+}
+
+/// The group's running units: first the triggers, so that they start nothing more, and each unit before those that it is `After=`.
+/// systemd orders only the jobs that it already has.
+fn stop_order<'a>(group: &'a Group, states: &'a States) -> Vec<&'a State> {
+    let described = |state: &State| group.units().find(|it| it.id == state.id);
+    let has =
+        |state: &State, test: &dyn Fn(&Description) -> bool| described(state).is_some_and(|it| test(it));
+    let running = states.of_group(group).filter(|it| !it.is_down());
+    let (mut order, mut rest): (Vec<_>, Vec<_>) = running.partition(|it| has(it, &Description::is_trigger));
+
+    while !rest.is_empty() {
+        let is_needed = |unit: &State| rest.iter().any(|other| has(other, &|it| it.after.contains(&unit.id)));
+        let next = rest.iter().position(|it| !is_needed(it)).unwrap_or(0);
+        order.push(rest.remove(next));
+    }
+    order
+}
+
+fn reset_failed(unit: &str) -> Result<(), SystemdError> {
+    bus::call_manager("ResetFailedUnit", &unit, REQUEST_MAX).map(drop)
+}
+
+/// Runs a job that starts the unit.
+fn run(method: &'static str, unit: &str, limit: Duration) -> Result<(), SystemdError> {
+    let failed = |result| Err(SystemdError::StartFailed { unit: unit.to_owned(), result });
+    let deadline = Instant::now() + limit;
+    match Job::enqueue(method, unit, REQUEST_MAX)?.wait(deadline)? {
+        JobOutcome::Finished(result) if ["done", "skipped"].contains(&result.as_str()) => Ok(()),
+        JobOutcome::Finished(result) => failed(result),
+        JobOutcome::Missed => {
+            let state = state::listed(unit)?;
+            let has_run_once = !state.is_failed() && description::describe(unit)?.is_one_shot;
+            if state.active_state == "active" || has_run_once { Ok(()) } else { failed(state.active_state) }
+        }
+        JobOutcome::Pending => Err(SystemdError::StillStarting { unit: unit.to_owned(), waited: limit }),
+    }
+}
+
+impl Job {
+    fn enqueue(method: &'static str, unit: &str, limit: Duration) -> Result<Job, SystemdError> {
+        let generation = bus::generation();
+        let path = bus::call_manager(method, &(unit, "replace"), limit)?.decode(method)?;
+        Ok(Job { path, generation })
+    }
+
+    fn wait(mut self, deadline: Instant) -> Result<JobOutcome, SystemdError> {
+        loop {
+            if let Some(result) = bus::job_result(&self.path, self.generation, deadline) {
+                return Ok(JobOutcome::Finished(result));
+            }
+            if Instant::now() >= deadline {
+                return Ok(JobOutcome::Pending);
+            }
+
+            // systemd has reloaded or re-executed. A job keeps its path through both.
+            let generation = bus::generation();
+            match state::pending_jobs() {
+                Ok(jobs) if jobs.iter().any(|it| it.path == self.path) => self.generation = generation,
+                Ok(_) => {
+                    let result = bus::job_result(&self.path, generation, Instant::now());
+                    return Ok(result.map_or(JobOutcome::Missed, JobOutcome::Finished));
+                }
+                // It is still at it.
+                Err(SystemdError::NoAnswer { .. } | SystemdError::Unreachable { .. }) => {}
+                Err(error) => return Err(error),
+            }
+        }
+    }
+}
