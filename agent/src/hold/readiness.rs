@@ -45,6 +45,7 @@ impl Inspection {
     pub(super) fn run<'a>(mut self, services: impl Iterator<Item = &'a Service>) -> Readiness {
         self.logins.retain(|_, (at, login)| is_fresh(*at, login));
         let (mut prepared, mut files) = (BTreeMap::new(), Files::new());
+        let network = network::Network::read();
         for service in services {
             let mut lacks = self.obstacles(service).unwrap_or_else(|error| vec![error]);
             // Load the unit files only if there is no obstacle: tying a running unit to an absent mount would stop the unit.
@@ -53,7 +54,10 @@ impl Inspection {
                     files.entry(file).or_insert(text);
                 }
             }
-            lacks.extend(service.addresses.iter().flat_map(network::lacks));
+            match &network {
+                Ok(network) => lacks.extend(service.addresses.iter().flat_map(|it| network.lacks(it, &[]))),
+                Err(error) => lacks.push(error.to_string()),
+            }
             lacks.extend(service.mounts.iter().flat_map(|it| self.volume_lacks(it)));
             lacks.extend(owners::differences(&service.owners));
             let unique =

@@ -4,7 +4,8 @@
 use super::instance::lifecycle::Lifecycle;
 use super::network::PlacedAddress;
 use super::now;
-use super::storage::{MountSource, StorageTarget};
+use super::storage::StorageTarget;
+use super::system::mounts::VolumeConnection;
 use serde::{Deserialize, Serialize};
 use vocabulary::{
     Address, BootId, Epoch, Holding, LogIndex, Milestone, Millis, Owners, Service, ServiceAssignment,
@@ -66,13 +67,6 @@ pub(super) struct TakenVolume {
     /// `None` until it is connected.
     pub(super) connection: Option<VolumeConnection>,
     pub(super) warnings: Vec<String>,
-}
-
-#[derive(Serialize, Deserialize)]
-pub(crate) struct VolumeConnection {
-    pub(super) source: MountSource,
-    /// The number of a block device. It identifies the mount even after the device has gone.
-    pub(super) device: Option<u64>,
 }
 
 #[derive(Serialize, Deserialize)]

@@ -3,6 +3,10 @@
 //! Each call reads the kernel's state, so a restarted holder can resume. Nothing here mounts or formats.
 
 mod block;
+mod cache;
+mod claims;
+mod error;
+mod ext;
 mod file_system;
 mod iscsi;
 mod nfs;
@@ -12,19 +16,26 @@ mod rbd;
 mod readiness;
 pub mod reservation;
 mod session;
+mod topology;
+mod usage;
 
-pub use file_system::{CheckedFileSystem, check};
+pub use error::StorageError;
+pub use file_system::{check, warnings};
 pub use rbd::RbdImage;
 pub use readiness::{VolumeSharing, lacks};
+pub use usage::{DeviceUse, usage};
 
 use block::BlockDevice;
 use portal::Portal;
 use serde::{Deserialize, Serialize};
 use session::{RemoteVolume, Transport};
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::num::NonZeroU8;
+use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
+use topology::Topology;
 use vocabulary::{Chap, SharedVolume, VolumeUrl, Wwid};
 
 /// How long a device may take to appear after the login. Higher: a wrong LUN is reported later.
@@ -97,7 +108,7 @@ impl VolumeAccess<'_> {
 }
 
 impl StorageTarget {
-    fn access(&self) -> Result<VolumeAccess<'_>, String> {
+    fn access(&self) -> Result<VolumeAccess<'_>, StorageError> {
         let session = |transport, host, port: &u16, name, number: &u32| {
             let portal = Portal { host, port: *port };
             Ok(VolumeAccess::Session(RemoteVolume { transport, portal, name, number: *number }))
@@ -117,13 +128,20 @@ impl StorageTarget {
                 Ok(VolumeAccess::Nfs(Portal { host, port: *port }, path))
             }
             (None, Some(wwid)) => Ok(VolumeAccess::Attached(wwid)),
-            (None, None) => Err("the volume has no `url` and no `wwid`; give it one".to_owned()),
+            (None, None) => Err(StorageError::NoLocation),
+        }
+    }
+
+    fn wwid(&self) -> Option<&Wwid> {
+        match &self.volume {
+            VolumeLocation::Shared(volume) => volume.wwid.as_ref(),
+            VolumeLocation::Rbd(_) => None,
         }
     }
 
     /// The device to mount, given a path to the volume.
-    fn device(&self, path: &BlockDevice) -> Result<BlockDevice, String> {
-        if let VolumeLocation::Shared(SharedVolume { wwid: Some(wwid), .. }) = &self.volume {
+    fn device(&self, path: &BlockDevice) -> Result<BlockDevice, StorageError> {
+        if let Some(wwid) = self.wwid() {
             path.expect_wwid(wwid)?;
         }
         wait_for(|| path.usable(self.partition))
@@ -131,7 +149,7 @@ impl StorageTarget {
 }
 
 /// Makes the volume available on this node. After an `Err` it may be connected all the same: call [`disconnect`].
-pub fn connect(target: &StorageTarget) -> Result<MountSource, String> {
+pub fn connect(target: &StorageTarget) -> Result<MountSource, StorageError> {
     let access = target.access()?;
     let device = match &access {
         VolumeAccess::Nfs(portal, path) => return nfs::connect(*portal, path),
@@ -140,7 +158,7 @@ pub fn connect(target: &StorageTarget) -> Result<MountSource, String> {
             access.locked(|| target.device(&remote.connect(target.chap.as_ref())?))?
         }
         VolumeAccess::Attached(wwid) => {
-            let path = wait_for(|| block::find(wwid))?;
+            let path = wait_for(|| Topology::fresh().working_path(wwid))?;
             path.rescan()?;
             wait_for(|| path.usable(target.partition))?
         }
@@ -148,34 +166,63 @@ pub fn connect(target: &StorageTarget) -> Result<MountSource, String> {
     Ok(MountSource { what: device.node.to_string_lossy().into_owned(), is_block: true })
 }
 
+/// The WWID of the whole volume, also if `source` is a partition or a multipath map. An NFS export and an RBD image have none.
+pub fn wwid(source: &MountSource) -> Option<Wwid> {
+    if !source.is_block {
+        return None;
+    }
+    BlockDevice::at(Path::new(&source.what))?.volume_wwid()
+}
+
+/// The addresses of the target's storage, as far as they are known. A name that cannot be resolved now has those that it had last.
+pub fn peers(target: &StorageTarget) -> Vec<IpAddr> {
+    match target.access() {
+        Ok(VolumeAccess::Session(RemoteVolume { portal, .. }) | VolumeAccess::Nfs(portal, _)) => {
+            portal.known_addresses().unwrap_or_default()
+        }
+        Ok(VolumeAccess::Rbd(image)) => image.monitor_addresses(),
+        Ok(VolumeAccess::Attached(wwid)) => {
+            let topology = Topology::recent();
+            let paths = topology.paths(wwid);
+            let carriers =
+                topology.sessions().iter().filter(|it| it.disks.values().any(|disk| paths.contains(disk)));
+            carriers.filter_map(|it| it.host.parse().ok()).collect()
+        }
+        // `lacks` and `connect` report a volume that has no location.
+        Err(_) => Vec::new(),
+    }
+}
+
 /// Undoes [`connect`]. `Ok` means that no file system of this node can write to the target any more.
-pub fn disconnect(target: &StorageTarget) -> Result<(), String> {
+pub fn disconnect(target: &StorageTarget) -> Result<(), StorageError> {
     disconnect_unless(target, || false)
 }
 
 /// Asks `is_needed` at a moment when no other thread can connect the volume.
-pub fn disconnect_unless(target: &StorageTarget, is_needed: impl FnOnce() -> bool) -> Result<(), String> {
+pub fn disconnect_unless(
+    target: &StorageTarget,
+    is_needed: impl FnOnce() -> bool,
+) -> Result<(), StorageError> {
     let access = target.access()?;
-    access.locked(|| match &access {
-        _ if is_needed() => Ok(()),
-        VolumeAccess::Nfs(portal, path) => nfs::expect_unused(*portal, path),
-        VolumeAccess::Session(remote) => remote.disconnect(target.partition),
-        VolumeAccess::Rbd(image) => image.disconnect(target.partition),
-        VolumeAccess::Attached(wwid) => {
-            block::paths(wwid).iter().try_for_each(|it| it.expect_unused(target.partition))
+    access.locked(|| {
+        if is_needed() {
+            return Ok(());
+        }
+        usage::prove_unused(target, &access)?;
+
+        match &access {
+            VolumeAccess::Session(remote) => remote.disconnect(),
+            VolumeAccess::Rbd(image) => image.disconnect(),
+            VolumeAccess::Nfs(..) | VolumeAccess::Attached(_) => Ok(()),
         }
     })
 }
 
-fn wait_for<T>(attempt: impl FnMut() -> Result<T, String>) -> Result<T, String> {
-    retry(DEVICE_MAX, attempt)
-}
-
-/// Repeats `attempt` until it succeeds. After `limit`, returns the last error.
-fn retry<T>(limit: Duration, mut attempt: impl FnMut() -> Result<T, String>) -> Result<T, String> {
+/// Repeats `attempt` until it succeeds. After [`DEVICE_MAX`], returns the last error.
+fn wait_for<T, E>(mut attempt: impl FnMut() -> Result<T, E>) -> Result<T, E> {
     let began = Instant::now();
     loop {
-        let is_last = began.elapsed() >= limit;
+        let is_last = began.elapsed() >= DEVICE_MAX;
         match attempt() {
             Err(_) if !is_last => std::thread::sleep(POLL_EVERY),
             found => return found,

@@ -28,7 +28,9 @@ impl HeldInstance {
     pub(crate) fn start_probe(&mut self, node: &NodeContext) -> Result<(), String> {
         for wanted in self.record.service.addresses.clone() {
             if !self.record.addresses.iter().any(|it| it.wanted == wanted) {
-                let placed = network::locate(&wanted)?;
+                let placed = network::Network::read()
+                    .and_then(|it| it.locate(&wanted))
+                    .map_err(|it| it.to_string())?;
                 self.record.addresses.push(TakenAddress { wanted, placed, is_probed: false });
             }
         }
@@ -38,7 +40,7 @@ impl HeldInstance {
         if !new.is_empty() {
             self.may_take(node)?;
             self.commit(node)?;
-            self.probe = Some(Task::start(&node.exchange, "probe", move || network::probe(&new)));
+            self.probe = Some(Task::start(&node.exchange, "probe", move || network::probe(&new, || ())));
         }
         Ok(())
     }
@@ -73,7 +75,7 @@ impl HeldInstance {
             };
             let ensured = permitted.and_then(|()| match is_repair && self.limits(node).is_none() {
                 true => Ok(false),
-                false => network::ensure(&taken.placed),
+                false => network::ensure(&taken.placed).map_err(|it| it.to_string()),
             });
             if ensured == Ok(true) && is_repair {
                 log_line(format_args!("address {address} was changed or removed, and is put back"));
@@ -99,7 +101,7 @@ impl HeldInstance {
         {
             let Some(placed) = self.record.addresses.get(at).map(|it| it.placed.clone()) else { break };
             self.announce(node, self.announced.iter().filter(|it| **it != placed).cloned().collect());
-            network::remove(&placed)?;
+            network::remove(&placed).map_err(|it| it.to_string())?;
             self.record.addresses.remove(at);
             self.commit(node)?;
         }

@@ -105,7 +105,8 @@ impl HeldInstance {
         let unit = mounts::unit_name(path);
         self.may_take(node)?;
         if let Some(TakenVolume { connection: Some(connection), warnings, .. }) = self.volume(wanted) {
-            *warnings = storage::check(&connection.source, &wanted.mount)?.warnings;
+            storage::check(&connection.source, &wanted.mount)?;
+            *warnings = storage::warnings(&connection.source, &wanted.mount);
         }
         // Check for symbolic links only now, because the path may lead through a volume that is mounted above it.
         admission::symlink_on_the_way(path).map_or(Ok(()), Err)?;

@@ -2,80 +2,154 @@
 //!
 //! The node's own routes stay as they are.
 
-use super::{PlacedAddress, ip};
-use serde::Deserialize;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use super::NetworkError;
+use super::interface::Interface;
+use super::netlink::{self, Attributes, family};
+use super::route::{self, Route};
+use netlink_packet_core::{NLM_F_CREATE, NLM_F_EXCL, NLM_F_REPLACE};
+use netlink_packet_route::AddressFamily;
+use netlink_packet_route::RouteNetlinkMessage::{DelRoute, DelRule, GetRule, NewRoute, NewRule};
+use netlink_packet_route::route::{RouteAttribute, RouteMessage, RouteProtocol, RouteScope, RouteType};
+use netlink_packet_route::rule::{RuleAction, RuleAttribute, RuleMessage, RuleMessageBuffer};
+use nix::libc::{EOPNOTSUPP, ESRCH};
+use std::collections::BTreeMap;
+use std::net::IpAddr;
 use vocabulary::{Address, Cidr};
 
 /// The routing rule's priority: before the main table's rule (32766), and after most rules that an administrator adds.
-const PRIORITY: &str = "32000";
+const PRIORITY: u32 = 32000;
+// From the kernel's `fib_rules.h`.
+const FRA_SRC: u16 = 2;
+const FRA_TABLE: u16 = 15;
 
-/// The routing table number. It is derived from the address, so it need not be stored, and is at least 2^30, far from manually chosen
-/// numbers.
-fn table(ip: IpAddr) -> String {
-    let [a, b, c, d, ..] = *blake3::hash(ip.to_string().as_bytes()).as_bytes();
-    (u32::from_be_bytes([a, b, c, d]) >> 2 | 1 << 30).to_string()
+/// The holder's rules and their tables.
+#[derive(Debug)]
+pub(super) struct GatewayTables {
+    /// The routes for each address that has its rule.
+    routes: BTreeMap<IpAddr, Vec<Route>>,
+    /// The families for which the kernel has policy routing.
+    families: Vec<AddressFamily>,
 }
 
-fn network(Cidr { ip, prefix }: Cidr) -> Cidr {
-    let ip = match ip {
-        IpAddr::V4(ip) => Ipv4Addr::from(ip.to_bits() & !u32::MAX.unbounded_shr(prefix.into())).into(),
-        IpAddr::V6(ip) => Ipv6Addr::from(ip.to_bits() & !u128::MAX.unbounded_shr(prefix.into())).into(),
-    };
-    Cidr { ip, prefix }
+struct Rule {
+    family: AddressFamily,
+    /// The address whose table it selects, if it is a rule of the holder.
+    source: Option<IpAddr>,
 }
 
-fn has_rule(source: IpAddr) -> Result<bool, String> {
-    #[derive(Deserialize)]
-    struct RoutingRule {
-        table: Option<String>,
+impl Rule {
+    fn parse(bytes: &[u8]) -> Option<Rule> {
+        let message = RuleMessageBuffer::new_checked(bytes).ok()?;
+        let attributes = Attributes::of(message.payload());
+        let source = attributes.ip(FRA_SRC).filter(|it| attributes.number(FRA_TABLE) == Some(table(*it)));
+        Some(Rule { family: message.family().into(), source })
     }
-    let rules = ip::show::<RoutingRule>(&[ip::family(source), "rule", "show"])?;
-    let table = Some(table(source));
-    Ok(rules.iter().any(|it| it.table == table))
 }
 
-fn change_rule(verb: &str, source: IpAddr) -> Result<(), String> {
-    let (from, table) = (source.to_string(), table(source));
-    ip::change(&[ip::family(source), "rule", verb, "from", &from, "table", &table, "priority", PRIORITY])
-}
+impl GatewayTables {
+    pub(super) fn read() -> Result<GatewayTables, NetworkError> {
+        let rules = match netlink::dump(&GetRule(RuleMessage::default()), Rule::parse) {
+            Err(error) if error.raw_os_error() == Some(EOPNOTSUPP) => Vec::new(),
+            rules => rules.map_err(NetworkError::reading("routing rules"))?,
+        };
 
-/// Adds the routes and the rule. Returns whether anything was missing.
-pub(super) fn ensure(PlacedAddress { address, interface }: &PlacedAddress) -> Result<bool, String> {
-    let Some(gateway) = address.gateway else { return Ok(false) };
-    let (source, table) = (address.address.ip, table(address.address.ip));
-    let mut routes = ip::routes(source, &["table", &table])?;
-    routes.retain(|it| it.dev.as_ref() == Some(interface));
-    let has_routes =
-        routes.iter().any(ip::Route::is_on_link) && routes.iter().any(|it| it.gateway == Some(gateway));
-    if !has_routes {
-        let replace = [ip::family(source), "route", "replace", "table", &table, "dev", interface];
+        let mut routes = BTreeMap::new();
+        for source in rules.iter().filter_map(|it| it.source) {
+            routes.insert(source, route::of_table(family(source), table(source))?);
+        }
+        Ok(GatewayTables { routes, families: rules.iter().map(|it| it.family).collect() })
+    }
+
+    /// False if the address has a gateway that this kernel cannot give it.
+    pub(super) fn can_route(&self, address: &Address) -> bool {
+        address.gateway.is_none() || self.families.contains(&family(address.address.ip))
+    }
+
+    pub(super) fn is_complete(&self, address: &Address, interface: &Interface) -> bool {
+        let Some(gateway) = address.gateway else { return true };
+        let Some(routes) = self.routes.get(&address.address.ip) else { return false };
+
+        let on_interface = || routes.iter().filter(|it| it.interface == Some(interface.index));
+        on_interface().any(Route::is_on_link) && on_interface().any(|it| it.gateways == [gateway])
+    }
+
+    /// Adds the routes and the rule. Returns whether anything was missing.
+    pub(super) fn ensure(&self, address: &Address, interface: &Interface) -> Result<bool, NetworkError> {
+        let Some(gateway) = address.gateway else { return Ok(false) };
+        if self.is_complete(address, interface) {
+            return Ok(false);
+        }
+        let source = address.address.ip;
+        let failed = || NetworkError::changing(format!("route {source} through {gateway}"));
+
         // Without the first route, packets to neighbours would go through the gateway.
-        ip::change(&[&replace[..], &["to", &network(address.address).to_string()]].concat())?;
-        ip::change(&[&replace[..], &["to", "default", "via", &gateway.to_string()]].concat())?;
+        let mut neighbours = route_message(address.address, address.address.prefix);
+        neighbours.header.scope = RouteScope::Link;
+        let mut default = route_message(address.address, 0);
+        default.attributes.push(RouteAttribute::Gateway(gateway.into()));
+        for mut message in [neighbours, default] {
+            message.header.protocol = RouteProtocol::Boot;
+            message.attributes.push(RouteAttribute::Oif(interface.index));
+            netlink::change(NewRoute(message), NLM_F_CREATE | NLM_F_REPLACE).map_err(failed())?;
+        }
+
+        if !self.routes.contains_key(&source) {
+            netlink::change(NewRule(rule_message(source)), NLM_F_CREATE | NLM_F_EXCL).map_err(failed())?;
+        }
+        Ok(true)
     }
-    let has_rule = has_rule(source)?;
-    if !has_rule {
-        change_rule("add", source)?;
+
+    pub(super) fn remove(&self, address: &Address) -> Result<(), NetworkError> {
+        if address.gateway.is_none() || !self.can_route(address) {
+            return Ok(());
+        }
+        let source = address.address.ip;
+        let failed = || NetworkError::changing(format!("remove the routes of {source}"));
+
+        if self.routes.contains_key(&source) {
+            netlink::change(DelRule(rule_message(source)), 0).map_err(failed())?;
+        }
+
+        for prefix in [0, address.address.prefix] {
+            let mut message = route_message(address.address, prefix);
+            // In a deletion, this matches every scope.
+            message.header.scope = RouteScope::NoWhere;
+            match netlink::change(DelRoute(message), 0) {
+                Err(error) if error.raw_os_error() == Some(ESRCH) => {}
+                deleted => deleted.map_err(failed())?,
+            }
+        }
+        Ok(())
     }
-    Ok(!has_routes || !has_rule)
 }
 
-pub(super) fn remove(PlacedAddress { address, .. }: &PlacedAddress) -> Result<(), String> {
-    if address.gateway.is_none() {
-        return Ok(());
-    }
-    let (source, table) = (address.address.ip, table(address.address.ip));
-    if has_rule(source)? {
-        change_rule("delete", source)?;
-    }
-    if !ip::routes(source, &["table", &table])?.is_empty() {
-        ip::change(&[ip::family(source), "route", "flush", "table", &table])?;
-    }
-    Ok(())
+/// The routing table number. It is derived from the address, so it need not be stored.
+fn table(ip: IpAddr) -> u32 {
+    let [a, b, c, d, ..] = *blake3::hash(ip.to_string().as_bytes()).as_bytes();
+    u32::from_be_bytes([a, b, c, d]) >> 2 | route::HOLDER_TABLE_MIN
 }
 
-pub(super) fn lacks(address: &Address) -> Option<String> {
-    let reason = address.gateway.and_then(|_| has_rule(address.address.ip).err())?;
-    Some(format!("`gateway` needs a kernel with policy routing ({reason})"))
+/// A route in the table of `source`, to the network around it that has this `prefix`.
+fn route_message(source: Cidr, prefix: u8) -> RouteMessage {
+    let destination = route::network(Cidr { prefix, ..source });
+    let mut message = RouteMessage::default();
+    message.header.address_family = family(source.ip);
+    message.header.destination_prefix_length = prefix;
+    message.header.kind = RouteType::Unicast;
+    message.attributes =
+        vec![RouteAttribute::Table(table(source.ip)), RouteAttribute::Destination(destination.ip.into())];
+    message
+}
+
+fn rule_message(source: IpAddr) -> RuleMessage {
+    let mut message = RuleMessage::default();
+    message.header.family = family(source);
+    message.header.src_len = route::host(source).prefix;
+    message.header.action = RuleAction::ToTable;
+    message.attributes = vec![
+        RuleAttribute::Source(source),
+        RuleAttribute::Table(table(source)),
+        RuleAttribute::Priority(PRIORITY),
+    ];
+    message
 }

@@ -1,7 +1,7 @@
 //! Probes whether another machine has an address. A reply blocks the take-over, but silence proves nothing.
 
 use super::frames::{self, ADVERTISEMENT, ARP, ICMPV6, IPV6, Mac};
-use super::{PlacedAddress, vlan};
+use super::{Network, NetworkError, PlacedAddress, vlan};
 use nix::errno::Errno;
 use nix::libc::PACKET_OTHERHOST;
 use nix::sys::socket::{LinkAddr, recvfrom};
@@ -16,7 +16,7 @@ const ROUND: Duration = Duration::from_millis(20);
 /// Frames read from one socket in a round, so that a flood cannot hold up a take-over.
 const FRAMES_MAX: usize = 4096;
 
-#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProbeError {
     #[error("{0}")]
     Taken(String),
@@ -24,16 +24,24 @@ pub enum ProbeError {
     Failed(String),
 }
 
+impl From<NetworkError> for ProbeError {
+    fn from(error: NetworkError) -> ProbeError {
+        ProbeError::Failed(error.to_string())
+    }
+}
+
 /// `Err` if another machine answers for one of the addresses. Leaves the node as it was.
-pub fn probe(all: &[PlacedAddress]) -> Result<(), ProbeError> {
+///
+/// Calls `after_first_round` once the first round has passed without a reply, or at once if no address needs a probe.
+pub fn probe(all: &[PlacedAddress], after_first_round: impl FnOnce()) -> Result<(), ProbeError> {
     // Create missing VLAN interfaces: network cards drop the frames of a VLAN that has no interface, so tagging the probe is not enough.
-    let mut made = Vec::new();
+    let (mut network, mut made) = (Network::read()?, Vec::new());
     let prepared = all.iter().try_for_each(|placed| {
-        let (_, is_new) = vlan::ensure(placed)?;
-        made.extend(is_new.then_some(placed));
+        made.extend(vlan::ensure(&mut network, placed)?.then_some(placed));
         Ok(())
     });
-    let verdict = prepared.map_err(ProbeError::Failed).and_then(|()| match find_duplicate(all) {
+
+    let verdict = prepared.and_then(|()| match find_duplicate(all, after_first_round) {
         Ok(None) => Ok(()),
         Ok(Some((PlacedAddress { address, interface }, mac))) => {
             let (ip, mac) = (address.address.ip, mac.map(|byte| format!("{byte:02x}")).join(":"));
@@ -45,19 +53,25 @@ pub fn probe(all: &[PlacedAddress]) -> Result<(), ProbeError> {
             "cannot probe for duplicate addresses: {error}; check the interfaces"
         ))),
     });
-    verdict.and(made.into_iter().try_for_each(vlan::remove_if_unused).map_err(ProbeError::Failed))
+
+    let removed = made.into_iter().try_for_each(|placed| vlan::remove_if_unused(&Network::read()?, placed));
+    verdict.and(removed.map_err(ProbeError::from))
 }
 
-fn find_duplicate(all: &[PlacedAddress]) -> io::Result<Option<(&PlacedAddress, Mac)>> {
+fn find_duplicate(
+    all: &[PlacedAddress],
+    after_first_round: impl FnOnce(),
+) -> io::Result<Option<(&PlacedAddress, Mac)>> {
     let links = frames::links()?;
     let targets = Vec::from_iter(all.iter().filter_map(|it| Some((it, (*links.get(&it.interface)?)?))));
     if targets.is_empty() {
+        after_first_round();
         return Ok(None);
     }
     // Ignore replies from this node's own MAC addresses: Linux answers ARP for any of its addresses on every interface.
     let own = Vec::from_iter(links.values().flatten().filter_map(LinkAddr::addr));
     let sockets = [frames::socket(ARP)?, advertisements()?];
-    let found = send_probes(&sockets, &targets, &own);
+    let found = send_probes(&sockets, &targets, &own, after_first_round);
     // Close the sockets in another thread, because closing a packet socket waits up to 30 ms for the kernel.
     thread::Builder::new().spawn(move || drop(sockets))?;
     found
@@ -80,7 +94,9 @@ fn send_probes<'a>(
     sockets: &[Socket; 2],
     targets: &[(&'a PlacedAddress, LinkAddr)],
     own: &[Mac],
+    after_first_round: impl FnOnce(),
 ) -> io::Result<Option<(&'a PlacedAddress, Mac)>> {
+    let mut after_first_round = Some(after_first_round);
     for _ in 0..ROUNDS {
         for (placed, link) in targets {
             let ip = placed.address.address.ip;
@@ -105,6 +121,10 @@ fn send_probes<'a>(
                     return Ok(Some((placed, mac)));
                 }
             }
+        }
+
+        if let Some(call) = after_first_round.take() {
+            call();
         }
     }
     Ok(None)

@@ -1,63 +1,111 @@
 //! VLAN interfaces. An existing interface is used unchanged. An interface that the holder process created is deleted with its last address.
 
-use super::ip::{self, Interface};
-use super::{PlacedAddress, is_down, no_interface, set_sysctl};
-use std::net::IpAddr;
-use std::path::Path;
+use super::interface::{Interface, InterfaceAddress};
+use super::{Network, NetworkError, PlacedAddress, netlink, sysctl};
+use netlink_packet_core::{NLM_F_CREATE, NLM_F_EXCL};
+use netlink_packet_route::RouteNetlinkMessage::{DelLink, NewLink, SetLink};
+use netlink_packet_route::link::{
+    InfoData, InfoKind, InfoVlan, LinkAttribute, LinkFlags, LinkInfo, LinkMessage,
+};
 
 /// The interface group ("ha" in ASCII) that marks the interfaces that the holder created. Unlike an alias, the group is set by the same call
 /// that creates the interface.
-const GROUP: &str = "26721";
+const GROUP: u32 = 26721;
 /// IFNAMSIZ, without the final zero.
 const NAME_MAX: usize = 15;
 
-pub(super) fn is_ours(interface: &Interface) -> bool {
+fn is_ours(interface: &Interface) -> bool {
     interface.group == GROUP
 }
 
 /// The name that VLAN `id` of `link` has, or will get.
 pub(super) fn name(link: &Interface, id: u16, all: &[Interface]) -> String {
-    if let Some(existing) = all.iter().find(|it| it.is_vlan_of(&link.ifname, id)) {
-        return existing.ifname.clone();
+    if let Some(existing) = all.iter().find(|it| it.is_vlan_of(link, id)) {
+        return existing.name.clone();
     }
-    let usual = format!("{}.{id}", link.ifname);
-    let is_free = usual.len() <= NAME_MAX && all.iter().all(|it| it.ifname != usual);
-    if is_free { usual } else { format!("ha{}.{id}", link.ifindex) }
+    let usual = format!("{}.{id}", link.name);
+    let is_free = usual.len() <= NAME_MAX && all.iter().all(|it| it.name != usual);
+    if is_free { usual } else { format!("ha{}.{id}", link.index) }
 }
 
-/// Brings the address's interface up. Returns it, and whether it had to be created or brought up.
-pub(super) fn ensure(placed: &PlacedAddress) -> Result<(Interface, bool), String> {
+/// The link and the VLAN ID of an address that has a `vlan`.
+fn tag<'a>(
+    network: &'a Network,
+    placed: &PlacedAddress,
+) -> Result<Option<(&'a Interface, u16)>, NetworkError> {
+    let Some((link, id)) = placed.address.link.as_ref().zip(placed.address.vlan) else { return Ok(None) };
+    Ok(Some((network.expect_interface(link.as_str())?, id)))
+}
+
+/// The address's interface if it is up. `None` if it is a VLAN that [`ensure`] has to create or bring up.
+pub(super) fn ready_interface<'a>(
+    network: &'a Network,
+    placed: &PlacedAddress,
+) -> Result<Option<&'a Interface>, NetworkError> {
+    let name = &placed.interface;
+    match (network.interface(name), tag(network, placed)?) {
+        (Some(found), Some((link, id))) if !found.is_vlan_of(link, id) => {
+            Err(NetworkError::NotTheVlan { name: name.clone(), link: link.name.clone(), id })
+        }
+        (Some(found), _) if found.is_up() => Ok(Some(found)),
+        (Some(found), _) if !is_ours(found) => Err(NetworkError::Down(name.clone())),
+        (None, None) => Err(NetworkError::NoInterface(name.clone())),
+        (Some(_), _) | (None, Some(_)) => Ok(None),
+    }
+}
+
+/// Brings the address's interface up. Returns whether it had to be created or brought up; `network` is then read again.
+pub(super) fn ensure(network: &mut Network, placed: &PlacedAddress) -> Result<bool, NetworkError> {
+    if ready_interface(network, placed)?.is_some() {
+        return Ok(false);
+    }
     let name = placed.interface.as_str();
-    match (ip::interface(name)?, placed.address.link.as_ref().zip(placed.address.vlan)) {
-        (Some(found), Some((link, id))) if !found.is_vlan_of(link.as_str(), id) => {
-            return Err(format!("interface {name} is not VLAN {id} of {link}; rename it"));
-        }
-        (Some(found), _) if found.has("UP") => return Ok((found, false)),
-        (Some(found), _) if !is_ours(&found) => return Err(is_down(name)),
-        (Some(_), _) => {}
-        (None, None) => return Err(no_interface(name)),
-        (None, Some((link, id))) => {
-            let add = ["link", "add", "link", link.as_str(), "name", name, "group", GROUP];
-            ip::change(&[&add[..], &["type", "vlan", "id", &id.to_string()]].concat())?;
-        }
+
+    if let (None, Some((link, id))) = (network.interface(name), tag(network, placed)?) {
+        let mut message = message(name);
+        message.attributes.extend([
+            LinkAttribute::Link(link.index),
+            LinkAttribute::Group(GROUP),
+            LinkAttribute::LinkInfo(vec![
+                LinkInfo::Kind(InfoKind::Vlan),
+                LinkInfo::Data(InfoData::Vlan(vec![InfoVlan::Id(id)])),
+            ]),
+        ]);
+        netlink::change(NewLink(message), NLM_F_CREATE | NLM_F_EXCL)
+            .map_err(NetworkError::changing(format!("create VLAN interface {name}")))?;
     }
-    if Path::new("/proc/sys/net/ipv6/conf").join(name).exists() {
-        // The VLAN's routers must not give the node an address or a default route.
-        set_sysctl(&format!("ipv6/conf/{name}/accept_ra"), "0")?;
+
+    // The VLAN's routers must not give the node an address or a default route.
+    let accept_ra = format!("ipv6/conf/{name}/accept_ra");
+    if sysctl::get(&accept_ra).is_some() {
+        sysctl::set(&accept_ra, 0)?;
     }
-    ip::change(&["link", "set", "dev", name, "up"])?;
-    Ok((ip::interface(name)?.ok_or_else(|| no_interface(name))?, true))
+
+    let mut message = message(name);
+    (message.header.flags, message.header.change_mask) = (LinkFlags::Up, LinkFlags::Up);
+    netlink::change(SetLink(message), 0).map_err(NetworkError::changing(format!("bring {name} up")))?;
+
+    *network = Network::read()?;
+    Ok(true)
 }
 
-pub(super) fn remove_if_unused(placed: &PlacedAddress) -> Result<(), String> {
-    if placed.address.vlan.is_none() {
+pub(super) fn remove_if_unused(network: &Network, placed: &PlacedAddress) -> Result<(), NetworkError> {
+    let name = placed.interface.as_str();
+    let made = network.interface(name).filter(|it| placed.address.vlan.is_some() && is_ours(it));
+    let Some(interface) = made else { return Ok(()) };
+
+    let is_used = interface.has_master
+        || !interface.addresses.iter().all(InterfaceAddress::is_automatic)
+        || network.interfaces.iter().any(|it| it.parent == Some(interface.index));
+    if is_used {
         return Ok(());
     }
-    let (name, all) = (&placed.interface, ip::interfaces()?);
-    let Some(interface) = all.iter().find(|it| it.ifname == *name && is_ours(it)) else { return Ok(()) };
-    let is_automatic = |ip| matches!(ip, IpAddr::V6(ip) if ip.is_unicast_link_local());
-    let is_used = interface.master.is_some()
-        || interface.addresses().any(|it| !is_automatic(it.cidr().ip))
-        || all.iter().any(|it| it.link.as_ref() == Some(name));
-    if is_used { Ok(()) } else { ip::change(&["link", "delete", "dev", name]) }
+    netlink::change(DelLink(message(name)), 0)
+        .map_err(NetworkError::changing(format!("delete VLAN interface {name}")))
+}
+
+fn message(name: &str) -> LinkMessage {
+    let mut message = LinkMessage::default();
+    message.attributes.push(LinkAttribute::IfName(name.to_owned()));
+    message
 }

@@ -1,20 +1,21 @@
-//! Block devices as sysfs shows them: their WWIDs, multipath maps and partitions, and whether they are in use.
+//! Block devices as sysfs shows them: their WWIDs, multipath maps and partitions.
 
-use super::retry;
+use super::StorageError;
 use crate::disk::{entries, number, text};
-use nix::libc::{EBUSY, ENODEV, ENOENT, ENXIO, O_EXCL, O_NONBLOCK};
+use crate::hold::system::mounts::device_of;
+use nix::libc::O_NONBLOCK;
 use nix::sys::stat::{major, minor};
 use std::fs::{self, File};
 use std::io;
 use std::num::NonZeroU8;
-use std::os::unix::fs::{FileTypeExt, MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 use vocabulary::Wwid;
 
-/// How long a device must stay busy to count as claimed. A child that another thread is starting briefly shares our exclusive
-/// descriptor.
-const BUSY_MIN: Duration = Duration::from_millis(100);
+/// Where udev names devices by their identifiers.
+pub(super) const LINKS: &str = "/dev/disk/by-id";
+/// The longest [`Wwid`].
+const WWID_MAX: usize = 255;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct BlockDevice {
@@ -26,51 +27,62 @@ pub(super) fn file_name(path: &Path) -> &str {
     path.file_name().and_then(|it| it.to_str()).unwrap_or_default()
 }
 
-/// Each path to the volume with this WWID.
-pub(super) fn paths(wwid: &Wwid) -> Vec<BlockDevice> {
-    let all = entries("/sys/block").into_iter().map(|it| BlockDevice::named(file_name(&it)));
-    // NVMe's native multipath hides its paths behind one device, so skip the hidden paths.
-    let found = Vec::from_iter(all.filter(|it| it.has_wwid(wwid) && !it.has_attribute("hidden", "1")));
-    let link = format!("/dev/disk/by-id/wwn-0x{}", wwid.canonical());
-    if found.is_empty() { Vec::from_iter(BlockDevice::at(Path::new(&link))) } else { found }
-}
+/// Spells the kernel's identifier as a [`Wwid`]. One of the type `t10` has spaces and any other bytes: each run of spaces becomes `_`, and
+/// another byte `:` and its hex digits. The cluster stores the result, so the spelling must never change.
+fn spell(identifier: &str) -> Option<Wwid> {
+    let escape = |byte: u8| match byte {
+        b'.' | b'-' | b'_' | b':' => char::from(byte).to_string(),
+        _ if byte.is_ascii_alphanumeric() => char::from(byte).to_string(),
+        _ => format!(":{byte:02x}"),
+    };
+    let words = identifier.split_ascii_whitespace().map(|word| String::from_iter(word.bytes().map(escape)));
+    let mut spelled = Vec::from_iter(words).join("_");
 
-/// A working path to the volume with this WWID.
-pub(super) fn find(wwid: &Wwid) -> Result<BlockDevice, String> {
-    let works =
-        |it: &BlockDevice| it.is_running() && number(it.sysfs.join("size")).is_ok_and(|size| size > 0);
-    paths(wwid).into_iter().find(works).ok_or_else(|| {
-        format!("no working disk has WWID {wwid}; map the volume to this node and rescan its SCSI hosts")
-    })
+    if spelled.len() > WWID_MAX {
+        let hash = blake3::hash(spelled.as_bytes()).to_hex();
+        spelled.truncate(WWID_MAX - hash.len());
+        spelled.push_str(&hash);
+    }
+    spelled.parse().ok()
 }
 
 impl BlockDevice {
     pub(super) fn named(name: &str) -> BlockDevice {
         let sysfs = Path::new("/sys/block").join(name);
-        let mapped = text(sysfs.join("dm/name")).ok().map(|name| Path::new("/dev/mapper").join(name));
-        BlockDevice {
-            sysfs,
-            node: mapped.filter(|it| it.exists()).unwrap_or_else(|| Path::new("/dev").join(name)),
-        }
+        let mapped = name.starts_with("dm-").then(|| text(sysfs.join("dm/name")).ok()).flatten();
+        let mapped = mapped.map(|name| Path::new("/dev/mapper").join(name)).filter(|it| it.exists());
+        BlockDevice { sysfs, node: mapped.unwrap_or_else(|| Path::new("/dev").join(name)) }
     }
 
-    fn at(link: &Path) -> Option<BlockDevice> {
-        let node = link.canonicalize().ok()?;
-        let id = node.metadata().ok().filter(|it| it.file_type().is_block_device())?.rdev();
-        Some(BlockDevice { sysfs: format!("/sys/dev/block/{}:{}", major(id), minor(id)).into(), node })
+    pub(super) fn at(link: &Path) -> Option<BlockDevice> {
+        let id = device_of(link)?;
+        let sysfs = format!("/sys/dev/block/{}:{}", major(id), minor(id)).into();
+        Some(BlockDevice { sysfs, node: link.canonicalize().ok()? })
+    }
+
+    pub(super) fn number(&self) -> Option<u64> {
+        device_of(&self.node)
+    }
+
+    pub(super) fn exists(&self) -> bool {
+        self.sysfs.exists()
     }
 
     fn has_attribute(&self, file: &str, value: &str) -> bool {
         text(self.sysfs.join(file)).is_ok_and(|it| it == value)
     }
 
+    pub(super) fn is_hidden(&self) -> bool {
+        self.has_attribute("hidden", "1")
+    }
+
     pub(super) fn is_scsi(&self) -> bool {
         self.sysfs.join("device/scsi_disk").exists()
     }
 
-    pub(super) fn block_size(&self) -> Result<u64, String> {
+    pub(super) fn block_size(&self) -> Result<u64, StorageError> {
         number(self.sysfs.join("queue/logical_block_size"))
-            .map_err(|_| format!("{} has gone; see `journalctl -k`", self.node.display()))
+            .map_err(StorageError::kernel("find the block size of", &self.node))
     }
 
     /// False for a SCSI device that is blocked or offline.
@@ -78,45 +90,73 @@ impl BlockDevice {
         !self.is_scsi() || self.has_attribute("device/state", "running")
     }
 
-    fn wwid(&self) -> Option<String> {
-        text(self.sysfs.join("wwid")).or_else(|_| text(self.sysfs.join("device/wwid"))).ok()
+    pub(super) fn works(&self) -> bool {
+        self.is_running() && number(self.sysfs.join("size")).is_ok_and(|size| size > 0)
     }
 
-    fn has_wwid(&self, wwid: &Wwid) -> bool {
-        self.wwid()
-            .and_then(|it| it.parse::<Wwid>().ok())
-            .is_some_and(|it| it.canonical() == wwid.canonical())
+    /// The WWID of this path. A map and a partition have none of their own.
+    pub(super) fn wwid(&self) -> Option<Wwid> {
+        spell(&text(self.sysfs.join("wwid")).or_else(|_| text(self.sysfs.join("device/wwid"))).ok()?)
     }
 
-    pub(super) fn expect_wwid(&self, wwid: &Wwid) -> Result<(), String> {
-        if self.has_wwid(wwid) {
-            return Ok(());
+    /// The WWID of the volume that this device is, or is a partition or a multipath map of.
+    pub(super) fn volume_wwid(&self) -> Option<Wwid> {
+        if self.sysfs.join("partition").exists() {
+            let sysfs = self.sysfs.canonicalize().ok()?;
+            return BlockDevice::named(file_name(sysfs.parent()?)).volume_wwid();
         }
-        let found = self
-            .wwid()
-            .map_or("no WWID".to_owned(), |it| format!("WWID {:.80}", it.escape_debug().to_string()));
-        Err(format!("the volume has {found}, not {wwid}; correct its `url` or `wwid`"))
+        if self.has_uuid("mpath-") || self.has_uuid("part") {
+            return self.related("slaves").iter().find_map(BlockDevice::volume_wwid);
+        }
+        self.wwid().or_else(|| self.linked_wwid())
+    }
+
+    /// The WWID that udev has found for a device whose driver shows none.
+    fn linked_wwid(&self) -> Option<Wwid> {
+        let number = self.number()?;
+        let wwid = |link: &PathBuf| {
+            let digits = file_name(link).strip_prefix("wwn-0x")?;
+            (device_of(link) == Some(number)).then(|| format!("naa.{digits}").parse().ok())?
+        };
+        entries(LINKS).iter().find_map(wwid)
+    }
+
+    pub(super) fn expect_wwid(&self, wanted: &Wwid) -> Result<(), StorageError> {
+        let found = match self.wwid() {
+            Some(found) if found.canonical() == wanted.canonical() => return Ok(()),
+            Some(found) => format!("WWID {found}"),
+            None => "no WWID".to_owned(),
+        };
+        Err(StorageError::WrongWwid { found, wanted: wanted.clone() })
     }
 
     /// Reads a SCSI disk's size and WWID again: they may have changed since the node first saw it.
-    pub(super) fn rescan(&self) -> Result<(), String> {
+    pub(super) fn rescan(&self) -> Result<(), StorageError> {
         if !self.is_scsi() || !self.is_running() {
             return Ok(());
         }
-        fs::write(self.sysfs.join("device/rescan"), "1")
-            .map_err(|error| format!("cannot rescan {}: {error}; see `journalctl -k`", self.node.display()))
+        fs::write(self.sysfs.join("device/rescan"), "1").map_err(StorageError::kernel("rescan", &self.node))
     }
 
-    /// The device-mapper device on top of this one whose UUID begins with `prefix`.
-    fn holder(&self, prefix: &str) -> Option<BlockDevice> {
-        let mut holders =
-            entries(self.sysfs.join("holders")).into_iter().map(|it| BlockDevice::named(file_name(&it)));
-        holders.find(|it| text(it.sysfs.join("dm/uuid")).is_ok_and(|uuid| uuid.starts_with(prefix)))
+    /// The devices on top of this one (`holders`), or below it (`slaves`).
+    fn related(&self, directory: &str) -> Vec<BlockDevice> {
+        entries(self.sysfs.join(directory)).iter().map(|it| BlockDevice::named(file_name(it))).collect()
+    }
+
+    /// Whether it is a device-mapper device whose UUID begins with `prefix`.
+    fn has_uuid(&self, prefix: &str) -> bool {
+        text(self.sysfs.join("dm/uuid")).is_ok_and(|uuid| uuid.starts_with(prefix))
+    }
+
+    /// A device that is built on this one, or on one of its partitions.
+    pub(super) fn upper(&self) -> Option<BlockDevice> {
+        let mut lower = [self.clone()].into_iter().chain(self.own_partitions());
+        lower.find_map(|it| it.related("holders").pop())
     }
 
     /// The multipath map that has claimed this device as one of its paths.
     pub(super) fn map(&self) -> Option<BlockDevice> {
-        self.holder("mpath-")
+        self.related("holders").into_iter().find(|it| it.has_uuid("mpath-"))
     }
 
     pub(super) fn path_count(&self) -> usize {
@@ -133,97 +173,62 @@ impl BlockDevice {
         properties.map_or(true, |it| it.lines().any(|line| line == "E:DM_MULTIPATH_DEVICE_PATH=1"))
     }
 
-    fn partition(&self, number: NonZeroU8) -> Option<BlockDevice> {
-        let is_it = |it: &PathBuf| text(it.join("partition")).is_ok_and(|it| it.parse() == Ok(number));
-        let own = entries(&self.sysfs).into_iter().find(is_it);
-        let own = own.map(|sysfs| BlockDevice { node: Path::new("/dev").join(file_name(&sysfs)), sysfs });
-        // A multipath map's partitions are separate devices that kpartx creates.
-        own.or_else(|| self.holder(&format!("part{number}-")))
+    /// The partitions that the kernel has made. Their names begin with the disk's.
+    pub(super) fn own_partitions(&self) -> Vec<BlockDevice> {
+        let disk = file_name(&self.node);
+        let partitions = entries(&self.sysfs).into_iter().filter(|it| file_name(it).starts_with(disk));
+        partitions
+            .map(|sysfs| BlockDevice { node: Path::new("/dev").join(file_name(&sysfs)), sysfs })
+            .collect()
+    }
+
+    /// A multipath map's partitions are separate devices that kpartx creates.
+    pub(super) fn mapped_partitions(&self) -> Vec<BlockDevice> {
+        self.related("holders").into_iter().filter(|it| it.has_uuid("part")).collect()
+    }
+
+    pub(super) fn partition(&self, number: NonZeroU8) -> Option<BlockDevice> {
+        let own =
+            self.own_partitions().into_iter().find(|it| it.has_attribute("partition", &number.to_string()));
+        own.or_else(|| self.mapped_partitions().into_iter().find(|it| it.has_uuid(&format!("part{number}-"))))
     }
 
     /// The device to mount: this path or its multipath map, or the given `partition` of either.
-    pub(super) fn usable(&self, partition: Option<NonZeroU8>) -> Result<BlockDevice, String> {
+    pub(super) fn usable(&self, partition: Option<NonZeroU8>) -> Result<BlockDevice, StorageError> {
         let whole = match self.map() {
             Some(map) => map,
-            None if self.awaits_map() => {
-                return Err(format!(
-                    "multipathd has made no map of {}; see `multipath -ll`",
-                    self.node.display()
-                ));
-            }
+            None if self.awaits_map() => return Err(StorageError::NoMultipathMap(self.node.clone())),
             None => self.clone(),
         };
-        let cannot_open = |it: &BlockDevice, error| {
-            format!("cannot open {}: {error}; see `journalctl -k`", it.node.display())
-        };
         // Test that the disk opens: a new disk can be opened only once the kernel has registered it.
-        whole.open(0).map_err(|error| cannot_open(&whole, error))?;
+        whole.open(0).map_err(StorageError::kernel("open", &whole.node))?;
+
         let Some(number) = partition else { return Ok(whole) };
-        let part = whole.partition(number).ok_or_else(|| {
-            format!(
-                "{} has no partition {number}; correct `partition`, or run partprobe",
-                whole.node.display()
-            )
-        })?;
-        part.open(0).map_err(|error| cannot_open(&part, error))?;
+        let Some(part) = whole.partition(number) else {
+            return Err(StorageError::NoPartition { device: whole.node, number });
+        };
+        part.open(0).map_err(StorageError::kernel("open", &part.node))?;
         Ok(part)
     }
 
-    fn open(&self, flags: i32) -> io::Result<File> {
-        open(&self.node, flags)
-    }
-
-    /// True if something has claimed the volume or its `partition`. Multipath's own claims do not count.
-    pub(super) fn is_in_use(&self, partition: Option<NonZeroU8>) -> Result<bool, String> {
-        let whole = self.map().unwrap_or_else(|| self.clone());
-        let mapped_parts = || (1..=u8::MAX).filter_map(|number| whole.holder(&format!("part{number}-")));
-        let devices = match partition.and_then(|number| whole.partition(number)) {
-            Some(part) => vec![part],
-            None if whole.holder("part").is_some() => mapped_parts().collect(),
-            None => vec![whole.clone()],
-        };
-        for device in devices {
-            match is_claimed(&device.node) {
-                Ok(false) => {}
-                Ok(true) => return Ok(true),
-                // Treat an offline or missing disk as unused. The kernel checks for claims first, so an offline disk that is mounted does
-                // not get here.
-                Err(error) if matches!(error.raw_os_error(), Some(ENXIO | ENODEV)) => {}
-                Err(error) if error.raw_os_error() == Some(ENOENT) && !device.sysfs.exists() => {}
-                Err(error) => {
-                    return Err(format!(
-                        "cannot open {}: {error}; see `journalctl -k`",
-                        device.node.display()
-                    ));
-                }
-            }
-        }
-        Ok(false)
-    }
-
-    pub(super) fn expect_unused(&self, partition: Option<NonZeroU8>) -> Result<(), String> {
-        let whole = self.map().unwrap_or_else(|| self.clone());
-        let device = partition.and_then(|number| whole.partition(number)).unwrap_or(whole);
-        if self.is_in_use(partition)? { Err(in_use(&device.node)) } else { Ok(()) }
+    /// Opens it read-only, or udev would probe it again.
+    pub(super) fn open(&self, flags: i32) -> io::Result<File> {
+        File::options().read(true).custom_flags(O_NONBLOCK | flags).open(&self.node)
     }
 }
 
-fn open(node: &Path, flags: i32) -> io::Result<File> {
-    File::options().read(true).custom_flags(O_NONBLOCK | flags).open(node)
-}
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-/// True if the device is mounted in any mount namespace, or is part of another device (open(2), `O_EXCL`).
-pub(super) fn is_claimed(node: &Path) -> io::Result<bool> {
-    let free = retry(BUSY_MIN, || match open(node, O_EXCL) {
-        Err(error) if error.raw_os_error() == Some(EBUSY) => Err(String::new()),
-        other => Ok(other),
-    });
-    free.map_or(Ok(true), |opened| opened.map(|_| false))
-}
+    #[test]
+    fn every_identifier_of_the_kernel_has_a_spelling_of_its_own() {
+        let spelled = |identifier: &str| spell(identifier).unwrap().to_string();
+        assert_eq!(spelled("naa.6001405aabbccdd0"), "naa.6001405aabbccdd0");
+        assert_eq!(spelled("uuid.0f3c-11ab"), "uuid.0f3c-11ab");
+        assert_eq!(spelled(r"t10.ATA     QEMU DISK  QM/1\0"), "t10.ATA_QEMU_DISK_QM:2f1:5c0");
 
-pub(super) fn in_use(node: &Path) -> String {
-    let node = node.display();
-    format!(
-        "{node} is in use, perhaps in another mount namespace; see `lsblk {node}` and `grep {node} /proc/*/mounts`"
-    )
+        let long = |last| spelled(&format!("nvme.{}{last}", "6".repeat(300)));
+        assert_ne!(long(1), long(2));
+    }
 }

@@ -1,121 +1,183 @@
 //! Checks a file system before it is mounted, as a boot would. It never formats, and leaves real damage to a person.
 
-use super::{MountSource, block};
+use super::block::BlockDevice;
+use super::ext::{self, Superblock};
+use super::{MountSource, StorageError, claims, usage};
 use crate::disk::text;
 use crate::hold::system::program;
+use nix::errno::Errno;
+use std::fs::File;
+use std::io::{self, ErrorKind, Read};
+use std::os::fd::AsRawFd;
 use std::path::Path;
+use std::sync::mpsc;
 use std::time::Duration;
 use vocabulary::{FileSystem, Mount};
 
 /// Timeout for a few reads from the volume. SCSI gives up on a command after 30 s.
 const READ_MAX: Duration = Duration::from_secs(60);
-/// Timeout for `e2fsck -p`. It only replays the journal, unless the file system is marked as damaged; then it reads the whole file system.
-const CHECK_MAX: Duration = Duration::from_secs(3600);
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct CheckedFileSystem {
-    /// The file system type to pass to mount.
-    pub file_system: String,
-    /// Settings that work, but will slow down a failover.
-    pub warnings: Vec<String>,
-}
+/// The bytes at the start of a device that have the superblock of ext, XFS or Btrfs.
+const START_SIZE: u64 = 68 << 10;
 
 /// Checks that `source` can be mounted as configured. `Err` if it is mounted already.
-pub fn check(source: &MountSource, mount: &Mount) -> Result<CheckedFileSystem, String> {
+pub fn check(source: &MountSource, mount: &Mount) -> Result<(), StorageError> {
     expect_fitting(mount, source.is_block)?;
     if !source.is_block {
-        return Ok(nfs(mount));
+        return Ok(());
     }
-    let (device, volume) = (source.what.as_str(), &mount.volume);
-    let cannot_open = |error| format!("cannot open {device}: {error}; see `journalctl -k`");
-    if block::is_claimed(Path::new(device)).map_err(cannot_open)? {
-        return Err(block::in_use(Path::new(device)));
+
+    let node = Path::new(&source.what);
+    let found = BlockDevice::at(node).and_then(|device| Some((device.number()?, device)));
+    let (number, device) =
+        found.ok_or_else(|| StorageError::kernel("open", node)(ErrorKind::NotFound.into()))?;
+    usage::prove_device_unused(&device, None)?;
+
+    claims::while_untested(number, || check_device(&source.what, mount))
+}
+
+fn check_device(device: &str, mount: &Mount) -> Result<(), StorageError> {
+    // Read before blkid does, which takes a device that it cannot read for an empty one.
+    let superblock = Superblock::parse(&read_start(device, flush_cache)?);
+    if !identify(device, mount)?.as_str().starts_with("ext") {
+        return Ok(());
     }
-    // Drop the device's page cache (BLKFLSBUF). While the device is open anywhere, the cache may keep blocks that the instance's previous
-    // node has since overwritten. e2fsck would write those stale blocks back.
-    program::run("blockdev", ["--flushbufs", device], READ_MAX)?;
-    let file_system = identify(device, mount)?.to_string();
+
+    // A periodic check reads the whole file system, however clean it is. Replaying the journal brings out an error mark that is in it.
+    if superblock.is_some_and(|it| it.is_clean && it.has_periodic_check) {
+        ext::check(&mount.volume, device, &["-E", "journal_only"])?;
+        if Superblock::parse(&read_start(device, |_| Ok(()))?).is_some_and(|it| it.is_clean) {
+            return Ok(());
+        }
+    }
+    ext::check(&mount.volume, device, &[])
+}
+
+/// Drops the device's page cache. While the device is open anywhere, the cache may keep blocks that the instance's previous node has since
+/// overwritten. e2fsck would write those stale blocks back.
+fn flush_cache(device: &File) -> io::Result<()> {
+    // BLKFLSBUF in the kernel's `linux/fs.h`.
+    let request = nix::request_code_none!(0x12, 97);
+    #[expect(unsafe_code, reason = "nix has no safe form of this call")]
+    // SAFETY: the descriptor is open, and the request takes no argument.
+    let result = unsafe { nix::libc::ioctl(device.as_raw_fd(), request, 0) };
+    Errno::result(result)?;
+    Ok(())
+}
+
+/// Reads the start of a device, after `prepare`. Another thread does it, because a multipath map without a path may queue a read for ever.
+fn read_start(device: &str, prepare: fn(&File) -> io::Result<()>) -> Result<Vec<u8>, StorageError> {
+    let read = move |node: &Path| {
+        let file = File::open(node).map_err(StorageError::kernel("open", node))?;
+        prepare(&file).map_err(StorageError::kernel("drop the cache of", node))?;
+
+        let mut start = Vec::new();
+        match file.take(START_SIZE).read_to_end(&mut start) {
+            Ok(0) => Err(StorageError::kernel("read", node)(io::Error::other("its size is 0"))),
+            Ok(_) => Ok(start),
+            Err(error) => Err(StorageError::Unreadable { device: node.to_owned(), cause: error.to_string() }),
+        }
+    };
+
+    let ((done, result), node) = (mpsc::channel(), Path::new(device).to_owned());
+    // Sending fails if the caller has stopped waiting.
+    crate::hold::spawn("superblock", move || drop(done.send(read(&node))));
+    let late = |_| Err(StorageError::kernel("read", Path::new(device))(ErrorKind::TimedOut.into()));
+    result.recv_timeout(READ_MAX).unwrap_or_else(late)
+}
+
+/// The settings of a volume that work, but bear on a failover. It may be mounted. Starts no program.
+pub fn warnings(source: &MountSource, mount: &Mount) -> Vec<String> {
+    let (device, volume) = (&source.what, &mount.volume);
+    if !source.is_block {
+        return Vec::from_iter(nfs_warning(mount));
+    }
+    let superblock = match read_start(device, |_| Ok(())) {
+        Ok(start) => Superblock::parse(&start),
+        Err(error) => return vec![format!("volume {volume}: {error}")],
+    };
+
     let mut warnings = Vec::new();
-    // XFS and Btrfs replay their logs when they are mounted.
-    if file_system.starts_with("ext") {
-        let output = program::output("e2fsck", ["-p", device], CHECK_MAX)?;
-        // Exit codes 1 and 2 mean that e2fsck has corrected what is safe to correct (e2fsck(8)).
-        if !matches!(output.code(), Some(0..=3)) {
-            return Err(format!(
-                "volume {volume} fails its check; run `e2fsck {device}` ({})",
-                output.error_message()
-            ));
-        }
-        let header = program::run("dumpe2fs", ["-h", device], READ_MAX)?;
-        let features = header.lines().find_map(|it| it.strip_prefix("Filesystem features:"));
-        if features.is_some_and(|it| it.split(' ').any(|feature| feature == "mmp")) {
-            warnings.push(format!(
-                "volume {volume} has ext4's mmp, which delays a failover by 45 s or more; unmount it and run `tune2fs -O ^mmp`"
-            ));
-        }
+    if superblock.is_some_and(|it| it.has_mmp) {
+        warnings.push(format!(
+            "volume {volume} has ext4's mmp, which delays a failover by 45 s or more; unmount it and run `tune2fs -O ^mmp {device}`"
+        ));
     }
-    Ok(CheckedFileSystem { file_system, warnings })
+    if superblock.is_some_and(|it| it.has_periodic_check) {
+        warnings.push(format!(
+            "volume {volume} has a maximum mount count or a check interval, but a take-over skips periodic checks; check it in \
+             maintenance instead, and run `tune2fs -c 0 -i 0 {device}`"
+        ));
+    }
+    warnings
+}
+
+fn nfs_warning(mount: &Mount) -> Option<String> {
+    let mut options = mount.options.iter().flat_map(|it| it.as_str().split(','));
+    let has_local_locks = options.any(|it| ["nolock", "local_lock=all"].contains(&it));
+    (!has_local_locks).then(|| {
+        format!(
+            "volume {} is NFS: a failed node's file locks can block the service for 90 s; if it locks files, mount with local_lock=all",
+            mount.volume
+        )
+    })
 }
 
 fn is_nfs(kind: &FileSystem) -> bool {
     kind.as_str().starts_with("nfs")
 }
 
-fn expect_fitting(mount: &Mount, is_block: bool) -> Result<(), String> {
-    let (volume, is) = (&mount.volume, if is_block { "a block device" } else { "an NFS export" });
+fn expect_fitting(mount: &Mount, is_block: bool) -> Result<(), StorageError> {
+    let (volume, is) = (mount.volume.clone(), if is_block { "a block device" } else { "an NFS export" });
     match &mount.file_system {
         Some(kind) if is_nfs(kind) == is_block => {
-            Err(format!("volume {volume} is {is}, not {kind}; correct the mount's `type`"))
+            Err(StorageError::WrongKind { volume, is, wanted: kind.clone() })
         }
-        _ if !is_block && mount.partition.is_some() => {
-            Err(format!("volume {volume} is {is}; remove the mount's `partition`"))
-        }
+        _ if !is_block && mount.partition.is_some() => Err(StorageError::PartitionOfExport(volume)),
         _ => Ok(()),
     }
 }
 
-fn nfs(mount: &Mount) -> CheckedFileSystem {
-    let mut options = mount.options.iter().flat_map(|it| it.as_str().split(','));
-    let has_local_locks = options.any(|it| ["nolock", "local_lock=all"].contains(&it));
-    let warning = format!(
-        "volume {} is NFS: a failed node's file locks can block the service for 90 s; if it locks files, mount with local_lock=all",
-        mount.volume
-    );
-    let file_system = mount.file_system.as_ref().map_or("nfs", FileSystem::as_str).to_owned();
-    CheckedFileSystem { file_system, warnings: Vec::from_iter((!has_local_locks).then_some(warning)) }
-}
-
-fn identify(device: &str, Mount { volume, file_system, .. }: &Mount) -> Result<FileSystem, String> {
+fn identify(device: &str, mount: &Mount) -> Result<FileSystem, StorageError> {
     let args = ["--probe", "--output", "export", "--match-tag", "TYPE", "--match-tag", "PTTYPE", device];
-    let output = program::output("blkid", args, READ_MAX)?;
-    // Exit code 2 means that nothing was found (blkid(8)).
-    let is_blank = output.code() == Some(2) && output.stderr.is_empty();
-    let tags = if is_blank { Ok(String::new()) } else { output.success() };
-    let tags =
-        tags.map_err(|reason| format!("cannot identify volume {volume}; see `wipefs {device}` ({reason})"))?;
-    let tag = |name| tags.lines().find_map(|it| it.strip_prefix(name));
-    match (tag("TYPE="), file_system) {
-        (None, _) if tag("PTTYPE=").is_some() => {
-            Err(format!("volume {volume} has a partition table; give the mount a `partition`"))
+    let output = program::output("blkid", args, READ_MAX).map_err(StorageError::System)?;
+    let (volume, device) = (mount.volume.clone(), device.to_owned());
+
+    // Exit code 2 means that nothing was found, and 8 that there are several signatures (blkid(8)).
+    let tags = match output.code() {
+        Some(0) => output.stdout,
+        Some(2) if output.stderr.is_empty() => String::new(),
+        Some(8) => return Err(StorageError::Unidentified { volume, device, cause: output.error_message() }),
+        Some(_) | None => {
+            return Err(StorageError::System(format!("{}; run `blkid -p {device}`", output.error_message())));
         }
-        (None, _) => Err(format!("volume {volume} ({device}) has no file system; make one with mkfs")),
-        (Some(found), Some(configured)) if found != configured.as_str() => Err(format!(
-            "volume {volume} has {found}, not {configured}; correct the mount's `volume` or `type`"
-        )),
-        (Some(found), _) => found.parse().map_err(|reason| format!("volume {volume}: {reason}")),
+    };
+
+    let tag = |name| tags.lines().find_map(|it| it.strip_prefix(name));
+    match (tag("TYPE="), &mount.file_system) {
+        (None, _) if tag("PTTYPE=").is_some() => Err(StorageError::HasPartitionTable(volume)),
+        (None, _) => Err(StorageError::NoFileSystem { volume, device }),
+        (Some(found), Some(wanted)) if found != wanted.as_str() => {
+            Err(StorageError::WrongFileSystem { volume, found: found.to_owned(), wanted: wanted.clone() })
+        }
+        (Some(found), _) => {
+            found.parse().map_err(|reason| StorageError::UnsupportedFileSystem { volume, reason })
+        }
     }
 }
 
 pub(super) fn lacks(mount: &Mount, is_block: bool) -> Vec<String> {
-    let mut lacks = Vec::from_iter(expect_fitting(mount, is_block).err());
-    if !is_block || !lacks.is_empty() {
-        return lacks;
+    if let Err(error) = expect_fitting(mount, is_block) {
+        return vec![error.to_string()];
     }
+    if !is_block {
+        return Vec::new();
+    }
+
     let kind = mount.file_system.as_ref().map(FileSystem::as_str);
     let may_be_ext = kind.is_none_or(|it| it.starts_with("ext"));
-    lacks.extend(
-        ["blkid", "blockdev"].into_iter().chain(may_be_ext.then_some("e2fsck")).filter_map(program::missing),
-    );
+    let programs = ["blkid"].into_iter().chain(may_be_ext.then_some("e2fsck"));
+    let mut lacks = Vec::from_iter(programs.filter_map(program::missing));
+
     if let Some(kind) = kind {
         let is_loaded = text("/proc/filesystems").is_ok_and(|it| it.split_whitespace().any(|it| it == kind));
         if !is_loaded {

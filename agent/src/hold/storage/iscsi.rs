@@ -3,13 +3,16 @@
 //! A node record created by discovery belongs to the administrator, and keeps its settings. A static record belongs to the holder: it
 //! is created from `iscsid.conf` for each login, and deleted after the logout. Neither logs in at boot.
 
+use super::StorageError;
 use super::block::{BlockDevice, file_name};
-use super::session::{LOGIN_MAX, RemoteVolume, StorageSession};
+use super::cache::Cache;
+use super::session::{LOGIN_MAX, RemoteVolume, StorageSession, Transport};
 use crate::config::disk::is_word;
 use crate::disk::{entries, text};
 use crate::hold::system::program::{self, ProcessOutput};
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 use vocabulary::Chap;
 
 // Exit statuses of iscsiadm(8).
@@ -21,26 +24,35 @@ const NOT_AUTHORIZED: i32 = 24;
 const RECORDS: [&str; 2] = ["/etc/iscsi/nodes", "/var/lib/iscsi/nodes"];
 /// Replaces the CHAP secret on the command line, because every user can read command lines.
 const PLACEHOLDER: &str = "ha-agent-placeholder";
+/// The list of all sockets is long, so one reading serves all volumes of an inspection.
+const SOCKETS_KEPT_FOR: Duration = Duration::from_secs(2);
 
-pub(super) fn session(remote: &RemoteVolume) -> Result<Option<StorageSession>, String> {
-    for sysfs in entries("/sys/class/iscsi_session") {
+/// The sessions with the target `wanted`, or with any target.
+pub(super) fn sessions(wanted: Option<&str>) -> Vec<StorageSession> {
+    let session = |sysfs: PathBuf| {
+        let name = text(sysfs.join("targetname")).ok().filter(|name| wanted.is_none_or(|it| it == name))?;
         let connection = format!("/sys/class/iscsi_connection/connection{}:0", id(&sysfs));
         // Unlike `address`, the `persistent_` attributes do not change when the target redirects the login.
         let portal = |part| text(format!("{connection}/persistent_{part}")).unwrap_or_default();
-        if text(sysfs.join("targetname")).is_ok_and(|it| it == remote.name)
-            && remote.portal.is(&portal("address"), &portal("port"))?
-        {
-            let is_up = text(sysfs.join("state")).is_ok_and(|it| it == "LOGGED_IN");
-            let targets = entries(sysfs.join("device")).into_iter();
-            let units = targets.filter(|it| file_name(it).starts_with("target")).flat_map(entries);
-            let disk = |unit: PathBuf| {
-                let lun = file_name(&unit).rsplit_once(':')?.1.parse().ok()?;
-                Some((lun, BlockDevice::named(file_name(&entries(unit.join("block")).pop()?))))
-            };
-            return Ok(Some(StorageSession { is_up, disks: units.filter_map(disk).collect(), sysfs }));
-        }
-    }
-    Ok(None)
+
+        let targets = entries(sysfs.join("device")).into_iter();
+        let units = targets.filter(|it| file_name(it).starts_with("target")).flat_map(entries);
+        let disk = |unit: PathBuf| {
+            let lun = file_name(&unit).rsplit_once(':')?.1.parse().ok()?;
+            Some((lun, BlockDevice::named(file_name(&entries(unit.join("block")).pop()?))))
+        };
+
+        Some(StorageSession {
+            transport: Transport::Iscsi,
+            name,
+            host: portal("address"),
+            port: portal("port"),
+            is_up: text(sysfs.join("state")).is_ok_and(|it| it == "LOGGED_IN"),
+            disks: units.filter_map(disk).collect(),
+            sysfs,
+        })
+    };
+    entries("/sys/class/iscsi_session").into_iter().filter_map(session).collect()
 }
 
 fn id(session: &Path) -> &str {
@@ -156,10 +168,10 @@ fn initiator() -> Option<String> {
 }
 
 /// Finds a LUN that was mapped or has grown since the login.
-pub(super) fn rescan(session: &StorageSession, lun: u32) -> Result<(), String> {
+pub(super) fn rescan(session: &StorageSession, lun: u32) -> Result<(), StorageError> {
     match session.disks.get(&lun) {
         Some(disk) => disk.rescan(),
-        None => on_session(session, "--rescan"),
+        None => on_session(session, "--rescan").map_err(StorageError::Client),
     }
 }
 
@@ -172,8 +184,11 @@ fn on_session(session: &StorageSession, action: &str) -> Result<(), String> {
 }
 
 pub(super) fn lacks() -> Vec<String> {
+    static IS_SERVED: Cache<(), bool> = Cache::new();
     // iscsid listens on this abstract socket, or systemd listens on its behalf.
-    let is_served = text("/proc/net/unix").is_ok_and(|it| it.contains("@ISCSIADM_ABSTRACT_NAMESPACE"));
+    let has_socket = || text("/proc/net/unix").is_ok_and(|it| it.contains("@ISCSIADM_ABSTRACT_NAMESPACE"));
+    let is_served = IS_SERVED.get((), || (has_socket(), SOCKETS_KEPT_FOR));
+
     let daemon =
         || (!is_served).then(|| "iscsid is not running; run `systemctl enable --now iscsid`".to_owned());
     program::missing("iscsiadm").or_else(daemon).into_iter().chain(load_modules().err()).collect()

@@ -1,26 +1,33 @@
 //! Manages NVMe/TCP controllers through `nvme`.
 
 use super::block::{BlockDevice, file_name};
-use super::session::{LOGIN_MAX, RemoteVolume, StorageSession};
+use super::session::{LOGIN_MAX, RemoteVolume, StorageSession, Transport};
 use crate::disk::{entries, text};
 use crate::hold::system::program;
 use std::path::PathBuf;
 
-pub(super) fn session(remote: &RemoteVolume) -> Result<Option<StorageSession>, String> {
-    for sysfs in entries("/sys/class/nvme") {
-        let read = |file| text(sysfs.join(file)).unwrap_or_default();
-        let address = read("address");
+/// The controllers of the subsystem `wanted`, or of any subsystem.
+pub(super) fn sessions(wanted: Option<&str>) -> Vec<StorageSession> {
+    let session = |sysfs: PathBuf| {
+        let name = text(sysfs.join("subsysnqn")).ok().filter(|name| wanted.is_none_or(|it| it == name))?;
+        let address = text(sysfs.join("address")).unwrap_or_default();
         let part = |key| address.split(',').find_map(|it| it.strip_prefix(key)).unwrap_or_default();
-        if read("subsysnqn") == remote.name && remote.portal.is(part("traddr="), part("trsvcid="))? {
-            let disk = |namespace: PathBuf| {
-                let number = text(namespace.join("nsid")).ok()?.parse().ok()?;
-                Some((number, BlockDevice::named(&device_name(file_name(&namespace)))))
-            };
-            let disks = entries(&sysfs).into_iter().filter_map(disk).collect();
-            return Ok(Some(StorageSession { is_up: read("state") == "live", disks, sysfs }));
-        }
-    }
-    Ok(None)
+        let disk = |namespace: PathBuf| {
+            let number = text(namespace.join("nsid")).ok()?.parse().ok()?;
+            Some((number, BlockDevice::named(&device_name(file_name(&namespace)))))
+        };
+
+        Some(StorageSession {
+            transport: Transport::NvmeTcp,
+            name,
+            host: part("traddr=").to_owned(),
+            port: part("trsvcid=").to_owned(),
+            is_up: text(sysfs.join("state")).is_ok_and(|it| it == "live"),
+            disks: entries(&sysfs).into_iter().filter_map(disk).collect(),
+            sysfs,
+        })
+    };
+    entries("/sys/class/nvme").into_iter().filter_map(session).collect()
 }
 
 /// Converts a path's name to its device's name. With the kernel's own multipath, a controller has a hidden path such as `nvme1c3n2` to the

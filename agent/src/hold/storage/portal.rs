@@ -1,13 +1,24 @@
 //! The TCP address of a storage server.
 
+use super::StorageError;
+use super::cache::Cache;
+use std::collections::BTreeMap;
 use std::fmt;
 use std::net::{IpAddr, SocketAddr, TcpStream, ToSocketAddrs};
-use std::time::Duration;
+use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
 
 /// The connect timeout. It allows for one lost SYN, which is repeated after a second.
 pub(super) const CONNECT_MAX: Duration = Duration::from_secs(3);
+/// How long the result of a spare's connection test counts for the other volumes of the server. It is shorter than the pause between two
+/// inspections.
+pub(super) const REACHED_FOR: Duration = Duration::from_secs(2);
 /// Maximum number of addresses tried for one host name.
 const ADDRESSES_MAX: usize = 4;
+/// The age at which a name's addresses are looked up again in the background.
+const RESOLVED_FOR: Duration = Duration::from_secs(30);
+/// How long after the start of a name's first lookup callers wait for it.
+const FIRST_LOOKUP_MAX: Duration = Duration::from_millis(500);
 
 #[derive(Clone, Copy)]
 pub(super) struct Portal<'a> {
@@ -15,33 +26,97 @@ pub(super) struct Portal<'a> {
     pub(super) port: u16,
 }
 
+struct KnownName {
+    /// The last addresses that were found, or else the last error. `None` until the first lookup ends.
+    addresses: Option<Result<Vec<IpAddr>, String>>,
+    asked_at: Instant,
+    is_being_resolved: bool,
+}
+
+static NAMES: Mutex<BTreeMap<String, KnownName>> = Mutex::new(BTreeMap::new());
+static NAME_RESOLVED: Condvar = Condvar::new();
+
+fn names() -> MutexGuard<'static, BTreeMap<String, KnownName>> {
+    NAMES.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Asks the system's resolver, which may take many seconds, and keeps the answer.
+fn look_up(host: &str) -> Result<Vec<IpAddr>, String> {
+    let found = (host, 0).to_socket_addrs().map_err(|error| error.to_string());
+    let found = found.map(|all| Vec::from_iter(all.map(|it| it.ip())));
+
+    let mut names = names();
+    let earlier = names.remove(host).and_then(|it| it.addresses).filter(Result::is_ok);
+    let addresses = if found.is_ok() { Some(found.clone()) } else { earlier.or(Some(found.clone())) };
+    names
+        .insert(host.to_owned(), KnownName { addresses, asked_at: Instant::now(), is_being_resolved: false });
+    NAME_RESOLVED.notify_all();
+    found
+}
+
 impl Portal<'_> {
-    pub(super) fn resolve(self) -> Result<Vec<SocketAddr>, String> {
-        let found = (self.host, self.port).to_socket_addrs().map(Vec::from_iter);
-        found.map_err(|error| format!("cannot resolve {}: {error}; check DNS, or use its address", self.host))
+    /// The host's addresses as last seen. Does not wait for a name server that is down.
+    pub(super) fn known_addresses(self) -> Result<Vec<IpAddr>, StorageError> {
+        if let Ok(ip) = self.host.parse() {
+            return Ok(vec![ip]);
+        }
+
+        let mut names = names();
+        let name = names.entry(self.host.to_owned()).or_insert_with(|| KnownName {
+            addresses: None,
+            asked_at: Instant::now(),
+            is_being_resolved: false,
+        });
+        let is_due = name.addresses.is_none() || name.asked_at.elapsed() >= RESOLVED_FOR;
+        if is_due && !name.is_being_resolved {
+            name.is_being_resolved = true;
+            let host = self.host.to_owned();
+            // The lookup leaves its result in `NAMES`.
+            crate::hold::spawn("resolver", move || drop(look_up(&host)));
+        }
+
+        let patience = FIRST_LOOKUP_MAX.saturating_sub(name.asked_at.elapsed());
+        let addresses = |names: &BTreeMap<String, KnownName>| names.get(self.host)?.addresses.clone();
+        let waited = NAME_RESOLVED.wait_timeout_while(names, patience, |names| addresses(names).is_none());
+        let (names, _) = waited.unwrap_or_else(PoisonError::into_inner);
+
+        let found = addresses(&names).unwrap_or_else(|| Err("the name server has not answered".to_owned()));
+        found.map_err(|cause| self.unresolved(cause))
+    }
+
+    fn unresolved(self, cause: String) -> StorageError {
+        StorageError::Unresolved { host: self.host.to_owned(), cause }
     }
 
     /// Returns the portal's first address that accepts a connection.
-    pub(super) fn reach(self) -> Result<SocketAddr, String> {
-        let mut reason = "it has no address".to_owned();
-        for address in self.resolve()?.into_iter().take(ADDRESSES_MAX) {
+    pub(super) fn reach(self) -> Result<SocketAddr, StorageError> {
+        let addresses = look_up(self.host).map_err(|cause| self.unresolved(cause))?;
+
+        let mut cause = "it has no address".to_owned();
+        for address in addresses.into_iter().take(ADDRESSES_MAX).map(|ip| SocketAddr::new(ip, self.port)) {
             match TcpStream::connect_timeout(&address, CONNECT_MAX) {
                 Ok(_) => return Ok(address),
-                Err(error) => reason = error.to_string(),
+                Err(error) => cause = error.to_string(),
             }
         }
-        Err(format!("cannot reach {self}: {reason}; check the storage and the network to it"))
+        Err(StorageError::Unreachable { portal: self.to_string(), cause })
+    }
+
+    /// Like [`Portal::reach`], but connects only once for all volumes of an inspection.
+    pub(super) fn expect_reachable(self) -> Result<(), StorageError> {
+        static REACHED: Cache<String, Result<(), StorageError>> = Cache::new();
+        REACHED.get(self.to_string(), || (self.reach().map(drop), REACHED_FOR))
     }
 
     /// Whether `host` and `port`, as the kernel reports them, refer to this portal.
-    pub(super) fn is(self, host: &str, port: &str) -> Result<bool, String> {
+    pub(super) fn is(self, host: &str, port: &str) -> Result<bool, StorageError> {
         if port.parse() != Ok(self.port) {
             return Ok(false);
         }
-        match host.parse::<IpAddr>() {
-            Ok(ip) => Ok(self.resolve()?.iter().any(|it| it.ip() == ip)),
-            Err(_) => Ok(host.eq_ignore_ascii_case(self.host)),
-        }
+        let Ok(ip) = host.parse::<IpAddr>() else { return Ok(host.eq_ignore_ascii_case(self.host)) };
+
+        let addresses = self.known_addresses().or_else(|_| look_up(self.host));
+        Ok(addresses.map_err(|cause| self.unresolved(cause))?.contains(&ip))
     }
 
     /// The host, in brackets if it is an IPv6 address.

@@ -3,8 +3,9 @@
 //! A fence blocklists the node's `storage_addresses`, so an image is never used through a client that has another address.
 
 use super::block::{BlockDevice, file_name};
-use super::portal::CONNECT_MAX;
-use super::wait_for;
+use super::cache::Cache;
+use super::portal::{CONNECT_MAX, REACHED_FOR};
+use super::{StorageError, usage, wait_for};
 use crate::disk::{entries, text};
 use crate::hold::system::program;
 use nix::libc::{EACCES, EBUSY, ENOENT, ENXIO, EPERM, ESHUTDOWN};
@@ -112,20 +113,29 @@ impl RbdImage {
         self.mappings().into_iter().find(|it| it.is_ours)
     }
 
+    /// The devices of all mappings of the image, also those that the holder has not made.
+    pub(super) fn devices(&self) -> Vec<BlockDevice> {
+        self.mappings().iter().map(RbdMapping::device).collect()
+    }
+
+    pub(super) fn monitor_addresses(&self) -> Vec<IpAddr> {
+        self.monitors.iter().map(SocketAddr::ip).collect()
+    }
+
     /// Maps the image unless it is mapped, and returns the whole device.
-    pub(super) fn connect(&self, partition: Option<NonZeroU8>) -> Result<BlockDevice, String> {
-        self.mappings()
-            .iter()
-            .filter(|it| !it.is_ours)
-            .try_for_each(|it| it.device().expect_unused(partition))?;
-        if self.own_mapping().is_none() {
-            self.map()?;
+    pub(super) fn connect(&self, partition: Option<NonZeroU8>) -> Result<BlockDevice, StorageError> {
+        for foreign in self.mappings().iter().filter(|it| !it.is_ours) {
+            usage::prove_device_unused(&foreign.device(), partition)?;
         }
-        let mapping =
-            self.own_mapping().ok_or_else(|| format!("{self} has no device; see `journalctl -k`"))?;
+        if self.own_mapping().is_none() {
+            self.map().map_err(StorageError::Client)?;
+        }
+
+        let no_device = || StorageError::Client(format!("{self} has no device; see `journalctl -k`"));
+        let mapping = self.own_mapping().ok_or_else(no_device)?;
         if let Err(reason) = self.expect_listed_client(&mapping) {
             // Unmap it, so that the next attempt gets a new client.
-            return self.disconnect(partition).and(Err(reason));
+            return self.disconnect().and(Err(StorageError::Client(reason)));
         }
         Ok(mapping.device())
     }
@@ -173,27 +183,29 @@ impl RbdImage {
         )))
     }
 
-    /// Unmaps the image, unless another of its partitions is in use.
-    pub(super) fn disconnect(&self, partition: Option<NonZeroU8>) -> Result<(), String> {
+    /// Unmaps the image, unless one of its partitions is in use.
+    pub(super) fn disconnect(&self) -> Result<(), StorageError> {
         if pending().contains(&self.to_string()) {
-            return Err(self.no_answer());
+            return Err(StorageError::Client(self.no_answer()));
         }
-        for mapping in self.mappings() {
-            mapping.device().expect_unused(partition)?;
-            if !mapping.is_ours || mapping.device().is_in_use(None)? {
-                continue;
+        for mapping in self.mappings().iter().filter(|it| it.is_ours) {
+            if !usage::is_needed(&mapping.device())? {
+                self.unmap(mapping).map_err(StorageError::Client)?;
             }
-            // udev opens a device briefly after each change.
-            wait_for(|| match self.request("remove", mapping.id().to_owned().into()) {
-                Ok(Err(error)) if error.raw_os_error() == Some(EBUSY) => Err(format!(
-                    "cannot unmap {self}; end what has it open (`fuser -v /dev/rbd{}*`)",
-                    mapping.id()
-                )),
-                other => Ok(other),
-            })??
-            .map_err(|error| format!("cannot unmap {self}: {error}; see `journalctl -k`"))?;
         }
         Ok(())
+    }
+
+    fn unmap(&self, mapping: &RbdMapping) -> Result<(), String> {
+        // udev opens a device briefly after each change.
+        wait_for(|| match self.request("remove", mapping.id().to_owned().into()) {
+            Ok(Err(error)) if error.raw_os_error() == Some(EBUSY) => Err(format!(
+                "cannot unmap {self}; end what has it open (`fuser -v /dev/rbd{}*`)",
+                mapping.id()
+            )),
+            other => Ok(other),
+        })??
+        .map_err(|error| format!("cannot unmap {self}: {error}; see `journalctl -k`"))
     }
 
     /// Writes to the bus's file `add` or `remove`. The outer error means that the kernel has not answered yet.
@@ -276,8 +288,10 @@ impl RbdImage {
 
     /// Never maps the image.
     pub(super) fn lacks(&self) -> Vec<String> {
-        let checks =
-            [load_module(), self.map_line().map(drop), self.expect_listed_routes(), self.expect_monitor()];
+        static REACHED: Cache<Vec<SocketAddr>, Result<(), String>> = Cache::new();
+        let reached = REACHED.get(self.monitors.clone(), || (self.expect_monitor(), REACHED_FOR));
+
+        let checks = [load_module(), self.map_line().map(drop), self.expect_listed_routes(), reached];
         checks.into_iter().filter_map(Result::err).collect()
     }
 }

@@ -6,10 +6,12 @@
 pub mod decision;
 mod drill;
 mod scsi;
+mod sg_io;
 
 pub use drill::drill;
 
-use super::block::{self, BlockDevice};
+use super::block::BlockDevice;
+use super::topology::Topology;
 use super::{StorageTarget, VolumeAccess, VolumeLocation, wait_for};
 use crate::hold::system::program;
 use decision::{
@@ -56,10 +58,10 @@ struct VolumePath {
 
 impl VolumePath {
     /// Finds the path without logging in. `None` if the volume is not a disk of a `shared` provider.
-    fn find(access: &VolumeAccess) -> Result<Option<VolumePath>, String> {
+    fn find(access: &VolumeAccess, topology: &Topology) -> Result<Option<VolumePath>, String> {
         let (device, path_count) = match access {
             VolumeAccess::Session(remote) => (remote.disk()?, 1),
-            VolumeAccess::Attached(wwid) => (block::find(wwid)?, block::paths(wwid).len()),
+            VolumeAccess::Attached(wwid) => (topology.working_path(wwid)?, topology.paths(wwid).len()),
             VolumeAccess::Nfs(..) | VolumeAccess::Rbd(_) => return Ok(None),
         };
         Ok(Some(VolumePath { is_multipath: path_count > 1 || device.map().is_some(), device }))
@@ -68,10 +70,12 @@ impl VolumePath {
     fn connect(target: &StorageTarget, access: &VolumeAccess) -> Result<Option<VolumePath>, String> {
         match access {
             VolumeAccess::Session(remote) => target.device(&remote.connect(None)?).map(drop)?,
-            VolumeAccess::Attached(wwid) => wait_for(|| block::find(wwid)?.usable(None)).map(drop)?,
+            VolumeAccess::Attached(wwid) => {
+                wait_for(|| Topology::fresh().working_path(wwid)?.usable(None)).map(drop)?
+            }
             VolumeAccess::Nfs(..) | VolumeAccess::Rbd(_) => {}
         }
-        VolumePath::find(access)
+        VolumePath::find(access, &Topology::fresh())
     }
 
     /// `may_change` is asked before the reservation changes, with the reservation that was found.
@@ -160,7 +164,9 @@ pub fn acquire(
 ) -> Result<ReservationState, String> {
     let access = target.access()?;
     access.locked(|| {
-        let Some(path) = VolumePath::find(&access)? else { return Ok(ReservationState::Unsupported) };
+        let Some(path) = VolumePath::find(&access, &Topology::fresh())? else {
+            return Ok(ReservationState::Unsupported);
+        };
         let may_change = |found: Option<Reservation>| found.is_some() || may_reserve();
         let state = path.acquire(ReservationKey::of(key), may_change, &mut Acquisition::Unseen)?;
         // An array may refuse MODE SENSE under another node's reservation. Linux then assumes that the disk has no write cache, and
@@ -172,9 +178,9 @@ pub fn acquire(
     })
 }
 
-/// Whether the reservation still has this key. Only reads.
+/// Whether the reservation still has this key. Only reads, and starts no program.
 pub fn is_held(target: &StorageTarget, key: LogIndex) -> Result<bool, String> {
-    let Some(path) = VolumePath::find(&target.access()?)? else { return Ok(false) };
+    let Some(path) = VolumePath::find(&target.access()?, &Topology::recent())? else { return Ok(false) };
     Ok(ScsiDisk(&path.device).reservation()? == Some(Reservation::exclusive(ReservationKey::of(key))))
 }
 
@@ -190,7 +196,7 @@ pub fn preempt(
     is_ordered: impl Fn() -> bool,
 ) -> ReservationResult {
     let (target, own) = (target_of(task), ReservationKey::of(task.token));
-    let state = target.access().and_then(|access| {
+    let state = target.access().map_err(String::from).and_then(|access| {
         access.locked(|| match VolumePath::connect(&target, &access)? {
             Some(VolumePath { is_multipath: true, .. }) => Ok(ReservationState::Multipath),
             Some(path) => path.acquire(own, |_| is_ordered(), acquisition),
@@ -215,11 +221,15 @@ pub fn preempt(
 
 /// Fails if the volume has a reservation that would keep this spare from writing. `is_wanted` means that the provider has
 /// `reservations = true`.
-pub(super) fn expect_obtainable(access: &VolumeAccess, is_wanted: bool) -> Result<(), String> {
+pub(super) fn expect_obtainable(
+    access: &VolumeAccess,
+    topology: &Topology,
+    is_wanted: bool,
+) -> Result<(), String> {
     if program::missing("sg_persist").is_some() {
         return Ok(());
     }
-    let Some(path) = VolumePath::find(access)? else { return Ok(()) };
+    let Some(path) = VolumePath::find(access, topology)? else { return Ok(()) };
     let found = match ScsiDisk(&path.device).reservation_if_supported() {
         // A site without reservations must not lose its spares to a command that it does not need.
         Err(_) if !is_wanted => None,

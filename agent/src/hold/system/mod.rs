@@ -1,7 +1,7 @@
 //! The node's own system: programs, systemd, mounts and users.
 
 pub(crate) mod conditions;
-pub(crate) mod mounts;
+pub mod mounts;
 pub(crate) mod owners;
 pub mod program;
 pub(crate) mod systemd;

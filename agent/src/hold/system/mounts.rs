@@ -1,20 +1,47 @@
 //! Reads the kernel's mount table, and what `/etc/fstab` would mount.
 
-use crate::hold::record::VolumeConnection;
+use crate::disk::entries;
 use crate::hold::storage::MountSource;
-use nix::sys::stat::makedev;
+use nix::sys::stat::{major, makedev};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
+use std::path::{Path, PathBuf};
+use std::time::Instant;
 use vocabulary::MountPath;
 
-const MOUNTINFO: &str = "/proc/self/mountinfo";
+const MOUNTINFO: &str = "/proc/thread-self/mountinfo";
 
-pub(crate) struct MountTable(Vec<MountEntry>);
+pub struct MountTable {
+    entries: Vec<MountEntry>,
+    read_at: Instant,
+}
 
 struct MountEntry {
     device: u64,
+    /// The device that `source` names, for a file system that reports a device number of its own, as btrfs does.
+    source_device: Option<u64>,
+    /// With the kernel's escapes, like `source`.
     path: String,
     source: String,
+    is_nfs: bool,
+}
+
+/// A volume that is connected to this node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct VolumeConnection {
+    pub(crate) source: MountSource,
+    /// The number of a block device. It identifies the mount even after the device has gone.
+    pub(crate) device: Option<u64>,
+}
+
+pub(crate) struct NfsMount<'a> {
+    pub(crate) device: u64,
+    pub(crate) host: &'a str,
+    /// The path on the server.
+    pub(crate) export: PathBuf,
+    pub(crate) path: String,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -29,27 +56,50 @@ pub(crate) enum MountState {
 }
 
 impl MountTable {
-    pub(crate) fn read() -> Result<MountTable, String> {
+    pub fn read() -> Result<MountTable, String> {
+        let read_at = Instant::now();
         let bytes =
             fs::read(MOUNTINFO).map_err(|error| format!("cannot read {MOUNTINFO}: {error}; mount /proc"))?;
-        Ok(MountTable::parse(&String::from_utf8_lossy(&bytes)))
+        Ok(MountTable::parse(&String::from_utf8_lossy(&bytes), read_at))
     }
 
     /// proc_pid_mountinfo(5). A [`MountPath`] has no character that the kernel escapes.
-    fn parse(text: &str) -> MountTable {
+    fn parse(text: &str, read_at: Instant) -> MountTable {
         let entry = |line: &str| {
             let (left, right) = line.split_once(" - ")?;
             let mut fields = left.split(' ');
-            let ((major, minor), path) = (fields.nth(2)?.split_once(':')?, fields.nth(1)?.to_owned());
-            let device = makedev(major.parse().ok()?, minor.parse().ok()?);
-            Some(MountEntry { device, path, source: right.split(' ').nth(1)?.to_owned() })
+            let (numbers, path) = (fields.nth(2)?.split_once(':')?, fields.nth(1)?.to_owned());
+            let device = makedev(numbers.0.parse().ok()?, numbers.1.parse().ok()?);
+
+            let mut fields = right.split(' ');
+            let (kind, source) = (fields.next()?, fields.next()?.to_owned());
+            let has_own_number = major(device) == 0 && source.starts_with("/dev/");
+            let source_device = has_own_number.then(|| device_of(&source)).flatten();
+            Some(MountEntry { device, source_device, path, source, is_nfs: ["nfs", "nfs4"].contains(&kind) })
         };
-        MountTable(text.lines().filter_map(entry).collect())
+        MountTable { entries: text.lines().filter_map(entry).collect(), read_at }
+    }
+
+    pub(crate) fn read_at(&self) -> Instant {
+        self.read_at
+    }
+
+    /// A place where the block device with this number is mounted.
+    pub(crate) fn path_of(&self, device: u64) -> Option<String> {
+        self.entries.iter().find(|it| it.is_on(device)).map(MountEntry::readable_path)
+    }
+
+    pub(crate) fn exports(&self) -> impl Iterator<Item = NfsMount<'_>> {
+        self.entries.iter().filter(|it| it.is_nfs).filter_map(|entry| {
+            let (host, export) = entry.source.split_once(":/")?;
+            let export = Path::new("/").join(export);
+            Some(NfsMount { device: entry.device, host, export, path: entry.readable_path() })
+        })
     }
 
     pub(crate) fn at(&self, path: &MountPath, volume: Option<&VolumeConnection>) -> MountState {
         let is_volume = |entry: &MountEntry| volume.is_some_and(|it| entry.is_of(&it.source.what, it.device));
-        let mut entries = self.0.iter().rev().filter(|it| it.path == path.as_str());
+        let mut entries = self.entries.iter().rev().filter(|it| it.path == path.as_str());
         match entries.next() {
             None => MountState::Nothing,
             Some(top) if is_volume(top) => MountState::Volume,
@@ -63,17 +113,44 @@ impl MountTable {
 impl MountEntry {
     fn is_of(&self, what: &str, device: Option<u64>) -> bool {
         match device {
-            // Also compare the source's device, because btrfs reports a device number of its own.
-            Some(device) => {
-                self.device == device
-                    || self.source.starts_with("/dev/") && device_of(&self.source) == Some(device)
-            }
+            Some(device) => self.is_on(device),
             None => self.source.trim_end_matches('/') == what.trim_end_matches('/'),
         }
     }
+
+    fn is_on(&self, device: u64) -> bool {
+        self.device == device || self.source_device == Some(device)
+    }
+
+    /// The path for a message: with its spaces, and without control characters.
+    fn readable_path(&self) -> String {
+        self.path.replace(r"\040", " ").replace(char::is_control, "?")
+    }
 }
 
-fn device_of(path: &str) -> Option<u64> {
+/// The mount table of every mount namespace that has a process, with the ID of one such process.
+pub(crate) fn of_processes() -> Vec<(u32, MountTable)> {
+    let (mut seen, mut tables) = (BTreeSet::new(), Vec::new());
+    for process in entries("/proc") {
+        let Some(pid) = process.file_name().and_then(|it| it.to_str()?.parse().ok()) else { continue };
+
+        // Read the mounts once per namespace and root directory, because a process sees only the mounts below its root.
+        let view = ["ns/mnt", "root"].map(|link| fs::read_link(process.join(link)).ok());
+        if seen.contains(&view) {
+            continue;
+        }
+
+        // A process that has ended meanwhile has no mounts.
+        let read_at = Instant::now();
+        let Ok(bytes) = fs::read(process.join("mountinfo")) else { continue };
+        seen.insert(view);
+        tables.push((pid, MountTable::parse(&String::from_utf8_lossy(&bytes), read_at)));
+    }
+    tables
+}
+
+/// The number of the block device at `path`.
+pub(crate) fn device_of(path: impl AsRef<Path>) -> Option<u64> {
     fs::metadata(path).ok().filter(|it| it.file_type().is_block_device()).map(|it| it.rdev())
 }
 
@@ -131,8 +208,9 @@ mod tests {
     fn a_mount_is_known_by_its_device_or_its_export() {
         let table = MountTable::parse(
             "36 35 7:3 / /a rw shared:1 - ext4 /dev/gone rw\n37 35 0:50 / /b rw - nfs4 nas:/x/ rw\n",
+            Instant::now(),
         );
-        let [disk, export] = table.0.as_slice() else { panic!() };
+        let [disk, export] = table.entries.as_slice() else { panic!() };
         assert!(
             disk.is_of("/dev/other", Some(makedev(7, 3))) && !disk.is_of("/dev/gone", Some(makedev(7, 4)))
         );

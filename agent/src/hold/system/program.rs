@@ -4,6 +4,7 @@ use nix::errno::Errno;
 use nix::sys::signal::{Signal, killpg};
 use nix::sys::wait::{Id, WaitPidFlag, waitid};
 use nix::unistd::Pid;
+use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::io::{self, Read};
 use std::net::Shutdown;
@@ -12,16 +13,19 @@ use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Stdio};
-use std::sync::mpsc;
+use std::sync::{Mutex, PoisonError, mpsc};
 use std::thread::{self, JoinHandle};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// The limit for a program that only talks to the kernel. It is reached only on a node that is in trouble.
 pub const LOCAL_MAX: Duration = Duration::from_secs(10);
-/// Bytes kept of each output. `ip -j -d address` prints about 1 kB for each interface.
+/// Bytes kept of each output.
 const OUTPUT_MAX: u64 = 8 << 20;
 /// Maximum characters of a program's error output in a message, which must fit into a report together with the advice.
 const ERROR_TEXT_MAX: usize = 160;
+/// How long modprobe's result for a module counts, so that a spare does not run it for each service and in each inspection.
+const MODULE_LOADED_FOR: Duration = Duration::from_secs(3600);
+const MODULE_MISSING_FOR: Duration = Duration::from_secs(30);
 
 /// The standard output of a program that has succeeded within `limit`.
 pub fn run(
@@ -144,13 +148,12 @@ pub fn missing(program: &str) -> Option<String> {
 
 fn not_installed(program: &str) -> String {
     let package = match program {
-        "ip" => "iproute2 (RHEL: iproute)",
         "iscsiadm" => "open-iscsi (RHEL: iscsi-initiator-utils)",
         "nvme" => "nvme-cli",
         "mount.nfs" => "nfs-common (RHEL: nfs-utils)",
         "multipath" => "multipath-tools (RHEL: device-mapper-multipath)",
-        "e2fsck" | "dumpe2fs" => "e2fsprogs",
-        "blkid" | "blockdev" => "util-linux",
+        "e2fsck" => "e2fsprogs",
+        "blkid" => "util-linux",
         "sg_persist" | "sg_raw" => "sg3-utils (RHEL: sg3_utils)",
         "modprobe" => "kmod",
         _ => "it",
@@ -168,7 +171,17 @@ pub(crate) fn load_module(module: &str, evidence: &str) -> Result<(), String> {
 
 /// Loads a kernel module. `feature` names it in the error.
 pub(crate) fn modprobe(module: &str, feature: &str) -> Result<(), String> {
-    modprobe_result(feature, output("modprobe", [module], LOCAL_MAX))
+    type Results = BTreeMap<String, (Instant, Result<(), String>)>;
+    static RESULTS: Mutex<Results> = Mutex::new(BTreeMap::new());
+    let results = || RESULTS.lock().unwrap_or_else(PoisonError::into_inner);
+    if let Some((_, result)) = results().get(module).filter(|(expires, _)| *expires > Instant::now()) {
+        return result.clone();
+    }
+
+    let result = modprobe_result(feature, output("modprobe", [module], LOCAL_MAX));
+    let kept_for = if result.is_ok() { MODULE_LOADED_FOR } else { MODULE_MISSING_FOR };
+    results().insert(module.to_owned(), (Instant::now() + kept_for, result.clone()));
+    result
 }
 
 /// Only a modprobe that ran and failed shows that a module is missing. After a timeout, installing modules does not help.
@@ -181,7 +194,6 @@ fn modprobe_result(feature: &str, ended: Result<ProcessOutput, String>) -> Resul
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::time::Instant;
 
     const LONG: Duration = Duration::from_secs(60);
 

@@ -23,7 +23,7 @@ pub fn drill(task: &ReservationTask, may_wait: bool) -> ReservationResult {
         access.locked(|| match &access {
             VolumeAccess::Session(remote) if remote.session()?.is_none() => {
                 let result = test();
-                let disconnected = remote.disconnect(None);
+                let disconnected = remote.disconnect().map_err(String::from);
                 result.and_then(|result| disconnected.map(|()| result))
             }
             VolumeAccess::Session(_)

@@ -1,6 +1,8 @@
-//! Sends the commands of persistent reservations (SPC-4, 5.13) through `sg_persist` and `sg_raw`. It has no RELEASE and no CLEAR.
+//! Sends the commands of persistent reservations (SPC-4, 5.13) through `sg_persist` and `sg_raw`, and READ RESERVATION
+//! directly. It has no RELEASE and no CLEAR.
 
 use super::decision::{Reservation, ReservationKey, parse_reservation};
+use super::sg_io::{self, ReservationReading};
 use crate::hold::storage::block::BlockDevice;
 use crate::hold::system::program;
 use nix::sys::memfd::{MFdFlags, memfd_create};
@@ -19,6 +21,8 @@ const UNIT_ATTENTION: i32 = 6;
 const INVALID_OPCODE: i32 = 9;
 const MISCOMPARE: i32 = 14;
 const RESERVATION_CONFLICT: i32 = 24;
+
+const SCSI_2_RESERVATION: &str = "another machine has a SCSI-2 reservation on it; release it there";
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum ScsiReply {
@@ -58,9 +62,7 @@ impl ScsiDisk<'_> {
         match self.send("sg_persist", &["--no-inquiry", "--in", action], &[])? {
             ScsiReply::Executed(output) => Ok(Some(output)),
             ScsiReply::Unsupported => Ok(None),
-            ScsiReply::Conflict => {
-                Err("another machine has a SCSI-2 reservation on it; release it there".to_owned())
-            }
+            ScsiReply::Conflict => Err(SCSI_2_RESERVATION.to_owned()),
         }
     }
 
@@ -77,7 +79,26 @@ impl ScsiDisk<'_> {
 
     /// The outer `None` means that the device has no persistent reservations.
     pub(super) fn reservation_if_supported(&self) -> Result<Option<Option<Reservation>>, String> {
-        self.query("--read-reservation")?.as_deref().map(parse_reservation).transpose()
+        if !self.0.is_scsi() {
+            return Ok(None);
+        }
+        let cannot = |cause: &str| {
+            let node = self.0.node.display();
+            format!("cannot read the reservation of {node}: {cause}; check the storage and the path to it")
+        };
+
+        for _ in 0..=UNIT_ATTENTIONS_MAX {
+            match sg_io::read_reservation(self.0).map_err(|error| cannot(&error.to_string()))? {
+                ReservationReading::Found(found) => return Ok(Some(found)),
+                ReservationReading::Unsupported => return Ok(None),
+                ReservationReading::Conflict => return Err(SCSI_2_RESERVATION.to_owned()),
+                ReservationReading::UnitAttention => {}
+                ReservationReading::NoPassThrough => {
+                    return self.query("--read-reservation")?.as_deref().map(parse_reservation).transpose();
+                }
+            }
+        }
+        Err(cannot("the array keeps reporting events"))
     }
 
     pub(super) fn reservation(&self) -> Result<Option<Reservation>, String> {

@@ -1,0 +1,70 @@
+//! The check of ext2, ext3 and ext4, and the settings in their superblock that bear on a failover.
+//!
+//! XFS and Btrfs need no check: they replay their logs when they are mounted.
+
+use super::StorageError;
+use crate::hold::system::program;
+use std::time::Duration;
+use vocabulary::VolumeId;
+
+/// Timeout for `e2fsck -p`. It only replays the journal, unless the file system is marked as damaged; then it reads the whole file system.
+const CHECK_MAX: Duration = Duration::from_secs(3600);
+
+// The exit status of e2fsck(8) is a sum. 1 and 2 mean that it has corrected what is safe to correct.
+const CORRECTED: i32 = 1 | 2;
+const UNCORRECTED: i32 = 4;
+const OPERATIONAL_ERROR: i32 = 8;
+/// Parts of e2fsck's messages that put the fault on this node.
+const NODE_FAULTS: [&str; 6] =
+    ["unsupported feature", "is in use", "is mounted", "resource busy", "Memory allocation", "Read-only"];
+
+// The kernel's `filesystems/ext4/super.rst`.
+const SUPERBLOCK_AT: usize = 1024;
+const MAGIC: u16 = 0xef53;
+const STATE_CLEAN: u16 = 1;
+const INCOMPAT_MMP: u32 = 0x100;
+
+#[derive(Clone, Copy)]
+pub(super) struct Superblock {
+    /// It has no error mark, and was unmounted or has a journal.
+    pub(super) is_clean: bool,
+    /// It has a maximum mount count or a check interval.
+    pub(super) has_periodic_check: bool,
+    pub(super) has_mmp: bool,
+}
+
+impl Superblock {
+    /// `start` is the beginning of a device. `None` if that has another file system.
+    pub(super) fn parse(start: &[u8]) -> Option<Superblock> {
+        let field = |at: usize| start.get(SUPERBLOCK_AT + at..);
+        let short = |at| field(at)?.first_chunk().copied().map(u16::from_le_bytes);
+        let long = |at| field(at)?.first_chunk().copied().map(u32::from_le_bytes);
+
+        let (mount_count_max, magic, state) = (short(0x36)?.cast_signed(), short(0x38)?, short(0x3a)?);
+        let (check_interval, incompatible_features) = (long(0x44)?, long(0x60)?);
+        (magic == MAGIC).then_some(Superblock {
+            is_clean: state == STATE_CLEAN,
+            has_periodic_check: mount_count_max > 0 || check_interval > 0,
+            has_mmp: incompatible_features & INCOMPAT_MMP != 0,
+        })
+    }
+}
+
+/// Runs `e2fsck -p` with further `options`.
+pub(super) fn check(volume: &VolumeId, device: &str, options: &[&str]) -> Result<(), StorageError> {
+    let args = [&["-p"], options, &[device]].concat();
+    let output = program::output("e2fsck", args, CHECK_MAX).map_err(StorageError::System)?;
+    let status = output.code().map(|code| code & !CORRECTED);
+    if status == Some(0) {
+        return Ok(());
+    }
+
+    let has_judged = status.is_some_and(|it| it & !(UNCORRECTED | OPERATIONAL_ERROR) == 0);
+    let blames_node = NODE_FAULTS.iter().any(|it| output.stdout.contains(it) || output.stderr.contains(it));
+    let (volume, device, cause) = (volume.clone(), device.to_owned(), output.error_message());
+    if has_judged && !blames_node {
+        Err(StorageError::Damaged { volume, device, cause })
+    } else {
+        Err(StorageError::CheckAborted { volume, device, cause })
+    }
+}

@@ -1,0 +1,257 @@
+//! Finds out whether a volume is in use on this node, wherever it is mounted. Connects nothing and starts no program.
+//!
+//! The watch for strays, a release's proof and the start of a file system check all rest on this reading.
+
+use super::block::BlockDevice;
+use super::claims::{self, Claim, VolumeDevices};
+use super::topology::Topology;
+use super::{StorageError, StorageTarget, VolumeAccess, nfs};
+use crate::hold::system::mounts::{self, MountTable};
+use std::fmt;
+use std::num::NonZeroU8;
+use std::path::PathBuf;
+use std::thread::sleep;
+use std::time::Duration;
+
+/// The pauses between readings that find no user by name. udev's helpers claim a device for a moment, a child that another thread is
+/// starting briefly shares the holder's descriptors, and the kernel drops an NFS file system a moment after its unmount.
+const PAUSES: [Duration; 4] = [
+    Duration::from_millis(5),
+    Duration::from_millis(20),
+    Duration::from_millis(75),
+    Duration::from_millis(100),
+];
+
+/// What uses a volume on this node. `source` is a device, or `HOST:/PATH`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum DeviceUse {
+    /// In the holder's own mount namespace.
+    Mounted {
+        source: String,
+        path: String,
+    },
+    /// In the mount namespace of the process `pid`.
+    MountedElsewhere {
+        source: String,
+        path: String,
+        pid: u32,
+    },
+    UnderLoop {
+        device: PathBuf,
+        upper: PathBuf,
+    },
+    /// It is part of a logical volume, a RAID array or the like.
+    UnderDevice {
+        device: PathBuf,
+        upper: PathBuf,
+    },
+    /// The kernel does not show by what: a program, swap, or a mount that was detached lazily.
+    Claimed {
+        device: PathBuf,
+    },
+}
+
+impl fmt::Display for DeviceUse {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            DeviceUse::Mounted { source, path } => {
+                write!(f, "{source} is mounted at {path}; run `umount {}`", shell_word(path))
+            }
+            DeviceUse::MountedElsewhere { source, path, pid } => write!(
+                f,
+                "{source} is in use: it is mounted at {path} for process {pid}; end that process, or run `umount --namespace {pid} {}`",
+                shell_word(path)
+            ),
+            DeviceUse::UnderLoop { device, upper } => {
+                let (device, upper) = (device.display(), upper.display());
+                write!(f, "{device} is in use by {upper}; unmount that, and run `losetup --detach {upper}`")
+            }
+            DeviceUse::UnderDevice { device, upper } => {
+                let (device, upper) = (device.display(), upper.display());
+                write!(
+                    f,
+                    "{device} is in use by {upper}; deactivate what `lsblk {device}` shows on top of it"
+                )
+            }
+            DeviceUse::Claimed { device } => {
+                let device = device.display();
+                write!(
+                    f,
+                    "{device} is in use by a program, as swap or by a detached mount; end what `fuser -vm {device}` or `lsblk {device}` shows"
+                )
+            }
+        }
+    }
+}
+
+/// Quotes a path that someone else has chosen, so that the advice can be pasted into a shell.
+fn shell_word(path: &str) -> String {
+    let is_plain = path.chars().all(|it| it.is_ascii_alphanumeric() || "/._-+@:".contains(it));
+    if is_plain { path.to_owned() } else { format!("'{}'", path.replace('\'', r"'\''")) }
+}
+
+enum Reading {
+    Unused,
+    InUse(DeviceUse),
+    /// The holder itself is checking or mounting this device.
+    BeingMounted(PathBuf),
+}
+
+impl Reading {
+    fn other_user(self) -> Option<DeviceUse> {
+        match self {
+            Reading::Unused | Reading::BeingMounted(_) => None,
+            Reading::InUse(user) => Some(user),
+        }
+    }
+
+    fn expect_unused(self) -> Result<(), StorageError> {
+        match self {
+            Reading::Unused => Ok(()),
+            Reading::InUse(user) => Err(StorageError::InUse(user)),
+            Reading::BeingMounted(device) => Err(StorageError::InUse(DeviceUse::Claimed { device })),
+        }
+    }
+}
+
+/// For each target, what uses it on this node. `Err` means that this cannot be told.
+///
+/// The holder's own mount counts as a use. Its own check does not, and until the mount that follows, the device is not opened.
+pub fn usage(targets: &[StorageTarget], table: &MountTable) -> Vec<Result<Option<DeviceUse>, StorageError>> {
+    let topology = Topology::recent();
+    let usage_of = |target: &StorageTarget| {
+        let access = target.access()?;
+        let first = match &access {
+            VolumeAccess::Nfs(portal, path) => {
+                nfs::find_use(*portal, path, table, nfs::recent_namespaces).map(reading_of)
+            }
+            VolumeAccess::Session(_) | VolumeAccess::Attached(_) | VolumeAccess::Rbd(_) => {
+                read_devices(&topology.devices(target, &access), &topology, table)
+            }
+        };
+
+        match first {
+            Ok(Reading::Unused | Reading::BeingMounted(_)) => Ok(None),
+            Ok(Reading::InUse(mounted @ DeviceUse::Mounted { .. })) => Ok(Some(mounted)),
+            // Anything else may rest on an old reading, or last only a moment.
+            Ok(Reading::InUse(_)) | Err(_) => read_target(target, &access).map(Reading::other_user),
+        }
+    };
+    targets.iter().map(usage_of).collect()
+}
+
+/// `Ok` if nothing on this node can write to the target. Relies on no earlier reading.
+pub(super) fn prove_unused(target: &StorageTarget, access: &VolumeAccess) -> Result<(), StorageError> {
+    Topology::fresh().devices(target, access).iter().for_each(VolumeDevices::expect_no_mount);
+    read_target(target, access)?.expect_unused()
+}
+
+/// The same for the disk that `path` leads to, or for its `partition`.
+pub(super) fn prove_device_unused(
+    path: &BlockDevice,
+    partition: Option<NonZeroU8>,
+) -> Result<(), StorageError> {
+    VolumeDevices::of(path, partition).expect_no_mount();
+    read_disk(path, partition)?.expect_unused()
+}
+
+/// Whether any part of the disk is in use, or is about to be mounted by the holder.
+pub(super) fn is_needed(path: &BlockDevice) -> Result<bool, StorageError> {
+    Ok(read_disk(path, None)?.expect_unused().is_err())
+}
+
+fn read_target(target: &StorageTarget, access: &VolumeAccess) -> Result<Reading, StorageError> {
+    settle(|topology, table| match access {
+        VolumeAccess::Nfs(portal, path) => {
+            nfs::find_use(*portal, path, table, || mounts::of_processes().into()).map(reading_of)
+        }
+        VolumeAccess::Session(_) | VolumeAccess::Attached(_) | VolumeAccess::Rbd(_) => {
+            read_and_name(&topology.devices(target, access), topology, table)
+        }
+    })
+}
+
+fn read_disk(path: &BlockDevice, partition: Option<NonZeroU8>) -> Result<Reading, StorageError> {
+    settle(|topology, table| read_and_name(&[VolumeDevices::of(path, partition)], topology, table))
+}
+
+fn reading_of(user: Option<DeviceUse>) -> Reading {
+    user.map_or(Reading::Unused, Reading::InUse)
+}
+
+/// Takes fresh readings until one is definite, or the [`PAUSES`] have passed.
+fn settle(
+    read: impl Fn(&Topology, &MountTable) -> Result<Reading, StorageError>,
+) -> Result<Reading, StorageError> {
+    let read_afresh = || read(&Topology::fresh(), &MountTable::read().map_err(StorageError::System)?);
+    for pause in PAUSES {
+        match read_afresh() {
+            Ok(Reading::InUse(DeviceUse::Claimed { .. })) | Err(_) => sleep(pause),
+            definite => return definite,
+        }
+    }
+    read_afresh()
+}
+
+fn read_devices(
+    all: &[VolumeDevices],
+    topology: &Topology,
+    table: &MountTable,
+) -> Result<Reading, StorageError> {
+    for (&number, node) in all.iter().flat_map(|it| &it.overlapping) {
+        if let Some(path) = table.path_of(number) {
+            claims::note_mounted(number, table.read_at());
+            return Ok(Reading::InUse(DeviceUse::Mounted { source: node.display().to_string(), path }));
+        }
+        // A loop device does not claim the device below it.
+        if let Some(upper) = topology.loop_over(number) {
+            return Ok(Reading::InUse(DeviceUse::UnderLoop {
+                device: node.clone(),
+                upper: upper.to_owned(),
+            }));
+        }
+    }
+
+    let mut reading = Reading::Unused;
+    for devices in all {
+        match devices.test()? {
+            Claim::None => {}
+            Claim::BeingMounted(device) => reading = Reading::BeingMounted(device.node.clone()),
+            Claim::On(claimed) => {
+                let device = claimed.node.clone();
+                return Ok(Reading::InUse(match claimed.upper() {
+                    Some(upper) => DeviceUse::UnderDevice { device, upper: upper.node },
+                    None => DeviceUse::Claimed { device },
+                }));
+            }
+        }
+    }
+    Ok(reading)
+}
+
+/// Like [`read_devices`], but searches the other mount namespaces for the cause of a claim.
+fn read_and_name(
+    all: &[VolumeDevices],
+    topology: &Topology,
+    table: &MountTable,
+) -> Result<Reading, StorageError> {
+    let reading = read_devices(all, topology, table)?;
+    if !matches!(reading, Reading::InUse(DeviceUse::Claimed { .. })) {
+        return Ok(reading);
+    }
+
+    // A mount that is newer than `table` shows in the other namespaces too, so the holder's own is read again, and last.
+    let others = mounts::of_processes();
+    let own = MountTable::read().map_err(StorageError::System)?;
+    for (&number, node) in all.iter().flat_map(|it| &it.overlapping) {
+        let source = node.display().to_string();
+        if let Some(path) = own.path_of(number) {
+            return Ok(Reading::InUse(DeviceUse::Mounted { source, path }));
+        }
+        if let Some((pid, path)) = others.iter().find_map(|(pid, table)| Some((*pid, table.path_of(number)?)))
+        {
+            return Ok(Reading::InUse(DeviceUse::MountedElsewhere { source, path, pid }));
+        }
+    }
+    Ok(reading)
+}
