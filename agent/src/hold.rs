@@ -16,9 +16,7 @@ mod exchange;
 mod inspector;
 mod locations;
 pub mod network;
-mod readiness;
 mod reconciler;
-mod reservation_tasks;
 mod run_dir;
 mod settings;
 mod spare;
@@ -35,7 +33,7 @@ use std::fmt;
 use std::io::{self, Write};
 use std::path::Path;
 use std::time::Duration;
-use vocabulary::{Millis, Service, ServiceCheck, UnitName};
+use vocabulary::{Millis, UnitName};
 
 /// Runs until the process is ended.
 ///
@@ -108,14 +106,6 @@ pub fn check_config(allowed: &HoldConfig) -> Result<String, String> {
         [] => Ok(text),
         errors => Err(format!("[hold]: {}", errors.join(". "))),
     }
-}
-
-fn units_and_check(service: &Service) -> impl Iterator<Item = &UnitName> {
-    let check = service.check.iter().filter_map(|check| match check {
-        ServiceCheck::Unit(unit) => Some(unit),
-        ServiceCheck::Tcp(_) | ServiceCheck::Postgresql(_) | ServiceCheck::Http(_) => None,
-    });
-    service.units.iter().chain(check)
 }
 
 /// The time since boot, which stays comparable across restarts of the holder.

@@ -3,7 +3,7 @@
 use super::system::systemd::{self, Description, LeftOut, SystemdError};
 use super::system::unit_files::{self, GUARD};
 use super::system::{conditions, mounts};
-use super::units_and_check;
+use holder::units_and_check;
 use crate::config::{HoldConfig, toml_list};
 use std::path::Path;
 use vocabulary::{MountPath, Service};

@@ -2,7 +2,7 @@
 
 mod postgresql;
 
-use super::instance::lifecycle::CheckError;
+use holder::CheckError;
 use super::system::systemd::{self, SystemdError};
 use postgresql::Ping;
 use std::io;

@@ -18,20 +18,12 @@ mod vlan;
 
 pub use announcer::Announcer;
 pub use error::NetworkError;
+pub use holder::PlacedAddress;
 pub use probe::{ProbeError, probe};
 pub use snapshot::Network;
 
 use interface::Interface;
-use serde::{Deserialize, Serialize};
 use vocabulary::{Address, Cidr};
-
-/// An address with the interface of this node that carries it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PlacedAddress {
-    pub address: Address,
-    /// The interface's name. If the address has a `vlan`, this is the VLAN interface, which may not exist yet.
-    pub interface: String,
-}
 
 /// Adds the VLAN interface, the address and its gateway where they are missing. Returns whether anything was changed.
 pub fn ensure(placed: &PlacedAddress) -> Result<bool, NetworkError> {

@@ -1,9 +1,12 @@
 //! The background work of a node that holds nothing: its advance checks, and its reservation tasks.
 
+mod readiness;
+mod reservation_tasks;
+
 use super::context::NodeContext;
 use super::exchange::TaggedOrder;
-use super::readiness::{Lacks, ReadinessCheck};
-use super::reservation_tasks::ReservationTasks;
+use readiness::{Lacks, ReadinessCheck};
+use reservation_tasks::ReservationTasks;
 use super::task::Task;
 use crate::config::HoldConfig;
 use std::collections::BTreeMap;

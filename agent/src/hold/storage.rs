@@ -21,6 +21,7 @@ mod usage;
 
 pub use error::StorageError;
 pub use file_system::{check, warnings};
+pub use holder::MountSource;
 pub use rbd::RbdImage;
 pub use readiness::{VolumeSharing, lacks};
 pub use usage::{DeviceUse, usage};
@@ -68,14 +69,6 @@ impl VolumeLocation {
             (VolumeLocation::Rbd(_) | VolumeLocation::Shared(_), _) => false,
         }
     }
-}
-
-/// What to mount.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct MountSource {
-    /// A device, or `HOST:/PATH`.
-    pub what: String,
-    pub is_block: bool,
 }
 
 /// How the node reaches a volume.

@@ -70,7 +70,7 @@ pub(super) fn mount(node: &NodeContext, Mount { volume, path, .. }: &Mount, conn
         Ok(MountProgress::Mounted) => Ok(Outcome::Done),
         Ok(MountProgress::Pending) => Ok(Outcome::Pending),
         // The device has passed its check here, so the fault is in the file system or in the mount's options.
-        Err(SystemdError::JobFailed { .. }) => {
+        Err(SystemdError::StartFailed { .. }) => {
             Err(ActionError::Volume(format!("cannot mount volume {volume} at {path}; see `journalctl -u '{unit}'`")))
         }
         Err(error) => Err(node_fault(error)),

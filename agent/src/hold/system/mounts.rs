@@ -1,9 +1,8 @@
 //! Reads the kernel's mount table, and what `/etc/fstab` would mount.
 
 use crate::disk::entries;
-use crate::hold::storage::MountSource;
+use holder::{MountReading, MountSource, VolumeConnection};
 use nix::sys::stat::{major, makedev};
-use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
@@ -28,31 +27,12 @@ struct MountEntry {
     is_nfs: bool,
 }
 
-/// A volume that is connected to this node.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct VolumeConnection {
-    pub(crate) source: MountSource,
-    /// The number of a block device. It identifies the mount even after the device has gone.
-    pub(crate) device: Option<u64>,
-}
-
 pub(crate) struct NfsMount<'a> {
     pub(crate) device: u64,
     pub(crate) host: &'a str,
     /// The path on the server.
     pub(crate) export: PathBuf,
     pub(crate) path: String,
-}
-
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) enum MountState {
-    Nothing,
-    Volume,
-    /// The uppermost mount at the path is `source` instead of the volume.
-    Other {
-        source: String,
-        hides_volume: bool,
-    },
 }
 
 impl MountTable {
@@ -97,16 +77,15 @@ impl MountTable {
         })
     }
 
-    pub(crate) fn at(&self, path: &MountPath, volume: Option<&VolumeConnection>) -> MountState {
+    pub(crate) fn at(&self, path: &MountPath, volume: Option<&VolumeConnection>) -> Option<MountReading> {
         let is_volume = |entry: &MountEntry| volume.is_some_and(|it| entry.is_of(&it.source.what, it.device));
         let mut entries = self.entries.iter().rev().filter(|it| it.path == path.as_str());
-        match entries.next() {
-            None => MountState::Nothing,
-            Some(top) if is_volume(top) => MountState::Volume,
-            Some(top) => {
-                MountState::Other { source: top.source.clone(), hides_volume: entries.any(is_volume) }
-            }
-        }
+        let top = entries.next()?;
+        Some(if is_volume(top) {
+            MountReading::Volume
+        } else {
+            MountReading::Other { source: top.source.clone(), hides_volume: entries.any(is_volume) }
+        })
     }
 }
 
@@ -215,7 +194,7 @@ mod tests {
             disk.is_of("/dev/other", Some(makedev(7, 3))) && !disk.is_of("/dev/gone", Some(makedev(7, 4)))
         );
         assert!(export.is_of("nas:/x", None) && !export.is_of("nas:/y", None));
-        assert_eq!(table.at(&path("/c"), None), MountState::Nothing);
+        assert_eq!(table.at(&path("/c"), None), None);
     }
 
     #[test]

@@ -13,7 +13,7 @@
 use super::mounts;
 use super::systemd::{self, Group, SystemdError};
 use crate::hold::run_dir::{self, device_link, permit_file};
-use crate::hold::units_and_check;
+use holder::units_and_check;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};

@@ -1,8 +1,8 @@
 //! Runs a spare's reservation tasks, each in a thread of its own, and keeps their results for as long as the leader lists them.
 
-use super::exchange::HolderExchange;
-use super::storage::reservation::{self, decision::Acquisition};
-use super::{log_line, spawn, storage};
+use crate::hold::exchange::HolderExchange;
+use crate::hold::storage::reservation::{self, decision::Acquisition};
+use crate::hold::{log_line, spawn, storage};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::thread::sleep;
 use std::time::{Duration, Instant};

@@ -2,14 +2,14 @@
 //!
 //! What is in use on the node is no part of this: the inspection of every round finds that.
 
-use super::context::NodeContext;
-use super::exchange::TaggedOrder;
-use super::network::Network;
-use super::storage::{self, VolumeSharing};
-use super::system::systemd::SystemdError;
-use super::system::unit_files::{self, Files};
-use super::system::{mounts, owners};
-use super::{admission, run_dir, settings};
+use crate::hold::context::NodeContext;
+use crate::hold::exchange::TaggedOrder;
+use crate::hold::network::Network;
+use crate::hold::storage::{self, VolumeSharing};
+use crate::hold::system::systemd::SystemdError;
+use crate::hold::system::unit_files::{self, Files};
+use crate::hold::system::{mounts, owners};
+use crate::hold::{admission, run_dir, settings};
 use crate::config::HoldConfig;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
