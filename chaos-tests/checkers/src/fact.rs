@@ -261,6 +261,14 @@ impl fmt::Display for HeldResource {
     }
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StrayStage {
+    Mounted,
+    /// A leader has taken a report that rests on an inspection since.
+    Knowable,
+    Unmounted,
+}
+
 #[derive(Clone, Debug)]
 pub enum Fact {
     Power {
@@ -308,6 +316,17 @@ pub enum Fact {
     GaveUp {
         node: NodeId,
         instance: InstanceId,
+    },
+    /// A leader has answered a holder with the order to take an instance that it has not begun to take.
+    ToldToStart {
+        node: NodeId,
+        instance: InstanceId,
+    },
+    /// A volume that a person has mounted has reached this stage. The mount goes with the node's power.
+    Stray {
+        node: NodeId,
+        volume: VolumeId,
+        stage: StrayStage,
     },
     /// A command left a member.
     Sent {
@@ -406,6 +425,8 @@ impl Fact {
             | Fact::Has { node, .. }
             | Fact::Released { node, .. }
             | Fact::GaveUp { node, .. }
+            | Fact::ToldToStart { node, .. }
+            | Fact::Stray { node, .. }
             | Fact::Looked { node, .. }
             | Fact::Holds { node, .. }
             | Fact::AgentGone { node } => Some(node),
@@ -477,6 +498,14 @@ impl fmt::Display for Fact {
             Fact::Has { node, part, has: false } => write!(f, "world  {node} no longer has {part}"),
             Fact::Released { node, token } => write!(f, "world  {node} has carried out release {token}"),
             Fact::GaveUp { node, instance } => write!(f, "world  {node} gives up restarting {instance}"),
+            Fact::ToldToStart { node, instance } => write!(f, "world  {node} is told to start {instance}"),
+            Fact::Stray { node, volume, stage } => match stage {
+                StrayStage::Mounted => write!(f, "world  {node} has {volume} mounted by hand"),
+                StrayStage::Knowable => {
+                    write!(f, "world  the leader can know that {node} has {volume} mounted")
+                }
+                StrayStage::Unmounted => write!(f, "world  {node} no longer has {volume} mounted by hand"),
+            },
             Fact::Sent { member, command, token: Some(token) } => {
                 write!(f, "{member} do  {command} ({token})")
             }

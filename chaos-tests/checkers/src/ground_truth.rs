@@ -17,6 +17,23 @@ const JUST_NOW: u64 = 350_000;
 /// A last write that is younger is no trouble: half the least `write_stale_after` of the simulator's policies.
 const WRITE_FRESH: Millis = Millis(1_000);
 
+/// The log may show a node as impaired for this long after the impairment has ended, in µs: a holder waits up to 5 s before its next
+/// attempt, and 4 s for a lost poll.
+const AFTERMATH: u64 = 6_000_000;
+
+/// What is really wrong with a node that has a holder.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Impairment {
+    /// It does not run, its messages are lost or late, or its holder cannot see the machine.
+    Unheard,
+    /// A fault of its own keeps it from taking an instance.
+    CannotStart,
+    /// A mount, a device or a process cannot be freed.
+    Busy,
+    FailedStop,
+    BrokenService,
+}
+
 /// The actual state of nodes and devices.
 #[derive(Debug, Default)]
 pub struct GroundTruth {
@@ -32,6 +49,8 @@ pub struct GroundTruth {
     /// Since when the heartbeats of each node have shown no trouble, in µs, and in which boot and epoch.
     sound: BTreeMap<NodeId, (u64, BootId, Epoch)>,
     pub up: BTreeSet<MemberId>,
+    /// The last time at which each node has each impairment, in µs.
+    impaired: BTreeMap<NodeId, BTreeMap<Impairment, u64>>,
 }
 
 impl GroundTruth {
@@ -65,6 +84,8 @@ impl GroundTruth {
             | Fact::Wrote { .. }
             | Fact::Released { .. }
             | Fact::GaveUp { .. }
+            | Fact::ToldToStart { .. }
+            | Fact::Stray { .. }
             | Fact::Asked { .. }
             | Fact::Answered { .. }
             | Fact::Copied { .. }
@@ -105,6 +126,21 @@ impl GroundTruth {
         self.sound.get(node).map(|(since, _, epoch)| (now - since, *epoch))
     }
 
+    /// The node has the impairment at least `until` then. It is told of too often to be a fact.
+    pub fn impair(&mut self, node: &NodeId, impairment: Impairment, until: u64) {
+        let last = self.impaired.entry(node.clone()).or_default().entry(impairment).or_default();
+        *last = until.max(*last);
+    }
+
+    pub fn was_impaired_since(&self, node: &NodeId, impairment: Impairment, since: u64) -> bool {
+        self.impaired.get(node).and_then(|it| it.get(&impairment)).is_some_and(|last| *last >= since)
+    }
+
+    /// True if the node has had the impairment since `at`, or so shortly before that a leader could not know of its end.
+    pub fn may_seem_impaired(&self, node: &NodeId, impairment: Impairment, at: u64) -> bool {
+        self.was_impaired_since(node, impairment, at.saturating_sub(AFTERMATH))
+    }
+
     /// Facts call a node as the state does. Held parts are not renamed.
     pub(super) fn rename(&mut self, old: &NodeId, new: &NodeId) {
         rename_member(&mut self.powered, old, new);
@@ -112,6 +148,7 @@ impl GroundTruth {
         rename_key(&mut self.networks, old, new);
         rename_key(&mut self.heard, old, new);
         rename_key(&mut self.sound, old, new);
+        rename_key(&mut self.impaired, old, new);
         for (mut command, count) in std::mem::take(&mut self.commands) {
             command.node_mut().into_iter().filter(|node| *node == old).for_each(|node| node.clone_from(new));
             self.under_way(&command, count);

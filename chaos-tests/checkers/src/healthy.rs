@@ -1,6 +1,6 @@
 //! **No healthy machine is fenced because of a fault in the cluster itself.** The program never judges a node failed while most running
 //! members have received its heartbeats without a gap. If the verdict is not that the node is silent, this applies only where those
-//! heartbeats also showed no trouble.
+//! heartbeats also showed no trouble. A failover that needs no verdict leaves a healthy node its power, which `power` judges.
 
 use super::{CheckContext, Checker, Fact};
 use policies::{Cause, Command, MemberId, NodeId, Step};
@@ -25,12 +25,9 @@ impl Checker for HealthyChecker {
             Cause::Silent => {}
             Cause::PowerOff | Cause::ReportedDown | Cause::DegradedTooLong
                 if is_sound(context, node, known_after) => {}
-            Cause::PowerOff
-            | Cause::ReportedDown
-            | Cause::DegradedTooLong
-            | Cause::Ordered
-            | Cause::DidNotStart
-            | Cause::ServiceFailed => return Ok(()),
+            Cause::PowerOff | Cause::ReportedDown | Cause::DegradedTooLong => return Ok(()),
+            // These claim nothing about the node's heartbeats.
+            Cause::Ordered | Cause::DidNotStart | Cause::ServiceFailed => return Ok(()),
         }
         let hears =
             |member: &&MemberId| context.truth.hears_for(node, **member, context.now) > Some(known_after);

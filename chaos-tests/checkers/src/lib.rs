@@ -30,18 +30,20 @@ mod linear;
 mod log;
 mod mirror;
 mod plans;
+mod power;
 mod quarantine;
 mod quorum;
 mod reasons;
 mod record;
 mod released;
 mod started;
+mod strays;
 mod writer;
 
 pub use desired::DesiredChecker;
-pub use fact::{ClientRequest, ClientResponse, CopyWarning, DeviceCommand, Fact, HeldResource};
+pub use fact::{ClientRequest, ClientResponse, CopyWarning, DeviceCommand, Fact, HeldResource, StrayStage};
 pub use forgotten::ForgottenChecker;
-pub use ground_truth::GroundTruth;
+pub use ground_truth::{GroundTruth, Impairment};
 pub use mirror::MirrorChecker;
 pub use quorum::QuorumChecker;
 
@@ -195,21 +197,25 @@ pub const INTERESTING_WITH_DISKS: [&str; 8] = [
 ];
 
 /// The same where holders run services.
-pub const INTERESTING_WITH_SERVICES: [&str; 14] = [
+pub const INTERESTING_WITH_SERVICES: [&str; 18] = [
     "a cold spare takes a service over",
     "a deleted instance is described on another node",
     "a failed service is moved",
+    "a failed stop leads to a fence",
     "a failover ends as failed",
     "a holder ignores an overtaken answer",
     "a node may have a part that its instance has lost",
     "a planned move becomes a fence",
     "a running member is stopped",
     "a service moves without a power-off",
+    "a spare hands an instance back",
+    "a volume fails its check",
     "a warm spare takes a service over",
     "an address moves between instances",
     "isolation saves us: a proven node still has power",
     "leadership changes in mid-failover",
     "the cluster powers a node on by itself",
+    "the leader can know of a stray mount",
 ];
 
 /// The same where fences rest on blocklists, reservations and the state of ports.
@@ -292,6 +298,8 @@ pub fn of_services() -> Vec<Box<dyn Checker>> {
         Box::<released::ReleasedChecker>::default(),
         Box::<started::StartedChecker>::default(),
         Box::<failed::FailedServiceChecker>::default(),
+        Box::<power::PowerChecker>::default(),
+        Box::<strays::StraysChecker>::default(),
     ]
 }
 

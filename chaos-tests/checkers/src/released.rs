@@ -1,8 +1,8 @@
 //! **Only a true release replaces the power-off.** The stop of a planned move ends well only after the old holder has carried out that
-//! very step. When the instance moves on, that node has nothing, and the plan never powers it off, unless its switch
+//! very step, and no stop of a unit has failed. When the instance moves on, that node has nothing, and the plan never powers it off, unless its switch
 //! cannot show that the port is closed. (R3.)
 
-use super::{CheckContext, Checker, DeviceCommand, Fact};
+use super::{CheckContext, Checker, DeviceCommand, Fact, Impairment};
 use policies::{Action, Command, Intent, LogIndex, NodeId, Plan, ProofMethod, Step};
 use std::collections::BTreeSet;
 
@@ -18,6 +18,13 @@ impl Checker for ReleasedChecker {
 
     fn see(&mut self, context: &CheckContext, fact: &Fact) -> Result<(), String> {
         match fact {
+            Fact::Released { node, token }
+                if context.truth.was_impaired_since(node, Impairment::FailedStop, context.now) =>
+            {
+                return Err(format!(
+                    "{node} confirms release {token}, although the stop of its unit has failed"
+                ));
+            }
             Fact::Released { node, token } => drop(self.carried_out.insert((node.clone(), *token))),
             Fact::Sent {
                 command: DeviceCommand::PowerOff { node } | DeviceCommand::ShutDown { node },

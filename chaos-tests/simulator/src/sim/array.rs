@@ -117,6 +117,11 @@ impl Array {
         self.sessions.values().any(|nodes| nodes.contains(node))
     }
 
+    /// True if only nodes with a right to the volume can connect to it.
+    pub(super) fn manages(&self, volume: &VolumeId) -> bool {
+        self.rights.contains_key(volume)
+    }
+
     pub fn has_session(&self, volume: &VolumeId, node: &NodeId) -> bool {
         self.sessions.get(volume).is_some_and(|nodes| nodes.contains(node))
     }

@@ -7,6 +7,7 @@ use super::array::ProviderFaultMode;
 use super::half_broken::Breakage;
 use super::machine::BmcFaultMode;
 use super::world::ExitCause;
+use emulated_node::Fault as MachineFault;
 use policies::{MemberId, Millis, NodeId};
 use std::fmt;
 
@@ -116,6 +117,21 @@ pub enum ServiceFault {
         everywhere: bool,
         length: u64,
     },
+    /// An instance's volumes fail their file system check, on every node.
+    DamagedVolume {
+        instance: u64,
+        length: u64,
+    },
+    /// An administrator mounts an instance's volume.
+    StrayMount {
+        instance: u64,
+        on: NodeSelector,
+        length: u64,
+    },
+    /// Every member but the leader runs no instruction.
+    StallFollowers {
+        length: u64,
+    },
     /// `hactl instance move`.
     Move {
         instance: u64,
@@ -169,10 +185,7 @@ pub enum NodeFault {
     AnswersLost(u64),
     /// Its requests and their answers are late, duplicated or lost.
     Erratic(u64),
-    CannotMount(u64),
-    CannotUnmount(u64),
-    /// Units that are started are not ready.
-    SlowStart(u64),
+    Machine(MachineFault, u64),
 }
 
 /// A moment at which a fault is most likely to expose a bug.

@@ -1,143 +1,139 @@
-//! A model of `ha-agent hold`: takes and releases an instance step by step, as the order in force says.
+//! Each node's holder process: the real decisions on an emulated machine, whose mounts, addresses and units are the world's truth.
 //!
-//! It follows the protocol of `vocabulary::message::holder`, and shares no code with the agent. `holder_link.rs` fetches its orders.
+//! `holder_link.rs` fetches its orders, `holder_actions.rs` answers for the storage and the network, and `holder_faults.rs` troubles it.
 
+use super::holder_actions::NodeSurroundings;
+use super::holder_faults::{HolderFaults, STRAY_PATH};
 use super::holder_link::HolderLink;
 use super::machine::SystemState;
 use super::services::vlan_of;
 use super::world::WorldState;
 use checkers::{Fact, HeldResource};
+use emulated_node::EmulatedNode;
 use policies::{
-    BootId, Epoch, HolderOrder, HolderStatus, Holding, InstanceId, Milestone, NodeId, Owners,
-    ServiceAssignment, ServiceMount, ServiceState, SpareReadiness, VolumeId, VolumeSource,
+    BootId, HolderOrder, HolderStatus, Holding, InstanceId, MachineId, Millis, NodeId, ReservationReport,
+    ServiceState, VolumeId,
 };
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-/// Between two looks of a holder, in µs.
+/// The interval at which the world looks whether a holder has something to do, in µs.
 const TICK: u64 = 20_000;
-/// The shortest and the longest step, in µs.
-const STEP: (u64, u64) = (20_000, 200_000);
+/// The shortest and the longest time that a step takes, in µs.
+pub(super) const STEP: (u64, u64) = (20_000, 200_000);
 
 #[derive(Debug, Default)]
 pub struct Holders {
-    pub(super) nodes: BTreeMap<NodeId, Holder>,
+    pub(super) nodes: BTreeMap<NodeId, SimHolder>,
     /// Services that fail: on which node, or on all, and until when.
     pub(super) broken: BTreeMap<InstanceId, (Option<NodeId>, u64)>,
-    /// A holder adds no address on which another machine answers.
+    /// Until when each volume fails its file system check.
+    pub(super) damaged: BTreeMap<VolumeId, u64>,
+    /// Without this, no machine answers a probe, so that only the leader keeps an address from two nodes.
     pub(super) probe_addresses: bool,
 }
 
-#[derive(Debug, Default)]
-pub(super) struct Holder {
-    pub(super) boot: BootId,
-    /// Survives a restart of the holder, but not a reboot.
-    pub(super) record: Option<SimHolderRecord>,
+#[derive(Debug)]
+pub(super) struct SimHolder {
+    pub(super) node: EmulatedNode,
+    pub(super) machine_id: MachineId,
     pub(super) sequence: u64,
     /// Lost with the process.
     pub(super) link: HolderLink,
     pub(super) faults: HolderFaults,
-    next_step: u64,
+    /// When the next round is due, in µs. A new order or fault sets it to 0.
+    pub(super) next_round: u64,
+    /// When a round last looked for strays, in µs.
+    pub(super) watched_at: u64,
+    reservations: Vec<ReservationReport>,
+    next_reservation_step: u64,
 }
 
-/// When each fault ends, in µs.
-#[derive(Debug, Default)]
-pub(super) struct HolderFaults {
-    /// It is paused, or dead.
-    pub(super) stopped: u64,
-    pub(super) cannot_mount: u64,
-    pub(super) cannot_unmount: u64,
-    pub(super) slow_start: u64,
-    pub(super) requests_lost: u64,
-    pub(super) answers_lost: u64,
-    /// Requests and answers are late, duplicated or lost.
-    pub(super) erratic: u64,
-}
-
-#[derive(Debug)]
-pub(super) struct SimHolderRecord {
-    assignment: ServiceAssignment,
-    pub(super) holding: Holding,
-    restarts: u32,
-}
-
-impl Holder {
-    pub(super) fn lose_power(&mut self) {
-        (self.record, self.sequence) = (None, 0);
-        self.boot.0 += 1;
-        self.link.reset();
-    }
-
-    /// True if it has the volume, or an order that lets it take the volume or its reservation.
-    pub(super) fn may_use(&self, volume: &VolumeId) -> bool {
-        let is_ordered = match self.link.order.as_deref() {
-            Some(HolderOrder::Hold(it)) => it.service.mounts.iter().any(|it| it.mount.volume == *volume),
-            Some(HolderOrder::Release { reservations, .. }) => {
-                reservations.iter().any(|it| it.volume.volume == *volume)
-            }
-            Some(HolderOrder::Wait { .. }) | None => false,
-        };
-        is_ordered || self.record.iter().flat_map(|it| &it.holding.volumes).any(|it| it.volume == *volume)
+impl Default for SimHolder {
+    fn default() -> Self {
+        SimHolder {
+            node: EmulatedNode::new(BootId(0), Millis(0)),
+            machine_id: MachineId::default(),
+            sequence: 0,
+            link: HolderLink::default(),
+            faults: HolderFaults::default(),
+            next_round: 0,
+            watched_at: 0,
+            reservations: vec![],
+            next_reservation_step: 0,
+        }
     }
 }
 
-impl SimHolderRecord {
-    fn new(assignment: &ServiceAssignment) -> SimHolderRecord {
-        let holding = Holding {
-            instance: assignment.service.instance.clone(),
-            epoch: assignment.epoch,
-            volumes: [].into(),
-            addresses: [].into(),
-            reached: None,
-            state: ServiceState::Starting { trouble: None },
-            owners: Owners::default(),
-            unreserved: Default::default(),
-            warnings: vec![],
-            is_address_taken: false,
-            obstacle: None,
-            failed_stops: Default::default(),
-            wwids: Default::default(),
-        };
-        SimHolderRecord { assignment: assignment.clone(), holding, restarts: 0 }
-    }
-
-    /// False if it must be released first.
-    fn can_follow(&self, assignment: &ServiceAssignment) -> bool {
-        (&self.holding.instance, self.holding.epoch) == (&assignment.service.instance, assignment.epoch)
-            && !self.is_releasing()
-    }
-
-    fn is_releasing(&self) -> bool {
-        matches!(self.holding.state, ServiceState::Stopping { .. })
-    }
-
-    fn units(&self) -> HeldResource {
-        HeldResource::Units(self.holding.instance.clone(), self.holding.epoch)
-    }
-
-    fn reach(&mut self, milestone: Milestone) {
-        self.holding.reached = self.holding.reached.max(Some(milestone));
-    }
-
-    /// Lists the parts that it is about to take. True if any is new.
-    fn claim(&mut self, assignment: &ServiceAssignment) -> bool {
-        let (before, service) = (self.holding.clone(), &assignment.service);
-        self.holding.volumes.extend(service.mounts.iter().map(ServiceMount::volume));
-        self.holding.addresses.extend(service.addresses.iter().map(|it| it.address.ip));
-        self.assignment = assignment.clone();
-        self.holding != before
-    }
+/// The holder's time at a time of the world.
+pub(super) fn millis(micros: u64) -> Millis {
+    Millis(micros / 1000)
 }
 
 pub(super) fn address_part(ip: core::net::IpAddr) -> HeldResource {
     HeldResource::Address { ip, vlan: vlan_of(ip) }
 }
 
+impl SimHolder {
+    pub(super) fn lose_power(&mut self, now: u64) {
+        self.node.reboot(BootId(self.node.boot().0 + 1), millis(now));
+        self.sequence = 0;
+        self.faults.stray = None;
+        self.end_process(now);
+    }
+
+    /// The next process starts from the saved record, and has no order.
+    pub(super) fn end_process(&mut self, now: u64) {
+        self.node.restart_holder(millis(now));
+        self.link.reset();
+        self.reservations.clear();
+        (self.next_round, self.watched_at) = (0, 0);
+    }
+
+    pub(super) fn holding(&self) -> Option<&Holding> {
+        self.node.status()?.holding.as_ref()
+    }
+
+    /// True if it has the volume, or an order that lets it take the volume or its reservation.
+    pub(super) fn may_use(&self, volume: &VolumeId) -> bool {
+        let is_ordered = match self.link.order() {
+            Some(HolderOrder::Hold(it)) => it.service.mounts.iter().any(|it| it.mount.volume == *volume),
+            Some(HolderOrder::Release { reservations, .. }) => {
+                reservations.iter().any(|it| it.volume.volume == *volume)
+            }
+            Some(HolderOrder::Wait { .. }) | None => false,
+        };
+        let claimed = self.holding().into_iter().flat_map(|it| &it.volumes);
+        is_ordered || claimed.chain(&self.node.machine.connected).any(|it| it.volume == *volume)
+    }
+
+    /// What the holder has set up on its machine. Units that run on stay those of the instance and epoch that they were `before`.
+    fn parts(&self, before: &BTreeSet<HeldResource>) -> BTreeSet<HeldResource> {
+        let machine = &self.node.machine;
+        let mounts = machine.mounts.iter().filter(|(path, _)| path.to_string() != STRAY_PATH);
+        let mut parts = BTreeSet::from_iter(mounts.map(|(_, it)| HeldResource::Mount(it.volume.clone())));
+        parts.extend(machine.addresses.iter().copied().map(address_part));
+
+        if machine.units.keys().any(|unit| machine.runs(unit)) {
+            let running = before.iter().find(|it| matches!(it, HeldResource::Units(..))).cloned();
+            let started = || self.holding().map(|it| HeldResource::Units(it.instance.clone(), it.epoch));
+            parts.extend(running.or_else(started));
+        }
+        parts
+    }
+}
+
 impl WorldState {
-    pub(super) fn holder(&mut self, node: &NodeId) -> &mut Holder {
+    pub(super) fn holder(&mut self, node: &NodeId) -> &mut SimHolder {
         self.holders.nodes.entry(node.clone()).or_default()
     }
 
-    pub(super) fn hold_for_ever(&mut self, node: NodeId) {
+    pub(super) fn start_holder(&mut self, node: NodeId) {
+        let number = self.holders.nodes.len() as u32;
+        self.holder(&node).machine_id = MachineId([number].into());
+        self.hold_for_ever(node);
+    }
+
+    fn hold_for_ever(&mut self, node: NodeId) {
         self.after(TICK, move |inner| {
             inner.run_holder(&node);
             inner.hold_for_ever(node);
@@ -151,171 +147,94 @@ impl WorldState {
             // The node's own system writes, whatever the service does.
             machine.last_write = now;
         }
-        if !machine.kernel_answers() || now < self.holder(node).faults.stopped {
-            return;
-        }
+        let kernel_runs = machine.kernel_answers();
+
         let mut holder = std::mem::take(self.holder(node));
-        self.read_answers(&mut holder);
-        if now >= holder.next_step {
-            holder.next_step = now + self.dice.between(STEP.0, STEP.1);
-            self.follow_order(node, &mut holder);
+        if kernel_runs {
+            self.apply_faults(node, &mut holder);
         }
-        self.machine(node).epoch = holder.record.as_ref().map_or(Epoch(0), |record| record.holding.epoch);
-        self.send_polls(node, &mut holder);
+        self.note_impairments(node, &holder);
+
+        if kernel_runs && now >= holder.faults.stopped {
+            self.read_answers(&mut holder);
+            let is_round_due = now >= holder.next_round;
+            if is_round_due {
+                self.run_rounds(node, &mut holder);
+            }
+            let has_new_results = self.work_on_reservations(node, &mut holder);
+            if is_round_due || has_new_results {
+                self.publish_status(node, &mut holder);
+            }
+            self.send_polls(node, &mut holder);
+        }
         *self.holder(node) = holder;
     }
 
-    /// One step, and the status after it.
-    fn follow_order(&mut self, node: &NodeId, holder: &mut Holder) {
-        let order = holder.link.order.clone();
-        let must_release = holder.record.as_ref().is_some_and(|record| match order.as_deref() {
-            Some(HolderOrder::Hold(assignment)) => !record.can_follow(assignment),
-            Some(HolderOrder::Release { .. }) => true,
-            Some(HolderOrder::Wait { .. }) | None => record.is_releasing(),
-        });
-        if must_release {
-            holder.record.take_if(|record| self.release_step(node, record, &holder.faults));
-        } else if let Some(HolderOrder::Hold(assignment)) = order.as_deref()
-            && holder.link.is_confirmed(self.now)
-        {
-            let record = holder.record.get_or_insert_with(|| SimHolderRecord::new(assignment));
-            if !record.claim(assignment) {
-                self.take_step(node, record, &holder.faults);
-            }
+    fn run_rounds(&mut self, node: &NodeId, holder: &mut SimHolder) {
+        let (now, heard) = (self.now, holder.link.heard());
+        if heard.watch.is_some() {
+            holder.watched_at = now;
         }
-        let holding = holder.record.as_ref().map(|record| record.holding.clone());
-        let mut status = HolderStatus { holding, ..HolderStatus::default() };
-        if let (None, Some(HolderOrder::Release { handover, prepare, reservations })) =
-            (&status.holding, order.as_deref())
-        {
-            status.released = handover.as_ref().map(|it| it.token);
-            status.prepared =
-                prepare.iter().map(|it| (it.instance.clone(), SpareReadiness::default())).collect();
-            let known = holder.link.status.as_ref().map_or(&[][..], |old| &old.reservations);
-            status.reservations = self.do_reservation_tasks(node, reservations, known);
-        }
-        if let Some(token) = status.released
-            && holder.link.status.as_ref().is_none_or(|old| old.released != Some(token))
-        {
-            self.fact(Fact::Released { node: node.clone(), token });
-        }
-        holder.link.status = Some(status);
+
+        let mut surroundings = NodeSurroundings { world: self, node, confirmed_at: heard.confirmed_at };
+        holder.next_round = holder.node.run(millis(now), heard, &mut surroundings).0 * 1000;
+
+        self.machine(node).epoch = holder.node.epoch();
+        self.tell_parts(node, holder);
     }
 
-    /// True if that changes anything.
-    fn set_part(&mut self, node: &NodeId, part: HeldResource, has: bool) -> bool {
-        let changes = self.checkers.scene.truth.has(node, part.clone()) != has;
-        if changes {
-            self.fact(Fact::Has { node: node.clone(), part, has });
+    /// Tells the checkers and the storage what has changed on the machine.
+    fn tell_parts(&mut self, node: &NodeId, holder: &SimHolder) {
+        let known = self.checkers.scene.truth.parts.iter().filter(|(owner, _)| owner == node);
+        let before = BTreeSet::from_iter(known.map(|(_, part)| part.clone()));
+        let parts = holder.parts(&before);
+
+        for part in before.symmetric_difference(&parts) {
+            self.fact(Fact::Has { node: node.clone(), part: part.clone(), has: parts.contains(part) });
             self.update_ceph_sessions();
             self.update_lun_sessions();
         }
-        changes
     }
 
-    /// Units, then addresses, then mounts. True once nothing is left.
-    fn release_step(&mut self, node: &NodeId, record: &mut SimHolderRecord, faults: &HolderFaults) -> bool {
-        if !record.is_releasing() {
-            record.holding.state = ServiceState::Stopping { trouble: None };
-            return false;
-        }
-        if self.set_part(node, record.units(), false) {
-            return false;
-        }
-        if let Some(ip) = record.holding.addresses.pop_last() {
-            self.set_part(node, address_part(ip), false);
-            return false;
-        }
-        let Some(volume) = record.holding.volumes.last() else { return true };
-        let mount = HeldResource::Mount(volume.volume.clone());
-        if self.now < faults.cannot_unmount && self.checkers.scene.truth.has(node, mount.clone()) {
-            record.holding.state = ServiceState::Stopping { trouble: Some("target is busy".to_owned()) };
-        } else {
-            self.set_part(node, mount, false);
-            record.holding.volumes.pop_last();
-        }
-        false
-    }
-
-    /// Addresses that the instance has lost, then mounts, addresses and units.
-    fn take_step(&mut self, node: &NodeId, record: &mut SimHolderRecord, faults: &HolderFaults) {
-        let service = record.assignment.service.clone();
-        let wanted = Vec::from_iter(service.addresses.iter().map(|it| it.address.ip));
-        if let Some(ip) = record.holding.addresses.iter().copied().find(|ip| !wanted.contains(ip)) {
-            self.set_part(node, address_part(ip), false);
-            record.holding.addresses.remove(&ip);
-            return;
-        }
-        for ServiceMount { mount, source, reservation_key, .. } in &service.mounts {
-            let part = HeldResource::Mount(mount.volume.clone());
-            // This also renews a reservation that the array has forgotten.
-            let reserved = reservation_key.map_or(Ok(true), |key| self.reserve(node, &mount.volume, key));
-            if self.checkers.scene.truth.has(node, part.clone()) {
-                continue;
-            }
-            if reserved != Ok(true) {
-                record.holding.state = ServiceState::Starting { trouble: reserved.err() };
-                return;
-            }
-            let is_refused = match self.array.ceph.volumes.contains(&mount.volume) {
-                true => self.array.ceph.refuses(node, &mount.volume),
-                false => *source == VolumeSource::Provider && !self.array.has_session(&mount.volume, node),
-            };
-            let trouble = (is_refused || self.now < faults.cannot_mount).then(|| "cannot mount".to_owned());
-            self.set_part(node, part, trouble.is_none());
-            record.holding.state = ServiceState::Starting { trouble };
-            return;
-        }
-        record.reach(Milestone::Mounted);
-        record.holding.is_address_taken = wanted.iter().any(|ip| self.is_taken(node, &address_part(*ip)));
-        if record.holding.is_address_taken {
-            self.checkers.scene.sometimes("a holder waits for an address on which the old node answers");
-            return;
-        }
-        if !wanted.into_iter().any(|ip| self.set_part(node, address_part(ip), true)) {
-            record.reach(Milestone::AddressesAdded);
-            self.supervise(node, record, faults);
-        }
-    }
-
-    /// True if the node has yet to add the address, and another machine answers its probe.
-    fn is_taken(&self, node: &NodeId, address: &HeldResource) -> bool {
-        let answers = |other: &NodeId| {
-            let machine = &self.machines[other];
-            machine.kernel_answers()
-                && self.now >= machine.nic_cut_until
-                && self.checkers.scene.truth.reaches(other, address)
+    /// One step of a spare's reservation tasks. True if their results have changed.
+    fn work_on_reservations(&mut self, node: &NodeId, holder: &mut SimHolder) -> bool {
+        let tasks = match holder.link.order().filter(|_| holder.holding().is_none()) {
+            Some(HolderOrder::Release { reservations, .. }) => reservations.as_slice(),
+            Some(HolderOrder::Hold(_) | HolderOrder::Wait { .. }) | None => &[],
         };
-        let holders = if self.holders.probe_addresses { self.nodes_with(address) } else { return false };
-        !holders.contains(node) && holders.iter().any(answers)
+        let is_idle = tasks.is_empty() && holder.reservations.is_empty();
+        if is_idle || self.now < holder.next_reservation_step {
+            return false;
+        }
+
+        let results = self.do_reservation_tasks(node, tasks, &holder.reservations);
+        let has_changed = results != holder.reservations;
+        holder.reservations = results;
+        holder.next_reservation_step = self.now + self.dice.between(STEP.0, STEP.1);
+        has_changed
     }
 
-    /// Starts the units, and restarts them as often as it may. A service that was given up runs again once it is repaired.
-    fn supervise(&mut self, node: &NodeId, record: &mut SimHolderRecord, faults: &HolderFaults) {
-        let instance = record.holding.instance.clone();
-        let is_broken =
-            self.holders.broken.get(&instance).is_some_and(|(on, until)| {
-                self.now < *until && on.as_ref().is_none_or(|broken| broken == node)
-            });
-        if !is_broken {
-            if self.now < faults.slow_start && record.holding.reached < Some(Milestone::UnitsStarted) {
-                return;
-            }
-            if self.set_part(node, record.units(), true) {
-                return record.reach(Milestone::UnitsStarted);
-            }
-            record.reach(Milestone::CheckPassed);
-            record.holding.state = ServiceState::Running;
-            return;
+    fn publish_status(&mut self, node: &NodeId, holder: &mut SimHolder) {
+        let Some(decided) = holder.node.status() else { return };
+        let status = HolderStatus { reservations: holder.reservations.clone(), ..decided.clone() };
+        let before = holder.link.status();
+
+        if let Some(token) = status.released
+            && before.is_none_or(|old| old.released != Some(token))
+        {
+            self.fact(Fact::Released { node: node.clone(), token });
         }
-        self.set_part(node, record.units(), false);
-        let why = "its unit has failed".to_owned();
-        if record.assignment.supervision.is_some_and(|it| record.restarts < it.restarts_max) {
-            record.restarts += 1;
-            record.holding.state = ServiceState::Restarting { why };
-        } else if !matches!(record.holding.state, ServiceState::Failed { .. }) {
-            record.holding.state = ServiceState::Failed { why };
-            self.fact(Fact::GaveUp { node: node.clone(), instance });
+        if let Some(instance) = failed_instance(&status)
+            && before.and_then(failed_instance).is_none()
+        {
+            self.fact(Fact::GaveUp { node: node.clone(), instance: instance.clone() });
         }
+        holder.link.publish(status);
     }
+}
+
+/// The instance that the holder no longer restarts.
+pub(super) fn failed_instance(status: &HolderStatus) -> Option<&InstanceId> {
+    let holding = status.holding.as_ref()?;
+    matches!(holding.state, ServiceState::Failed { .. }).then_some(&holding.instance)
 }

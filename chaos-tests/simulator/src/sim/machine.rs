@@ -353,7 +353,7 @@ impl WorldState {
             self.drop_sessions(node);
             self.lose_link(node);
             if let Some(holder) = self.holders.nodes.get_mut(node) {
-                holder.lose_power();
+                holder.lose_power(self.now);
             }
             self.fact(Fact::Power { node: node.clone(), on: false });
         }

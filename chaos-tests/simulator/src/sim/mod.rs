@@ -13,7 +13,7 @@
 //!   world    one clock, one queue; net, disk, machine, array, outside: what members touch
 //!   member   one life: the product on a tokio runtime of its own, whose clock is paused
 //!   trouble  what each fault means; copies, inside, witness: what only those modes have
-//!   services what the mode `services` draws; service_faults, and holder*: a model of each node's holder
+//!   services what the mode `services` draws; service_faults, and holder*: each node's real holder on an emulated machine
 //!   proofs   what the mode `proofs` draws; proof_faults; ceph, reservations, switch: its devices
 //!   orders   the mode `orders` and its operator; firmware: fenced machines that boot; names: renamed nodes
 //! ../checkers judge every fact
@@ -38,6 +38,8 @@ mod firmware;
 mod guard;
 pub mod half_broken;
 mod holder;
+mod holder_actions;
+mod holder_faults;
 mod holder_link;
 pub mod inject;
 pub mod libc;

@@ -12,6 +12,7 @@ use super::setup::name;
 use super::small_modes::{FOR_EVER, rack};
 use super::world::WorldState;
 use core::net::IpAddr;
+use emulated_node::Fault as MachineFault;
 use operator::Dice;
 use policies::{
     Address, Cidr, Documents, GenericProvider, Millis, Mount, Network, NodeId, Provider, ProviderCapability,
@@ -170,7 +171,9 @@ fn episode(dice: &mut Dice, instance: u64, at: u64) -> Vec<(u64, Fault)> {
         0 => vec![dead_bmc, now(NodeFault::PowerLoss)],
         1..=3 => vec![dead_bmc, now(NodeFault::Nic(length))],
         4 => vec![dead_bmc, now(NodeFault::Hang(length))],
-        5 => vec![dead_bmc, now(NodeFault::CannotUnmount(length)), now(NodeFault::Evacuate)],
+        5 => {
+            vec![dead_bmc, now(NodeFault::Machine(MachineFault::BusyMount, length)), now(NodeFault::Evacuate)]
+        }
         6 => vec![dead_bmc, now(NodeFault::HolderPaused(length)), now(NodeFault::Drain)],
         7 | 8 => vec![
             dead_bmc,

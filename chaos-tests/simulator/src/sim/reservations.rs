@@ -1,4 +1,4 @@
-//! SCSI disks with persistent reservations, and what a model holder does with them (`vocabulary::message::reservation`).
+//! SCSI disks with persistent reservations, and what a spare does with them (`vocabulary::message::reservation`).
 
 use super::world::WorldState;
 use checkers::HeldResource;
@@ -45,16 +45,20 @@ impl WorldState {
         }
     }
 
-    /// Takes the reservation, unless its key is newer. Returns whether the command has returned.
+    pub(super) fn is_reserved(&self, volume: &VolumeId) -> bool {
+        self.array.luns.get(volume).is_some_and(|lun| lun.reservation.is_some())
+    }
+
+    /// Takes the reservation. Returns whether the command has returned, or fails with the newer key that the reservation has.
     pub(super) fn reserve(
         &mut self,
         node: &NodeId,
         volume: &VolumeId,
         key: LogIndex,
-    ) -> Result<bool, String> {
+    ) -> Result<bool, LogIndex> {
         let (now, lun) = (self.now, self.lun(volume));
         if let Some((_, newer)) = lun.reservation.as_ref().filter(|(_, theirs)| *theirs > key) {
-            return Err(format!("it is reserved with the newer key {newer}"));
+            return Err(*newer);
         }
         let (old, write_time) = (lun.reservation.replace((node.clone(), key)), lun.write_time);
         if let Some((old, _)) = old.filter(|(old, _)| old != node && self.array.has_session(volume, old)) {
@@ -103,7 +107,7 @@ impl WorldState {
             (ReservationTaskKind::Preempt, Some(_)) => {
                 match self.reserve(node, &task.volume.volume, task.token) {
                     Ok(has_returned) => has_returned.then(|| ReservationResult::Proven("ours".to_owned())),
-                    Err(why) => unproven(&why),
+                    Err(newer) => unproven(&format!("it is reserved with the newer key {newer}")),
                 }
             }
             (ReservationTaskKind::Drill, key) if key != Some(task.owner_key) => {

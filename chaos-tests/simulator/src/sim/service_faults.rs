@@ -1,7 +1,7 @@
 //! The effects of the faults of the mode `services`, and how its operators repair the site in the end.
 
 use super::fault::{Fault, NodeFault, NodeSelector, OperatorAction, ServiceFault};
-use super::holder::{HolderFaults, address_part};
+use super::holder::{SimHolder, address_part};
 use super::machine::{BmcFaultMode, SystemState};
 use super::services::{FLOATING, floating_address};
 use super::setup::name;
@@ -9,7 +9,7 @@ use super::world::{ExitCause, WorldState};
 use checkers::HeldResource;
 use policies::{
     Command, Documents, Instance, InstanceId, InstanceRecord, MemberId, Millis, NodeId, NodeState, Object,
-    ServiceState, Verdict,
+    ServiceState, Verdict, Volume,
 };
 
 const MS: u64 = 1000;
@@ -40,6 +40,17 @@ impl WorldState {
                 let node = self.node_in(NodeSelector::Home(instance)).filter(|_| !everywhere);
                 self.holders.broken.insert(instance_name(instance), (node, self.now + length * MS));
             }
+            ServiceFault::DamagedVolume { instance, length } => {
+                if let Some(volume) = self.volume_of(instance) {
+                    self.holders.damaged.insert(volume.volume, self.now + length * MS);
+                }
+            }
+            ServiceFault::StrayMount { instance, on, length } => {
+                if let Some((node, volume)) = self.node_in(on).zip(self.volume_of(instance)) {
+                    self.mount_by_hand(&node, volume, self.now + length * MS);
+                }
+            }
+            ServiceFault::StallFollowers { length } => self.stall_followers(length),
             ServiceFault::Move { instance, to } => {
                 let (instance, to) = (instance_name(instance), to.and_then(|role| self.node_in(role)));
                 self.propose("operator", Command::Move { instance, to, reason: "sim".to_owned() });
@@ -49,6 +60,17 @@ impl WorldState {
             ServiceFault::ReturnSpares => self.return_spares(),
             ServiceFault::UnseatLeaders { length } => self.unseat_leaders(self.now + length * MS, 0),
             ServiceFault::PowerCut { length, starts_all } => self.cut_power(length * MS, starts_all),
+        }
+    }
+
+    fn volume_of(&self, instance: u64) -> Option<Volume> {
+        self.checkers.scene.state.instances.get(&instance_name(instance))?.instance.volumes.first().cloned()
+    }
+
+    fn stall_followers(&mut self, length: u64) {
+        let leader = self.checkers.scene.state.leadership.map(|it| it.member);
+        for member in Vec::from_iter(self.processes.keys().copied().filter(|it| Some(*it) != leader)) {
+            self.happen(&Fault::Pause { member, length });
         }
     }
 
@@ -74,14 +96,12 @@ impl WorldState {
             NodeFault::HolderPaused(length) => holder.faults.stopped = until(length),
             NodeFault::HolderDies(length) => {
                 holder.faults.stopped = until(length);
-                holder.link.reset();
+                holder.end_process(now);
             }
             NodeFault::RequestsLost(length) => holder.faults.requests_lost = until(length),
             NodeFault::AnswersLost(length) => holder.faults.answers_lost = until(length),
             NodeFault::Erratic(length) => holder.faults.erratic = until(length),
-            NodeFault::CannotMount(length) => holder.faults.cannot_mount = until(length),
-            NodeFault::CannotUnmount(length) => holder.faults.cannot_unmount = until(length),
-            NodeFault::SlowStart(length) => holder.faults.slow_start = until(length),
+            NodeFault::Machine(fault, length) => drop(holder.faults.machine.insert(fault, until(length))),
             NodeFault::Hang(length) => self.happen(&Fault::Hang { node, length }),
             NodeFault::Nic(length) => self.happen(&Fault::Nic { node, length }),
             NodeFault::AgentDies(length) => self.happen(&Fault::AgentDies { node, length }),
@@ -224,10 +244,11 @@ impl WorldState {
         self.after(AGAIN, move |inner| inner.give_address(target, tries + 1));
     }
 
-    /// Holders, services and BMCs work again.
+    /// Holders, services, volumes and BMCs work again.
     pub(super) fn heal_services(&mut self) {
         self.holders.broken.clear();
-        self.holders.nodes.values_mut().for_each(|holder| holder.faults = HolderFaults::default());
+        self.holders.damaged.clear();
+        self.holders.nodes.values_mut().for_each(SimHolder::heal);
         self.machines.values_mut().for_each(|machine| machine.fault_mode = BmcFaultMode::Honest);
     }
 

@@ -9,6 +9,7 @@ use super::script::{Mode, Script, death, member, random_provider_mode};
 use super::setup::name;
 use super::small_modes::{FOR_EVER, rack};
 use core::net::{IpAddr, Ipv4Addr};
+use emulated_node::Fault as MachineFault;
 use operator::Dice;
 use policies::{
     Address, Cidr, Documents, MemberId, Millis, Mount, Network, Provider, ProviderKind, SharedVolume,
@@ -113,7 +114,7 @@ pub(super) fn draw(seed: u64) -> Script {
 fn return_to_old_mount() -> Vec<(u64, Fault)> {
     let at_home = |fault| (1_000, Fault::Service(ServiceFault::Node(NodeSelector::Home(1), fault)));
     vec![
-        at_home(NodeFault::CannotUnmount(15_000)),
+        at_home(NodeFault::Machine(MachineFault::BusyMount, 15_000)),
         at_home(NodeFault::Bmc(BmcFaultMode::Dead, 5_500)),
         at_home(NodeFault::Evacuate),
         (6_000, Fault::Service(ServiceFault::ReturnSpares)),
@@ -128,7 +129,7 @@ fn episode(dice: &mut Dice, script: &Script, at: u64) -> Vec<(u64, Fault)> {
     let at_home = |fault| Fault::Service(ServiceFault::Node(NodeSelector::Home(instance), fault));
     let now = |fault| vec![(at, Fault::Service(fault))];
     let moved = |to| ServiceFault::Move { instance, to };
-    let mut faults = match dice.between(0, 15) {
+    let mut faults = match dice.between(0, 22) {
         0 => vec![(at, at_home(NodeFault::Hang(FOR_EVER)))],
         1 => vec![
             (at, at_home(NodeFault::Bmc(BmcFaultMode::Dead, length))),
@@ -155,7 +156,8 @@ fn episode(dice: &mut Dice, script: &Script, at: u64) -> Vec<(u64, Fault)> {
         14 => {
             vec![(at, at_home(NodeFault::Reboot)), (at + dice.between(0, 400), Fault::Service(moved(None)))]
         }
-        _ => vec![(at, at_home(node_fault(dice)))],
+        15 => vec![(at, at_home(node_fault(dice)))],
+        _ => machine_episode(dice, instance, at),
     };
     for _ in 0..dice.between(0, 2) {
         let near = (at + dice.between(0, 1_200)).saturating_sub(400);
@@ -179,6 +181,39 @@ fn episode(dice: &mut Dice, script: &Script, at: u64) -> Vec<(u64, Fault)> {
     faults
 }
 
+/// A fault that a power cut does not mend, or that only an inspection of the machine shows, and something that meets it.
+fn machine_episode(dice: &mut Dice, instance: u64, at: u64) -> Vec<(u64, Fault)> {
+    let (home, spare) = (NodeSelector::Home(instance), NodeSelector::Spare);
+    // Longer than the deadlines, as often as not.
+    let length = dice.between(3_000, 15_000);
+    let on = |node, fault| ServiceFault::Node(node, NodeFault::Machine(fault, length));
+    let moved = ServiceFault::Move { instance, to: None };
+    let start = *dice.one_of(&[moved, moved, ServiceFault::Node(home, NodeFault::Hang(FOR_EVER))]);
+
+    let faults = match dice.between(0, 8) {
+        0 => [(at, moved), (at + dice.between(0, 1_500), ServiceFault::StallFollowers { length })],
+        1 => [(at, ServiceFault::DamagedVolume { instance, length }), (at, start)],
+        2 => [(at, on(spare, MachineFault::SlowCheck)), (at, start)],
+        3 => [
+            (at, on(spare, *dice.one_of(&[MachineFault::RunIsFull, MachineFault::CannotConnect]))),
+            (at, start),
+        ],
+        4 => [(at, on(home, MachineFault::RunIsFull)), (at, moved)],
+        5 => {
+            let fault = *dice.one_of(&[MachineFault::FailingStop, MachineFault::SurvivingProcesses]);
+            [(at, on(home, fault)), (at, moved)]
+        }
+        6 => [(at, on(home, MachineFault::StalledSystemd)), (at + dice.between(0, length), moved)],
+        7 => [(at, ServiceFault::StrayMount { instance, on: home, length }), (at, moved)],
+        _ => {
+            // A spare inspects every 2 s, and its poll takes as long again.
+            let stray = ServiceFault::StrayMount { instance, on: spare, length: length + 5_000 };
+            [(at.saturating_sub(5_000), stray), (at + dice.between(0, 3_000), start)]
+        }
+    };
+    faults.map(|(at, fault)| (at, Fault::Service(fault))).into()
+}
+
 /// No BMC lies: only its word keeps a node from a shared volume.
 pub(super) fn node_fault(dice: &mut Dice) -> NodeFault {
     let length = *dice.one_of(&[500, 2_000, 5_000, 14_000]) + dice.between(0, 1_000);
@@ -187,6 +222,12 @@ pub(super) fn node_fault(dice: &mut Dice) -> NodeFault {
         BmcFaultMode::Late,
         BmcFaultMode::Refuses,
         BmcFaultMode::Slow(500),
+    ]);
+    let rare_fault = *dice.one_of(&[
+        MachineFault::RunIsFull,
+        MachineFault::SlowCheck,
+        MachineFault::FailingStop,
+        MachineFault::StalledSystemd,
     ]);
     *dice.one_of(&[
         NodeFault::Hang(length),
@@ -204,8 +245,9 @@ pub(super) fn node_fault(dice: &mut Dice) -> NodeFault {
         NodeFault::AnswersLost(length),
         NodeFault::Erratic(length),
         NodeFault::Erratic(length),
-        NodeFault::CannotMount(length),
-        NodeFault::CannotUnmount(length),
-        NodeFault::SlowStart(length),
+        NodeFault::Machine(MachineFault::CannotConnect, length),
+        NodeFault::Machine(MachineFault::BusyMount, length),
+        NodeFault::Machine(MachineFault::SlowStart, length),
+        NodeFault::Machine(rare_fault, length),
     ])
 }

@@ -200,7 +200,7 @@ impl Simulation {
                 inner.guard_for_ever(name.clone(), is_enabled);
             }
             if script.mode.has_holders() {
-                inner.hold_for_ever(name.clone());
+                inner.start_holder(name.clone());
             }
             if script.hot > 0 {
                 inner.wait_for_ever(name, Dice::new(hot.draw()));

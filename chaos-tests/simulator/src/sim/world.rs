@@ -275,7 +275,8 @@ impl WorldState {
             | Fact::Mounted { .. }
             | Fact::Has { .. }
             | Fact::Released { .. }
-            | Fact::GaveUp { .. } => {
+            | Fact::GaveUp { .. }
+            | Fact::Stray { .. } => {
                 self.trace.log(now, || fact.to_string().replacen("world  ", "is   ", 1));
             }
             Fact::Applied { index, proposal, .. } => {
@@ -288,6 +289,7 @@ impl WorldState {
             }
             Fact::Struck { .. }
             | Fact::Wrote { .. }
+            | Fact::ToldToStart { .. }
             | Fact::Looked { .. }
             | Fact::Installed { .. }
             | Fact::Viewed { .. }

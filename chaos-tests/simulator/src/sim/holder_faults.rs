@@ -1,0 +1,123 @@
+//! The faults of a node with a holder, what an administrator does on it by hand, and what the checkers are told of both.
+
+use super::holder::{SimHolder, failed_instance};
+use super::setup::name;
+use super::world::WorldState;
+use checkers::{Fact, Impairment, StrayStage};
+use emulated_node::{Fault as MachineFault, UnitState};
+use policies::{MountPath, NodeId, Volume};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Where an administrator mounts a volume.
+pub(super) const STRAY_PATH: &str = "/mnt/inspect";
+
+/// When each fault ends, in µs.
+#[derive(Debug, Default)]
+pub(super) struct HolderFaults {
+    /// It is paused, or dead.
+    pub(super) stopped: u64,
+    pub(super) requests_lost: u64,
+    pub(super) answers_lost: u64,
+    /// Requests and answers are late, duplicated or lost.
+    pub(super) erratic: u64,
+    pub(super) machine: BTreeMap<MachineFault, u64>,
+    pub(super) stray: Option<StrayMount>,
+}
+
+/// A volume that an administrator has mounted. Times are in µs.
+#[derive(Debug)]
+pub(super) struct StrayMount {
+    pub(super) volume: Volume,
+    pub(super) since: u64,
+    pub(super) stage: StrayStage,
+    until: u64,
+}
+
+impl WorldState {
+    /// An administrator mounts the volume, if the node runs and the storage admits it.
+    pub(super) fn mount_by_hand(&mut self, node: &NodeId, volume: Volume, until: u64) {
+        let is_admitted = !self.array.manages(&volume.volume) || self.array.has_session(&volume.volume, node);
+        if !is_admitted || !self.machine(node).kernel_answers() || self.holder(node).faults.stray.is_some() {
+            return;
+        }
+
+        let (since, stage) = (self.now, StrayStage::Mounted);
+        self.fact(Fact::Stray { node: node.clone(), volume: volume.volume.clone(), stage });
+        let holder = self.holder(node);
+        holder.node.machine.mounts.insert(name(STRAY_PATH), volume.clone());
+        holder.faults.stray = Some(StrayMount { volume, since, stage, until });
+    }
+
+    /// Gives a running machine the faults that it has now.
+    pub(super) fn apply_faults(&mut self, node: &NodeId, holder: &mut SimHolder) {
+        let now = self.now;
+        holder.faults.machine.retain(|_, until| now < *until);
+        let mut faults = BTreeSet::from_iter(holder.faults.machine.keys().copied());
+
+        let breakage = holder.holding().and_then(|it| self.holders.broken.get(&it.instance));
+        let is_broken =
+            breakage.is_some_and(|(on, until)| now < *until && on.as_ref().is_none_or(|it| it == node));
+        faults.extend(is_broken.then_some(MachineFault::BrokenService));
+
+        let is_given_up = holder.node.status().and_then(failed_instance).is_some();
+        let machine = &mut holder.node.machine;
+        if machine.faults != faults {
+            machine.faults = faults;
+            holder.next_round = 0;
+        }
+
+        // The holder does not start a service that it has given up. Whoever repairs it does.
+        if is_given_up && !is_broken {
+            for unit in machine.units.values_mut().filter(|it| **it == UnitState::Crashed) {
+                *unit = UnitState::Running(now);
+                holder.next_round = 0;
+            }
+        }
+
+        if let Some(stray) = holder.faults.stray.take_if(|it| now >= it.until) {
+            machine.mounts.remove(&name::<MountPath>(STRAY_PATH));
+            self.fact(Fact::Stray {
+                node: node.clone(),
+                volume: stray.volume.volume,
+                stage: StrayStage::Unmounted,
+            });
+        }
+    }
+
+    /// Tells the checkers what is really wrong with the node.
+    pub(super) fn note_impairments(&mut self, node: &NodeId, holder: &SimHolder) {
+        let (now, faults, machine) = (self.now, &holder.faults, &holder.node.machine);
+        let has = |fault| machine.faults.contains(&fault);
+        let has_stray = faults.stray.is_some();
+
+        let link_faults = [faults.stopped, faults.requests_lost, faults.answers_lost, faults.erratic];
+        let is_unheard = !self.machines[node].is_well(now)
+            || link_faults.iter().any(|until| now < *until)
+            || has(MachineFault::StalledSystemd);
+        let cannot_start = has(MachineFault::CannotConnect) || has(MachineFault::RunIsFull) || has_stray;
+        let is_busy = (has(MachineFault::BusyMount) && !machine.mounts.is_empty())
+            || machine.units.values().any(|it| *it == UnitState::Abandoned)
+            || has_stray;
+        let has_failed_stop = machine.units.values().any(|it| matches!(it, UnitState::StopFailed { .. }));
+
+        let impairments = [
+            (Impairment::Unheard, is_unheard),
+            (Impairment::CannotStart, cannot_start),
+            (Impairment::Busy, is_busy),
+            (Impairment::FailedStop, has_failed_stop),
+            (Impairment::BrokenService, has(MachineFault::BrokenService)),
+        ];
+        for (impairment, _) in impairments.into_iter().filter(|(_, is_present)| *is_present) {
+            self.checkers.scene.truth.impair(node, impairment, now);
+        }
+    }
+}
+
+impl SimHolder {
+    /// The faults end. An administrator unmounts what they have mounted, and clears up after a failed stop.
+    pub(super) fn heal(&mut self) {
+        let stray = self.faults.stray.take().map(|it| StrayMount { until: 0, ..it });
+        self.faults = HolderFaults { stray, ..HolderFaults::default() };
+        self.node.machine.units.retain(|_, state| !matches!(state, UnitState::StopFailed { .. }));
+    }
+}
