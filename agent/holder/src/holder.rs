@@ -139,14 +139,18 @@ impl<Target: Clone> Holder<Target> {
             scope.paths.extend(service.mounts.iter().map(|it| (it.mount.path.clone(), None)));
         }
 
+        let assigned = instructions.assignment().into_iter().flat_map(|it| &it.service.mounts);
+        let held = self.record().into_iter().flat_map(HoldRecord::mounts);
+        for volume in assigned.chain(held).map(|it| it.volume()) {
+            scope.devices.retain(|device, _| device.volume != volume);
+        }
+
         if let Some(record) = self.record() {
+            scope.has_instance = true;
             scope.units.extend(record.units.iter().chain(record.failed_stops.keys()).cloned());
             scope.addresses.extend(record.all_addresses().map(|it| it.address.ip));
             scope.placed.extend(record.addresses.iter().map(|it| it.placed.clone()));
             scope.paths.extend(record.volumes.iter().map(|it| (it.path().clone(), it.connection.clone())));
-            for volume in record.mounts().map(|it| it.volume()) {
-                scope.devices.retain(|device, _| device.volume != volume);
-            }
         }
         scope
     }
@@ -293,7 +297,8 @@ impl<Target: Clone> Holder<Target> {
                 // The holder has no record of what is left. Make one, so that its reports show it.
                 (Err(Halt::Fail(_)), Some(Handover { epoch, service, .. })) => {
                     let record = HoldRecord::new(self.boot, *epoch, service, round.now);
-                    self.instance = Some(HeldInstance::new(record));
+                    let instance = self.instance.insert(HeldInstance::new(record));
+                    instance.note_failed_stops(round.inspection, &service.units);
                 }
                 (progress, _) => return progress.is_ok(),
             }
@@ -338,6 +343,7 @@ impl<Target: Clone> Holder<Target> {
     fn watch_for_strays(&mut self, round: &Round<'_>) -> bool {
         let mut strays = BTreeMap::new();
         let mut awaits_devices = false;
+        let mut knows_all_parts = true;
 
         // The parts of the node's own instance are its to adopt.
         let held = self.record().filter(|it| matches!(it.stage, HoldStage::Taking | HoldStage::Holding));
@@ -351,16 +357,17 @@ impl<Target: Clone> Holder<Target> {
             }
             let findings = self.foreign_parts(service, round);
             awaits_devices |= findings.iter().any(|it| it.usage == Err(Unknown::NotInspected));
+            knows_all_parts &= findings.iter().all(|it| it.usage.is_ok());
             if let Some(found) = strays_of(&findings, self.strays.get(&service.instance)) {
                 strays.insert(service.instance.clone(), found);
             }
         }
         self.strays = strays;
 
-        // A device that does not answer must not hold back every start for ever.
+        // A part that cannot be read must not hold back every start for ever.
         let has_waited_enough = has_lasted(self.devices_after, INSPECTION_AGE_MAX, round.now);
         if let Some(watch) = round.instructions.watch
-            && (!awaits_devices || has_waited_enough)
+            && (knows_all_parts || has_waited_enough)
         {
             self.inspected = watch.revision;
         }

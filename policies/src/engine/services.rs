@@ -1,7 +1,10 @@
 //! What the leader learns about services, and commits when it changes: the reports of the nodes' holder processes, a holder's silence, and
 //! the `probe.http` results of nodes that have an agent.
 
+use super::holder_boots::{HolderBoots, Listening};
 use super::*;
+use crate::model::command::level::status_at_level_3;
+use crate::state::HolderIdentity;
 use crate::util::schedule::spread;
 use vocabulary::HOLDER_POLL;
 
@@ -19,7 +22,9 @@ pub(super) struct ServiceTracker {
     /// The boot id, sequence number and `seen` index of each holder process's newest report.
     newest: BTreeMap<NodeId, (BootId, u64, LogIndex)>,
     /// Reports that the log may not have yet.
-    reports: BTreeMap<NodeId, HolderReport>,
+    reports: BTreeMap<NodeId, PendingReport>,
+    boots: HolderBoots,
+    /// When each holder process counts as silent, on the lease clock.
     silent_at: Schedule,
     silent: BTreeSet<NodeId>,
     probe_at: Schedule,
@@ -29,6 +34,21 @@ pub(super) struct ServiceTracker {
     probed: BTreeMap<NodeId, bool>,
 }
 
+#[derive(Clone, Debug)]
+struct PendingReport {
+    report: HolderReport,
+    /// The entry that had bound the node's holder process when the report was admitted.
+    bound_at: Option<LogIndex>,
+}
+
+impl PendingReport {
+    /// False if another boot has been bound since the report was admitted. Committing the report would undo that.
+    fn is_still_admitted(&self, state: &ClusterState, node: &NodeId) -> bool {
+        let binding = state.nodes.get(node).and_then(NodeRecord::binding);
+        binding.is_none_or(|it| Some(it.since) == self.bound_at || it.identity.has_sent(&self.report))
+    }
+}
+
 impl ServiceTracker {
     pub(super) fn pending_reports(&self) -> usize {
         self.reports.len()
@@ -36,26 +56,46 @@ impl ServiceTracker {
 }
 
 impl Engine {
-    /// Records a holder process's report. Ignores a report that may be a replay or out of date.
-    pub(super) fn holder_reported(&mut self, node: NodeId, report: HolderReport, now: Mono) {
+    /// Records a holder process's report. Ignores a report that may be a replay or out of date, or that comes from a boot that gets no
+    /// orders.
+    pub(super) fn holder_reported(&mut self, node: NodeId, mut report: HolderReport, now: Mono) {
+        let Some(record) = self.state.nodes.get(&node) else { return };
         let is_current = self.leads.is_some_and(|leader| report.seen.0 >= leader.0);
         let is_newer =
             self.services.newest.get(&node).is_none_or(|(boot, sequence, seen)| match *boot == report.boot {
                 true => report.sequence > *sequence,
                 false => report.seen >= *seen,
             });
-        let is_valid = self.state.nodes.contains_key(&node) && report.status.check().is_ok();
-        if is_current && is_newer && is_valid {
-            self.services.newest.insert(node.clone(), (report.boot, report.sequence, report.seen));
-            self.services.silent.remove(&node);
-            self.services.silent_at.set(&node, Some(silent_at(&self.state, &node, now)));
-            self.services.reports.insert(node, report);
+        let is_valid = report.status.check().is_ok() && report.machine.0.len() <= MachineId::PARTS_MAX;
+        // The reports of two boots that run side by side have no order.
+        let is_other_boot = record.binding().is_some_and(|it| !it.identity.has_sent(&report));
+        if !is_current || !is_valid || !(is_newer || is_other_boot) {
+            return;
         }
+
+        let now = self.leader_state.lease.read(now);
+        let silent_at = silent_at(&self.state, &node, now);
+        if self.state.level >= Level::INSPECTIONS {
+            let since = self.leader_state.lease.read(self.leader_state.orders_since);
+            let listening = Listening { now, since, silent_after: silent_at.since(now) };
+            if !self.services.boots.admit(&self.state, record, &report, listening) {
+                return;
+            }
+        } else {
+            report.status = status_at_level_3(&report.status);
+        }
+
+        self.services.newest.insert(node.clone(), (report.boot, report.sequence, report.seen));
+        self.services.silent.remove(&node);
+        self.services.silent_at.set(&node, Some(silent_at));
+        let bound_at = record.binding().map(|binding| binding.since);
+        self.services.reports.insert(node, PendingReport { report, bound_at });
     }
 
     /// Restarts the silence timer of the node's holder process, so that a node that has just started gets the full timeout.
     pub(super) fn await_holder(&mut self, node: &NodeId, change: &WatchChange, now: Mono) {
         if self.services.silent_at.contains(node) {
+            let now = self.leader_state.lease.read(now);
             // A holder that starts with its node has not been told to pause.
             let known = self.services.newest.get(node).map(|(boot, ..)| boot);
             let has_rebooted =
@@ -93,10 +133,16 @@ impl Engine {
     pub(super) fn sync_services(&mut self, node: &NodeId, now: Mono) {
         let Some(record) = self.state.nodes.get(node) else {
             self.services.newest.remove(node);
+            self.services.boots.forget(node);
             return;
         };
+        let lease_time = self.leader_state.lease.read(now);
+        if record.binding().is_some_and(|binding| binding.since == self.state.applied) {
+            self.services.boots.note_bound(record, lease_time);
+        }
+        self.services.boots.sync(record, lease_time);
         if record.holder.is_some() && !record.has_silent_holder() && !self.services.silent_at.contains(node) {
-            self.services.silent_at.set(node, Some(silent_at(&self.state, node, now)));
+            self.services.silent_at.set(node, Some(silent_at(&self.state, node, lease_time)));
         }
         if service_url(record).is_some() && !self.services.probe_at.contains(node) {
             self.services.probe_at.set(node, Some(now + spread(node.as_str(), HTTP_EVERY)));
@@ -119,15 +165,18 @@ impl Engine {
             services.probe_at.set(&node, Some(now + HTTP_EVERY));
             outputs.push(Output::ProbeHttp { node, url: url.clone() });
         }
-        for node in services.silent_at.take_due(now) {
+        let lease_time = self.leader_state.lease.read(now);
+        for node in services.silent_at.take_due(lease_time) {
             // Report a silent holder process only if its node is seen alive.
             match (state.nodes.contains_key(&node), self.leader_state.is_seen(&node, now)) {
                 (true, true) => drop(services.silent.insert(node)),
-                (true, false) => services.silent_at.set(&node, Some(silent_at(state, &node, now))),
+                (true, false) => services.silent_at.set(&node, Some(silent_at(state, &node, lease_time))),
                 (false, _) => {}
             }
         }
-        services.reports.retain(|node, report| state.is_holder_report_new(node, report));
+        services.reports.retain(|node, it| {
+            it.is_still_admitted(state, node) && state.is_holder_report_new(node, &it.report)
+        });
         let record = |node: &NodeId| state.nodes.get(node);
         services
             .silent
@@ -135,32 +184,40 @@ impl Engine {
         services
             .probed
             .retain(|node, answers| record(node).is_some_and(|it| *answers != it.http_failing.is_none()));
-        let ahead = services.reports.iter().find(|(_, report)| state.is_behind(&report.status));
+        let ahead = services.reports.iter().find(|(_, it)| state.is_behind(&it.report.status));
         if let Some((node, _)) = ahead.filter(|_| state.unverified().is_none()) {
             let reason = format!(
                 "{node} runs an instance that was never assigned to it; the members may have been rolled back"
             );
             return vec![Command::MarkUnverified { reason }];
         }
+        let second_holders = services.boots.updates(state, lease_time);
         // The reports that a failover waits for go first, so that they do not queue behind those of a site that is starting.
         let (urgent, others): (Vec<_>, Vec<_>) =
             services.reports.iter().partition(|(node, _)| state.plan_of_node(node).is_some());
         let next = urgent.into_iter().chain(others.into_iter().take(REPORTS_AT_ONCE_MAX));
-        let reports = next.map(|(node, HolderReport { seen, status, .. })| Step::Holder {
+        let reports = next.map(|(node, PendingReport { report, .. })| Step::Holder {
             node: node.clone(),
-            seen: *seen,
-            status: Box::new(status.clone()),
+            seen: report.seen,
+            status: Box::new(report.status.clone()),
+            sender: (state.level >= Level::INSPECTIONS).then(|| HolderIdentity::of(report)),
         });
-        let silent = services.silent.iter().map(|node| Step::HolderSilent { node: node.clone() });
+        let silent = services.silent.iter().filter(|_| self.leader_state.lease.has_lease(now));
+        let silent = silent.map(|node| Step::HolderSilent { node: node.clone() });
         let probed = services
             .probed
             .iter()
             .map(|(node, answers)| Step::HttpProbed { node: node.clone(), answers: *answers });
-        reports.chain(silent).chain(probed).map(|step| Command::Lead { leader, step }).collect()
+        reports
+            .chain(silent)
+            .chain(second_holders)
+            .chain(probed)
+            .map(|step| Command::Lead { leader, step })
+            .collect()
     }
 }
 
-/// When a holder that is heard now counts as silent. That of an active node may lose one poll between two pauses.
+/// When a holder that is heard now counts as silent, on the lease clock. That of an active node may lose one poll between two pauses.
 fn silent_at(state: &ClusterState, node: &NodeId, now: Mono) -> Mono {
     let is_active = state.nodes.get(node).is_some_and(|it| matches!(it.state, NodeState::Active { .. }));
     // After a restore, a node that is recorded as a spare may be active.

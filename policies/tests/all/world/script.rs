@@ -436,7 +436,12 @@ pub(super) fn act(world: &mut World, line: &str) -> Result<(), String> {
             world.log_loses = true;
             Ok(())
         }
+        ["leader", "loses", "its", "quorum"] => lose_quorum(world),
+        ["leader", "regains", "its", "quorum"] => regain_quorum(world),
+        ["status"] => status(world),
         ["coverage"] => coverage(world, false),
+        ["problems"] => problems(world),
+        ["verify"] => verify(world),
         ["coverage", "with", "dead", "bmc"] => coverage(world, true),
         ["log", "works"] => {
             world.log_loses = false;
@@ -545,10 +550,76 @@ fn leader_writes(world: &mut World, json: &str) -> Result<(), String> {
     Ok(())
 }
 
+fn leaders_view(world: &World) -> Result<View, String> {
+    let leader = world.leader.ok_or("no leader")?;
+    Ok(world.members.get(&leader).ok_or("no leader")?.engine.view(world.clock(leader)))
+}
+
+/// Prints the problems of instances and nodes, as `hactl status` lists them.
+fn problems(world: &mut World) -> Result<(), String> {
+    use policies::query::problems::{MemberFacts, problems};
+    let view = leaders_view(world)?;
+    let all = problems(&world.truth, &view, &Coverage::of(&world.truth, &view), &MemberFacts::default());
+    for problem in all.iter().filter(|it| it.instance.is_some() || it.node.is_some()) {
+        let next = problem.next.as_ref().map(|it| format!(" -> {it}")).unwrap_or_default();
+        world.say("say", &format!("{:?} {}: {}{next}", problem.severity, problem.subject, problem.text));
+    }
+    Ok(())
+}
+
+/// Prints the leader's answer to `hactl verify`.
+fn verify(world: &mut World) -> Result<(), String> {
+    let differences = policies::query::record_check::differences(&world.truth, &leaders_view(world)?);
+    if differences.is_empty() {
+        world.say("say", "no difference");
+    }
+    for difference in differences {
+        world.say("say", &format!("{} {} -> {}", difference.about, difference.what, difference.next));
+    }
+    Ok(())
+}
+
 /// Prints the leader's answer to `hactl coverage`.
-fn coverage(world: &mut World, with_dead_bmc: bool) -> Result<(), String> {
+fn lose_quorum(world: &mut World) -> Result<(), String> {
+    let leader = world.leader.ok_or("no leader")?;
+    world.uncommitted = Some(vec![]);
+    world.feed(leader, Input::Lease { until: None });
+    Ok(())
+}
+
+fn regain_quorum(world: &mut World) -> Result<(), String> {
+    let leader = world.leader.ok_or("no leader")?;
+    for commit in world.uncommitted.take().ok_or("it has its quorum")? {
+        world.commit_in_turn(commit);
+    }
+    world.feed(leader, Input::Lease { until: Some(Mono(u64::MAX)) });
+    Ok(())
+}
+
+/// Prints the condition of each service, and the problems that concern an instance.
+fn status(world: &mut World) -> Result<(), String> {
+    use policies::query::problems::{MemberFacts, problems};
+
     let leader = world.leader.ok_or("no leader")?;
     let view = world.members.get(&leader).ok_or("no leader")?.engine.view(world.clock(leader));
+    let state = world.truth.clone();
+    for (name, record) in &state.instances {
+        if let Some(health) = state.service_health(record) {
+            world.say("stat", &format!("{name} is {}", health.condition));
+        }
+    }
+
+    let all = problems(&state, &view, &Coverage::of(&state, &view), &MemberFacts::default());
+    for problem in all.iter().filter(|it| it.instance.is_some()) {
+        let next = problem.next.as_ref().map(|next| format!(". Next: {next}")).unwrap_or_default();
+        let (severity, code) = (variant(&problem.severity), variant(&problem.code));
+        world.say("stat", &format!("{severity} [{code}] {}{next}", problem.text));
+    }
+    Ok(())
+}
+
+fn coverage(world: &mut World, with_dead_bmc: bool) -> Result<(), String> {
+    let view = leaders_view(world)?;
     let coverage = Coverage::of(&world.truth, &view);
     for (name, cover) in &coverage.instances {
         let text = match (cover, coverage.last_resorts.get(name)) {
