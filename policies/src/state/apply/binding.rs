@@ -14,7 +14,6 @@ use vocabulary::{BootId, HolderReport, Level, LogIndex, MachineId, NodeId};
 /// One boot of one machine.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct HolderIdentity {
-    #[schema(value_type = u64)]
     pub boot: BootId,
     #[serde(default, skip_serializing_if = "MachineId::is_unknown")]
     pub machine: MachineId,
@@ -44,7 +43,6 @@ pub struct HolderBinding {
     pub since: LogIndex,
     /// The boot that was bound before.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<u64>)]
     pub replaced: Option<BootId>,
     /// The holder process of another machine also reports under the node's name.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
