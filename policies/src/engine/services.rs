@@ -24,6 +24,7 @@ pub(super) struct ServiceTracker {
     /// Reports that the log may not have yet.
     reports: BTreeMap<NodeId, PendingReport>,
     boots: HolderBoots,
+    /// When each holder process counts as silent, on the lease clock.
     silent_at: Schedule,
     silent: BTreeSet<NodeId>,
     probe_at: Schedule,
@@ -72,9 +73,10 @@ impl Engine {
             return;
         }
 
+        let now = self.leader_state.lease.read(now);
         let silent_at = silent_at(&self.state, &node, now);
         if self.state.level >= Level::INSPECTIONS {
-            let since = self.leader_state.orders_since;
+            let since = self.leader_state.lease.read(self.leader_state.took_over);
             let listening = Listening { now, since, silent_after: silent_at.since(now) };
             if !self.services.boots.admit(&self.state, record, &report, listening) {
                 return;
@@ -93,6 +95,7 @@ impl Engine {
     /// Restarts the silence timer of the node's holder process, so that a node that has just started gets the full timeout.
     pub(super) fn await_holder(&mut self, node: &NodeId, change: &WatchChange, now: Mono) {
         if self.services.silent_at.contains(node) {
+            let now = self.leader_state.lease.read(now);
             // A holder that starts with its node has not been told to pause.
             let known = self.services.newest.get(node).map(|(boot, ..)| boot);
             let has_rebooted =
@@ -133,12 +136,15 @@ impl Engine {
             self.services.boots.forget(node);
             return;
         };
+        let under_lease = self.leader_state.lease.read(now);
         if record.binding().is_some_and(|binding| binding.since == self.state.applied) {
-            self.services.boots.note_bound(record, now);
+            self.services.boots.note_bound(record, under_lease);
         }
-        self.services.boots.sync(record, now);
+        self.services.boots.sync(record, under_lease);
         if record.holder.is_some() && !record.has_silent_holder() && !self.services.silent_at.contains(node) {
-            self.services.silent_at.set(node, Some(silent_at(&self.state, node, now)));
+            self.services
+                .silent_at
+                .set(node, Some(silent_at(&self.state, node, self.leader_state.lease.read(now))));
         }
         if service_url(record).is_some() && !self.services.probe_at.contains(node) {
             self.services.probe_at.set(node, Some(now + spread(node.as_str(), HTTP_EVERY)));
@@ -161,11 +167,12 @@ impl Engine {
             services.probe_at.set(&node, Some(now + HTTP_EVERY));
             outputs.push(Output::ProbeHttp { node, url: url.clone() });
         }
-        for node in services.silent_at.take_due(now) {
+        let lease_time = self.leader_state.lease.read(now);
+        for node in services.silent_at.take_due(lease_time) {
             // Report a silent holder process only if its node is seen alive.
             match (state.nodes.contains_key(&node), self.leader_state.is_seen(&node, now)) {
                 (true, true) => drop(services.silent.insert(node)),
-                (true, false) => services.silent_at.set(&node, Some(silent_at(state, &node, now))),
+                (true, false) => services.silent_at.set(&node, Some(silent_at(state, &node, lease_time))),
                 (false, _) => {}
             }
         }
@@ -186,7 +193,7 @@ impl Engine {
             );
             return vec![Command::MarkUnverified { reason }];
         }
-        let second_holders = services.boots.updates(state, now);
+        let second_holders = services.boots.updates(state, self.leader_state.lease.read(now));
         // The reports that a failover waits for go first, so that they do not queue behind those of a site that is starting.
         let (urgent, others): (Vec<_>, Vec<_>) =
             services.reports.iter().partition(|(node, _)| state.plan_of_node(node).is_some());
@@ -197,7 +204,8 @@ impl Engine {
             status: Box::new(report.status.clone()),
             sender: (state.level >= Level::INSPECTIONS).then(|| HolderIdentity::of(report)),
         });
-        let silent = services.silent.iter().map(|node| Step::HolderSilent { node: node.clone() });
+        let silent = services.silent.iter().filter(|_| self.leader_state.lease.has_lease(now));
+        let silent = silent.map(|node| Step::HolderSilent { node: node.clone() });
         let probed = services
             .probed
             .iter()
@@ -211,7 +219,7 @@ impl Engine {
     }
 }
 
-/// When a holder that is heard now counts as silent. That of an active node may lose one poll between two pauses.
+/// When a holder that is heard now counts as silent, on the lease clock. That of an active node may lose one poll between two pauses.
 fn silent_at(state: &ClusterState, node: &NodeId, now: Mono) -> Mono {
     let is_active = state.nodes.get(node).is_some_and(|it| matches!(it.state, NodeState::Active { .. }));
     // After a restore, a node that is recorded as a spare may be active.
