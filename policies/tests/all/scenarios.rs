@@ -104,8 +104,7 @@
 //!   time, if it is still needed.
 //! * `coverage [with dead bmc]`: prints each instance's spare, and the failure domains whose loss would cause
 //!   a hold, as `cov` lines; also what a failover without the BMC lacks.
-//! * `problems`, `verify`: prints the problems of instances and nodes, or what `hactl verify` finds, as `say`
-//!   lines.
+//! * `verify`: prints what `hactl verify` finds, as `stat` lines.
 //! * `leader writes JSON`: proposes a `Step` that the planner never would.
 //! * `operator: COMMAND`, `owner: COMMAND`: one of the commands below, by `admin` or by a tenant's user.
 //!

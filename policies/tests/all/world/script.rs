@@ -440,7 +440,6 @@ pub(super) fn act(world: &mut World, line: &str) -> Result<(), String> {
         ["leader", "regains", "its", "quorum"] => regain_quorum(world),
         ["status"] => status(world),
         ["coverage"] => coverage(world, false),
-        ["problems"] => problems(world),
         ["verify"] => verify(world),
         ["coverage", "with", "dead", "bmc"] => coverage(world, true),
         ["log", "works"] => {
@@ -555,31 +554,18 @@ fn leaders_view(world: &World) -> Result<View, String> {
     Ok(world.members.get(&leader).ok_or("no leader")?.engine.view(world.clock(leader)))
 }
 
-/// Prints the problems of instances and nodes, as `hactl status` lists them.
-fn problems(world: &mut World) -> Result<(), String> {
-    use policies::query::problems::{MemberFacts, problems};
-    let view = leaders_view(world)?;
-    let all = problems(&world.truth, &view, &Coverage::of(&world.truth, &view), &MemberFacts::default());
-    for problem in all.iter().filter(|it| it.instance.is_some() || it.node.is_some()) {
-        let next = problem.next.as_ref().map(|it| format!(" -> {it}")).unwrap_or_default();
-        world.say("say", &format!("{:?} {}: {}{next}", problem.severity, problem.subject, problem.text));
-    }
-    Ok(())
-}
-
 /// Prints the leader's answer to `hactl verify`.
 fn verify(world: &mut World) -> Result<(), String> {
     let differences = policies::query::record_check::differences(&world.truth, &leaders_view(world)?);
     if differences.is_empty() {
-        world.say("say", "no difference");
+        world.say("stat", "no difference");
     }
     for difference in differences {
-        world.say("say", &format!("{} {} -> {}", difference.about, difference.what, difference.next));
+        world.say("stat", &format!("{} {} -> {}", difference.about, difference.what, difference.next));
     }
     Ok(())
 }
 
-/// Prints the leader's answer to `hactl coverage`.
 fn lose_quorum(world: &mut World) -> Result<(), String> {
     let leader = world.leader.ok_or("no leader")?;
     world.uncommitted = Some(vec![]);
@@ -596,12 +582,11 @@ fn regain_quorum(world: &mut World) -> Result<(), String> {
     Ok(())
 }
 
-/// Prints the condition of each service, and the problems that concern an instance.
+/// Prints the condition of each service, and the problems that concern an instance or a copied server.
 fn status(world: &mut World) -> Result<(), String> {
-    use policies::query::problems::{MemberFacts, problems};
+    use policies::query::problems::{MemberFacts, ProblemCode, problems};
 
-    let leader = world.leader.ok_or("no leader")?;
-    let view = world.members.get(&leader).ok_or("no leader")?.engine.view(world.clock(leader));
+    let view = leaders_view(world)?;
     let state = world.truth.clone();
     for (name, record) in &state.instances {
         if let Some(health) = state.service_health(record) {
@@ -610,7 +595,7 @@ fn status(world: &mut World) -> Result<(), String> {
     }
 
     let all = problems(&state, &view, &Coverage::of(&state, &view), &MemberFacts::default());
-    for problem in all.iter().filter(|it| it.instance.is_some()) {
+    for problem in all.iter().filter(|it| it.instance.is_some() || it.code == ProblemCode::SecondHolder) {
         let next = problem.next.as_ref().map(|next| format!(". Next: {next}")).unwrap_or_default();
         let (severity, code) = (variant(&problem.severity), variant(&problem.code));
         world.say("stat", &format!("{severity} [{code}] {}{next}", problem.text));
@@ -618,6 +603,7 @@ fn status(world: &mut World) -> Result<(), String> {
     Ok(())
 }
 
+/// Prints the leader's answer to `hactl coverage`.
 fn coverage(world: &mut World, with_dead_bmc: bool) -> Result<(), String> {
     let view = leaders_view(world)?;
     let coverage = Coverage::of(&world.truth, &view);
