@@ -328,7 +328,7 @@ impl ClusterState {
                 self.apply_holder_report(events, node, *seen, status, sender.as_ref())?;
             }
             Step::SecondHolder { node, is_reporting } => {
-                self.note_second_holder(events, node, *is_reporting)?
+                self.note_second_holder(events, node, *is_reporting)?;
             }
             Step::HolderSilent { node } => self.mark_holder_silent(events, node)?,
             Step::HttpProbed { node, answers } => self.apply_http_probe(events, node, *answers)?,
