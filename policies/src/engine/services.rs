@@ -76,7 +76,7 @@ impl Engine {
         let now = self.leader_state.lease.read(now);
         let silent_at = silent_at(&self.state, &node, now);
         if self.state.level >= Level::INSPECTIONS {
-            let since = self.leader_state.lease.read(self.leader_state.orders_since);
+            let since = self.leader_state.lease.read(self.leader_state.took_over);
             let listening = Listening { now, since, silent_after: silent_at.since(now) };
             if !self.services.boots.admit(&self.state, record, &report, listening) {
                 return;
@@ -136,13 +136,15 @@ impl Engine {
             self.services.boots.forget(node);
             return;
         };
-        let lease_time = self.leader_state.lease.read(now);
+        let under_lease = self.leader_state.lease.read(now);
         if record.binding().is_some_and(|binding| binding.since == self.state.applied) {
-            self.services.boots.note_bound(record, lease_time);
+            self.services.boots.note_bound(record, under_lease);
         }
-        self.services.boots.sync(record, lease_time);
+        self.services.boots.sync(record, under_lease);
         if record.holder.is_some() && !record.has_silent_holder() && !self.services.silent_at.contains(node) {
-            self.services.silent_at.set(node, Some(silent_at(&self.state, node, lease_time)));
+            self.services
+                .silent_at
+                .set(node, Some(silent_at(&self.state, node, self.leader_state.lease.read(now))));
         }
         if service_url(record).is_some() && !self.services.probe_at.contains(node) {
             self.services.probe_at.set(node, Some(now + spread(node.as_str(), HTTP_EVERY)));
@@ -191,7 +193,7 @@ impl Engine {
             );
             return vec![Command::MarkUnverified { reason }];
         }
-        let second_holders = services.boots.updates(state, lease_time);
+        let second_holders = services.boots.updates(state, self.leader_state.lease.read(now));
         // The reports that a failover waits for go first, so that they do not queue behind those of a site that is starting.
         let (urgent, others): (Vec<_>, Vec<_>) =
             services.reports.iter().partition(|(node, _)| state.plan_of_node(node).is_some());

@@ -205,12 +205,12 @@ fn holder(instance: &Instance, _: &Spares, spare: &SpareCandidate) -> Option<Str
             record.has_silent_holder(),
             "its holder is silent; check the node's network, and `systemctl status ha-agent-hold` there",
         ),
-        // The one that gets the orders may be the copy, which the node's fence devices do not switch.
-        (record.has_second_holder(), "the holders of two machines report as it; see `hactl status`"),
         (
             record.stale_reason().is_some(),
             "its holder cannot inspect the node; see `journalctl -u ha-agent-hold` there",
         ),
+        // The one that gets the orders may be the copy, which the node's fence devices do not switch.
+        (record.has_second_holder(), "the holders of two machines report as it; see `hactl status`"),
         (record.verdict == Verdict::Degraded, "degraded"),
         (
             record.leftovers.is_some() || record.holding().is_some(),
