@@ -380,7 +380,10 @@ impl fmt::Display for Waiting {
             }
             Waiting::WouldPowerOff { node, why } => {
                 write!(f, "the move waits, because it would end in a power-off of {node}: {why}")?;
-                advise(f, format_args!("; repair that, or use `hactl instance evacuate` to cut the power"))
+                advise(
+                    f,
+                    format_args!("; to cut the power, cancel the order and run `hactl instance evacuate`"),
+                )
             }
             Waiting::Degraded { after } => write!(
                 f,

@@ -81,28 +81,30 @@ impl PlanContext<'_> {
 
         // With the addresses added, the time to start depends on the service's log, and would be the same on any other spare.
         match holding.filter(|_| !has_addresses) {
-            Some(holding) => self.next_step_at_obstacle(holding, is_late),
+            Some(holding) => self.next_step_at_obstacle(spare, holding, is_late),
             None => NextStep::Wait,
         }
     }
 
     /// What follows for a spare that is heard, and lacks its mounts or addresses.
-    fn next_step_at_obstacle(&self, holding: &Holding, is_late: bool) -> NextStep {
-        let fail = || {
-            let why = holding
-                .state
-                .trouble()
-                .unwrap_or("its holder has not finished within takeover.start_deadline");
-            NextStep::Fail { why: why.to_owned() }
-        };
+    fn next_step_at_obstacle(&self, spare: &NodeRecord, holding: &Holding, is_late: bool) -> NextStep {
+        let fail =
+            || holding.state.trouble().map_or(NextStep::Wait, |why| NextStep::Fail { why: why.to_owned() });
+        let fail_if_late = || if is_late { fail() } else { NextStep::Wait };
 
         // A machine that answers on an address may be about to go down, so it gets until the deadline.
-        match holding.obstacle.filter(|_| !holding.is_address_taken) {
+        if holding.is_address_taken {
+            return fail_if_late();
+        }
+
+        // A holder of release 0.3 reports no inspections and no obstacles. A newer one names an obstacle as soon as an error has lasted.
+        let names_obstacles = spare.holder.as_ref().is_some_and(|it| it.status.inspected.is_some());
+        match holding.obstacle {
             Some(Obstacle::FileSystemCheck) => NextStep::Wait,
             Some(Obstacle::Volume) => fail(),
             Some(Obstacle::Node) if self.state.level >= Level::INSPECTIONS => NextStep::GiveUp,
-            Some(Obstacle::Node) | None if is_late => fail(),
-            Some(Obstacle::Node) | None => NextStep::Wait,
+            None if names_obstacles => NextStep::Wait,
+            Some(Obstacle::Node) | None => fail_if_late(),
         }
     }
 
@@ -138,11 +140,11 @@ impl PlanContext<'_> {
                 return Waiting::FileSystemCheck { node };
             }
             (None, Some(holding)) => holding.state.trouble().map(str::to_owned),
-            (None, None) => {
-                let held_elsewhere = self.state.held_elsewhere(record).map(|reason| reason.to_string());
-                held_elsewhere.or_else(|| is_late.then(|| "its holder has not begun".to_owned()))
-            }
+            (None, None) => self.state.held_elsewhere(record).map(|reason| reason.to_string()),
         };
+
+        let is_overdue = is_late && plan.reached().is_none();
+        let trouble = trouble.or_else(|| is_overdue.then(|| "takeover.start_deadline has passed".to_owned()));
         Waiting::ServiceStarting { node, reached: plan.reached(), trouble }
     }
 }

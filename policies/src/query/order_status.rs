@@ -323,3 +323,31 @@ impl OrderTracker {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::{Cause, Command, Evidence, Proposal, Step, Verdict};
+    use crate::state::apply::inventory::services::tests::{SITE, apply, site};
+
+    fn lead(state: &mut ClusterState, step: Step) {
+        apply(state, Command::Lead { leader: LeaderEpoch(0), step }).unwrap();
+    }
+
+    #[test]
+    fn a_shutdown_is_done_when_the_holder_says_so_and_not_when_its_node_is_judged_failed() {
+        let (mut state, node) = (site(SITE).unwrap(), "n1".parse::<NodeId>().unwrap());
+        let judge = |verdict| Step::Judge { node: node.clone(), verdict, evidence: Evidence::default() };
+        lead(&mut state, judge(Verdict::Failed(Cause::Silent)));
+
+        let index = LogIndex(state.applied.0 + 1);
+        let command = Command::Stop { instance: "db".parse().unwrap(), reason: "resize".to_owned() };
+        let applied = state.apply(index, &Proposal { at: Wall(0), by: "test".to_owned(), command }).unwrap();
+        let tracker = OrderTracker::new(index, &applied.events);
+        assert_eq!(tracker.status(&state), OrderStatus::Running);
+
+        lead(&mut state, judge(Verdict::Healthy));
+        lead(&mut state, Step::Holder { node: node.clone(), seen: index, status: Box::default() });
+        assert_eq!(tracker.status(&state), OrderStatus::Done);
+    }
+}
