@@ -71,7 +71,7 @@ impl VolumePath {
         match access {
             VolumeAccess::Session(remote) => target.device(&remote.connect(None)?).map(drop)?,
             VolumeAccess::Attached(wwid) => {
-                wait_for(|| Topology::fresh().working_path(wwid)?.usable(None)).map(drop)?
+                wait_for(|| Topology::fresh().working_path(wwid)?.usable(None)).map(drop)?;
             }
             VolumeAccess::Nfs(..) | VolumeAccess::Rbd(_) => {}
         }
