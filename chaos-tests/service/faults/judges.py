@@ -64,8 +64,8 @@ class Judges:
         self._may_lose_power.add(server.name)
 
     def note_order(self, server: Server, said: str) -> None:
-        """The server may lose power if the order's answer said so."""
-        if re.search(r"fenc|power(s|ed|ing)?[ -](\w+ )?off|power cut|loses? power", said):
+        """The server may lose power if the order said so."""
+        if re.search(r"fenc|power(s|ed|ing)?[ -](\w+ )?off|power cut|loses? power", said, re.IGNORECASE):
             self._may_lose_power.add(server.name)
 
     def check(self) -> None:

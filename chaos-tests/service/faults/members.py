@@ -8,6 +8,7 @@ from .volume import has_begun_check, slow_down_check
 
 # Enough to stall the members within a step, and well within the shortened deadlines.
 STEP_SECONDS = 2
+KILL = "systemctl kill --signal KILL ha-supervisord"
 
 
 def followers(play: Play) -> list[Server]:
@@ -16,12 +17,18 @@ def followers(play: Play) -> list[Server]:
 
 
 def kill(server: Server) -> None:
-    server.run("systemctl kill --signal KILL ha-supervisord")
+    server.run(KILL)
 
 
 def stall(play: Play, servers: list[Server]) -> None:
     for server in servers:
         play.change(server, "systemctl kill --signal STOP ha-supervisord", "systemctl kill --signal CONT ha-supervisord")
+
+
+def stall_and_keep_leader(play: Play, servers: list[Server]) -> None:
+    """Ends with a restart. A follower that only wakes up calls an election at once, and a new leader begins all deadlines anew."""
+    for server in servers:
+        play.change(server, "systemctl kill --signal STOP ha-supervisord", KILL)
 
 
 def transfer(play: Play) -> None:
@@ -45,7 +52,6 @@ def leader_stalls(play: Play) -> None:
 
 
 def followers_stall(play: Play) -> None:
-    """The leader stays, without a quorum."""
     play.shorten_deadlines()
     stall(play, followers(play))
     play.outlast_deadlines()
@@ -58,7 +64,7 @@ def followers_stall_during_start(play: Play) -> None:
     play.shorten_deadlines()
     play.begin_move()
     play.until("the spare checks the volume", lambda: has_begun_check(play.spare), every=0.02)
-    stall(play, stalled)
+    stall_and_keep_leader(play, stalled)
     play.outlast_deadlines()
 
 
@@ -69,7 +75,7 @@ def followers_stall_during_stop(play: Play) -> None:
     play.shorten_deadlines()
     play.begin_move()
     play.until("the service stops", has_begun_stop, every=0.02)
-    stall(play, stalled)
+    stall_and_keep_leader(play, stalled)
     play.outlast_deadlines()
 
 

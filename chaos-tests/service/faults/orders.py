@@ -22,8 +22,7 @@ def drain(play: Play) -> None:
 
 
 def evacuate(play: Play) -> None:
-    # Its help is what it says beforehand.
-    play.judges.note_order(play.active, play.cluster.hactl("instance evacuate --help").lower())
+    play.judges.note_order(play.active, play.cluster.hactl("instance evacuate --help"))
     play.order(f"instance evacuate {INSTANCE} --yes {INSTANCE}")
     play.expect_service(not_on=play.active)
 

@@ -124,6 +124,11 @@ class Play:
     def begin_move(self) -> Answer:
         return self.order(f"instance move {INSTANCE} --to {self.spare.name}")
 
+    def begin_move_that_cannot_stop(self) -> None:
+        """The old node will not free everything. It may be fenced for that if the order, or its help, says so."""
+        said = self.cluster.hactl("instance move --help") + self.begin_move().text
+        self.judges.note_order(self.active, said)
+
     def move(self) -> None:
         self.order(f"instance move {INSTANCE} --to {self.spare.name} --wait={RETURN_SECONDS}s")
         self.judges.check_done("instance move", self.active)

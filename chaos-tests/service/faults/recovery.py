@@ -5,7 +5,7 @@ import time
 from collections.abc import Callable
 
 from ..cluster import INSTANCE, MEMBERS
-from ..commands import require
+from ..commands import Failed, require
 from ..trial import ALL_PARTS
 from .judges import PROTECTION_SECONDS, RETURN_SECONDS, Finding, Judge, describe
 from .play import Play
@@ -79,7 +79,10 @@ def is_whole(play: Play) -> bool:
     instance = play.cluster.instance()
     node, service = instance["node"], instance["service"]
     is_settled(play)
-    require(service["condition"] == "running", f"the service is {service}")
+    if service["condition"] != "running":
+        # An order that had waited for the end of the fault may have stopped it.
+        take_named_steps(play)
+        raise Failed(f"the service is {service}")
 
     holders = play.watcher.holders()
     require(holders == {node: ALL_PARTS}, describe(holders))

@@ -83,7 +83,7 @@ def target_is_moved(play: Play) -> None:
 def stop_fails_during_move(play: Play) -> None:
     make_stop_fail(play)
     play.shorten_deadlines()
-    play.judges.note_order(play.active, play.begin_move().text)
+    play.begin_move_that_cannot_stop()
     play.expect_service(not_on=play.active)
 
 

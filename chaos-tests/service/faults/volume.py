@@ -84,5 +84,5 @@ def stays_busy_during_move(play: Play) -> None:
     visitor = f"systemd-run --collect --unit visitor --service-type exec --working-directory {MOUNT_POINT} sleep infinity"
     play.change(play.active, visitor, "systemctl stop visitor")
     play.shorten_deadlines()
-    play.judges.note_order(play.active, play.begin_move().text)
+    play.begin_move_that_cannot_stop()
     play.expect_service(not_on=play.active)
