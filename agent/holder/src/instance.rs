@@ -126,22 +126,21 @@ impl<Target: Clone> HeldInstance<Target> {
         holding.warnings.extend(round.instructions.forbidden.map(str::to_owned));
         holding.warnings.extend(self.volume_watches.values().flat_map(VolumeWatch::warnings).cloned());
         holding.unreserved = self.unreserved_volumes();
-        holding.obstacle = self.obstacle(round.now, tasks);
+        holding.obstacle = self.obstacle(round, tasks);
         holding
     }
 
-    fn obstacle(&self, now: Millis, tasks: &Tasks<Target>) -> Option<Obstacle> {
-        let is_taking = matches!(self.record.stage, HoldStage::Refused | HoldStage::Taking);
-        if !is_taking || self.record.has_run() {
-            return None;
-        }
+    fn obstacle(&self, round: &Round<'_>, tasks: &Tasks<Target>) -> Option<Obstacle> {
+        let now = round.now;
+        let is_taking = matches!(self.record.stage, HoldStage::Refused | HoldStage::Taking) && !self.record.has_run();
+        let lasting = self.failure.filter(|it| is_taking && has_lasted(it.since, OBSTACLE_AFTER, now));
+        let fault = lasting.and_then(|it| it.obstacle);
 
-        let fault =
-            self.failure.filter(|it| has_lasted(it.since, OBSTACLE_AFTER, now)).and_then(|it| it.obstacle);
+        // A check that repeats a failed one is no news, unless a release has to wait for it.
+        let is_news = fault != Some(Obstacle::Volume) || round.instructions.handover().is_some();
         let check = tasks.find(|it| matches!(it, Action::CheckFileSystem { .. }));
         let is_checking = check.is_some_and(|it| has_lasted(it.started_at, SLOW_CHECK, now));
-        // A check that repeats a failed one is no news.
-        if is_checking && fault != Some(Obstacle::Volume) { Some(Obstacle::FileSystemCheck) } else { fault }
+        if is_checking && is_news { Some(Obstacle::FileSystemCheck) } else { fault }
     }
 
     /// When the next round is needed, unless a task ends earlier.
@@ -254,6 +253,11 @@ impl<Target: Clone> HeldInstance<Target> {
         tasks: &mut Tasks<Target>,
         verify: impl FnOnce() -> Progress<Target>,
     ) -> bool {
+        // A check is not interrupted, and the leader's deadline for the release begins after it.
+        if tasks.has(|it| matches!(it, Action::CheckFileSystem { .. })) {
+            return false;
+        }
+
         if self.record.stage != HoldStage::Releasing {
             self.record.service = without_parts(&self.record.service);
             self.enter(HoldStage::Releasing, tasks);

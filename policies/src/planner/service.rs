@@ -7,7 +7,7 @@ use crate::model::{Plan, Step, Subject, Verdict, Waiting};
 use crate::policy::Policy;
 use crate::state::apply::steps::failover::{PREEMPT, SHUT_DOWN};
 use crate::state::{InstanceRecord, NodeRecord};
-use vocabulary::{Action, Millis, Outcome, ReservationResult, ServiceState, UnknownReason};
+use vocabulary::{Action, HOLDER_POLL, Millis, Obstacle, Outcome, ReservationResult, ServiceState, UnknownReason};
 
 impl PlanContext<'_> {
     /// The first step of a planned move, until it has ended.
@@ -34,11 +34,15 @@ impl PlanContext<'_> {
             return self.run_step(plan, policy, action, output);
         };
         let waited = self.since_orders(self.leader_state.age_under_lease(stop.token, self.now));
-        // A holder that pauses hears of the order late, and must still get the whole time.
+        // A holder that pauses, or first finishes a file system check, begins late and must still get the whole time.
         let is_stopping = from.holding().is_some_and(|it| matches!(it.state, ServiceState::Stopping { .. }));
         let heard_after = from.holder.as_ref().filter(|_| is_stopping).map(|it| it.since.since(stop.at));
         let pause_max = self.state.holder_pause_max();
-        let late = heard_after.map_or(pause_max, |after| after.min(pause_max));
+        let late = match heard_after {
+            Some(after) if after > HOLDER_POLL => after,
+            Some(after) => after.min(pause_max),
+            None => pause_max,
+        };
         let max = Millis((SHUT_DOWN.limit)(plan, policy).0.saturating_add(late.0));
         let trouble = from.holding().and_then(|holding| {
             let ServiceState::Stopping { trouble } = &holding.state else { return None };
@@ -46,8 +50,14 @@ impl PlanContext<'_> {
         });
         let node = from.node.name.clone();
 
+        let has_failed = matches!(from.verdict, Verdict::Failed(_));
+        let is_checking = from.holding().is_some_and(|it| it.obstacle == Some(Obstacle::FileSystemCheck));
+        if is_checking && from.has_current_report() && !has_failed {
+            return output.wait(Subject::Plan(plan.id), Waiting::FileSystemCheck { node });
+        }
+
         let failed_stop = from.failed_stop();
-        let is_over = waited >= max || matches!(from.verdict, Verdict::Failed(_)) || failed_stop.is_some();
+        let is_over = waited >= max || has_failed || failed_stop.is_some();
         if !is_over || !self.leader_state.lease.has_lease(self.now) {
             let trouble = from.holder_fault().or(trouble);
             return output.wait(Subject::Plan(plan.id), Waiting::ServiceStopping { node, max, trouble });
