@@ -36,7 +36,7 @@ struct WaitingBoot {
 #[derive(Clone, Copy)]
 pub(super) struct Listening {
     pub(super) now: Mono,
-    /// Since when the leader could have heard a report.
+    /// When the leader took over.
     pub(super) since: Mono,
     /// After this long, the node's holder process counts as silent.
     pub(super) silent_after: Millis,
