@@ -230,7 +230,7 @@ fn a_rebooted_node_starts_nothing_until_it_is_ordered() {
     rig.leader.wait_for(|it| it.holding.is_none());
     assert!(!rig.node.succeeds("systemctl start db") && !rig.node.succeeds("systemctl is-active web"));
     rig.leader.order(HolderOrder::Wait { why: "it is being fenced".into() });
-    assert_eq!(rig.expect_steady(), HolderStatus::default());
+    assert_eq!(rig.expect_steady(), HolderStatus { inspected: Some(LogIndex(0)), ..HolderStatus::default() });
     rig.expect_nothing();
     rig.leader.order(hold(1, &db()));
     rig.state("running");
@@ -416,7 +416,7 @@ fn a_node_does_not_claim_to_have_released_what_was_started_manually() {
     rig.leader.order(hold(1, &db()));
     rig.state("does not allow");
     rig.leader.order(release());
-    rig.state("db.service still runs");
+    rig.state("db.service runs here");
     rig.node.run(&format!("{DB_RUNS}; systemctl stop db"));
     rig.expect_released();
 }
@@ -470,9 +470,9 @@ fn a_holder_that_has_lost_its_record_reports_no_release_while_anything_is_left()
     rig.leader.order(release());
     rig.start_holder();
     for (left, undo) in [
-        ("db.service still runs", "systemctl stop db"),
-        ("/srv/db is still mounted", "umount /srv/db"),
-        ("192.0.2.50/24 is still there", "ip address delete 192.0.2.50/24 dev eth0"),
+        ("db.service runs here", "systemctl stop db"),
+        ("is mounted at /srv/db", "umount /srv/db"),
+        ("address 192.0.2.50 is on eth0", "ip address delete 192.0.2.50/24 dev eth0"),
     ] {
         rig.state(left);
         assert_eq!(rig.expect_steady().released, None);
