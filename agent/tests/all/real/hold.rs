@@ -25,7 +25,7 @@ const UNITS: [(&str, &str); 5] = [
         "db",
         "[Unit]\nRequiresMountsFor=/srv/db/data\n[Service]\nWorkingDirectory=/srv/db\nTimeoutStartSec=0\n\
          ExecStartPre=sh -c 'echo ran >> starts; while [ -e /run/slow ]; do sleep 0.1; done; [ ! -e /run/broken ]'\n\
-         ExecStart=sleep infinity\nExecStopPost=sh -c 'findmnt -no TARGET /srv/db > /run/stopped-on'\n\
+         ExecStart=sleep infinity\nExecStopPost=-sh -c 'findmnt -no TARGET /srv/db > /run/stopped-on'\n\
          [Install]\nWantedBy=multi-user.target\n",
     ),
     ("db-check", "[Service]\nType=oneshot\nExecStart=test ! -e /run/mute\n"),
