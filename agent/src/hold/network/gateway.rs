@@ -11,7 +11,7 @@ use netlink_packet_route::AddressFamily;
 use netlink_packet_route::RouteNetlinkMessage::{DelRoute, DelRule, GetRule, NewRoute, NewRule};
 use netlink_packet_route::route::{RouteAttribute, RouteMessage, RouteProtocol, RouteScope, RouteType};
 use netlink_packet_route::rule::{RuleAction, RuleAttribute, RuleMessage, RuleMessageBuffer};
-use nix::libc::{EOPNOTSUPP, ESRCH};
+use nix::libc::{ENOENT, EOPNOTSUPP, ESRCH};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use vocabulary::{Address, Cidr};
@@ -115,7 +115,8 @@ impl GatewayTables {
             // In a deletion, this matches every scope.
             message.header.scope = RouteScope::NoWhere;
             match netlink::change(DelRoute(message), 0) {
-                Err(error) if error.raw_os_error() == Some(ESRCH) => {}
+                // The route is gone already. IPv6 reports ENOENT for the default route of an empty table.
+                Err(error) if matches!(error.raw_os_error(), Some(ESRCH | ENOENT)) => {}
                 deleted => deleted.map_err(failed())?,
             }
         }

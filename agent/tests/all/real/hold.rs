@@ -33,7 +33,7 @@ const UNITS: [(&str, &str); 5] = [
 ];
 /// With `WorkingDirectory`, systemd would stop it together with the mount.
 const MOUNT_USER: &str = "[Service]\nType=forking\nExecStart=sh -c 'cd /srv/db; sleep infinity &'\n";
-const HAS_ADDRESS: &str = "ip -o address show eth0 | grep -q 192.0.2.50/24";
+const HAS_ADDRESS: &str = "ip -o address show eth0 | grep -q 192.0.2.50/";
 const IS_MOUNTED: &str = "mountpoint -q /srv/db";
 const DB_RUNS: &str = "systemctl is-active db";
 const DB_PID: &str = "systemctl show --value -p MainPID db";
@@ -246,7 +246,7 @@ fn a_restarted_holder_adopts_the_service_and_repairs_it_without_a_leader() {
     let (before, count) = (rig.expect_steady(), rig.leader.report_count());
     node.run("systemctl restart ha-agent-hold");
     assert_eq!(rig.leader.statuses_since(count), [before]);
-    node.run("ip address del 192.0.2.50/24 dev eth0");
+    node.run("ip address del 192.0.2.50/32 dev eth0");
     node.wait_until(HAS_ADDRESS);
     assert_eq!(node.run(DB_PID), pid);
 
@@ -471,7 +471,7 @@ fn a_holder_that_has_lost_its_record_reports_no_release_while_anything_is_left()
     for (left, undo) in [
         ("db.service still runs", "systemctl stop db"),
         ("/srv/db is still mounted", "umount /srv/db"),
-        ("192.0.2.50/24 is still there", "ip address delete 192.0.2.50/24 dev eth0"),
+        ("192.0.2.50/24 is still there", "ip address delete 192.0.2.50/32 dev eth0"),
     ] {
         rig.state(left);
         assert_eq!(rig.expect_steady().released, None);

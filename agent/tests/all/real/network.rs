@@ -1,7 +1,11 @@
 //! The holder's addresses against the real kernel: two nodes and a client on a bridge, each in a network namespace.
 
+mod routes;
+
 use super::isolation::{DEADLINE, assert_fails, assert_one, isolated, sh, skip, wait_until};
-use ha_agent::hold::network::{Announcer, PlacedAddress, ensure, lacks, locate, probe, remove};
+use ha_agent::hold::network::{
+    self, Announcer, Network, NetworkError, PlacedAddress, ProbeError, ensure, remove,
+};
 use nix::sched::{CloneFlags, setns, unshare};
 use socket2::{Domain, Socket, Type};
 use std::fs::File;
@@ -61,8 +65,20 @@ impl Machine {
 
     fn take(&self, cidr: &str, more: &str) -> PlacedAddress {
         let placed = self.locate(cidr, more);
-        assert_eq!(self.run(|| [ensure(&placed), ensure(&placed)]), [Ok(true), Ok(false)]);
+        self.repair(&placed);
         placed
+    }
+
+    /// Expects that the address is incomplete, and that `ensure` completes it.
+    #[track_caller]
+    fn repair(&self, placed: &PlacedAddress) {
+        assert!(!self.is_complete(placed));
+        assert_eq!(self.run(|| [ensure(placed), ensure(placed)]), [Ok(true), Ok(false)]);
+        assert!(self.is_complete(placed));
+    }
+
+    fn is_complete(&self, placed: &PlacedAddress) -> bool {
+        self.run(|| Network::read().unwrap().is_complete(placed))
     }
 
     fn give_up(&self, placed: &PlacedAddress) {
@@ -96,6 +112,18 @@ impl Machine {
 
 fn address(cidr: &str, more: &str) -> Address {
     toml::from_str(&format!("address = '{cidr}'\n{more}")).unwrap()
+}
+
+fn locate(address: &Address) -> Result<PlacedAddress, NetworkError> {
+    Network::read()?.locate(address)
+}
+
+fn lacks(address: &Address) -> Vec<String> {
+    Network::read().unwrap().lacks(address, &[])
+}
+
+fn probe(all: &[PlacedAddress]) -> Result<(), ProbeError> {
+    network::probe(all, || ())
 }
 
 fn ip(placed: &PlacedAddress) -> IpAddr {
@@ -250,6 +278,26 @@ fn a_probe_names_the_machine_that_has_the_address() {
 }
 
 #[test]
+fn a_probe_calls_back_only_after_a_round_without_a_reply() {
+    lan(|[old, new, _client]| {
+        let wanted = [new.locate(V4, "")];
+        let (capture, mut probes) = (Capture::start(), None);
+        let is_probe = |it: &Vec<u8>| it[12..14] == [8, 6] && it[28..32] == [0; 4];
+        let count = || capture.frames().into_iter().filter(is_probe).count();
+        assert_eq!(new.run(|| network::probe(&wanted, || probes = Some(count()))), Ok(()));
+        assert!(probes > Some(0), "it called back before its first probe");
+        wait_until("the other rounds follow", || count() > 0);
+
+        old.take(V4, "");
+        // On a busy host the answer may come after the first round.
+        wait_until("a reply prevents the call", || {
+            let mut has_called = false;
+            new.run(|| network::probe(&wanted, || has_called = true)).is_err() && !has_called
+        });
+    });
+}
+
+#[test]
 fn an_ipv6_address_can_be_bound_at_once_and_is_not_the_source_of_the_node() {
     lan(|[_old, new, _client]| {
         // Duplicate detection would now take an hour.
@@ -262,9 +310,9 @@ fn an_ipv6_address_can_be_bound_at_once_and_is_not_the_source_of_the_node() {
             socket.local_addr().unwrap().ip().to_string()
         };
         assert_eq!(source(), "2001:db8::2");
-        new.sh(&format!("ip address replace {V6} dev eth0 nodad"));
+        new.sh(&format!("ip address replace {}/128 dev eth0 nodad", ip(&placed)));
         assert_eq!(source(), "2001:db8::50");
-        assert_eq!(new.run(|| ensure(&placed)), Ok(true));
+        new.repair(&placed);
         assert_eq!(source(), "2001:db8::2");
     });
 }
@@ -285,8 +333,8 @@ fn a_deleted_address_is_put_back() {
     lan(|[_old, new, client]| {
         for cidr in [V4, V6] {
             let placed = new.take(cidr, "");
-            new.sh(&format!("ip address delete {cidr} dev eth0"));
-            assert_eq!(new.run(|| ensure(&placed)), Ok(true));
+            new.sh(&format!("ip address flush dev eth0 to {}", ip(&placed)));
+            new.repair(&placed);
             client.visit(&new, ip(&placed));
         }
     });
@@ -301,7 +349,7 @@ fn removing_the_first_address_of_a_network_leaves_the_others() {
         new.sh("ip address add 198.51.100.2/24 dev eth0");
         new.give_up(&first);
         let left = new.sh("ip -4 -brief address show eth0");
-        assert!(left.ends_with(" 192.0.2.2/24 198.51.100.51/24 198.51.100.2/24"), "{left}");
+        assert!(left.ends_with(" 192.0.2.2/24 198.51.100.51/24 metric 26721 198.51.100.2/24"), "{left}");
     });
 }
 
@@ -355,7 +403,7 @@ fn only_packets_from_the_address_use_its_gateway() {
             let family = if nodad.is_empty() { "-4" } else { "-6" };
             for damage in ["rule delete priority 32000", "route flush table all exact default"] {
                 new.sh(&format!("ip {family} {damage}"));
-                assert_eq!(new.run(|| [ensure(&placed), ensure(&placed)]), [Ok(true), Ok(false)], "{damage}");
+                new.repair(&placed);
                 is_answered();
             }
             new.give_up(&placed);

@@ -1,10 +1,13 @@
 //! The holder's volumes against the real kernel, on loop devices. Two of them on one image stand for two nodes.
 
 mod live;
+mod usage;
 
 use super::isolation::{assert_fails, assert_one, isolated, sh};
 use ha_agent::hold::storage::VolumeSharing::{Exclusive, Open};
-use ha_agent::hold::storage::{MountSource, StorageTarget, check, connect, disconnect, lacks};
+use ha_agent::hold::storage::{
+    MountSource, StorageTarget, check, connect, disconnect, lacks, warnings, wwid,
+};
 use std::fs::{self, File};
 use std::io::Read;
 use std::process::{Child, Command, Stdio};
@@ -29,10 +32,15 @@ impl Loop {
 
     /// As udev would for a disk with [`WWID`].
     fn publish(&self) -> (StorageTarget, MountSource) {
-        sh(&format!("ln -sf {} /dev/disk/by-id/wwn-0x{WWID}", self.0));
-        let target = target(&format!("wwid = 'naa.{WWID}'"));
+        self.publish_as(WWID)
+    }
+
+    fn publish_as(&self, id: &str) -> (StorageTarget, MountSource) {
+        sh(&format!("ln -sf {} /dev/disk/by-id/wwn-0x{id}", self.0));
+        let target = target(&format!("wwid = 'naa.{id}'"));
         let source = connect(&target).unwrap();
         assert_eq!((&source.what, source.is_block), (&self.0, true));
+        assert_eq!(wwid(&source).unwrap().canonical(), id);
         (target, source)
     }
 }
@@ -93,7 +101,7 @@ fn files_after_crash(prepare: impl FnOnce(&MountSource)) -> usize {
 fn a_stale_page_cache_loses_no_file() {
     with_image(|| {
         assert!(files_after_crash(|source| drop(sh(&format!("e2fsck -p {} || true", source.what)))) < 20);
-        assert_eq!(files_after_crash(|source| drop(check(source, &mount("")).unwrap())), 20);
+        assert_eq!(files_after_crash(|source| check(source, &mount("")).unwrap()), 20);
     });
 }
 
@@ -108,9 +116,11 @@ fn a_mount_in_another_namespace_keeps_the_volume_in_use() {
         sh("umount m");
         assert_fails(disconnect(&target), "is in use");
         assert_fails(check(&source, &mount("")), "is in use");
+        assert!(!check(&source, &mount("")).unwrap_err().is_volume_fault());
         drop(other);
         assert_eq!([disconnect(&target), disconnect(&target)], [Ok(()), Ok(())]);
-        assert_eq!(check(&source, &mount("type = 'ext4'")).unwrap().warnings, [""; 0]);
+        assert_eq!(check(&source, &mount("type = 'ext4'")), Ok(()));
+        assert_eq!(warnings(&source, &mount("")), [""; 0]);
     });
 }
 
@@ -118,7 +128,39 @@ fn a_mount_in_another_namespace_keeps_the_volume_in_use() {
 fn mmp_is_warned_of() {
     with_image(|| {
         sh("mkfs.ext4 -q -O mmp image");
-        assert_one(&check(&Loop::attach().publish().1, &mount("")).unwrap().warnings, "tune2fs -O ^mmp");
+        assert_one(&warnings(&Loop::attach().publish().1, &mount("")), "tune2fs -O ^mmp");
+    });
+}
+
+#[test]
+fn a_periodic_check_is_skipped_and_warned_of_but_an_error_mark_is_not_skipped() {
+    with_image(|| {
+        for setting in ["-c 20", "-i 180d -T 20200101"] {
+            sh(&format!("mkfs.ext4 -qF image; tune2fs -C 20 {setting} image"));
+            let disk = Loop::attach();
+            let (_, source) = disk.publish();
+            // A full check resets the count.
+            let mount_count = || sh(&format!("dumpe2fs -h {} | sed -n 's/^Mount count: *//p'", disk.0));
+
+            assert_eq!(check(&source, &mount("")), Ok(()));
+            assert_eq!(mount_count(), "20");
+            assert_one(&warnings(&source, &mount("")), &format!("tune2fs -c 0 -i 0 {}", disk.0));
+
+            sh(&format!("debugfs -w -R 'ssv state 3' {}", disk.0));
+            assert_eq!(check(&source, &mount("")), Ok(()));
+            assert_eq!(mount_count(), "0");
+        }
+    });
+}
+
+#[test]
+fn a_volume_that_cannot_be_read_is_not_taken_for_an_empty_one() {
+    with_image(|| {
+        // The loop device reads a file of sysfs, which fails because this namespace's `lo` has no speed.
+        sh("mkdir s; mount -t sysfs none s");
+        let disk = Loop(sh("losetup --find --show --read-only s/class/net/lo/speed"));
+        let error = check(&disk.publish().1, &mount("")).unwrap_err();
+        assert!(error.is_volume_fault() && error.to_string().contains("cannot read"), "{error}");
     });
 }
 
@@ -135,7 +177,8 @@ fn a_volume_that_is_not_as_described_is_left_untouched() {
             ("true", "type = 'nfs'", "is a block device, not nfs"),
         ] {
             let before = sh(&format!("({make}) > /dev/null; cksum image"));
-            assert_fails(check(&Loop::attach().publish().1, &mount(described)), why);
+            let error = check(&Loop::attach().publish().1, &mount(described)).unwrap_err();
+            assert!(error.is_volume_fault() && error.to_string().contains(why), "{error}");
             assert_eq!(sh("cksum image"), before);
         }
     });
@@ -146,7 +189,9 @@ fn real_damage_is_left_to_a_person() {
     with_image(|| {
         sh("mkfs.ext4 -q image; debugfs -w -R 'clri <2>' image; debugfs -w -R 'ssv state 2' image");
         let disk = Loop::attach();
-        assert_fails(check(&disk.publish().1, &mount("")), &format!("run `e2fsck {}`", disk.0));
+        let checked = check(&disk.publish().1, &mount(""));
+        assert!(checked.as_ref().is_err_and(|it| it.is_volume_fault()), "{checked:?}");
+        assert_fails(checked, &format!("run `e2fsck {}`", disk.0));
     });
 }
 
@@ -166,7 +211,7 @@ fn the_multipath_map_is_used_and_not_its_paths() {
         let target = target(&format!("wwid = '3{WWID}'"));
         assert_eq!(connect(&target).unwrap().what, "/dev/mapper/data");
         sh("mount /dev/mapper/data m");
-        assert_fails(disconnect(&target), "/dev/mapper/data is in use");
+        assert_fails(disconnect(&target), "/dev/mapper/data is mounted at");
         sh("umount m");
         assert_eq!(disconnect(&target), Ok(()));
         sh("umount /sys/block");

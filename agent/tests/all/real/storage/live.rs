@@ -8,8 +8,9 @@ use super::{OtherNamespace, mount, target};
 use ha_agent::hold::storage::VolumeSharing::{Exclusive, Open};
 use ha_agent::hold::storage::reservation::{ReservationState, acquire};
 use ha_agent::hold::storage::{
-    MountSource, StorageTarget, VolumeLocation, check, connect, disconnect, lacks,
+    MountSource, StorageTarget, VolumeLocation, check, connect, disconnect, lacks, peers, usage, warnings,
 };
+use ha_agent::hold::system::mounts::MountTable;
 use std::fs::{self, File};
 use vocabulary::{Chap, LogIndex, SharedVolume, VolumeUrl};
 
@@ -55,7 +56,8 @@ fn sessions() -> usize {
 /// Connects, checks, mounts at `path` and writes.
 fn take(target: &StorageTarget, path: &str) -> MountSource {
     let source = connect(target).unwrap();
-    let kind = check(&source, &mount("")).unwrap().file_system;
+    check(&source, &mount("")).unwrap();
+    let kind = if source.is_block { "auto" } else { "nfs" };
     let options = match target.volume {
         VolumeLocation::Shared(SharedVolume { url: Some(VolumeUrl::Nfs { port, .. }), .. }) => {
             format!("port={port}")
@@ -67,13 +69,37 @@ fn take(target: &StorageTarget, path: &str) -> MountSource {
         source.what
     ));
     assert_eq!(connect(target).as_ref(), Ok(&source));
+    assert!(user(target).is_some_and(|it| it.contains(&format!("is mounted at {path}"))));
     source
+}
+
+fn user(target: &StorageTarget) -> Option<String> {
+    let found = usage(std::slice::from_ref(target), &MountTable::read().unwrap()).remove(0);
+    found.unwrap().map(|it| it.to_string())
 }
 
 fn release(target: &StorageTarget, path: &str) {
     assert!(disconnect(target).is_err());
     assert_eq!(sh(&format!("dd if={path}/file iflag=direct; umount {path}")), "written");
     assert_eq!([disconnect(target), disconnect(target)], [Ok(()), Ok(())]);
+}
+
+#[test]
+#[ignore = "make test-volumes"]
+fn a_volume_is_found_through_any_portal_and_has_one_wwid() {
+    begin();
+    let (mounted, other) = (iscsi("127.0.0.1", "plain", 0), iscsi("127.0.0.2", "plain", 0));
+    let by_wwid = target(&format!("wwid = '{}'", wwid(1, 0)));
+    assert_eq!([user(&other), user(&by_wwid)], [None, None]);
+
+    let source = take(&mounted, "/a");
+    assert_eq!(ha_agent::hold::storage::wwid(&source).unwrap().to_string(), wwid(1, 0));
+    assert_eq!(peers(&by_wwid), peers(&mounted));
+    assert!(user(&other).is_some() && user(&by_wwid).is_some());
+    assert_fails(disconnect(&other), "is mounted at /a");
+
+    release(&mounted, "/a");
+    assert_eq!([user(&other), user(&by_wwid)], [None, None]);
 }
 
 #[test]
@@ -121,7 +147,7 @@ fn chap_comes_from_the_provider_the_node_or_a_discovered_record() {
         ..plain.clone()
     };
     assert_fails(connect(&plain), "check CHAP");
-    let why = connect(&with("wrong-horse")).unwrap_err();
+    let why = connect(&with("wrong-horse")).unwrap_err().to_string();
     assert!(why.contains("check CHAP") && !why.contains("horse"), "{why}");
     assert_fails(connect(&with("a\nnode.startup = automatic")), "control characters");
     take(&with("correct-horse"), "/a");
@@ -157,7 +183,7 @@ fn a_volume_that_is_not_offered_is_named_before_it_is_needed() {
         assert_eq!(lacks(&target, &mount(""), Exclusive), NONE);
         assert_one(&lacks(&target, &mount(""), Open), why);
         assert_eq!(sessions(), 0);
-        let refusal = connect(&target).unwrap_err();
+        let refusal = connect(&target).unwrap_err().to_string();
         println!("{refusal}");
         assert!(refusal.contains(why));
         assert_eq!((disconnect(&target), sessions()), (Ok(()), 0));
@@ -244,13 +270,13 @@ fn nfs_is_in_use_while_any_namespace_or_open_file_has_it() {
     assert_eq!(lacks(&ours, &mount(""), Open), NONE);
     take(&other, "/b");
     let source = take(&ours, "/a");
-    assert_one(&check(&source, &mount("")).unwrap().warnings, "file locks");
-    assert_eq!(check(&source, &mount("options = 'local_lock=all'")).unwrap().warnings, NONE);
+    assert_one(&warnings(&source, &mount("")), "file locks");
+    assert_eq!(warnings(&source, &mount("options = 'local_lock=all'")), NONE);
     assert_fails(check(&source, &mount("type = 'ext4'")), "is an NFS export");
 
     let namespace = OtherNamespace::start();
     sh("umount /a");
-    assert_fails(disconnect(&ours), &format!("still mounted for process {}", namespace.0.id()));
+    assert_fails(disconnect(&ours), &format!("mounted at /a for process {}", namespace.0.id()));
     drop(namespace);
     assert_eq!(disconnect(&ours), Ok(()));
 

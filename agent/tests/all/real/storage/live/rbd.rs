@@ -64,8 +64,8 @@ fn another_mapping_is_neither_shared_nor_removed() {
     );
     let whole = target(login("whole", 6789));
     sh("mount -o ro /dev/rbd0 /a");
-    assert_fails(connect(&whole), "/dev/rbd0 is in use");
-    assert_fails(disconnect(&whole), "/dev/rbd0 is in use");
+    assert_fails(connect(&whole), "/dev/rbd0 is mounted at /a");
+    assert_fails(disconnect(&whole), "/dev/rbd0 is mounted at /a");
     sh("umount /a");
     assert_eq!(connect(&whole).unwrap().what, "/dev/rbd1");
     assert_eq!(sh("sort -u /sys/bus/rbd/devices/*/client_id | wc -l"), "2");
@@ -88,7 +88,7 @@ fn a_client_that_a_fence_would_miss_is_refused() {
     assert_fails(connect(&target(login("absent", 3300))), "check the provider's `pool`");
     assert_fails(connect(&target(login("whole ro", 3300))), "has a space");
     let wrong_key = sh("cat /ceph/ha.key");
-    let why = connect(&target(RbdLogin { key: wrong_key.clone(), ..good.clone() })).unwrap_err();
+    let why = connect(&target(RbdLogin { key: wrong_key.clone(), ..good.clone() })).unwrap_err().to_string();
     assert!(why.contains("key") && !why.contains(&wrong_key) && !sh("dmesg").contains(&wrong_key), "{why}");
     assert_eq!(mappings(), 0);
 
