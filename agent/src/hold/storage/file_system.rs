@@ -1,6 +1,7 @@
 //! Checks a file system before it is mounted, as a boot would. It never formats, and leaves real damage to a person.
 
 use super::block::BlockDevice;
+use super::cache::Cache;
 use super::ext::{self, Superblock};
 use super::{MountSource, StorageError, claims, usage};
 use crate::disk::text;
@@ -18,6 +19,8 @@ use vocabulary::{FileSystem, Mount};
 const READ_MAX: Duration = Duration::from_secs(60);
 /// The bytes at the start of a device that have the superblock of ext, XFS or Btrfs.
 const START_SIZE: u64 = 68 << 10;
+/// One search for the programs and the kernel module of a file system serves all volumes of an inspection.
+const TOOLS_KEPT_FOR: Duration = Duration::from_secs(2);
 
 /// Checks that `source` can be mounted as configured. `Err` if it is mounted already.
 pub fn check(source: &MountSource, mount: &Mount) -> Result<(), StorageError> {
@@ -173,7 +176,12 @@ pub(super) fn lacks(mount: &Mount, is_block: bool) -> Vec<String> {
         return Vec::new();
     }
 
-    let kind = mount.file_system.as_ref().map(FileSystem::as_str);
+    static MISSING: Cache<Option<FileSystem>, Vec<String>> = Cache::new();
+    let kind = mount.file_system.as_ref();
+    MISSING.get(kind.cloned(), || (missing_tools(kind.map(FileSystem::as_str)), TOOLS_KEPT_FOR))
+}
+
+fn missing_tools(kind: Option<&str>) -> Vec<String> {
     let may_be_ext = kind.is_none_or(|it| it.starts_with("ext"));
     let programs = ["blkid"].into_iter().chain(may_be_ext.then_some("e2fsck"));
     let mut lacks = Vec::from_iter(programs.filter_map(program::missing));

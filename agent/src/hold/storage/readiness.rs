@@ -63,8 +63,10 @@ pub fn lacks(target: &StorageTarget, mount: &Mount, sharing: VolumeSharing) -> V
         VolumeAccess::Attached(_) if may_be_refused => Ok(()),
         VolumeAccess::Attached(wwid) => {
             let topology = Topology::recent();
-            match topology.working_path(wwid).and_then(|it| it.usable(target.partition)) {
-                Ok(_) => reservation::expect_obtainable(&access, &topology, is_reserved),
+            let path = topology.working_path(wwid);
+            match path.and_then(|path| path.usable(target.partition).map(|_| path)) {
+                Ok(path) if path.is_scsi() => reservation::expect_obtainable(&access, &topology, is_reserved),
+                Ok(_) => Ok(()),
                 Err(error) => Err(error.to_string()),
             }
         }
