@@ -6,7 +6,7 @@ use super::system::mounts::MountTable;
 use super::system::systemd;
 use super::task::Task;
 use super::{now, storage};
-use holder::{AddressReading, Device, Inspection, MountReading, Observation, Presence, Scope, TICK, UnitReading};
+use holder::{AddressReading, Device, Inspection, MountReading, Observation, Presence, Scope, UnitReading};
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::net::IpAddr;
@@ -14,6 +14,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use vocabulary::{HolderOrder, INSPECTION_AGE_MAX, Millis, MountPath, ServiceMount, UnitName};
 
+/// Minimum interval between scans of the devices, a little under two rounds. Higher: a stray mount is noticed later.
+const DEVICES_EVERY: Millis = Millis(1_900);
 /// How long a round waits for the devices. One whose storage is gone may take minutes to open.
 const DEVICES_WAIT: Duration = Duration::from_millis(200);
 
@@ -55,7 +57,7 @@ impl Inspector {
         let age = Millis(now().0.saturating_sub(self.device_scan_began.0));
         let is_asked_for = self.device_scan_began <= scope.devices_after;
         let is_incomplete = scope.devices.keys().any(|it| !self.devices.contains_key(it));
-        let is_due = age >= TICK || is_asked_for || is_incomplete;
+        let is_due = age >= DEVICES_EVERY || is_asked_for || is_incomplete;
 
         if self.device_scan.is_none() && is_due && !scope.devices.is_empty() {
             let handed_over = match order {
