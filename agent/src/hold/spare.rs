@@ -16,6 +16,8 @@ use vocabulary::{HolderOrder, InstanceId, ReservationReport, ReservationTask, Se
 
 /// Interval between advance checks. Each opens connections to the storage.
 const CHECK_EVERY: Duration = Duration::from_secs(10);
+/// With many services the interval is this long for each, which keeps the processor time of a spare the same.
+const INTERVAL_PER_SERVICE: Duration = Duration::from_millis(500);
 
 #[derive(Default)]
 pub(super) struct Spare {
@@ -66,7 +68,9 @@ impl Spare {
         allowed: Option<Arc<HoldConfig>>,
         strays: &BTreeMap<InstanceId, Strays>,
     ) {
-        let is_due = self.check.is_none() && self.checked_at.is_none_or(|at| at.elapsed() >= CHECK_EVERY);
+        let count = u32::try_from(services.len()).unwrap_or(u32::MAX);
+        let interval = CHECK_EVERY.max(INTERVAL_PER_SERVICE.saturating_mul(count));
+        let is_due = self.check.is_none() && self.checked_at.is_none_or(|at| at.elapsed() >= interval);
         // A failover waits for the reservation tasks, and a trial login would hold them up.
         if !is_due || self.reservations.is_any_in_first_attempt() {
             return;
