@@ -132,7 +132,8 @@ impl<Target: Clone> HeldInstance<Target> {
 
     fn obstacle(&self, round: &Round<'_>, tasks: &Tasks<Target>) -> Option<Obstacle> {
         let now = round.now;
-        let is_taking = matches!(self.record.stage, HoldStage::Refused | HoldStage::Taking) && !self.record.has_run();
+        let is_taking =
+            matches!(self.record.stage, HoldStage::Refused | HoldStage::Taking) && !self.record.has_run();
         let lasting = self.failure.filter(|it| is_taking && has_lasted(it.since, OBSTACLE_AFTER, now));
         let fault = lasting.and_then(|it| it.obstacle);
 
@@ -292,7 +293,11 @@ impl<Target: Clone> HeldInstance<Target> {
         } else {
             self.start_probe(round, tasks)?;
             self.mount_volumes(round, tasks)?;
-            self.record.reach(Milestone::Mounted);
+            if self.record.reached.is_none() {
+                // What kept the volumes from being mounted is over.
+                (self.failure, self.record.trouble) = (None, None);
+                self.record.reach(Milestone::Mounted);
+            }
             self.await_probe()?;
             self.add_addresses(round)?;
             self.may_take(round)?;

@@ -147,6 +147,13 @@ impl Lifecycle {
         self.phase = ServicePhase::Starting { since: now, trouble: None };
     }
 
+    /// Makes a start that is pending begin now. The time in which the units could not start is not theirs.
+    pub(crate) fn postpone_start(&mut self, now: Millis) {
+        if let ServicePhase::Starting { since, .. } = &mut self.phase {
+            *since = now;
+        }
+    }
+
     pub(crate) fn record_check(&mut self, result: Result<(), CheckError>) {
         self.check = match (result, &self.check) {
             (Ok(()), _) => CheckState::Passed,

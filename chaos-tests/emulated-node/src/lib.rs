@@ -125,8 +125,9 @@ impl EmulatedNode {
 
             let next_end =
                 self.running.iter().filter(|it| !self.machine.delays(&it.action)).map(|it| it.ends_at).min();
-            if next_end.is_none_or(|at| at > now) {
-                return next_end.map_or(next_round, |at| at.min(next_round));
+            let due = next_end.map_or(next_round, |at| at.min(next_round));
+            if due > now {
+                return due;
             }
         }
         panic!("the holder does not come to rest: {:?}", self.running);

@@ -66,6 +66,7 @@ impl Engine {
                 true => report.sequence > *sequence,
                 false => report.seen >= *seen,
             });
+        self.state.keep_uninspected_strays(record, &mut report);
         let is_valid = report.status.check().is_ok() && report.machine.0.len() <= MachineId::PARTS_MAX;
         // The reports of two boots that run side by side have no order.
         let is_other_boot = record.binding().is_some_and(|it| !it.identity.has_sent(&report));

@@ -35,7 +35,8 @@
 //! * `bmc=ADDRESS`, `guid=HEX`, `password=TEXT`: the BMC's address, identity and password.
 //! * `ironic`, `standby`: fenced through Ironic; its cloud deploys its standby image.
 //! * `agentless`, `http`, `blind`: has no agent; has an HTTP probe; has no TCP probe.
-//! * `holder`, `member=2`: runs a holder, which takes a step every 100 ms; runs that member.
+//! * `holder`, `member=2`: runs the real holder on an emulated machine, with 100 ms between the milestones of
+//!   a take-over; runs that member.
 //! * `storage=1`: the last byte of its storage address.
 //! * `epoch=N`: the agent reports this epoch after every boot.
 //! * `label.K=V`, `K=V`: a label; a failure domain (`rack=r1`).
@@ -46,8 +47,8 @@
 //! * `volumes=1`, `networks=1`, `vlan=10`: the number of volumes and networks; the VLAN.
 //! * `noboot`, `kexec`: has no boot source; boots a Linux kernel from the boot service.
 //! * `member=2`: the member runs inside it, and stops and starts with its node.
-//! * `held`, `held=STORAGE`, `address=50`: has a unit, an address, and mounts on `nas` or on that `storage`;
-//!   the last byte of the address.
+//! * `held`, `held=STORAGE`, `address=50`: has a unit, a check, an address, and mounts on `nas` or on that
+//!   `storage`; the last byte of the address.
 //! * `cloud`: uses a cloud for volumes, networks and boot.
 //! * `tenant=T`, `label.K=V`, `K=V`: its tenant; its own label; a label that its spare needs.
 //!
@@ -64,10 +65,11 @@
 //!   recovers.
 //! * `n1 holder stops`, `cannot mount`, `cannot unmount`, `lacks a unit`, `starts slowly`, `cannot run the
 //!   service`, `cannot reach the array`, `proves no reservation`, `finds its address taken`, `finds the
-//!   volume damaged`, `has a full /run`, `checks the file system slowly`, `fails to stop`, `cannot inspect`,
-//!   `recovers`: faults of its holder. One that `cannot mount` names no obstacle, as in release 0.3.
-//! * `n1 holder inspects`, `inspects slowly`, `finds db mounted`, `finds nothing`, `finds wwid WWID`: it follows
-//!   the watch list; its inspection does not end; what it finds on its machine.
+//!   volume damaged`, `has a full /run`, `checks the file system slowly`, `fails to stop`, `cannot end the
+//!   processes`, `cannot inspect`, `inspects slowly`: faults of its holder and its machine. One that `cannot
+//!   mount` names no obstacle, as in release 0.3.
+//! * `n1 holder recovers`, `restarts`: an administrator repairs all of that; the process starts again.
+//! * `n1 holder finds db mounted`, `finds nothing`, `finds wwid WWID`: what it finds on its machine.
 //! * `n1 holder is old`, `is copied`, `copy stops`: it reports no machine id; a second machine reports as n1.
 //! * `n1 holder polls`: its pause ends now, so that the next one begins at a known time.
 //! * `n1 reboots`, `http fails`, `http works`: it is back at once, and has nothing; its `probe.http`.

@@ -103,6 +103,9 @@ impl<Target: Clone> HeldInstance<Target> {
             (Action::Permit { units, .. }, _) => {
                 self.is_permitted = true;
                 self.revoked.retain(|it| !units.contains(it));
+                if !self.is_repairing() {
+                    self.record.lifecycle.postpone_start(now);
+                }
             }
             (Action::Revoke(units), _) => {
                 self.is_permitted = false;

@@ -27,7 +27,7 @@ fn an_obstacle_is_named_once_it_lasts_and_until_it_ends() {
 
         rig.run_for(Millis::secs(4));
         rig.run_checking(Millis::secs(120), |rig| {
-            assert_eq!(rig.holding().obstacle, Some(obstacle), "{fault:?}")
+            assert_eq!(rig.holding().obstacle, Some(obstacle), "{fault:?}");
         });
         assert!(rig.machine().mounts.is_empty());
 
@@ -85,4 +85,26 @@ fn a_volume_that_is_mounted_elsewhere_on_the_node_is_not_mounted_again() {
 
     rig.expect_trouble("umount /mnt");
     assert_eq!((rig.holding().obstacle, rig.node.machine.mounts.len()), (Some(Obstacle::Node), 1));
+}
+
+#[test]
+fn a_long_file_system_check_does_not_count_against_the_start_of_the_units() {
+    let mut rig = taking_with(Fault::SlowCheck);
+    rig.run_for(SUPERVISION.start_max);
+
+    rig.machine().faults.clear();
+    rig.run_checking(MOMENT, |rig| assert_eq!(rig.holding().state.trouble(), None));
+    rig.expect_running(&db());
+}
+
+#[test]
+fn a_fault_of_the_volume_is_no_longer_reported_once_it_is_mounted() {
+    let mut rig = taking_with(Fault::DamagedVolume);
+    rig.run_for(RETRIED);
+
+    rig.machine().faults.clear();
+    rig.run_checking(RETRIED, |rig| {
+        let Holding { reached, obstacle, state, .. } = rig.holding();
+        assert!(reached.is_none() || (obstacle.is_none() && state.trouble().is_none()), "{state}");
+    });
 }

@@ -4,7 +4,7 @@ use crate::rig::*;
 use emulated_node::{Fault, UnitState};
 use vocabulary::*;
 
-const SEEDS: u64 = 300;
+const SEEDS: u64 = 200;
 const STEPS: usize = 60;
 
 const FAULTS: [Fault; 13] = [

@@ -10,7 +10,7 @@ fn in_maintenance() -> HolderOrder {
 
 /// Each breaks one part of [`db`].
 const BREAKAGES: [fn(&mut Rig); 3] = [
-    |rig| drop(rig.machine().units.insert(unit(&db()), UnitState::Crashed)),
+    |rig| rig.machine().units.extend([(unit(&db()), UnitState::Crashed)]),
     |rig| rig.machine().addresses.clear(),
     |rig| rig.machine().mounts.clear(),
 ];

@@ -74,6 +74,19 @@ impl ClusterState {
         gets_list.then_some(self.watch_revision)
     }
 
+    /// Adds the known strays to the report of a holder process that has restarted, and has not yet looked for them.
+    pub(crate) fn keep_uninspected_strays(&self, record: &NodeRecord, report: &mut HolderReport) {
+        let is_same_boot = record.binding().is_some_and(|it| it.identity.has_sent(report));
+        let will_inspect = self.holder_watch_revision(&record.node.name).is_some_and(|it| it > LogIndex(0));
+        let has_not_inspected = report.status.inspected == Some(LogIndex(0));
+
+        if is_same_boot && will_inspect && has_not_inspected {
+            for (instance, strays) in record.strays() {
+                report.status.strays.entry(instance.clone()).or_insert_with(|| strays.clone());
+            }
+        }
+    }
+
     /// True if the documents may change a service on some node's list.
     pub(crate) fn changes_watch_lists(&self, documents: &Documents) -> bool {
         let has_new_links =
@@ -105,6 +118,13 @@ impl ClusterState {
     /// Why the instance's node may not yet set up what it lacks of the instance.
     pub(crate) fn start_blocker(&self, record: &InstanceRecord, home: &NodeRecord) -> Option<String> {
         let in_use = match home.holding_of(record) {
+            // A take-over lists its parts from the start, and may get its volumes much later.
+            Some(holding)
+                if holding.reached.is_none()
+                    && let Some(reason) = self.strays_elsewhere(record) =>
+            {
+                Some(reason)
+            }
             Some(holding) if has_all_parts(&record.instance, holding) => return None,
             Some(holding) => self.new_part_in_use(record, holding),
             None => self.held_elsewhere(record),
@@ -115,6 +135,11 @@ impl ClusterState {
 
         let (node, name) = (self.uninspected_node(record)?, &record.instance.name);
         Some(format!("{node} has not yet checked that it uses no part of {name}"))
+    }
+
+    fn strays_elsewhere(&self, record: &InstanceRecord) -> Option<Waiting> {
+        let mut others = self.nodes.to_reconcile().filter(|it| it.node.name != record.node);
+        others.find_map(|it| it.strays_of(&record.instance.name))
     }
 
     /// The strays that keep a node that already holds the instance from adding a volume or an address.

@@ -4,7 +4,7 @@
 
 use super::World;
 use ::holder::{Action as HolderAction, ActionError, ActionResult, Outcome as HolderOutcome, VolumeReading};
-use emulated_node::{EmulatedNode, Fault, Heard, Surroundings};
+use emulated_node::{EmulatedNode, Fault, Heard, Surroundings, UnitState};
 use policies::*;
 use std::collections::BTreeSet;
 
@@ -18,7 +18,8 @@ const BUSY_PAUSE_PARTS: u64 = 5;
 const COPY: u32 = 1_000;
 
 /// The faults of the machine, as the script names them.
-const MACHINE_FAULTS: [(&str, Fault); 11] = [
+const MACHINE_FAULTS: [(&str, Fault); 12] = [
+    ("cannot end the processes", Fault::SurvivingProcesses),
     ("cannot unmount", Fault::BusyMount),
     ("lacks a unit", Fault::LacksUnit),
     ("starts slowly", Fault::SlowStart),
@@ -49,7 +50,7 @@ enum StorageFault {
 #[derive(Default)]
 struct Storage {
     faults: BTreeSet<StorageFault>,
-    /// The WWID that each volume shows on this node.
+    /// The WWID that each volume shows once it is assigned to this node.
     wwid: Option<Wwid>,
 }
 
@@ -133,7 +134,7 @@ impl Holder {
         match words {
             ["stops"] => self.is_stopped = true,
             ["restarts"] => self.restart(now),
-            ["recovers"] => self.recover(),
+            ["recovers"] => self.recover(now),
             ["polls"] => self.exchange.poll_at = 0,
             ["is", "old"] => self.machine_id = MachineId::default(),
             ["is", "copied"] => self.copy = Some(Box::new(Holder::new(COPY))),
@@ -166,25 +167,23 @@ impl Holder {
         self.exchange = Exchange::default();
     }
 
-    fn recover(&mut self) {
+    /// An administrator ends the faults, resets failed stops and starts the units that have crashed.
+    fn recover(&mut self, now: Millis) {
         self.is_stopped = false;
         self.storage.faults.clear();
-        self.node.machine.faults.clear();
-        self.node.machine.reset_failed();
-    }
 
-    fn watched_mounts(&self) -> impl Iterator<Item = (&InstanceId, &ServiceMount)> {
-        let assigned = match &self.exchange.order {
-            Some(HolderOrder::Hold(assignment)) => Some(&assignment.service),
-            Some(HolderOrder::Release { .. } | HolderOrder::Wait { .. }) | None => None,
-        };
-        let services = self.exchange.watch.iter().flat_map(|it| &it.services).chain(assigned);
-        services.flat_map(|service| service.mounts.iter().map(|mount| (&service.instance, mount)))
+        let machine = &mut self.node.machine;
+        machine.faults.clear();
+        for state in machine.units.values_mut().filter(|it| **it == UnitState::Crashed) {
+            *state = UnitState::Running(now.0);
+        }
+        machine.reset_failed();
     }
 
     fn mount_by_hand(&mut self, instance: &str) -> Result<(), String> {
-        let (_, mount) = self.watched_mounts().find(|(name, _)| name.as_str() == instance).ok_or(instance)?;
-        let volume = mount.volume();
+        let mut watched = self.exchange.watch.iter().flat_map(|it| &it.services);
+        let service = watched.find(|it| it.instance.as_str() == instance);
+        let volume = service.and_then(|it| it.mounts.first()).ok_or(instance)?.volume();
         self.node.machine.mounts.insert("/mnt".parse()?, volume);
         Ok(())
     }
@@ -202,9 +201,10 @@ impl Holder {
     }
 
     fn run(&mut self, now: Millis) {
-        if let Some(wwid) = &self.storage.wwid {
-            let wwids = self.watched_mounts().map(|(_, mount)| (mount.volume(), wwid.clone())).collect();
-            self.node.machine.wwids = wwids;
+        if let (Some(wwid), Some(HolderOrder::Hold(assignment))) = (&self.storage.wwid, &self.exchange.order)
+        {
+            let wwids = assignment.service.mounts.iter().map(|it| (it.volume(), wwid.clone()));
+            self.node.machine.wwids.extend(wwids);
         }
 
         let Exchange { order, watch, confirmed_at, .. } = &self.exchange;
