@@ -324,7 +324,8 @@ impl<Target: Clone> Holder<Target> {
         let record = self.record();
         let is_own = |part: &Part| match part {
             Part::Unit(unit) => {
-                let is_held = record.is_some_and(|it| it.units.contains(unit) || it.failed_stops.contains_key(unit));
+                let is_held =
+                    record.is_some_and(|it| it.units.contains(unit) || it.failed_stops.contains_key(unit));
                 is_held || !round.instructions.allowed_units.contains(unit)
             }
             Part::MountPoint(path) => record.is_some_and(|it| it.mounts().any(|it| it.mount.path == *path)),

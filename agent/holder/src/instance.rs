@@ -132,7 +132,8 @@ impl<Target: Clone> HeldInstance<Target> {
 
     fn obstacle(&self, round: &Round<'_>, tasks: &Tasks<Target>) -> Option<Obstacle> {
         let now = round.now;
-        let is_taking = matches!(self.record.stage, HoldStage::Refused | HoldStage::Taking) && !self.record.has_run();
+        let is_taking =
+            matches!(self.record.stage, HoldStage::Refused | HoldStage::Taking) && !self.record.has_run();
         let lasting = self.failure.filter(|it| is_taking && has_lasted(it.since, OBSTACLE_AFTER, now));
         let fault = lasting.and_then(|it| it.obstacle);
 

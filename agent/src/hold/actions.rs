@@ -36,7 +36,11 @@ fn done(result: Result<(), impl Display>) -> Performed {
     result.map(|()| Outcome::Done).map_err(node_fault)
 }
 
-pub(super) fn perform(action: Action<StorageTarget>, context: &TaskContext, report_progress: impl FnOnce()) -> Performed {
+pub(super) fn perform(
+    action: Action<StorageTarget>,
+    context: &TaskContext,
+    report_progress: impl FnOnce(),
+) -> Performed {
     let node = &*context.node;
     match action {
         Action::Admit(service) => done(admit(context, &service)),
@@ -45,7 +49,9 @@ pub(super) fn perform(action: Action<StorageTarget>, context: &TaskContext, repo
             done(unit_files::ensure_runtime(&node.run_dir, &service))
         }
         Action::Permit { units, mounts } => done(permit(node, &units, &mounts)),
-        Action::Revoke(units) => done(units.iter().try_for_each(|it| run_dir::revoke(&node.run_dir, it.as_str()))),
+        Action::Revoke(units) => {
+            done(units.iter().try_for_each(|it| run_dir::revoke(&node.run_dir, it.as_str())))
+        }
         Action::Clear => done(run_dir::clear_permits(&node.run_dir)),
 
         Action::LocateAddress { address, mounts } => {
@@ -58,11 +64,15 @@ pub(super) fn perform(action: Action<StorageTarget>, context: &TaskContext, repo
         Action::AddAddress(placed) => done(network::ensure(&placed).map(|_| node.announcer.again())),
         Action::RemoveAddress(placed) => done(network::remove(&placed)),
 
-        Action::LocateVolume { wanted, recorded, was_connected } => volumes::locate(node, &wanted, recorded, was_connected),
+        Action::LocateVolume { wanted, recorded, was_connected } => {
+            volumes::locate(node, &wanted, recorded, was_connected)
+        }
         Action::Connect { target, .. } => volumes::connect(&target),
         Action::CheckFileSystem { mount, connection } => volumes::check(&mount, &connection),
         Action::Mount { mount, connection } => volumes::mount(node, &mount, &connection),
-        Action::ProbeMounts(paths) => Ok(volumes::find_failed_mount(paths).map_or(Outcome::Done, Outcome::FailedMount)),
+        Action::ProbeMounts(paths) => {
+            Ok(volumes::find_failed_mount(paths).map_or(Outcome::Done, Outcome::FailedMount))
+        }
         Action::Unmount(path) => done(volumes::unmount(node, &path)),
         Action::Disconnect { path, target } => volumes::disconnect(node, &path, &target),
         Action::DescribeVolume { mount, connection } => Ok(Outcome::VolumeDescribed {
@@ -70,11 +80,15 @@ pub(super) fn perform(action: Action<StorageTarget>, context: &TaskContext, repo
             warnings: storage::warnings(&connection.source, &mount),
         }),
 
-        Action::Reserve { target, key, confirmed_after, .. } => fencing::reserve(context, &target, key, confirmed_after),
+        Action::Reserve { target, key, confirmed_after, .. } => {
+            fencing::reserve(context, &target, key, confirmed_after)
+        }
         Action::WatchVolume { target, key, confirmed_after, was_sound, .. } => {
             fencing::watch(context, &target, key, confirmed_after, was_sound)
         }
-        Action::CompareStorageAddresses { wanted, target } => done(fencing::compare_addresses(node, &wanted, target)),
+        Action::CompareStorageAddresses { wanted, target } => {
+            done(fencing::compare_addresses(node, &wanted, target))
+        }
 
         Action::Start(unit) => done(systemd::start(&unit)),
         Action::Stop(unit) => done(systemd::stop(&unit)),
@@ -91,12 +105,20 @@ fn admit(context: &TaskContext, service: &Service) -> Result<(), String> {
     refuse(admission::unusable(service).map_err(|error| error.to_string())?)
 }
 
-fn permit(node: &NodeContext, units: &[UnitName], mounts: &[(MountPath, VolumeConnection)]) -> Result<(), String> {
+fn permit(
+    node: &NodeContext,
+    units: &[UnitName],
+    mounts: &[(MountPath, VolumeConnection)],
+) -> Result<(), String> {
     mounts.iter().try_for_each(|(path, connection)| volumes::permit(node, path, connection))?;
     units.iter().try_for_each(|unit| run_dir::permit(&node.run_dir, unit.as_str()))
 }
 
-fn locate_address(node: &NodeContext, address: &Address, mounts: &[ServiceMount]) -> Result<PlacedAddress, NetworkError> {
+fn locate_address(
+    node: &NodeContext,
+    address: &Address,
+    mounts: &[ServiceMount],
+) -> Result<PlacedAddress, NetworkError> {
     let network = Network::read()?;
     let placed = network.locate(address)?;
     network.check_routes(&placed, &node.peers(mounts))?;
@@ -112,7 +134,8 @@ fn check_service(service: &Service, pace: CheckPace) -> Outcome<StorageTarget> {
 }
 
 fn find_warnings(node: &NodeContext, service: &Service) -> Performed {
-    let mut warnings = Vec::from_iter(service.mounts.iter().filter_map(|it| mounts::mounted_at_boot(&it.mount.path)));
+    let mut warnings =
+        Vec::from_iter(service.mounts.iter().filter_map(|it| mounts::mounted_at_boot(&it.mount.path)));
     warnings.extend(admission::warnings(service).map_err(node_fault)?);
     warnings.extend(node.announcer.failures());
     Ok(Outcome::Warnings(warnings))

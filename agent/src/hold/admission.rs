@@ -3,8 +3,8 @@
 use super::system::systemd::{self, Description, LeftOut, SystemdError};
 use super::system::unit_files::{self, GUARD};
 use super::system::{conditions, mounts};
-use holder::units_and_check;
 use crate::config::{HoldConfig, toml_list};
+use holder::units_and_check;
 use std::path::Path;
 use vocabulary::{MountPath, Service};
 

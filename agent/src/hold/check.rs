@@ -2,8 +2,8 @@
 
 mod postgresql;
 
-use holder::CheckError;
 use super::system::systemd::{self, SystemdError};
+use holder::CheckError;
 use postgresql::Ping;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, TcpStream};

@@ -3,8 +3,8 @@
 use super::client::Client;
 use super::exchange::HolderExchange;
 use super::locations::Locations;
-use super::{log_line, storage};
 use super::network::Announcer;
+use super::{log_line, storage};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -34,7 +34,15 @@ impl NodeContext {
         run_dir: PathBuf,
     ) -> NodeContext {
         let locations = Locations::new(client.clone());
-        NodeContext { exchange, client, locations, announcer, run_dir, unit_files: Mutex::default(), logged: Mutex::default() }
+        NodeContext {
+            exchange,
+            client,
+            locations,
+            announcer,
+            run_dir,
+            unit_files: Mutex::default(),
+            logged: Mutex::default(),
+        }
     }
 
     /// The machines that this node must go on reaching: the members, and the storage of these mounts.

@@ -7,8 +7,8 @@ use holder::CONFIRMED_FOR;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use vocabulary::{
-    BootId, HolderOrder, HolderReport, HolderResponse, HolderStatus, INSPECTION_AGE_MAX, MachineId, WatchList, LACKS_MAX, LIST_MAX, LogIndex, Millis,
-    PREPARED_MAX, ReservationResult, SENTENCE_MAX, ServiceState,
+    BootId, HolderOrder, HolderReport, HolderResponse, HolderStatus, INSPECTION_AGE_MAX, LACKS_MAX, LIST_MAX,
+    LogIndex, MachineId, Millis, PREPARED_MAX, ReservationResult, SENTENCE_MAX, ServiceState, WatchList,
 };
 
 /// The longest pause that a holder takes, whatever a member asks for.
@@ -74,7 +74,9 @@ impl HolderExchange {
         if now().0.saturating_sub(state.published_at.0) > INSPECTION_AGE_MAX.0
             && let Some(status) = &mut state.status
         {
-            status.stale.get_or_insert_with(|| "its inspection does not end; see `journalctl -u ha-agent-hold`".to_owned());
+            status.stale.get_or_insert_with(|| {
+                "its inspection does not end; see `journalctl -u ha-agent-hold`".to_owned()
+            });
         }
         let status = state.status.clone().unwrap_or_default();
         let report = HolderReport {

@@ -29,7 +29,12 @@ pub(super) struct Inspector {
 }
 
 impl Inspector {
-    pub(super) fn inspect(&mut self, node: &Arc<NodeContext>, scope: &Scope, order: Option<&HolderOrder>) -> Inspection {
+    pub(super) fn inspect(
+        &mut self,
+        node: &Arc<NodeContext>,
+        scope: &Scope,
+        order: Option<&HolderOrder>,
+    ) -> Inspection {
         let devices = self.inspect_devices(node, scope, order);
         let mut inspection = Inspection {
             units: inspect_units(scope),
@@ -61,15 +66,20 @@ impl Inspector {
 
         if self.device_scan.is_none() && is_due && !scope.devices.is_empty() {
             let handed_over = match order {
-                Some(HolderOrder::Release { handover: Some(handover), .. }) => handover.service.mounts.clone(),
-                Some(HolderOrder::Release { .. } | HolderOrder::Hold(_) | HolderOrder::Wait { .. }) | None => vec![],
+                Some(HolderOrder::Release { handover: Some(handover), .. }) => {
+                    handover.service.mounts.clone()
+                }
+                Some(HolderOrder::Release { .. } | HolderOrder::Hold(_) | HolderOrder::Wait { .. })
+                | None => vec![],
             };
             let (node, wanted) = (node.clone(), scope.devices.clone());
             self.device_scan_began = now();
-            self.device_scan = Some(Task::start_quietly("devices", move || scan_devices(&node, wanted, &handed_over)));
+            self.device_scan =
+                Some(Task::start_quietly("devices", move || scan_devices(&node, wanted, &handed_over)));
 
             // A take-over does not wait for the devices of other instances.
-            let wait = if matches!(order, Some(HolderOrder::Hold(_))) { Duration::ZERO } else { DEVICES_WAIT };
+            let wait =
+                if matches!(order, Some(HolderOrder::Hold(_))) { Duration::ZERO } else { DEVICES_WAIT };
             if let Some(devices) = Task::finish_within(&mut self.device_scan, wait) {
                 self.devices = devices;
             }
@@ -122,7 +132,9 @@ fn inspect_units(scope: &Scope) -> Observations<UnitName, UnitReading> {
     }
 
     match systemd::read(&Vec::from_iter(scope.units.iter().cloned())) {
-        Ok(units) => units.into_iter().map(|(unit, it)| (unit, Observation { at, presence: it.into() })).collect(),
+        Ok(units) => {
+            units.into_iter().map(|(unit, it)| (unit, Observation { at, presence: it.into() })).collect()
+        }
         Err(error) => cannot_tell(at, scope.units.iter(), &error),
     }
 }
@@ -171,5 +183,7 @@ fn cannot_tell<'a, Part: Clone + Ord + 'a, Reading>(
     parts: impl Iterator<Item = &'a Part>,
     error: &impl Display,
 ) -> Observations<Part, Reading> {
-    parts.map(|part| (part.clone(), Observation { at, presence: Presence::CannotTell(error.to_string()) })).collect()
+    parts
+        .map(|part| (part.clone(), Observation { at, presence: Presence::CannotTell(error.to_string()) }))
+        .collect()
 }

@@ -43,7 +43,11 @@ impl Locations {
     }
 
     /// Asks the leader, unless its last answer is recent. `is_error_lasting` keeps a refusal for as long as a location.
-    pub(super) fn recent(&self, wanted: &ServiceMount, is_error_lasting: bool) -> Result<StorageTarget, String> {
+    pub(super) fn recent(
+        &self,
+        wanted: &ServiceMount,
+        is_error_lasting: bool,
+    ) -> Result<StorageTarget, String> {
         let is_recent = |answer: &&Answer| {
             let is_lasting = match &answer.newest {
                 Ok(target) => !matches!(target.volume, VolumeLocation::Rbd(_)),
@@ -55,7 +59,9 @@ impl Locations {
         let cached = self.answers().get(&wanted.volume()).filter(is_recent).map(|it| it.newest.clone());
 
         match cached {
-            Some(answer) if is_asked => answer.map(|it| StorageTarget { partition: wanted.mount.partition, ..it }),
+            Some(answer) if is_asked => {
+                answer.map(|it| StorageTarget { partition: wanted.mount.partition, ..it })
+            }
             Some(_) | None => self.ask(wanted, HolderRequest::Login),
         }
     }

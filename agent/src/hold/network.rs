@@ -23,7 +23,7 @@ pub use probe::{ProbeError, probe};
 pub use snapshot::Network;
 
 use interface::Interface;
-use vocabulary::{Address, Cidr};
+use vocabulary::Cidr;
 
 /// Adds the VLAN interface, the address and its gateway where they are missing. Returns whether anything was changed.
 pub fn ensure(placed: &PlacedAddress) -> Result<bool, NetworkError> {

@@ -12,7 +12,9 @@ use super::spare::Spare;
 use super::storage::StorageTarget;
 use super::{admission, log_line, now, spawn};
 use crate::config::Config;
-use holder::{Action, ActionError, ActionResult, Decision, Holder, Instructions, Outcome, PlacedAddress, Round, TaskId};
+use holder::{
+    Action, ActionError, ActionResult, Decision, Holder, Instructions, Outcome, PlacedAddress, Round, TaskId,
+};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -42,7 +44,8 @@ pub(super) struct HoldReconciler {
 impl HoldReconciler {
     pub(super) fn new(file: PathBuf, config: Config, run_dir: RunDir) -> Result<HoldReconciler, String> {
         let holder = Holder::new(config.boot, run_dir.load(config.boot)?, now());
-        let announcer = Announcer::start().map_err(|error| format!("cannot start to announce addresses: {error}"))?;
+        let announcer =
+            Announcer::start().map_err(|error| format!("cannot start to announce addresses: {error}"))?;
         let exchange = Arc::new(HolderExchange::new(config.boot, crate::node::hardware::machine_id()));
         let client = Client::start(&config, exchange.clone());
 
@@ -173,7 +176,8 @@ impl HoldReconciler {
         }
         self.logged_state = line;
 
-        let strays = status.strays.iter().flat_map(|(instance, it)| it.findings.iter().map(move |it| (instance, it)));
+        let strays =
+            status.strays.iter().flat_map(|(instance, it)| it.findings.iter().map(move |it| (instance, it)));
         for (instance, finding) in strays {
             self.node.log_once(&format!("this node does not hold {instance}, but {finding}"));
         }

@@ -1,8 +1,8 @@
 //! The holder's files in `/run/ha`: its lock, its record, the epoch, and a permit for each unit that may start.
 
 use super::storage::StorageTarget;
-use holder::HoldRecord;
 use crate::node::file::replace;
+use holder::HoldRecord;
 use std::fs::{self, File, Permissions, TryLockError};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::{PermissionsExt, symlink};
@@ -192,13 +192,15 @@ mod tests {
         let record = RunDir::lock(dir.path()).unwrap().load(BOOT).unwrap();
 
         let (now, inspection, lacks) = (Millis::secs(3_600), Inspection::default(), BTreeMap::new());
-        let round = Round { now, instructions: Instructions::default(), inspection: &inspection, lacks: &lacks };
+        let round =
+            Round { now, instructions: Instructions::default(), inspection: &inspection, lacks: &lacks };
         Holder::new(BOOT, record, now).decide(&round)
     }
 
     #[test]
     fn the_running_service_of_release_0_3_is_kept_untouched() {
-        let decision = first_decision(include_str!("../../../chaos-tests/released/234af4f/holder-running.json"));
+        let decision =
+            first_decision(include_str!("../../../chaos-tests/released/234af4f/holder-running.json"));
         let holding = decision.status.holding.unwrap();
         assert_eq!((holding.epoch, holding.state), (Epoch(1), ServiceState::Running));
         assert_eq!((holding.volumes.len(), holding.addresses.len()), (1, 1));
@@ -207,7 +209,8 @@ mod tests {
 
     #[test]
     fn a_release_that_release_0_3_has_begun_still_reports_its_volume() {
-        let decision = first_decision(include_str!("../../../chaos-tests/released/234af4f/holder-releasing.json"));
+        let decision =
+            first_decision(include_str!("../../../chaos-tests/released/234af4f/holder-releasing.json"));
         let holding = decision.status.holding.unwrap();
         assert_eq!((holding.state.name(), holding.volumes.len()), ("stopping", 1));
     }

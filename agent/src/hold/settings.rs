@@ -69,7 +69,9 @@ impl Settings {
 
         match Config::read(&self.file).map(|config| config.hold) {
             Ok(Some(allowed)) if allowed.run_dir() != node.run_dir => {
-                node.log_once("run_dir has changed; keeping the old [hold]. Change it back, or reboot this node");
+                node.log_once(
+                    "run_dir has changed; keeping the old [hold]. Change it back, or reboot this node",
+                );
                 false
             }
             Ok(allowed) => {

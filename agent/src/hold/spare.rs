@@ -5,10 +5,10 @@ mod reservation_tasks;
 
 use super::context::NodeContext;
 use super::exchange::TaggedOrder;
-use readiness::{Lacks, ReadinessCheck};
-use reservation_tasks::ReservationTasks;
 use super::task::Task;
 use crate::config::HoldConfig;
+use readiness::{Lacks, ReadinessCheck};
+use reservation_tasks::ReservationTasks;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -55,7 +55,11 @@ impl Spare {
         }
     }
 
-    pub(super) fn follow_reservations(&mut self, node: &NodeContext, tasks: &[ReservationTask]) -> Vec<ReservationReport> {
+    pub(super) fn follow_reservations(
+        &mut self,
+        node: &NodeContext,
+        tasks: &[ReservationTask],
+    ) -> Vec<ReservationReport> {
         self.reservations.follow(&node.exchange, tasks);
         self.reservations.reports()
     }

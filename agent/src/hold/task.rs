@@ -10,7 +10,11 @@ pub(super) struct Task<T>(Receiver<T>);
 
 impl<T: Send + 'static> Task<T> {
     /// Starts the work, and wakes the main loop when the result is ready.
-    pub(super) fn start(exchange: &Arc<HolderExchange>, name: &str, work: impl FnOnce() -> T + Send + 'static) -> Task<T> {
+    pub(super) fn start(
+        exchange: &Arc<HolderExchange>,
+        name: &str,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Task<T> {
         let ((done, result), exchange) = (mpsc::channel(), exchange.clone());
         super::spawn(name, move || {
             if done.send(work()).is_ok() {

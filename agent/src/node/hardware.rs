@@ -19,9 +19,9 @@ use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, sync_channel};
 use std::time::Duration;
 pub use traits::least_important;
-use vocabulary::{MachineId, 
+use vocabulary::{
     BootMode, Bytes, CAPABILITY_LINES_MAX, CAPABILITY_TEXT_MAX, CPUS_MAX, Capabilities, DiskKind, Disks,
-    Gpus, Nics, PciId, Rdma, Speed,
+    Gpus, MachineId, Nics, PciId, Rdma, Speed,
 };
 
 /// Delay before the second scan. By then, members that ignored the first inventory have received a heartbeat of this boot.
@@ -253,7 +253,8 @@ pub(crate) fn machine_id() -> MachineId {
 
     let hash = |link: &PathBuf| {
         // A bond gives its own address to its ports.
-        let address = text(&link.join("bonding_slave/perm_hwaddr")).or_else(|| text(&link.join("address")))?;
+        let address =
+            text(&link.join("bonding_slave/perm_hwaddr")).or_else(|| text(&link.join("address")))?;
         let digest = blake3::hash(format!("{board} {address}").as_bytes());
         digest.as_bytes().first_chunk().copied().map(u32::from_le_bytes)
     };

@@ -7,7 +7,9 @@ use crate::model::{Plan, Step, Subject, Verdict, Waiting};
 use crate::policy::Policy;
 use crate::state::apply::steps::failover::{PREEMPT, SHUT_DOWN};
 use crate::state::{InstanceRecord, NodeRecord};
-use vocabulary::{Action, HOLDER_POLL, Millis, Obstacle, Outcome, ReservationResult, ServiceState, UnknownReason};
+use vocabulary::{
+    Action, HOLDER_POLL, Millis, Obstacle, Outcome, ReservationResult, ServiceState, UnknownReason,
+};
 
 impl PlanContext<'_> {
     /// The first step of a planned move, until it has ended.

@@ -14,7 +14,12 @@ const READ_EVERY: Duration = Duration::from_millis(500);
 /// Readings that one task takes while nothing changes. Lower: the main loop is woken more often for nothing.
 const READINGS_MAX: u32 = 20;
 
-pub(super) fn reserve(context: &TaskContext, target: &StorageTarget, key: LogIndex, confirmed_after: Option<Millis>) -> Performed {
+pub(super) fn reserve(
+    context: &TaskContext,
+    target: &StorageTarget,
+    key: LogIndex,
+    confirmed_after: Option<Millis>,
+) -> Performed {
     // Asked right before each command that changes the reservation.
     let may_reserve = || {
         let terms = context.order.as_ref().zip(confirmed_after);
@@ -30,7 +35,8 @@ pub(super) fn reserve(context: &TaskContext, target: &StorageTarget, key: LogInd
             VolumeReading::Unreservable { weakness: weakness.unwrap_or_default() }
         }
         ReservationState::Refused(refusal) => {
-            let newer_key = if let ReservationRefusal::Newer(key) = refusal { Some(key.to_string()) } else { None };
+            let newer_key =
+                if let ReservationRefusal::Newer(key) = refusal { Some(key.to_string()) } else { None };
             VolumeReading::Refused { why: refusal.to_string(), newer_key }
         }
     }))
@@ -49,10 +55,15 @@ pub(super) fn watch(
                 return Ok(Outcome::Done);
             }
             let is_listed = image.is_blocklisted().map_err(node_fault)?;
-            Ok(Outcome::Volume(if is_listed { VolumeReading::Blocklisted } else { VolumeReading::NotBlocklisted }))
+            Ok(Outcome::Volume(if is_listed {
+                VolumeReading::Blocklisted
+            } else {
+                VolumeReading::NotBlocklisted
+            }))
         }
         (VolumeLocation::Shared(_), Some(key)) => {
-            if was_sound && stays(context, || reservation::is_held(target, key).is_ok_and(|is_held| is_held)) {
+            if was_sound && stays(context, || reservation::is_held(target, key).is_ok_and(|is_held| is_held))
+            {
                 return Ok(Outcome::Done);
             }
             reserve(context, target, key, confirmed_after)
@@ -77,7 +88,11 @@ fn stays(context: &TaskContext, is_unchanged: impl Fn() -> bool) -> bool {
 }
 
 /// Without a leader, the addresses that the `recorded` login listed are the best that is known.
-pub(super) fn compare_addresses(node: &NodeContext, wanted: &ServiceMount, recorded: StorageTarget) -> Result<(), String> {
+pub(super) fn compare_addresses(
+    node: &NodeContext,
+    wanted: &ServiceMount,
+    recorded: StorageTarget,
+) -> Result<(), String> {
     match node.locations.ask(wanted, HolderRequest::Login).unwrap_or(recorded).volume {
         VolumeLocation::Rbd(image) => image.expect_fenceable(),
         VolumeLocation::Shared(_) => Ok(()),

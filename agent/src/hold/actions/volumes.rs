@@ -24,7 +24,12 @@ impl From<StorageError> for ActionError {
     }
 }
 
-pub(super) fn locate(node: &NodeContext, wanted: &ServiceMount, recorded: Option<StorageTarget>, was_connected: bool) -> Performed {
+pub(super) fn locate(
+    node: &NodeContext,
+    wanted: &ServiceMount,
+    recorded: Option<StorageTarget>,
+    was_connected: bool,
+) -> Performed {
     let target = match (node.locations.ask(wanted, HolderRequest::Connect), recorded) {
         (Ok(target), Some(recorded)) if !target.volume.is_same_as(&recorded.volume) => {
             storage::disconnect(&recorded)?;
@@ -50,7 +55,11 @@ pub(super) fn check(mount: &Mount, connection: &VolumeConnection) -> Performed {
     Ok(Outcome::Done)
 }
 
-pub(super) fn permit(node: &NodeContext, path: &MountPath, connection: &VolumeConnection) -> Result<(), String> {
+pub(super) fn permit(
+    node: &NodeContext,
+    path: &MountPath,
+    connection: &VolumeConnection,
+) -> Result<(), String> {
     let unit = mounts::unit_name(path);
     if connection.source.is_block {
         run_dir::link_device(&node.run_dir, &unit, &connection.source.what)?;
@@ -58,7 +67,11 @@ pub(super) fn permit(node: &NodeContext, path: &MountPath, connection: &VolumeCo
     run_dir::permit(&node.run_dir, &unit)
 }
 
-pub(super) fn mount(node: &NodeContext, Mount { volume, path, .. }: &Mount, connection: &VolumeConnection) -> Performed {
+pub(super) fn mount(
+    node: &NodeContext,
+    Mount { volume, path, .. }: &Mount,
+    connection: &VolumeConnection,
+) -> Performed {
     // Check for symbolic links only now, because the path may lead through a volume that is mounted above it.
     if let Some(refusal) = admission::symlink_on_the_way(path) {
         return Err(ActionError::Node(refusal));
@@ -70,9 +83,9 @@ pub(super) fn mount(node: &NodeContext, Mount { volume, path, .. }: &Mount, conn
         Ok(MountProgress::Mounted) => Ok(Outcome::Done),
         Ok(MountProgress::Pending) => Ok(Outcome::Pending),
         // The device has passed its check here, so the fault is in the file system or in the mount's options.
-        Err(SystemdError::StartFailed { .. }) => {
-            Err(ActionError::Volume(format!("cannot mount volume {volume} at {path}; see `journalctl -u '{unit}'`")))
-        }
+        Err(SystemdError::StartFailed { .. }) => Err(ActionError::Volume(format!(
+            "cannot mount volume {volume} at {path}; see `journalctl -u '{unit}'`"
+        ))),
         Err(error) => Err(node_fault(error)),
     }
 }
@@ -82,7 +95,8 @@ pub(super) fn find_failed_mount(paths: Vec<MountPath>) -> Option<String> {
     let failure = |path: &MountPath| {
         let error = File::open(path.as_str()).and_then(|directory| directory.sync_all()).err()?;
         // Ignore "permission denied": root may have no access to an NFS share.
-        (error.kind() != ErrorKind::PermissionDenied).then(|| format!("the file system at {path} has failed: {error}"))
+        (error.kind() != ErrorKind::PermissionDenied)
+            .then(|| format!("the file system at {path} has failed: {error}"))
     };
     let probe = Task::start_quietly("mounts", move || paths.iter().find_map(failure));
     Task::finish_within(&mut Some(probe), PROBE_WAIT)?

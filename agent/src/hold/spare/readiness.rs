@@ -2,6 +2,7 @@
 //!
 //! What is in use on the node is no part of this: the inspection of every round finds that.
 
+use crate::config::HoldConfig;
 use crate::hold::context::NodeContext;
 use crate::hold::exchange::TaggedOrder;
 use crate::hold::network::Network;
@@ -10,7 +11,6 @@ use crate::hold::system::systemd::SystemdError;
 use crate::hold::system::unit_files::{self, Files};
 use crate::hold::system::{mounts, owners};
 use crate::hold::{admission, run_dir, settings};
-use crate::config::HoldConfig;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use vocabulary::{InstanceId, PREPARED_MAX, Service, ServiceMount, VolumeSource};
@@ -41,7 +41,8 @@ impl ReadinessCheck {
                 return None;
             }
 
-            let mut lacks = self.prepare_units(service, &mut files).unwrap_or_else(|error| vec![error.to_string()]);
+            let mut lacks =
+                self.prepare_units(service, &mut files).unwrap_or_else(|error| vec![error.to_string()]);
             lacks.extend(service.mounts.iter().flat_map(|it| self.volume_lacks(it)));
             if let Some(network) = &network {
                 let peers = node.peers(&service.mounts);
@@ -95,7 +96,9 @@ impl ReadinessCheck {
         match self.node.locations.recent(wanted, may_be_refused) {
             Ok(target) => storage::lacks(&target, &wanted.mount, sharing),
             Err(_) if may_be_refused => vec![],
-            Err(reason) => vec![format!("{reason}; if it is an iSCSI volume: iscsiadm is not installed; install open-iscsi")],
+            Err(reason) => vec![format!(
+                "{reason}; if it is an iSCSI volume: iscsiadm is not installed; install open-iscsi"
+            )],
         }
     }
 }
