@@ -347,7 +347,10 @@ mod tests {
         assert_eq!(tracker.status(&state), OrderStatus::Running);
 
         lead(&mut state, judge(Verdict::Healthy));
-        lead(&mut state, Step::Holder { node: node.clone(), seen: index, status: Box::default() });
+        lead(
+            &mut state,
+            Step::Holder { node: node.clone(), seen: index, status: Box::default(), sender: None },
+        );
         assert_eq!(tracker.status(&state), OrderStatus::Done);
     }
 }
