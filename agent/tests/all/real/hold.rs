@@ -475,7 +475,8 @@ fn a_holder_that_has_lost_its_record_reports_no_release_while_anything_is_left()
         ("address 192.0.2.50 is on eth0", "ip address delete 192.0.2.50/32 dev eth0"),
     ] {
         rig.state(left);
-        assert_eq!(rig.expect_steady().released, None);
+        let statuses = rig.leader.statuses_since(0);
+        assert!(statuses.iter().all(|it| it.released.is_none()), "{statuses:#?}");
         rig.node.run(undo);
     }
     rig.expect_released();
