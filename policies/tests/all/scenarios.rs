@@ -66,11 +66,11 @@
 //! * `n1 holder stops`, `cannot mount`, `cannot unmount`, `lacks a unit`, `starts slowly`, `cannot run the
 //!   service`, `cannot reach the array`, `proves no reservation`, `finds its address taken`, `finds the
 //!   volume damaged`, `has a full /run`, `checks the file system slowly`, `fails to stop`, `cannot end the
-//!   processes`, `cannot inspect`, `inspects slowly`: faults of its holder and its machine. One that `cannot
-//!   mount` names no obstacle, as in release 0.3.
+//!   processes`, `cannot inspect`, `inspects slowly`: faults of its holder and its machine.
 //! * `n1 holder recovers`, `restarts`: an administrator repairs all of that; the process starts again.
 //! * `n1 holder finds db mounted`, `finds nothing`, `finds wwid WWID`: what it finds on its machine.
-//! * `n1 holder is old`, `is copied`, `copy stops`: it reports no machine id; a second machine reports as n1.
+//! * `n1 holder is old`, `is copied`, `copy stops`: it reports no machine id, inspection or obstacle, as in
+//!   release 0.3; a second machine reports as n1.
 //! * `n1 holder polls`: its pause ends now, so that the next one begins at a known time.
 //! * `n1 reboots`, `http fails`, `http works`: it is back at once, and has nothing; its `probe.http`.
 //! * `n1 will not boot`, `will boot`, `will not kexec`: the result of later starts.

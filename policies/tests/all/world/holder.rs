@@ -41,7 +41,6 @@ const STORAGE_FAULTS: [(&str, StorageFault); 3] = [
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum StorageFault {
-    /// The holder names no obstacle for it, as in release 0.3.
     NoFileSystem,
     Unreachable,
     NoProof,
@@ -112,6 +111,8 @@ pub(super) struct Holder {
     exchange: Exchange,
     next_round: Millis,
     is_stopped: bool,
+    /// Like a holder of release 0.3, it reports no machine id, inspection or obstacle.
+    is_old: bool,
     /// The holder of a server that was installed from this one's image.
     copy: Option<Box<Holder>>,
 }
@@ -126,6 +127,7 @@ impl Holder {
             exchange: Exchange::default(),
             next_round: Millis(0),
             is_stopped: false,
+            is_old: false,
             copy: None,
         }
     }
@@ -136,7 +138,7 @@ impl Holder {
             ["restarts"] => self.restart(now),
             ["recovers"] => self.recover(now),
             ["polls"] => self.exchange.poll_at = 0,
-            ["is", "old"] => self.machine_id = MachineId::default(),
+            ["is", "old"] => self.is_old = true,
             ["is", "copied"] => self.copy = Some(Box::new(Holder::new(COPY))),
             ["copy", "stops"] => self.copy = None,
             ["finds", instance, "mounted"] => self.mount_by_hand(instance)?,
@@ -214,14 +216,15 @@ impl Holder {
 
     fn status(&self) -> HolderStatus {
         let mut status = self.node.status().cloned().unwrap_or_default();
-        match (&mut status.holding, &self.exchange.order) {
-            (Some(holding), _) if self.storage.faults.contains(&StorageFault::NoFileSystem) => {
-                holding.obstacle = None;
-            }
-            (None, Some(HolderOrder::Release { reservations, .. })) => {
-                status.reservations = reservations.iter().map(|it| self.storage.carry_out(it)).collect();
-            }
-            (_, _) => {}
+        if let (None, Some(HolderOrder::Release { reservations, .. })) =
+            (&status.holding, &self.exchange.order)
+        {
+            status.reservations = reservations.iter().map(|it| self.storage.carry_out(it)).collect();
+        }
+
+        if self.is_old {
+            status.inspected = None;
+            status.holding = status.holding.map(|it| Holding { obstacle: None, ..it });
         }
         status
     }
@@ -229,7 +232,7 @@ impl Holder {
     fn report(&self, now: u64) -> HolderReport {
         HolderReport {
             boot: self.node.boot(),
-            machine: self.machine_id.clone(),
+            machine: if self.is_old { MachineId::default() } else { self.machine_id.clone() },
             sequence: now,
             seen: self.exchange.seen,
             status: self.status(),
