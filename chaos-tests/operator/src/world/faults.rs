@@ -24,7 +24,6 @@ impl World {
             26..29 => self.change_password(number),
             29..31 if self.site.attaches() => self.set_scratch(false),
             31..36 if self.site.attaches() => self.set_scratch(true),
-            29..36 if self.site == SiteKind::Held => self.draw_holder_fault(number),
             36..50 => (0..NODES).for_each(|number| self.set_bmc(number, true)),
             50..80 if is_fenced && is_off && self.state.level >= Level::SERVICES => {
                 self.note(|| format!("machine {number} gets power by itself"));
@@ -32,7 +31,8 @@ impl World {
                 self.machine_mut(number).started_itself = true;
                 self.excuse_unreachable();
             }
-            50..57 if self.site == SiteKind::Held => {
+            50..74 if self.site == SiteKind::Held => self.draw_holder_fault(number),
+            74..80 if self.site == SiteKind::Held => {
                 self.repair_holders();
                 self.unmount_strays();
             }
