@@ -81,7 +81,7 @@ def check_is_periodic(play: Play) -> None:
 
 
 def stays_busy_during_move(play: Play) -> None:
-    visitor = f"systemd-run --collect --unit visitor --service-type exec --working-directory {MOUNT_POINT} sleep infinity"
+    visitor = f"systemd-run --collect --unit visitor --service-type exec sh -c 'cd {MOUNT_POINT}; exec sleep infinity'"
     play.change(play.active, visitor, "systemctl stop visitor")
     play.shorten_deadlines()
     play.begin_move_that_cannot_stop()
