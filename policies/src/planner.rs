@@ -241,8 +241,8 @@ impl<'a> PlanContext<'a> {
             return Err(Waiting::FirstHeartbeat { node: record.node.clone(), epoch: record.epoch });
         }
         let rollback = self.state.rollback(record)?;
-        let hands_back = cause == Cause::DidNotStart && self.can_hand_back(record, from);
-        let shutdown = match hands_back {
+        let gives_back = cause == Cause::DidNotStart && self.can_give_back(record, from);
+        let shutdown = match gives_back {
             true => Some(policy.policy.takeover.shutdown_deadline),
             false => shutdown(record, from, &cause, &policy.policy),
         };
@@ -269,7 +269,7 @@ impl<'a> PlanContext<'a> {
         let destination = record.evacuate.as_ref().and_then(|order| order.destination.as_ref());
         let choice = match destination.filter(|_| shutdown.is_some()) {
             _ if self.state.restores_in_place(record) => Ok(Choice::in_place(from)),
-            _ if cause == Cause::DidNotStart => self.choose_next_spare(&request, hands_back),
+            _ if cause == Cause::DidNotStart => self.choose_next_spare(&request, gives_back),
             Some(Destination::Spare(to)) => choose_named(self.state, self.candidates(), &request, to),
             Some(Destination::AnySpare) | None => choose(self.state, self.candidates(), &request),
         };
@@ -289,7 +289,7 @@ impl<'a> PlanContext<'a> {
         gates.extend(self.check_acting_mode(&request, &cause, &policy.policy.acting, &spare)?);
         // Check the quorum last, so that the leader does not hand over for a failover that cannot begin. Skip the check if the node's holder
         // process gives up the instance: the node then stays on, and so does its member.
-        let stays_on = hands_back || (shutdown.is_some() && self.state.can_release(record));
+        let stays_on = gives_back || (shutdown.is_some() && self.state.can_release(record));
         if !stays_on {
             gates.extend(self.may_stop(&from.node.name)?);
         }
@@ -321,12 +321,12 @@ impl<'a> PlanContext<'a> {
     fn choose_next_spare(
         &self,
         request: &PlacementRequest,
-        hands_back: bool,
+        gives_back: bool,
     ) -> Result<Choice, Vec<(NodeId, String)>> {
         let plan = self.state.plan_of_node(&request.from.node.name);
-        let handed_back = plan.map(|plan| self.state.handed_back(plan)).unwrap_or_default();
-        match choose_except(self.state, self.candidates(), request, &handed_back) {
-            Err(_) if !hands_back => choose(self.state, self.candidates(), request),
+        let given_back = plan.map(|plan| self.state.given_back(plan)).unwrap_or_default();
+        match choose_except(self.state, self.candidates(), request, &given_back) {
+            Err(_) if !gives_back => choose(self.state, self.candidates(), request),
             choice => choice,
         }
     }

@@ -12,10 +12,12 @@ mod holder_report;
 mod reservation;
 pub mod select;
 pub(crate) mod service_health;
+mod stored_instance;
 pub(crate) mod wiring;
 
-pub use apply::binding::{HolderBinding, HolderIdentity};
-pub use apply::claims::FoundWwids;
+pub use crate::model::holder_identity::HolderIdentity;
+pub use apply::holders::binding::HolderBinding;
+pub use apply::holders::claims::FoundWwids;
 pub use blocklist::Blocklisting;
 pub use reservation::{ReservationDrill, Reservations};
 
@@ -533,7 +535,7 @@ impl fmt::Display for NodeState {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(from = "StoredInstance")]
+#[serde(from = "stored_instance::StoredInstance")]
 pub struct InstanceRecord {
     /// The configured instance. Shared, like [`NodeRecord::node`].
     pub instance: Arc<Instance>,
@@ -632,65 +634,6 @@ impl fmt::Display for DiskCopy {
             (CopyStage::Copying, None) => write!(f, "being created"),
         }?;
         self.percent.map_or(Ok(()), |percent| write!(f, ", {percent} %"))
-    }
-}
-
-/// The stored form of [`InstanceRecord`]. Snapshots that predate policy selection have no `policy`.
-#[derive(Deserialize)]
-struct StoredInstance {
-    instance: Arc<Instance>,
-    node: NodeId,
-    epoch: Epoch,
-    evacuate: Option<Evacuation>,
-    #[serde(default)]
-    policy: Option<PolicyId>,
-    #[serde(default)]
-    backups: Vec<Backup>,
-    #[serde(default)]
-    copy: Option<Box<DiskCopy>>,
-    #[serde(default)]
-    was_moved: bool,
-    #[serde(default)]
-    pause: Option<Order>,
-    #[serde(default)]
-    is_new: bool,
-    #[serde(default)]
-    reservations: Reservations,
-    #[serde(default)]
-    needs_revision: Option<LogIndex>,
-}
-
-impl From<StoredInstance> for InstanceRecord {
-    fn from(stored: StoredInstance) -> Self {
-        let StoredInstance {
-            instance,
-            node,
-            epoch,
-            evacuate,
-            policy,
-            backups,
-            copy,
-            was_moved,
-            pause,
-            is_new,
-            reservations,
-            needs_revision,
-        } = stored;
-        let policy = policy.or_else(|| instance.policy.clone()).unwrap_or_default();
-        InstanceRecord {
-            instance,
-            node,
-            epoch,
-            evacuate,
-            policy,
-            backups,
-            copy,
-            was_moved,
-            pause,
-            is_new,
-            reservations,
-            needs_revision,
-        }
     }
 }
 

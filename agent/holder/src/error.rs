@@ -43,7 +43,7 @@ pub(crate) enum HoldError {
     #[error("{0}")]
     LeftOver(String),
     #[error("cannot tell whether everything is free: {0}")]
-    CannotTell(String),
+    Unreadable(String),
 }
 
 /// What a running service has lost.
@@ -81,7 +81,7 @@ impl HoldError {
             | HoldError::StillRuns(_)
             | HoldError::FailedStop(_)
             | HoldError::LeftOver(_)
-            | HoldError::CannotTell(_) => Some(Obstacle::Node),
+            | HoldError::Unreadable(_) => Some(Obstacle::Node),
             HoldError::Action(ActionError::AddressTaken(_))
             | HoldError::InMaintenance(_)
             | HoldError::AwaitsOrder

@@ -186,7 +186,7 @@ impl<Target: Clone> Holder<Target> {
         }
         Decision {
             status,
-            actions: self.tasks.hand_out(),
+            actions: self.tasks.take_new(),
             announced: self.instance.as_ref().map(|it| it.announced(round.inspection)).unwrap_or_default(),
             next_round,
             lines: std::mem::take(&mut self.lines),
@@ -390,7 +390,7 @@ impl<Target: Clone> Holder<Target> {
             for Finding { part, usage } in self.foreign_parts(service, round) {
                 match (part, usage) {
                     (Part::MountPoint(_), Ok(sentence)) => in_use.push(sentence),
-                    (Part::Device(Device { volume, .. }), Err(Unknown::CannotTell(why))) => {
+                    (Part::Device(Device { volume, .. }), Err(Unknown::Unreadable(why))) => {
                         in_use.push(format!(
                             "cannot tell whether volume {} is in use here: {why}",
                             volume.volume
@@ -418,7 +418,7 @@ fn expect_gone<Target>(service: &Service, round: &Round<'_>, since: Millis) -> P
     let findings = find_parts(service, round.inspection, since);
     let error = |finding: &Finding<'_>| match &finding.usage {
         Ok(sentence) => Some(HoldError::LeftOver(sentence.clone())),
-        Err(Unknown::CannotTell(why)) => Some(HoldError::CannotTell((*why).to_owned())),
+        Err(Unknown::Unreadable(why)) => Some(HoldError::Unreadable((*why).to_owned())),
         Err(Unknown::NotInspected) => None,
     };
 

@@ -11,8 +11,8 @@ use vocabulary::{Millis, MountPath, ServiceMount, UnitName, Volume};
 pub enum Presence<T> {
     Present(T),
     Absent,
-    /// The reading has failed, for this reason. That is never taken for either of the others.
-    CannotTell(String),
+    /// Cannot tell: the reading has failed, for this reason. That is never taken for either of the others.
+    Unreadable(String),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -94,7 +94,7 @@ impl From<UnitReading> for Presence<UnitReading> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Unknown<'a> {
     NotInspected,
-    CannotTell(&'a str),
+    Unreadable(&'a str),
 }
 
 /// `None` if the part is absent.
@@ -104,7 +104,7 @@ fn known<T>(observation: Option<&Observation<T>>) -> Known<'_, T> {
     match &observation.ok_or(Unknown::NotInspected)?.presence {
         Presence::Present(reading) => Ok(Some(reading)),
         Presence::Absent => Ok(None),
-        Presence::CannotTell(why) => Err(Unknown::CannotTell(why)),
+        Presence::Unreadable(why) => Err(Unknown::Unreadable(why)),
     }
 }
 
@@ -130,7 +130,7 @@ impl Inspection {
     pub(crate) fn first_failure(&self) -> Option<&str> {
         fn failure<T>(observation: &Observation<T>) -> Option<&str> {
             match &observation.presence {
-                Presence::CannotTell(why) => Some(why),
+                Presence::Unreadable(why) => Some(why),
                 Presence::Present(_) | Presence::Absent => None,
             }
         }

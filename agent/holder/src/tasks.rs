@@ -20,12 +20,12 @@ pub(crate) struct Tasks<Target> {
     running: BTreeMap<TaskId, Task<Target>>,
     newest: TaskId,
     /// The newest task that the executor has been given.
-    handed_out: TaskId,
+    given_out: TaskId,
 }
 
 impl<Target: Clone> Tasks<Target> {
     pub(crate) fn new() -> Self {
-        Tasks { running: BTreeMap::new(), newest: TaskId::default(), handed_out: TaskId::default() }
+        Tasks { running: BTreeMap::new(), newest: TaskId::default(), given_out: TaskId::default() }
     }
 
     pub(crate) fn start(&mut self, now: Millis, action: Action<Target>) {
@@ -34,8 +34,8 @@ impl<Target: Clone> Tasks<Target> {
     }
 
     /// The tasks that were started since the last call.
-    pub(crate) fn hand_out(&mut self) -> Vec<(TaskId, Action<Target>)> {
-        let last = std::mem::replace(&mut self.handed_out, self.newest);
+    pub(crate) fn take_new(&mut self) -> Vec<(TaskId, Action<Target>)> {
+        let last = std::mem::replace(&mut self.given_out, self.newest);
         self.running.iter().filter(|(id, _)| **id > last).map(|(id, it)| (*id, it.action.clone())).collect()
     }
 

@@ -84,7 +84,7 @@ impl Inspector {
                 self.devices = devices;
             }
         } else if self.device_scan.is_some() && age >= INSPECTION_AGE_MAX {
-            return cannot_tell(now(), scope.devices.keys(), &"a disk does not answer; see `journalctl -k`");
+            return unreadable(now(), scope.devices.keys(), &"a disk does not answer; see `journalctl -k`");
         }
 
         self.devices.retain(|device, _| scope.devices.contains_key(device));
@@ -113,12 +113,12 @@ fn scan_devices(
 
     let table = match MountTable::read() {
         Ok(table) => table,
-        Err(error) => return cannot_tell(at, devices.iter().chain(observations.keys()), &error),
+        Err(error) => return unreadable(at, devices.iter().chain(observations.keys()), &error),
     };
     for (device, usage) in devices.into_iter().zip(storage::usage(&targets, &table)) {
         let presence = match usage {
             Ok(usage) => presence_of(usage.map(|it| it.to_string())),
-            Err(error) => Presence::CannotTell(error.to_string()),
+            Err(error) => Presence::Unreadable(error.to_string()),
         };
         observations.insert(device, Observation { at, presence });
     }
@@ -135,7 +135,7 @@ fn inspect_units(scope: &Scope) -> Observations<UnitName, UnitReading> {
         Ok(units) => {
             units.into_iter().map(|(unit, it)| (unit, Observation { at, presence: it.into() })).collect()
         }
-        Err(error) => cannot_tell(at, scope.units.iter(), &error),
+        Err(error) => unreadable(at, scope.units.iter(), &error),
     }
 }
 
@@ -146,7 +146,7 @@ fn inspect_addresses(scope: &Scope) -> Observations<IpAddr, AddressReading> {
     }
     let network = match Network::read() {
         Ok(network) => network,
-        Err(error) => return cannot_tell(at, scope.addresses.iter(), &error),
+        Err(error) => return unreadable(at, scope.addresses.iter(), &error),
     };
 
     let observe = |ip: &IpAddr| {
@@ -167,7 +167,7 @@ fn inspect_mounts(scope: &Scope) -> Observations<MountPath, MountReading> {
     }
     let table = match MountTable::read() {
         Ok(table) => table,
-        Err(error) => return cannot_tell(at, scope.paths.keys(), &error),
+        Err(error) => return unreadable(at, scope.paths.keys(), &error),
     };
 
     let observe = |path, connection| Observation { at, presence: presence_of(table.at(path, connection)) };
@@ -178,12 +178,12 @@ fn presence_of<T>(reading: Option<T>) -> Presence<T> {
     reading.map_or(Presence::Absent, Presence::Present)
 }
 
-fn cannot_tell<'a, Part: Clone + Ord + 'a, Reading>(
+fn unreadable<'a, Part: Clone + Ord + 'a, Reading>(
     at: Millis,
     parts: impl Iterator<Item = &'a Part>,
     error: &impl Display,
 ) -> Observations<Part, Reading> {
     parts
-        .map(|part| (part.clone(), Observation { at, presence: Presence::CannotTell(error.to_string()) }))
+        .map(|part| (part.clone(), Observation { at, presence: Presence::Unreadable(error.to_string()) }))
         .collect()
 }

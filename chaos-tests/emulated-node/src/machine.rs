@@ -164,7 +164,7 @@ impl Machine {
 
     fn read_unit(&self, unit: &UnitName) -> Presence<UnitReading> {
         if self.has(Fault::StalledSystemd) {
-            return Presence::CannotTell("systemd does not answer".to_owned());
+            return Presence::Unreadable("systemd does not answer".to_owned());
         }
 
         let inactive = UnitReading::inactive(unit);

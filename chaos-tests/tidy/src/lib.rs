@@ -24,7 +24,7 @@ use std::collections::BTreeMap;
 /// Scenarios that there must be at least.
 const SCENARIOS_MIN: usize = 40;
 /// The crates that decide.
-const PURE: [&str; 2] = ["policies/src", "policies/vocabulary/src"];
+const PURE: [&str; 3] = ["policies/src", "policies/vocabulary/src", "agent/holder/src"];
 
 #[test]
 fn crates_have_only_the_allowed_dependencies() {

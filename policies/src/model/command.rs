@@ -540,7 +540,7 @@ pub enum Step {
         status: Box<HolderStatus>,
         /// The boot that made the report. It gets the node's orders from now on. `None` below cluster level 4.
         #[serde(default, skip_serializing_if = "Option::is_none")]
-        sender: Option<crate::state::HolderIdentity>,
+        sender: Option<crate::model::holder_identity::HolderIdentity>,
     },
     /// The holder process of a second machine has started or stopped reporting under the node's name.
     SecondHolder {

@@ -4,6 +4,7 @@ pub mod access;
 pub mod command;
 pub(crate) mod console_text;
 pub(crate) mod disk_verification;
+pub(crate) mod holder_identity;
 pub mod plan;
 pub(crate) mod proposals;
 pub(crate) mod severity;

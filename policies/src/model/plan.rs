@@ -175,7 +175,7 @@ impl Decision {
     pub fn cause_text(&self) -> String {
         if self.by_owner {
             OWNERS_ORDER.to_owned()
-        } else if self.is_hand_back() {
+        } else if self.is_giveback() {
             "it cannot start the instance, and hands it back".to_owned()
         } else {
             self.cause.to_string()
@@ -183,7 +183,7 @@ impl Decision {
     }
 
     /// True if `from` is a spare that could not start the instance, and releases it as in a planned move instead of being fenced.
-    pub fn is_hand_back(&self) -> bool {
+    pub fn is_giveback(&self) -> bool {
         self.cause == Cause::DidNotStart && self.shutdown.is_some()
     }
 

@@ -119,7 +119,7 @@ impl PlanContext<'_> {
     }
 
     /// True if a spare that is given up can release the instance as in a planned move, and so keeps its power.
-    pub(super) fn can_hand_back(&self, record: &InstanceRecord, spare: &NodeRecord) -> bool {
+    pub(super) fn can_give_back(&self, record: &InstanceRecord, spare: &NodeRecord) -> bool {
         let plan = self.state.plan_of_node(&spare.node.name);
         self.state.level >= Level::INSPECTIONS
             && record.instance.is_held()

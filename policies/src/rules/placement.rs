@@ -411,13 +411,13 @@ pub(crate) fn choose_except(
     state: &ClusterState,
     candidates: &[SpareCandidate],
     request: &PlacementRequest,
-    handed_back: &BTreeSet<NodeId>,
+    given_back: &BTreeSet<NodeId>,
 ) -> Result<Choice, Vec<(NodeId, String)>> {
     let mut missing = vec![];
     let choices =
         request.spares.relaxation_levels().into_iter().filter_map(|RelaxationLevel { gives_up, spares }| {
             let request = PlacementRequest { spares: &spares, ..*request };
-            choose_by(state, candidates, &request, handed_back, gives_up)
+            choose_by(state, candidates, &request, given_back, gives_up)
                 .map_err(|misfits| missing = misfits)
                 .ok()
         });
@@ -444,7 +444,7 @@ fn choose_by(
     state: &ClusterState,
     candidates: &[SpareCandidate],
     request: &PlacementRequest,
-    handed_back: &BTreeSet<NodeId>,
+    given_back: &BTreeSet<NodeId>,
     gives_up: Vec<Relaxation>,
 ) -> Result<Choice, Vec<(NodeId, String)>> {
     let own = state.plan_of_node(&request.from.node.name).map(|plan| plan.id);
@@ -455,8 +455,8 @@ fn choose_by(
         let misfit =
             misfit(request.instance, request.spares, spare).or_else(|| location_misfit(request, spare));
         let has_tried = || {
-            let has_handed_back = handed_back.contains(&spare.record.node.name);
-            has_handed_back.then(|| "it could not start the instance earlier in this failover".to_owned())
+            let has_given_back = given_back.contains(&spare.record.node.name);
+            has_given_back.then(|| "it could not start the instance earlier in this failover".to_owned())
         };
         match misfit.or_else(has_tried).or_else(|| in_other_failover(spare, own)) {
             Some(misfit) => misfits.push((&spare.record.node.name, misfit)),

@@ -1,8 +1,6 @@
 //! Applies log entries to the state. Total and deterministic: the same entries give the same state on every member. It never reads the
 //! clock and never trusts the proposer: a plan's preconditions are checked again here.
 
-pub(crate) mod binding;
-pub(crate) mod claims;
 pub(crate) mod disk_check;
 pub(crate) mod disk_copy;
 mod failover;
@@ -16,7 +14,6 @@ pub(crate) mod orders;
 pub(crate) mod policy_versions;
 mod reservations;
 pub(crate) mod steps;
-pub(crate) mod strays;
 pub(crate) mod users;
 pub(crate) mod webhook;
 

@@ -53,7 +53,7 @@ impl NodeRecord {
 
 impl ClusterState {
     /// The spares that have handed the instance back in this plan, or in the plans that it replaces.
-    pub(crate) fn handed_back(&self, plan: &Plan) -> BTreeSet<NodeId> {
+    pub(crate) fn given_back(&self, plan: &Plan) -> BTreeSet<NodeId> {
         let earlier = self.plans.values().rev().filter(|it| it.id < plan.id);
         let replaced = earlier
             .filter(|it| it.decision.instance == plan.decision.instance)
@@ -62,7 +62,7 @@ impl ClusterState {
         let decisions = std::iter::once(plan).chain(replaced).map(|it| &it.decision);
         decisions
             .take_while(|it| it.cause == Cause::DidNotStart)
-            .filter(|it| it.is_hand_back())
+            .filter(|it| it.is_giveback())
             .map(|it| it.from.clone())
             .collect()
     }

@@ -63,7 +63,7 @@ impl Step {
             Step::Holder { status, .. } if **status != status_at_level_3(status) => Level::INSPECTIONS,
             Step::Withhold { why: Waiting::Strays { .. }, .. } => Level::INSPECTIONS,
             Step::Withhold { why: Waiting::WouldPowerOff { .. }, .. } => Level::INSPECTIONS,
-            Step::Replace { decision, .. } if decision.is_hand_back() => Level::INSPECTIONS,
+            Step::Replace { decision, .. } if decision.is_giveback() => Level::INSPECTIONS,
             Step::Withhold {
                 why:
                     Waiting::CannotFinish { .. }

@@ -1,8 +1,8 @@
 //! Problems that could give a volume or an address two users: strays, one disk under two names, and a copied server.
 
 use super::{Advice, Impact, Problem, ProblemCode, ProblemContext, ProblemSubject, Remedy, Severity};
-use crate::state::apply::claims::{Claimant, WantedClaim};
-use crate::state::apply::strays::stray_parts;
+use crate::state::apply::holders::claims::{Claimant, WantedClaim};
+use crate::state::apply::holders::strays::stray_parts;
 use crate::state::{InstanceRecord, NodeRecord};
 use vocabulary::{InstanceId, Strays};
 

@@ -50,9 +50,9 @@ impl ClusterState {
         }
         let mut next = self.clone();
         let waited = plan.service_start().map_or(Millis(0), |start| events.at.since(start.at));
-        let hands_back = self.level >= Level::INSPECTIONS && decision.is_hand_back();
+        let gives_back = self.level >= Level::INSPECTIONS && decision.is_giveback();
         let trouble = self.node(&decision.from)?.holding().and_then(|it| it.state.trouble());
-        let unknown_reason = match trouble.filter(|_| hands_back) {
+        let unknown_reason = match trouble.filter(|_| gives_back) {
             Some(last) => UnknownReason::Failed { waited, last: last.to_owned() },
             None => UnknownReason::NoAnswer { waited },
         };
@@ -69,7 +69,7 @@ impl ClusterState {
             );
         }
         // The earlier verdict of a spare that is to be fenced no longer applies.
-        if !hands_back {
+        if !gives_back {
             next.node_mut(&decision.from)?.verdict = Verdict::Failed(Cause::DidNotStart);
         }
         next.create_plan(events, decision)?;

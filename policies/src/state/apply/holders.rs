@@ -5,8 +5,12 @@
 //! force on another node until that node is fenced or reports that it has released the instance. `leftovers.rs` covers orders that no
 //! failover ends.
 
+pub(crate) mod binding;
+pub(crate) mod claims;
+pub(crate) mod strays;
+
 use crate::model::{Phase, Plan, Rejected};
-use crate::state::apply::strays::push_stray_events;
+use crate::state::apply::holders::strays::push_stray_events;
 use crate::state::apply::{Events, instance_key, node_key, plan_keys};
 use crate::state::{
     ClusterState, HolderBinding, HolderIdentity, HolderRecord, InstanceRecord, NodeRecord, NodeState,
@@ -125,7 +129,7 @@ impl ClusterState {
     /// intent is committed (R1), even if a holder reports for the first time afterwards.
     pub fn is_stopped_by_holder(&self, plan: &Plan) -> bool {
         let is_to_begin = plan.decision.shutdown.is_some() && plan.intents.is_empty();
-        let can_release = |record| plan.decision.is_hand_back() || self.can_release(record);
+        let can_release = |record| plan.decision.is_giveback() || self.can_release(record);
         plan.service_stop().is_some() || (is_to_begin && self.carried(plan).is_some_and(can_release))
     }
 
@@ -145,7 +149,7 @@ impl ClusterState {
     }
 
     /// The service as far as it follows from the inventory: without reservation keys and owners.
-    pub(super) fn described_service(&self, instance: &Instance, node: &Node) -> Service {
+    fn described_service(&self, instance: &Instance, node: &Node) -> Service {
         let mount = |mount: &Mount| {
             let provider = &instance.volumes.iter().find(|it| it.volume == mount.volume)?.provider;
             let shared =

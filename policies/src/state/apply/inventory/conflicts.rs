@@ -37,22 +37,22 @@ impl ClusterState {
         new.map_or(Ok(()), |conflict| Err(conflict.into()))
     }
 
-    /// Refuses to give an instance the address of a member. The state does not have the members' addresses, so the caller passes them, as
-    /// `host:port`, before it proposes the documents.
+    /// Refuses to give an instance the address of a member or a provider. The state does not have the former and cannot read the latter,
+    /// so the caller passes them before it proposes the documents: each owner with a URL or `host:port`.
     ///
     /// # Errors
     /// The first such address that the instance does not have yet.
-    pub fn check_member_addresses(
+    pub fn check_foreign_addresses(
         &self,
         documents: &Documents,
-        members: &[(MemberId, String)],
+        owners: &[(String, String)],
     ) -> Result<(), Rejected> {
         for instance in documents.instances.iter().filter(|_| self.level >= Level::INSPECTIONS) {
             let stored = self.instances.get(&instance.name).map_or(&[][..], |it| &it.instance.addresses);
             let addresses = instance.addresses.iter().map(|it| it.address.ip);
             for ip in addresses.filter(|ip| stored.iter().all(|it| it.address.ip != *ip)) {
-                if let Some((member, _)) = members.iter().find(|(_, address)| ip_of(address) == Some(ip)) {
-                    return Err(address_taken(&instance.name, ip, &format!("member {}", member.0)).into());
+                if let Some((owner, _)) = owners.iter().find(|(_, address)| ip_of(address) == Some(ip)) {
+                    return Err(address_taken(&instance.name, ip, owner).into());
                 }
             }
         }
@@ -136,7 +136,8 @@ impl ClusterState {
             }
         }
         for (name, provider) in &self.providers {
-            for host in provider_hosts(&provider.kind) {
+            let volumes = provider.kind.shared_volumes().into_iter().flat_map(BTreeMap::values);
+            for host in volumes.filter_map(|it| it.url.as_ref()).map(portal_of) {
                 check(host, &|| format!("provider {name}"));
             }
         }
@@ -185,21 +186,6 @@ fn device_hosts(device: &FenceDevice) -> Vec<&str> {
     }
 }
 
-fn provider_hosts(kind: &ProviderKind) -> Vec<&str> {
-    match kind {
-        ProviderKind::Shared { volumes, .. } => {
-            volumes.values().filter_map(|it| it.url.as_ref()).map(portal_of).collect()
-        }
-        ProviderKind::Rack { url, .. } | ProviderKind::Iscsi { url, .. } => vec![url],
-        ProviderKind::Boot { urls, .. } => urls.iter().map(HttpUrl::host).collect(),
-        ProviderKind::Openstack { cloud, .. } => vec![&cloud.keystone],
-        ProviderKind::Ovsdb { .. }
-        | ProviderKind::Agent(_)
-        | ProviderKind::Exec { .. }
-        | ProviderKind::Generic(_) => vec![],
-    }
-}
-
 fn portal_of(url: &VolumeUrl) -> &str {
     match url {
         VolumeUrl::Iscsi { host, .. } | VolumeUrl::NvmeTcp { host, .. } | VolumeUrl::Nfs { host, .. } => host,
@@ -209,7 +195,7 @@ fn portal_of(url: &VolumeUrl) -> &str {
 /// The IP address in `HOST`, `HOST:PORT` or a URL; `None` for a name.
 fn ip_of(text: &str) -> Option<IpAddr> {
     let without_scheme = text.split_once("://").map_or(text, |(_, rest)| rest);
-    let authority = without_scheme.split('/').next()?;
+    let authority = without_scheme.split('/').next()?.rsplit('@').next()?;
     let with_port = authority.parse::<SocketAddr>().map(|it| it.ip());
     with_port.or_else(|_| authority.trim_matches(['[', ']']).parse()).ok()
 }
@@ -265,12 +251,12 @@ mod tests {
     fn a_member_s_address_is_refused_unless_the_instance_has_it_already() {
         let (mut state, text) = (cluster(Level::INSPECTIONS), instance("192.0.2.3/24"));
         let (documents, members) =
-            (toml::from_str(&text).unwrap(), [(MemberId(3), "192.0.2.3:7400".to_owned())]);
-        let refusal = state.check_member_addresses(&documents, &members).unwrap_err().to_string();
+            (toml::from_str(&text).unwrap(), [("member 3".to_owned(), "192.0.2.3:7400".to_owned())]);
+        let refusal = state.check_foreign_addresses(&documents, &members).unwrap_err().to_string();
         assert!(refusal.contains("member 3"), "{refusal}");
 
         apply(&mut state, describe(&text)).unwrap();
-        state.check_member_addresses(&documents, &members).unwrap();
+        state.check_foreign_addresses(&documents, &members).unwrap();
     }
 
     #[test]

@@ -35,7 +35,7 @@ pub(super) fn start_service(state: &ClusterState, plan: &Plan) -> Vec<Action> {
 pub(super) fn diagnose(state: &ClusterState, plan: &Plan) -> Vec<Action> {
     match plan.decision.cause {
         Cause::Ordered | Cause::ServiceFailed => vec![],
-        Cause::DidNotStart if plan.decision.is_hand_back() => vec![],
+        Cause::DidNotStart if plan.decision.is_giveback() => vec![],
         Cause::Silent
         | Cause::PowerOff
         | Cause::ReportedDown
@@ -49,7 +49,7 @@ pub(super) fn diagnose(state: &ClusterState, plan: &Plan) -> Vec<Action> {
 pub(super) fn crash_dump(state: &ClusterState, plan: &Plan) -> Vec<Action> {
     match plan.decision.cause {
         Cause::Ordered | Cause::ServiceFailed | Cause::PowerOff | Cause::ReportedDown => vec![],
-        Cause::DidNotStart if plan.decision.is_hand_back() => vec![],
+        Cause::DidNotStart if plan.decision.is_giveback() => vec![],
         Cause::Silent | Cause::DegradedTooLong | Cause::DidNotStart => {
             at_old_bmc(state, plan, |node| Action::Interrupt { node })
         }

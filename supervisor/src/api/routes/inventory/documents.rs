@@ -192,11 +192,29 @@ pub(crate) fn rejection(mut copy: ClusterState, command: Command) -> Option<Reje
     copy.apply(LogIndex(copy.applied.0 + 1), &proposal).err()
 }
 
-/// Refuses to give an instance the address of a member, which the replicated state does not know.
-fn check_member_addresses(state: &ApiState, documents: &Documents) -> Result<(), Problem> {
-    let members = state.store.members().into_iter();
-    let addresses = Vec::from_iter(members.flat_map(|it| [(it.id, it.address), (it.id, it.api)]));
-    let checked = state.store.read(|committed| committed.check_member_addresses(documents, &addresses));
+/// Refuses to give an instance the address of a member or a provider, which `apply` does not know.
+fn check_foreign_addresses(state: &ApiState, documents: &Documents) -> Result<(), Problem> {
+    let mut owners = Vec::new();
+    for member in state.store.members() {
+        owners
+            .extend([member.address, member.api].map(|address| (format!("member {}", member.id.0), address)));
+    }
+
+    let checked = state.store.read(|committed| {
+        let is_kept = |name| documents.providers.iter().all(|new| new.name != name);
+        let kept = committed.providers.values().filter(|it| is_kept(it.name.clone()));
+        let kinds = kept
+            .map(|it| (&it.name, &it.kind))
+            .chain(documents.providers.iter().map(|it| (&it.name, &it.kind)));
+        for (name, kind) in kinds {
+            owners.extend(
+                provisioning::addresses(kind)
+                    .into_iter()
+                    .map(|address| (format!("provider {name}"), address)),
+            );
+        }
+        committed.check_foreign_addresses(documents, &owners)
+    });
     checked.map_err(|rejected| Problem::rejected(&rejected))
 }
 
@@ -224,7 +242,7 @@ impl PreparedApply {
         let prepared =
             prepared.map_err(|error| Problem::internal(format!("cannot check the documents: {error}")))??;
         check_kinds_known(state, &prepared.documents)?;
-        check_member_addresses(state, &prepared.documents)?;
+        check_foreign_addresses(state, &prepared.documents)?;
         let fits = Agents::new(state.seal.clone()).validate(&prepared.documents).await;
         fits.map_err(|reason| Problem::bad_request(reason, "nothing was changed"))?;
         Ok(prepared)

@@ -3,37 +3,14 @@
 //! A server that was installed from another's image has that node's name and key. Only the bound holder process gets orders, and only its
 //! reports are committed. The leader decides when another boot takes its place (`engine/holder_boots.rs`).
 
+use crate::model::holder_identity::HolderIdentity;
 use crate::model::{Rejected, Verdict};
 use crate::state::apply::{Events, node_key};
 use crate::state::{ClusterState, NodeRecord, NodeState};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use utoipa::ToSchema;
-use vocabulary::{BootId, HolderReport, Level, LogIndex, MachineId, NodeId};
-
-/// One boot of one machine.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct HolderIdentity {
-    pub boot: BootId,
-    #[serde(default, skip_serializing_if = "MachineId::is_unknown")]
-    pub machine: MachineId,
-}
-
-impl HolderIdentity {
-    pub fn of(report: &HolderReport) -> HolderIdentity {
-        HolderIdentity { boot: report.boot, machine: report.machine.clone() }
-    }
-
-    /// True if the report comes from this boot. Its machine id may have changed, as when the holder was upgraded or a card was added.
-    pub(crate) fn has_sent(&self, report: &HolderReport) -> bool {
-        self.boot == report.boot && !self.is_other_machine(&report.machine)
-    }
-
-    /// True if both machines are known, and differ.
-    pub(crate) fn is_other_machine(&self, machine: &MachineId) -> bool {
-        !self.machine.is_unknown() && !machine.is_unknown() && !self.machine.is_same_as(machine)
-    }
-}
+use vocabulary::{BootId, HolderReport, Level, LogIndex, NodeId};
 
 /// The holder process that gets a node's orders.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

@@ -1,0 +1,65 @@
+//! Reads an instance's record from a snapshot of any release.
+
+use super::{Backup, DiskCopy, Evacuation, InstanceRecord, Order, Reservations};
+use serde::Deserialize;
+use std::sync::Arc;
+use vocabulary::{Epoch, Instance, LogIndex, NodeId, PolicyId};
+
+/// The stored form of [`InstanceRecord`]. Snapshots that predate policy selection have no `policy`.
+#[derive(Deserialize)]
+pub(super) struct StoredInstance {
+    instance: Arc<Instance>,
+    node: NodeId,
+    epoch: Epoch,
+    evacuate: Option<Evacuation>,
+    #[serde(default)]
+    policy: Option<PolicyId>,
+    #[serde(default)]
+    backups: Vec<Backup>,
+    #[serde(default)]
+    copy: Option<Box<DiskCopy>>,
+    #[serde(default)]
+    was_moved: bool,
+    #[serde(default)]
+    pause: Option<Order>,
+    #[serde(default)]
+    is_new: bool,
+    #[serde(default)]
+    reservations: Reservations,
+    #[serde(default)]
+    needs_revision: Option<LogIndex>,
+}
+
+impl From<StoredInstance> for InstanceRecord {
+    fn from(stored: StoredInstance) -> Self {
+        let StoredInstance {
+            instance,
+            node,
+            epoch,
+            evacuate,
+            policy,
+            backups,
+            copy,
+            was_moved,
+            pause,
+            is_new,
+            reservations,
+            needs_revision,
+        } = stored;
+        let policy = policy.or_else(|| instance.policy.clone()).unwrap_or_default();
+        InstanceRecord {
+            instance,
+            node,
+            epoch,
+            evacuate,
+            policy,
+            backups,
+            copy,
+            was_moved,
+            pause,
+            is_new,
+            reservations,
+            needs_revision,
+        }
+    }
+}
