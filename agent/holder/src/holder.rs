@@ -2,7 +2,7 @@
 
 use crate::action::{Action, ActionError, ActionResult, Outcome};
 use crate::error::HoldError;
-use crate::inspection::{Device, Scope, Unknown};
+use crate::inspection::{Device, MountReading, Scope, Unknown};
 use crate::instance::{Halt, HeldInstance, Progress};
 use crate::record::{HoldRecord, HoldStage, PlacedAddress, units_and_check, without_reservation_keys};
 use crate::round::{Instructions, Round};
@@ -415,7 +415,16 @@ impl<Target: Clone> Holder<Target> {
 
 /// `Ok` only if the inspection shows every part of the service absent.
 fn expect_gone<Target>(service: &Service, round: &Round<'_>, since: Millis) -> Progress<Target> {
-    let findings = find_parts(service, round.inspection, since);
+    let mut findings = find_parts(service, round.inspection, since);
+    // If no volume is in use, what is mounted at the service's paths is another disk.
+    if !findings.iter().any(|it| matches!(it.part, Part::Device(_))) {
+        let is_other_disk =
+            |path| matches!(round.inspection.mount(path), Ok(Some(MountReading::Other { .. })));
+        let mounts = service.mounts.iter().map(|it| &it.mount.path).filter(|it| is_other_disk(*it));
+        let other_disks = Vec::from_iter(mounts.cloned().map(Part::MountPoint));
+        findings.retain(|it| !other_disks.contains(&it.part));
+    }
+
     let error = |finding: &Finding<'_>| match &finding.usage {
         Ok(sentence) => Some(HoldError::LeftOver(sentence.clone())),
         Err(Unknown::Unreadable(why)) => Some(HoldError::Unreadable((*why).to_owned())),

@@ -12,7 +12,7 @@ mod volumes;
 
 use crate::action::{Action, ActionError};
 use crate::error::{HoldError, Loss};
-use crate::inspection::Unknown;
+use crate::inspection::{Device, Unknown};
 use crate::lifecycle::Lifecycle;
 use crate::record::{HoldRecord, HoldStage, units_and_check, without_parts};
 use crate::round::Round;
@@ -135,13 +135,28 @@ impl<Target: Clone> HeldInstance<Target> {
         let is_taking =
             matches!(self.record.stage, HoldStage::Refused | HoldStage::Taking) && !self.record.has_run();
         let lasting = self.failure.filter(|it| is_taking && has_lasted(it.since, OBSTACLE_AFTER, now));
-        let fault = lasting.and_then(|it| it.obstacle);
+        // Such a node could not hand the instance back, and would be fenced for it.
+        let keeps_others_out = |it: &Obstacle| *it == Obstacle::Node && self.has_part_in_other_use(round);
+        let fault = lasting.and_then(|it| it.obstacle).filter(|it| !keeps_others_out(it));
 
         // A check that repeats a failed one is no news, unless a release has to wait for it.
         let is_news = fault != Some(Obstacle::Volume) || round.instructions.handover().is_some();
         let check = tasks.find(|it| matches!(it, Action::CheckFileSystem { .. }));
         let is_checking = check.is_some_and(|it| has_lasted(it.started_at, SLOW_CHECK, now));
         if is_checking && is_news { Some(Obstacle::FileSystemCheck) } else { fault }
+    }
+
+    /// True if something on the node, other than the holder, uses a volume or an address of the service.
+    fn has_part_in_other_use(&self, round: &Round<'_>) -> bool {
+        let (service, inspection) = (&self.record.service, round.inspection);
+        let mut unmounted = service.mounts.iter().filter(|it| self.is_mounted(round, it) == Ok(false));
+        let mut unplaced = service
+            .addresses
+            .iter()
+            .filter(|it| self.record.addresses.iter().all(|taken| taken.wanted != **it));
+
+        unmounted.any(|it| matches!(inspection.device(&Device::of(it), Millis(0)), Ok(Some(_))))
+            || unplaced.any(|it| matches!(inspection.address(it.address.ip), Ok(Some(_))))
     }
 
     /// When the next round is needed, unless a task ends earlier.
@@ -284,12 +299,16 @@ impl<Target: Clone> HeldInstance<Target> {
         self.drop_surplus(round)?;
 
         if self.record.has_run() {
-            // No trouble with an address may keep a service that has run from being supervised.
             self.mount_volumes(round, tasks)?;
-            self.permit()?;
+            // A changed service gets its addresses before its units start. After that first attempt, no trouble with an address may keep
+            // it from being supervised.
+            if self.is_repairing() || self.failure.is_some() {
+                self.permit()?;
+            }
             self.add_addresses(round)?;
             self.start_probe(round, tasks)?;
             self.await_probe()?;
+            self.permit()?;
         } else {
             self.start_probe(round, tasks)?;
             self.mount_volumes(round, tasks)?;

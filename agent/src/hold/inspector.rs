@@ -23,9 +23,27 @@ type Observations<Part, Reading> = BTreeMap<Part, Observation<Reading>>;
 
 #[derive(Default)]
 pub(super) struct Inspector {
-    devices: Observations<Device, String>,
-    device_scan: Option<Task<Observations<Device, String>>>,
-    device_scan_began: Millis,
+    watched: DeviceScanner,
+    /// Scanned apart, so that another instance's disk that hangs cannot fail a planned move.
+    handed_over: DeviceScanner,
+}
+
+/// Scans devices in a thread of its own, so its observations may be older than the round.
+#[derive(Default)]
+struct DeviceScanner {
+    observations: Observations<Device, String>,
+    scan: Option<Task<Observations<Device, String>>>,
+    began: Millis,
+}
+
+/// The devices that a round needs from one scanner.
+struct ScanRequest {
+    devices: BTreeMap<Device, ServiceMount>,
+    is_handover: bool,
+    /// Only a scan that begins after this counts.
+    after: Millis,
+    /// How long the round waits for a new scan.
+    wait: Duration,
 }
 
 impl Inspector {
@@ -48,73 +66,94 @@ impl Inspector {
         inspection
     }
 
-    /// Runs in a thread of its own, so the observations may be older than the round.
     fn inspect_devices(
         &mut self,
         node: &Arc<NodeContext>,
         scope: &Scope,
         order: Option<&HolderOrder>,
     ) -> Observations<Device, String> {
-        if let Some(devices) = Task::finished(&mut self.device_scan) {
-            self.devices = devices;
+        let handover = match order {
+            Some(HolderOrder::Release { handover, .. }) => handover.as_deref(),
+            Some(HolderOrder::Hold(_) | HolderOrder::Wait { .. }) | None => None,
+        };
+        let is_handed_over =
+            |mount: &ServiceMount| handover.is_some_and(|it| it.service.mounts.contains(mount));
+        let (handed_over, watched) =
+            scope.devices.clone().into_iter().partition(|(_, it)| is_handed_over(it));
+
+        // Neither a take-over nor a release waits for the devices of other instances.
+        let is_urgent = handover.is_some() || matches!(order, Some(HolderOrder::Hold(_)));
+        let (after, wait) = (scope.devices_after, if is_urgent { Duration::ZERO } else { DEVICES_WAIT });
+
+        let request = ScanRequest { devices: handed_over, is_handover: true, after, wait: DEVICES_WAIT };
+        let mut observations = self.handed_over.observe(node, &request);
+        let request = ScanRequest { devices: watched, is_handover: false, after, wait };
+        observations.extend(self.watched.observe(node, &request));
+        observations
+    }
+}
+
+impl DeviceScanner {
+    fn observe(&mut self, node: &Arc<NodeContext>, request: &ScanRequest) -> Observations<Device, String> {
+        if let Some(observations) = Task::finished(&mut self.scan) {
+            self.observations = observations;
         }
 
-        let age = Millis(now().0.saturating_sub(self.device_scan_began.0));
-        let is_asked_for = self.device_scan_began <= scope.devices_after;
-        let is_incomplete = scope.devices.keys().any(|it| !self.devices.contains_key(it));
+        let age = Millis(now().0.saturating_sub(self.began.0));
+        let is_asked_for = self.began <= request.after;
+        let is_incomplete = request.devices.keys().any(|it| !self.observations.contains_key(it));
         let is_due = age >= DEVICES_EVERY || is_asked_for || is_incomplete;
 
-        if self.device_scan.is_none() && is_due && !scope.devices.is_empty() {
-            let handed_over = match order {
-                Some(HolderOrder::Release { handover: Some(handover), .. }) => {
-                    handover.service.mounts.clone()
-                }
-                Some(HolderOrder::Release { .. } | HolderOrder::Hold(_) | HolderOrder::Wait { .. })
-                | None => vec![],
-            };
-            let (node, wanted) = (node.clone(), scope.devices.clone());
-            self.device_scan_began = now();
-            self.device_scan =
-                Some(Task::start_quietly("devices", move || scan_devices(&node, wanted, &handed_over)));
-
-            // A take-over does not wait for the devices of other instances.
-            let wait =
-                if matches!(order, Some(HolderOrder::Hold(_))) { Duration::ZERO } else { DEVICES_WAIT };
-            if let Some(devices) = Task::finish_within(&mut self.device_scan, wait) {
-                self.devices = devices;
+        if self.scan.is_none() && is_due && !request.devices.is_empty() {
+            let (node, wanted, is_handover) = (node.clone(), request.devices.clone(), request.is_handover);
+            self.began = now();
+            self.scan =
+                Some(Task::start_quietly("devices", move || scan_devices(&node, &wanted, is_handover)));
+            if let Some(observations) = Task::finish_within(&mut self.scan, request.wait) {
+                self.observations = observations;
             }
-        } else if self.device_scan.is_some() && age >= INSPECTION_AGE_MAX {
-            return unreadable(now(), scope.devices.keys(), &"a disk does not answer; see `journalctl -k`");
+        } else if self.scan.is_some() && age >= INSPECTION_AGE_MAX {
+            return unreadable(now(), request.devices.keys(), &"a disk does not answer; see `journalctl -k`");
         }
 
-        self.devices.retain(|device, _| scope.devices.contains_key(device));
-        self.devices.clone()
+        self.observations.retain(|device, _| request.devices.contains_key(device));
+        self.observations.clone()
     }
 }
 
 fn scan_devices(
     node: &NodeContext,
-    wanted: BTreeMap<Device, ServiceMount>,
-    handed_over: &[ServiceMount],
+    wanted: &BTreeMap<Device, ServiceMount>,
+    is_handover: bool,
 ) -> Observations<Device, String> {
     let at = now();
-    let (mut observations, mut devices, mut targets) = (Observations::new(), Vec::new(), Vec::new());
+    let (mut unlocated, mut devices, mut targets) = (Vec::new(), Vec::new(), Vec::new());
     for (device, mount) in wanted {
-        let asked = || handed_over.contains(&mount).then(|| node.locations.recent(&mount, false).ok())?;
-        match node.locations.known(&mount).or_else(asked) {
+        let asked = || is_handover.then(|| node.locations.recent(mount, false).ok())?;
+        match node.locations.known(mount).or_else(asked) {
             Some(target) => {
-                devices.push(device);
+                devices.push(device.clone());
                 targets.push(target);
             }
-            // A provider's storage admits only the node that has the instance, and the cluster revokes that access itself.
-            None => drop(observations.insert(device, Observation { at, presence: Presence::Absent })),
+            None => unlocated.push((device.clone(), &mount.mount.path)),
         }
     }
 
     let table = match MountTable::read() {
         Ok(table) => table,
-        Err(error) => return unreadable(at, devices.iter().chain(observations.keys()), &error),
+        Err(error) => return unreadable(at, wanted.keys(), &error),
     };
+
+    let mut observations = Observations::new();
+    for (device, path) in unlocated {
+        let presence = if is_handover && table.at(path, None).is_some() {
+            Presence::Unreadable(format!("it may be what is mounted at {path}; check `findmnt {path}`"))
+        } else {
+            // A provider's storage admits only the node that has the instance, and the cluster revokes that access itself.
+            Presence::Absent
+        };
+        observations.insert(device, Observation { at, presence });
+    }
     for (device, usage) in devices.into_iter().zip(storage::usage(&targets, &table)) {
         let presence = match usage {
             Ok(usage) => presence_of(usage.map(|it| it.to_string())),

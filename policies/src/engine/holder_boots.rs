@@ -5,11 +5,13 @@
 //! | the same machine | once the bound boot has missed one poll |
 //! | an unknown machine | once the bound boot has been silent |
 //! | another machine | once the bound boot has been silent, and is known to hold nothing |
+//!
+//! A boot that reports while the BMC of a cold spare reads "off" runs on a copy, and is never bound: no fence would reach it.
 
 use crate::model::Step;
-use crate::state::{ClusterState, NodeRecord};
+use crate::state::{ClusterState, NodeRecord, NodeState};
 use std::collections::BTreeMap;
-use vocabulary::{HOLDER_POLL, HolderReport, Millis, Mono, NodeId};
+use vocabulary::{BootId, HOLDER_POLL, HolderReport, Millis, Mono, NodeId};
 
 /// A boot that runs reports within this time. Lower: a copy of a virtual machine with the same hardware ids replaces the original.
 /// Higher: a service returns later after a fast reboot.
@@ -22,6 +24,16 @@ const FORGET_AFTER: Millis = Millis::secs(15);
 pub(super) struct HolderBoots {
     bound_heard: BTreeMap<NodeId, Mono>,
     waiting: BTreeMap<NodeId, WaitingBoot>,
+    heard_while_off: BTreeMap<NodeId, BootHeardWhileOff>,
+}
+
+/// A boot that has reported for a spare whose latest power reading was "off". The spare may have been powered on since that reading.
+#[derive(Clone, Copy, Debug)]
+struct BootHeardWhileOff {
+    boot: BootId,
+    first_heard: Mono,
+    /// The boot has reported before and after one reading.
+    is_copy: bool,
 }
 
 /// A boot that reports, and gets no orders.
@@ -40,6 +52,8 @@ pub(super) struct Listening {
     pub(super) since: Mono,
     /// After this long, the node's holder process counts as silent.
     pub(super) silent_after: Millis,
+    /// When the node's latest power reading was requested, if that says "off".
+    pub(super) off_at: Option<Mono>,
 }
 
 impl HolderBoots {
@@ -56,6 +70,11 @@ impl HolderBoots {
         let quiet_for = now.since(bound_heard.unwrap_or_default().max(listening.since));
         let is_silent = quiet_for >= listening.silent_after;
 
+        let is_bound = record.binding().is_some_and(|it| it.identity.has_sent(report));
+        if !is_bound && self.may_be_copy(record, report, listening) {
+            return false;
+        }
+
         let Some(binding) = record.binding() else {
             // A record of level 3 names no boot. The boot that holds its instance is the node, and not a copy that reports first.
             let reported = report.status.holding.as_ref().map(|it| (&it.instance, it.epoch));
@@ -66,7 +85,7 @@ impl HolderBoots {
             }
             return is_admitted;
         };
-        if binding.identity.has_sent(report) {
+        if is_bound {
             self.bound_heard.insert(node.clone(), now);
             return true;
         }
@@ -99,6 +118,22 @@ impl HolderBoots {
         false
     }
 
+    /// True if the boot runs although the spare is off, or has done so.
+    fn may_be_copy(&mut self, record: &NodeRecord, report: &HolderReport, listening: Listening) -> bool {
+        let node = &record.node.name;
+        let known = self.heard_while_off.get(node).copied().filter(|it| it.boot == report.boot);
+        if known.is_some_and(|it| it.is_copy) {
+            return true;
+        }
+
+        let is_spare = matches!(record.state, NodeState::Spare);
+        let Some(off_at) = listening.off_at.filter(|_| is_spare) else { return false };
+        let first_heard = known.map_or(listening.now, |it| it.first_heard);
+        let heard = BootHeardWhileOff { boot: report.boot, first_heard, is_copy: first_heard < off_at };
+        self.heard_while_off.insert(node.clone(), heard);
+        true
+    }
+
     /// Gives a second holder that an earlier leader has committed the time to report to this one.
     pub(super) fn sync(&mut self, record: &NodeRecord, now: Mono) {
         if record.has_second_holder() {
@@ -117,6 +152,7 @@ impl HolderBoots {
 
     pub(super) fn forget(&mut self, node: &NodeId) {
         self.bound_heard.remove(node);
+        self.heard_while_off.remove(node);
         self.waiting.remove(node);
     }
 

@@ -78,7 +78,9 @@ impl Engine {
         let silent_at = silent_at(&self.state, &node, now);
         if self.state.level >= Level::INSPECTIONS {
             let since = self.leader_state.lease.read(self.leader_state.took_over);
-            let listening = Listening { now, since, silent_after: silent_at.since(now) };
+            let reading = self.leader_state.powers.get(&node).filter(|it| it.power == Some(Power::Off));
+            let off_at = reading.map(|it| self.leader_state.lease.read(it.requested));
+            let listening = Listening { now, since, silent_after: silent_at.since(now), off_at };
             if !self.services.boots.admit(&self.state, record, &report, listening) {
                 return;
             }
@@ -101,7 +103,14 @@ impl Engine {
             let known = self.services.newest.get(node).map(|(boot, ..)| boot);
             let has_rebooted =
                 matches!(change, WatchChange::Alive { boot, .. } if known.is_some_and(|it| it != boot));
-            let at = if has_rebooted { now + HOLDER_SILENT_AFTER } else { silent_at(&self.state, node, now) };
+            // A boot on an unknown machine is bound only after the full timeout.
+            let binding = self.state.nodes.get(node).and_then(NodeRecord::binding);
+            let is_bound_soon = binding.is_none_or(|it| !it.identity.machine.is_unknown());
+            let at = if has_rebooted && is_bound_soon {
+                now + HOLDER_SILENT_AFTER
+            } else {
+                silent_at(&self.state, node, now)
+            };
             self.services.silent_at.set(node, Some(at));
         }
     }

@@ -7,9 +7,7 @@ use crate::model::{Plan, Step, Subject, Verdict, Waiting};
 use crate::policy::Policy;
 use crate::state::apply::steps::failover::{PREEMPT, SHUT_DOWN};
 use crate::state::{InstanceRecord, NodeRecord};
-use vocabulary::{
-    Action, HOLDER_POLL, Millis, Obstacle, Outcome, ReservationResult, ServiceState, UnknownReason,
-};
+use vocabulary::{Action, HOLDER_POLL, Millis, Outcome, ReservationResult, ServiceState, UnknownReason};
 
 impl PlanContext<'_> {
     /// The first step of a planned move, until it has ended.
@@ -53,8 +51,7 @@ impl PlanContext<'_> {
         let node = from.node.name.clone();
 
         let has_failed = matches!(from.verdict, Verdict::Failed(_));
-        let is_checking = from.holding().is_some_and(|it| it.obstacle == Some(Obstacle::FileSystemCheck));
-        if is_checking && from.has_current_report() && !has_failed {
+        if from.is_checking_file_system() && !has_failed {
             return output.wait(Subject::Plan(plan.id), Waiting::FileSystemCheck { node });
         }
 

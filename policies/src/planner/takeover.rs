@@ -75,6 +75,9 @@ impl PlanContext<'_> {
             let has_recovered = self.rejudged.contains(&spare.node.name);
             return if has_recovered { NextStep::Wait } else { NextStep::GiveUp };
         }
+        if spare.is_checking_file_system() {
+            return NextStep::Wait;
+        }
         if !self.is_heard(plan, spare) {
             return if is_late { NextStep::GiveUp } else { NextStep::Wait };
         }

@@ -3,7 +3,7 @@
 use crate::model::{Cause, Phase, Plan};
 use crate::state::{ClusterState, NodeRecord};
 use std::collections::BTreeSet;
-use vocabulary::NodeId;
+use vocabulary::{NodeId, Obstacle};
 
 impl NodeRecord {
     /// Why the holder process cannot inspect its node, if it has said so.
@@ -22,6 +22,12 @@ impl NodeRecord {
     /// True if a holder process has reported, and is neither silent nor stale.
     pub(crate) fn has_current_report(&self) -> bool {
         self.holder.is_some() && self.holder_fault().is_none()
+    }
+
+    /// True while the holder process waits for a file system check. It knows of that even if it cannot inspect its node.
+    pub(crate) fn is_checking_file_system(&self) -> bool {
+        let obstacle = self.holding().and_then(|it| it.obstacle);
+        obstacle == Some(Obstacle::FileSystemCheck) && !self.has_silent_holder()
     }
 
     /// Names the units whose last stop failed, if there are any.

@@ -18,6 +18,11 @@ impl<Target: Clone> HeldInstance<Target> {
         now: Millis,
         tasks: &mut Tasks<Target>,
     ) -> Option<String> {
+        // The unit may have lost its permit, so write that again before the next start.
+        if matches!(action, Action::Start(_)) && result.is_err() {
+            self.is_permitted = false;
+        }
+
         let error = match result {
             Ok(Outcome::NotStarted) => {
                 // The unit has not failed: it was never started.

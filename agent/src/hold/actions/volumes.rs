@@ -82,10 +82,12 @@ pub(super) fn mount(
     match systemd::start_mount(&unit, MOUNT_WAIT) {
         Ok(MountProgress::Mounted) => Ok(Outcome::Done),
         Ok(MountProgress::Pending) => Ok(Outcome::Pending),
-        // The device has passed its check here, so the fault is in the file system or in the mount's options.
-        Err(SystemdError::StartFailed { .. }) => Err(ActionError::Volume(format!(
-            "cannot mount volume {volume} at {path}; see `journalctl -u '{unit}'`"
-        ))),
+        Err(SystemdError::StartFailed { .. }) => {
+            let why = format!("cannot mount volume {volume} at {path}; see `journalctl -u '{unit}'`");
+            // A block device has passed its check here, so the fault is in the file system or in the mount's options. An NFS server may
+            // refuse this node alone.
+            Err(if connection.source.is_block { ActionError::Volume(why) } else { ActionError::Node(why) })
+        }
         Err(error) => Err(node_fault(error)),
     }
 }

@@ -33,9 +33,12 @@ pub(super) fn recent_namespaces() -> Namespaces {
 }
 
 /// Finds a mount of the export in any mount namespace. `Err` if it may have open files after a lazy unmount.
+///
+/// `others` are the server's exports that are volumes too. A mount within one that lies below `path` belongs to that volume.
 pub(super) fn find_use(
     portal: Portal,
     path: &str,
+    others: &[&str],
     table: &MountTable,
     namespaces: impl FnOnce() -> Namespaces,
 ) -> Result<Option<DeviceUse>, StorageError> {
@@ -48,11 +51,16 @@ pub(super) fn find_use(
     let (host, devices) = (portal.bracketed(), devices(portal, &volumes));
     let source = format!("{host}:{path}");
 
+    let is_below = |other: &&&str| Path::new(other) != Path::new(path) && Path::new(other).starts_with(path);
+    let nested = Vec::from_iter(others.iter().filter(is_below));
+
     let mount_point = |table: &MountTable| {
         // Also match by host name, because the name may now resolve to a different address than at mount time.
         let has_device = |device| devices.as_ref().is_ok_and(|it| it.contains(&device));
-        let mut from_server = table.exports().filter(|it| it.host == host || has_device(it.device));
-        from_server.find(|it| it.export.starts_with(path)).map(|it| it.path)
+        let from_server = table.exports().filter(|it| it.host == host || has_device(it.device));
+        let mut of_no_other =
+            from_server.filter(|it| !nested.iter().any(|other| it.export.starts_with(other)));
+        of_no_other.find(|it| it.export.starts_with(path)).map(|it| it.path)
     };
     if let Some(path) = mount_point(table) {
         return Ok(Some(DeviceUse::Mounted { source, path }));

@@ -119,11 +119,22 @@ impl Reading {
 /// The holder's own mount counts as a use. Its own check does not, and until the mount that follows, the device is not opened.
 pub fn usage(targets: &[StorageTarget], table: &MountTable) -> Vec<Result<Option<DeviceUse>, StorageError>> {
     let topology = Topology::recent();
+    let exports_of = |host: &str| {
+        let export = |access| match access {
+            VolumeAccess::Nfs(portal, path) if portal.host == host => Some(path),
+            VolumeAccess::Nfs(..)
+            | VolumeAccess::Session(_)
+            | VolumeAccess::Attached(_)
+            | VolumeAccess::Rbd(_) => None,
+        };
+        Vec::from_iter(targets.iter().filter_map(|it| it.access().ok()).filter_map(export))
+    };
     let usage_of = |target: &StorageTarget| {
         let access = target.access()?;
         let first = match &access {
             VolumeAccess::Nfs(portal, path) => {
-                nfs::find_use(*portal, path, table, nfs::recent_namespaces).map(reading_of)
+                nfs::find_use(*portal, path, &exports_of(portal.host), table, nfs::recent_namespaces)
+                    .map(reading_of)
             }
             VolumeAccess::Session(_) | VolumeAccess::Attached(_) | VolumeAccess::Rbd(_) => {
                 read_devices(&topology.devices(target, &access), &topology, table)
@@ -163,7 +174,7 @@ pub(super) fn is_needed(path: &BlockDevice) -> Result<bool, StorageError> {
 fn read_target(target: &StorageTarget, access: &VolumeAccess) -> Result<Reading, StorageError> {
     settle(|topology, table| match access {
         VolumeAccess::Nfs(portal, path) => {
-            nfs::find_use(*portal, path, table, || mounts::of_processes().into()).map(reading_of)
+            nfs::find_use(*portal, path, &[], table, || mounts::of_processes().into()).map(reading_of)
         }
         VolumeAccess::Session(_) | VolumeAccess::Attached(_) | VolumeAccess::Rbd(_) => {
             read_and_name(&topology.devices(target, access), topology, table)

@@ -84,7 +84,21 @@ fn a_volume_that_is_mounted_elsewhere_on_the_node_is_not_mounted_again() {
     rig.run_for(RETRIED);
 
     rig.expect_trouble("umount /mnt");
-    assert_eq!((rig.holding().obstacle, rig.node.machine.mounts.len()), (Some(Obstacle::Node), 1));
+    assert_eq!(rig.node.machine.mounts.len(), 1);
+    assert_eq!(rig.holding().obstacle, None, "a giveback could only end in a fence");
+}
+
+#[test]
+fn a_spare_with_another_disk_at_the_mount_point_hands_back_cleanly() {
+    let mut rig = Rig::spare();
+    rig.machine().mounts.insert(db().mounts[0].mount.path.clone(), volume(&web()));
+    rig.follow(hold(assignment(&db())));
+    rig.run_for(RETRIED);
+    assert_eq!(rig.holding().obstacle, Some(Obstacle::Node));
+
+    rig.follow(hand_over(&db()));
+    rig.expect_released();
+    assert!(rig.machine().has_mounted(&volume(&web())));
 }
 
 #[test]

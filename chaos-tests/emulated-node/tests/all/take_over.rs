@@ -146,6 +146,17 @@ fn a_new_address_and_a_dropped_unit_change_nothing_else() {
 }
 
 #[test]
+fn a_new_address_is_added_before_a_new_unit_starts() {
+    let addresses = [db().addresses, web().addresses].concat();
+    let changed = Service { addresses, units: [db().units, vec![unit(&web())]].concat(), ..db() };
+    let mut rig = Rig::active();
+    rig.follow(hold(assignment(&changed)));
+
+    rig.expect_running(&changed);
+    assert_eq!(rig.changes(), ["add 192.0.2.51", "start web.service"]);
+}
+
+#[test]
 fn a_new_mount_is_added_while_the_units_are_stopped() {
     let changed = Service { mounts: [db().mounts, web().mounts].concat(), ..db() };
     let mut rig = Rig::active();

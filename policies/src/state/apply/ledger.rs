@@ -193,6 +193,13 @@ impl ClusterState {
             }
         }
         self.track_blocklist(&ended);
+        if let Action::PowerOff { node, .. } | Action::ShutDown { node } = &ended.action
+            && ended.is_done()
+            && !ended.is_unproven()
+            && let Ok(record) = self.node_mut(node)
+        {
+            record.forget_inspection();
+        }
         if let (Action::MakeVolume { .. }, Outcome::Done(Confirmation::ReadBack(id))) =
             (&ended.action, outcome)
         {

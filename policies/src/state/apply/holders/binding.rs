@@ -81,7 +81,7 @@ impl ClusterState {
             return Ok(());
         };
         match record.binding() {
-            None => Err("its first report is being recorded".to_owned()),
+            None => Err("its first report is being recorded, unless its BMC says that it is off".to_owned()),
             Some(binding) if binding.identity.has_sent(report) => Ok(()),
             Some(binding) if binding.has_second_holder => {
                 Err(format!("another machine gets the orders of {node}; see `hactl status`"))
