@@ -169,6 +169,9 @@ pub enum ActionError {
     /// Every node would find the same.
     #[error("{0}")]
     Volume(String),
+    /// Something else on the node uses the volume, so no other node may take it either.
+    #[error("{0}")]
+    InUse(String),
     /// Another machine answers on an address.
     #[error("{0}")]
     AddressTaken(String),

@@ -82,7 +82,7 @@ impl HoldError {
             | HoldError::FailedStop(_)
             | HoldError::LeftOver(_)
             | HoldError::Unreadable(_) => Some(Obstacle::Node),
-            HoldError::Action(ActionError::AddressTaken(_))
+            HoldError::Action(ActionError::InUse(_) | ActionError::AddressTaken(_))
             | HoldError::InMaintenance(_)
             | HoldError::AwaitsOrder
             | HoldError::ReservationAwaitsOrder(_) => None,

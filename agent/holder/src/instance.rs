@@ -12,7 +12,7 @@ mod volumes;
 
 use crate::action::{Action, ActionError};
 use crate::error::{HoldError, Loss};
-use crate::inspection::{Device, Unknown};
+use crate::inspection::Unknown;
 use crate::lifecycle::Lifecycle;
 use crate::record::{HoldRecord, HoldStage, units_and_check, without_parts};
 use crate::round::Round;
@@ -23,7 +23,7 @@ use fencing::VolumeWatch;
 use std::collections::{BTreeMap, BTreeSet};
 use supervision::Supervisor;
 use vocabulary::{
-    Holding, Milestone, Millis, MountPath, Obstacle, Service, ServiceState, Supervision, UnitName,
+    Address, Holding, Milestone, Millis, MountPath, Obstacle, Service, ServiceState, Supervision, UnitName,
 };
 use volumes::VolumeStage;
 
@@ -136,7 +136,7 @@ impl<Target: Clone> HeldInstance<Target> {
             matches!(self.record.stage, HoldStage::Refused | HoldStage::Taking) && !self.record.has_run();
         let lasting = self.failure.filter(|it| is_taking && has_lasted(it.since, OBSTACLE_AFTER, now));
         // Such a node could not hand the instance back, and would be fenced for it.
-        let keeps_others_out = |it: &Obstacle| *it == Obstacle::Node && self.has_part_in_other_use(round);
+        let keeps_others_out = |it: &Obstacle| *it == Obstacle::Node && self.has_unplaced_address(round);
         let fault = lasting.and_then(|it| it.obstacle).filter(|it| !keeps_others_out(it));
 
         // A check that repeats a failed one is no news, unless a release has to wait for it.
@@ -146,17 +146,11 @@ impl<Target: Clone> HeldInstance<Target> {
         if is_checking && is_news { Some(Obstacle::FileSystemCheck) } else { fault }
     }
 
-    /// True if something on the node, other than the holder, uses a volume or an address of the service.
-    fn has_part_in_other_use(&self, round: &Round<'_>) -> bool {
-        let (service, inspection) = (&self.record.service, round.inspection);
-        let mut unmounted = service.mounts.iter().filter(|it| self.is_mounted(round, it) == Ok(false));
-        let mut unplaced = service
-            .addresses
-            .iter()
-            .filter(|it| self.record.addresses.iter().all(|taken| taken.wanted != **it));
-
-        unmounted.any(|it| matches!(inspection.device(&Device::of(it), Millis(0)), Ok(Some(_))))
-            || unplaced.any(|it| matches!(inspection.address(it.address.ip), Ok(Some(_))))
+    /// True if the node has an address of the service that the holder has not placed.
+    fn has_unplaced_address(&self, round: &Round<'_>) -> bool {
+        let is_placed = |wanted: &Address| self.record.addresses.iter().any(|it| it.wanted == *wanted);
+        let mut unplaced = self.record.service.addresses.iter().filter(|it| !is_placed(it));
+        unplaced.any(|it| matches!(round.inspection.address(it.address.ip), Ok(Some(_))))
     }
 
     /// When the next round is needed, unless a task ends earlier.

@@ -62,7 +62,8 @@ pub struct Machine {
     pub wwids: BTreeMap<Volume, Wwid>,
     /// The units that `[hold]` does not allow.
     pub own_units: BTreeSet<UnitName>,
-    permits: BTreeSet<UnitName>,
+    /// The units that may start.
+    pub permits: BTreeSet<UnitName>,
     /// The volume of each connection, by the connection's device.
     devices: BTreeMap<String, Volume>,
     starts: u64,
@@ -248,7 +249,7 @@ impl Machine {
                 Ok(Outcome::Done)
             }
             Action::Disconnect { target, .. } => match self.usage(target) {
-                Some(usage) => node_fault(usage),
+                Some(usage) => Err(ActionError::InUse(usage)),
                 None => {
                     self.connected.remove(target);
                     Ok(Outcome::Done)
@@ -307,7 +308,7 @@ impl Machine {
     fn check(&self, connection: &VolumeConnection) -> ActionResult<Volume> {
         let device = &connection.source.what;
         match self.devices.get(device).and_then(|volume| self.usage(volume)) {
-            Some(usage) => node_fault(usage),
+            Some(usage) => Err(ActionError::InUse(usage)),
             None if self.has(Fault::DamagedVolume) => {
                 Err(ActionError::Volume(format!("the volume fails its check; run `e2fsck {device}`")))
             }

@@ -20,7 +20,13 @@ const PROBE_WAIT: Duration = Duration::from_secs(5);
 
 impl From<StorageError> for ActionError {
     fn from(error: StorageError) -> ActionError {
-        if error.is_volume_fault() { ActionError::Volume(error.to_string()) } else { node_fault(error) }
+        if matches!(error, StorageError::InUse(_)) {
+            ActionError::InUse(error.to_string())
+        } else if error.is_volume_fault() {
+            ActionError::Volume(error.to_string())
+        } else {
+            node_fault(error)
+        }
     }
 }
 

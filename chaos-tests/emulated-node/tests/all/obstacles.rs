@@ -89,6 +89,17 @@ fn a_volume_that_is_mounted_elsewhere_on_the_node_is_not_mounted_again() {
 }
 
 #[test]
+fn a_spare_that_refuses_the_service_but_has_its_address_names_no_obstacle() {
+    let mut rig = Rig::spare();
+    rig.add_fault(Fault::LacksUnit);
+    rig.machine().addresses.insert(address(&db()));
+    rig.follow(hold(assignment(&db())));
+
+    rig.run_for(RETRIED);
+    assert_eq!(rig.holding().obstacle, None, "a giveback could only end in a fence");
+}
+
+#[test]
 fn a_spare_with_another_disk_at_the_mount_point_hands_back_cleanly() {
     let mut rig = Rig::spare();
     rig.machine().mounts.insert(db().mounts[0].mount.path.clone(), volume(&web()));

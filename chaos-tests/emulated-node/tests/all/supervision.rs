@@ -38,6 +38,16 @@ fn a_service_is_repaired_without_a_leader() {
 }
 
 #[test]
+fn a_lost_permit_is_written_again_for_a_restart() {
+    let mut rig = Rig::active();
+    rig.machine().permits.clear();
+    rig.machine().units.insert(unit(&db()), UnitState::Crashed);
+
+    rig.run_for(RETRIED);
+    rig.expect_running(&db());
+}
+
+#[test]
 fn a_rebooted_node_takes_nothing_without_an_order() {
     let mut rig = Rig::active();
     rig.order = None;
