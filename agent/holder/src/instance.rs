@@ -149,7 +149,7 @@ impl<Target: Clone> HeldInstance<Target> {
     /// True if the node has an address of the service that the holder has not placed.
     fn has_unplaced_address(&self, round: &Round<'_>) -> bool {
         let is_placed = |wanted: &Address| self.record.addresses.iter().any(|it| it.wanted == *wanted);
-        let mut unplaced = self.record.service.addresses.iter().filter(|it| !is_placed(it));
+        let mut unplaced = self.record.ordered.addresses.iter().filter(|it| !is_placed(it));
         unplaced.any(|it| matches!(round.inspection.address(it.address.ip), Ok(Some(_))))
     }
 
