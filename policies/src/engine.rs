@@ -658,11 +658,12 @@ fn is_expected_alive(state: &ClusterState, record: &NodeRecord) -> bool {
         | NodeState::Quarantined { .. }
         | NodeState::Cleaning { .. } => false,
     };
-    let is_watched = |plan: &Plan| match plan.decision.from == record.node.name {
-        true => {
-            plan.phase == Phase::Reserved || plan.phase == Phase::Stopping && plan.service_stop().is_some()
+    let is_watched = |plan: &Plan| {
+        let starts_in_place = plan.decision.is_in_place() && plan.phase == Phase::Starting;
+        if plan.decision.from != record.node.name || starts_in_place {
+            return record.has_come_up_for(plan);
         }
-        false => record.has_come_up_for(plan),
+        plan.phase == Phase::Reserved || plan.phase == Phase::Stopping && plan.service_stop().is_some()
     };
     carries && state.plan_of_node(&record.node.name).is_none_or(is_watched)
 }
