@@ -1,11 +1,11 @@
 //! **No old command is in flight when a node or an instance is reassigned or cut off.** When a released node becomes a spare, no
 //! command for or against it is in flight. When a command attaches an instance's volume to a node, none that attaches it to another
 //! node is in flight. Commands that grant and that remove a node's power, volume or network are never in flight together. No command
-//! whose intents are all final is in flight. (R5, drain.) The power-off that ends a drill or keeps a quarantined node off proves
-//! nothing, and need not wait.
+//! whose intents are all final is in flight. (R5, drain.) Two kinds of power command prove nothing, and need not wait: the power-off that
+//! ends a drill or keeps a quarantined node off, and an operator's command for a node that is in service.
 
 use super::{CheckContext, Checker, DeviceCommand, Fact};
-use policies::{Command, LogIndex, Order, Step};
+use policies::{Command, LogIndex, NodeState, Order, Step};
 
 #[derive(Debug, Default)]
 pub(super) struct DrainedChecker;
@@ -54,12 +54,24 @@ fn check_final(context: &CheckContext, token: LogIndex) -> Result<(), String> {
     }
 }
 
-/// True for the cluster's own power-off outside a failover.
+/// True for a power command outside a failover on which no later step relies.
 fn proves_nothing(context: &CheckContext, command: &DeviceCommand) -> bool {
+    let is_own_power_off = matches!(command, DeviceCommand::PowerOff { .. })
+        && context
+            .node_operations(command)
+            .any(|it| it.order.by == Order::CLUSTER && it.intent.end.is_none());
+
+    let is_power_command = matches!(
+        command,
+        DeviceCommand::PowerOn { .. } | DeviceCommand::PowerOff { .. } | DeviceCommand::ShutDown { .. }
+    );
+    let node = command.node().and_then(|name| context.state.nodes.get(name));
+    let is_in_service =
+        node.is_some_and(|it| matches!(it.state, NodeState::Spare | NodeState::Active { .. }));
+    let is_by_hand = is_power_command && is_in_service && context.is_ordered(command);
+
     let mut steps = context.state.running().flat_map(|plan| &plan.intents);
-    matches!(command, DeviceCommand::PowerOff { .. })
-        && context.node_operations(command).any(|it| it.order.by == Order::CLUSTER && it.intent.end.is_none())
-        && !steps.any(|it| it.end.is_none() && command.is_of(it))
+    (is_own_power_off || is_by_hand) && !steps.any(|it| it.end.is_none() && command.is_of(it))
 }
 
 impl Checker for DrainedChecker {
