@@ -6,7 +6,8 @@
 //! | an unknown machine | once the bound boot has been silent |
 //! | another machine | once the bound boot has been silent, and is known to hold nothing |
 //!
-//! A boot that reports while the BMC of a cold spare reads "off" runs on a copy, and is never bound: no fence would reach it.
+//! A boot that reports while the BMC of a cold spare reads "off" runs on a copy, and is not bound: no fence would reach it. The BMC may
+//! have been wrong, though. So that ends once the spare has been on for long enough to report by itself, and has not.
 
 use crate::model::Step;
 use crate::state::{ClusterState, NodeRecord, NodeState};
@@ -34,6 +35,8 @@ struct BootHeardWhileOff {
     first_heard: Mono,
     /// The boot has reported before and after one reading.
     is_copy: bool,
+    /// Since when the node has been a spare whose power reads "on".
+    on_since: Option<Mono>,
 }
 
 /// A boot that reports, and gets no orders.
@@ -54,6 +57,10 @@ pub(super) struct Listening {
     pub(super) silent_after: Millis,
     /// When the node's latest power reading was requested, if that says "off".
     pub(super) off_at: Option<Mono>,
+    /// True if that reading says "on".
+    pub(super) is_on: bool,
+    /// A spare that is powered on reports within this time.
+    pub(super) start_deadline: Millis,
 }
 
 impl HolderBoots {
@@ -121,15 +128,18 @@ impl HolderBoots {
     /// True if the boot runs although the spare is off, or has done so.
     fn may_be_copy(&mut self, record: &NodeRecord, report: &HolderReport, listening: Listening) -> bool {
         let node = &record.node.name;
-        let known = self.heard_while_off.get(node).copied().filter(|it| it.boot == report.boot);
-        if known.is_some_and(|it| it.is_copy) {
-            return true;
+        let is_spare = matches!(record.state, NodeState::Spare);
+        let known = self.heard_while_off.get_mut(node).filter(|it| it.boot == report.boot);
+        let first_heard = known.as_ref().map_or(listening.now, |it| it.first_heard);
+
+        if let Some(copy) = known.filter(|it| it.is_copy) {
+            copy.on_since = (is_spare && listening.is_on).then(|| copy.on_since.unwrap_or(listening.now));
+            return copy.on_since.is_none_or(|on| listening.now.since(on) < listening.start_deadline);
         }
 
-        let is_spare = matches!(record.state, NodeState::Spare);
         let Some(off_at) = listening.off_at.filter(|_| is_spare) else { return false };
-        let first_heard = known.map_or(listening.now, |it| it.first_heard);
-        let heard = BootHeardWhileOff { boot: report.boot, first_heard, is_copy: first_heard < off_at };
+        let is_copy = first_heard < off_at;
+        let heard = BootHeardWhileOff { boot: report.boot, first_heard, is_copy, on_since: None };
         self.heard_while_off.insert(node.clone(), heard);
         true
     }

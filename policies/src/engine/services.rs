@@ -78,9 +78,17 @@ impl Engine {
         let silent_at = silent_at(&self.state, &node, now);
         if self.state.level >= Level::INSPECTIONS {
             let since = self.leader_state.lease.read(self.leader_state.took_over);
-            let reading = self.leader_state.powers.get(&node).filter(|it| it.power == Some(Power::Off));
-            let off_at = reading.map(|it| self.leader_state.lease.read(it.requested));
-            let listening = Listening { now, since, silent_after: silent_at.since(now), off_at };
+            let reading = |power| self.leader_state.powers.get(&node).filter(|it| it.power == Some(power));
+            let off_at = reading(Power::Off).map(|it| self.leader_state.lease.read(it.requested));
+            let policy = self.state.policy_of_node(&node).map(|(_, it)| &it.policy);
+            let listening = Listening {
+                now,
+                since,
+                silent_after: silent_at.since(now),
+                off_at,
+                is_on: reading(Power::On).is_some(),
+                start_deadline: policy.map_or(Millis(u64::MAX), |it| it.takeover.start_deadline),
+            };
             if !self.services.boots.admit(&self.state, record, &report, listening) {
                 return;
             }
