@@ -64,7 +64,7 @@ pub(crate) fn failed_stop(unit: &UnitName) -> String {
 }
 
 impl HoldError {
-    /// Whose fault it is. `None` if it is neither the node's nor the volume's.
+    /// What stands in the way. `None` for a wait that is nobody's fault on this node.
     pub(crate) fn obstacle(&self) -> Option<Obstacle> {
         match self {
             HoldError::Action(ActionError::Volume(_)) | HoldError::ReservationRefused { .. } => {
@@ -80,9 +80,9 @@ impl HoldError {
             | HoldError::AddressNotSeen(_)
             | HoldError::StillRuns(_)
             | HoldError::FailedStop(_)
-            | HoldError::LeftOver(_)
             | HoldError::Unreadable(_) => Some(Obstacle::Node),
-            HoldError::Action(ActionError::InUse(_) | ActionError::AddressTaken(_))
+            HoldError::Action(ActionError::InUse(_)) | HoldError::LeftOver(_) => Some(Obstacle::InUse),
+            HoldError::Action(ActionError::AddressTaken(_))
             | HoldError::InMaintenance(_)
             | HoldError::AwaitsOrder
             | HoldError::ReservationAwaitsOrder(_) => None,

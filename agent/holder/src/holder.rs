@@ -2,7 +2,7 @@
 
 use crate::action::{Action, ActionError, ActionResult, Outcome};
 use crate::error::HoldError;
-use crate::inspection::{Device, MountReading, Scope, Unknown};
+use crate::inspection::{Device, MountReading, Presence, Scope, Unknown};
 use crate::instance::{Halt, HeldInstance, Progress};
 use crate::record::{HoldRecord, HoldStage, PlacedAddress, units_and_check, without_reservation_keys};
 use crate::round::{Instructions, Round};
@@ -11,8 +11,8 @@ use crate::tasks::{TaskId, Tasks};
 use crate::time::{TICK, after, has_lasted};
 use std::collections::BTreeMap;
 use vocabulary::{
-    BootId, Handover, HolderOrder, HolderStatus, INSPECTION_AGE_MAX, InstanceId, LogIndex, Millis, Owners,
-    Service, ServiceAssignment, SpareReadiness, Strays,
+    BootId, Handover, HolderOrder, HolderStatus, Holding, INSPECTION_AGE_MAX, InstanceId, LogIndex, Millis,
+    Owners, Service, ServiceAssignment, ServiceMount, SpareReadiness, Strays,
 };
 
 /// Interval between the rounds of a node that holds nothing. Higher: a stray is noticed later. Lower: more processor time on every spare.
@@ -141,7 +141,8 @@ impl<Target: Clone> Holder<Target> {
 
         let assigned = instructions.assignment().into_iter().flat_map(|it| &it.service.mounts);
         let held = self.record().into_iter().flat_map(HoldRecord::mounts);
-        for volume in assigned.chain(held).map(|it| it.volume()) {
+        scope.own_mounts = assigned.chain(held).cloned().collect();
+        for volume in scope.own_mounts.iter().map(ServiceMount::volume) {
             scope.devices.retain(|device, _| device.volume != volume);
         }
 
@@ -171,7 +172,7 @@ impl<Target: Clone> Holder<Target> {
         let released = self.follow_order(round);
         let awaits_devices = self.watch_for_strays(round);
         let status = HolderStatus {
-            holding: self.instance.as_ref().map(|it| it.holding(round, &self.tasks)),
+            holding: self.holding(round),
             released,
             prepared: self.readiness(round),
             reservations: vec![],
@@ -191,6 +192,18 @@ impl<Target: Clone> Holder<Target> {
             next_round,
             lines: std::mem::take(&mut self.lines),
         }
+    }
+
+    fn holding(&self, round: &Round<'_>) -> Option<Holding> {
+        let mut holding = self.instance.as_ref()?.holding(round, &self.tasks);
+
+        // A spare says this in its readiness.
+        let mut devices = round.inspection.devices.iter();
+        holding.warnings.extend(devices.find_map(|(device, observation)| match &observation.presence {
+            Presence::Unreadable(why) => Some(cannot_tell(device, why)),
+            Presence::Present(_) | Presence::Absent => None,
+        }));
+        Some(holding)
     }
 
     /// Returns the token of a handover that is complete.
@@ -390,11 +403,8 @@ impl<Target: Clone> Holder<Target> {
             for Finding { part, usage } in self.foreign_parts(service, round) {
                 match (part, usage) {
                     (Part::MountPoint(_), Ok(sentence)) => in_use.push(sentence),
-                    (Part::Device(Device { volume, .. }), Err(Unknown::Unreadable(why))) => {
-                        in_use.push(format!(
-                            "cannot tell whether volume {} is in use here: {why}",
-                            volume.volume
-                        ));
+                    (Part::Device(device), Err(Unknown::Unreadable(why))) => {
+                        in_use.push(cannot_tell(&device, why));
                     }
                     (_, _) => {}
                 }
@@ -411,6 +421,10 @@ impl<Target: Clone> Holder<Target> {
         };
         has_lasted(self.complete_at, INSPECTION_AGE_MAX, round.now).then(|| failure.to_owned())
     }
+}
+
+fn cannot_tell(device: &Device, why: &str) -> String {
+    format!("cannot tell whether volume {} is in use here: {why}", device.volume.volume)
 }
 
 /// `Ok` only if the inspection shows every part of the service absent.

@@ -55,6 +55,8 @@ pub struct Scope {
     pub paths: BTreeMap<MountPath, Option<VolumeConnection>>,
     /// None of these is a device that the holder itself is using.
     pub devices: BTreeMap<Device, ServiceMount>,
+    /// The mounts of the node's own instance. What belongs to them is no use of another volume.
+    pub own_mounts: Vec<ServiceMount>,
     /// The holder waits for observations of the devices that began later than this.
     pub devices_after: Millis,
     /// If false, [`Inspection::is_shutting_down`] is not needed.

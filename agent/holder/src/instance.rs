@@ -23,7 +23,7 @@ use fencing::VolumeWatch;
 use std::collections::{BTreeMap, BTreeSet};
 use supervision::Supervisor;
 use vocabulary::{
-    Address, Holding, Milestone, Millis, MountPath, Obstacle, Service, ServiceState, Supervision, UnitName,
+    Holding, Milestone, Millis, MountPath, Obstacle, Service, ServiceState, Supervision, UnitName,
 };
 use volumes::VolumeStage;
 
@@ -135,22 +135,14 @@ impl<Target: Clone> HeldInstance<Target> {
         let is_taking =
             matches!(self.record.stage, HoldStage::Refused | HoldStage::Taking) && !self.record.has_run();
         let lasting = self.failure.filter(|it| is_taking && has_lasted(it.since, OBSTACLE_AFTER, now));
-        // Such a node could not hand the instance back, and would be fenced for it.
-        let keeps_others_out = |it: &Obstacle| *it == Obstacle::Node && self.has_unplaced_address(round);
-        let fault = lasting.and_then(|it| it.obstacle).filter(|it| !keeps_others_out(it));
+        let in_use = self.record.is_part_in_use.then_some(Obstacle::InUse);
+        let fault = in_use.or(lasting.and_then(|it| it.obstacle));
 
         // A check that repeats a failed one is no news, unless a release has to wait for it.
         let is_news = fault != Some(Obstacle::Volume) || round.instructions.handover().is_some();
         let check = tasks.find(|it| matches!(it, Action::CheckFileSystem { .. }));
         let is_checking = check.is_some_and(|it| has_lasted(it.started_at, SLOW_CHECK, now));
         if is_checking && is_news { Some(Obstacle::FileSystemCheck) } else { fault }
-    }
-
-    /// True if the node has an address of the service that the holder has not placed.
-    fn has_unplaced_address(&self, round: &Round<'_>) -> bool {
-        let is_placed = |wanted: &Address| self.record.addresses.iter().any(|it| it.wanted == *wanted);
-        let mut unplaced = self.record.ordered.addresses.iter().filter(|it| !is_placed(it));
-        unplaced.any(|it| matches!(round.inspection.address(it.address.ip), Ok(Some(_))))
     }
 
     /// When the next round is needed, unless a task ends earlier.
@@ -195,13 +187,18 @@ impl<Target: Clone> HeldInstance<Target> {
 
     fn enter(&mut self, stage: HoldStage, tasks: &mut Tasks<Target>) {
         self.record.stage = stage;
-        self.record.trouble = None;
         self.attempt = Attempt::default();
-        self.failure = None;
+        self.forget_failure();
         self.retry_at = Millis(0);
         self.is_permitted = false;
         self.supervisor.forget_service(tasks);
         tasks.abandon(|it| matches!(it, Action::ProbeAddresses(_)));
+    }
+
+    fn forget_failure(&mut self) {
+        self.failure = None;
+        self.record.trouble = None;
+        self.record.is_part_in_use = false;
     }
 
     /// The restart limits. `None` means observe only.
@@ -308,7 +305,7 @@ impl<Target: Clone> HeldInstance<Target> {
             self.mount_volumes(round, tasks)?;
             if self.record.reached.is_none() {
                 // What kept the volumes from being mounted is over.
-                (self.failure, self.record.trouble) = (None, None);
+                self.forget_failure();
                 self.record.reach(Milestone::Mounted);
             }
             self.await_probe()?;
@@ -335,8 +332,7 @@ impl<Target: Clone> HeldInstance<Target> {
         match progress {
             Ok(()) => {
                 self.attempt = Attempt::default();
-                self.failure = None;
-                self.record.trouble = None;
+                self.forget_failure();
             }
             Err(Halt::Act(action)) => tasks.start(round.now, *action),
             Err(Halt::Wait) => {}
@@ -360,10 +356,11 @@ impl<Target: Clone> HeldInstance<Target> {
 
         let is_address_taken = matches!(error, HoldError::Action(ActionError::AddressTaken(_)));
         self.record.is_address_taken = is_address_taken && !self.record.has_run();
+        self.record.is_part_in_use = obstacle == Some(Obstacle::InUse);
         let pause_max = match obstacle {
             Some(Obstacle::Volume) => VOLUME_RETRY_MAX,
             None if self.record.is_address_taken || *error == HoldError::AwaitsOrder => PROBE_RETRY_MAX,
-            Some(Obstacle::Node | Obstacle::FileSystemCheck) | None => RETRY_MAX,
+            Some(Obstacle::Node | Obstacle::FileSystemCheck | Obstacle::InUse) | None => RETRY_MAX,
         };
         self.retry_at = after(now, Millis(RETRY_MIN.0 << earlier_count.min(16)).min(pause_max));
         self.attempt = Attempt::default();

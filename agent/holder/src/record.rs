@@ -40,6 +40,9 @@ pub struct HoldRecord<Target> {
     /// The last attempt at the take-over found another machine on one of the addresses.
     #[serde(default)]
     pub(crate) is_address_taken: bool,
+    /// `trouble` is an [`Obstacle::InUse`](vocabulary::Obstacle::InUse). A restart must not hide that: it keeps the node's power on.
+    #[serde(default)]
+    pub(crate) is_part_in_use: bool,
     /// As in [`ServiceAssignment::claims`].
     #[serde(default)]
     pub(crate) claims: Option<BTreeMap<VolumeId, Wwid>>,
@@ -126,6 +129,7 @@ impl<Target> HoldRecord<Target> {
             warnings: vec![],
             reservation_key: LogIndex::default(),
             is_address_taken: false,
+            is_part_in_use: false,
             claims: None,
             failed_stops: BTreeMap::new(),
         }

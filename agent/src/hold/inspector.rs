@@ -2,6 +2,7 @@
 
 use super::context::NodeContext;
 use super::network::Network;
+use super::storage::{DeviceUse, StorageError, StorageTarget};
 use super::system::mounts::MountTable;
 use super::system::systemd;
 use super::task::Task;
@@ -18,6 +19,7 @@ use vocabulary::{HolderOrder, INSPECTION_AGE_MAX, Millis, MountPath, ServiceMoun
 const DEVICES_EVERY: Millis = Millis(1_900);
 /// How long a round waits for the devices. One whose storage is gone may take minutes to open.
 const DEVICES_WAIT: Duration = Duration::from_millis(200);
+const DISK_HANGS: &str = "a disk does not answer; see `journalctl -k`";
 
 type Observations<Part, Reading> = BTreeMap<Part, Observation<Reading>>;
 
@@ -26,6 +28,8 @@ pub(super) struct Inspector {
     watched: DeviceScanner,
     /// Scanned apart, so that another instance's disk that hangs cannot fail a planned move.
     handed_over: DeviceScanner,
+    /// Stands in for `watched` while a disk hangs, so that this hides no mount of another.
+    mounts_only: DeviceScanner,
 }
 
 /// Scans devices in a thread of its own, so its observations may be older than the round.
@@ -37,13 +41,23 @@ struct DeviceScanner {
 }
 
 /// The devices that a round needs from one scanner.
+#[derive(Clone)]
 struct ScanRequest {
     devices: BTreeMap<Device, ServiceMount>,
-    is_handover: bool,
+    own_mounts: Vec<ServiceMount>,
+    kind: ScanKind,
     /// Only a scan that begins after this counts.
     after: Millis,
     /// How long the round waits for a new scan.
     wait: Duration,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ScanKind {
+    Watch,
+    Handover,
+    /// Opens no device, and so can show none absent.
+    MountsOnly,
 }
 
 impl Inspector {
@@ -85,35 +99,55 @@ impl Inspector {
         let is_urgent = handover.is_some() || matches!(order, Some(HolderOrder::Hold(_)));
         let (after, wait) = (scope.devices_after, if is_urgent { Duration::ZERO } else { DEVICES_WAIT });
 
-        let request = ScanRequest { devices: handed_over, is_handover: true, after, wait: DEVICES_WAIT };
-        let mut observations = self.handed_over.observe(node, &request);
-        let request = ScanRequest { devices: watched, is_handover: false, after, wait };
-        observations.extend(self.watched.observe(node, &request));
+        let request = |devices, kind, wait| ScanRequest {
+            devices,
+            own_mounts: scope.own_mounts.clone(),
+            kind,
+            after,
+            wait,
+        };
+
+        let mut observations =
+            self.handed_over.observe(node, &request(handed_over, ScanKind::Handover, DEVICES_WAIT));
+        let watch = request(watched, ScanKind::Watch, wait);
+        observations.extend(self.watched.observe(node, &watch));
+        if self.watched.hangs() {
+            observations
+                .extend(self.mounts_only.observe(node, &ScanRequest { kind: ScanKind::MountsOnly, ..watch }));
+        } else {
+            self.mounts_only = DeviceScanner::default();
+        }
         observations
     }
 }
 
 impl DeviceScanner {
+    fn age(&self) -> Millis {
+        Millis(now().0.saturating_sub(self.began.0))
+    }
+
+    fn hangs(&self) -> bool {
+        self.scan.is_some() && self.age() >= INSPECTION_AGE_MAX
+    }
+
     fn observe(&mut self, node: &Arc<NodeContext>, request: &ScanRequest) -> Observations<Device, String> {
         if let Some(observations) = Task::finished(&mut self.scan) {
             self.observations = observations;
         }
 
-        let age = Millis(now().0.saturating_sub(self.began.0));
         let is_asked_for = self.began <= request.after;
         let is_incomplete = request.devices.keys().any(|it| !self.observations.contains_key(it));
-        let is_due = age >= DEVICES_EVERY || is_asked_for || is_incomplete;
+        let is_due = self.age() >= DEVICES_EVERY || is_asked_for || is_incomplete;
 
         if self.scan.is_none() && is_due && !request.devices.is_empty() {
-            let (node, wanted, is_handover) = (node.clone(), request.devices.clone(), request.is_handover);
+            let (node, scanned) = (node.clone(), request.clone());
             self.began = now();
-            self.scan =
-                Some(Task::start_quietly("devices", move || scan_devices(&node, &wanted, is_handover)));
+            self.scan = Some(Task::start_quietly("devices", move || scan_devices(&node, &scanned)));
             if let Some(observations) = Task::finish_within(&mut self.scan, request.wait) {
                 self.observations = observations;
             }
-        } else if self.scan.is_some() && age >= INSPECTION_AGE_MAX {
-            return unreadable(now(), request.devices.keys(), &"a disk does not answer; see `journalctl -k`");
+        } else if self.hangs() {
+            return unreadable(now(), request.devices.keys(), &DISK_HANGS);
         }
 
         self.observations.retain(|device, _| request.devices.contains_key(device));
@@ -121,12 +155,10 @@ impl DeviceScanner {
     }
 }
 
-fn scan_devices(
-    node: &NodeContext,
-    wanted: &BTreeMap<Device, ServiceMount>,
-    is_handover: bool,
-) -> Observations<Device, String> {
+fn scan_devices(node: &NodeContext, request: &ScanRequest) -> Observations<Device, String> {
     let at = now();
+    let (wanted, is_handover) = (&request.devices, request.kind == ScanKind::Handover);
+
     let (mut unlocated, mut devices, mut targets) = (Vec::new(), Vec::new(), Vec::new());
     for (device, mount) in wanted {
         let asked = || is_handover.then(|| node.locations.recent(mount, false).ok())?;
@@ -154,14 +186,32 @@ fn scan_devices(
         };
         observations.insert(device, Observation { at, presence });
     }
-    for (device, usage) in devices.into_iter().zip(storage::usage(&targets, &table)) {
-        let presence = match usage {
-            Ok(usage) => presence_of(usage.map(|it| it.to_string())),
-            Err(error) => Presence::Unreadable(error.to_string()),
-        };
+    for (device, presence) in devices.into_iter().zip(read_usage(node, request, &targets, &table)) {
         observations.insert(device, Observation { at, presence });
     }
     observations
+}
+
+fn read_usage(
+    node: &NodeContext,
+    request: &ScanRequest,
+    targets: &[StorageTarget],
+    table: &MountTable,
+) -> Vec<Presence<String>> {
+    if request.kind == ScanKind::MountsOnly {
+        let presence = |mount: Option<DeviceUse>| match mount {
+            Some(mount) => Presence::Present(mount.to_string()),
+            None => Presence::Unreadable(DISK_HANGS.to_owned()),
+        };
+        return storage::visible_mounts(targets, table).into_iter().map(presence).collect();
+    }
+
+    let own = Vec::from_iter(request.own_mounts.iter().filter_map(|it| node.locations.known(it)));
+    let presence = |usage: Result<Option<DeviceUse>, StorageError>| match usage {
+        Ok(usage) => presence_of(usage.map(|it| it.to_string())),
+        Err(error) => Presence::Unreadable(error.to_string()),
+    };
+    storage::usage(targets, &own, table).into_iter().map(presence).collect()
 }
 
 fn inspect_units(scope: &Scope) -> Observations<UnitName, UnitReading> {

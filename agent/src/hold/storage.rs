@@ -24,7 +24,7 @@ pub use file_system::{check, warnings};
 pub use holder::MountSource;
 pub use rbd::RbdImage;
 pub use readiness::{VolumeSharing, lacks};
-pub use usage::{DeviceUse, usage};
+pub use usage::{DeviceUse, usage, visible_mounts};
 
 use block::BlockDevice;
 use portal::Portal;
@@ -159,7 +159,7 @@ pub fn connect(target: &StorageTarget) -> Result<MountSource, StorageError> {
     Ok(MountSource { what: device.node.to_string_lossy().into_owned(), is_block: true })
 }
 
-/// The WWID of the whole volume, also if `source` is a partition or a multipath map. An NFS export and an RBD image have none.
+/// The WWID of the whole volume, also if `source` is a partition or a multipath map. An NFS export and an RBD image have no WWID.
 pub fn wwid(source: &MountSource) -> Option<Wwid> {
     if !source.is_block {
         return None;

@@ -35,6 +35,8 @@ pub enum Fault {
     StalledSystemd,
     /// An inspection of the devices lasts as long as this fault.
     SlowDevices,
+    /// No device can be opened.
+    UnreadableDevices,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -158,7 +160,14 @@ impl Machine {
             inspection.mounts.insert(path.clone(), observe(now, reading));
         }
         for device in scope.devices.keys().filter(|_| !self.has(Fault::SlowDevices)) {
-            inspection.devices.insert(device.clone(), observe(now, self.usage(&device.volume)));
+            let observation = match self.has(Fault::UnreadableDevices) {
+                true => Observation {
+                    at: now,
+                    presence: Presence::Unreadable("a disk does not answer".to_owned()),
+                },
+                false => observe(now, self.usage(&device.volume)),
+            };
+            inspection.devices.insert(device.clone(), observation);
         }
         inspection
     }

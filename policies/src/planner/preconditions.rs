@@ -60,7 +60,8 @@ impl PlanContext<'_> {
         if from.verdict != Verdict::Healthy || !self.state.can_release(record) {
             return None;
         }
-        let why = from.holder_fault().or_else(|| from.failed_stop_with_remedy())?;
+        let other_user = || from.other_user().map(str::to_owned);
+        let why = from.holder_fault().or_else(|| from.failed_stop_with_remedy()).or_else(other_user)?;
         Some(Waiting::WouldPowerOff { node: from.node.name.clone(), why })
     }
 

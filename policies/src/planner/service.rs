@@ -55,8 +55,17 @@ impl PlanContext<'_> {
             return output.wait(Subject::Plan(plan.id), Waiting::FileSystemCheck { node });
         }
 
+        // Nobody has ordered a giveback, so it does not cut the power of a machine on which someone is at work.
+        let may_wait = plan.decision.is_giveback() && from.has_current_report() && !has_failed;
+        if may_wait && let Some(user) = from.other_user() {
+            let reason = Waiting::Retrying { step: action.to_string(), last: user.to_owned() };
+            return output.wait(Subject::Plan(plan.id), reason);
+        }
+
         let failed_stop = from.failed_stop();
-        let is_over = waited >= max || has_failed || failed_stop.is_some();
+        // A holder that has just restarted reports nothing until it has the order again, and then says what is left.
+        let awaits_report = may_wait && from.holding().is_none();
+        let is_over = (waited >= max && !awaits_report) || has_failed || failed_stop.is_some();
         if !is_over || !self.leader_state.lease.has_lease(self.now) {
             let trouble = from.holder_fault().or(trouble);
             return output.wait(Subject::Plan(plan.id), Waiting::ServiceStopping { node, max, trouble });

@@ -103,7 +103,7 @@ impl PlanContext<'_> {
         // A holder of release 0.3 reports no inspections and no obstacles. A newer one names an obstacle as soon as an error has lasted.
         let names_obstacles = spare.holder.as_ref().is_some_and(|it| it.status.inspected.is_some());
         match holding.obstacle {
-            Some(Obstacle::FileSystemCheck) => NextStep::Wait,
+            Some(Obstacle::FileSystemCheck | Obstacle::InUse) => NextStep::Wait,
             Some(Obstacle::Volume) => fail(),
             Some(Obstacle::Node) if self.state.level >= Level::INSPECTIONS => NextStep::GiveUp,
             None if names_obstacles => NextStep::Wait,
@@ -137,11 +137,12 @@ impl PlanContext<'_> {
         is_late: bool,
     ) -> Waiting {
         let node = spare.node.name.clone();
+        if spare.is_checking_file_system() {
+            return Waiting::FileSystemCheck { node };
+        }
+
         let trouble = match (spare.holder_fault(), spare.holding_of(record)) {
             (Some(fault), _) => Some(fault),
-            (None, Some(holding)) if holding.obstacle == Some(Obstacle::FileSystemCheck) => {
-                return Waiting::FileSystemCheck { node };
-            }
             (None, Some(holding)) => holding.state.trouble().map(str::to_owned),
             (None, None) => self.state.held_elsewhere(record).map(|reason| reason.to_string()),
         };

@@ -30,6 +30,11 @@ impl NodeRecord {
         obstacle == Some(Obstacle::FileSystemCheck) && !self.has_silent_holder()
     }
 
+    /// What uses a part of the node's instance apart from the holder process, and the command that ends that.
+    pub(crate) fn other_user(&self) -> Option<&str> {
+        self.holding().filter(|it| it.obstacle == Some(Obstacle::InUse))?.state.trouble()
+    }
+
     /// Names the units whose last stop failed, if there are any.
     pub(crate) fn failed_stop(&self) -> Option<String> {
         Some(format!("the last stop of {} failed", self.failed_units()?.join(", ")))

@@ -230,7 +230,7 @@ impl ClusterState {
         match holding.obstacle {
             Some(Obstacle::Volume) => true,
             Some(Obstacle::FileSystemCheck) => false,
-            Some(Obstacle::Node) | None => self.plans.values().any(has_failed),
+            Some(Obstacle::Node | Obstacle::InUse) | None => self.plans.values().any(has_failed),
         }
     }
 

@@ -94,7 +94,7 @@ impl BlockDevice {
         self.is_running() && number(self.sysfs.join("size")).is_ok_and(|size| size > 0)
     }
 
-    /// The WWID of this path. A map and a partition have none of their own.
+    /// The WWID of this path. A map and a partition have no WWID of their own.
     pub(super) fn wwid(&self) -> Option<Wwid> {
         spell(&text(self.sysfs.join("wwid")).or_else(|_| text(self.sysfs.join("device/wwid"))).ok()?)
     }

@@ -4,9 +4,11 @@
 
 use super::block::BlockDevice;
 use super::claims::{self, Claim, VolumeDevices};
+use super::portal::Portal;
 use super::topology::Topology;
 use super::{StorageError, StorageTarget, VolumeAccess, nfs};
 use crate::hold::system::mounts::{self, MountTable};
+use std::collections::BTreeMap;
 use std::fmt;
 use std::num::NonZeroU8;
 use std::path::PathBuf;
@@ -114,26 +116,22 @@ impl Reading {
     }
 }
 
-/// For each target, what uses it on this node. `Err` means that this cannot be told.
+/// For each target, what uses it on this node. `Err` means that this cannot be told. `own` are the volumes of the node's instance.
 ///
 /// The holder's own mount counts as a use. Its own check does not, and until the mount that follows, the device is not opened.
-pub fn usage(targets: &[StorageTarget], table: &MountTable) -> Vec<Result<Option<DeviceUse>, StorageError>> {
+pub fn usage(
+    targets: &[StorageTarget],
+    own: &[StorageTarget],
+    table: &MountTable,
+) -> Vec<Result<Option<DeviceUse>, StorageError>> {
     let topology = Topology::recent();
-    let exports_of = |host: &str| {
-        let export = |access| match access {
-            VolumeAccess::Nfs(portal, path) if portal.host == host => Some(path),
-            VolumeAccess::Nfs(..)
-            | VolumeAccess::Session(_)
-            | VolumeAccess::Attached(_)
-            | VolumeAccess::Rbd(_) => None,
-        };
-        Vec::from_iter(targets.iter().filter_map(|it| it.access().ok()).filter_map(export))
-    };
+    let exports = Exports::among(targets.iter().chain(own));
+
     let usage_of = |target: &StorageTarget| {
         let access = target.access()?;
         let first = match &access {
             VolumeAccess::Nfs(portal, path) => {
-                nfs::find_use(*portal, path, &exports_of(portal.host), table, nfs::recent_namespaces)
+                nfs::find_use(*portal, path, exports.of(*portal), table, nfs::recent_namespaces)
                     .map(reading_of)
             }
             VolumeAccess::Session(_) | VolumeAccess::Attached(_) | VolumeAccess::Rbd(_) => {
@@ -145,16 +143,48 @@ pub fn usage(targets: &[StorageTarget], table: &MountTable) -> Vec<Result<Option
             Ok(Reading::Unused | Reading::BeingMounted(_)) => Ok(None),
             Ok(Reading::InUse(mounted @ DeviceUse::Mounted { .. })) => Ok(Some(mounted)),
             // Anything else may rest on an old reading, or last only a moment.
-            Ok(Reading::InUse(_)) | Err(_) => read_target(target, &access).map(Reading::other_user),
+            Ok(Reading::InUse(_)) | Err(_) => read_target(target, &access, &exports).map(Reading::other_user),
         }
     };
     targets.iter().map(usage_of).collect()
 }
 
+/// For each target, a mount of its disk that the table shows. Opens no device, so it answers also while a disk does not.
+pub fn visible_mounts(targets: &[StorageTarget], table: &MountTable) -> Vec<Option<DeviceUse>> {
+    let topology = Topology::fresh();
+    let mount_of = |target: &StorageTarget| {
+        let all = topology.devices(target, &target.access().ok()?);
+        all.iter().flat_map(|it| &it.overlapping).find_map(|(&number, node)| {
+            Some(DeviceUse::Mounted { source: node.display().to_string(), path: table.path_of(number)? })
+        })
+    };
+    targets.iter().map(mount_of).collect()
+}
+
+/// The paths of the NFS exports that are volumes, by their servers.
+#[derive(Default)]
+struct Exports<'a>(BTreeMap<&'a str, Vec<&'a str>>);
+
+impl<'a> Exports<'a> {
+    fn among(targets: impl Iterator<Item = &'a StorageTarget>) -> Self {
+        let mut exports = Exports::default();
+        for target in targets {
+            if let Ok(VolumeAccess::Nfs(portal, path)) = target.access() {
+                exports.0.entry(portal.host).or_default().push(path);
+            }
+        }
+        exports
+    }
+
+    fn of(&self, server: Portal) -> &[&'a str] {
+        self.0.get(server.host).map_or(&[], Vec::as_slice)
+    }
+}
+
 /// `Ok` if nothing on this node can write to the target. Relies on no earlier reading.
 pub(super) fn prove_unused(target: &StorageTarget, access: &VolumeAccess) -> Result<(), StorageError> {
     Topology::fresh().devices(target, access).iter().for_each(VolumeDevices::expect_no_mount);
-    read_target(target, access)?.expect_unused()
+    read_target(target, access, &Exports::default())?.expect_unused()
 }
 
 /// The same for the disk that `path` leads to, or for its `partition`.
@@ -171,10 +201,15 @@ pub(super) fn is_needed(path: &BlockDevice) -> Result<bool, StorageError> {
     Ok(read_disk(path, None)?.expect_unused().is_err())
 }
 
-fn read_target(target: &StorageTarget, access: &VolumeAccess) -> Result<Reading, StorageError> {
+fn read_target(
+    target: &StorageTarget,
+    access: &VolumeAccess,
+    exports: &Exports,
+) -> Result<Reading, StorageError> {
     settle(|topology, table| match access {
         VolumeAccess::Nfs(portal, path) => {
-            nfs::find_use(*portal, path, &[], table, || mounts::of_processes().into()).map(reading_of)
+            nfs::find_use(*portal, path, exports.of(*portal), table, || mounts::of_processes().into())
+                .map(reading_of)
         }
         VolumeAccess::Session(_) | VolumeAccess::Attached(_) | VolumeAccess::Rbd(_) => {
             read_and_name(&topology.devices(target, access), topology, table)

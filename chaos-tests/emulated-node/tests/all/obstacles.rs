@@ -85,18 +85,27 @@ fn a_volume_that_is_mounted_elsewhere_on_the_node_is_not_mounted_again() {
 
     rig.expect_trouble("umount /mnt");
     assert_eq!(rig.node.machine.mounts.len(), 1);
-    assert_eq!(rig.holding().obstacle, None, "a giveback could only end in a fence");
+    assert_eq!(rig.holding().obstacle, Some(Obstacle::InUse));
 }
 
 #[test]
-fn a_spare_that_refuses_the_service_but_has_its_address_names_no_obstacle() {
+fn a_giveback_that_an_address_holds_up_says_so_also_after_a_restart() {
     let mut rig = Rig::spare();
     rig.add_fault(Fault::LacksUnit);
     rig.machine().addresses.insert(address(&db()));
     rig.follow(hold(assignment(&db())));
 
     rig.run_for(RETRIED);
-    assert_eq!(rig.holding().obstacle, None, "a giveback could only end in a fence");
+    assert_eq!(rig.holding().obstacle, Some(Obstacle::Node));
+
+    rig.follow(hand_over(&db()));
+    rig.run_for(RETRIED);
+    rig.restart_holder(false);
+    rig.run_checking(RETRIED, |rig| assert_eq!(rig.holding().obstacle, Some(Obstacle::InUse)));
+
+    rig.machine().addresses.clear();
+    rig.run_for(RETRIED);
+    rig.expect_released();
 }
 
 #[test]

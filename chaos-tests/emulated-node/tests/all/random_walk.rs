@@ -7,7 +7,7 @@ use vocabulary::*;
 const SEEDS: u64 = 200;
 const STEPS: usize = 60;
 
-const FAULTS: [Fault; 13] = [
+const FAULTS: [Fault; 14] = [
     Fault::LacksUnit,
     Fault::RunIsFull,
     Fault::CannotConnect,
@@ -21,6 +21,7 @@ const FAULTS: [Fault; 13] = [
     Fault::SurvivingProcesses,
     Fault::StalledSystemd,
     Fault::SlowDevices,
+    Fault::UnreadableDevices,
 ];
 
 /// The linear congruential generator of Knuth's MMIX.

@@ -137,3 +137,17 @@ fn a_device_that_does_not_answer_delays_a_revision_for_ten_seconds_only() {
     rig.run_for(Millis(1));
     assert_eq!(rig.status().inspected, Some(LogIndex(2)));
 }
+
+#[test]
+fn an_active_node_that_cannot_read_another_volume_warns_and_goes_on() {
+    let mut rig = Rig::active();
+    rig.add_fault(Fault::UnreadableDevices);
+    rig.run_for(INSPECTION_AGE_MAX);
+
+    let warning = format!(
+        "cannot tell whether volume {} is in use here: a disk does not answer",
+        volume(&web()).volume
+    );
+    assert_eq!(rig.holding().warnings, [warning]);
+    rig.expect_running(&db());
+}

@@ -317,7 +317,7 @@ pub struct Holding {
     /// The volumes that should be reserved, but whose reservation would prove no fence. `warnings` has the reasons.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub unreserved: BTreeSet<VolumeId>,
-    /// Why the take-over does not get its mounts and addresses. `state` has the sentence.
+    /// Why the take-over or the release does not get on. `state` has the sentence.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub obstacle: Option<Obstacle>,
     /// The units whose last stop failed. What they had set up may still be in use, so the holder confirms no release.
@@ -328,8 +328,8 @@ pub struct Holding {
     pub wwids: BTreeMap<VolumeId, Wwid>,
 }
 
-/// What keeps a take-over from its mounts and addresses. The holder names a fault only once it has outlasted a few attempts, and goes on
-/// trying.
+/// What keeps a take-over from its mounts and addresses, or a release from its end. The holder names a fault only once it has outlasted a
+/// few attempts, and goes on trying.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Obstacle {
@@ -339,6 +339,8 @@ pub enum Obstacle {
     Volume,
     /// A file system check is running. That is no fault, however long it takes.
     FileSystemCheck,
+    /// Something that the holder has not set up uses a part here. Until a person ends that, the node can neither take nor release it.
+    InUse,
 }
 
 /// The steps of a take-over, in sequence. A step with nothing to do is reached at once.

@@ -74,7 +74,7 @@ fn take(target: &StorageTarget, path: &str) -> MountSource {
 }
 
 fn user(target: &StorageTarget) -> Option<String> {
-    let found = usage(std::slice::from_ref(target), &MountTable::read().unwrap()).remove(0);
+    let found = usage(std::slice::from_ref(target), &[], &MountTable::read().unwrap()).remove(0);
     found.unwrap().map(|it| it.to_string())
 }
 
@@ -287,4 +287,18 @@ fn nfs_is_in_use_while_any_namespace_or_open_file_has_it() {
     drop(file);
     assert_eq!(disconnect(&ours), Ok(()));
     release(&other, "/b");
+}
+
+#[test]
+#[ignore = "make test-volumes"]
+fn the_nodes_own_export_is_no_use_of_the_export_around_it() {
+    begin();
+    sh("mkdir -p /srv/a/inner");
+    let [outer, inner] = ["nas/a", "nas/a/inner"].map(|it| [target(&format!("url = 'nfs://{it}'"))]);
+    take(&inner[0], "/b");
+
+    let table = MountTable::read().unwrap();
+    assert_eq!(usage(&outer, &inner, &table), [Ok(None)]);
+    assert!(usage(&outer, &[], &table)[0].as_ref().is_ok_and(Option::is_some));
+    release(&inner[0], "/b");
 }

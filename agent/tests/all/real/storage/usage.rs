@@ -2,7 +2,9 @@
 
 use super::{Loop, OtherNamespace, mount, target, with_image};
 use crate::real::isolation::{assert_fails, sh};
-use ha_agent::hold::storage::{DeviceUse, StorageTarget, check, connect, disconnect, peers, usage, wwid};
+use ha_agent::hold::storage::{
+    DeviceUse, StorageTarget, check, connect, disconnect, peers, usage, visible_mounts, wwid,
+};
 use ha_agent::hold::system::mounts::MountTable;
 use nix::libc::O_EXCL;
 use std::fs::File;
@@ -11,7 +13,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 fn user(target: &StorageTarget) -> Option<DeviceUse> {
-    usage(std::slice::from_ref(target), &MountTable::read().unwrap()).remove(0).unwrap()
+    usage(std::slice::from_ref(target), &[], &MountTable::read().unwrap()).remove(0).unwrap()
 }
 
 /// Expects that the watch and the release's proof both name the user.
@@ -50,6 +52,22 @@ fn each_kind_of_user_is_found_and_named() {
         assert_used(&target, "is in use by a program");
         drop(claim);
         assert_eq!((user(&target), disconnect(&target)), (None, Ok(())));
+    });
+}
+
+#[test]
+fn a_mount_is_found_without_opening_its_device() {
+    with_image(|| {
+        sh("mkfs.ext4 -q image; mkdir stray");
+        let disk = Loop::attach();
+        let targets = [disk.publish_as("6000000000000a11").0];
+        let visible = || visible_mounts(&targets, &MountTable::read().unwrap()).remove(0);
+        assert_eq!(visible(), None);
+
+        let directory = sh(&format!("mount {} stray; pwd", disk.0));
+        let mounted = DeviceUse::Mounted { source: disk.0.clone(), path: format!("{directory}/stray") };
+        assert_eq!(visible(), Some(mounted));
+        sh("umount stray");
     });
 }
 
