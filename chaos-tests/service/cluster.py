@@ -106,6 +106,11 @@ class Cluster:
         holder = self.holder()
         return [it for it in self.nodes.values() if it is not holder]
 
+    def readiness(self, spare: Server) -> dict[str, list[str]]:
+        """What its holder has last found lacking, for each instance that it has checked the node for."""
+        prepared = self.read(f"node show {spare.name}")["record"]["holder"]["status"].get("prepared", {})
+        return {instance: it.get("lacks", []) for instance, it in prepared.items()}
+
     def leader(self) -> Server:
         leader = until("a leader", lambda: [it["id"] for it in self.read("member list")["members"] if it["leader"]])
         return self.site.servers[f"n{leader[0]}"]

@@ -87,4 +87,8 @@ def is_whole(play: Play) -> bool:
     holders = play.watcher.holders()
     require(holders == {node: ALL_PARTS}, describe(holders))
     require(play.judges.serving() == node, f"the client does not commit on {node}")
+
+    # A spare notices a repair only in its next check, and the next fault may choose any spare.
+    lacks = {it.name: play.cluster.readiness(it).get(INSTANCE) for it in play.cluster.spares()}
+    require(not any(lacks.values()), f"the spares lack: {lacks}")
     return play.cluster.is_protected()
