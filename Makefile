@@ -82,7 +82,7 @@ test-console: programs ## The web console in Chromium, with real members; screen
 bench-console: $(WITH_CLUSTER) ## Measure the web console's first paint, delay and search (PROGRAMS=DIR: of another build)
 	@PROGRAMS="$(or $(PROGRAMS),target/release)" RUNS=$(RUNS) node chaos-tests/console/bench.mjs
 
-.PHONY: test-service soak-service soak-faults
+.PHONY: test-service soak-service soak-faults bench-holder
 test-service: $(if $(PROGRAMS),,programs) ## Fail PostgreSQL over between containers under systemd (root; otherwise SKIPPED; ONLY="hang drain"; PROGRAMS=DIR; OLD_PROGRAMS=DIR: upgrade from those)
 	@.ci/timed $@ chaos-tests/service/run "$(or $(PROGRAMS),target/debug)" test $(ONLY)
 
@@ -91,6 +91,9 @@ soak-service: $(if $(PROGRAMS),,build) ## Fail it over again and again: no commi
 
 soak-faults: $(if $(PROGRAMS),,programs) ## Random faults against it, judged by the machines and the client (root; SEED=n; FAULTS=count; ONLY="hang drain"; KEEP_GOING=1; PROGRAMS=DIR)
 	@chaos-tests/service/run "$(or $(PROGRAMS),target/debug)" faults $(ONLY)
+
+bench-holder: $(if $(PROGRAMS),,build) ## Measure a holder's processor time at rest, with 1 and with 100 services (root; PROGRAMS=DIR)
+	@chaos-tests/service/run "$(or $(PROGRAMS),target/release)" rest
 
 test-chaos: rig-field ## Break the real programs (root; otherwise SKIPPED): 26 scenarios; SOAK=1h: by chance, as long (SEED=n)
 	@.ci/chaos-tools

@@ -1,4 +1,4 @@
-"""Plays the scenes or a soak. `run` starts this in new namespaces."""
+"""Plays the scenes, a soak or the benchmark. `run` starts this in new namespaces."""
 
 import os
 import shutil
@@ -11,9 +11,10 @@ from functools import partial
 from pathlib import Path
 
 from . import scenes, upgrade
-from .cluster import SOAK, TEST
+from .cluster import SOAK, TEST, Cluster
 from .commands import require, shell
 from .faults.soak import Options, soak_faults
+from .rest import measure_rest
 from .site import REPOSITORY, Site, stage_programs
 from .soak import soak
 from .trial import Trial, trial
@@ -77,6 +78,9 @@ def main(programs: str, mode: str, *more: str) -> None:
         options = Options.from_environment(programs, list(more))
         findings = soak_faults(options, partial(trial_for_faults, usr))
         sys.exit(1 if findings else 0)
+    elif mode == "rest":
+        with Site(3, usr, WORK, LOGS / "rest") as site:
+            measure_rest(Cluster(site, ["n1", "n2", "n3"], TEST))
     else:
         with Site(4, usr, WORK, LOGS / "soak") as site, trial(site, FOUR_NODES, SOAK) as running:
             soak(running, int(more[0]))

@@ -134,6 +134,11 @@ class Server:
                 continue  # Its unit has just stopped.
         return found
 
+    def cpu_seconds(self, cgroup: str) -> float:
+        """The processor time that one of its cgroups has used; 0 if there is none."""
+        statistics = self._payload() / cgroup / "cpu.stat"
+        return int(statistics.read_text().split()[1]) / 1e6 if statistics.exists() else 0
+
     def close(self) -> None:
         with self.power:
             self.power_off()
