@@ -200,7 +200,7 @@ impl<Target: Clone> Holder<Target> {
         // A spare says this in its readiness.
         let mut devices = round.inspection.devices.iter();
         holding.warnings.extend(devices.find_map(|(device, observation)| match &observation.presence {
-            Presence::Unreadable(why) => Some(cannot_tell(device, why)),
+            Presence::Unreadable(why) => Some(unread_device(device, why)),
             Presence::Present(_) | Presence::Absent => None,
         }));
         Some(holding)
@@ -404,7 +404,7 @@ impl<Target: Clone> Holder<Target> {
                 match (part, usage) {
                     (Part::MountPoint(_), Ok(sentence)) => in_use.push(sentence),
                     (Part::Device(device), Err(Unknown::Unreadable(why))) => {
-                        in_use.push(cannot_tell(&device, why));
+                        in_use.push(unread_device(&device, why));
                     }
                     (_, _) => {}
                 }
@@ -423,7 +423,7 @@ impl<Target: Clone> Holder<Target> {
     }
 }
 
-fn cannot_tell(device: &Device, why: &str) -> String {
+fn unread_device(device: &Device, why: &str) -> String {
     format!("cannot tell whether volume {} is in use here: {why}", device.volume.volume)
 }
 
