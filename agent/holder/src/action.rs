@@ -73,7 +73,7 @@ pub enum Action<Target> {
     Revoke(Vec<UnitName>),
     Start(UnitName),
     Stop(UnitName),
-    /// Ends with [`Outcome::Checked`].
+    /// Ends with [`Outcome::Checked`]. Fails if the check is a unit that has no permit.
     CheckService {
         /// `None` for the check of the whole service.
         unit: Option<UnitName>,

@@ -9,6 +9,7 @@ mod checks;
 mod dependencies;
 mod failures;
 mod fencing;
+mod housekeeping;
 mod outcomes;
 mod parts;
 mod probes;
@@ -25,10 +26,9 @@ use crate::record::{Additions, HoldRecord, HoldStage, units_and_check, without_p
 use crate::round::Round;
 use crate::tasks::Tasks;
 use crate::time::{TICK, after};
-use additions::AdditionFailure;
 use core::net::IpAddr;
 use dependencies::DependencyWatch;
-use failures::Failure;
+use failures::{Failure, MinorFailure};
 use fencing::VolumeWatch;
 use parts::PartsReport;
 use reconnection::Reconnection;
@@ -58,7 +58,8 @@ pub(crate) struct HeldInstance<Target> {
     revoked: BTreeSet<UnitName>,
     /// When this process last mounted a volume. An older observation of a file system may be of the mount before.
     mounted_at: Millis,
-    addition_failure: Option<AdditionFailure>,
+    addition_failure: Option<MinorFailure>,
+    housekeeping_failure: Option<MinorFailure>,
     reconnection: Reconnection,
     supervisor: Supervisor,
     dependencies: DependencyWatch,
@@ -132,6 +133,7 @@ impl<Target: Clone> HeldInstance<Target> {
             revoked: BTreeSet::new(),
             mounted_at: Millis(0),
             addition_failure: None,
+            housekeeping_failure: None,
             reconnection: Reconnection::default(),
             supervisor: Supervisor::default(),
             dependencies: DependencyWatch::default(),
@@ -160,7 +162,8 @@ impl<Target: Clone> HeldInstance<Target> {
         holding.faults = self.dependencies.faults(self.record.fault_limits, round.now);
 
         let hanging_writes = self.dependencies.hanging_writes(self.record.fault_limits, round.now);
-        if let Some(why) = hanging_writes.filter(|_| self.record.stage == HoldStage::Holding) {
+        let is_holding = self.record.stage == HoldStage::Holding;
+        if is_holding && let Some(why) = hanging_writes {
             holding.state = ServiceState::Restarting { why: why.to_owned() };
         }
 
@@ -173,6 +176,7 @@ impl<Target: Clone> HeldInstance<Target> {
         let mut warnings = Vec::from_iter(round.instructions.forbidden.map(str::to_owned));
         warnings
             .extend(self.addition_error().map(|why| format!("a new mount or address is not added: {why}")));
+        warnings.extend(self.housekeeping_warning());
         warnings.extend(self.volume_watches.values().flat_map(VolumeWatch::warnings).cloned());
         warnings.extend(self.dependencies.warnings(round.now));
         warnings.extend(self.supervisor.checks.warnings(round.now));
@@ -187,7 +191,8 @@ impl<Target: Clone> HeldInstance<Target> {
 
         let watches = self.volume_watches.values().map(VolumeWatch::due);
         let faults = self.dependencies.due(self.record.fault_limits);
-        let retries = [self.retry_at].into_iter().chain(self.addition_failure.as_ref().map(|it| it.retry_at));
+        let minor_failures = self.addition_failure.iter().chain(&self.housekeeping_failure);
+        let retries = minor_failures.map(|it| it.retry_at).chain([self.retry_at]);
         let times = watches.chain(faults).chain(retries).chain(self.supervisor.due());
         times.filter(|at| *at > now).fold(after(now, TICK), Millis::min)
     }
@@ -245,6 +250,7 @@ impl<Target: Clone> HeldInstance<Target> {
         self.forget_failure();
         self.retry_at = Millis(0);
         self.is_permitted = false;
+        self.housekeeping_failure = None;
         self.supervisor.forget_service(tasks);
         tasks.abandon(|it| matches!(it, Action::ProbeAddresses(_)));
     }
@@ -348,12 +354,12 @@ impl<Target: Clone> HeldInstance<Target> {
             // A changed service gets its addresses before its units start. After that first attempt, no trouble with an address may keep
             // it from being supervised.
             if self.is_repairing() || self.failure.is_some() {
-                self.permit()?;
+                self.permit(round)?;
             }
             self.add_addresses(round)?;
             self.start_probe(round, tasks)?;
             self.await_probe()?;
-            self.permit()?;
+            self.permit(round)?;
         } else {
             self.start_probe(round, tasks)?;
             self.mount_volumes(round, tasks)?;
@@ -366,7 +372,7 @@ impl<Target: Clone> HeldInstance<Target> {
             self.add_addresses(round)?;
             self.may_take(round)?;
             self.record.reach(Milestone::AddressesAdded);
-            self.permit()?;
+            self.permit(round)?;
         }
 
         if let Some(error) = self.attempt.address_error.clone() {

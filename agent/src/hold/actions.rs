@@ -88,6 +88,9 @@ pub(super) fn perform(
         Action::Start(unit) => done(systemd::start(&unit)),
         Action::Stop(unit) => done(systemd::stop(&unit)),
         Action::CheckService { check, addresses, pace, .. } => {
+            if let Some(unit) = check.unit() {
+                expect_permit(node, unit)?;
+            }
             Ok(Outcome::Checked(check::perform(&check, &addresses, pace)))
         }
         Action::FindOwners(service) => Ok(Outcome::Owners(owners::find(&service))),
@@ -109,6 +112,15 @@ fn permit(
 ) -> Result<(), String> {
     mounts.iter().try_for_each(|(path, connection)| volumes::permit(node, path, connection))?;
     units.iter().try_for_each(|unit| run_dir::permit(&node.run_dir, unit.as_str()))
+}
+
+/// systemd refuses to start a check's unit without its permit, and that says nothing about the service.
+fn expect_permit(node: &NodeContext, unit: &UnitName) -> Result<(), ActionError> {
+    let file = run_dir::permit_file(&node.run_dir, unit.as_str());
+    if file.exists() {
+        return Ok(());
+    }
+    Err(ActionError::Node(format!("{unit} has no permit; check that {} can be written", file.display())))
 }
 
 fn locate_address(

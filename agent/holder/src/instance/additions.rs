@@ -1,22 +1,13 @@
 //! Adds mounts and addresses to a service that goes on running. A failure here is a warning, and no failure of the service.
 
-use super::failures::{VOLUME_RETRY_MAX, retry_pause};
+use super::failures::MinorFailure;
 use super::{HeldInstance, Progress, Purpose, act};
 use crate::action::Action;
 use crate::error::HoldError;
 use crate::record::Additions;
 use crate::round::Round;
 use crate::tasks::Tasks;
-use crate::time::after;
 use vocabulary::Millis;
-
-/// A series of failed attempts at the additions.
-#[derive(Clone, Debug)]
-pub(super) struct AdditionFailure {
-    count: u32,
-    pub(super) why: String,
-    pub(super) retry_at: Millis,
-}
 
 impl<Target: Clone> HeldInstance<Target> {
     /// Called once everything else is in place.
@@ -45,12 +36,8 @@ impl<Target: Clone> HeldInstance<Target> {
     }
 
     pub(super) fn fail_addition(&mut self, error: &HoldError, now: Millis) {
-        let earlier_count = self.addition_failure.as_ref().map_or(0, |it| it.count);
-        self.addition_failure = Some(AdditionFailure {
-            count: earlier_count.saturating_add(1),
-            why: error.to_string(),
-            retry_at: after(now, retry_pause(earlier_count, VOLUME_RETRY_MAX)),
-        });
+        self.addition_failure =
+            Some(MinorFailure::next(self.addition_failure.as_ref(), error.to_string(), now));
     }
 
     /// Why a mount or an address is not added yet, if that is more than a matter of time.

@@ -13,7 +13,7 @@ use vocabulary::{Millis, Obstacle, ServiceState, Supervision};
 const RETRY_MIN: Millis = Millis(200);
 const RETRY_MAX: Millis = Millis::secs(5);
 /// The same limit after a volume's fault. Lower: the holder's own checks keep the device from the person who wants to repair it.
-pub(super) const VOLUME_RETRY_MAX: Millis = Millis::secs(10);
+const VOLUME_RETRY_MAX: Millis = Millis::secs(10);
 /// The same while another machine has an address. A fenced node gives it up within seconds, and the service is down until the next probe.
 const PROBE_RETRY_MAX: Millis = Millis(500);
 /// A fault is reported as an obstacle, or fails a repair, once it has lasted this long. Lower: a spare is given up for a path that was about
@@ -40,7 +40,23 @@ impl Failure {
     }
 }
 
-pub(super) fn retry_pause(earlier_count: u32, pause_max: Millis) -> Millis {
+/// A series of failed attempts at something that the running service can do without. It is only a warning.
+#[derive(Clone, Debug)]
+pub(super) struct MinorFailure {
+    count: u32,
+    pub(super) why: String,
+    pub(super) retry_at: Millis,
+}
+
+impl MinorFailure {
+    pub(super) fn next(earlier: Option<&MinorFailure>, why: String, now: Millis) -> MinorFailure {
+        let earlier_count = earlier.map_or(0, |it| it.count);
+        let retry_at = after(now, retry_pause(earlier_count, VOLUME_RETRY_MAX));
+        MinorFailure { count: earlier_count.saturating_add(1), why, retry_at }
+    }
+}
+
+fn retry_pause(earlier_count: u32, pause_max: Millis) -> Millis {
     Millis(RETRY_MIN.0 << earlier_count.min(16)).min(pause_max)
 }
 

@@ -20,7 +20,7 @@ impl<Target: Clone> HeldInstance<Target> {
         tasks: &mut Tasks<Target>,
     ) -> Option<String> {
         // The unit may have lost its permit, so write that again before the next start.
-        if matches!(action, Action::Start(_)) && result.is_err() {
+        if matches!(action, Action::Start(_) | Action::CheckService { .. }) && result.is_err() {
             self.is_permitted = false;
         }
 
@@ -121,6 +121,7 @@ impl<Target: Clone> HeldInstance<Target> {
 
             (Action::Permit { units, .. }, _) => {
                 self.is_permitted = true;
+                self.housekeeping_failure = None;
                 self.revoked.retain(|it| !units.contains(it));
             }
             (Action::Revoke(units), _) => self.note_revoked(units, tasks),
@@ -162,6 +163,10 @@ impl<Target: Clone> HeldInstance<Target> {
             Action::AddAddress(placed) if self.defers_address_errors() => {
                 self.attempt.added.insert(placed.address.address.ip);
                 self.attempt.address_error.get_or_insert(error.into());
+                Ok(None)
+            }
+            Action::LoadUnitFiles { .. } | Action::Permit { .. } if self.is_housekeeping() => {
+                self.fail_housekeeping(&error, now);
                 Ok(None)
             }
             Action::WatchVolume { path, .. } => {
@@ -211,14 +216,17 @@ impl<Target: Clone> HeldInstance<Target> {
 
     fn note_revoked(&mut self, units: Vec<UnitName>, tasks: &mut Tasks<Target>) {
         self.is_permitted = false;
+        self.housekeeping_failure = None;
         self.supervisor.forget_service(tasks);
 
         // A lost mount counts against the restart limit; a change of the service does not.
-        let loss =
-            self.record.trouble.as_ref().and_then(ServiceState::trouble).filter(|_| self.is_repairing());
-        match loss {
-            Some(why) => self.record.lifecycle.note_interruption(why),
-            None => self.record.lifecycle.note_planned_stop(&units),
+        let trouble = self.record.trouble.as_ref().and_then(ServiceState::trouble);
+        if self.is_repairing()
+            && let Some(loss) = trouble
+        {
+            self.record.lifecycle.note_interruption(loss);
+        } else {
+            self.record.lifecycle.note_planned_stop(&units);
         }
         self.revoked.extend(units);
     }

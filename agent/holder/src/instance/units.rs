@@ -10,8 +10,8 @@ use crate::unit::LastStop;
 use vocabulary::{Service, UnitName};
 
 impl<Target: Clone> HeldInstance<Target> {
-    pub(super) fn permit(&self) -> Progress<Target> {
-        if self.is_permitted {
+    pub(super) fn permit(&self, round: &Round<'_>) -> Progress<Target> {
+        if !self.is_permit_due(round.now) {
             return Ok(());
         }
         let mounts =
@@ -22,7 +22,7 @@ impl<Target: Clone> HeldInstance<Target> {
     /// True while the units have their permits and all their mounts.
     pub(super) fn may_run(&self, established: &Service, round: &Round<'_>) -> bool {
         let has_mounts = established.mounts.iter().all(|it| self.is_mounted(round, it) == Ok(true));
-        self.is_permitted && has_mounts && self.record.lifecycle.remount_reason().is_none()
+        self.has_permits() && has_mounts && self.record.lifecycle.remount_reason().is_none()
     }
 
     pub(super) fn drop_surplus_units(&mut self, round: &Round<'_>) -> Progress<Target> {

@@ -53,7 +53,7 @@ impl<Target: Clone> HeldInstance<Target> {
             self.stop_all_units(round)?;
         }
 
-        if !self.is_permitted {
+        if self.is_permit_due(round.now) {
             self.load_unit_files()?;
         }
         missing.iter().try_for_each(|wanted| self.mount(round, wanted))
