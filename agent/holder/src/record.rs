@@ -210,14 +210,18 @@ impl<Target> HoldRecord<Target> {
 
     /// Why the node refuses the further mounts or addresses of a service that runs.
     pub(crate) fn refused_addition(&self) -> Option<&str> {
-        self.refusal.as_deref().filter(|_| self.is_extended_by(&self.ordered))
+        let refusal = self.refusal.as_deref()?;
+        let only_adds = self.is_extended_by(&self.ordered);
+        only_adds.then_some(refusal)
     }
 
     /// Why the service is not the ordered one, if it lacks more than mounts and addresses that it can run without.
     fn incompleteness(&self) -> Option<String> {
-        let waiting =
-            self.additions.units.first().map(|it| format!("{it} waits for the new mounts and addresses"));
-        self.refusal.clone().filter(|_| self.refused_addition().is_none()).or(waiting)
+        let is_service_refused = self.refusal.is_some() && self.refused_addition().is_none();
+        if is_service_refused {
+            return self.refusal.clone();
+        }
+        self.additions.units.first().map(|it| format!("{it} waits for the new mounts and addresses"))
     }
 
     fn state(&self) -> ServiceState {

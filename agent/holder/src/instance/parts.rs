@@ -161,7 +161,8 @@ impl<Target: Clone> HeldInstance<Target> {
             Ok(Activity::Down(how)) => Some(how),
         };
         let condition = self.record.lifecycle.condition_of_down_unit(unit);
-        (condition, how.filter(|_| condition == PartCondition::Failed))
+        let has_failed = condition == PartCondition::Failed;
+        (condition, if has_failed { how } else { None })
     }
 
     fn check_condition(&self, unit: Option<&UnitName>, now: Millis) -> Condition {

@@ -70,9 +70,13 @@ impl<Target: Clone> HeldInstance<Target> {
     pub(super) fn follow_restart(&mut self, restart: Option<&Restart>, round: &Round<'_>) {
         let token = restart.map_or_else(LogIndex::default, |it| it.token);
         let done = *self.record.restarted.get_or_insert(token);
-        let Some(restart) = restart.filter(|_| token > done && round.instructions.forbidden.is_none()) else {
+        let Some(restart) = restart else { return };
+
+        let is_new = token > done;
+        let is_forbidden = round.instructions.forbidden.is_some();
+        if !is_new || is_forbidden {
             return;
-        };
+        }
 
         self.record.restarted = Some(token);
         self.reset_failed_repair();

@@ -158,7 +158,7 @@ impl RestartBudget {
         }
 
         // A service in a crash loop must outlast the time between its crashes by far.
-        if let Some(exhaustion) = self.exhaustion.as_mut().filter(|_| is_loop) {
+        if is_loop && let Some(exhaustion) = &mut self.exhaustion {
             exhaustion.recovery = exhaustion.recovery.max(after(worked_for, worked_for).min(restarts_within));
         }
     }

@@ -73,7 +73,8 @@ impl Checks {
     pub(super) fn failure(&self, unit: Option<&UnitName>, check: &ServiceCheck) -> Option<&str> {
         let record = self.get(unit).filter(|it| it.failures >= check.failures())?;
         let mut earlier = self.0.iter().take_while(|it| it.unit.as_ref() != unit);
-        record.error.as_deref().filter(|_| earlier.all(|it| it.passes() && !it.needs_answer))
+        let earlier_pass = earlier.all(|it| it.passes() && !it.needs_answer);
+        if earlier_pass { record.error.as_deref() } else { None }
     }
 
     pub(super) fn condition(&self, unit: Option<&UnitName>) -> (PartCondition, Option<&str>) {

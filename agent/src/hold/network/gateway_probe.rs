@@ -57,7 +57,8 @@ fn sender(interface: &Interface, placed: &PlacedAddress, role: NodeRole) -> Opti
     let wanted = placed.address.address;
     let link_local = interface.addresses.iter().filter(|it| wanted.ip.is_ipv6() && it.is_automatic());
     let own = address::own_addresses(interface, wanted).filter(|it| wanted.contains(it.cidr.ip));
-    let held = address::entries(interface, wanted).filter(|_| role == NodeRole::Active);
+    let is_active = role == NodeRole::Active;
+    let held = if is_active { Vec::from_iter(address::entries(interface, wanted)) } else { vec![] };
 
     let mut candidates = link_local.chain(own).chain(held);
     candidates.find(|it| !it.flags.contains(AddressFlags::Tentative)).map(|it| it.cidr.ip)

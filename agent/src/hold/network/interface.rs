@@ -79,10 +79,14 @@ impl Interface {
         Some(Interface {
             index: message.link_index(),
             name: attributes.text(IFLA_IFNAME)?,
-            parent: attributes.number(IFLA_LINK).filter(|_| !is_parent_elsewhere),
+            parent: if is_parent_elsewhere { None } else { attributes.number(IFLA_LINK) },
             has_master: attributes.bytes(IFLA_MASTER).is_some(),
             port_of: ["bridge", "bond"].into_iter().find(|it| master_kind.as_deref() == Some(*it)),
-            mac: attributes.bytes(IFLA_ADDRESS).filter(|_| uses_arp).and_then(|it| it.try_into().ok()),
+            mac: if uses_arp {
+                attributes.bytes(IFLA_ADDRESS).and_then(|it| it.try_into().ok())
+            } else {
+                None
+            },
             group: attributes.number(IFLA_GROUP).unwrap_or_default(),
             addresses: Vec::new(),
             flags,

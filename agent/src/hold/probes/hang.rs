@@ -66,7 +66,11 @@ impl HangWatch {
     /// `sample` is `None` if the thread does not wait in the kernel.
     fn judge(&mut self, began: Millis, sample: Option<Progress>, now: Millis) -> Option<Millis> {
         let is_first_sample = self.sampled_probe.replace(began) != Some(began);
-        let earlier = self.stall.take().filter(|_| !is_first_sample);
+        if is_first_sample {
+            self.stall = None;
+        }
+
+        let earlier = self.stall.take();
         let progress = sample?;
 
         let stall = earlier.filter(|it| !progress.is_beyond(it.progress)).unwrap_or_else(|| {

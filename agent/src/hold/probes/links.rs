@@ -113,7 +113,11 @@ impl LinkProber {
             ProbedGateway { worker, reading: status.newest.map(|it| it.reading()) }
         });
 
-        let reading = probed.reading.clone().filter(|_| counts)?;
+        if !counts {
+            return None;
+        }
+
+        let reading = probed.reading.clone()?;
         if reading.1 != DependencyReading::Works {
             // The router may have been replaced by another, so look again in the next round.
             round.routers.remove(&placed.address.address.ip);

@@ -219,7 +219,7 @@ impl ConnectedVolume {
 
         // A freeze is this node's own doing, unless it waits for the device. Any other hang of the writes may be the storage's.
         let (path, device) = (&self.path, &self.connection.source.what);
-        let probe_hang = write_hang.clone().ok().flatten().filter(|_| !is_frozen);
+        let probe_hang = if is_frozen { None } else { write_hang.clone().ok().flatten() };
         if let Some(since) = write_stall.or(probe_hang) {
             let why = format!(
                 "writes to {path} hang, although {device} can be read; check whether the storage is full or paused, and see \

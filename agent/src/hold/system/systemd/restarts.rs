@@ -21,8 +21,11 @@ struct Count {
 
 /// `state` is `None` for an idle unit. systemd is asked only if the unit has changed since the last call.
 pub(super) fn count(unit: &Description, state: Option<&State>) -> Result<u32, SystemdError> {
-    let Some(State { active_state, sub_state, invocation, .. }) = state.filter(|_| unit.kind() == "service")
-    else {
+    let is_service = unit.kind() == "service";
+    if !is_service {
+        return Ok(0);
+    }
+    let Some(State { active_state, sub_state, invocation, .. }) = state else {
         lock(&COUNTS).remove(&unit.id);
         return Ok(0);
     };
