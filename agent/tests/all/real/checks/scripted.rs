@@ -24,6 +24,14 @@ fn serve(answer: impl FnOnce(TcpStream) + Send + 'static) -> u16 {
     port
 }
 
+/// Sends `start`, and keeps the connection open until the client leaves.
+fn stall_after(start: &'static [u8]) -> u16 {
+    serve(move |mut client| {
+        client.write_all(start).unwrap();
+        client.read_to_end(&mut vec![]).ok();
+    })
+}
+
 /// Sends `start`, and then one more byte after each pause, until the client leaves.
 fn trickle(start: &'static [u8]) -> u16 {
     serve(move |mut client| {
@@ -62,8 +70,8 @@ fn an_answer_that_trickles_in_does_not_extend_the_timeout() {
 
 #[test]
 fn an_endless_body_or_greeting_does_not_hold_the_result_back() {
-    let http = format!("http = 'http://localhost:{}/'", trickle(b"HTTP/1.1 200 OK\r\n\r\n"));
-    let expect = format!("tcp = {}, expect = '220 '", trickle(b"220 "));
+    let http = format!("http = 'http://localhost:{}/'", stall_after(b"HTTP/1.1 200 OK\r\n\r\n"));
+    let expect = format!("tcp = {}, expect = '220 '", stall_after(b"220 "));
 
     for keys in [http, expect] {
         assert_eq!(check_at(&[], &format!("{keys}, timeout = '1h'")), Ok(()));
@@ -72,12 +80,7 @@ fn an_endless_body_or_greeting_does_not_hold_the_result_back() {
 
 #[test]
 fn a_mariadb_that_greets_and_then_hangs_fails() {
-    let port = serve(|mut client| {
-        client.write_all(MARIADB_GREETING).unwrap();
-        client.read_to_end(&mut vec![]).ok();
-    });
-
-    assert_times_out(&[], &format!("mariadb = {port}"));
+    assert_times_out(&[], &format!("mariadb = {}", stall_after(MARIADB_GREETING)));
 }
 
 /// MySQL does this with its plugin `connection_control`.
