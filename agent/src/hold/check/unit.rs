@@ -1,14 +1,9 @@
 //! Runs a one-shot unit as a check.
 
 use super::failure::Failure;
-use crate::hold::system::systemd::{self, SystemdError};
-use holder::Activity;
+use crate::hold::system::systemd::{self, JobResult, SystemdError, UnitResult};
 use std::time::Duration;
 use vocabulary::UnitName;
-
-/// The results with which systemd says that it could not start a unit's program, or that the kernel killed it for lack of memory
-/// (`$SERVICE_RESULT` in systemd.exec(5)), as a unit's reading shows them.
-const RESULTS_OF_THE_NODE: [&str; 3] = ["(resources)", "(start-limit-hit)", "(oom-kill)"];
 
 pub(super) fn run(name: &UnitName, timeout: Duration) -> Result<(), Failure> {
     match systemd::run_once(name, timeout) {
@@ -30,20 +25,26 @@ fn stop_overdue(name: &UnitName, timeout: Duration) -> Failure {
     }
 }
 
-fn judge_result(name: &UnitName, job_result: &str) -> Failure {
-    let ended = format!("its result is \"{job_result}\"; see `journalctl -u {name}`");
+fn judge_result(name: &UnitName, job_result: &JobResult) -> Failure {
+    let ended = format!("its result is \"{}\"; see `journalctl -u {name}`", job_result.as_str());
     match job_result {
-        "canceled" => return Failure::NotAsked(ended),
-        "failed" => {}
-        _ => return Failure::BadAnswer(ended),
+        JobResult::Canceled => return Failure::NotAsked(ended),
+        JobResult::Done | JobResult::Skipped | JobResult::Other(_) => return Failure::BadAnswer(ended),
+        JobResult::Failed => {}
     }
 
     // Only the unit's own result shows why its job has failed.
-    match systemd::read(std::slice::from_ref(name)).map(|mut it| it.remove(name).map(|it| it.activity)) {
-        Ok(Some(Activity::Down(how))) if RESULTS_OF_THE_NODE.iter().any(|it| how.contains(it)) => {
-            Failure::NotAsked(how)
-        }
-        Ok(_) => Failure::BadAnswer(ended),
+    match systemd::read_failure(name) {
+        Ok(Some(result)) if is_fault_of_node(&result) => Failure::NotAsked(result.describe(name.as_str())),
+        Ok(Some(_) | None) => Failure::BadAnswer(ended),
         Err(error) => Failure::NotAsked(error.to_string()),
+    }
+}
+
+/// True if systemd could not start the unit's program, or the kernel has killed it for lack of memory.
+fn is_fault_of_node(result: &UnitResult) -> bool {
+    match result {
+        UnitResult::Resources | UnitResult::StartLimitHit | UnitResult::OomKill => true,
+        UnitResult::Success | UnitResult::Other(_) => false,
     }
 }

@@ -12,6 +12,7 @@ mod last_stop;
 mod properties;
 mod reading;
 mod restarts;
+mod results;
 mod state;
 mod stop_log;
 mod stop_request;
@@ -21,7 +22,8 @@ pub(crate) use bus::generation;
 pub(crate) use description::{Condition, Description, describe};
 pub(crate) use group::{Group, LeftOut, group};
 pub(crate) use jobs::{MountProgress, run_once, start, start_mount, stop, stop_mount};
-pub(crate) use reading::read;
+pub(crate) use reading::{read, read_failure};
+pub(crate) use results::{JobResult, UnitResult};
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -43,8 +45,8 @@ pub(crate) enum SystemdError {
     Malformed { what: &'static str, reason: String },
     #[error("cannot read {}: {reason}; check that the control groups are mounted", .path.display())]
     ControlGroup { path: PathBuf, reason: String },
-    #[error("{unit} did not start ({result}); see `journalctl -u '{unit}'`")]
-    StartFailed { unit: String, result: String },
+    #[error("{unit} did not start ({}); see `journalctl -u '{unit}'`", .result.as_str())]
+    StartFailed { unit: String, result: JobResult },
     #[error("{unit} has not finished starting in {waited:?}; see `journalctl -u '{unit}'`")]
     StillStarting { unit: String, waited: Duration },
     #[error("{unit} has not stopped yet; see `systemctl status '{unit}'`")]

@@ -5,7 +5,7 @@
 
 use super::stop_log::{self, EndedJob};
 use super::wire::{self, Body, Incoming, MANAGER_PATH};
-use super::{ANSWER_MAX, SystemdError, lock};
+use super::{ANSWER_MAX, JobResult, SystemdError, lock};
 use std::collections::{BTreeMap, VecDeque};
 use std::convert::Infallible;
 use std::io::{self, BufReader, ErrorKind, Write};
@@ -66,7 +66,7 @@ pub(super) struct Progress {
 struct FinishedJob {
     path: OwnedObjectPath,
     unit: String,
-    result: String,
+    result: JobResult,
 }
 
 /// Rises with each reload and each lost connection. What was learned in another generation may be wrong.
@@ -88,7 +88,7 @@ pub(super) fn units_changed_since(earlier: Progress) -> (Progress, Option<Vec<St
 }
 
 /// Waits for the job's result. `None` at the deadline, and when `generation` has ended.
-pub(super) fn job_result(job: &OwnedObjectPath, generation: u64, deadline: Instant) -> Option<String> {
+pub(super) fn job_result(job: &OwnedObjectPath, generation: u64, deadline: Instant) -> Option<JobResult> {
     let result = |bus: &Bus| bus.finished.iter().rfind(|it| it.path == *job).map(|it| it.result.clone());
     result(&wait_until(deadline, |bus| bus.progress.generation != generation || result(bus).is_some()))
 }
@@ -212,6 +212,7 @@ fn handle_signal(name: &str, object: String, body: Body) -> Result<(), SystemdEr
         }
         "JobRemoved" => {
             let (id, path, unit, result): (u32, _, String, String) = body.decode("JobRemoved")?;
+            let result = JobResult::parse(result);
             let follows_cancellation = lock(&BUS).was_last_job_cancelled(&unit);
             stop_log::note_ended_job(&EndedJob { id, unit: &unit, result: &result, follows_cancellation });
             change(|bus| bus.finish(FinishedJob { path, unit, result }));
@@ -231,7 +232,10 @@ impl Bus {
     }
 
     fn was_last_job_cancelled(&self, unit: &str) -> bool {
-        self.finished.iter().rfind(|job| job.unit == unit).is_some_and(|job| job.result == "canceled")
+        self.finished
+            .iter()
+            .rfind(|job| job.unit == unit)
+            .is_some_and(|job| job.result == JobResult::Canceled)
     }
 
     fn finish(&mut self, job: FinishedJob) {

@@ -3,7 +3,7 @@
 use super::description::{self, Description};
 use super::group::{Group, group};
 use super::state::{self, State, States};
-use super::{REQUEST_MAX, SystemdError, bus, stop_log};
+use super::{JobResult, REQUEST_MAX, SystemdError, bus, stop_log};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use vocabulary::UnitName;
@@ -29,8 +29,7 @@ struct Job {
 }
 
 enum JobOutcome {
-    /// With systemd's word for the result, such as `done`.
-    Finished(String),
+    Finished(JobResult),
     /// The job has finished while there was no connection.
     Missed,
     Pending,
@@ -156,12 +155,18 @@ fn run(method: &'static str, unit: &str, limit: Duration) -> Result<(), SystemdE
     let failed = |result| Err(SystemdError::StartFailed { unit: unit.to_owned(), result });
     let job = Job::enqueue(method, unit, REQUEST_MAX)?;
     match job.wait(Instant::now() + limit)? {
-        JobOutcome::Finished(result) if ["done", "skipped"].contains(&result.as_str()) => Ok(()),
+        JobOutcome::Finished(JobResult::Done | JobResult::Skipped) => Ok(()),
         JobOutcome::Finished(result) => failed(result),
         JobOutcome::Missed => {
             let state = state::listed(unit)?;
             let has_run_once = !state.is_failed() && description::describe(unit)?.is_one_shot;
-            if state.active_state == "active" || has_run_once { Ok(()) } else { failed(state.active_state) }
+            if state.active_state == "active" || has_run_once {
+                Ok(())
+            } else if state.is_failed() {
+                failed(JobResult::Failed)
+            } else {
+                failed(JobResult::Other(state.active_state))
+            }
         }
         JobOutcome::Pending => Err(SystemdError::StillStarting { unit: unit.to_owned(), waited: limit }),
     }

@@ -3,8 +3,8 @@
 //! `Result` cannot: it names only the first failure, and is `exit-code` both for a failed `ExecStop=` and for a daemon that exits with 143.
 //! The exit statuses of the commands can, until a reload erases them. All times are microseconds of the monotonic clock, and 0 is never.
 
-use super::SystemdError;
 use super::properties::{ExecLine, Properties};
+use super::{SystemdError, UnitResult};
 
 /// The `si_code` of a process that has exited, and was not killed.
 const CLD_EXITED: i32 = 1;
@@ -14,7 +14,7 @@ const NOT_EXECUTED: [i32; 5] = [200, 203, 216, 217, 226];
 /// How a unit has failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Failure {
-    pub(super) result: String,
+    pub(super) result: UnitResult,
     pub(super) is_failed_stop: bool,
 }
 
@@ -67,7 +67,7 @@ pub(super) fn failure(unit: &str) -> Result<Failure, SystemdError> {
         success_statuses,
         stop_max: all.take("TimeoutStopUSec")?,
     };
-    Ok(Failure { result: all.take("Result")?, is_failed_stop: run.is_failed_stop() })
+    Ok(Failure { result: UnitResult::parse(all.take("Result")?), is_failed_stop: run.is_failed_stop() })
 }
 
 impl Command {

@@ -2,7 +2,7 @@
 
 use super::group::{Group, group};
 use super::state::{State, States};
-use super::{SystemdError, properties, restarts, stop_request};
+use super::{SystemdError, UnitResult, properties, restarts, stop_request};
 use holder::{Activity, LastStop, UnitReading};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
@@ -48,6 +48,13 @@ pub(crate) fn read(units: &[UnitName]) -> Result<BTreeMap<UnitName, UnitReading>
         readings.insert(name.clone(), reading);
     }
     Ok(readings)
+}
+
+/// How the unit itself has failed. `None` unless it is failed, or waits for its automatic restart.
+pub(crate) fn read_failure(unit: &UnitName) -> Result<Option<UnitResult>, SystemdError> {
+    let (groups, states) = States::read(|| Ok(vec![group(unit)?]))?;
+    let state = groups.first().and_then(|it| states.of_unit(&it.unit.id));
+    Ok(state.and_then(|it| it.failure.as_ref()).map(|it| it.result.clone()))
 }
 
 /// Also returns whether the group is down or stopping only because somebody asked for that.
@@ -105,11 +112,8 @@ fn was_skipped(unit: &str) -> Result<bool, SystemdError> {
 fn activity(name: &str, state: Option<&State>) -> Activity {
     let not_running = || Activity::Down(format!("{name} is not running; see `systemctl status {name}`"));
     let Some(state) = state else { return not_running() };
-    let failed = || {
-        let result = state.failure.as_ref().map_or("", |it| &it.result);
-        let how = if result == "success" { "has ended".to_owned() } else { format!("has failed ({result})") };
-        Activity::Down(format!("{name} {how}; see `journalctl -u {name}`"))
-    };
+    let failed =
+        || state.failure.as_ref().map_or_else(not_running, |it| Activity::Down(it.result.describe(name)));
 
     match state.active_state.as_str() {
         _ if state.is_active() => Activity::Active,

@@ -6,8 +6,8 @@
 //!
 //! A stop that ends while the holder has no connection is missed, and so counts as an exit.
 
-use super::lock;
 use super::wire::{Body, unit_path};
+use super::{JobResult, lock};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 use std::time::Instant;
@@ -57,7 +57,7 @@ pub(super) enum StopCause {
 pub(super) struct EndedJob<'a> {
     pub(super) id: u32,
     pub(super) unit: &'a str,
-    pub(super) result: &'a str,
+    pub(super) result: &'a JobResult,
     /// The unit's previous job was cancelled, as a start is by a stop.
     pub(super) follows_cancellation: bool,
 }
@@ -160,6 +160,6 @@ impl UnitChange {
     /// A start can also be `done` and leave its unit down: if a condition is false, or the program ends at once.
     fn shows_stop(&self, job: &EndedJob<'_>) -> bool {
         let had_become_active = self.active_at >= self.started_at;
-        job.result == "done" && self.is_down && (had_become_active || job.follows_cancellation)
+        *job.result == JobResult::Done && self.is_down && (had_become_active || job.follows_cancellation)
     }
 }
