@@ -416,10 +416,9 @@ impl<'a> PlanContext<'a> {
         let passed = |found| Ok(window.clone().into_iter().chain([gate("approval", found)]).collect());
         let waits = |reason| Err(Waiting::during(reason, &hour));
         // The approval timeout counts from the failure or from when approval became required, whichever is later.
-        let service_failed_at = self.service_failed_at(request.from);
-        let failed_for = match service_failed_at.filter(|_| *cause == Cause::ServiceFailed) {
-            Some(since) => self.wall.since(since),
-            None => self.leader_state.failed_for(from, self.now),
+        let failed_for = match self.service_failed_at(request.from) {
+            Some(since) if *cause == Cause::ServiceFailed => self.wall.since(since),
+            Some(_) | None => self.leader_state.failed_for(from, self.now),
         };
         let approval_wait = hour.since().map_or(failed_for, |since| since.min(failed_for));
         match (acting.mode_in(&hour), &request.from.approved, acting.unapproved_after) {

@@ -110,8 +110,10 @@ fn check_blame(
 ) -> Result<(), &'static str> {
     let (history, outages, at) =
         (&context.truth.outages, Outage::affecting(dependency), context.decided_at());
-    let span = history.last_span(from, outages, at).filter(|_| context.may_seem_to_have(from, outages, at));
-    let Some(span) = span else { return Err("that works on the old node") };
+    let span = match history.last_span(from, outages, at) {
+        Some(span) if context.may_seem_to_have(from, outages, at) => span,
+        Some(_) | None => return Err("that works on the old node"),
+    };
 
     let tested_since = span.start.max(context.reported_since(spare, at));
     if history.between(tested_since, at).all(|it| it.has(spare, outages)) {

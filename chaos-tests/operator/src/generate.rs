@@ -347,7 +347,8 @@ impl<'a> OrderGenerator<'a> {
     fn restart(&mut self) -> Option<Command> {
         let instance = self.instance(|it| !it.instance.units.is_empty())?;
         let units = &self.state.instances.get(&instance)?.instance.units;
-        let unit = self.dice.pick(units).filter(|_| self.dice.chance(500)).cloned();
+        let unit = self.dice.pick(units)?;
+        let unit = self.dice.chance(500).then(|| unit.clone());
         Some(Command::Restart { instance, unit, reason: reason() })
     }
 

@@ -16,7 +16,7 @@ pub(crate) struct FailoverTimes {
     pub(crate) suspected: Option<Duration>,
     /// The cluster committed that the node has failed.
     pub(crate) judged: Option<Duration>,
-    /// The cluster committed the proof that the node can touch nothing any more.
+    /// The cluster committed the proof that the node is fenced.
     pub(crate) proven: Option<Duration>,
     /// The array accepted the first write of the new node.
     pub(crate) back: Option<Duration>,

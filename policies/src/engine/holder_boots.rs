@@ -146,7 +146,10 @@ impl HolderBoots {
                 .is_none_or(|(on, limit)| listening.now.since(on) < limit);
         }
 
-        let Some((Power::Off, off_at)) = listening.power.filter(|_| is_spare) else { return false };
+        if !is_spare {
+            return false;
+        }
+        let Some((Power::Off, off_at)) = listening.power else { return false };
         let is_copy = first_heard < off_at;
         let heard = BootHeardWhileOff { boot: report.boot, first_heard, is_copy, on_since: None };
         self.heard_while_off.insert(node.clone(), heard);

@@ -59,19 +59,13 @@ impl PlanContext<'_> {
         (stop, from): (&Intent, &NodeRecord),
         output: &PlanOutput,
     ) -> Result<UnknownReason, Waiting> {
-        let record = self.state.carried(plan).filter(|_| !from.is_down());
-        if let Some(outage) = record.and_then(|it| self.state.storage_outage(it)) {
-            return Err(outage);
+        // No outage excuses a node that is down.
+        let record = if from.is_down() { None } else { self.state.carried(plan) };
+        if let Some(record) = record {
+            self.check_outage_not_shared(plan, record, from)?;
         }
 
         let node = &from.node.name;
-        // The fault that the move is for may have reached the spare since.
-        let comparison =
-            record.filter(|_| plan.decision.fault.is_some()).and_then(|it| self.state.compare_faults(it));
-        if let Some(shared @ Comparison::Shared { .. }) = comparison {
-            shared.into_node_fault(node)?;
-        }
-
         let waited = self.since_orders(self.leader_state.age_under_lease(stop.token, self.now));
         let late = self.stop_delay(stop, from);
         let fault = self.fault_that_blocks_stop(plan, policy, from, Millis(waited.0.saturating_sub(late.0)));
@@ -123,12 +117,35 @@ impl PlanContext<'_> {
         })
     }
 
+    /// Fails while a fault that other nodes have too may be what keeps the old node from stopping.
+    fn check_outage_not_shared(
+        &self,
+        plan: &Plan,
+        record: &InstanceRecord,
+        from: &NodeRecord,
+    ) -> Result<(), Waiting> {
+        if let Some(outage) = self.state.storage_outage(record) {
+            return Err(outage);
+        }
+
+        // The fault that the move is for may have reached the spare since.
+        if plan.decision.fault.is_some()
+            && let Some(shared @ Comparison::Shared { .. }) = self.state.compare_faults(record)
+        {
+            shared.into_node_fault(&from.node.name)?;
+        }
+        Ok(())
+    }
+
     /// A holder that pauses, or first finishes a file system check, begins its stop this much later and must still get the whole time.
     fn stop_delay(&self, stop: &Intent, from: &NodeRecord) -> Millis {
         let is_stopping = from.holding().is_some_and(|it| matches!(it.state, ServiceState::Stopping { .. }));
-        let heard_after = from.holder.as_ref().filter(|_| is_stopping).map(|it| it.since.since(stop.at));
         let pause_max = self.state.holder_pause_max();
+        if !is_stopping {
+            return pause_max;
+        }
 
+        let heard_after = from.holder.as_ref().map(|it| it.since.since(stop.at));
         match heard_after {
             Some(after) if after > HOLDER_POLL => after,
             Some(after) => after.min(pause_max),

@@ -17,14 +17,24 @@ impl PlanContext<'_> {
         is_clean: bool,
         working: Option<&WorkingSpares>,
     ) -> Result<Choice, Vec<(NodeId, String)>> {
+        if self.state.restores_in_place(record) {
+            return Ok(Choice::in_place(request.from));
+        }
+        if let Some(working) = working {
+            return self.choose_working_spare(request, working);
+        }
+        if *cause == Cause::DidNotStart {
+            return self.choose_next_spare(request, is_clean);
+        }
+
         // Use the requested destination only for a clean shutdown. Once the node has failed, any spare is better than none.
-        let destination = record.evacuate.as_ref().and_then(|order| order.destination.as_ref());
-        match destination.filter(|_| is_clean) {
-            _ if self.state.restores_in_place(record) => Ok(Choice::in_place(request.from)),
-            _ if let Some(working) = working => self.choose_working_spare(request, working),
-            _ if *cause == Cause::DidNotStart => self.choose_next_spare(request, is_clean),
-            Some(Destination::Spare(to)) => choose_named(self.state, self.candidates(), request, to),
-            Some(Destination::AnySpare) | None => choose(self.state, self.candidates(), request),
+        match record.evacuate.as_ref().and_then(|order| order.destination.as_ref()) {
+            Some(Destination::Spare(to)) if is_clean => {
+                choose_named(self.state, self.candidates(), request, to)
+            }
+            Some(Destination::Spare(_) | Destination::AnySpare) | None => {
+                choose(self.state, self.candidates(), request)
+            }
         }
     }
 

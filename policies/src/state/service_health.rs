@@ -206,7 +206,9 @@ impl ClusterState {
 
     fn reported_health(&self, record: &InstanceRecord, home: &NodeRecord) -> ServiceHealth {
         let outage = self.dependency_outage(record);
-        if let Some(trouble) = unreliable_report(home).filter(|_| outage.is_none()) {
+        if outage.is_none()
+            && let Some(trouble) = unreliable_report(home)
+        {
             return ServiceHealth::new(ServiceCondition::Unknown, Some(trouble));
         }
         let Some(holding) = home.holding_of(record) else {

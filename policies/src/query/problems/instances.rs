@@ -141,7 +141,7 @@ impl Problem {
 fn starting(record: &InstanceRecord, home: &NodeRecord, Order { by, reason, at, .. }: &Order) -> Problem {
     let last = home.operations.last().map(|operation| &operation.intent);
     let power_on = last.filter(|it| matches!(it.action, Action::PowerOn { .. }) && it.at >= *at);
-    let trouble = power_on.and_then(|it| it.trouble()).filter(|_| !home.is_seen_running());
+    let trouble = if home.is_seen_running() { None } else { power_on.and_then(|it| it.trouble()) };
 
     let (severity, impact, outlook) = match &trouble {
         Some(trouble) => {

@@ -123,10 +123,13 @@ impl ClusterState {
             return wait("the failover has not reached its last step");
         }
         let policy = self.policies.get(&placed.policy).map(|it| &it.policy);
+        let is_in_maintenance = record.maintenance.is_some();
+        let supervision = if is_in_maintenance { None } else { policy.map(|it| it.services.supervision()) };
+
         HolderOrder::Hold(Box::new(ServiceAssignment {
             epoch: placed.epoch,
             service: self.service_on(placed, &record.node),
-            supervision: policy.filter(|_| record.maintenance.is_none()).map(|it| it.services.supervision()),
+            supervision,
             claims: self.claims_of(&placed.instance),
             fault_limits: policy.map(Policy::fault_limits).unwrap_or_default(),
             restart: placed.restart.clone(),

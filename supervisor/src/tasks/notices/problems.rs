@@ -128,7 +128,9 @@ pub(super) fn of_cluster(problems: &[Problem]) -> ActiveProblems {
         let next = problem.next.as_ref().map_or_else(|| "hactl status".to_owned(), ToString::to_string);
         let (key, mut text) = alert_of_code(problem);
 
-        if let Some(name) = problem.instance.as_ref().filter(|_| problem.is_outage()) {
+        if problem.is_outage()
+            && let Some(name) = &problem.instance
+        {
             let down = format!("{name} is down");
             found
                 .entry((INSTANCE_DOWN, format!("instance/{name}")))

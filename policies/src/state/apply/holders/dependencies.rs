@@ -39,7 +39,7 @@ impl ClusterState {
         spare: &NodeId,
     ) -> Option<(LogIndex, BTreeSet<Dependency>)> {
         let is_tester = record.dependencies.testers().any(|it| it == spare);
-        let episode = record.dependencies.episode.as_ref().filter(|_| is_tester);
+        let episode = if is_tester { record.dependencies.episode.as_ref() } else { None };
         let retest =
             record.dependencies.retests.get(spare).filter(|it| depends_on(&record.instance, &it.dependency));
         let token = episode.map(|it| it.token).or(retest.map(|it| it.token))?;
@@ -70,7 +70,10 @@ impl ClusterState {
     pub(super) fn note_faults(&mut self, events: &mut Events, node: &NodeId, old: &HolderStatus) {
         let Some(record) = self.instances.on(node) else { return };
         let (name, has_episode) = (record.instance.name.clone(), record.dependencies.episode.is_some());
-        let known = old.holding.as_ref().filter(|_| has_episode).map_or(&[][..], |it| &it.faults);
+        let known = match &old.holding {
+            Some(holding) if has_episode => &holding.faults[..],
+            Some(_) | None => &[],
+        };
         self.push_fault_events(events, record, known);
 
         match (has_episode, self.faults(record).is_empty()) {

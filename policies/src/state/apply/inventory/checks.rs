@@ -41,9 +41,11 @@ pub(super) fn validate_checks(instance: &Instance) -> Result<(), String> {
 impl ClusterState {
     /// Refuses to remove an address that a check's URL still names. That check would restart a healthy service for ever.
     pub(super) fn check_urls_keep_addresses(&self, new: &Instance) -> Result<(), Rejected> {
-        let Some(old) = self.instances.get(&new.name).filter(|_| self.level >= Level::INSPECTIONS) else {
+        if self.level < Level::INSPECTIONS {
             return Ok(());
-        };
+        }
+
+        let Some(old) = self.instances.get(&new.name) else { return Ok(()) };
         let has = |instance: &Instance, ip: IpAddr| instance.addresses.iter().any(|it| it.address.ip == ip);
 
         let mut named = new.check.iter().chain(new.checks.values()).filter_map(address_in_url);

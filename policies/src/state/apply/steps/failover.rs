@@ -279,8 +279,11 @@ pub(super) fn admit(state: &ClusterState, plan: &Plan, action: &Action) -> Resul
 
 /// Rejects the fence of a node whose stop has failed while its storage may be failing for all nodes.
 fn check_no_outage(state: &ClusterState, plan: &Plan) -> Result<(), Rejected> {
-    let record = state.carried(plan).filter(|_| plan.has_failed_stop());
-    match record.and_then(|record| state.storage_outage(record)) {
+    if !plan.has_failed_stop() {
+        return Ok(());
+    }
+
+    match state.carried(plan).and_then(|record| state.storage_outage(record)) {
         Some(reason) => Err(Rejected::NotProven { plan: plan.id, missing: reason }),
         None => Ok(()),
     }

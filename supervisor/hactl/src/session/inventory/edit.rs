@@ -27,10 +27,12 @@ pub(super) struct KeyEdit {
 impl KeyEdit {
     /// The same edit, with `check=UNIT=CHECK` written as `checks.UNIT=CHECK`.
     fn with_unit_in_key(&self) -> KeyEdit {
-        match self.value.as_deref().filter(|_| self.key == "check").and_then(check::of_unit) {
-            Some((unit, check)) => KeyEdit { key: format!("checks.{unit}"), value: Some(check.to_owned()) },
-            None => KeyEdit { key: self.key.clone(), value: self.value.clone() },
+        if self.key == "check"
+            && let Some((unit, check)) = self.value.as_deref().and_then(check::of_unit)
+        {
+            return KeyEdit { key: format!("checks.{unit}"), value: Some(check.to_owned()) };
         }
+        KeyEdit { key: self.key.clone(), value: self.value.clone() }
     }
 }
 

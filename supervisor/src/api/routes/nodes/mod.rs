@@ -74,7 +74,8 @@ async fn cordon(
     let node = parse(&name)?;
     let reason = reason.filter(|it| !it.is_empty()).map(|it| validate_reason(&it)).transpose()?;
     let records_reason = state.store.read(|committed| committed.level >= Level::INSPECTIONS);
-    let command = Command::Cordon { node, on, reason: reason.filter(|_| records_reason) };
+    let reason = if records_reason { reason } else { None };
+    let command = Command::Cordon { node, on, reason };
 
     // Only cordoning needs the coverage check: uncordoning cannot reduce coverage.
     match on {

@@ -45,8 +45,8 @@ impl Facts<'_> {
 
     fn overview(&self, coverage: Option<&Coverage>, problems: &[Problem]) -> Overview {
         let (mut unprotected, mut affected) = (BTreeMap::new(), BTreeSet::new());
-        for problem in problems {
-            let Some(name) = problem.instance.as_ref().filter(|_| problem.impact.is_some()) else { continue };
+        for problem in problems.iter().filter(|it| it.impact.is_some()) {
+            let Some(name) = &problem.instance else { continue };
             affected.insert(name);
             if problem.leaves_unprotected() {
                 let line =
