@@ -1,5 +1,6 @@
 //! The holder's files in `/run/ha`: its lock, its record, the epoch, and a permit for each unit that may start.
 
+use super::process_lock::ProcessLock;
 use super::storage::StorageTarget;
 use crate::node::file::replace;
 use holder::HoldRecord;
@@ -20,7 +21,7 @@ pub(super) struct RunDir {
     path: PathBuf,
     /// The record as it was last written; empty if there is none. `None` until the first save.
     saved: Option<String>,
-    _lock: File,
+    _lock: ProcessLock,
 }
 
 /// A unit starts only while this file exists.
@@ -47,11 +48,8 @@ impl RunDir {
                 fs::set_permissions(&dir, Permissions::from_mode(0o755)).map_err(failed)?;
             }
         }
-        let lock = File::create(path.join("holder.lock")).map_err(failed)?;
-        // Make the lock file private: whoever can open it can take the lock.
-        lock.set_permissions(Permissions::from_mode(0o600)).map_err(failed)?;
-        match lock.try_lock() {
-            Ok(()) => Ok(RunDir { path: path.to_owned(), saved: None, _lock: lock }),
+        match ProcessLock::take(&path.join("holder.lock")) {
+            Ok(lock) => Ok(RunDir { path: path.to_owned(), saved: None, _lock: lock }),
             Err(TryLockError::Error(error)) => Err(failed(error)),
             Err(TryLockError::WouldBlock) => {
                 Err(format!("another holder uses {}; see `systemctl status ha-agent-hold`", path.display()))
