@@ -42,6 +42,11 @@ pub enum StorageError {
         "volume {volume} ({device}) has no file system; check that its `url` or `wwid` names the right disk"
     )]
     NoFileSystem { volume: VolumeId, device: String },
+    #[error(
+        "{device} has {size} bytes, but the file system of volume {volume} has {needed}; if the volume has grown, make this node read its \
+         size again (docs/second-week.md)"
+    )]
+    TooSmall { volume: VolumeId, device: String, size: u64, needed: u64 },
     #[error("volume {volume} has {found}, not {wanted}; correct the mount's `volume` or `type`")]
     WrongFileSystem { volume: VolumeId, found: String, wanted: FileSystem },
     #[error("volume {volume}: {reason}")]
@@ -127,6 +132,7 @@ impl StorageError {
             | StorageError::Kernel { .. }
             | StorageError::LoginRefused { .. }
             | StorageError::Logout { .. }
+            | StorageError::TooSmall { .. }
             | StorageError::CheckAborted { .. }
             | StorageError::Client(_)
             | StorageError::System(_) => StorageFault::Node,

@@ -11,7 +11,7 @@ use crate::hold::system::program;
 use ext::Superblock;
 use nix::errno::Errno;
 use std::fs::File;
-use std::io::{self, Read};
+use std::io::{self, Read, Seek, SeekFrom};
 use std::os::fd::AsRawFd;
 use std::path::Path;
 use std::sync::mpsc;
@@ -55,6 +55,8 @@ fn check_device(device: &str, mount: &Mount) -> Result<(), StorageError> {
         return Ok(());
     }
 
+    expect_whole(device, mount, &start)?;
+
     // A periodic check reads the whole file system, however clean it is. Replaying the journal brings out an error mark that is in it.
     if Superblock::parse(&start).is_some_and(|it| it.is_clean && it.has_periodic_check) {
         ext::check(&mount.volume, device, &["-E", "journal_only"])?;
@@ -63,6 +65,23 @@ fn check_device(device: &str, mount: &Mount) -> Result<(), StorageError> {
         }
     }
     ext::check(&mount.volume, device, &[])
+}
+
+/// A node that has not seen the volume grow would call an intact file system damaged, and a repair there would destroy it.
+fn expect_whole(device: &str, mount: &Mount, start: &[u8]) -> Result<(), StorageError> {
+    let Some(needed) = Superblock::parse(start).and_then(|it| it.size) else { return Ok(()) };
+
+    let size = File::open(device).and_then(|mut it| it.seek(SeekFrom::End(0)));
+    let size = size.map_err(StorageError::device("find the size of", Path::new(device)))?;
+    if size < needed {
+        return Err(StorageError::TooSmall {
+            volume: mount.volume.clone(),
+            device: device.to_owned(),
+            size,
+            needed,
+        });
+    }
+    Ok(())
 }
 
 /// Drops the device's page cache. While the device is open anywhere, the cache may keep blocks that the instance's previous node has since

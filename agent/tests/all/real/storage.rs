@@ -195,6 +195,22 @@ fn a_volume_that_is_not_as_described_is_left_untouched() {
 }
 
 #[test]
+fn a_node_that_has_not_seen_the_volume_grow_does_not_call_it_damaged() {
+    with_image(|| {
+        let disk = Loop::attach();
+        let before = sh("truncate -s +8M image; mkfs.ext4 -qF image; cksum image");
+
+        let source = disk.publish().1;
+        let error = check(&source, &mount("")).unwrap_err();
+        assert!(error.fault() == StorageFault::Node && error.to_string().contains("has grown"), "{error}");
+        assert_eq!(sh("cksum image"), before);
+
+        sh(&format!("losetup --set-capacity {}", disk.0));
+        check(&source, &mount("")).unwrap();
+    });
+}
+
+#[test]
 fn a_check_that_meets_io_errors_does_not_call_the_volume_damaged() {
     with_image(|| {
         // The image lies on ext4, which goes on reading an immutable file and fails its writes.

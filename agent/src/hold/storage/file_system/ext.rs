@@ -31,6 +31,7 @@ const DEVICE_FAULTS: [&str; 5] = [
 const SUPERBLOCK_AT: usize = 1024;
 const MAGIC: u16 = 0xef53;
 const STATE_CLEAN: u16 = 1;
+const INCOMPAT_64BIT: u32 = 0x80;
 const INCOMPAT_MMP: u32 = 0x100;
 
 #[derive(Clone, Copy)]
@@ -40,6 +41,8 @@ pub(super) struct Superblock {
     /// It has a maximum mount count or a check interval.
     pub(super) has_periodic_check: bool,
     pub(super) has_mmp: bool,
+    /// In bytes. `None` if the superblock's numbers make no sense.
+    pub(super) size: Option<u64>,
 }
 
 impl Superblock {
@@ -51,7 +54,13 @@ impl Superblock {
 
         let (mount_count_max, magic, state) = (short(0x36)?.cast_signed(), short(0x38)?, short(0x3a)?);
         let (check_interval, incompatible_features) = (long(0x44)?, long(0x60)?);
+
+        let high_count = if incompatible_features & INCOMPAT_64BIT == 0 { 0 } else { long(0x150)? };
+        let block_count = u64::from(high_count) << 32 | u64::from(long(0x04)?);
+        let block_size = 2_u64.checked_pow(long(0x18)?.saturating_add(10));
+
         (magic == MAGIC).then_some(Superblock {
+            size: block_size.and_then(|it| it.checked_mul(block_count)),
             is_clean: state == STATE_CLEAN,
             has_periodic_check: mount_count_max > 0 || check_interval > 0,
             has_mmp: incompatible_features & INCOMPAT_MMP != 0,
