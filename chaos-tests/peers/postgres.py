@@ -100,6 +100,9 @@ def start_ours(site: Site, settings: Settings) -> Cluster:
     if cluster.leader() is cluster.holder():
         cluster.move(cluster.spares()[0])
         cluster.wait_until_protected()
+
+    # PostgreSQL answers about 2 s before its unit is active. Pacemaker's side waits for that too.
+    cluster.wait_until_service_runs()
     return cluster
 
 

@@ -138,6 +138,9 @@ class Cluster:
     def wait_until_protected(self) -> None:
         until("the instance is protected", self.is_protected)
 
+    def wait_until_service_runs(self) -> None:
+        until("the service runs", lambda: self.instance()["service"]["condition"] == "running")
+
     def wait_for_failover(self, count: int) -> Any:
         """Until the last of so many failovers is done."""
 

@@ -11,7 +11,7 @@ from contextlib import AbstractContextManager, closing
 from dataclasses import dataclass
 from itertools import islice
 
-from ..commands import Failed, until
+from ..commands import Failed
 from ..trial import Trial
 from .judges import Finding, Judges
 from .play import OUTAGE_SECONDS, Play
@@ -115,7 +115,7 @@ def prepare(trial: Trial) -> None:
     with ThreadPoolExecutor() as pool:
         list(pool.map(install_units, trial.cluster.nodes.values()))
     trial.check()
-    until("the service runs", lambda: trial.cluster.instance()["service"]["condition"] == "running")
+    trial.cluster.wait_until_service_runs()
     trial.cluster.wait_until_protected()
 
 
