@@ -12,7 +12,7 @@ use crate::time::{TICK, after, has_lasted};
 use std::collections::BTreeMap;
 use vocabulary::{
     BootId, Handover, HolderOrder, HolderStatus, Holding, INSPECTION_AGE_MAX, InstanceId, LogIndex, Millis,
-    Owners, Service, ServiceAssignment, ServiceMount, SpareReadiness, Strays,
+    Owners, Service, ServiceAssignment, ServiceMount, SpareReadiness, Strays, UnitName,
 };
 
 /// Interval between the rounds of a node that holds nothing. Higher: a stray is noticed later. Lower: more processor time on every spare.
@@ -149,7 +149,6 @@ impl<Target: Clone> Holder<Target> {
         if let Some(instance) = &self.instance {
             let record = &instance.record;
             scope.has_instance = true;
-            scope.needs_packages = instance.needs_packages();
             scope.probes = instance.probes();
             scope.units.extend(record.units.iter().chain(record.failed_stops.keys()).cloned());
             scope.addresses.extend(record.all_addresses().map(|it| it.address.ip));
@@ -342,8 +341,13 @@ impl<Target: Clone> Holder<Target> {
         let record = self.record();
         let is_own = |part: &Part| match part {
             Part::Unit(unit) => {
-                let is_held =
-                    record.is_some_and(|it| it.units.contains(unit) || it.failed_stops.contains_key(unit));
+                let includes_unit = |held: &UnitName| {
+                    let reading = round.inspection.unit(held);
+                    held == unit || matches!(reading, Ok(Some(it)) if it.members.contains(unit))
+                };
+                let is_held = record.is_some_and(|it| {
+                    it.units.iter().any(includes_unit) || it.failed_stops.contains_key(unit)
+                });
                 is_held || !round.instructions.allowed_units.contains(unit)
             }
             Part::MountPoint(path) => record.is_some_and(|it| it.mounts().any(|it| it.mount.path == *path)),

@@ -1,10 +1,12 @@
 //! What systemd and the control groups show of one unit that a service names.
 
+use std::collections::BTreeSet;
 use vocabulary::UnitName;
 
 /// A unit together with its *members*: the units that it starts, such as a target's services or a timer's.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UnitReading {
+    pub members: BTreeSet<UnitName>,
     /// A target is active only while the members that should keep running do.
     pub activity: Activity,
     /// Differs for each start of the unit.
@@ -44,6 +46,7 @@ impl UnitReading {
     /// A unit that has never run.
     pub fn inactive(unit: &UnitName) -> UnitReading {
         UnitReading {
+            members: BTreeSet::new(),
             activity: Activity::Down(format!("{unit} is not running; see `systemctl status {unit}`")),
             invocation: String::new(),
             in_use: None,

@@ -38,6 +38,8 @@ pub(crate) fn read(units: &[UnitName]) -> Result<BTreeMap<UnitName, UnitReading>
 
         let (activity, was_stopped) = activity_of_group(name, group, &states, as_of)?;
         let reading = UnitReading {
+            // An inventory cannot name a unit whose name is not valid.
+            members: group.members.iter().filter_map(|it| it.unit.id.parse().ok()).collect(),
             activity,
             invocation: states.of_unit(&group.unit.id).map(|it| it.invocation.clone()).unwrap_or_default(),
             in_use: counted.iter().find(|it| it.is_in_use()).map(|it| name_of(it)),

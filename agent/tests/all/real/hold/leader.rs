@@ -24,6 +24,7 @@ struct State {
     index: u64,
     /// `None`: it does not lead.
     order: Option<HolderOrder>,
+    watch: Option<vocabulary::WatchList>,
     reports: Vec<HolderReport>,
     /// The pause for the next response only.
     pause: Option<vocabulary::Millis>,
@@ -91,7 +92,7 @@ impl Leader {
         let pause = state.pause.take().unwrap_or_default();
         changed.notify_all();
         let answer = state.order.clone().map(|order| HolderResponse {
-            watch: None,
+            watch: state.watch.clone(),
             index: LogIndex(state.index),
             tag: state.index.to_string(),
             order: (!is_known(&state)).then_some(order),
@@ -113,6 +114,19 @@ impl Leader {
         let mut state = self.0.0.lock().unwrap();
         (state.index, state.order) = (state.index + 1, order.into());
         self.0.1.notify_all();
+    }
+
+    /// Returns the first status after the holder has looked for these services.
+    #[track_caller]
+    pub(super) fn watch(&self, services: Vec<vocabulary::Service>) -> HolderStatus {
+        let mut state = self.0.0.lock().unwrap();
+        state.index += 1;
+        let revision = LogIndex(state.index);
+        state.watch = Some(vocabulary::WatchList { revision, services });
+        self.0.1.notify_all();
+        drop(state);
+
+        self.wait_for(|it| it.inspected == Some(revision))
     }
 
     /// The newest status, once the holder has seen the present order and the status is as wanted.

@@ -221,6 +221,24 @@ fn a_member_that_runs_on_a_spare_is_a_stray() {
 }
 
 #[test]
+fn a_member_of_the_held_target_is_no_stray_of_an_instance_that_names_it() {
+    let Some((rig, service)) = Rig::with_files(&[TARGET, ("worker.service", DAEMON)]) else { return };
+    rig.allow(&["app.target", "worker.service"]);
+    rig.start_holder();
+    rig.run_service(&service);
+
+    let other = serde_json::json!({
+        "instance": "mail",
+        "mounts": [],
+        "addresses": [],
+        "units": ["worker.service"],
+        "owners": {},
+    });
+    let status = rig.leader.watch(vec![serde_json::from_value(other).unwrap()]);
+    assert_eq!(status.strays, Default::default());
+}
+
+#[test]
 fn a_stalled_systemd_makes_the_status_stale() {
     let Some(rig) = Rig::holding(&unchecked(db())) else { return };
     let pid = rig.property("db", "MainPID");
