@@ -59,10 +59,8 @@ pub struct Scope {
     pub own_mounts: Vec<ServiceMount>,
     /// The holder waits for observations of the devices that began later than this.
     pub devices_after: Millis,
-    /// If false, [`Inspection::is_shutting_down`] is not needed.
+    /// If false, [`Inspection::is_shutting_down`] and [`Inspection::is_changing_packages`] are not needed.
     pub has_instance: bool,
-    /// If false, [`Inspection::is_changing_packages`] is not needed. True while a unit is stopped or a check fails.
-    pub needs_packages: bool,
     pub probes: Probes,
 }
 
@@ -126,7 +124,7 @@ pub struct Inspection {
     /// The failure of each probed file system: present if it has aborted or turned read-only. The sentence says which.
     pub file_system_failures: BTreeMap<MountPath, Observation<String>>,
     pub is_shutting_down: bool,
-    /// dpkg or rpm is changing packages. Read only if [`Scope::needs_packages`].
+    /// dpkg or rpm is changing packages. Read only if [`Scope::has_instance`].
     pub is_changing_packages: bool,
 }
 

@@ -25,7 +25,7 @@ use vocabulary::{Millis, PartCondition, ServiceChecks, ServiceState, UnitName};
 
 /// If a start takes longer than this, the status says what it waits for. Lower: every start adds a log entry.
 const SLOW_START: Millis = Millis::secs(10);
-/// A unit that someone else has stopped is started again after this time. Lower: the holder interferes with a script that stops the unit,
+/// A unit that a person has stopped is started again after this time. Lower: the holder interferes with a script that stops the unit,
 /// works on its files and starts it. Higher: a stop by mistake lasts longer.
 const LEFT_STOPPED_FOR: Millis = Millis::secs(60);
 
@@ -46,7 +46,7 @@ pub(crate) struct Lifecycle {
     budget: RestartBudget,
     /// Since when one of the service's volumes fails or hangs.
     outage_since: Option<Millis>,
-    /// Since when packages are being changed.
+    /// Since when a unit is stopped or a check fails while packages are being changed.
     packages_since: Option<Millis>,
 }
 
@@ -129,11 +129,6 @@ impl Lifecycle {
 
     pub(crate) fn restart_at(&self) -> Option<Millis> {
         self.budget.restart_at()
-    }
-
-    /// True if the next step may depend on whether packages are being changed.
-    pub(crate) fn needs_packages(&self) -> bool {
-        self.units.has_stopped_by_other() || self.checks.has_failures()
     }
 
     pub(crate) fn have_checks_passed(&self, seen: &ServiceObservation<'_>) -> bool {
@@ -258,8 +253,6 @@ impl Lifecycle {
     }
 
     fn observe(&mut self, seen: &ServiceObservation<'_>) {
-        self.packages_since = seen.is_changing_packages.then(|| self.packages_since.unwrap_or(seen.now));
-
         let changes = self.units.observe(seen, self.is_stopping_units());
         self.checks.observe(seen, &changes.started_anew);
         if self.outage_since.is_none() {
@@ -267,6 +260,10 @@ impl Lifecycle {
                 self.budget.note_restarts_by_systemd(unit, *count, seen.now);
             }
         }
+
+        let is_disturbed = self.units.has_stopped_by_other() || self.checks.has_failures();
+        let may_be_upgrade = is_disturbed && seen.is_changing_packages;
+        self.packages_since = may_be_upgrade.then(|| self.packages_since.unwrap_or(seen.now));
     }
 
     fn handle_failure(&mut self, failure: Failure, seen: &ServiceObservation<'_>) -> Option<UnitAction> {
@@ -390,20 +387,25 @@ impl Lifecycle {
         unit: &ObservedUnit<'_>,
         seen: &ServiceObservation<'_>,
     ) -> Option<Phase> {
-        let UnitPhase::StoppedByOther { since } = self.units.phase(unit.name) else { return None };
+        let UnitPhase::StoppedByOther { since, is_by_package } = self.units.phase(unit.name) else {
+            return None;
+        };
         let (name, instance) = (unit.name, seen.instance);
         if seen.limits.is_none() {
             return Some(Phase::Failed { why: format!("{name} was stopped; run `systemctl start {name}`") });
         }
 
         let is_stuck = self.units.changing_since(name).and_then(|it| self.exceeded_limit(it, seen)).is_some();
-        let is_due = has_lasted(since, LEFT_STOPPED_FOR, seen.now) && !self.waits_for_packages(seen);
-        if is_stuck || is_due {
+        let has_waited = has_lasted(since, LEFT_STOPPED_FOR, seen.now) && !self.waits_for_packages(seen);
+        // A package's script does not start a unit that is disabled, as those of an instance are.
+        let has_upgrade_ended = is_by_package && !seen.is_changing_packages;
+        if is_stuck || has_waited || has_upgrade_ended {
             return None;
         }
 
+        let pause = if is_by_package { String::new() } else { format!(" after {LEFT_STOPPED_FOR},") };
         let why = format!(
-            "{name} was stopped on the node, and is started again after {LEFT_STOPPED_FOR}, once no packages are being changed; \
+            "{name} was stopped on the node, and is started again{pause} once no packages are being changed; \
              to keep it stopped, use `hactl instance shutdown {instance}` or maintenance"
         );
         Some(Phase::Waiting { why })

@@ -98,7 +98,7 @@ impl Inspector {
             file_system_failures,
             // Asked last: a shutdown or an upgrade that has stopped a unit has begun before.
             is_shutting_down: scope.has_instance && systemd::is_shutting_down().is_ok_and(|it| it),
-            is_changing_packages: scope.needs_packages && packages::is_changing(),
+            is_changing_packages: scope.has_instance && packages::is_changing(),
         }
     }
 

@@ -51,10 +51,6 @@ impl CheckRuns {
         std::mem::take(&mut self.answers)
     }
 
-    pub(super) fn has_new_failure(&self) -> bool {
-        self.answers.iter().any(|it| matches!(it.result, Err(CheckError::Failed(_))))
-    }
-
     /// Why the check could not be carried out, once that has lasted.
     pub(super) fn why_unknown(&self, unit: Option<&UnitName>, now: Millis) -> Option<&str> {
         let (since, why) = self.runs.get(&unit.cloned())?.unknown.as_ref()?;

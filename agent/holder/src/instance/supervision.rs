@@ -87,11 +87,6 @@ impl<Target: Clone> HeldInstance<Target> {
         }
     }
 
-    /// True if the next round may depend on whether packages are being changed.
-    pub(crate) fn needs_packages(&self) -> bool {
-        self.record.lifecycle.needs_packages() || self.supervisor.checks.has_new_failure()
-    }
-
     /// One round for the units and the checks. Nothing is restarted while the inspection cannot tell.
     pub(super) fn supervise(&mut self, round: &Round<'_>, tasks: &mut Tasks<Target>) {
         // An addition or a new connection may take minutes, and touches nothing that the units use.

@@ -37,6 +37,9 @@ pub(super) enum UnitPhase {
     /// A person or a package's script has stopped it. `since` is the end of that stop.
     StoppedByOther {
         since: Millis,
+        /// Packages were being changed when the stop began.
+        #[serde(default)]
+        is_by_package: bool,
     },
 }
 
@@ -167,12 +170,12 @@ impl UnitRecord {
         match self.phase {
             // `was_stopped` may speak of the holder's own stop, also after a start that systemd has refused.
             UnitPhase::Unstarted | UnitPhase::Requested | UnitPhase::Interrupted { .. } => self.phase.clone(),
-            UnitPhase::StoppedByOther { since } if is_same_stop => {
-                UnitPhase::StoppedByOther { since: if is_down { since } else { seen.now } }
+            UnitPhase::StoppedByOther { since, is_by_package } if is_same_stop => {
+                UnitPhase::StoppedByOther { since: if is_down { since } else { seen.now }, is_by_package }
             }
             UnitPhase::Started | UnitPhase::Crashed | UnitPhase::StoppedByOther { .. } => {
                 if reading.was_stopped && earlier != Earlier::Failed {
-                    UnitPhase::StoppedByOther { since: seen.now }
+                    UnitPhase::StoppedByOther { since: seen.now, is_by_package: seen.is_changing_packages }
                 } else if !is_down {
                     UnitPhase::Started
                 } else if earlier == Earlier::StoppedByOther && seen.limits.is_some() {

@@ -194,6 +194,24 @@ fn a_stopped_unit_waits_for_the_packages_but_not_for_ever() {
 }
 
 #[test]
+fn only_a_unit_that_a_package_has_stopped_is_started_as_soon_as_the_upgrade_ends() {
+    for is_by_package in [true, false] {
+        let mut rig = Rig::active();
+        rig.machine().is_changing_packages = is_by_package;
+        rig.machine().stop_unit(&proxy());
+        rig.run_without_failing(Millis::secs(2));
+
+        rig.machine().is_changing_packages = true;
+        rig.run_without_failing(Millis::secs(5));
+        assert!(rig.changes().is_empty());
+
+        rig.machine().is_changing_packages = false;
+        rig.run_without_failing(Millis::secs(2));
+        assert_eq!(rig.changes() == ["start db-proxy.service"], is_by_package);
+    }
+}
+
+#[test]
 fn a_stopped_unit_stays_so_when_another_is_restarted() {
     let mut rig = Rig::active();
     rig.machine().stop_unit(&proxy());

@@ -150,20 +150,6 @@ impl Rig {
         states
     }
 
-    /// Restarts the holder with a clock that is this far ahead of the machine's.
-    pub(super) fn advance_clock(&self, by: Millis) {
-        let command = format!(
-            "unshare --time --boottime {} --fork ha-agent hold --config /etc/ha-agent/agent.toml",
-            by.0 / 1000
-        );
-        self.node.run("mkdir /etc/systemd/system/ha-agent-hold.service.d");
-        self.install(&[(
-            "ha-agent-hold.service.d/clock.conf",
-            &format!("[Service]\nExecStart=\nExecStart={command}\n"),
-        )]);
-        self.node.run("systemctl daemon-reload; systemctl restart ha-agent-hold");
-    }
-
     pub(super) fn starts(&self) -> String {
         self.node.run("wc -l < /srv/db/starts")
     }

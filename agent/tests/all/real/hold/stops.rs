@@ -1,7 +1,6 @@
 //! A stop that somebody has asked systemd for is no crash, and the holder does not undo it at once. An exit is one, whatever its status.
 
 use super::rig::{DAEMON, DB_RUNS, Rig, db, hold, hold_with_restarts, with_units};
-use vocabulary::Millis;
 
 const STOPPED: &str = "was stopped on the node";
 /// Like MariaDB and Redis, it announces its own exit and ends with status 0.
@@ -128,7 +127,7 @@ fn a_stop_that_the_holder_has_caused_is_not_taken_for_an_operators() {
 }
 
 #[test]
-fn a_unit_that_a_package_has_stopped_is_started_only_when_dpkg_has_ended() {
+fn a_unit_that_a_package_has_stopped_is_started_when_dpkg_has_ended() {
     let Some(rig) = Rig::holding(&db()) else { return };
     let node = &rig.node;
     node.run("mkdir -p /run/db/DEBIAN /var/lib/dpkg/updates /var/lib/dpkg/info; touch /var/lib/dpkg/status");
@@ -145,15 +144,12 @@ fn a_unit_that_a_package_has_stopped_is_started_only_when_dpkg_has_ended() {
 
     node.run("systemctl start upgrade");
     rig.state(STOPPED);
-    rig.advance_clock(Millis::secs(120));
-    rig.leader.order(hold(1, &db()));
-    rig.state(STOPPED);
     rig.expect_steady();
     assert!(!node.succeeds(DB_RUNS));
 
     let began = std::time::Instant::now();
     node.run("touch /run/go");
     rig.state("running");
-    assert!(began.elapsed().as_secs() < 30, "the holder's clock was not ahead");
+    assert!(began.elapsed().as_secs() < 30, "the holder has waited as for a person's stop");
     assert_eq!(rig.starts(), "2");
 }
