@@ -60,7 +60,7 @@ impl PowerRefusal {
             PowerRefusal::Maintenance => "try again when that has ended",
             PowerRefusal::NoFenceDevice => "ask an operator to add one",
             PowerRefusal::InProgress => "wait for it to finish",
-            PowerRefusal::NotShutDown => "if it hangs, evacuate it",
+            PowerRefusal::NotShutDown => "if it does not run as it should, see `hactl status`",
             PowerRefusal::ShutDown => "start it first",
             PowerRefusal::Down => "evacuate it, or wait for its failover",
             PowerRefusal::NotUpgraded => "ask an operator to finish the upgrade",

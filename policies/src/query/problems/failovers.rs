@@ -133,6 +133,13 @@ impl ProblemContext<'_> {
                 let journal = holder_journal(&plan.decision.from);
                 Some(Advice::manual(format!("fix the cause, and it continues; {journal}")))
             }
+            Waiting::SharedFault { .. } | Waiting::UnknownFault { .. } => {
+                let record = self.state.carried(plan)?;
+                Some(super::dependencies::advice(record, &self.state.dependency_outage(record)?))
+            }
+            Waiting::Recovering { .. } | Waiting::SparesTesting { .. } => {
+                Some(Advice::manual("wait; it continues by itself"))
+            }
             Waiting::HeldElsewhere { .. } | Waiting::Strays { .. } => {
                 self.advice_for_obstacle(self.state.carried(plan)?, reason)
             }

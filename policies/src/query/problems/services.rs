@@ -23,7 +23,11 @@ pub enum Outage {
 /// The outage of the instance's service, if any. Returns `None` while the node is down or the instance is stopped or moving, because those
 /// cases are reported separately.
 pub fn outage(state: &ClusterState, record: &InstanceRecord, now: Wall) -> Option<(Outage, ServiceHealth)> {
-    let mut health = state.service_health(record).filter(|_| !state.is_stopped(record))?;
+    if state.is_stopped(record) {
+        return None;
+    }
+
+    let mut health = state.service_health(record)?;
     let mut kind = match (health.condition, &health.trouble) {
         (ServiceCondition::Running | ServiceCondition::Stopped, _) | (ServiceCondition::Unknown, None) => {
             return None;
@@ -67,11 +71,31 @@ pub fn service_advice(state: &ClusterState, record: &InstanceRecord, now: Wall) 
             let units = String::from_iter(record.instance.units.iter().map(|unit| format!(" -u {unit}")));
             let journal = format!("on {node}, see `journalctl -u ha-agent-hold{units}`");
 
-            let restart = restart(state, record).filter(|_| health.condition == ServiceCondition::Failed);
-            let advice = restart.map(|it| Advice::when(format!("{journal}; once the cause is fixed"), it));
+            if health.condition != ServiceCondition::Failed {
+                return Some(Advice::manual(journal));
+            }
+            if awaits_end_of_maintenance(state, record) {
+                let condition =
+                    "the holder repairs no mount or address in maintenance; when the work is done";
+                return Some(Advice::when(condition, Remedy::EndMaintenance(node.clone())));
+            }
+
+            let advice = restart(state, record)
+                .map(|it| Advice::when(format!("{journal}; once the cause is fixed"), it));
             Some(advice.filter(|it| !it.is_refused(state)).unwrap_or_else(|| Advice::manual(journal)))
         }
     }
+}
+
+/// True if a mount or an address has failed on a node in maintenance. No restart would bring that back.
+fn awaits_end_of_maintenance(state: &ClusterState, record: &InstanceRecord) -> bool {
+    let Some(home) = state.nodes.get(&record.node).filter(|it| it.maintenance().is_some()) else {
+        return false;
+    };
+
+    let parts = home.holding_of(record).into_iter().flat_map(|it| &it.parts);
+    let mut failed = parts.filter(|it| it.condition == PartCondition::Failed);
+    failed.any(|it| matches!(it.part, ServicePart::Mount { .. } | ServicePart::Address { .. }))
 }
 
 /// The smallest restart that covers what has failed, if the node's holder would carry it out.
@@ -121,7 +145,7 @@ impl ProblemContext<'_> {
 
         let is_to_move =
             health.condition == ServiceCondition::Failed && record.evacuate.is_none() && !is_planned;
-        let reason = self.blockers(record).first().copied().filter(|_| is_to_move);
+        let reason = if is_to_move { self.blockers(record).first().copied() } else { None };
         let mut text = format!("service {health}");
         match &dependencies {
             Some(outage) => text = format!("{text}; {}", self.blame(record, outage, reason)),
@@ -140,9 +164,11 @@ impl ProblemContext<'_> {
 
     /// The holder's warnings. While a dependency fails they are left out, because most then have that cause.
     pub(super) fn service_warnings(&self, record: &InstanceRecord) -> Vec<Problem> {
-        let health =
-            self.state.service_health(record).filter(|_| self.state.dependency_outage(record).is_none());
-        let warnings = health.into_iter().flat_map(|health| health.warnings);
+        if self.state.dependency_outage(record).is_some() {
+            return Vec::new();
+        }
+
+        let warnings = self.state.service_health(record).into_iter().flat_map(|health| health.warnings);
         warnings.map(|text| about(record, ProblemCode::ServiceWarning, Severity::Warning, text)).collect()
     }
 

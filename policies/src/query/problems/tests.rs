@@ -184,6 +184,27 @@ fn a_start_or_an_ordered_restart_is_no_alarm_until_it_is_late() {
 }
 
 #[test]
+fn in_maintenance_a_failed_mount_or_address_is_advised_no_restart() {
+    let (restart, end) = ("restart shop --unit db.service --reason TEXT", "hactl node maintenance off n1");
+    for (part, command) in [
+        (ServicePart::Mount { path: name("/srv/db") }, end),
+        (ServicePart::Address { address: name("192.0.2.50") }, end),
+        (unit("db.service"), restart),
+    ] {
+        let mut cluster = Cluster::new();
+        apply(
+            &mut cluster.state,
+            Command::Maintain { node: name("n1"), reason: Some("work".into()), until: None },
+        );
+        cluster.holds(failed(vec![part]));
+
+        let record = cluster.state.instances.values().next().unwrap();
+        let advice = services::service_advice(&cluster.state, record, cluster.view.at).unwrap().to_string();
+        assert!(advice.ends_with(command), "{advice}");
+    }
+}
+
+#[test]
 fn a_failed_service_is_advised_the_smallest_restart_after_the_journal() {
     let web_check = ServicePart::Check { unit: Some(name("web.service")) };
     for (parts, option) in [
