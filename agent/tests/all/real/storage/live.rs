@@ -233,6 +233,26 @@ fn a_wwid_alone_finds_a_disk_that_has_grown_and_leaves_it_connected() {
     assert_eq!(sessions(), 1);
 }
 
+#[test]
+#[ignore = "make test-volumes"]
+fn the_commands_of_the_manual_grow_a_mounted_volume() {
+    begin();
+    let target = iscsi("127.0.0.1", "plain", 0);
+    let blocks = || sh("stat --file-system --format %b /a").parse::<u64>().unwrap();
+    take(&target, "/a");
+    let before = blocks();
+
+    sh("truncate -s +16M /images/plain; losetup -c $(losetup -nO NAME -j /images/plain)");
+    sh(r#"iscsiadm --mode session --rescan; resize2fs "$(findmnt --noheadings --output SOURCE /a)" 2>&1"#);
+    let grown = blocks();
+    assert!(grown > before);
+
+    release(&target, "/a");
+    take(&target, "/a");
+    assert_eq!(blocks(), grown);
+    release(&target, "/a");
+}
+
 /// Last by name: udev and multipathd stay, and slow the machine down.
 #[test]
 #[ignore = "make test-volumes"]
