@@ -26,6 +26,8 @@ class PathState(Enum):
     FAILS = "fails"
     # Requests wait for the next state, as with multipath's `queue_if_no_path`.
     HANGS = "hangs"
+    # Only reads are answered, as by a thin pool that is full.
+    WRITES_HANG = "writes hang"
 
 
 class StoragePath:
@@ -80,6 +82,7 @@ class Opcode(IntEnum):
 
 
 TRANSFERS = (Opcode.READ, Opcode.WRITE, Opcode.FSYNC)
+HANGING = {PathState.HANGS: TRANSFERS, PathState.WRITES_HANG: (Opcode.WRITE, Opcode.FSYNC)}
 UNANSWERED = (Opcode.FORGET, Opcode.INTERRUPT)
 # Length, opcode and id; the rest is the caller's identity.
 IN_HEADER = struct.Struct("=IIQ24x")
@@ -126,7 +129,7 @@ class FileServer:
         _, opcode, request_id = IN_HEADER.unpack_from(request)
         if opcode in UNANSWERED:
             return
-        if opcode in TRANSFERS and self._state is PathState.HANGS:
+        if opcode in HANGING.get(self._state, ()):
             self._waiting.append(request)
             return
 

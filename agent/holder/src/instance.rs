@@ -161,12 +161,6 @@ impl<Target: Clone> HeldInstance<Target> {
         holding.obstacle = self.obstacle(round, tasks);
         holding.faults = self.dependencies.faults(self.record.fault_limits, round.now);
 
-        let hanging_writes = self.dependencies.hanging_writes(self.record.fault_limits, round.now);
-        let is_holding = self.record.stage == HoldStage::Holding;
-        if is_holding && let Some(why) = hanging_writes {
-            holding.state = ServiceState::Restarting { why: why.to_owned() };
-        }
-
         let parts = self.parts_not_up(round, tasks);
         holding.parts = self.parts.update(parts, &holding, round.now);
         holding

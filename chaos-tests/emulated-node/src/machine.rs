@@ -226,8 +226,9 @@ impl Machine {
 
         let opens_volume = matches!(action, Action::CheckFileSystem { .. } | Action::Mount { .. });
         let uses_mount = matches!(action, Action::Start(_) | Action::Stop(_) | Action::Unmount(_));
-        let hangs = (opens_volume && self.has(Fault::VolumeHangs))
-            || (uses_mount && self.mount_has(Fault::VolumeHangs));
+        let hangs = [Fault::VolumeHangs, Fault::WritesHang]
+            .into_iter()
+            .any(|hang| (opens_volume && self.has(hang)) || (uses_mount && self.mount_has(hang)));
         is_slow_check || is_slow_start || hangs
     }
 
@@ -241,7 +242,7 @@ impl Machine {
             running.for_each(|it| *it = UnitState::Crashed);
         }
 
-        let is_changing_packages = scope.needs_packages && self.is_changing_packages;
+        let is_changing_packages = scope.has_instance && self.is_changing_packages;
         let mut inspection = Inspection { is_changing_packages, ..Inspection::default() };
         self.probe(&scope.probes, now, &mut inspection);
 

@@ -7,7 +7,7 @@ from ..cluster import INSTANCE
 from ..commands import shell
 from ..site import MOUNT_POINT
 from ..storage_path import PathState
-from .play import Play
+from .play import SHORT_DEADLINE_SECONDS, Play
 
 
 def path_fails(state: PathState, play: Play) -> None:
@@ -17,6 +17,19 @@ def path_fails(state: PathState, play: Play) -> None:
 
     path.set(state)
     play.undo.callback(path.set, PathState.WORKS)
+    play.expect_service(not_on=play.active)
+
+
+def holder_restarts_while_path_hangs(play: Play) -> None:
+    """The old holder's probes wait in the kernel, so that process cannot exit."""
+    path = play.site.storage_paths[play.active.name]
+    play.shorten_fault_limits()
+    play.judges.note_cannot_stop(play.active)
+
+    path.set(PathState.HANGS)
+    play.undo.callback(path.set, PathState.WORKS)
+    play.expect_alarm()
+    play.active.run("systemctl restart --no-block ha-agent-hold")
     play.expect_service(not_on=play.active)
 
 
@@ -43,6 +56,19 @@ def storage_fails(state: PathState, play: Play) -> None:
             play.watch(play.outage_seconds)
             play.expect_alarm()
         play.expect_service()
+
+
+def writes_hang(play: Play) -> None:
+    """A loop device's reads wait behind its writes, so the active node looks as if it had lost its path. No spare may be fenced after it."""
+    play.shorten_fault_limits()
+    play.judges.note_cannot_stop(play.active)
+
+    for path in play.site.storage_paths.values():
+        path.set(PathState.WRITES_HANG)
+        play.undo.callback(path.set, PathState.WORKS)
+    play.expect_alarm()
+    play.watch(4 * SHORT_DEADLINE_SECONDS)
+    play.expect_alarm()
 
 
 def move_is_ordered_in_outage(play: Play) -> None:

@@ -63,8 +63,10 @@ TABLE = [
     # The storage.
     Fault("storage-path-fails", partial(storage.path_fails, PathState.FAILS), begins_with_move=True),
     Fault("storage-path-hangs", partial(storage.path_fails, PathState.HANGS), begins_with_move=True),
+    Fault("holder-restarts-in-hang", storage.holder_restarts_while_path_hangs, begins_with_move=True),
     Fault("storage-fails", partial(storage.storage_fails, PathState.FAILS)),
     Fault("storage-hangs", partial(storage.storage_fails, PathState.HANGS)),
+    Fault("storage-holds-writes-back", storage.writes_hang, begins_with_move=True),
     Fault("move-in-storage-outage", storage.move_is_ordered_in_outage),
     # The service and systemd.
     Fault("service-killed", service.is_killed),

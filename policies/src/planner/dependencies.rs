@@ -51,8 +51,11 @@ impl PlanContext<'_> {
 
     /// Checks the first step of a move for a fault, which an earlier leader may have decided.
     pub(super) fn check_first_step(&self, plan: &Plan) -> Result<(), Waiting> {
-        let record = self.state.carried(plan).filter(|_| plan.decision.fault.is_some());
-        match record.and_then(|record| self.state.compare_faults(record)) {
+        if plan.decision.fault.is_none() {
+            return Ok(());
+        }
+
+        match self.state.carried(plan).and_then(|record| self.state.compare_faults(record)) {
             Some(Comparison::NodeFault(_)) => {
                 self.check_reports_fresh(&plan.decision.from, &plan.decision.spare)
             }
@@ -68,9 +71,13 @@ impl PlanContext<'_> {
         from: &'a NodeRecord,
         stopping_for: Millis,
     ) -> Option<&'a DependencyFault> {
-        let record = self.state.carried(plan).filter(|_| policy.services.moves_on_node_fault())?;
+        if !policy.services.moves_on_node_fault() {
+            return None;
+        }
+
+        let record = self.state.carried(plan)?;
         let blocks = |fault: &&DependencyFault| {
-            let is_hopeless = fault.symptom == Symptom::Silence || stopping_for >= STOP_WITH_ERRORS_MAX;
+            let is_hopeless = fault.symptom.is_hang() || stopping_for >= STOP_WITH_ERRORS_MAX;
             matches!(fault.dependency, Dependency::Volume { .. }) && fault.is_confirmed && is_hopeless
         };
         let fault = from.faults_of(record).iter().find(blocks)?;

@@ -307,6 +307,9 @@ impl ClusterState {
         }
 
         if !working.is_empty() {
+            if let Some(why) = self.repeated_hang(record, faults) {
+                return Some(Comparison::Unknown { dependency, why });
+            }
             return Some(compare_with_working(record, home, dependency, working));
         }
         // A spare may have a fault of its own, so one failure shows nothing while another spare may yet succeed.
@@ -319,6 +322,19 @@ impl ClusterState {
             Some(Comparison::Unknown { dependency, why })
         })
     }
+
+    /// Why the spares' reads show nothing, if the storage hangs on a node that is taking over from one on which it hung too. A storage that
+    /// holds back all writes looks like that, because a node's reads queue behind its writes. Each spare would be fenced in turn.
+    fn repeated_hang(&self, record: &InstanceRecord, faults: &[DependencyFault]) -> Option<String> {
+        let decision = &self.plan_of_instance(&record.instance.name)?.decision;
+        let is_taking_over = decision.spare.as_ref() == Some(&record.node);
+        let hung_before = decision.fault.as_ref().is_some_and(DependencyFault::is_storage_hang);
+        let hangs_now = faults.iter().any(DependencyFault::is_storage_hang);
+
+        (is_taking_over && hung_before && hangs_now).then(|| {
+            format!("it hung on {} too, so the storage may be full or hold back all writes", decision.from)
+        })
+    }
 }
 
 fn compare_with_working<'a>(
@@ -327,7 +343,9 @@ fn compare_with_working<'a>(
     dependency: &'a Dependency,
     mut working: WorkingSpares<'a>,
 ) -> Comparison<'a> {
-    if let Some(spare) = working.keys().copied().next().filter(|_| record.dependencies.recovery.is_some()) {
+    if record.dependencies.recovery.is_some()
+        && let Some(spare) = working.keys().copied().next()
+    {
         return Comparison::Recovering { spare };
     }
     if !home.is_reporting() {
@@ -352,6 +370,9 @@ fn spare_result<'a>(
             Some(DependencyResult::Fails(why)) => return SpareResult::Fails { dependency, why },
             None => is_pending = true,
             Some(_) if !counts(dependency) => {}
+            Some(DependencyResult::Works) if fault.symptom == Symptom::WritesHang => {
+                untestable = "only writes hang, as when the storage is full, and a spare never writes";
+            }
             Some(DependencyResult::Works) => absent.push(fault),
             Some(DependencyResult::Unknown(why)) => untestable = why,
         }

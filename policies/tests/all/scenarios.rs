@@ -68,8 +68,8 @@
 //!   service`, `cannot reach the array`, `proves no reservation`, `finds its address taken`, `finds the
 //!   volume damaged`, `has a full /run`, `checks the file system slowly`, `fails to stop`, `cannot end the
 //!   processes`, `cannot inspect`, `inspects slowly`: faults of its holder and its machine.
-//! * `n1 holder loses its carrier`, `loses its gateway`, `gets volume errors`, `finds the volume hanging`: faults of
-//!   what a service depends on. A spare finds them in its tests.
+//! * `n1 holder loses its carrier`, `loses its gateway`, `gets volume errors`, `finds the volume hanging`, `finds its
+//!   writes hanging`: faults of what a service depends on. A spare finds all but the last in its tests.
 //! * `n1 holder recovers`, `restarts`: an administrator repairs all of that; the process starts again.
 //! * `n1 holder finds db mounted`, `finds nothing`, `finds wwid WWID`: what it finds on its machine.
 //! * `n1 holder is old`, `is copied`, `copy stops`: it reports no machine id, inspection, obstacle, fault or

@@ -14,8 +14,6 @@ use vocabulary::{
 pub(super) struct DependencyWatch {
     failing: BTreeMap<Dependency, Failing>,
     unreachable: BTreeMap<VolumeId, Unreachable>,
-    /// The volumes whose writes alone hang. The spares cannot test that, so it is no fault to report.
-    hanging_writes: BTreeMap<Dependency, Failing>,
     /// For each thing that cannot be probed, since when and why.
     unknown: BTreeMap<String, (Millis, String)>,
 }
@@ -58,7 +56,6 @@ impl DependencyWatch {
 
         let mut failing = BTreeMap::new();
         let mut unknown = Vec::new();
-        self.hanging_writes.clear();
         for (dependency, (_, reading)) in
             inspection.dependencies.iter().filter(|(it, _)| is_probed(it, probes))
         {
@@ -68,8 +65,7 @@ impl DependencyWatch {
                     failing.insert(dependency.clone(), Failing { since, symptom, why });
                 }
                 DependencyReading::WritesHang { since, why } => {
-                    let hang = Failing { since, symptom: Symptom::Silence, why };
-                    self.hanging_writes.insert(dependency.clone(), hang);
+                    failing.insert(dependency.clone(), Failing { since, symptom: Symptom::WritesHang, why });
                 }
                 DependencyReading::Unknown(why) => unknown.push((dependency.to_string(), why)),
             }
@@ -117,12 +113,7 @@ impl DependencyWatch {
 
     /// True from the first failed or overdue probe.
     pub(super) fn has_failing_volume(&self) -> bool {
-        self.failing_volumes().next().is_some() || !self.hanging_writes.is_empty()
-    }
-
-    /// Says which writes hang, from the time at which a fault would be reported.
-    pub(super) fn hanging_writes(&self, limits: FaultLimits, now: Millis) -> Option<&str> {
-        self.hanging_writes.values().find(|it| now >= it.reported_at(limits)).map(|it| it.why.as_str())
+        self.failing_volumes().next().is_some()
     }
 
     pub(super) fn has_confirmed_volume_fault(&self, limits: FaultLimits, now: Millis) -> bool {
@@ -138,11 +129,15 @@ impl DependencyWatch {
         self.failing.keys().any(|it| !it.is_storage())
     }
 
-    /// Since when the volume fails, if it shows this symptom.
-    pub(super) fn shows_since(&self, volume: &VolumeId, symptom: Symptom) -> Option<Millis> {
-        let dependency = Dependency::Volume { volume: volume.clone() };
-        let failing = self.failing.get(&dependency).or(self.hanging_writes.get(&dependency))?;
-        (failing.symptom == symptom).then_some(failing.since)
+    /// Since when the volume returns errors.
+    pub(super) fn has_errors_since(&self, volume: &VolumeId) -> Option<Millis> {
+        let failing = self.failing.get(&Dependency::Volume { volume: volume.clone() })?;
+        (failing.symptom == Symptom::Error).then_some(failing.since)
+    }
+
+    pub(super) fn hangs(&self, volume: &VolumeId) -> bool {
+        let failing = self.failing.get(&Dependency::Volume { volume: volume.clone() });
+        failing.is_some_and(|it| it.symptom.is_hang())
     }
 
     pub(super) fn faults(&self, limits: FaultLimits, now: Millis) -> Vec<DependencyFault> {

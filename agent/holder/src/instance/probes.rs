@@ -5,7 +5,7 @@ use crate::inspection::{
     DependencyReading, Inspection, LinkProbe, MountReading, Presence, Probes, VolumeProbe,
 };
 use crate::record::HoldStage;
-use vocabulary::{Dependency, Millis, Mount, MountPath, Service, ServiceMount, Symptom};
+use vocabulary::{Dependency, Millis, Mount, MountPath, Service, ServiceMount};
 
 /// Limits of the interval between probes. Lower: more load on the storage. Higher: a failed file system is noticed later.
 const INTERVAL_MIN: Millis = Millis(250);
@@ -62,7 +62,7 @@ impl<Target: Clone> HeldInstance<Target> {
 
     /// A probe that hangs keeps the mount busy in any case, and may be the only one that shows the hang.
     fn probes_file_system(&self, wanted: &ServiceMount) -> bool {
-        let hangs = self.dependencies.shows_since(&wanted.mount.volume, Symptom::Silence).is_some();
+        let hangs = self.dependencies.hangs(&wanted.mount.volume);
         hangs || !self.attempt.unmounting.contains(&wanted.mount.path)
     }
 

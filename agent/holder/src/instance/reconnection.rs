@@ -9,7 +9,7 @@ use crate::record::{HoldStage, TakenVolume};
 use crate::round::Round;
 use crate::time::{after, has_lasted};
 use std::collections::BTreeSet;
-use vocabulary::{FaultLimits, Millis, MountPath, Symptom};
+use vocabulary::{FaultLimits, Millis, MountPath};
 
 /// The pause between tries. Lower: more failed logins in the logs. Higher: the service returns later than its storage.
 const RECONNECT_EVERY: Millis = Millis::secs(5);
@@ -49,7 +49,7 @@ impl<Target: Clone> HeldInstance<Target> {
     /// The leader gets the time to move the instance first, because a release would have to wait for a login that is under way.
     fn needs_connection(&self, taken: &TakenVolume<Target>, now: Millis) -> bool {
         let FaultLimits { error, silence } = self.record.fault_limits;
-        let since = self.dependencies.shows_since(&taken.wanted.mount.volume, Symptom::Error);
+        let since = self.dependencies.has_errors_since(&taken.wanted.mount.volume);
         since.is_some_and(|since| has_lasted(since, after(error, silence), now))
     }
 

@@ -5,7 +5,7 @@
 use super::file_system::{self, FileSystemState, MountedVolume};
 use super::hang::{self, HangWatch, Progress};
 use super::worker::{Attempt, EndedProbe, Failure, Pace, Worker, WorkerStatus};
-use super::write_stall::WriteStall;
+use super::write_stall::{self, WriteStall};
 use super::{DependencyReadings, FileSystemFailures, ProbeContext, Probed, portals};
 use crate::hold::now;
 use crate::hold::storage::{self, DeviceCompletions, StorageError, VolumeLocation};
@@ -210,10 +210,15 @@ impl ConnectedVolume {
 
         let write_stall = self.write_stall.observe(device);
 
+        // The reads may hang anew while the writes have never resumed.
+        let read_hang = read_hang.map(|hang| hang.map(|since| write_stall.map_or(since, |it| it.min(since))));
         let what = format!("{} does not answer", self.connection.source.what);
-        let reading = hang::combine(reads.newest.map(|it| it.reading()), read_hang, &what);
-        // A device that fails explains whatever its file system does.
-        if matches!(reading, Some((_, DependencyReading::Fails { .. }))) {
+        let reading = hang::combine(reads.newest.as_ref().map(EndedProbe::reading), read_hang, &what);
+
+        // A device that fails explains whatever its file system does. But reads also hang once stalled writes have filled its queue.
+        let last_read = reads.newest.as_ref().filter(|it| it.result.is_ok()).map(|it| it.began);
+        let has_writes_stalled_alone = write_stall::began_alone(write_stall, last_read);
+        if matches!(reading, Some((_, DependencyReading::Fails { .. }))) && !has_writes_stalled_alone {
             return reading;
         }
 
@@ -221,10 +226,7 @@ impl ConnectedVolume {
         let (path, device) = (&self.path, &self.connection.source.what);
         let probe_hang = if is_frozen { None } else { write_hang.clone().ok().flatten() };
         if let Some(since) = write_stall.or(probe_hang) {
-            let why = format!(
-                "writes to {path} hang, although {device} can be read; check whether the storage is full or paused, and see \
-                 `journalctl -k`"
-            );
+            let why = format!("writes to {path} hang, although {device} has answered reads");
             return Some((
                 reading.map_or_else(now, |(at, _)| at),
                 DependencyReading::WritesHang { since, why },

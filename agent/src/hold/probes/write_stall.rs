@@ -7,6 +7,15 @@ use vocabulary::Millis;
 
 /// Lower: a slow flush counts as an outage, and gives the service a free restart.
 const STALL_MIN: Millis = Millis::secs(2);
+/// Lower: the last read before a path hangs passes for one after it, and the node is not replaced.
+const READ_AFTER_STALL_MIN: Millis = Millis(500);
+
+/// True if the device has answered a read that began when its writes had stalled already. A path that hangs stops both at once.
+pub(super) fn began_alone(stalled_since: Option<Millis>, answered_read_began: Option<Millis>) -> bool {
+    stalled_since
+        .zip(answered_read_began)
+        .is_some_and(|(stall, read)| age(stall, read) >= READ_AFTER_STALL_MIN)
+}
 
 #[derive(Default)]
 pub(super) struct WriteStall {
@@ -49,5 +58,14 @@ mod tests {
         assert_eq!(hangs_since(&[Some(4), Some(5), Some(5), Some(5)]), Some(Millis::secs(2)));
         assert_eq!(hangs_since(&[Some(5), Some(5), Some(5), Some(6)]), None);
         assert_eq!(hangs_since(&[Some(5), Some(5), None, Some(5)]), None);
+    }
+
+    #[test]
+    fn only_a_read_well_after_the_stall_shows_that_the_path_works() {
+        let stall = Some(Millis::secs(10));
+        let reads = [None, Some(9_000), Some(10_100), Some(11_000)];
+
+        assert_eq!(reads.map(|it| began_alone(stall, it.map(Millis))), [false, false, false, true]);
+        assert!(!began_alone(None, Some(Millis::secs(11))));
     }
 }

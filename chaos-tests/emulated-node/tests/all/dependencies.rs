@@ -397,11 +397,11 @@ fn the_default_router_stands_in_for_a_gateway_that_the_address_does_not_name() {
 }
 
 #[test]
-fn writes_that_hang_while_reads_work_raise_an_alarm_and_blame_no_node() {
+fn writes_that_hang_while_reads_work_are_a_symptom_of_their_own_and_restart_nothing() {
     let mut rig = Rig::active();
     rig.add_fault(Fault::WritesHang);
-    rig.run_checking(OUTAGE, |rig| assert!(faults(rig).is_empty()));
-    assert_eq!(rig.holding().state, ServiceState::Restarting { why: "writes hang".to_owned() });
+    rig.run_for(OUTAGE);
+    assert_eq!(faults(&rig), [(volume_dependency(), Symptom::WritesHang, true)]);
 
     rig.machine().faults.clear();
     rig.run_for(Millis::secs(2));

@@ -57,7 +57,7 @@ impl ClusterState {
 
         // The workload's writes resume only some time after the volume works again.
         let Some(comparison) = self.compare_storage_faults(record) else {
-            return recovery.filter(|_| is_degraded);
+            return if is_degraded { recovery } else { None };
         };
 
         // A node that has failed in another way as well is spared only if something points to an outage.
@@ -94,8 +94,10 @@ impl ClusterState {
         record: &'a InstanceRecord,
         now: Wall,
     ) -> Result<Option<WorkingSpares<'a>>, Waiting> {
-        let is_heard = self.nodes.get(&record.node).is_some_and(is_heard);
-        let Some(comparison) = self.compare_faults(record).filter(|_| is_heard) else { return Ok(None) };
+        if !self.nodes.get(&record.node).is_some_and(is_heard) {
+            return Ok(None);
+        }
+        let Some(comparison) = self.compare_faults(record) else { return Ok(None) };
 
         without_recently_left(comparison.into_node_fault(&record.node)?, record, now).map(Some)
     }
@@ -103,9 +105,8 @@ impl ClusterState {
     /// True if no spare can test the faults of the instance's node, and that node can still release the instance. Trying a spare then cuts
     /// no power, and is the only way to find out.
     fn can_release_untested(&self, record: &InstanceRecord) -> bool {
-        let hangs =
-            |fault: &DependencyFault| fault.dependency.is_storage() && fault.symptom == Symptom::Silence;
-        let can_release = |home: &NodeRecord| is_heard(home) && !home.faults_of(record).iter().any(hangs);
+        let hangs = |home: &NodeRecord| home.faults_of(record).iter().any(DependencyFault::is_storage_hang);
+        let can_release = |home: &NodeRecord| is_heard(home) && !hangs(home);
 
         self.nodes.get(&record.node).is_some_and(can_release)
             && matches!(self.compare_faults(record), Some(Comparison::Unknown { .. }))

@@ -18,7 +18,7 @@ const BUSY_PAUSE_PARTS: u64 = 5;
 const COPY: u32 = 1_000;
 
 /// The faults of the machine, as the script names them.
-const MACHINE_FAULTS: [(&str, Fault); 16] = [
+const MACHINE_FAULTS: [(&str, Fault); 17] = [
     ("cannot end the processes", Fault::SurvivingProcesses),
     ("cannot unmount", Fault::BusyMount),
     ("lacks a unit", Fault::LacksUnit),
@@ -35,6 +35,7 @@ const MACHINE_FAULTS: [(&str, Fault); 16] = [
     ("loses its gateway", Fault::SilentGateway),
     ("gets volume errors", Fault::VolumeErrors),
     ("finds the volume hanging", Fault::VolumeHangs),
+    ("finds its writes hanging", Fault::WritesHang),
 ];
 
 const STORAGE_FAULTS: [(&str, StorageFault); 3] = [

@@ -60,6 +60,18 @@ pub enum Symptom {
     Error,
     /// No answer comes. A path that fails over looks the same for some seconds.
     Silence,
+    /// A volume can be read, but its writes hang, as when a thin pool is full. Spares never write, so they cannot compare.
+    WritesHang,
+}
+
+impl Symptom {
+    /// True if whatever uses the dependency waits for it, and so cannot stop.
+    pub fn is_hang(self) -> bool {
+        match self {
+            Symptom::Error => false,
+            Symptom::Silence | Symptom::WritesHang => true,
+        }
+    }
 }
 
 /// How long a dependency must fail before its fault is confirmed. It is reported after half that time, so that the spares test it
@@ -74,7 +86,7 @@ impl FaultLimits {
     pub fn of(&self, symptom: Symptom) -> Millis {
         match symptom {
             Symptom::Error => self.error,
-            Symptom::Silence => self.silence,
+            Symptom::Silence | Symptom::WritesHang => self.silence,
         }
     }
 }
@@ -95,6 +107,12 @@ pub struct DependencyFault {
     pub is_confirmed: bool,
     /// What the node sees, without a next step: that depends on whose fault it is.
     pub why: String,
+}
+
+impl DependencyFault {
+    pub fn is_storage_hang(&self) -> bool {
+        self.dependency.is_storage() && self.symptom.is_hang()
+    }
 }
 
 /// The newest result of testing one dependency. There is none before the first test has ended.

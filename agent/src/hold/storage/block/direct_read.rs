@@ -29,7 +29,10 @@ struct Block([u8; BLOCK_SIZE]);
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(in crate::hold::storage) enum Extent {
     FirstBlock,
-    /// Also some blocks at random, because an array whose disks hang may still have the first block in its cache.
+    /// For a device that is mounted. A direct read first writes out the same block of the page cache, and the first block has ext4's
+    /// superblock. Reading that would hang whenever writes do.
+    LastBlock,
+    /// The first block and some at random, because an array whose disks hang may still have the first block in its cache.
     Sample,
 }
 
@@ -37,14 +40,18 @@ pub(in crate::hold::storage) enum Extent {
 pub(in crate::hold::storage) fn read(node: &Path, extent: Extent) -> Result<(), StorageError> {
     let opened = File::options().read(true).custom_flags(O_DIRECT | O_NONBLOCK).open(node);
     let mut device = opened.map_err(StorageError::device("open", node))?;
-    read_block(&device, node, 0)?;
-    if extent == Extent::FirstBlock {
-        return Ok(());
-    }
-
     let size = device.seek(SeekFrom::End(0)).map_err(StorageError::device("find the size of", node))?;
-    let (block_count, random) = ((size / BLOCK_SIZE as u64).max(1), RandomState::new());
-    (0..RANDOM_BLOCKS).try_for_each(|it| read_block(&device, node, random.hash_one(it) % block_count))
+    let block_count = (size / BLOCK_SIZE as u64).max(1);
+
+    match extent {
+        Extent::FirstBlock => read_block(&device, node, 0),
+        Extent::LastBlock => read_block(&device, node, block_count - 1),
+        Extent::Sample => {
+            let random = RandomState::new();
+            let drawn = (0..RANDOM_BLOCKS).map(|it| random.hash_one(it) % block_count);
+            [0].into_iter().chain(drawn).try_for_each(|number| read_block(&device, node, number))
+        }
+    }
 }
 
 fn read_block(device: &File, node: &Path, number: u64) -> Result<(), StorageError> {
@@ -56,16 +63,16 @@ fn read_block(device: &File, node: &Path, number: u64) -> Result<(), StorageErro
     }
 }
 
-/// Reads the first block of the device that the holder has connected. Blocks for as long as the device does.
+/// Reads a block of the device that the holder has connected. Blocks for as long as the device does.
 pub(crate) fn read_connected(connection: &VolumeConnection) -> Result<(), StorageError> {
     let node = Path::new(&connection.source.what);
     let Some(number) = connection.device.filter(|it| device_of(node) != Some(*it)) else {
-        return read(node, Extent::FirstBlock);
+        return read(node, Extent::LastBlock);
     };
 
     // A multipath map can be renamed while it is in use.
     match BlockDevice::numbered(number) {
-        Some(device) => read(&device.node, Extent::FirstBlock),
+        Some(device) => read(&device.node, Extent::LastBlock),
         None => Err(StorageError::unreadable(node, "the device is gone")),
     }
 }

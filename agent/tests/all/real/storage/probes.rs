@@ -279,7 +279,8 @@ ctypes.CDLL(None).getdents64(os.open('m', os.O_RDONLY), page, 4096)";
         let frozen = Frozen::at("other");
         let mut holder = Command::new("python3").args(["-c", hold_lock]).spawn().unwrap();
         for load in [
-            "dd if=/dev/zero of=m/file bs=1M count=4 oflag=direct conv=notrunc",
+            // Older kernels take the directory's lock for every `O_CREAT`.
+            "dd if=/dev/zero of=m/file bs=1M count=4 oflag=direct conv=notrunc,nocreat",
             "dd if=m/file bs=1M iflag=direct",
         ] {
             // The device can be read, so a spare's read would show nothing.
@@ -428,6 +429,23 @@ fn writes_that_hang_are_noticed_although_every_probe_is_answered() {
         drop(frozen);
         assert!(write.wait().unwrap().success());
         active.wait_until_works(&volume());
+    });
+}
+
+#[test]
+fn a_probe_does_not_wait_for_the_write_of_a_changed_superblock() {
+    with_image(|| {
+        let disk = Loop::attach();
+        let mut active = Active::on(&disk, "6000000000000b0d");
+        let before = sh("cksum image");
+
+        // The block stays in the page cache while the device is open.
+        let mut device = fs::File::options().write(true).open(&disk.0).unwrap();
+        std::io::Write::write_all(&mut device, &[1; 4096]).unwrap();
+        active.wait_until_works(&volume());
+        active.let_probes_pass();
+
+        assert_eq!(sh("cksum image"), before);
     });
 }
 
