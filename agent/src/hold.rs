@@ -16,7 +16,6 @@ mod exchange;
 mod inspector;
 pub mod network;
 pub mod probes;
-mod process_lock;
 mod reconciler;
 mod run_dir;
 mod settings;

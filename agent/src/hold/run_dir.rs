@@ -1,9 +1,11 @@
 //! The holder's files in `/run/ha`: its lock, its record, the epoch, and a permit for each unit that may start.
 
-use super::process_lock::ProcessLock;
+mod process_lock;
+
 use super::storage::StorageTarget;
 use crate::node::file::replace;
 use holder::HoldRecord;
+use process_lock::ProcessLock;
 use std::fs::{self, File, Permissions, TryLockError};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::{PermissionsExt, symlink};
