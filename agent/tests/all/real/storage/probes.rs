@@ -511,9 +511,12 @@ fn a_portal_works_refuses_or_is_silent() {
         active.wait_until_works(&portal());
         assert_eq!((active.reading(&volume()), spare.result()), (None, DependencyResult::Works));
 
+        // A connection that is being made at this moment is reset instead.
         drop(listener);
-        let (symptom, why) = active.wait_for_fault(&portal());
-        assert!(symptom == Symptom::Error && why.contains("refused"), "{why}");
+        let is_refusal = |(_, why): &(Symptom, String)| why.contains("refused");
+        let (symptom, why) =
+            until("it refuses", || Some(active.wait_for_fault(&portal())).filter(is_refusal));
+        assert_eq!(symptom, Symptom::Error);
         assert_eq!(spare.result_under_new_token(), DependencyResult::Fails(why));
         assert!(matches!(Spare::new(&at("127.0.0.1"), volume()).result(), DependencyResult::Fails(_)));
 
