@@ -1,33 +1,35 @@
 """Faults of the way to the volume, on one node or on all, and of the file system on a volume that works."""
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 
 from ..cluster import INSTANCE
 from ..commands import shell
+from ..server import Server
 from ..site import MOUNT_POINT
 from ..storage_path import PathState
 from .play import SHORT_DEADLINE_SECONDS, Play
 
 
-def path_fails(state: PathState, play: Play) -> None:
-    path = play.site.storage_paths[play.active.name]
+def break_paths(play: Play, state: PathState, servers: Iterable[Server]) -> None:
+    """Until the fault is undone. The active node cannot stop without its volume, so it may be fenced."""
     play.shorten_fault_limits()
     play.judges.note_cannot_stop(play.active)
 
-    path.set(state)
-    play.undo.callback(path.set, PathState.WORKS)
+    for server in servers:
+        path = play.site.storage_paths[server.name]
+        path.set(state)
+        play.undo.callback(path.set, PathState.WORKS)
+
+
+def path_fails(state: PathState, play: Play) -> None:
+    break_paths(play, state, [play.active])
     play.expect_service(not_on=play.active)
 
 
 def holder_restarts_while_path_hangs(play: Play) -> None:
     """The old holder's probes wait in the kernel, so that process cannot exit."""
-    path = play.site.storage_paths[play.active.name]
-    play.shorten_fault_limits()
-    play.judges.note_cannot_stop(play.active)
-
-    path.set(PathState.HANGS)
-    play.undo.callback(path.set, PathState.WORKS)
+    break_paths(play, PathState.HANGS, [play.active])
     play.expect_alarm()
     play.active.run("systemctl restart --no-block ha-agent-hold")
     play.expect_service(not_on=play.active)
@@ -60,12 +62,7 @@ def storage_fails(state: PathState, play: Play) -> None:
 
 def writes_hang(play: Play) -> None:
     """A loop device's reads wait behind its writes, so the active node looks as if it had lost its path. No spare may be fenced after it."""
-    play.shorten_fault_limits()
-    play.judges.note_cannot_stop(play.active)
-
-    for path in play.site.storage_paths.values():
-        path.set(PathState.WRITES_HANG)
-        play.undo.callback(path.set, PathState.WORKS)
+    break_paths(play, PathState.WRITES_HANG, play.site.servers.values())
     play.expect_alarm()
     play.watch(4 * SHORT_DEADLINE_SECONDS)
     play.expect_alarm()
