@@ -10,6 +10,7 @@ mod lead;
 mod learn;
 mod outlets;
 mod report;
+mod report_pace;
 mod senders;
 mod services;
 pub mod view;

@@ -183,6 +183,7 @@ impl<Target: Clone> Holder<Target> {
             strays: self.strays.clone(),
             inspected: Some(self.inspected),
             stale: self.staleness(round),
+            signed: self.record().and_then(|it| it.signed.clone()),
         };
 
         let mut next_round = self.instance.as_ref().map_or(after(now, IDLE_TICK), |it| it.next_round(now));

@@ -10,8 +10,8 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use vocabulary::{
     Address, BootId, Epoch, FaultLimits, Holding, LogIndex, Milestone, Millis, MountPath, Owners, Service,
-    ServiceAssignment, ServiceChecks, ServiceMount, ServiceState, Supervision, UnitName, VolumeId,
-    VolumeSource, Wwid,
+    ServiceAssignment, ServiceChecks, ServiceMount, ServiceState, SignedAssignment, Supervision, UnitName,
+    VolumeId, VolumeSource, Wwid,
 };
 
 /// The next version of the holder reads this after an upgrade, so a new field needs a default.
@@ -61,6 +61,9 @@ pub struct HoldRecord<Target> {
     /// The token of the newest restart that has begun, or 0. The first order sets it: a restart from before this record needs no doing.
     #[serde(default)]
     pub(crate) restarted: Option<LogIndex>,
+    /// As in [`ServiceAssignment::signed`].
+    #[serde(default)]
+    pub(crate) signed: Option<SignedAssignment>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -147,6 +150,7 @@ impl<Target> HoldRecord<Target> {
             additions: Additions::default(),
             fault_limits: FaultLimits::default(),
             restarted: None,
+            signed: None,
         }
     }
 
@@ -175,6 +179,7 @@ impl<Target> HoldRecord<Target> {
         self.supervision = assignment.supervision;
         self.claims.clone_from(&assignment.claims);
         self.fault_limits = assignment.fault_limits;
+        self.signed.clone_from(&assignment.signed);
     }
 
     pub(crate) fn reach(&mut self, milestone: Milestone) {

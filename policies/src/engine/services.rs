@@ -2,6 +2,7 @@
 //! the `probe.http` results of nodes that have an agent.
 
 use super::holder_boots::{HolderBoots, Listening};
+use super::report_pace::ReportPace;
 use super::*;
 use crate::model::command::level::status_at_level_3;
 use crate::state::HolderIdentity;
@@ -23,6 +24,7 @@ pub(super) struct ServiceTracker {
     newest: BTreeMap<NodeId, (BootId, u64, LogIndex)>,
     /// Reports that the log may not have yet.
     reports: BTreeMap<NodeId, PendingReport>,
+    pace: ReportPace,
     boots: HolderBoots,
     /// When each holder process counts as silent, on the lease clock.
     silent_at: Schedule,
@@ -39,6 +41,10 @@ struct PendingReport {
     report: HolderReport,
     /// The entry that had bound the node's holder process when the report was admitted.
     bound_at: Option<LogIndex>,
+    /// The report shows a placement that the state does not know.
+    is_ahead: bool,
+    /// When it may be proposed, on the lease clock.
+    due_at: Mono,
 }
 
 /// The order in which reports are committed that no running failover waits for.
@@ -75,6 +81,18 @@ impl ServiceTracker {
     pub(super) fn pending_reports(&self) -> usize {
         self.reports.len()
     }
+
+    /// When a report with this status may be proposed. One that replaces a waiting report takes its turn.
+    fn due_at(&mut self, record: &NodeRecord, status: &HolderStatus, now: Mono) -> Mono {
+        let node = &record.node.name;
+        let pending = self.reports.get(node);
+        if let Some(pending) = pending.filter(|it| it.due_at > now || it.report.status == *status) {
+            return pending.due_at;
+        }
+
+        let is_committed = record.holder.as_ref().is_some_and(|it| it.status == *status);
+        if is_committed { now } else { self.pace.next_turn(node, now) }
+    }
 }
 
 impl Engine {
@@ -96,6 +114,7 @@ impl Engine {
             return;
         }
 
+        let is_ahead = self.state.is_behind(&report.status);
         let lease = &self.leader_state.lease;
         let (heard, now) = (lease.is_running(now).then_some(now), lease.read(now));
         let silent_at = silent_at(&self.state, &node, now);
@@ -110,6 +129,8 @@ impl Engine {
             if !self.services.boots.admit(&self.state, record, &report, listening) {
                 return;
             }
+            self.state.confine_report(record, &mut report.status);
+            report.status.signed = None;
             self.leader_state.holders.record(&node, &report.status, heard, self.state.holder_pause_max());
         } else {
             report.status = status_at_level_3(&report.status);
@@ -119,7 +140,8 @@ impl Engine {
         self.services.silent.remove(&node);
         self.services.silent_at.set(&node, Some(silent_at));
         let bound_at = record.binding().map(|binding| binding.since);
-        self.services.reports.insert(node, PendingReport { report, bound_at });
+        let due_at = self.services.due_at(record, &report.status, now);
+        self.services.reports.insert(node, PendingReport { report, bound_at, is_ahead, due_at });
     }
 
     /// Restarts the silence timer of the node's holder process, so that a node that has just started gets the full timeout.
@@ -171,6 +193,7 @@ impl Engine {
         let Some(record) = self.state.nodes.get(node) else {
             self.services.newest.remove(node);
             self.services.boots.forget(node);
+            self.services.pace.forget(node);
             self.leader_state.holders.forget(node);
             return;
         };
@@ -227,7 +250,7 @@ impl Engine {
         services
             .probed
             .retain(|node, answers| record(node).is_some_and(|it| *answers != it.http_failing.is_none()));
-        let ahead = services.reports.iter().find(|(_, it)| state.is_behind(&it.report.status));
+        let ahead = services.reports.iter().find(|(_, it)| it.is_ahead);
         if let Some((node, _)) = ahead.filter(|_| state.unverified().is_none()) {
             let reason = format!(
                 "{node} runs an instance that was never assigned to it; the members may have been rolled back"
@@ -236,8 +259,11 @@ impl Engine {
         }
         let second_holders = services.boots.updates(state, self.leader_state.lease.read(now));
         // The reports that a failover waits for go first, so that they do not queue behind those of a site that is starting.
-        let (urgent, mut others): (Vec<_>, Vec<_>) =
-            services.reports.iter().partition(|(node, _)| state.plan_of_node(node).is_some());
+        let (urgent, mut others): (Vec<_>, Vec<_>) = services
+            .reports
+            .iter()
+            .filter(|(_, it)| it.due_at <= lease_time)
+            .partition(|(node, _)| state.plan_of_node(node).is_some());
         others.sort_by_cached_key(|(node, it)| it.priority(state, node));
         let next = urgent.into_iter().chain(others.into_iter().take(REPORTS_AT_ONCE_MAX));
         let reports = next.map(|(node, PendingReport { report, .. })| Step::Holder {

@@ -386,7 +386,15 @@ pub(crate) fn location_misfit(request: &PlacementRequest, spare: &SpareCandidate
         .lacks(request.instance)
         .or_else(|| spare.disqualifying_test(request))
         .or_else(|| spare.record.needs_new_key(request.instance))
+        .or_else(|| strays_misfit(request, spare))
         .or_else(|| domain_misfit(request, spare))
+}
+
+/// A project's node is no longer asked for strays of others, and its owner must not find their volumes mounted.
+fn strays_misfit(request: &PlacementRequest, spare: &SpareCandidate) -> Option<String> {
+    let has_strays = spare.record.strays().any(|(name, _)| *name != request.instance.name);
+    (has_strays && request.instance.tenant.is_some())
+        .then(|| "it uses parts of another instance; see `hactl status`".to_owned())
 }
 
 /// If the failure domains must differ, a spare whose domain is unknown does not fit.

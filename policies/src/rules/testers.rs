@@ -88,12 +88,15 @@ fn ranks<'a>(request: &TesterRequest, candidates: &[SpareCandidate<'a>]) -> Vec<
         Some(TesterRank {
             relaxations: levels.iter().position(fits)?,
             was_left: left.contains(name),
-            has_lacks: spare.lacks(instance).is_some() || spare.record.needs_new_key(instance).is_some(),
+            has_lacks: spare.lacks(instance).is_some(),
             is_new: !current.contains(name),
             preference: preference(&placement, spare),
         })
     };
-    candidates.iter().filter(|it| it.presence.is_seen && it.record.can_test()).filter_map(rank).collect()
+    let can_test = |it: &&SpareCandidate<'a>| {
+        it.presence.is_seen && it.record.can_test() && it.record.is_trusted_with(record)
+    };
+    candidates.iter().filter(can_test).filter_map(rank).collect()
 }
 
 #[cfg(test)]

@@ -32,7 +32,7 @@ impl NodeRecord {
     pub(crate) fn is_unmapped_by(&self, seen: LogIndex, status: &HolderStatus) -> bool {
         let is_held =
             self.blocklisted.as_ref().is_some_and(|it| it.may_write && it.by_holder && seen >= it.since);
-        is_held && status.holding.is_none()
+        is_held && status.holding.is_none() && status.stale.is_none()
     }
 
     pub(crate) fn note_unmapped(&mut self) {

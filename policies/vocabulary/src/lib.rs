@@ -41,3 +41,4 @@ pub use message::holder::*;
 pub use message::initiators::Initiators;
 pub use message::reservation::*;
 pub use message::service_part::*;
+pub use message::signed_assignment::SignedAssignment;

@@ -3,6 +3,7 @@
 //! Only a leader with a lease replies, so an order sent to a holder reflects every committed change. A holder polls all members at once;
 //! followers keep its request open, so that the next leader can reply as soon as it has taken over.
 
+use super::assignments::AssignmentKey;
 use crate::base::clock;
 use policies::{
     ClusterState, HOLDER_POLL, HolderOrder, HolderReport, HolderResponse, Input, LeaderEpoch, Millis, NodeId,
@@ -36,10 +37,13 @@ pub async fn poll(
     store: &Store,
     reports: &mpsc::Sender<Input>,
     mut events: broadcast::Receiver<impl Clone>,
-    node: &NodeId,
-    report: &HolderReport,
+    (node, key): (&NodeId, &AssignmentKey),
+    mut report: HolderReport,
     known: Option<String>,
 ) -> Option<HolderResponse> {
+    report.status.signed.take_if(|it| !key.has_signed(it));
+    let report = &report;
+
     let until = Instant::now() + Duration::from_millis(HOLDER_POLL.0);
     let mut is_forwarded = None;
     loop {
@@ -62,7 +66,7 @@ pub async fn poll(
         });
         let must_repeat = report.seen.0 < leader.0;
         let may_wait = !is_over && !must_repeat && report.status.prepared.len() > PROMPT_LIST_MAX;
-        let (index, order, tag, watch) = store.read(|state| {
+        let (index, mut order, tag, watch) = store.read(|state| {
             let skips_list = may_wait || state.applied == report.seen;
             let (order, tag) = tagged_order(state, node, report, known.as_deref().filter(|_| skips_list));
             let gets_watch = known.as_ref() != Some(&tag) && state.check_holder_bound(node, report).is_ok();
@@ -83,6 +87,9 @@ pub async fn poll(
                 Some(pause) => Millis(pause.0 / BUSY_PAUSE_PARTS),
                 None => Millis(0),
             };
+            if let HolderOrder::Hold(assignment) = &mut order {
+                assignment.signed.iter_mut().for_each(|it| key.sign(it));
+            }
             return Some(HolderResponse { index, tag, order: is_new.then_some(order), pause, watch });
         }
         drop(order);

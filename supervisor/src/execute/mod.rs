@@ -1,6 +1,7 @@
 //! Carries out the engine's effects on devices and providers.
 
 pub(crate) mod agents;
+pub mod assignments;
 pub(crate) mod consoles;
 pub mod disks;
 pub(crate) mod drift;

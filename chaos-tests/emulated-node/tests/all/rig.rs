@@ -331,6 +331,7 @@ pub(crate) fn assignment(service: &Service) -> ServiceAssignment {
         claims: None,
         fault_limits: FaultLimits::default(),
         restart: None,
+        signed: None,
     }
 }
 

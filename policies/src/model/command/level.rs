@@ -131,6 +131,7 @@ pub(crate) fn status_at_level_3(status: &HolderStatus) -> HolderStatus {
         strays: _,
         inspected: _,
         stale: _,
+        signed: _,
     } = status.clone();
     let holding = holding.map(|holding| Holding {
         obstacle: None,

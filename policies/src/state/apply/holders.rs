@@ -9,6 +9,7 @@ pub(crate) mod binding;
 pub(crate) mod claims;
 mod dependencies;
 pub(crate) mod strays;
+mod trust;
 
 use crate::model::{Phase, Plan, Rejected};
 use crate::policy::Policy;
@@ -63,8 +64,7 @@ impl ClusterState {
         if let (HolderOrder::Release { prepare, .. }, Some(record)) = (&mut order, self.nodes.get(node))
             && matches!(record.state, NodeState::Spare | NodeState::Reserved { .. })
         {
-            let held = self.instances.values().filter(|it| it.instance.is_held()).take(PREPARED_MAX);
-            prepare.extend(held.map(|it| self.service_on(it, &record.node)));
+            prepare.extend(self.instances_told_to(record).map(|it| self.service_on(it, &record.node)));
         }
         order
     }
@@ -126,9 +126,11 @@ impl ClusterState {
         let is_in_maintenance = record.maintenance.is_some();
         let supervision = if is_in_maintenance { None } else { policy.map(|it| it.services.supervision()) };
 
+        let service = self.service_on(placed, &record.node);
         HolderOrder::Hold(Box::new(ServiceAssignment {
             epoch: placed.epoch,
-            service: self.service_on(placed, &record.node),
+            signed: Some(SignedAssignment::to_be_signed(&service, placed.epoch)),
+            service,
             supervision,
             claims: self.claims_of(&placed.instance),
             fault_limits: policy.map(Policy::fault_limits).unwrap_or_default(),
@@ -187,13 +189,19 @@ impl ClusterState {
         }
     }
 
-    /// True if a node's holder process reports a placement (epoch) that this state has never made, and no operator has verified the state
+    /// True if a node's holder process has a placement (epoch) that this state has never made, and no operator has verified the state
     /// since this leadership began.
     pub(crate) fn is_behind(&self, status: &HolderStatus) -> bool {
-        let Some(holding) = &status.holding else { return false };
-        let newest = self.instances.get(&holding.instance).map_or(self.epochs_gone, |record| record.epoch);
+        // Until all members are upgraded, the leader that made the placement may have been one that does not sign.
+        let unsigned = status.holding.as_ref().filter(|_| self.level < Level::INSPECTIONS);
+        let signed = status.signed.as_ref().map(|it| (&it.instance, it.epoch));
+        let Some((instance, epoch)) = signed.or(unsigned.map(|it| (&it.instance, it.epoch))) else {
+            return false;
+        };
+
+        let newest = self.instances.get(instance).map_or(self.epochs_gone, |record| record.epoch);
         let leader = self.leadership.map_or(0, |leadership| leadership.epoch.0);
-        holding.epoch > newest && !matches!(self.verification, Verification::Done(at) if at.0 > leader)
+        epoch > newest && !matches!(self.verification, Verification::Done(at) if at.0 > leader)
     }
 
     /// True if committing the report would change anything.
@@ -211,7 +219,7 @@ impl ClusterState {
                 || changes_binding
                 || self.is_episode_outdated(node)
                 || self.grantable_claim(node).is_some()
-                || record.leftovers_after(report.seen, report.status.holding.as_ref()) != record.leftovers
+                || record.leftovers_after(report.seen, &report.status) != record.leftovers
                 || record.is_unmapped_by(report.seen, &report.status)
         })
     }
@@ -247,7 +255,7 @@ impl ClusterState {
             binding,
             is_outdated: false,
         }));
-        record.leftovers = record.leftovers_after(seen, status.holding.as_ref());
+        record.leftovers = record.leftovers_after(seen, status);
         if record.is_unmapped_by(seen, status) {
             record.note_unmapped();
         }
@@ -268,7 +276,7 @@ impl ClusterState {
         push_holder_events(events, node, old.as_deref(), status, is_newly_bound);
         let old_status = old.map(|old| old.status).unwrap_or_default();
         push_stray_events(events, node, &old_status.strays, &status.strays);
-        self.push_inspection_events(events, &old_status, status);
+        self.push_inspection_events(events, node, &old_status, status);
 
         self.conclude_restart(events, node);
         self.note_faults(events, node, &old_status);

@@ -7,7 +7,7 @@ use crate::state::apply::instance_key;
 use crate::state::{ClusterState, InstanceRecord, Leftovers, NodeRecord, NodeState};
 use core::net::IpAddr;
 use std::collections::BTreeSet;
-use vocabulary::{Holding, Instance, LogIndex, NodeId, Volume};
+use vocabulary::{HolderStatus, Holding, Instance, LogIndex, NodeId, Volume};
 
 type Parts = (BTreeSet<Volume>, BTreeSet<IpAddr>);
 
@@ -27,14 +27,12 @@ impl Leftovers {
 }
 
 impl NodeRecord {
-    /// The leftovers that remain after a holder process reports. A report clears nothing if the holder had not yet seen the change.
-    pub(crate) fn leftovers_after(
-        &self,
-        seen: LogIndex,
-        holding: Option<&Holding>,
-    ) -> Option<Box<Leftovers>> {
+    /// The leftovers that remain after a holder process reports. A report clears nothing if it is stale, or if the holder had not yet seen
+    /// the change.
+    pub(crate) fn leftovers_after(&self, seen: LogIndex, status: &HolderStatus) -> Option<Box<Leftovers>> {
         let mut left = self.leftovers.clone()?;
-        if seen >= left.since {
+        if seen >= left.since && status.stale.is_none() {
+            let holding = status.holding.as_ref();
             left.volumes.retain(|volume| holding.is_some_and(|it| it.volumes.contains(volume)));
             left.addresses.retain(|address| holding.is_some_and(|it| it.addresses.contains(address)));
         }

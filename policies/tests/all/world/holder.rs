@@ -118,6 +118,8 @@ pub(super) struct Holder {
     is_stopped: bool,
     /// Like a holder of release 0.3, it reports no machine id, inspection, obstacle, fault or test.
     is_old: bool,
+    /// It reports an epoch that it was never given, and strays of this instance.
+    lies_about: Option<InstanceId>,
     /// The holder of a server that was installed from this one's image.
     copy: Option<Box<Holder>>,
 }
@@ -133,6 +135,7 @@ impl Holder {
             next_round: Millis(0),
             is_stopped: false,
             is_old: false,
+            lies_about: None,
             copy: None,
         }
     }
@@ -144,6 +147,9 @@ impl Holder {
             ["recovers"] => self.recover(now),
             ["polls"] => self.exchange.poll_at = 0,
             ["is", "old"] => self.is_old = true,
+            ["lies", "about", instance] => {
+                self.lies_about = Some(instance.parse().map_err(|it: BadName| it.to_string())?)
+            }
             ["is", "copied"] => self.copy = Some(Box::new(Holder::new(COPY))),
             ["copy", "stops"] => self.copy = None,
             ["finds", instance, "mounted"] => self.mount_by_hand(instance)?,
@@ -228,8 +234,13 @@ impl Holder {
         }
 
         if self.is_old {
-            (status.inspected, status.tested) = (None, vec![]);
+            (status.inspected, status.tested, status.signed) = (None, vec![], None);
             status.holding = status.holding.map(|it| Holding { obstacle: None, faults: vec![], ..it });
+        }
+        if let Some(victim) = &self.lies_about {
+            status.holding.iter_mut().for_each(|it| it.epoch = Epoch(999));
+            let units = [format!("{victim}.service").parse().unwrap()].into();
+            status.strays.insert(victim.clone(), Strays { units, ..Strays::default() });
         }
         status
     }

@@ -14,6 +14,7 @@ use crate::message::dependency::{
 use crate::message::disk::VolumeLogin;
 use crate::message::reservation::{ReservationReport, ReservationTask};
 use crate::message::service_part::PartStatus;
+use crate::message::signed_assignment::SignedAssignment;
 use core::net::{IpAddr, SocketAddr};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -155,6 +156,9 @@ pub struct ServiceAssignment {
     /// The newest restart that was ordered in this epoch.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restart: Option<Restart>,
+    /// The holder returns it in [`HolderStatus::signed`]. `None` from members of release 0.3.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub signed: Option<SignedAssignment>,
 }
 
 /// An order to stop a service's units and start them again, once. Mounts and addresses stay.
@@ -306,6 +310,10 @@ pub struct HolderStatus {
     /// Why the holder has had no complete inspection for [`INSPECTION_AGE_MAX`]. The rest of the status is then what it last knew.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stale: Option<String>,
+    /// The newest assignment of what `holding` names. It is not written to the log. `None` from a holder of release 0.3.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(ignore)]
+    pub signed: Option<SignedAssignment>,
 }
 
 /// The parts of one instance that are in use on a node that does not hold it.

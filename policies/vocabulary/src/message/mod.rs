@@ -9,3 +9,4 @@ pub(crate) mod holder;
 pub(crate) mod initiators;
 pub(crate) mod reservation;
 pub(crate) mod service_part;
+pub(crate) mod signed_assignment;

@@ -211,8 +211,21 @@ pub(crate) async fn login(state: &ApiState, node: &NodeId, volume: Volume) -> Re
         name.ok_or_else(|| format!("{} cannot identify {node}; set the node's `{key}`", volume.provider))
     })?;
     let deadline = Instant::now() + crate::execute::disks::STORAGE_MAX;
-    let question = |response| crate::runtime::RuntimeQuery::Login(volume, holder, deadline, response);
-    state.query_runtime(question).await.map_err(|problem| problem.error)?
+    let question = |response| crate::runtime::RuntimeQuery::Login(volume.clone(), holder, deadline, response);
+    let answer = state.query_runtime(question).await.map_err(|problem| problem.error)?;
+    answer.map_err(|reason| storage_error_for(state, node, &volume, reason))
+}
+
+/// What the node is told of an error of the storage. Such a text names devices and other nodes, so a project's node does not get it.
+pub(super) fn storage_error_for(state: &ApiState, node: &NodeId, volume: &Volume, reason: String) -> String {
+    let is_projects =
+        state.store.read(|state| state.nodes.get(node).is_some_and(|it| !it.key_known_to.is_empty()));
+    if !is_projects {
+        return reason;
+    }
+
+    tracing::warn!(%node, volume = %volume.volume, reason, "a node gets no login for its volume");
+    "the storage does not give it to this node; the leader's log has the reason".to_owned()
 }
 
 /// Serves the initial iPXE script. Any member can serve it.

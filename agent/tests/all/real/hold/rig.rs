@@ -263,6 +263,7 @@ pub(super) fn assignment(
         supervision,
         fault_limits: FaultLimits { error: Millis::secs(1), ..FaultLimits::default() },
         restart: None,
+        signed: None,
     }
 }
 

@@ -63,8 +63,8 @@ impl ClusterState {
     /// The services that the node's holder process looks for. The list changes only with [`Self::holder_watch_revision`].
     pub fn holder_watch(&self, node: &NodeId) -> Option<WatchList> {
         let (revision, record) = (self.holder_watch_revision(node)?, self.nodes.get(node)?);
-        let held = self.instances.values().filter(|it| it.instance.is_held()).take(PREPARED_MAX);
-        let services = held.map(|it| self.described_service(&it.instance, &record.node)).collect();
+        let told = self.instances_told_to(record);
+        let services = told.map(|it| self.described_service(&it.instance, &record.node)).collect();
         Some(WatchList { revision, services })
     }
 
@@ -89,11 +89,16 @@ impl ClusterState {
 
     /// True if the documents may change a service on some node's list.
     pub(crate) fn changes_watch_lists(&self, documents: &Documents) -> bool {
-        let has_new_links =
-            |node: &Node| self.nodes.get(&node.name).is_some_and(|old| old.node.links != node.links);
+        // With a new key, a node is trusted with other projects' instances again.
+        let changes_own_list = |node: &Node| {
+            self.nodes.get(&node.name).is_some_and(|old| {
+                let has_new_key = old.node.agent_key != node.agent_key && !old.key_known_to.is_empty();
+                old.node.links != node.links || has_new_key
+            })
+        };
         !documents.instances.is_empty()
             || !documents.providers.is_empty()
-            || documents.nodes.iter().any(has_new_links)
+            || documents.nodes.iter().any(changes_own_list)
     }
 
     /// Has every holder process get its list again, and inspect its node.
@@ -161,6 +166,7 @@ impl ClusterState {
 
         let is_behind = |name: &NodeId, other: &NodeRecord| {
             other.inspected().is_some_and(|covered| covered < needed)
+                && other.is_trusted_with(record)
                 && self.holder_watch_revision(name).is_some()
         };
         let mut others = self.nodes.iter().filter(|(name, _)| **name != record.node);
@@ -168,13 +174,22 @@ impl ClusterState {
     }
 
     /// Pushes an event for each instance whose start waited for this inspection last. The event wakes the poll of the instance's node.
-    pub(super) fn push_inspection_events(&self, events: &mut Events, old: &HolderStatus, new: &HolderStatus) {
+    pub(super) fn push_inspection_events(
+        &self,
+        events: &mut Events,
+        node: &NodeId,
+        old: &HolderStatus,
+        new: &HolderStatus,
+    ) {
+        let Some(inspected_node) = self.nodes.get(node) else { return };
         if old.inspected.is_none() || old.inspected >= new.inspected {
             return;
         }
 
-        let was_awaited =
-            |it: &&InstanceRecord| old.inspected < it.needs_revision && it.needs_revision <= new.inspected;
+        let was_awaited = |it: &&InstanceRecord| {
+            let is_covered = old.inspected < it.needs_revision && it.needs_revision <= new.inspected;
+            is_covered && inspected_node.is_trusted_with(it)
+        };
         for record in self.instances.values().filter(was_awaited).filter(|it| !self.is_stopped(it)) {
             let Some(home) = self.nodes.get(&record.node) else { continue };
             let is_complete = home.holding_of(record).is_some_and(|it| has_all_parts(&record.instance, it));

@@ -1,0 +1,142 @@
+//! What a node is told, and what it is believed.
+//!
+//! Whoever is root on a node has its agent key, and can send any report. So a holding counts only within an assignment: one that the
+//! records know, or one that a leader has signed. And a node whose key a project knows hears nothing of other projects' instances, gets
+//! none of their logins, and is not believed about them.
+
+use crate::state::{ClusterState, InstanceRecord, NodeRecord, NodeState};
+use core::net::IpAddr;
+use std::collections::BTreeSet;
+use vocabulary::*;
+
+/// Takes the place of a holding that is not believed.
+const NOT_ASSIGNED: &str =
+    "it reports an instance, an epoch, a volume or an address that this node was not given";
+
+impl NodeRecord {
+    /// True if the node may hear of the instance and report on it: it is the node's own, or no other project knows the node's key.
+    pub(crate) fn is_trusted_with(&self, record: &InstanceRecord) -> bool {
+        record.node == self.node.name || !self.exposes_key(&record.instance)
+    }
+}
+
+/// A volume or an address of a holding.
+#[derive(Clone, Copy)]
+enum Part<'a> {
+    Volume(&'a Volume),
+    Address(IpAddr),
+}
+
+impl Part<'_> {
+    fn is_of(self, instance: &Instance) -> bool {
+        match self {
+            Part::Volume(volume) => instance.volumes.contains(volume),
+            Part::Address(ip) => instance.addresses.iter().any(|it| it.address.ip == ip),
+        }
+    }
+
+    fn is_among(self, volumes: &BTreeSet<Volume>, addresses: &BTreeSet<IpAddr>) -> bool {
+        match self {
+            Part::Volume(volume) => volumes.contains(volume),
+            Part::Address(ip) => addresses.contains(&ip),
+        }
+    }
+}
+
+impl ClusterState {
+    /// The held instances that the node's holder process checks in advance and looks for.
+    pub(super) fn instances_told_to<'a>(
+        &'a self,
+        node: &'a NodeRecord,
+    ) -> impl Iterator<Item = &'a InstanceRecord> {
+        let is_told = |it: &&InstanceRecord| it.instance.is_held() && node.is_trusted_with(it);
+        self.instances.values().filter(is_told).take(PREPARED_MAX)
+    }
+
+    /// True if the node holds the volume's instance, or is a spare that may take it.
+    pub fn may_get_login(&self, node: &NodeId, volume: &Volume) -> bool {
+        let Some(record) = self.nodes.get(node) else { return false };
+        let mounts = |it: &InstanceRecord| it.instance.is_held() && it.instance.volumes.contains(volume);
+
+        match record.state {
+            NodeState::Active { .. } | NodeState::Fencing { .. } => {
+                self.instance_on(node).is_some_and(mounts)
+            }
+            NodeState::Spare | NodeState::Reserved { .. } => {
+                self.instances.values().any(|it| mounts(it) && record.is_trusted_with(it))
+            }
+            NodeState::Quarantined { .. } | NodeState::Cleaning { .. } => false,
+        }
+    }
+
+    /// Removes from a report what the node is not believed.
+    pub(crate) fn confine_report(&self, node: &NodeRecord, status: &mut HolderStatus) {
+        let signed = status.signed.as_ref();
+        if status.holding.as_ref().is_some_and(|it| !self.believes_holding(node, it, signed)) {
+            // The node may have anything. So the last report stays, and this one confirms nothing.
+            status.holding = node.holding().cloned();
+            status.released = None;
+            status.stale = Some(NOT_ASSIGNED.to_owned());
+        }
+
+        status.strays.retain(|name, _| self.is_trusted_with_name(node, name));
+        status.prepared.retain(|name, _| self.is_trusted_with_name(node, name));
+        status.tested.retain(|it| self.is_trusted_with_name(node, &it.instance));
+    }
+
+    /// A name that no instance has may be given to any project's.
+    fn is_trusted_with_name(&self, node: &NodeRecord, name: &InstanceId) -> bool {
+        self.instances.get(name).map_or(node.key_known_to.is_empty(), |it| node.is_trusted_with(it))
+    }
+
+    fn believes_holding(
+        &self,
+        node: &NodeRecord,
+        holding: &Holding,
+        signed: Option<&SignedAssignment>,
+    ) -> bool {
+        let is_same = |instance: &InstanceId, epoch| *instance == holding.instance && epoch == holding.epoch;
+        let signed = signed.filter(|it| is_same(&it.instance, it.epoch));
+        let reported_before = node.holding().filter(|it| is_same(&it.instance, it.epoch));
+        let own = self.instances.get(&holding.instance).filter(|it| self.is_assigned_to(node, it));
+
+        // A signature does not end, and what it names may have gone to another project since. Unverified records cannot tell.
+        // They also need the reports of holders of release 0.3, which have no signature; nothing acts on them until an operator has looked.
+        let is_unverified = self.unverified().is_some();
+        let counts_unrecorded = |is_signed: bool, is_trusted: &dyn Fn() -> bool| match is_unverified {
+            true => is_signed || is_trusted(),
+            false => is_signed && is_trusted(),
+        };
+
+        let is_recorded = reported_before.is_some() || own.is_some_and(|it| holding.epoch <= it.epoch);
+        let is_trusted = || self.instances.get(&holding.instance).is_none_or(|it| node.is_trusted_with(it));
+        if !is_recorded && !counts_unrecorded(signed.is_some(), &is_trusted) {
+            return false;
+        }
+
+        let believes_part = |part: Part| {
+            let is_recorded = own.is_some_and(|it| part.is_of(&it.instance))
+                || node.holding().is_some_and(|it| part.is_among(&it.volumes, &it.addresses))
+                || node.leftovers.as_ref().is_some_and(|it| part.is_among(&it.volumes, &it.addresses));
+            let is_signed = signed.is_some_and(|it| part.is_among(&it.volumes, &it.addresses));
+            let is_trusted =
+                || self.instances.values().all(|it| !part.is_of(&it.instance) || node.is_trusted_with(it));
+
+            is_recorded || counts_unrecorded(is_signed, &is_trusted)
+        };
+        let addresses = holding.addresses.iter().copied().map(Part::Address);
+        holding.volumes.iter().map(Part::Volume).chain(addresses).all(believes_part)
+    }
+
+    /// True if the instance is on the node, or a failover is moving it away from there.
+    fn is_assigned_to(&self, node: &NodeRecord, record: &InstanceRecord) -> bool {
+        let name = &node.node.name;
+        let leaving = self.plan_of_node(name).filter(|plan| plan.decision.from == *name);
+        let carried = leaving.and_then(|plan| self.carried(plan));
+
+        record.node == *name || carried.is_some_and(|it| it.instance.name == record.instance.name)
+    }
+}
+
+#[cfg(test)]
+mod tests;

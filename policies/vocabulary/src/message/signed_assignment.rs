@@ -1,0 +1,33 @@
+//! The evidence that a leader has given an instance to a node.
+
+use crate::base::primitives::{Epoch, InstanceId};
+use crate::inventory::Volume;
+use crate::message::holder::{Service, ServiceMount};
+use core::net::IpAddr;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+
+/// A holder keeps this with its record and returns it in each report. So members whose records are out of date can tell what they have
+/// assigned from what a node makes up.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SignedAssignment {
+    pub instance: InstanceId,
+    pub epoch: Epoch,
+    pub volumes: BTreeSet<Volume>,
+    pub addresses: BTreeSet<IpAddr>,
+    /// Covers the other fields and the node's agent key. The member that serves the holder adds it to an order, and removes the whole
+    /// assignment from a report if it is wrong.
+    pub signature: String,
+}
+
+impl SignedAssignment {
+    pub fn to_be_signed(service: &Service, epoch: Epoch) -> SignedAssignment {
+        SignedAssignment {
+            instance: service.instance.clone(),
+            epoch,
+            volumes: service.mounts.iter().map(ServiceMount::volume).collect(),
+            addresses: service.addresses.iter().map(|it| it.address.ip).collect(),
+            signature: String::new(),
+        }
+    }
+}
