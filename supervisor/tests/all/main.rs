@@ -16,6 +16,7 @@ mod real {
     mod agents;
     mod command_line;
     mod firmware;
+    mod holder_port;
     mod late_address;
     mod probes;
     mod recovery;

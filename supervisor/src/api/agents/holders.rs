@@ -1,14 +1,14 @@
 //! Serves the nodes' holder processes (`ha-agent hold`) over TCP, on the same port number as the heartbeats.
 
-use super::boot::{agent_key, current_name, login, wrong_key};
+use super::admission::Admission;
+use super::boot::{agent_key, current_name, login, storage_error_for, wrong_key};
 use super::wakeups::Wakeups;
 use crate::api::{ApiPeer, ApiState, listen};
+use crate::execute::assignments::AssignmentKey;
 use crate::execute::holders::{leadership, poll};
 use crate::runtime::RuntimeQuery;
-use axum::body::Bytes;
-use axum::extract::{DefaultBodyLimit, Path, State};
-use axum::http::header;
-use axum::response::IntoResponse;
+use axum::body::Body;
+use axum::extract::{Path, State};
 use axum::routing::post;
 use axum::{Extension, Router};
 use ha_agent::protocol::sealed::HOLDER;
@@ -17,10 +17,19 @@ use policies::{
     Finding, HolderRequest, Initiators, Input, LoginResponse, NodeId, ProviderCapability, Volume,
 };
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 
 const BIND_RETRY_DELAY: Duration = Duration::from_secs(5);
+
+/// What all requests to the port share.
+#[derive(Clone)]
+struct HolderPort {
+    reports: mpsc::Sender<Input>,
+    wakeups: Wakeups,
+    admission: Arc<Admission>,
+}
 
 /// Serves until `stop`. If the port is in use, it retries instead of failing, because earlier software releases could start without this
 /// port.
@@ -45,11 +54,9 @@ pub(crate) async fn serve_holders(
     };
     let limits = state.config.api;
     let (wakeups, events) = (Wakeups::default(), state.store.history().subscribe());
-    let router = Router::new()
-        .route("/hold/{node}", post(handle_request))
-        .layer(DefaultBodyLimit::max(HOLDER.bytes_max))
-        .layer(Extension((reports, wakeups.clone())))
-        .with_state(state);
+    let port = HolderPort { reports, wakeups: wakeups.clone(), admission: Arc::default() };
+    let router =
+        Router::new().route("/hold/{node}", post(handle_request)).layer(Extension(port)).with_state(state);
     tokio::select! {
         () = crate::api::serve(listener, None, limits, router, stop) => {}
         () = wakeups.follow(events) => {}
@@ -59,51 +66,70 @@ pub(crate) async fn serve_holders(
 async fn handle_request(
     State(state): State<ApiState>,
     Extension(peer): Extension<ApiPeer>,
-    Extension((reports, wakeups)): Extension<(mpsc::Sender<Input>, Wakeups)>,
+    Extension(port): Extension<HolderPort>,
     Path(node): Path<NodeId>,
-    body: Bytes,
-) -> Result<impl IntoResponse, Problem> {
+    body: Body,
+) -> Result<Vec<u8>, Problem> {
+    let time_limit = Duration::from_millis(state.config.api.header_time_max.0);
+    let body = tokio::time::timeout(time_limit, port.admission.read_body(body, peer.address.ip())).await;
+    let body = body.map_err(|_| too_slow())?.ok_or_else(too_large)?;
+
     let node = state.store.read(|state| current_name(state, &node));
-    let request = agent_key(&state, &node).and_then(|key| HOLDER.read_request(&body, key));
-    let (request, reply) = request.ok_or_else(|| wrong_key(&node))?;
+    let key = agent_key(&state, &node).ok_or_else(|| wrong_key(&node))?;
+    let assignment_key = AssignmentKey::new(&state.seal, &key);
+    let (request, reply) = HOLDER.read_request(&body, key).ok_or_else(|| wrong_key(&node))?;
+
+    // Until its turn comes, the connection can be evicted like a stranger's.
+    let _turn = port.admission.admit(&node, &request, &body).await.ok_or_else(replayed)?;
+    drop(body);
     peer.slot.set_authenticated();
-    let body = match request {
+
+    let response = match request {
         HolderRequest::Poll { report, known } => {
-            let events = wakeups.subscribe(&node);
-            let response = poll(&state.store, &reports, events, &node, &report, known).await;
+            let (events, holder) = (port.wakeups.subscribe(&node), (&node, &assignment_key));
+            let response = poll(&state.store, &port.reports, events, holder, report, known).await;
             reply.respond(&response.ok_or_else(not_leader)?)
         }
-        HolderRequest::Login(volume) => {
-            leadership(&state.store).ok_or_else(not_leader)?;
-            reply.respond(&volume_login(&state, &node, volume).await)
-        }
-        HolderRequest::Connect(volume) => {
-            leadership(&state.store).ok_or_else(not_leader)?;
-            reply.respond(&match check_unused(&state, &node, &volume).await {
-                Ok(()) => volume_login(&state, &node, volume).await,
-                Err(reason) => Err(reason),
-            })
-        }
+        HolderRequest::Login(volume) => reply.respond(&volume_login(&state, &node, volume, false).await?),
+        HolderRequest::Connect(volume) => reply.respond(&volume_login(&state, &node, volume, true).await?),
     };
-    // Close the connection: an idle one would occupy a slot that another node's holder process needs.
-    Ok(([(header::CONNECTION, "close")], body.map_err(|error| Problem::internal(error.to_string()))?))
+    response.map_err(|error| Problem::internal(error.to_string()))
 }
 
 fn not_leader() -> Problem {
     Problem::new(ErrorCode::NotYet, "this member is not the leader", "try another member")
 }
 
-/// Returns a volume's login details, but only if the volume belongs to a held instance (one that a holder process sets up). Spares request
-/// the login too, to check their storage path.
-async fn volume_login(state: &ApiState, node: &NodeId, volume: Volume) -> LoginResponse {
-    let is_mounted = state.store.read(|state| {
-        let mut held = state.instances.values().filter(|record| record.instance.is_held());
-        held.any(|record| record.instance.volumes.contains(&volume))
-    });
-    match is_mounted {
-        true => login(state, node, volume).await,
-        false => Err(format!("no instance mounts volume {}", volume.volume)),
+fn too_slow() -> Problem {
+    Problem::new(ErrorCode::NotYet, "the request did not arrive in time", "send it again")
+}
+
+fn too_large() -> Problem {
+    let error = format!("the request is incomplete, or larger than {} bytes", HOLDER.bytes_max);
+    Problem::new(ErrorCode::TooLarge, error, "check that the sender is `ha-agent hold`")
+}
+
+fn replayed() -> Problem {
+    Problem::new(ErrorCode::Rejected, "the request is a repetition, or out of date", "send a new one")
+}
+
+/// Returns a volume's login details, if the node holds the volume or is a spare that may take it. Spares request the login to check their
+/// storage path. `connects`: the node is about to use the volume.
+async fn volume_login(
+    state: &ApiState,
+    node: &NodeId,
+    volume: Volume,
+    connects: bool,
+) -> Result<LoginResponse, Problem> {
+    leadership(&state.store).ok_or_else(not_leader)?;
+    if !state.store.read(|state| state.may_get_login(node, &volume)) {
+        return Ok(Err(format!("{node} neither holds volume {} nor may take it over", volume.volume)));
     }
+
+    if connects && let Err(reason) = check_unused(state, node, &volume).await {
+        return Ok(Err(storage_error_for(state, node, &volume, reason)));
+    }
+    Ok(login(state, node, volume).await)
 }
 
 /// Fails unless the node would be the volume's only user. Storage that fences by blocklist admits every other node, and only a failover has a

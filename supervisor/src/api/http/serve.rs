@@ -3,9 +3,13 @@
 //! `axum::serve` supports neither TLS nor limits. Here each connection takes one of `connections_max` slots and has a timeout for its
 //! handshake and for each request's headers. Its client certificate is attached to every request. A connection that does not authenticate is
 //! closed after a timeout, or earlier if another connection needs its slot. A slow connection never blocks another.
+//!
+//! Without TLS anybody can repeat a request, so a request says nothing about its connection. Such a connection serves one request of
+//! HTTP/1, under one deadline.
 
 use crate::base::config::Api;
 use axum::Router;
+use axum::response::Response;
 use hyper::Request;
 use hyper::body::Incoming;
 use hyper::service::{Service, service_fn};
@@ -14,6 +18,7 @@ use hyper_util::server::conn::auto;
 use hyper_util::service::TowerToHyperService;
 use raft_store::{ConnectionLimiter, Slot, SlotPermit};
 use rustls::pki_types::CertificateDer;
+use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,6 +46,12 @@ const AUTH_GRACE_PERIOD: Duration = Duration::from_secs(1);
 
 /// Time that in-flight requests get to finish at shutdown.
 const SHUTDOWN_GRACE_PERIOD: Duration = Duration::from_secs(2);
+
+/// What a connection without TLS buffers of its request's head, or of its body.
+const PLAIN_BUFFER_BYTES: usize = 16 << 10;
+
+/// The least time for a response without TLS. A login waits for the storage, whatever `api.request_time_max` says.
+const PLAIN_RESPONSE_TIME_MIN: Duration = Duration::from_secs(10);
 
 /// The listener belongs to the runtime in which this is called.
 pub(crate) fn listen(address: SocketAddr) -> std::io::Result<TcpListener> {
@@ -121,10 +132,58 @@ async fn connection(
         tracing::debug!(%address, %error, "cannot set TCP_NODELAY");
     }
     let Some(acceptor) = acceptor else {
-        return serve_requests(stream, peer, header_time, router, stop).await;
+        return serve_plain(stream, peer, limits, router, stop).await;
     };
     // Boxed, so that a plain connection does not carry the state of TLS.
     Box::pin(serve_tls(stream, peer, acceptor, header_time, router, stop)).await;
+}
+
+async fn serve_plain(
+    stream: TcpStream,
+    peer: ApiPeer,
+    limits: Api,
+    router: Router,
+    mut stop: watch::Receiver<bool>,
+) {
+    let (address, header_time) = (peer.address, Duration::from_millis(limits.header_time_max.0));
+    let response_time = Duration::from_millis(limits.request_time_max.0).max(PLAIN_RESPONSE_TIME_MIN);
+
+    let mut server = auto::Builder::new(TokioExecutor::new()).http1_only();
+    server
+        .http1()
+        .timer(TokioTimer::new())
+        .header_read_timeout(header_time)
+        .keep_alive(false)
+        .max_buf_size(PLAIN_BUFFER_BYTES);
+    let serving = server.serve_connection(TokioIo::new(stream), service(peer, router));
+    tokio::pin!(serving);
+
+    let until_ended = async {
+        tokio::select! {
+            ended = serving.as_mut() => ended,
+            () = wait_for_stop(&mut stop) => {
+                serving.as_mut().graceful_shutdown();
+                serving.await
+            }
+        }
+    };
+    match tokio::time::timeout(header_time + response_time, until_ended).await {
+        Ok(Ok(())) => {}
+        Ok(Err(error)) => tracing::debug!(%address, %error, "connection failed"),
+        Err(_) => tracing::debug!(%address, "connection timed out"),
+    }
+}
+
+/// Attaches the peer to each request. `Router::layer` would copy every route for each connection.
+fn service(
+    peer: ApiPeer,
+    router: Router,
+) -> impl Service<Request<Incoming>, Response = Response, Error = Infallible, Future: Send + 'static> {
+    let router = TowerToHyperService::new(router);
+    service_fn(move |mut request: Request<Incoming>| {
+        request.extensions_mut().insert(peer.clone());
+        router.call(request)
+    })
 }
 
 async fn serve_tls(
@@ -165,12 +224,6 @@ async fn serve_requests(
             std::future::pending::<()>().await;
         }
     };
-    // `Router::layer` would copy every route for each connection.
-    let router = TowerToHyperService::new(router);
-    let service = service_fn(move |mut request: Request<Incoming>| {
-        request.extensions_mut().insert(peer.clone());
-        router.call(request)
-    });
     let mut server = auto::Builder::new(TokioExecutor::new());
     server.http1().timer(TokioTimer::new()).header_read_timeout(header_time);
     server
@@ -178,7 +231,7 @@ async fn serve_requests(
         .timer(TokioTimer::new())
         .keep_alive_interval(Duration::from_secs(20))
         .max_concurrent_streams(64);
-    let serving = server.serve_connection(TokioIo::new(stream), service);
+    let serving = server.serve_connection(TokioIo::new(stream), service(peer, router));
     tokio::pin!(serving);
     let ended = tokio::select! {
         ended = serving.as_mut() => ended,

@@ -1,0 +1,193 @@
+//! Keeps the holders' port open for every node, whatever a stranger or one node sends.
+//!
+//! A stranger can send bodies, and requests that it has recorded. A node can also send any number of new ones.
+
+use axum::body::{Body, HttpBody};
+use futures::StreamExt;
+use ha_agent::protocol::sealed::HOLDER;
+use parking_lot::Mutex;
+use policies::{BootId, HolderRequest, NodeId};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::hash::{BuildHasher, RandomState};
+use std::net::IpAddr;
+use std::sync::Arc;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+/// Every connection may buffer a body of this size. Only a spare that lacks much for many instances sends a larger one.
+const SMALL_BODY_BYTES_MAX: usize = 64 << 10;
+/// Larger bodies are read through this many queues, one body at a time in each. All of one address share a queue.
+const LARGE_BODY_QUEUES: usize = 16;
+/// Polls that one node may have open, and the same number of logins. A holder has two polls open for each address of the member.
+const OPEN_MAX: usize = 8;
+/// A poll is accepted if fewer than this many later ones have overtaken it.
+const SEQUENCES_MAX: usize = 8;
+/// Boots remembered for each node.
+const BOOTS_MAX: usize = 16;
+/// Logins remembered for each node. They have no sequence number.
+const LOGINS_MAX: usize = 1024;
+
+#[derive(Default)]
+pub(super) struct Admission {
+    large_bodies: [tokio::sync::Mutex<()>; LARGE_BODY_QUEUES],
+    /// Only nodes that have authenticated.
+    nodes: Mutex<BTreeMap<NodeId, NodeRequests>>,
+    /// Keyed at random, so that nobody can choose a queue or a collision.
+    hasher: RandomState,
+}
+
+struct NodeRequests {
+    /// The highest sequence numbers of each boot. The boot that has polled last is at the back.
+    polls: VecDeque<(BootId, BTreeSet<u64>)>,
+    /// Hashes of the newest logins' bodies.
+    logins: VecDeque<u64>,
+    open_polls: Arc<Semaphore>,
+    open_logins: Arc<Semaphore>,
+}
+
+impl Admission {
+    /// `None` if the body is too large, or breaks off.
+    pub(super) async fn read_body(&self, body: Body, from: IpAddr) -> Option<Vec<u8>> {
+        let length = body.size_hint().exact().and_then(|it| usize::try_from(it).ok());
+        let is_small = length.is_some_and(|it| it <= SMALL_BODY_BYTES_MAX);
+        let _turn = match is_small {
+            true => None,
+            false => Some(self.queue_of(from)?.lock().await),
+        };
+
+        let (mut bytes, mut chunks) = (Vec::new(), body.into_data_stream());
+        while let Some(chunk) = chunks.next().await {
+            let chunk = chunk.ok().filter(|it| bytes.len() + it.len() <= HOLDER.bytes_max)?;
+            bytes.extend_from_slice(&chunk);
+        }
+        Some(bytes)
+    }
+
+    fn queue_of(&self, address: IpAddr) -> Option<&tokio::sync::Mutex<()>> {
+        let number = self.hasher.hash_one(address) % LARGE_BODY_QUEUES as u64;
+        self.large_bodies.get(usize::try_from(number).ok()?)
+    }
+
+    /// Waits until the node may have one more request open. `None` for a replay. `body` is the authentic request as it was sent.
+    pub(super) async fn admit(
+        &self,
+        node: &NodeId,
+        request: &HolderRequest,
+        body: &[u8],
+    ) -> Option<OwnedSemaphorePermit> {
+        let open = {
+            let mut nodes = self.nodes.lock();
+            let known = nodes.entry(node.clone()).or_insert_with(NodeRequests::new);
+            match request {
+                HolderRequest::Poll { report, .. } => {
+                    known.note_poll(report.boot, report.sequence).then(|| known.open_polls.clone())
+                }
+                HolderRequest::Login(_) | HolderRequest::Connect(_) => {
+                    known.note_login(self.hasher.hash_one(body)).then(|| known.open_logins.clone())
+                }
+            }
+        };
+        open?.acquire_owned().await.ok()
+    }
+}
+
+impl NodeRequests {
+    fn new() -> NodeRequests {
+        NodeRequests {
+            polls: VecDeque::new(),
+            logins: VecDeque::new(),
+            open_polls: Arc::new(Semaphore::new(OPEN_MAX)),
+            open_logins: Arc::new(Semaphore::new(OPEN_MAX)),
+        }
+    }
+
+    /// True if the poll is new.
+    fn note_poll(&mut self, boot: BootId, sequence: u64) -> bool {
+        let position = self.polls.iter().position(|(known, _)| *known == boot);
+        let (_, mut sequences) =
+            position.and_then(|at| self.polls.remove(at)).unwrap_or((boot, BTreeSet::new()));
+
+        let is_unseen = sequences.insert(sequence);
+        let is_too_old = sequences.len() > SEQUENCES_MAX && sequences.pop_first() == Some(sequence);
+
+        if self.polls.len() == BOOTS_MAX {
+            self.polls.pop_front();
+        }
+        self.polls.push_back((boot, sequences));
+        is_unseen && !is_too_old
+    }
+
+    /// True if the login is new.
+    fn note_login(&mut self, hash: u64) -> bool {
+        if self.logins.contains(&hash) {
+            return false;
+        }
+
+        if self.logins.len() == LOGINS_MAX {
+            self.logins.pop_front();
+        }
+        self.logins.push_back(hash);
+        true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use axum::body::Bytes;
+    use futures::FutureExt;
+    use policies::{HolderReport, HolderStatus, LogIndex, MachineId, Volume};
+
+    fn poll(boot: u64, sequence: u64) -> HolderRequest {
+        let (machine, status) = (MachineId::default(), HolderStatus::default());
+        let report = HolderReport { boot: BootId(boot), machine, sequence, seen: LogIndex(0), status };
+        HolderRequest::Poll { report, known: None }
+    }
+
+    fn login() -> HolderRequest {
+        HolderRequest::Login(Volume { provider: "nas".parse().unwrap(), volume: "a".parse().unwrap() })
+    }
+
+    #[tokio::test]
+    async fn a_request_is_admitted_once_even_if_it_was_overtaken() {
+        let (admission, node) = (Admission::default(), "n1".parse().unwrap());
+        let admits = async |request, body: &[u8]| admission.admit(&node, &request, body).await.is_some();
+
+        assert!(admits(poll(1, 11), b"").await && admits(poll(1, 10), b"").await);
+        assert!(!admits(poll(1, 10), b"").await);
+        for sequence in 20..30 {
+            assert!(admits(poll(1, sequence), b"").await);
+        }
+        assert!(admits(poll(2, 1), b"").await, "a new boot begins anew");
+        assert!(!admits(poll(1, 11), b"").await && !admits(poll(1, 29), b"").await);
+
+        assert!(admits(login(), b"first").await && admits(login(), b"second").await);
+        assert!(!admits(login(), b"first").await);
+    }
+
+    #[tokio::test]
+    async fn a_node_with_many_open_polls_delays_only_its_own_polls() {
+        let admission = Admission::default();
+        let [busy, other] = ["n1", "n2"].map(|it| it.parse().unwrap());
+        let admit_now = |node, request| admission.admit(node, &request, b"").now_or_never();
+
+        let open = Vec::from_iter((0..OPEN_MAX as u64).map(|it| admit_now(&busy, poll(1, it))));
+        assert!(open.iter().all(|it| matches!(it, Some(Some(_)))));
+        assert!(admit_now(&busy, poll(1, 100)).is_none());
+        assert!(matches!(admit_now(&busy, login()), Some(Some(_))));
+        assert!(matches!(admit_now(&other, poll(1, 1)), Some(Some(_))));
+    }
+
+    #[tokio::test]
+    async fn an_address_has_one_large_body_buffered_and_none_above_the_limit() {
+        let (admission, from) = (Admission::default(), IpAddr::from([192, 0, 2, 1]));
+        let read = |size| admission.read_body(Body::from(vec![0; size]), from);
+        assert_eq!(read(HOLDER.bytes_max).await.map(|it| it.len()), Some(HOLDER.bytes_max));
+        assert_eq!(read(HOLDER.bytes_max + 1).await, None);
+
+        let endless = Body::from_stream(futures::stream::pending::<std::io::Result<Bytes>>());
+        let mut unfinished = Box::pin(admission.read_body(endless, from));
+        assert!(unfinished.as_mut().now_or_never().is_none());
+        assert!(read(SMALL_BODY_BYTES_MAX + 1).now_or_never().is_none());
+        assert!(read(SMALL_BODY_BYTES_MAX).now_or_never().is_some());
+    }
+}
