@@ -335,6 +335,10 @@ pub enum Fact {
         volume: VolumeId,
         stage: StrayStage,
     },
+    /// From now on, the node sends false reports with its own key.
+    Lies {
+        node: NodeId,
+    },
     /// A command left a member.
     Sent {
         member: MemberId,
@@ -435,6 +439,7 @@ impl Fact {
             | Fact::GaveUp { node, .. }
             | Fact::ToldToStart { node, .. }
             | Fact::Stray { node, .. }
+            | Fact::Lies { node }
             | Fact::Looked { node, .. }
             | Fact::Holds { node, .. }
             | Fact::AgentGone { node } => Some(node),
@@ -509,6 +514,7 @@ impl fmt::Display for Fact {
             Fact::Outage { node, outage, has: false } => write!(f, "world  {node} no longer has {outage}"),
             Fact::GaveUp { node, instance } => write!(f, "world  {node} reports {instance} as failed"),
             Fact::ToldToStart { node, instance } => write!(f, "world  {node} is told to start {instance}"),
+            Fact::Lies { node } => write!(f, "world  {node} begins to lie"),
             Fact::Stray { node, volume, stage } => match stage {
                 StrayStage::Mounted => write!(f, "world  {node} has {volume} mounted by hand"),
                 StrayStage::Knowable => {

@@ -91,6 +91,7 @@ impl GroundTruth {
             | Fact::Released { .. }
             | Fact::GaveUp { .. }
             | Fact::Stray { .. }
+            | Fact::Lies { .. }
             | Fact::Asked { .. }
             | Fact::Answered { .. }
             | Fact::Copied { .. }

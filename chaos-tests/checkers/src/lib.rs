@@ -41,6 +41,7 @@ mod record;
 mod released;
 mod started;
 mod strays;
+mod tenants;
 mod writer;
 
 pub use desired::DesiredChecker;
@@ -201,7 +202,7 @@ pub const INTERESTING_WITH_DISKS: [&str; 8] = [
 ];
 
 /// The same where holders run services.
-pub const INTERESTING_WITH_SERVICES: [&str; 21] = [
+pub const INTERESTING_WITH_SERVICES: [&str; 22] = [
     "a cold spare takes a service over",
     "a deleted instance is described on another node",
     "a failed service is moved",
@@ -219,6 +220,7 @@ pub const INTERESTING_WITH_SERVICES: [&str; 21] = [
     "a volume fails its check",
     "a warm spare takes a service over",
     "an address moves between instances",
+    "an instance leaves its node while another tenant's node lies",
     "isolation saves us: a proven node still has power",
     "leadership changes in mid-failover",
     "the cluster powers a node on by itself",
@@ -308,6 +310,7 @@ pub fn of_services() -> Vec<Box<dyn Checker>> {
         Box::<dependencies::DependenciesChecker>::default(),
         Box::<power::PowerChecker>::default(),
         Box::<strays::StraysChecker>::default(),
+        Box::<tenants::TenantsChecker>::default(),
     ]
 }
 

@@ -197,6 +197,8 @@ pub enum NodeFault {
     Machine(MachineFault, u64),
     /// It outlasts the script. Operators repair the node only once it has no instance.
     UntilRepaired(MachineFault),
+    /// Its reports are false from now on.
+    Lies,
 }
 
 /// A moment at which a fault is most likely to expose a bug.

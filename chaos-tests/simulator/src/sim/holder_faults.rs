@@ -25,6 +25,8 @@ pub(super) struct HolderFaults {
     /// It ends only with the node's repair.
     pub(super) lasting: Option<MachineFault>,
     pub(super) stray: Option<StrayMount>,
+    /// It never ends.
+    pub(super) is_lying: bool,
 }
 
 impl HolderFaults {
@@ -136,7 +138,8 @@ impl SimHolder {
     /// The faults end, except a lasting one. An administrator unmounts what they have mounted, and clears up after a failed stop.
     pub(super) fn heal(&mut self) {
         let stray = self.faults.stray.take().map(|it| StrayMount { until: 0, ..it });
-        self.faults = HolderFaults { stray, lasting: self.faults.lasting, ..HolderFaults::default() };
+        let HolderFaults { lasting, is_lying, .. } = self.faults;
+        self.faults = HolderFaults { stray, lasting, is_lying, ..HolderFaults::default() };
         self.node.machine.units.retain(|_, state| !matches!(state, UnitState::StopFailed { .. }));
     }
 }

@@ -140,6 +140,10 @@ impl WorldState {
             if is_due {
                 link.polls.insert(member, OpenPoll { sequence, member_life, next_due: now + ANSWER_MAX });
             }
+            let mut status = status.clone();
+            if holder.faults.is_lying {
+                self.falsify(&mut status);
+            }
             let poll = SentPoll {
                 node: node.clone(),
                 report: HolderReport {
@@ -147,7 +151,7 @@ impl WorldState {
                     machine: holder.machine_id.clone(),
                     sequence,
                     seen: link.seen,
-                    status: status.clone(),
+                    status,
                 },
                 known: link.order.as_ref().filter(|_| is_due).map(|it| it.tag.clone()),
                 order: link.order.clone(),

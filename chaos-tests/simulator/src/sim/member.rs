@@ -21,9 +21,11 @@ use std::task::Poll;
 use std::time::Duration;
 use supervisor::base::clock;
 use supervisor::detect::ingest::{Batch, Command, Counters, IngestError, IngestHandle, IngestTable};
+use supervisor::execute::assignments::AssignmentKey;
 use supervisor::execute::executor::Executor;
 use supervisor::metrics::Metrics;
 use supervisor::runtime::Runtime;
+use supervisor::security::seal::{Seal, Secret};
 use tokio::sync::{broadcast, mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior};
 
@@ -181,7 +183,8 @@ impl MemberTask {
             return policies::causes(&error);
         }
         let ((reporter, reports), applied) = (mpsc::channel(REPORTS_MAX), broadcast::Sender::new(1));
-        let for_holders = HolderChannels { reports: reporter, applied: applied.clone() };
+        let for_holders =
+            HolderChannels { reports: reporter, applied: applied.clone(), seal: self.setup.seal.clone() };
         tokio::spawn(self.answer(store.clone(), for_holders, calls));
         if self.setup.reconciles_issues {
             tokio::spawn(supervisor::tasks::member_issues::run(store.clone()));
@@ -336,6 +339,7 @@ struct HolderChannels {
     reports: mpsc::Sender<Input>,
     /// Wakes open polls, in place of the history.
     applied: broadcast::Sender<()>,
+    seal: Seal,
 }
 
 enum CallResult {
@@ -374,8 +378,15 @@ async fn serve(store: &Store, for_holders: &HolderChannels, call: ClientCall) ->
         ClientCall::Hold(poll) => {
             let (reports, news, known) =
                 (&for_holders.reports, for_holders.applied.subscribe(), poll.known.clone());
+            let sealed = store.read(|state| state.nodes.get(&poll.node)?.node.agent_key.clone());
+            let key = sealed.and_then(|it| for_holders.seal.open(Secret::AgentKey(&poll.node), &it).ok());
+            let Some(key) = key.and_then(|text| std::str::from_utf8(&text).ok()?.parse().ok()) else {
+                return Some(CallResult::Hold(poll, None));
+            };
+
+            let (key, report) = (AssignmentKey::new(&for_holders.seal, &key), poll.report.clone());
             let answer =
-                supervisor::execute::holders::poll(store, reports, news, &poll.node, &poll.report, known)
+                supervisor::execute::holders::poll(store, reports, news, (&poll.node, &key), report, known)
                     .await;
             Some(CallResult::Hold(poll, answer))
         }

@@ -44,6 +44,7 @@ mod holder_faults;
 mod holder_link;
 pub mod inject;
 pub mod libc;
+mod lying_node;
 pub mod machine;
 pub mod member;
 mod names;

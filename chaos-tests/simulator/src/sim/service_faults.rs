@@ -6,7 +6,7 @@ use super::machine::{BmcFaultMode, SystemState};
 use super::services::{FLOATING, floating_address};
 use super::setup::name;
 use super::world::{ExitCause, WorldState};
-use checkers::HeldResource;
+use checkers::{Fact, HeldResource};
 use policies::{
     Command, Documents, Instance, InstanceId, InstanceRecord, MemberId, Millis, NodeId, NodeState, Object,
     ServiceState, Verdict, Volume,
@@ -113,6 +113,10 @@ impl WorldState {
             NodeFault::Erratic(length) => holder.faults.erratic = until(length),
             NodeFault::Machine(fault, length) => drop(holder.faults.machine.insert(fault, until(length))),
             NodeFault::UntilRepaired(fault) => holder.faults.lasting = Some(fault),
+            NodeFault::Lies => {
+                holder.faults.is_lying = true;
+                self.fact(Fact::Lies { node });
+            }
             NodeFault::Hang(length) => self.happen(&Fault::Hang { node, length }),
             NodeFault::Nic(length) => self.happen(&Fault::Nic { node, length }),
             NodeFault::AgentDies(length) => self.happen(&Fault::AgentDies { node, length }),

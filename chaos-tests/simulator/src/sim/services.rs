@@ -4,6 +4,7 @@
 //! shared volume. In the end the faults stop, hung nodes stay hung, and every service must run again.
 
 use super::fault::{Fault, NodeFault, NodeSelector, OperatorAction, ServiceFault};
+use super::lying_node;
 use super::machine::BmcFaultMode;
 use super::outages;
 use super::script::{Mode, Script, death, member, random_provider_mode};
@@ -27,6 +28,8 @@ pub struct Site {
     pub instances: Vec<(bool, bool)>,
     /// The members run on the first three nodes.
     pub has_members: bool,
+    /// Each instance has a tenant of its own.
+    pub has_tenants: bool,
 }
 
 /// The third byte of an address is the VLAN of its instance's network, or 0.
@@ -61,6 +64,7 @@ impl Site {
             documents.instances.iter_mut().zip(&self.instances).zip(10..)
         {
             instance.boot = None;
+            instance.tenant = self.has_tenants.then(|| name(&format!("tenant-of-{}", instance.name)));
             instance.networks.retain(|_| *has_port);
             instance.addresses = vec![own_address(instance, host)];
             let volume = instance.volumes[0].volume.clone();
@@ -93,7 +97,7 @@ pub(super) fn draw(seed: u64) -> Script {
     let mut script = rack(dice, seed, Mode::Services, 3, 2);
     let kinds = [(false, false), (false, false), (true, true), (true, true), (true, false), (false, true)];
     let instances = vec![*dice.one_of(&kinds), *dice.one_of(&kinds)];
-    script.site = Site { instances, has_members: dice.chance(350) };
+    script.site = Site { instances, has_members: dice.chance(350), has_tenants: false };
     script.end = 22_000;
     script.policy.takeover.shutdown_deadline = Millis(dice.between(2_000, 4_000));
     let services = &mut script.policy.services;
@@ -116,6 +120,12 @@ pub(super) fn draw(seed: u64) -> Script {
     faults.sort_by_key(|(at, _)| *at);
     let returns = script.site.instances[1] == (true, true) && Dice::of(seed, "old mount").chance(200);
     script.faults = if returns { return_to_old_mount() } else { faults };
+
+    let dice = &mut Dice::of(seed, "lying node");
+    if dice.chance(70) {
+        lying_node::rewrite(&mut script, dice);
+        return script;
+    }
 
     let dice = &mut Dice::of(seed, "dependency in services");
     if dice.chance(230) {
