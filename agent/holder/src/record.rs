@@ -164,6 +164,11 @@ impl<Target> HoldRecord<Target> {
         &self.service
     }
 
+    /// Where the volumes are that the node may have connected.
+    pub fn targets(&self) -> impl Iterator<Item = &Target> {
+        self.volumes.iter().map(|it| &it.target)
+    }
+
     /// The epoch for the node's heartbeats, from when the units may start until they are stopped.
     pub fn running_epoch(&self) -> Option<Epoch> {
         let has_stopped = self.stage == HoldStage::Releasing && self.units.is_empty();
