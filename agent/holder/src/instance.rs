@@ -37,7 +37,7 @@ use supervision::Supervisor;
 use vocabulary::{
     Holding, Milestone, Millis, MountPath, Service, ServiceAssignment, ServiceState, Supervision, UnitName,
 };
-use volumes::VolumeStage;
+use volumes::{AwaitedClaim, VolumeStage};
 
 #[derive(Clone, Debug)]
 pub(crate) struct HeldInstance<Target> {
@@ -79,6 +79,7 @@ enum Purpose {
 #[derive(Clone, Debug, Default)]
 struct Attempt {
     volumes: BTreeMap<MountPath, VolumeStage>,
+    awaited_claim: Option<AwaitedClaim>,
     has_loaded_unit_files: bool,
     /// The unit files that were loaded last bind the units to the additions too.
     has_bound_all_mounts: bool,
@@ -156,6 +157,10 @@ impl<Target: Clone> HeldInstance<Target> {
 
     pub(crate) fn holding(&mut self, round: &Round<'_>, tasks: &Tasks<Target>) -> Holding {
         let mut holding = self.record.holding();
+        if let ServiceState::Starting { trouble: trouble @ None } = &mut holding.state {
+            *trouble = self.attempt.awaited_claim.as_ref().map(AwaitedClaim::to_string);
+        }
+
         holding.warnings.extend(self.warnings(round));
         holding.unreserved = self.unreserved_volumes();
         holding.obstacle = self.obstacle(round, tasks);

@@ -7,7 +7,8 @@ use crate::inspection::{MountReading, Unknown};
 use crate::record::{TakenVolume, VolumeConnection};
 use crate::round::Round;
 use crate::tasks::Tasks;
-use vocabulary::{MountPath, ServiceMount, ServiceState};
+use core::fmt;
+use vocabulary::{MountPath, ServiceMount, ServiceState, VolumeId, Wwid};
 
 /// How far one attempt has got with a volume.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -17,6 +18,20 @@ pub(super) enum VolumeStage {
     Reserved,
     Checked,
     Mounted,
+}
+
+/// A connected volume whose WWID the cluster has not claimed for this instance yet.
+#[derive(Clone, Debug)]
+pub(super) struct AwaitedClaim {
+    volume: VolumeId,
+    wwid: Wwid,
+}
+
+impl fmt::Display for AwaitedClaim {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let AwaitedClaim { volume, wwid } = self;
+        write!(f, "waiting for the cluster to claim WWID {wwid} for volume {volume}; see `hactl status`")
+    }
 }
 
 impl<Target: Clone> HeldInstance<Target> {
@@ -127,21 +142,23 @@ impl<Target: Clone> HeldInstance<Target> {
 
     /// Two URLs can name one disk, so nothing touches a disk until the cluster has claimed its WWID for this instance.
     fn await_claims(&mut self, missing: &[ServiceMount]) -> Progress<Target> {
-        let Some(claims) = &self.record.claims else { return Ok(()) };
         let unclaimed = missing.iter().find_map(|wanted| {
-            let (volume, found) = (&wanted.mount.volume, self.record.volume(wanted)?.wwid.as_ref()?);
-            let is_claimed = claims.get(volume).is_some_and(|it| it.canonical() == found.canonical());
-            (!is_claimed)
-                .then(|| format!("{AWAITS_CLAIM} WWID {found} for volume {volume}; see `hactl status`"))
+            let (volume, wwid) = (&wanted.mount.volume, self.record.volume(wanted)?.wwid.as_ref()?);
+            let claim = self.record.claims.as_ref()?.get(volume);
+            let is_claimed = claim.is_some_and(|it| it.canonical() == wwid.canonical());
+            (!is_claimed).then(|| AwaitedClaim { volume: volume.clone(), wwid: wwid.clone() })
         });
 
-        if let Some(ServiceState::Starting { trouble }) = &mut self.record.trouble {
-            let was_waiting = trouble.as_ref().is_some_and(|it| it.starts_with(AWAITS_CLAIM));
-            if unclaimed.is_some() || was_waiting {
-                trouble.clone_from(&unclaimed);
-            }
+        self.attempt.awaited_claim = unclaimed;
+        if self.attempt.awaited_claim.is_none() {
+            return Ok(());
         }
-        if unclaimed.is_some() { Err(Halt::Wait) } else { Ok(()) }
+
+        // The volumes are connected, so what has failed before is over.
+        if let Some(ServiceState::Starting { trouble }) = &mut self.record.trouble {
+            *trouble = None;
+        }
+        Err(Halt::Wait)
     }
 
     fn mount(&self, round: &Round<'_>, wanted: &ServiceMount) -> Progress<Target> {
@@ -217,8 +234,6 @@ impl<Target: Clone> HeldInstance<Target> {
         Ok(())
     }
 }
-
-const AWAITS_CLAIM: &str = "waiting for the cluster to claim";
 
 /// True if the volume is mounted at the path, perhaps under another mount.
 fn has_volume<'a>(round: &Round<'a>, path: &MountPath) -> Result<bool, Unknown<'a>> {
