@@ -156,7 +156,8 @@ class Bmc:
             chassis_control "{folder}/chassis"
             user 2 true "ha" "{PASSWORD}" operator 15 md5\n""")
         sh(f"cd {folder}; chmod +x chassis; mkfifo ask answer; ip address add {address}/32 dev lo")
-        threading.Thread(target=self.serve, daemon=True).start()
+        self.thread = threading.Thread(target=self.serve, daemon=True)
+        self.thread.start()
         self.process = subprocess.Popen("ipmi_sim -n -c lan.conf -f bmc.emu -s .".split(), cwd=folder, stdin=subprocess.DEVNULL)
         until(f"the BMC at {address} listens", lambda: sh(f"ss -Hlun src {address}:623"))
 

@@ -45,6 +45,14 @@ class Bmc(machines.Bmc):
     def close(self) -> None:
         self.process.kill()
         self.process.wait()
-        # An empty question ends `serve`.
-        os.close(os.open(self.server.dir / "ask", os.O_RDWR))
+
+        # With this pipe open, an answer that nobody reads does not block `serve`.
+        with open(self.server.dir / "answer", "r+b", buffering=0):
+            machines.until(f"the BMC at {self.address} has stopped", self._end_serving)
         shell(f"ip address delete {self.address}/32 dev lo")
+
+    def _end_serving(self) -> bool:
+        # An empty question ends `serve`, but only reaches it while it waits for one.
+        os.close(os.open(self.server.dir / "ask", os.O_RDWR))
+        self.thread.join(timeout=1)
+        return not self.thread.is_alive()
