@@ -11,7 +11,7 @@ use crate::hold::system::program;
 use ext::Superblock;
 use nix::errno::Errno;
 use std::fs::File;
-use std::io::{self, Read, Seek, SeekFrom};
+use std::io::{self, Read};
 use std::os::fd::AsRawFd;
 use std::path::Path;
 use std::sync::mpsc;
@@ -47,7 +47,7 @@ pub fn check(source: &MountSource, mount: &Mount) -> Result<(), StorageError> {
 
 fn check_device(device: &str, mount: &Mount) -> Result<(), StorageError> {
     // Read before blkid does, which takes a device that it cannot read for an empty one.
-    let start = read_start(device, flush_cache)?;
+    let start = read_start(device, Extent::FirstBlock, flush_cache)?;
     let kind = identify(device, mount, &start)?;
     // Without this, the mount would fail as if the file system were damaged.
     expect_module(kind.as_str()).map_err(StorageError::System)?;
@@ -60,7 +60,9 @@ fn check_device(device: &str, mount: &Mount) -> Result<(), StorageError> {
     // A periodic check reads the whole file system, however clean it is. Replaying the journal brings out an error mark that is in it.
     if Superblock::parse(&start).is_some_and(|it| it.is_clean && it.has_periodic_check) {
         ext::check(&mount.volume, device, &["-E", "journal_only"])?;
-        if Superblock::parse(&read_start(device, |_| Ok(()))?).is_some_and(|it| it.is_clean) {
+        if Superblock::parse(&read_start(device, Extent::FirstBlock, |_| Ok(()))?)
+            .is_some_and(|it| it.is_clean)
+        {
             return Ok(());
         }
     }
@@ -71,8 +73,8 @@ fn check_device(device: &str, mount: &Mount) -> Result<(), StorageError> {
 fn expect_whole(device: &str, mount: &Mount, start: &[u8]) -> Result<(), StorageError> {
     let Some(needed) = Superblock::parse(start).and_then(|it| it.size) else { return Ok(()) };
 
-    let size = File::open(device).and_then(|mut it| it.seek(SeekFrom::End(0)));
-    let size = size.map_err(StorageError::device("find the size of", Path::new(device)))?;
+    let node = Path::new(device);
+    let size = direct_read::size(&direct_read::open(node)?, node)?;
     if size < needed {
         return Err(StorageError::TooSmall {
             volume: mount.volume.clone(),
@@ -96,10 +98,15 @@ fn flush_cache(device: &File) -> io::Result<()> {
     Ok(())
 }
 
-/// Reads the start of a device, after `prepare`. Another thread does it, because a multipath map without a path may queue a read for ever.
-fn read_start(device: &str, prepare: fn(&File) -> io::Result<()>) -> Result<Vec<u8>, StorageError> {
+/// Reads the start of a device through the page cache, after `prepare`. Another thread does it, because a multipath map without a path may
+/// queue a read for ever.
+fn read_start(
+    device: &str,
+    tested: Extent,
+    prepare: fn(&File) -> io::Result<()>,
+) -> Result<Vec<u8>, StorageError> {
     // This keeps further threads from a device that hangs already.
-    direct_read::expect_readable(Path::new(device), Extent::FirstBlock)?;
+    direct_read::expect_readable(Path::new(device), tested)?;
 
     let read = move |node: &Path| {
         let file = File::open(node).map_err(StorageError::device("open", node))?;
@@ -119,13 +126,13 @@ fn read_start(device: &str, prepare: fn(&File) -> io::Result<()>) -> Result<Vec<
     result.recv_timeout(READ_MAX).unwrap_or_else(|_| Err(StorageError::no_answer(Path::new(device))))
 }
 
-/// The settings of a volume that work, but bear on a failover. It may be mounted. Starts no program.
+/// The settings of a volume that work, but bear on a failover. It may be mounted. Starts no program, and waits for no write.
 pub fn warnings(source: &MountSource, mount: &Mount) -> Vec<String> {
     let (device, volume) = (&source.what, &mount.volume);
     if !source.is_block {
         return Vec::from_iter(nfs_warning(mount));
     }
-    let superblock = match read_start(device, |_| Ok(())) {
+    let superblock = match read_start(device, Extent::LastBlock, |_| Ok(())) {
         Ok(start) => Superblock::parse(&start),
         Err(error) => return vec![format!("volume {volume}: {error}")],
     };

@@ -134,6 +134,23 @@ fn mmp_is_warned_of() {
 }
 
 #[test]
+fn the_warnings_do_not_wait_for_the_write_of_a_changed_superblock() {
+    with_image(|| {
+        sh("mkfs.ext4 -q -b 4096 -O mmp image");
+        let disk = Loop::attach();
+        let (_, source) = disk.publish();
+        let before = sh("cksum image");
+
+        // The block stays in the page cache while the device is open. The bytes are those of a boot sector.
+        let mut device = File::options().write(true).open(&disk.0).unwrap();
+        std::io::Write::write_all(&mut device, &[1; 512]).unwrap();
+        assert_one(&warnings(&source, &mount("")), "tune2fs -O ^mmp");
+
+        assert_eq!(sh("cksum image"), before);
+    });
+}
+
+#[test]
 fn a_periodic_check_is_skipped_and_warned_of_but_an_error_mark_is_not_skipped() {
     with_image(|| {
         for setting in ["-c 20", "-i 180d -T 20200101"] {

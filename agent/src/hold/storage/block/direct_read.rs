@@ -38,10 +38,8 @@ pub(in crate::hold::storage) enum Extent {
 
 /// Blocks for as long as the device does.
 pub(in crate::hold::storage) fn read(node: &Path, extent: Extent) -> Result<(), StorageError> {
-    let opened = File::options().read(true).custom_flags(O_DIRECT | O_NONBLOCK).open(node);
-    let mut device = opened.map_err(StorageError::device("open", node))?;
-    let size = device.seek(SeekFrom::End(0)).map_err(StorageError::device("find the size of", node))?;
-    let block_count = (size / BLOCK_SIZE as u64).max(1);
+    let device = open(node)?;
+    let block_count = (size(&device, node)? / BLOCK_SIZE as u64).max(1);
 
     match extent {
         Extent::FirstBlock => read_block(&device, node, 0),
@@ -52,6 +50,16 @@ pub(in crate::hold::storage) fn read(node: &Path, extent: Extent) -> Result<(), 
             [0].into_iter().chain(drawn).try_for_each(|number| read_block(&device, node, number))
         }
     }
+}
+
+pub(in crate::hold::storage) fn open(node: &Path) -> Result<File, StorageError> {
+    let opened = File::options().read(true).custom_flags(O_DIRECT | O_NONBLOCK).open(node);
+    opened.map_err(StorageError::device("open", node))
+}
+
+/// In bytes, as this node's kernel has it.
+pub(in crate::hold::storage) fn size(mut device: &File, node: &Path) -> Result<u64, StorageError> {
+    device.seek(SeekFrom::End(0)).map_err(StorageError::device("find the size of", node))
 }
 
 fn read_block(device: &File, node: &Path, number: u64) -> Result<(), StorageError> {
