@@ -63,7 +63,7 @@ impl fmt::Debug for RbdImage {
 
 struct RbdMapping {
     sysfs: PathBuf,
-    /// It has a client of its own, as the holder's mappings do.
+    /// It has the options that the holder gives. Any other mapping is never used or unmapped.
     is_ours: bool,
 }
 
@@ -102,7 +102,7 @@ impl RbdImage {
             let line = Zeroizing::new(text(sysfs.join("config_info")).ok()?);
             let mut words = line.split(' ');
             let mut monitors = words.next()?.split(',').filter_map(|it| it.parse::<SocketAddr>().ok());
-            let is_ours = words.next()?.split(',').any(|it| it == "noshare");
+            let is_ours = has_holders_options(words.next()?);
             (is_image && has("current_snap", "-") && monitors.any(|it| self.has_monitor(it.ip())))
                 .then_some(RbdMapping { sysfs, is_ours })
         };
@@ -291,6 +291,16 @@ impl RbdImage {
         let checks = [load_module(), self.map_line().map(drop), self.expect_listed_routes(), reached];
         checks.into_iter().filter_map(Result::err).collect()
     }
+}
+
+/// Whether these are the options of [`RbdImage::map_line`]. `noshare` alone proves nothing, because administrators use it too.
+fn has_holders_options(options: &str) -> bool {
+    let names = Vec::from_iter(options.split(',').map(|it| it.split_once('=').map_or(it, |(name, _)| name)));
+    matches!(
+        names[..],
+        ["name", "secret", "noshare", "mount_timeout"]
+            | ["name", "secret", "noshare", "mount_timeout", "ms_mode"]
+    )
 }
 
 /// The images with a request that the kernel has not answered.

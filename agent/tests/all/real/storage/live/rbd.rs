@@ -60,7 +60,7 @@ fn an_image_is_mapped_adopted_and_unmapped_with_its_last_partition() {
 fn another_mapping_is_neither_shared_nor_removed() {
     begin();
     sh(
-        "modprobe rbd; echo \"10.99.0.1:6789 name=ha-node,secret=$(cat /ceph/ha-node.key) vols whole\" > /sys/bus/rbd/add_single_major",
+        "modprobe rbd; echo \"10.99.0.1:6789 name=ha-node,secret=$(cat /ceph/ha-node.key),noshare vols whole\" > /sys/bus/rbd/add_single_major",
     );
     let whole = target(login("whole", 6789));
     sh("mount -o ro /dev/rbd0 /a");
