@@ -10,7 +10,7 @@ use super::probes::DependencyTester;
 use super::run_dir::RunDir;
 use super::settings::Settings;
 use super::spare::Spare;
-use super::storage::StorageTarget;
+use super::storage::{self, StorageTarget};
 use super::{admission, log_line, now, spawn};
 use crate::config::Config;
 use holder::{
@@ -46,6 +46,12 @@ pub(super) struct HoldReconciler {
 impl HoldReconciler {
     pub(super) fn new(file: PathBuf, config: Config, run_dir: RunDir) -> Result<HoldReconciler, String> {
         let holder = Holder::new(config.boot, run_dir.load(config.boot)?, now());
+        // The service must be supervised even on a full `/run`.
+        if let Err(error) = storage::start(run_dir.path(), holder.record().iter().flat_map(|it| it.targets()))
+        {
+            log_line(format_args!("{error}"));
+        }
+
         let announcer =
             Announcer::start().map_err(|error| format!("cannot start to announce addresses: {error}"))?;
         let exchange = Arc::new(HolderExchange::new(config.boot, crate::node::hardware::machine_id()));

@@ -1,4 +1,6 @@
 //! The holder's files in `/run/ha`: its lock, its record, the epoch, and a permit for each unit that may start.
+//!
+//! The marks of its storage sessions are there too (`storage/session/marks.rs`).
 
 mod process_lock;
 

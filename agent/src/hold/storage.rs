@@ -153,6 +153,17 @@ impl StorageTarget {
     }
 }
 
+/// Must come before the first [`connect`] of a holder. `held` are the volumes in its record.
+pub fn start<'a>(run_dir: &Path, held: impl Iterator<Item = &'a StorageTarget>) -> Result<(), StorageError> {
+    let mut remotes = Vec::new();
+    for target in held {
+        if let Ok(VolumeAccess::Session(remote)) = target.access() {
+            remotes.push(remote);
+        }
+    }
+    session::marks::start(run_dir, &remotes)
+}
+
 /// Makes the volume available on this node. After an `Err` it may be connected all the same: call [`disconnect`].
 pub fn connect(target: &StorageTarget) -> Result<MountSource, StorageError> {
     let access = target.access()?;
@@ -198,7 +209,8 @@ pub fn peers(target: &StorageTarget) -> Vec<IpAddr> {
     }
 }
 
-/// Undoes [`connect`]. `Ok` means that no file system of this node can write to the target any more.
+/// Undoes [`connect`], but keeps a session that the administrator has opened. `Ok` means that no file system of this node can write to
+/// the target any more.
 pub fn disconnect(target: &StorageTarget) -> Result<(), StorageError> {
     disconnect_unless(target, || false)
 }

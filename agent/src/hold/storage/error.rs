@@ -84,10 +84,8 @@ pub enum StorageError {
     /// A login or a mapping has not succeeded. The text has the next step.
     #[error("{0}")]
     Login(String),
-    #[error(
-        "{name} refuses this node; allow {initiator} on the storage, and check CHAP in /etc/iscsi/iscsid.conf"
-    )]
-    LoginRefused { name: String, initiator: String },
+    #[error("{name} refuses this node; allow {initiator} on the storage, and check CHAP in {settings}")]
+    LoginRefused { name: String, initiator: String, settings: String },
     #[error("{name} offers this node no {unit} {number}; map it on the storage, or correct the `url`")]
     NotOffered { name: String, unit: &'static str, number: u32 },
     #[error("cannot log out of {name}: {cause}; see `journalctl -k`")]

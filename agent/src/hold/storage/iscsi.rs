@@ -1,16 +1,14 @@
 //! Manages iSCSI sessions through `iscsiadm` and the system's `iscsid`.
-//!
-//! A node record created by discovery belongs to the administrator, and keeps its settings. A static record belongs to the holder: it
-//! is created from `iscsid.conf` for each login, and deleted after the logout. Neither logs in at boot.
+
+pub(super) mod record;
 
 use super::StorageError;
 use super::block::{BlockDevice, file_name};
 use super::cache::Cache;
 use super::session::{LOGIN_MAX, RemoteVolume, StorageSession, Transport};
-use crate::config::disk::is_word;
 use crate::disk::{entries, text};
 use crate::hold::system::program::{self, ProcessOutput};
-use std::fs;
+use record::RecordOwner;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use vocabulary::Chap;
@@ -22,10 +20,6 @@ const DAEMON_UNREACHABLE: i32 = 20;
 const NOT_FOUND: i32 = 21;
 const NOT_AUTHORIZED: i32 = 24;
 
-/// Where distributions keep the node records.
-const RECORDS: [&str; 2] = ["/etc/iscsi/nodes", "/var/lib/iscsi/nodes"];
-/// Replaces the CHAP secret on the command line, because every user can read command lines.
-const PLACEHOLDER: &str = "ha-agent-placeholder";
 /// The list of all sockets is long, so one reading serves all volumes of an inspection.
 const SOCKETS_KEPT_FOR: Duration = Duration::from_secs(2);
 
@@ -66,79 +60,6 @@ fn node(remote: &RemoteVolume, more: &[&str]) -> Result<ProcessOutput, String> {
     program::output("iscsiadm", record.iter().chain(more), LOGIN_MAX)
 }
 
-#[derive(PartialEq)]
-enum IscsiRecordKind {
-    Absent,
-    Static,
-    Discovered,
-}
-
-fn record(remote: &RemoteVolume) -> Result<IscsiRecordKind, String> {
-    let output = node(remote, &[])?;
-    if output.code() == Some(NOT_FOUND) {
-        return Ok(IscsiRecordKind::Absent);
-    }
-    let is_discovered =
-        |line: &str| line.strip_prefix("node.discovery_type = ").is_some_and(|it| it != "static");
-    Ok(if output.success()?.lines().any(is_discovered) {
-        IscsiRecordKind::Discovered
-    } else {
-        IscsiRecordKind::Static
-    })
-}
-
-pub(super) fn delete_record(remote: &RemoteVolume) -> Result<(), String> {
-    if program::missing("iscsiadm").is_none() && record(remote)? == IscsiRecordKind::Static {
-        node(remote, &["--op", "delete"])?.success()?;
-    }
-    Ok(())
-}
-
-fn write_record(remote: &RemoteVolume, chap: Option<&Chap>) -> Result<(), String> {
-    let mut settings = vec![("node.startup", "manual"), ("node.conn[0].startup", "manual")];
-    let record = record(remote)?;
-    if record == IscsiRecordKind::Static {
-        node(remote, &["--op", "delete"])?.success()?;
-    }
-    if record != IscsiRecordKind::Discovered {
-        node(remote, &["--op", "new"])?.success()?;
-    }
-    // Disable iscsid's retries, because the holder retries by itself. iscsid would repeat a login for two minutes, even to a target that LIO
-    // does not have.
-    settings.push(("node.session.initial_login_retry_max", "0"));
-    if let Some(Chap { user, secret }) = chap {
-        if !is_word(user) || !is_word(secret) {
-            return Err("the CHAP name or secret has spaces or control characters; change it".to_owned());
-        }
-        settings.extend([
-            ("node.session.auth.authmethod", "CHAP"),
-            ("node.session.auth.username", user),
-            ("node.session.auth.password", PLACEHOLDER),
-        ]);
-    }
-    let pairs = settings.into_iter().flat_map(|(name, value)| ["--name", name, "--value", value]);
-    node(remote, &Vec::from_iter(["--op", "update"].into_iter().chain(pairs)))?.success()?;
-    chap.map_or(Ok(()), |chap| write_secret(remote, &chap.secret))
-}
-
-fn write_secret(remote: &RemoteVolume, secret: &str) -> Result<(), String> {
-    let portals = RECORDS.iter().flat_map(|it| entries(Path::new(it).join(remote.name)));
-    // A record is a file, or a directory with a file for each interface.
-    let files = portals.flat_map(|it| if it.is_dir() { entries(it) } else { vec![it] });
-    let mut written =
-        Err(format!("iscsiadm keeps no record in {}; set CHAP in iscsid.conf", RECORDS.join(" or ")));
-    for file in files {
-        let cannot = |error| format!("cannot update {}: {error}", file.display());
-        let record = fs::read_to_string(&file).map_err(cannot)?;
-        if record.contains(PLACEHOLDER) {
-            fs::set_permissions(&file, std::os::unix::fs::PermissionsExt::from_mode(0o600))
-                .map_err(cannot)?;
-            written = Ok(fs::write(&file, record.replace(PLACEHOLDER, secret)).map_err(cannot)?);
-        }
-    }
-    written
-}
-
 fn load_modules() -> Result<(), String> {
     program::load_module("iscsi_tcp", "/sys/class/iscsi_transport/tcp")?;
     program::load_module("sd_mod", "/sys/class/scsi_disk")
@@ -147,7 +68,7 @@ fn load_modules() -> Result<(), String> {
 pub(super) fn log_in(remote: &RemoteVolume, chap: Option<&Chap>) -> Result<(), StorageError> {
     let RemoteVolume { name, portal, .. } = remote;
     load_modules().map_err(StorageError::Client)?;
-    write_record(remote, chap)
+    let owner = record::prepare(remote, chap)
         .map_err(|cause| StorageError::Client(format!("cannot prepare the login to {name}: {cause}")))?;
 
     let output = node(remote, &["--login"]).map_err(StorageError::Login)?;
@@ -156,10 +77,14 @@ pub(super) fn log_in(remote: &RemoteVolume, chap: Option<&Chap>) -> Result<(), S
         Some(NOT_AUTHORIZED) => Err(StorageError::LoginRefused {
             name: (*name).to_owned(),
             initiator: initiator().unwrap_or_else(|| "its initiator".to_owned()),
+            settings: match owner {
+                RecordOwner::Holder => "/etc/iscsi/iscsid.conf".to_owned(),
+                RecordOwner::Administrator => format!("its record (`{}`)", record::show_command(remote)),
+            },
         }),
-        Some(DAEMON_FAILED | DAEMON_UNREACHABLE) => {
-            Err(StorageError::Client("iscsid does not answer; see `systemctl status iscsid`".to_owned()))
-        }
+        Some(DAEMON_FAILED | DAEMON_UNREACHABLE) => Err(StorageError::Client(format!(
+            "cannot log in to {name}: iscsid does not answer; see `systemctl status iscsid`"
+        ))),
         Some(_) | None => {
             // Extract the reason from stderr, whose first line only repeats the node record.
             let reason = output.stderr.lines().find_map(|it| it.split_once("reported error ")).map(|it| it.1);

@@ -2,9 +2,10 @@
 
 use super::StorageError;
 use super::cache::Cache;
+use crate::hold::system::hosts;
 use std::collections::BTreeMap;
 use std::fmt;
-use std::net::{IpAddr, SocketAddr, TcpStream, ToSocketAddrs};
+use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -20,7 +21,7 @@ const RESOLVED_FOR: Duration = Duration::from_secs(30);
 /// How long after the start of a name's first lookup callers wait for it.
 const FIRST_LOOKUP_MAX: Duration = Duration::from_millis(500);
 
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct Portal<'a> {
     pub(super) host: &'a str,
     pub(super) port: u16,
@@ -42,8 +43,7 @@ fn names() -> MutexGuard<'static, BTreeMap<String, KnownName>> {
 
 /// Asks the system's resolver, which may take many seconds, and keeps the answer.
 fn look_up(host: &str) -> Result<Vec<IpAddr>, String> {
-    let found = (host, 0).to_socket_addrs().map_err(|error| error.to_string());
-    let found = found.map(|all| Vec::from_iter(all.map(|it| it.ip())));
+    let found = hosts::resolve(host);
 
     let mut names = names();
     let earlier = names.remove(host).and_then(|it| it.addresses).filter(Result::is_ok);

@@ -53,6 +53,14 @@ pub fn lacks(target: &StorageTarget, mount: &Mount, sharing: VolumeSharing) -> V
         lacks.extend(["sg_persist", "sg_raw"].into_iter().find_map(program::missing));
     }
 
+    // A trial login would find this too, but not every volume gets one.
+    if let (VolumeAccess::Session(remote), Some(chap)) = (&access, &target.chap)
+        && lacks.is_empty()
+        && let Err(reason) = access.locked(|| iscsi::record::expect_secret(remote, chap))
+    {
+        lacks.push(format!("volume {}: {reason}", mount.volume));
+    }
+
     let path = match &access {
         VolumeAccess::Session(remote) => match remote.portal.expect_reachable() {
             Ok(()) if may_be_refused || !lacks.is_empty() => Ok(()),

@@ -1,5 +1,7 @@
 //! What iSCSI and NVMe/TCP have in common: one session with a target carries all of its volumes.
 
+pub(super) mod marks;
+
 use super::block::BlockDevice;
 use super::portal::Portal;
 use super::{StorageError, iscsi, nvme, usage, wait_for};
@@ -41,31 +43,45 @@ pub(super) struct StorageSession {
 }
 
 impl RemoteVolume<'_> {
-    /// The session through this volume's own portal.
+    /// The first session through this volume's own portal.
     pub(super) fn session(&self) -> Result<Option<StorageSession>, StorageError> {
+        Ok(self.sessions()?.into_iter().next())
+    }
+
+    /// There are several if the administrator has records for several interfaces.
+    fn sessions(&self) -> Result<Vec<StorageSession>, StorageError> {
         let with_target = match self.transport {
             Transport::Iscsi => iscsi::sessions(Some(self.name)),
             Transport::NvmeTcp => nvme::sessions(Some(self.name)),
         };
+
+        let mut sessions = Vec::new();
         for session in with_target {
             if self.portal.is(&session.host, &session.port)? {
-                return Ok(Some(session));
+                sessions.push(session);
             }
         }
-        Ok(None)
+        Ok(sessions)
     }
 
     /// Logs in if there is no session, and waits for the disk.
     pub(super) fn connect(&self, chap: Option<&Chap>) -> Result<BlockDevice, StorageError> {
         match (self.session()?, self.transport) {
-            (None, Transport::Iscsi) => iscsi::log_in(self, chap)?,
-            (None, Transport::NvmeTcp) => nvme::log_in(self)?,
+            (None, _) => self.log_in(chap)?,
             (Some(StorageSession { is_up: false, .. }), _) => {}
             (Some(session), Transport::Iscsi) => iscsi::rescan(&session, self.number)?,
             // No rescan is needed: an NVMe controller reports its own changes.
             (Some(_), Transport::NvmeTcp) => {}
         }
         wait_for(|| self.disk())
+    }
+
+    fn log_in(&self, chap: Option<&Chap>) -> Result<(), StorageError> {
+        marks::add(self)?;
+        match self.transport {
+            Transport::Iscsi => iscsi::log_in(self, chap),
+            Transport::NvmeTcp => nvme::log_in(self),
+        }
     }
 
     pub(super) fn disk(&self) -> Result<BlockDevice, StorageError> {
@@ -81,20 +97,27 @@ impl RemoteVolume<'_> {
         session.disks.remove(number).ok_or_else(not_offered)
     }
 
-    /// Logs out, unless a volume or partition of the session is in use.
+    /// Logs out, unless the session is the administrator's, or one of its volumes or partitions is in use.
     pub(super) fn disconnect(&self) -> Result<(), StorageError> {
-        if let Some(session) = self.session()? {
-            for disk in session.disks.values() {
-                if usage::is_needed(disk)? {
-                    return Ok(());
-                }
+        let sessions = self.sessions()?;
+        let marks = sessions.first().map_or(Ok(Vec::new()), marks::of)?;
+        if marks.is_empty() && !sessions.is_empty() {
+            return Ok(());
+        }
+        for disk in sessions.iter().flat_map(|it| it.disks.values()) {
+            if usage::is_needed(disk)? {
+                return Ok(());
             }
-            self.log_out(&session)?;
         }
-        match self.transport {
-            Transport::Iscsi => iscsi::delete_record(self).map_err(StorageError::Client),
-            Transport::NvmeTcp => Ok(()),
+
+        sessions.iter().try_for_each(|it| self.log_out(it))?;
+        if self.transport == Transport::Iscsi {
+            // Another volume may have opened the session, under another name of the portal.
+            for portal in marks.iter().filter_map(|it| marks::portal(it)).chain([self.portal]) {
+                iscsi::record::delete_own(&RemoteVolume { portal, ..*self }).map_err(StorageError::Client)?;
+            }
         }
+        marks::remove(self, &marks)
     }
 
     fn log_out(&self, session: &StorageSession) -> Result<(), StorageError> {
@@ -108,7 +131,10 @@ impl RemoteVolume<'_> {
                 Transport::Iscsi => iscsi::log_out(session)?,
                 Transport::NvmeTcp => nvme::log_out(session)?,
             }
-            wait_for(|| self.session()?.map_or(Ok(()), |_| Err("the session is still there".to_owned())))
+            wait_for(|| {
+                let is_there = self.sessions()?.iter().any(|it| it.sysfs == session.sysfs);
+                if is_there { Err("the session is still there".to_owned()) } else { Ok(()) }
+            })
         };
         log_out().map_err(|cause| StorageError::Logout { name: self.name.to_owned(), cause })
     }

@@ -1,6 +1,7 @@
-//! The node's own system: programs, systemd, mounts, packages and users.
+//! The node's own system: programs, systemd, mounts, packages, host names and users.
 
 pub(crate) mod conditions;
+pub(crate) mod hosts;
 pub mod mounts;
 pub(crate) mod owners;
 pub(crate) mod packages;

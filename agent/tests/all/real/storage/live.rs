@@ -9,10 +9,12 @@ use super::{OtherNamespace, mount, target};
 use ha_agent::hold::storage::VolumeSharing::{Exclusive, Open};
 use ha_agent::hold::storage::reservation::{ReservationState, acquire};
 use ha_agent::hold::storage::{
-    MountSource, StorageTarget, VolumeLocation, check, connect, disconnect, lacks, peers, usage, warnings,
+    MountSource, StorageTarget, VolumeLocation, check, connect, disconnect, lacks, peers, start, usage,
+    warnings,
 };
 use ha_agent::hold::system::mounts::MountTable;
 use std::fs::{self, File};
+use std::path::Path;
 use vocabulary::{Chap, LogIndex, SharedVolume, VolumeUrl};
 
 const NONE: [&str; 0] = [];
@@ -21,7 +23,7 @@ const NONE: [&str; 0] = [];
 fn begin() {
     assert!(fs::exists("/early/order").unwrap(), "run `make test-volumes`");
     sh(
-        "mkdir -p /a /b /run/bin; umount /a /b || true; iscsiadm -m node -u || true; rm -rf /etc/iscsi/nodes/* /run/bin/*",
+        "mkdir -p /a /b /run/bin; umount /a /b || true; iscsiadm -m node -u || true; rm -rf /etc/iscsi/nodes/* /run/bin/* /run/ha",
     );
 }
 
@@ -52,6 +54,11 @@ fn partition(target: StorageTarget, number: u8) -> StorageTarget {
 fn sessions() -> usize {
     let count = |class| fs::read_dir(format!("/sys/class/{class}")).map_or(0, Iterator::count);
     count("iscsi_session") + count("nvme")
+}
+
+/// The names and checksums of all node records.
+fn records() -> String {
+    sh("find /etc/iscsi/nodes -type f -exec cksum {} + | sort")
 }
 
 /// Connects, checks, mounts at `path` and writes.
@@ -161,10 +168,116 @@ fn chap_comes_from_the_provider_the_node_or_a_discovered_record() {
     release(&plain, "/a");
 
     sh("iscsiadm -m discovery -t sendtargets -p 127.0.0.1; mv /etc/iscsi/saved /etc/iscsi/iscsid.conf");
+    let before = records();
     take(&plain, "/a");
     release(&plain, "/a");
-    let record = sh("iscsiadm -m node -T iqn.2026-01.example:chap -p 127.0.0.1");
-    assert!(record.contains("node.startup = manual") && record.contains("username = node"), "{record}");
+    assert_eq!(records(), before);
+}
+
+#[test]
+#[ignore = "make test-volumes"]
+fn an_administrators_record_is_used_as_it_is() {
+    begin();
+    let node = "iscsiadm -m node -T iqn.2026-01.example:chap -p 127.0.0.1";
+    let set = |key: &str, value: &str| sh(&format!("{node} -o update -n node.{key} -v {value}"));
+    let (by_address, by_name) = (iscsi("127.0.0.1", "chap", 0), iscsi("nas", "chap", 0));
+    let chap = Some(Chap { user: "node".to_owned(), secret: "correct-horse".to_owned() });
+    let of_provider = StorageTarget { chap, ..by_address.clone() };
+
+    sh(&format!("{node} -o new"));
+    assert_fails(connect(&by_address), "check CHAP in its record");
+    assert_one(&lacks(&of_provider, &mount(""), Exclusive), "lacks the provider's CHAP secret");
+
+    set("startup", "automatic");
+    set("session.auth.authmethod", "CHAP");
+    set("session.auth.username", "node");
+    set("session.auth.password", "correct-horse");
+    set("session.timeo.replacement_timeout", "600");
+    let before = records();
+
+    for target in [&by_address, &by_name, &of_provider] {
+        assert_eq!((lacks(target, &mount(""), Open), sessions()), (Vec::new(), 0));
+        take(target, "/a");
+        assert_eq!(sh("cat /sys/class/iscsi_session/*/recovery_tmo"), "600");
+        release(target, "/a");
+        assert_eq!((records(), sessions()), (before.clone(), 0));
+    }
+}
+
+#[test]
+#[ignore = "make test-volumes"]
+fn records_that_the_administrator_adds_or_changes_later_are_kept() {
+    begin();
+    let node = "iscsiadm -m node -T iqn.2026-01.example:plain -p 127.0.0.1";
+    let target = iscsi("nas", "plain", 0);
+
+    take(&target, "/a");
+    sh(&format!("{node} -o new"));
+    release(&target, "/a");
+    assert_eq!(sh("ls /etc/iscsi/nodes/*"), "127.0.0.1,3260");
+
+    sh(&format!("{node} -o delete"));
+    take(&target, "/a");
+    sh(&format!("{node} -o update -n node.session.timeo.replacement_timeout -v 600"));
+    let changed = records();
+    release(&target, "/a");
+    assert_eq!(records(), changed);
+}
+
+#[test]
+#[ignore = "make test-volumes"]
+fn a_record_for_each_of_two_interfaces_leaves_no_session() {
+    begin();
+    sh("for it in one two; do
+            iscsiadm -m iface -I $it -o new
+            iscsiadm -m node -T iqn.2026-01.example:plain -p 127.0.0.1:3260,1 -I $it -o new
+        done");
+    let (target, before) = (iscsi("127.0.0.1", "plain", 0), records());
+
+    take(&target, "/a");
+    assert_eq!(sessions(), 2);
+    release(&target, "/a");
+    assert_eq!((records(), sessions()), (before, 0));
+    sh("rm -r /etc/iscsi/nodes/* /etc/iscsi/ifaces/one /etc/iscsi/ifaces/two");
+}
+
+#[test]
+#[ignore = "make test-volumes"]
+fn an_administrators_session_stays_open() {
+    begin();
+    sh("node='iscsiadm -m node -T iqn.2026-01.example:plain -p 127.0.0.1'; $node -o new; $node -l
+        nvme connect --transport tcp --traddr 127.0.0.1 --trsvcid 4420 --nqn nqn.2026-01.example:two");
+    let targets = [iscsi("127.0.0.1", "plain", 0), nvme("two", 1)];
+
+    for target in &targets {
+        take(target, "/a");
+        release(target, "/a");
+        assert_eq!(sessions(), 2);
+    }
+
+    // A holder that has marked nothing yet is no reason to close them.
+    let run_dir = Path::new("/run/ha");
+    start(run_dir, [].iter()).unwrap();
+    start(run_dir, targets.iter()).unwrap();
+    assert_eq!((targets.each_ref().map(disconnect), sessions()), ([Ok(()), Ok(())], 2));
+
+    // After an upgrade from release 0.3, the sessions of the record's volumes are the holder's.
+    sh("rm -r /run/ha");
+    start(run_dir, targets.iter()).unwrap();
+    assert_eq!((targets.each_ref().map(disconnect), sessions()), ([Ok(()), Ok(())], 0));
+}
+
+#[test]
+#[ignore = "make test-volumes"]
+fn a_session_is_closed_under_another_name_of_its_portal() {
+    begin();
+    let (first, second) = (iscsi("nas", "two", 0), partition(iscsi("127.0.0.1", "two", 1), 1));
+    take(&first, "/a");
+    take(&second, "/b");
+
+    release(&first, "/a");
+    release(&second, "/b");
+    assert_eq!((sessions(), sh("find /run/ha /etc/iscsi/nodes -type f")), (0, String::new()));
 }
 
 #[test]
