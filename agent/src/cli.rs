@@ -39,7 +39,7 @@ Usage:
 pub enum Invocation {
     Help,
     Version,
-    Join(Install),
+    Join(Box<Install>),
     Run(PathBuf),
     Hold(PathBuf),
     Spare(PathBuf),
@@ -180,12 +180,12 @@ fn join<'a>(mut rest: impl Iterator<Item = &'a str>) -> Result<Invocation, Strin
     let invalid =
         "the code is incomplete, mistyped or for another node; copy the whole command that hactl printed";
     let code = Code::parse(&node, code).ok_or(invalid)?;
-    Ok(Invocation::Join(Install {
+    Ok(Invocation::Join(Box::new(Install {
         join: Join { node, code, members, timeout: Duration::from_millis(timeout.0) },
         dir,
         uuid,
         allowed,
-    }))
+    })))
 }
 
 #[cfg(test)]

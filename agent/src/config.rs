@@ -11,8 +11,8 @@ use crate::protocol::MEMBERS_MAX;
 use crate::protocol::heartbeat::boot_id_of;
 use crate::protocol::key::Key;
 use disk::DiskConfig;
-pub use hold::HoldConfig;
 pub(crate) use hold::toml_list;
+pub use hold::{CheckServer, HoldConfig};
 use serde::{Deserialize, Deserializer};
 use std::collections::BTreeSet;
 use std::io::Read;
@@ -397,6 +397,10 @@ mode = "age-of-file"
         }
         assert!(refused(&with("", "units = ['nginx']")).contains("write its whole name"));
         assert!(refused(&with("", "paths = ['/']")).contains("is not a mount point"));
+        for server in ["localhost", "http://localhost:80", "localhost:80/up", "a/b:80", "[::1]", "::1:80"] {
+            let section = format!("check_servers = ['{server}']");
+            assert!(refused(&with("", &section)).contains("is not a host and a port"), "{server}");
+        }
     }
 
     #[test]

@@ -88,6 +88,14 @@ pub fn check_config(allowed: &HoldConfig) -> Result<String, String> {
     let names = Vec::from_iter(allowed.units.iter().map(UnitName::as_str));
     let paths = list(allowed.paths.iter().map(|it| it.as_str()).collect());
     let mut text = format!("[hold] allows units: {}; paths: {paths}\n", list(names));
+    let options = Vec::from_iter(allowed.mount_options.iter().map(|it| it.as_str()));
+    let servers = Vec::from_iter(allowed.check_servers.iter().map(|it| it.as_str()));
+    for (what, listed) in [("mount options", options), ("checks of", servers)] {
+        if !listed.is_empty() {
+            text.push_str(&format!("[hold] also allows {what} {}\n", listed.join(", ")));
+        }
+    }
+
     let (restrictions, not_loaded) = check_units(&allowed.units)
         .unwrap_or_else(|error| (vec![format!("warning: the units are not checked: {error}")], vec![]));
     text.extend(restrictions.iter().map(|it| format!("{it}\n")));

@@ -1,11 +1,12 @@
-//! The section `[hold]`: what the cluster may start and mount on this node.
+//! The section `[hold]`: what the cluster may start, mount and ask on this node.
 //!
 //! Without these limits, an operator of the cluster would be root on every node.
 
 use serde::Deserialize;
 use std::fmt;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use vocabulary::{MountPath, UnitName};
+use vocabulary::{HttpUrl, MountOptions, MountPath, UnitName};
 
 const RUN_DIR: &str = "/run/ha";
 
@@ -15,7 +16,43 @@ pub struct HoldConfig {
     pub units: Vec<UnitName>,
     /// Volumes may be mounted at or below these paths.
     pub paths: Vec<MountPath>,
+    /// Mount options beyond the ordinary ones, each with its value.
+    pub mount_options: Vec<MountOptions>,
+    /// Where an HTTP check may connect, besides its instance's addresses.
+    pub check_servers: Vec<CheckServer>,
     run_dir: Option<MountPath>,
+}
+
+/// The host and port of a URL: `localhost:8080`.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[serde(try_from = "String")]
+pub struct CheckServer(String);
+
+impl CheckServer {
+    pub fn of(url: &HttpUrl) -> CheckServer {
+        CheckServer(match url.host().parse() {
+            Ok(ip) => SocketAddr::new(ip, url.port()).to_string(),
+            Err(_) => format!("{}:{}", url.host().to_ascii_lowercase(), url.port()),
+        })
+    }
+
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+}
+
+impl TryFrom<String> for CheckServer {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<CheckServer, String> {
+        let has_port = text.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
+        match format!("http://{text}").parse::<HttpUrl>() {
+            Ok(url) if has_port && url.authority() == text => Ok(CheckServer::of(&url)),
+            Ok(_) | Err(_) => {
+                Err(format!("{text:?} is not a host and a port; write it as in localhost:8080"))
+            }
+        }
+    }
 }
 
 impl HoldConfig {

@@ -1,14 +1,17 @@
 //! The reasons to refuse a service: `[hold]` does not allow it, or its units and paths cannot be used.
 
+mod mount_options;
 mod warnings;
 
 pub(super) use warnings::warnings;
 
+use super::check;
 use super::system::systemd::{self, Description, Group, LeftOut, SystemdError};
 use super::system::unit_files::{self, GUARD};
 use super::system::{conditions, mounts};
-use crate::config::{HoldConfig, toml_list};
+use crate::config::{CheckServer, HoldConfig, toml_list};
 use holder::units_and_check;
+use std::collections::BTreeSet;
 use std::path::Path;
 use vocabulary::{MountPath, Service, UnitName};
 
@@ -21,20 +24,45 @@ pub(super) fn not_allowed(allowed: Option<&HoldConfig>, service: &Service) -> Ve
     let Some(allowed) = allowed else {
         return vec!["agent.toml has no section [hold]; add it".to_owned()];
     };
-    let units = units_and_check(service).filter(|it| !allowed.units.contains(it)).map(|it| it.as_str());
+
+    let units = units_and_check(service).filter(|it| !allowed.units.contains(it));
+    let units = refusal("units", allowed.units.iter().map(UnitName::as_str), units.map(UnitName::as_str));
+
     let paths = service.mounts.iter().map(|it| &it.mount.path).filter(|it| !allowed.allows_path(it));
-    let refusal = |key: &str, present: Vec<&str>, missing: Vec<&str>| {
-        let (names, line) = (missing.join(", "), toml_list(key, present.iter().chain(&missing)));
-        (!missing.is_empty())
-            .then(|| format!("this node does not allow {names}; under [hold] in its agent.toml, set {line}"))
-    };
-    let units = refusal("units", allowed.units.iter().map(|it| it.as_str()).collect(), units.collect());
-    let paths = refusal(
-        "paths",
-        allowed.paths.iter().map(|it| it.as_str()).collect(),
-        paths.map(|it| it.as_str()).collect(),
+    let paths = refusal("paths", allowed.paths.iter().map(MountPath::as_str), paths.map(MountPath::as_str));
+
+    let listed = Vec::from_iter(allowed.mount_options.iter().flat_map(|it| it.as_str().split(',')));
+    let options =
+        service.mounts.iter().flat_map(|it| &it.mount.options).flat_map(|it| it.as_str().split(','));
+    let options = options.filter(|it| !listed.contains(it) && !mount_options::is_ordinary(it));
+    let options = refusal("mount_options", listed.iter().copied(), options);
+
+    let addresses = Vec::from_iter(service.addresses.iter().map(|it| it.address.ip));
+    let servers = service.checks.iter().filter_map(|(_, it)| check::foreign_server(it, &addresses));
+    let servers = Vec::from_iter(servers.filter(|it| !allowed.check_servers.contains(it)));
+    let servers = refusal(
+        "check_servers",
+        allowed.check_servers.iter().map(CheckServer::as_str),
+        servers.iter().map(CheckServer::as_str),
     );
-    units.into_iter().chain(paths).collect()
+
+    [units, paths, options, servers].into_iter().flatten().collect()
+}
+
+/// `None` if nothing is missing from the list `key`.
+fn refusal<'a>(
+    key: &str,
+    present: impl Iterator<Item = &'a str>,
+    missing: impl Iterator<Item = &'a str>,
+) -> Option<String> {
+    let mut seen = BTreeSet::new();
+    let missing = Vec::from_iter(missing.filter(|it| seen.insert(*it)));
+    if missing.is_empty() {
+        return None;
+    }
+
+    let (names, line) = (missing.join(", "), toml_list(key, present.chain(missing)));
+    Some(format!("this node does not allow {names}; under [hold] in its agent.toml, set {line}"))
 }
 
 /// Returns the unusable units and paths.
@@ -162,4 +190,99 @@ pub(super) fn not_loaded(name: &str, unit: &Description) -> Option<String> {
 pub(super) fn symlink_on_the_way(path: &MountPath) -> Option<String> {
     let link = Path::new(path.as_str()).ancestors().find(|it| it.is_symlink())?;
     Some(format!("cannot mount at {path}: {} is a symbolic link; use the real path", link.display()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::{Value, json};
+
+    fn mounting(options: &str) -> Service {
+        let mount = json!({
+            "mount": { "volume": "data", "path": "/srv/data", "options": options },
+            "provider": "nas",
+            "source": { "shared": { "wwid": "naa.6001405aabbccdd0" } },
+        });
+        service(&json!([mount]), &[], &Value::Null)
+    }
+
+    fn asking(url: &str, addresses: &[&str]) -> Service {
+        service(&json!([]), addresses, &json!({ "http": url }))
+    }
+
+    fn service(mounts: &Value, addresses: &[&str], check: &Value) -> Service {
+        let addresses = Vec::from_iter(addresses.iter().map(|it| json!({ "address": it })));
+        let service = json!({ "instance": "db", "mounts": mounts, "addresses": addresses, "units": [], "owners": {}, "check": check });
+        serde_json::from_value(service).unwrap()
+    }
+
+    fn refusals(line: &str, service: &Service) -> Vec<String> {
+        not_allowed(Some(&toml::from_str(&format!("paths = ['/srv']\n{line}")).unwrap()), service)
+    }
+
+    /// Returns the line that the only refusal names, after checking that this line ends it.
+    #[track_caller]
+    fn remedy(line: &str, service: &Service) -> String {
+        let [refusal] = <[String; 1]>::try_from(refusals(line, service)).unwrap();
+        let (_, remedy) = refusal.split_once("agent.toml, set ").unwrap();
+        assert_eq!(refusals(remedy, service), [""; 0]);
+        remedy.to_owned()
+    }
+
+    #[test]
+    fn ordinary_mount_options_need_no_entry() {
+        for options in [
+            "rw,noatime,nodiratime,noexec,context=system_u:object_r:postgresql_db_t:s0",
+            "data=ordered,errors=remount-ro,commit=30,discard,usrjquota=aquota.user,jqfmt=vfsv1",
+            "inode64,logbufs=8,logbsize=256k,nouuid,prjquota",
+            "subvol=/@data,compress-force=zstd:3,space_cache=v2,discard=async",
+            "vers=4.2,hard,proto=tcp,timeo=600,rsize=1048576,sec=krb5p,nconnect=4,local_lock=all",
+        ] {
+            assert_eq!(refusals("", &mounting(options)), [""; 0]);
+        }
+    }
+
+    #[test]
+    fn a_mount_option_that_reaches_beyond_the_volume_needs_an_entry_with_its_value() {
+        for option in [
+            "journal_path=/dev/sda2",
+            "journal_dev=2050",
+            "logdev=/dev/sda2",
+            "rtdev=sda2",
+            "device=/srv/image",
+            "sizelimit=4096",
+            "verity.roothashfile=/etc/hash",
+            "source=/dev/sda2",
+            "mounthost=other",
+            "option_of_a_later_kernel",
+        ] {
+            let service = mounting(&format!("noatime,{option},{option}"));
+            assert_eq!(remedy("", &service), format!(r#"mount_options = ["{option}"]"#));
+        }
+
+        let line = remedy("mount_options = ['logdev=/dev/sdb']", &mounting("logdev=/dev/sdb1"));
+        assert_eq!(line, r#"mount_options = ["logdev=/dev/sdb", "logdev=/dev/sdb1"]"#);
+    }
+
+    #[test]
+    fn a_check_reaches_only_its_instance_and_the_listed_servers() {
+        let own = ["192.0.2.5/24", "2001:db8::5/64"];
+        for url in ["http://192.0.2.5:8080/up", "http://[2001:DB8:0::5]/", "https://shop.example/up"] {
+            assert_eq!(refusals("", &asking(url, &own)), [""; 0]);
+        }
+
+        for (url, addresses, server) in [
+            ("http://127.0.0.1:8080/up", &own[..], "127.0.0.1:8080"),
+            ("http://LocalHost/", &own, "localhost:80"),
+            ("https://[0::1]/", &own, "[::1]:443"),
+            ("http://192.0.2.6/", &own, "192.0.2.6:80"),
+            ("http://shop.example/", &[], "shop.example:80"),
+            ("http://127.1/", &[], "127.1:80"),
+        ] {
+            assert_eq!(remedy("", &asking(url, addresses)), format!(r#"check_servers = ["{server}"]"#));
+        }
+
+        let line = remedy("check_servers = ['localhost:80']", &asking("http://localhost:81/", &own));
+        assert_eq!(line, r#"check_servers = ["localhost:80", "localhost:81"]"#);
+    }
 }

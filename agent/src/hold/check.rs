@@ -13,6 +13,7 @@ mod redis;
 mod tls;
 mod unit;
 
+use crate::config::CheckServer;
 use connection::{Connection, Deadline};
 use failure::Failure;
 use holder::{CheckError, CheckPace};
@@ -41,6 +42,12 @@ pub fn perform(check: &ServiceCheck, addresses: &[IpAddr], pace: CheckPace) -> R
             }
         }
     }
+}
+
+/// The server that the check would ask in place of the instance that has these `addresses`. Only a URL can name one.
+pub(super) fn foreign_server(check: &ServiceCheck, addresses: &[IpAddr]) -> Option<CheckServer> {
+    let CheckMethod::Http(url) = &check.method else { return None };
+    (!http::asks_instance(url, addresses)).then(|| CheckServer::of(url.parts()))
 }
 
 fn ask(check: &ServiceCheck, addresses: &[IpAddr]) -> Result<(), Failure> {

@@ -3,8 +3,9 @@
 use super::connection::{Connection, Deadline, discard_rest, read_until};
 use super::failure::Failure;
 use super::tls;
+use crate::hold::system::hosts;
 use std::io::{Read, Write};
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::mpsc;
 use std::thread;
 use vocabulary::{CheckUrl, HttpUrl};
@@ -20,7 +21,10 @@ struct Response {
 
 pub(super) fn get(url: &CheckUrl, addresses: &[IpAddr], deadline: Deadline) -> Result<(), Failure> {
     let parts = url.parts();
-    let hosts = hosts(parts.host(), addresses, deadline)?;
+    let hosts = match fixed_hosts(parts.host(), addresses) {
+        Some(hosts) => hosts,
+        None => resolve(parts.host(), deadline)?,
+    };
     let mut connection = connect_to_first(&hosts, parts.port(), deadline)?;
 
     let response;
@@ -42,29 +46,36 @@ pub(super) fn get(url: &CheckUrl, addresses: &[IpAddr], deadline: Deadline) -> R
     }
 }
 
-/// Where to connect. A name may lead to a load balancer or to another site, so the instance's own addresses replace it.
-fn hosts(host: &str, addresses: &[IpAddr], deadline: Deadline) -> Result<Vec<IpAddr>, Failure> {
+/// Whether the request goes to the instance's own addresses, and to no other.
+pub(super) fn asks_instance(url: &CheckUrl, addresses: &[IpAddr]) -> bool {
+    fixed_hosts(url.parts().host(), addresses)
+        .is_some_and(|hosts| hosts.iter().all(|it| addresses.contains(it)))
+}
+
+/// Where to connect, or `None` if `host` has to be resolved. A name may lead to a load balancer or to another site, so the instance's own
+/// addresses replace it.
+fn fixed_hosts(host: &str, addresses: &[IpAddr]) -> Option<Vec<IpAddr>> {
     if let Ok(literal) = host.parse() {
-        Ok(vec![literal])
+        Some(vec![literal])
     } else if host.eq_ignore_ascii_case("localhost") {
-        Ok(vec![Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()])
+        Some(vec![Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()])
     } else if addresses.is_empty() {
-        resolve(host, deadline)
+        None
     } else {
-        Ok(addresses.to_vec())
+        Some(addresses.to_vec())
     }
 }
 
 /// The system's resolver takes no deadline, so it runs in a thread. A name server's fault is not the service's.
 fn resolve(name: &str, deadline: Deadline) -> Result<Vec<IpAddr>, Failure> {
     let (sender, receiver) = mpsc::channel();
-    let query = (name.to_owned(), 0);
+    let query = name.to_owned();
     thread::Builder::new().name("resolver".to_owned()).spawn(move || {
-        sender.send(query.to_socket_addrs()).ok();
+        sender.send(hosts::resolve(&query)).ok();
     })?;
 
     match receiver.recv_timeout(deadline.left()?) {
-        Ok(Ok(found)) => Ok(found.map(|it| it.ip()).collect()),
+        Ok(Ok(found)) => Ok(found),
         Ok(Err(_)) | Err(_) => Err(Failure::NotAsked(format!(
             "cannot resolve {name}; check `getent hosts` on the node, or write an address in the URL"
         ))),

@@ -265,6 +265,25 @@ fn a_node_does_not_claim_to_have_released_what_was_started_manually() {
 }
 
 #[test]
+fn a_device_in_an_option_and_a_local_url_are_named_in_advance_and_refused() {
+    let Some(rig) = Rig::started(1) else { return };
+    let mut service = db();
+    service.mounts[0].mount.options = Some("noatime,journal_path=/dev/none".parse().unwrap());
+    service.checks.of_service = Some(check(json!({ "http": "http://localhost:5432/up" })));
+    let lines = [r#"mount_options = ["journal_path=/dev/none"]"#, r#"check_servers = ["localhost:5432"]"#];
+
+    let lacks = rig.lacks(&service);
+    assert!(lines.iter().all(|line| lacks.contains(line)), "{lacks}");
+    rig.leader.order(hold(1, &service));
+    rig.state("does not allow journal_path=/dev/none");
+    rig.expect_nothing();
+
+    rig.configure(&format!("[hold]\nunits = ['db.service']\npaths = ['/srv/db']\n{}", lines[0]));
+    rig.state("does not allow localhost:5432");
+    rig.expect_nothing();
+}
+
+#[test]
 fn a_spare_names_what_it_lacks() {
     let Some(rig) = Rig::started(1) else { return };
     rig.node.write("/etc/systemd/system/web.service", "[Service]\nExecStart=/opt/no-such-program\n");
