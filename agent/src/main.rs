@@ -33,6 +33,8 @@ const DOWN_REPORTS: u32 = 3;
 const DOWN_REPORT_PAUSE: Duration = Duration::from_millis(20);
 
 fn main() -> ExitCode {
+    static_glibc::use_built_in_name_services();
+
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let done = match Invocation::parse(&arguments) {
         Ok(Invocation::Help) => print(HELP),

@@ -4,9 +4,10 @@ use crate::manifest::{self, Value};
 use std::collections::BTreeSet;
 
 /// Which of our crates each of them may use, in its library and in its tests.
-const ALLOWED: [(&str, &[&str]); 22] = [
+const ALLOWED: [(&str, &[&str]); 23] = [
     ("tidy", &[]),
     ("vocabulary", &[]),
+    ("static-glibc", &[]),
     ("holder", &["vocabulary"]),
     ("emulated-node", &["vocabulary", "holder"]),
     // Only its scenarios use the holder.
@@ -19,7 +20,7 @@ const ALLOWED: [(&str, &[&str]); 22] = [
     ("fencing", &["vocabulary", "transport", "openstack", "fence-agents"]),
     // Only its tests use `policies`: what is imported from a cloud must pass `apply`.
     ("provisioning", &["vocabulary", "policies", "transport", "openstack", "fence-agents"]),
-    ("ha-agent", &["vocabulary", "holder"]),
+    ("ha-agent", &["vocabulary", "holder", "static-glibc"]),
     ("ha-api", &["vocabulary", "policies", "transport", "openstack"]),
     (
         "supervisor",
@@ -34,6 +35,7 @@ const ALLOWED: [(&str, &[&str]); 22] = [
             "provisioning",
             "ha-agent",
             "ha-api",
+            "static-glibc",
         ],
     ),
     // Its tests start members, for which they need what the daemon is made of, and check the manual with every program's parsers.
@@ -49,6 +51,7 @@ const ALLOWED: [(&str, &[&str]); 22] = [
             "ha-agent",
             "ha-api",
             "supervisor",
+            "static-glibc",
         ],
     ),
     (
