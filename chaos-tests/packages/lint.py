@@ -4,8 +4,10 @@
 
 lintian must find no error in the .deb files. Each package must have the manual and no developers' page, and every link of its pages must
 lead to a file and a heading of that same package. The example inventory must be well formed.
+Each package must have the notices of all that its programs link, and require a systemd that knows every setting of its units.
 """
 
+import functools
 import os
 import re
 import subprocess
@@ -19,6 +21,19 @@ from urllib.parse import unquote, urlsplit
 SOURCE = Path(__file__).resolve().parents[2]
 PACKAGES = ["ha-supervisor", "ha-agent", "ha-storage"]
 UNPACK = {".deb": 'dpkg-deb --extract "$0" .', ".rpm": 'rpm2cpio "$0" | cpio --extract --make-directories --quiet', ".gz": 'tar -xf "$0"'}
+CRATES = {"ha-supervisord": "supervisor", "hactl": "hactl", "ha-ceph": "provisioning", "ha-agent": "ha-agent", "ha-storage": "provisioning"}
+# The release of systemd that has brought a setting, from its NEWS. A unit's new setting must be added here.
+SYSTEMD_SINCE = {
+    247: "LoadCredential",
+    240: "MemoryMin Type=exec",
+    # These are at least as old.
+    235: """After AmbientCapabilities CapabilityBoundingSet ConditionPathExists Description Documentation DynamicUser ExecStart ExecStartPre
+        ExecStop KillSignal LimitMEMLOCK LimitNOFILE LockPersonality MemoryDenyWriteExecute Nice NoNewPrivileges OOMScoreAdjust OnCalendar
+        PartOf PrivateDevices PrivateTmp ProtectControlGroups ProtectHome ProtectKernelModules ProtectKernelTunables ProtectSystem
+        RandomizedDelaySec ReadWritePaths RequiresMountsFor Restart RestartSec RestrictAddressFamilies RestrictNamespaces StartLimitBurst
+        StartLimitIntervalSec StateDirectory StateDirectoryMode SystemCallArchitectures SystemCallFilter TimeoutStopSec Type=notify
+        Type=oneshot User WantedBy Wants""",
+}
 # Inline links and images, definitions of reference links, and HTML.
 LINK = re.compile(r'\]\(<?([^)\s>]+)|^ {0,3}\[[^]^]+\]: +<?([^\s>]+)|\b(?:href|src)="([^"]+)"', re.MULTILINE)
 
@@ -79,6 +94,67 @@ def stray_keys(prefix: Path) -> Iterator[str]:
             yield f"{example.name}: {key} belongs to no object"
 
 
+def output(*command: str | Path) -> str:
+    return subprocess.run(command, cwd=SOURCE, check=True, stdout=subprocess.PIPE, text=True).stdout
+
+
+@functools.cache
+def linked_crates(crate: str) -> dict[str, str]:
+    """The licence of each foreign crate, by name and version. It asks cargo in another way than the packaging does."""
+    tree = output("cargo", "tree", "--locked", "--package", crate, "--edges", "normal,no-proc-macro", "--prefix", "none", "--format", "{p}|{l}")
+    # Our own crates have a path after their version.
+    found = re.findall(r"^(\S+) v(\S+)\|(.*?)(?: \(\*\))?$", tree, re.MULTILINE)
+    assert found, tree
+    return {f"{name} {version}": licence for name, version, licence in found}
+
+
+def linked_works(program: Path) -> dict[str, str]:
+    """The licences of all that is in a program, by the first words of each work's name."""
+    works = linked_crates(CRATES[program.name]) | {"Rust standard library": "MIT OR Apache-2.0"}
+    if "INTERP" not in output("readelf", "--program-headers", program):
+        works["glibc"] = "LGPL-2.1-or-later"
+    if program.name == "ha-supervisord":
+        works["xterm.js"] = "MIT"
+    return works
+
+
+def missing_notices(package: Path, prefix: Path) -> Iterator[str]:
+    def identifiers(expression: str) -> set[str]:
+        return set(re.findall(r"[\w.+-]+", expression)) - {"AND", "OR", "WITH"}
+
+    declared = identifiers(output("rpm", "--query", "--queryformat", "%{LICENSE}", "--package", package)) if package.suffix == ".rpm" else None
+    for program in sorted(prefix.glob("bin/*")):
+        notices = prefix / "share/licenses" / (program.name if program.name in PACKAGES else "ha-supervisor") / "NOTICES"
+        if not notices.exists():
+            yield f"{program.name} has no notices"
+            continue
+
+        # Each text follows the names of its works, which stand between two rules.
+        with_text = "".join(re.findall(r"^={100}\n(.*?)^={100}\n\n\s*[^\s=]", notices.read_text(), re.MULTILINE | re.DOTALL))
+        for work, licence in linked_works(program).items():
+            if not re.search(rf"^{re.escape(work)}( |$)", with_text, re.MULTILINE):
+                yield f"{program.name} contains {work}, whose notice is missing"
+            if declared is not None and not identifiers(licence) <= declared:
+                yield f"License lacks {licence}, which {work} has"
+
+
+def unmet_systemd(package: Path, prefix: Path) -> Iterator[str]:
+    """Finds settings of the units that the oldest systemd which the package accepts would not know."""
+    if package.suffix == ".deb":
+        requirements = output("dpkg-deb", "--field", package, "Depends")
+    else:
+        requirements = output("rpm", "--query", "--requires", "--package", package)
+    required = max(map(int, re.findall(r"\bsystemd \(?>= (\d+)", requirements)), default=0)
+
+    since = {setting: release for release, settings in SYSTEMD_SINCE.items() for setting in settings.split()}
+    for unit in sorted(prefix.glob("lib/systemd/system/*")):
+        for setting in re.findall(r"^(Type=\S+|\w+(?==))", unit.read_text(), re.MULTILINE):
+            if setting not in since:
+                yield f"{unit.name}: add {setting} to SYSTEMD_SINCE in {Path(__file__).name}"
+            elif since[setting] > required:
+                yield f"{unit.name}: {setting} needs systemd {since[setting]}, which the package does not require"
+
+
 def faults(package: Path, root: Path) -> Iterator[str]:
     root.mkdir()
     subprocess.run(["bash", "-o", "pipefail", "-c", UNPACK[package.suffix], package], cwd=root, check=True)
@@ -89,6 +165,9 @@ def faults(package: Path, root: Path) -> Iterator[str]:
             yield from broken_links(prefix / "share/doc" / name)
     yield from missing_documentation(prefix)
     yield from stray_keys(prefix)
+    yield from missing_notices(package, prefix)
+    if package.suffix != ".gz":
+        yield from unmet_systemd(package, prefix)
 
 
 def main(programs: str) -> int:
