@@ -57,7 +57,7 @@ pub fn content(frame: &[u8]) -> Option<Vec<u8>> {
         FrameKind::Reply => json::<AppendReply>(&frame)
             .or_else(|| json::<BallotReply>(&frame))
             .or_else(|| json::<Vote>(&frame))?,
-        FrameKind::Message => frame,
+        FrameKind::Message | FrameKind::Part => frame,
     };
     reencoded.encode().ok()
 }

@@ -6,9 +6,11 @@
 //! fails, and the process should exit and be restarted.
 
 pub(crate) mod backlog;
+mod barrier;
 pub(crate) mod candidacy;
 pub(crate) mod handshake;
 pub(crate) mod members;
+mod proposals;
 
 use crate::base::clock::boottime;
 use crate::base::config::{Config, StoreSettings, Timing};
@@ -16,6 +18,7 @@ use crate::base::environment::{Dialer, Environment, Listener};
 use crate::base::event::StoreEvent;
 use crate::base::inbox::Inbox;
 use crate::base::types::{Member, MemberAddress, Types, Vote};
+use crate::net::follower::Sender;
 use crate::net::listen::{self, PeerService};
 use crate::net::peers::{PeerRegistry, Peers};
 use crate::net::raft_client::RaftClientFactory;
@@ -27,13 +30,11 @@ use crate::storage::history::{self, EventHistory, HistoryWriter};
 use crate::storage::identity::{self, DirLock, OpenError, StoreDir};
 use crate::storage::log::RaftLog;
 use crate::storage::machine::{LatestLeadership, SharedState, StateMachine};
-use openraft::error::{CheckIsLeaderError, ClientWriteError, InitializeError, RaftError};
+use openraft::error::{InitializeError, RaftError};
 use openraft::metrics::RaftMetrics;
 use openraft::{Raft, ServerState, SnapshotPolicy};
 use parking_lot::Mutex;
-use policies::{
-    Applied, ClusterState, LeaderEpoch, Level, LogIndex, MemberId, Mono, Proposal, Rejected, causes,
-};
+use policies::{ClusterState, LeaderEpoch, Level, LogIndex, MemberId, Mono, causes};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -43,7 +44,6 @@ use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::sync::{RwLock, mpsc};
 use tokio::task::JoinSet;
-use tokio::time::Instant;
 
 /// Maximum size of a proposal, as JSON. It is far above the size of any command, and far below the frame limit.
 pub const PROPOSAL_BYTES_MAX: usize = 1 << 20;
@@ -129,7 +129,10 @@ pub(crate) struct StoreInner {
     /// Serializes changes of the voters, because two changes that each keep the quorum could together lose it.
     pub(crate) changing_voters: tokio::sync::Mutex<()>,
     /// While this leader has uncommitted entries: the last index that a majority has stored, and when that index last advanced.
-    pub(crate) uncommitted: Mutex<Option<(Option<LogIndex>, Instant)>>,
+    pub(crate) uncommitted: Mutex<Option<(Option<LogIndex>, Mono)>>,
+    /// Read-locked from a proposal's check of `transferring` until it is queued for the Raft core.
+    pub(crate) appending: RwLock<()>,
+    abandoned: proposals::Abandoned,
     inbox: Arc<Inbox>,
     disk: Arc<RaftDisk>,
     state: SharedState,
@@ -244,9 +247,7 @@ impl Store {
                 timing,
                 Arc::clone(&registry),
             )),
-            gate: Arc::clone(&gate),
-            last_sent: Arc::default(),
-            pause: Duration::from_millis(timing.heartbeat.0),
+            sender: Arc::new(Sender::new(timing, Arc::clone(&gate), Arc::clone(&disk))),
         };
         let core = core_config(&settings, store_dir.fresh)?;
         let raft = Raft::new(me.0, Arc::new(core), network.clone(), log, machine).await;
@@ -294,6 +295,8 @@ impl Store {
             transferring: AtomicBool::new(false),
             changing_voters: tokio::sync::Mutex::default(),
             uncommitted: Mutex::default(),
+            appending: RwLock::default(),
+            abandoned: proposals::Abandoned::default(),
             tasks: Mutex::new(tasks),
             lock: Mutex::new(store_dir.lock),
         };
@@ -319,98 +322,9 @@ impl Store {
         })
     }
 
-    /// Proposes a command, and waits until it is committed and applied here; its [`StoreEvent::Applied`] is sent
-    /// before this returns.
-    ///
-    /// # Errors
-    /// [`ProposeError::NotLeader`], `TooLarge` and `AboveLevel` mean that nothing was proposed; after
-    /// [`ProposeError::OutcomeUnknown`] only the log can tell.
-    pub async fn propose(
-        &self,
-        proposal: Proposal,
-    ) -> Result<(LogIndex, Result<Applied, Rejected>), ProposeError> {
-        let found = serde_json::to_vec(&proposal).map_or(usize::MAX, |json| json.len());
-        if found > PROPOSAL_BYTES_MAX {
-            return Err(ProposeError::TooLarge { found });
-        }
-        // Check for leadership here, because openraft's `ForwardToLeader` does not distinguish "never proposed" from "proposed, then
-        // truncated by a new leader". A third member may still commit a truncated proposal.
-        if !self.is_leader() || self.inner.transferring.load(Ordering::SeqCst) {
-            return Err(self.fatal_error().map_or_else(
-                || ProposeError::NotLeader {
-                    leader: self.leader().filter(|leader| leader.id != self.inner.me),
-                },
-                ProposeError::Fatal,
-            ));
-        }
-        let (needs, level) = (proposal.command.required_level(), self.read(|state| state.level));
-        if needs > level {
-            let members = self.members().into_iter().map(|member| member.id);
-            let behind = members.filter(|id| self.supports(*id) < Some(needs)).collect();
-            return Err(ProposeError::AboveLevel { needs, level, behind });
-        }
-        let limit = self.inner.timing.propose_limit;
-        let written = self.inner.raft.client_write(proposal);
-        let unknown = |reason| ProposeError::OutcomeUnknown { reason };
-        let late = |_elapsed| unknown(format!("it was not committed within {limit}"));
-        let written = tokio::time::timeout(Duration::from_millis(limit.0), written).await.map_err(late)?;
-        let written = written.map_err(|error| match error {
-            RaftError::APIError(ClientWriteError::ForwardToLeader(_)) => {
-                unknown("leadership was lost during the request".to_owned())
-            }
-            RaftError::APIError(ClientWriteError::ChangeMembershipError(error)) => unknown(causes(&error)),
-            RaftError::Fatal(fatal) => ProposeError::Fatal(causes(&fatal)),
-        })?;
-        let index = LogIndex(written.log_id.index);
-        let result = written.data.0.ok_or_else(|| unknown("the entry was not a proposal".to_owned()))?;
-        Ok((index, result))
-    }
-
     /// Reads the state as of the last entry applied here. Keep `inspect` short, because it blocks applying.
     pub fn read<T>(&self, inspect: impl FnOnce(&ClusterState) -> T) -> T {
         inspect(&self.inner.state.read())
-    }
-
-    /// After this, [`Store::read`] shows everything that was committed anywhere before the call (ReadIndex, Raft
-    /// dissertation §6.4).
-    ///
-    /// # Errors
-    /// [`BarrierError`]; [`Store::read`] may then show an older state.
-    pub async fn barrier(&self) -> Result<(), BarrierError> {
-        // openraft gives up when one round of heartbeats is late. Retry until an election could have begun.
-        let timing = self.inner.timing;
-        let until = Instant::now()
-            + Duration::from_millis(timing.election_max.0.saturating_add(timing.election_min.0));
-        loop {
-            match self.confirm_leadership().await {
-                Err(BarrierError::NoQuorum { .. }) if Instant::now() < until => {
-                    tokio::time::sleep(Duration::from_millis(timing.heartbeat.0 / 2)).await;
-                }
-                confirmed => return confirmed,
-            }
-        }
-    }
-
-    async fn confirm_leadership(&self) -> Result<(), BarrierError> {
-        let is_stalled = is_stalled(&self.inner.raft.metrics().borrow(), &self.inner.disk);
-        if is_stalled || self.inner.transferring.load(Ordering::SeqCst) {
-            return Err(BarrierError::NotLeader { leader: None });
-        }
-        let limit = self.inner.timing.propose_limit;
-        let late = |_elapsed| BarrierError::NoQuorum { reason: format!("no answer within {limit}") };
-        let confirmed = self.inner.raft.ensure_linearizable();
-        let confirmed =
-            tokio::time::timeout(Duration::from_millis(limit.0), confirmed).await.map_err(late)?;
-        confirmed.map(|_upto| ()).map_err(|error| match error {
-            RaftError::APIError(CheckIsLeaderError::ForwardToLeader(forward)) => {
-                let leader = forward.leader_id.and_then(|id| self.member(MemberId(id)));
-                BarrierError::NotLeader { leader }
-            }
-            RaftError::APIError(CheckIsLeaderError::QuorumNotEnough(error)) => {
-                BarrierError::NoQuorum { reason: causes(&error) }
-            }
-            RaftError::Fatal(fatal) => BarrierError::Fatal(causes(&fatal)),
-        })
     }
 
     /// The end of this leader's lease: the time, on CLOCK_BOOTTIME, until which no other member can be leader, so that we may act (R5). It
@@ -554,6 +468,16 @@ impl Store {
         if let Err(error) = tokio::task::spawn_blocking(close).await {
             tracing::warn!(%error, "the store did not close cleanly");
         }
+    }
+
+    /// When another voter last answered a part of a large append or of a snapshot.
+    fn last_progress(&self) -> Option<Mono> {
+        self.voters().into_iter().filter_map(|id| self.inner.network.peers.last_progress(id.0)).max()
+    }
+
+    /// Why the Raft core no longer answers.
+    fn why_stopped(&self) -> String {
+        self.fatal_error().unwrap_or_else(|| "the Raft core stopped".to_owned())
     }
 
     pub(crate) fn fatal_error(&self) -> Option<String> {

@@ -49,8 +49,7 @@ pub struct MemberTls {
 /// whose process has ended is replaced after `election_min` (`succession.rs`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timing {
-    /// The heartbeat interval, and the timeout of one append or heartbeat call. openraft ticks every 1.5 heartbeats. A lower value
-    /// costs CPU and makes a slow disk look like a dead leader; a higher one delays elections.
+    /// The heartbeat interval. openraft ticks every 1.5 heartbeats. A lower value costs CPU; a higher one delays elections.
     pub heartbeat: Millis,
     /// The shortest election timeout, after which a follower may campaign. It is also the length of the lease that a leader needs in order
     /// to act (R5).
@@ -58,7 +57,7 @@ pub struct Timing {
     /// The longest election timeout. For this long after contact with the leader, a follower also refuses to vote for anyone else (openraft
     /// 0.9.25 `engine_config.rs:56`, `engine_impl.rs:305`).
     pub election_max: Millis,
-    /// After this long a proposal or barrier returns "outcome unknown".
+    /// After this long a proposal or barrier returns "outcome unknown"; a proposal later while large entries are still arriving.
     pub propose_limit: Millis,
     /// After a restart the member joins no quorum for this long. That gives nodes time to echo the member's progress watermarks, which would
     /// reveal a rolled-back store.

@@ -9,10 +9,13 @@
 //! ```
 //! The first frame of a connection is a hello; the accepting side responds with a welcome or a refusal. Requests and replies follow,
 //! matched by id. There is no checksum, because TLS has one.
+//!
+//! A large frame may come as the bodies of several `Part` frames, if the welcome allows it. Each part gets an empty reply.
 
 use crate::base::types::{LogEntry, LogId, SnapshotHead, Vote};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use std::cmp::Ordering;
 use std::collections::BTreeSet;
 use std::io;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -42,9 +45,10 @@ pub(crate) enum FrameKind {
     Reply,
     Failed,
     Message,
+    Part,
 }
 
-const KINDS: [FrameKind; 10] = [
+const KINDS: [FrameKind; 11] = [
     FrameKind::Hello,
     FrameKind::Welcome,
     FrameKind::Refused,
@@ -55,6 +59,7 @@ const KINDS: [FrameKind; 10] = [
     FrameKind::Reply,
     FrameKind::Failed,
     FrameKind::Message,
+    FrameKind::Part,
 ];
 
 impl FrameKind {
@@ -70,6 +75,7 @@ impl FrameKind {
             FrameKind::Reply => 8,
             FrameKind::Failed => 9,
             FrameKind::Message => 10,
+            FrameKind::Part => 11,
         }
     }
 }
@@ -98,6 +104,8 @@ pub(crate) enum BadFrame {
     },
     #[error("a snapshot frame is truncated")]
     Snapshot,
+    #[error("a part goes beyond the end of its frame")]
+    Part,
 }
 
 impl Frame {
@@ -145,6 +153,25 @@ pub(crate) fn length(announced: [u8; 4], max: usize) -> Result<usize, BadFrame> 
         too_large if too_large > max => Err(BadFrame::TooLarge { found, max }),
         too_short if too_short < HEAD_BYTES => Err(BadFrame::TooShort(found)),
         _ => Ok(found),
+    }
+}
+
+/// The parts of a frame that have arrived on a connection.
+#[derive(Debug, Default)]
+pub(crate) struct Parts(Vec<u8>);
+
+impl Parts {
+    /// Adds a part, and returns the frame if that completes it.
+    pub(crate) fn add(&mut self, part: &[u8]) -> Result<Option<Frame>, BadFrame> {
+        self.0.extend_from_slice(part);
+        let Some((&announced, rest)) = self.0.split_first_chunk::<4>() else { return Ok(None) };
+        let frame = match rest.len().cmp(&length(announced, FRAME_BYTES_MAX)?) {
+            Ordering::Less => return Ok(None),
+            Ordering::Equal => Frame::decode(rest)?,
+            Ordering::Greater => return Err(BadFrame::Part),
+        };
+        self.0 = Vec::new();
+        Ok(Some(frame))
     }
 }
 
@@ -207,6 +234,9 @@ pub(crate) struct Welcome {
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) provider_kinds: BTreeSet<String>,
     pub(crate) store: u64,
+    /// The sender reads [`FrameKind::Part`]. Releases up to 0.3 do not.
+    #[serde(default)]
+    pub(crate) reads_parts: bool,
     #[serde(rename = "card", default, skip_serializing_if = "Option::is_none")]
     pub(crate) status: Option<crate::base::peer_status::PeerStatus>,
 }
@@ -322,7 +352,20 @@ mod tests {
         assert_eq!(parse_snapshot(&frame).unwrap(), (chunk, b"\x00raw\xff".to_vec()));
     }
 
+    #[test]
+    fn a_frame_survives_any_size_of_parts_and_no_part_may_exceed_it() {
+        let frame = Frame { kind: FrameKind::Append, id: 7, body: b"entries".to_vec() };
+        let (bytes, mut parts) = (frame.encode().unwrap(), Parts::default());
+        for size in 1..=bytes.len() {
+            let whole = Vec::from_iter(bytes.chunks(size).filter_map(|part| parts.add(part).unwrap()));
+            assert_eq!(whole, std::slice::from_ref(&frame));
+        }
+        assert!(matches!(parts.add(&[bytes, vec![0]].concat()), Err(BadFrame::Part)));
+        assert!(matches!(Parts::default().add(&[0xff; 4]), Err(BadFrame::TooLarge { .. })));
+    }
+
     fn parse_everything(frame: &Frame) {
+        drop(Parts::default().add(&frame.body));
         drop(frame.parse::<Hello>());
         drop(frame.parse::<Welcome>());
         drop(frame.parse::<ErrorReply>());

@@ -11,7 +11,7 @@ use crate::base::environment::{Dialer, IdentityCheck, Incoming, Listener, PeerSt
 use crate::base::event::StoreEvent;
 use crate::base::frame::{
     self, AppendReply, AppendRequest, BallotReply, BallotRequest, CampaignRequest, ErrorReply,
-    FRAME_BYTES_MAX, Frame, FrameKind, HELLO_BYTES_MAX, Hello, PROTOCOL, Purpose, SNAPSHOT_BYTES_MAX,
+    FRAME_BYTES_MAX, Frame, FrameKind, HELLO_BYTES_MAX, Hello, PROTOCOL, Parts, Purpose, SNAPSHOT_BYTES_MAX,
     SnapshotChunk, Welcome,
 };
 use crate::base::inbox::Inbox;
@@ -179,8 +179,10 @@ async fn serve(
     hello: &Hello,
 ) -> io::Result<()> {
     let idle = |_elapsed| io::Error::new(io::ErrorKind::UnexpectedEof, "idle");
+    let mut parts = Parts::default();
     loop {
-        let frame = timeout(IDLE_LIMIT, frame::read(&mut stream, FRAME_BYTES_MAX)).await.map_err(idle)??;
+        let mut frame =
+            timeout(IDLE_LIMIT, frame::read(&mut stream, FRAME_BYTES_MAX)).await.map_err(idle)??;
         let standing = &session.service.registry.detector;
         // The peer reconnects and learns of its removal from the welcome.
         if standing.is_removed(hello.member) {
@@ -188,6 +190,12 @@ async fn serve(
         }
         if let Some(status) = &hello.status {
             standing.admit_caller(hello.member, status.incarnation).map_err(io::Error::other)?;
+        }
+        if frame.kind == FrameKind::Part {
+            let received = Frame { kind: FrameKind::Reply, id: frame.id, body: vec![] };
+            timeout(HANDSHAKE_LIMIT, frame::write(&mut stream, &received)).await.map_err(idle)??;
+            let Some(whole) = parts.add(&frame.body).map_err(io::Error::other)? else { continue };
+            frame = whole;
         }
         if hello.purpose == Purpose::Message && frame.kind == FrameKind::Message {
             session.message(frame.body);
@@ -248,6 +256,7 @@ async fn check_hello(
         provider_kinds: service.registry.our_kinds.clone(),
         level: service.registry.ours.into(),
         store: service.identity.store,
+        reads_parts: true,
         status: None,
     };
     if let Some(status) = &hello.status {
@@ -297,7 +306,8 @@ impl PeerSession<'_> {
             | FrameKind::Refused
             | FrameKind::Reply
             | FrameKind::Failed
-            | FrameKind::Message => Err(PeerRequestError::NotARequest(frame.kind)),
+            | FrameKind::Message
+            | FrameKind::Part => Err(PeerRequestError::NotARequest(frame.kind)),
         }
     }
 

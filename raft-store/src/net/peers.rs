@@ -13,13 +13,13 @@ use crate::storage::disk::{DiskError, RaftDisk};
 use crate::storage::identity::StoreIdentity;
 use crate::storage::machine::SharedState;
 use parking_lot::Mutex;
-use policies::{Level, MemberId};
+use policies::{Level, MemberId, Mono};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 /// Timeout of one call of a snapshot transfer. The last call returns only when the state is on disk.
-pub(crate) const SNAPSHOT_CALL_LIMIT: Duration = Duration::from_secs(10);
+const SNAPSHOT_CALL_LIMIT: Duration = Duration::from_secs(10);
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum PeerRejected {
@@ -164,7 +164,7 @@ impl Peers {
             lease: self.timing.election_min,
             dialer: Arc::clone(&self.dialer),
             registry: Arc::clone(&self.registry),
-            connect_limit: Duration::from_millis(self.timing.election_max.0),
+            step_limit: 2 * Duration::from_millis(self.timing.election_max.0),
             silence_max,
         }
     }
@@ -174,10 +174,17 @@ impl Peers {
         let link = |purpose, silence_max| PeerLink::new(self.route(member, address, purpose, silence_max));
         Links {
             heartbeat: link(Purpose::Heartbeat, election_max),
-            append: link(Purpose::Append, election_max),
+            append: link(Purpose::Append, 2 * election_max),
             snapshot: link(Purpose::Snapshot, SNAPSHOT_CALL_LIMIT),
             message: link(Purpose::Message, election_max),
         }
+    }
+
+    /// When `member` last answered a part of a large append or of a snapshot.
+    pub(crate) fn last_progress(&self, member: u64) -> Option<Mono> {
+        let links = self.links.lock();
+        let (_, links) = links.get(&member)?;
+        links.append.last_progress().max(links.snapshot.last_progress())
     }
 
     /// Sends `bytes` to each of `members`, best effort.

@@ -1,68 +1,89 @@
 //! openraft's view of the network: calls to one member.
 //!
-//! Why it exists: it routes each call to the right connection. For the leader's lease, it also records the send time of each request that a
-//! voter acknowledged.
+//! Why it exists: openraft gives an append one heartbeat interval, whatever its size, then cancels it and tries again (0.9.25
+//! `replication/mod.rs`, `send_log_entries`). So the append runs in a task of its own, and each further try waits for that same task.
 //! What it never does: serve incoming calls; that is `listen.rs`.
 
-use crate::base::clock::boottime;
 use crate::base::frame::{
     AppendReply, AppendRequest, BadFrame, BallotReply, BallotRequest, CampaignRequest, Frame, FrameKind,
     SNAPSHOT_CHUNK_BYTES, SnapshotChunk, snapshot_frame,
 };
 use crate::base::types::{LogEntry, LogId, MemberAddress, SnapshotHead, Types, Vote};
+use crate::net::follower::{Follower, Sender};
 use crate::net::link::PeerCallError;
-use crate::net::peers::{Links, Peers, SNAPSHOT_CALL_LIMIT};
-use crate::safety::vote_gate::VoteGate;
+use crate::net::peers::{Links, Peers};
 use crate::storage::tail::Tail;
-use openraft::error::{Fatal, RPCError, RaftError, ReplicationClosed, StreamingError, Unreachable};
+use openraft::error::{
+    Fatal, NetworkError, RPCError, RaftError, ReplicationClosed, StreamingError, Unreachable,
+};
 use openraft::network::{Backoff, RPCOption};
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse,
 };
 use openraft::{OptionalSend, RaftNetwork, RaftNetworkFactory, Snapshot};
 use policies::MemberId;
-use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::future::Future;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
+use tokio::sync::oneshot;
+use tokio::task::JoinSet;
 
 type RpcError = RPCError<u64, MemberAddress, RaftError<u64>>;
+type Answer = oneshot::Receiver<Result<AppendReply, PeerCallError>>;
 
 /// Makes clients that share connections.
 #[derive(Clone)]
 pub(crate) struct RaftClientFactory {
     pub(crate) peers: Arc<Peers>,
-    pub(crate) gate: Arc<VoteGate>,
+    pub(crate) sender: Arc<Sender>,
     pub(crate) tail: Tail,
-    /// When we last sent an append call or heartbeat to anybody, in [`boottime`] milliseconds.
-    pub(crate) last_sent: Arc<AtomicU64>,
-    /// How long openraft pauses replication after a call that did not reach the member.
-    pub(crate) pause: Duration,
 }
 
 /// Calls to one member.
 pub(crate) struct Client {
-    member: u64,
+    member: MemberId,
     links: Links,
+    follower: Follower,
     tail: Tail,
-    gate: Arc<VoteGate>,
-    last_sent: Arc<AtomicU64>,
-    pause: Duration,
+    heartbeat_interval: Duration,
+    /// The appends and heartbeats that are under way. They end with the client, which ends with the leadership.
+    calls: JoinSet<()>,
+    delivery: Option<Delivery>,
+    /// Maximum number of entries in the next append: 1 after a timeout, and doubled by each success.
+    batch_max: usize,
+}
+
+/// An append with entries whose answer openraft has not got yet.
+struct Delivery {
+    vote: Vote,
+    previous: Option<LogId>,
+    last: Option<LogId>,
+    answer: Answer,
 }
 
 impl RaftNetworkFactory<Types> for RaftClientFactory {
     type Network = Client;
 
     async fn new_client(&mut self, member: u64, address: &MemberAddress) -> Client {
-        let links = self.peers.links(member, &address.peer);
-        let (gate, last_sent) = (Arc::clone(&self.gate), Arc::clone(&self.last_sent));
-        Client { member, links, tail: self.tail.clone(), gate, last_sent, pause: self.pause }
+        Client {
+            member: MemberId(member),
+            links: self.peers.links(member, &address.peer),
+            follower: self.follower(member, address),
+            tail: self.tail.clone(),
+            heartbeat_interval: self.sender.heartbeat_interval(),
+            calls: JoinSet::new(),
+            delivery: None,
+            batch_max: usize::MAX,
+        }
     }
 }
 
 impl RaftClientFactory {
+    pub(crate) fn follower(&self, member: u64, address: &MemberAddress) -> Follower {
+        Follower::new(MemberId(member), self.peers.links(member, &address.peer), Arc::clone(&self.sender))
+    }
+
     /// Asks a voter to campaign now.
     pub(crate) async fn campaign(
         &self,
@@ -79,46 +100,76 @@ impl RaftClientFactory {
 }
 
 impl Client {
-    fn bad(&self) -> impl Fn(BadFrame) -> PeerCallError {
-        let peer = MemberId(self.member);
+    fn bad(&self) -> impl Fn(BadFrame) -> PeerCallError + use<> {
+        let peer = self.member;
         move |source| PeerCallError::Frame { peer, source }
-    }
-
-    fn json<T: Serialize>(&self, kind: FrameKind, body: &T) -> Result<Frame, PeerCallError> {
-        Frame::json(kind, 0, body).map_err(self.bad())
     }
 
     fn parse<T: DeserializeOwned>(&self, frame: &Frame) -> Result<T, PeerCallError> {
         frame.parse().map_err(self.bad())
     }
 
-    async fn append(
-        &self,
-        request: AppendEntriesRequest<Types>,
-        limit: Duration,
-    ) -> Result<AppendReply, PeerCallError> {
-        let link = if request.entries.is_empty() { &self.links.heartbeat } else { &self.links.append };
+    /// Begins an append with at most `batch_max` of the request's entries.
+    async fn begin(&mut self, request: &AppendEntriesRequest<Types>) -> Result<Delivery, Unreachable> {
+        let committed = request.leader_commit.map_or(0, |id| id.index);
+        self.tail.on_disk(committed).await.map_err(|error| Unreachable::new(&error))?;
+
         let append = AppendRequest {
             vote: request.vote.into(),
             previous: request.prev_log_id.map(LogId::from),
-            entries: request.entries.iter().map(LogEntry::from).collect(),
+            entries: request.entries.iter().take(self.batch_max).map(LogEntry::from).collect(),
             committed: request.leader_commit.map(LogId::from),
         };
-        let frame = self.json(FrameKind::Append, &append)?;
-        // Read the send time before the frame is even queued. The lease counts from this time, so an early value is safe and a late one is
-        // not.
-        let sent = boottime();
-        self.last_sent.fetch_max(sent.0, Ordering::SeqCst);
-        let appended = self.parse(&link.call(frame, limit).await?)?;
-        match appended {
-            AppendReply::All | AppendReply::Upto(_) => self.gate.acknowledge(append.vote, self.member, sent),
-            AppendReply::Conflict | AppendReply::HigherVote(_) => {}
+        let (reply, answer) = oneshot::channel();
+        let last = append.entries.last().map(|entry| entry.id);
+        let delivery = Delivery { vote: append.vote, previous: append.previous, last, answer };
+
+        let follower = self.follower.clone();
+        while self.calls.try_join_next().is_some() {}
+        // Nobody may await the answer any more.
+        self.calls.spawn(async move { drop(reply.send(follower.append(&append).await)) });
+        Ok(delivery)
+    }
+
+    async fn heartbeat(&mut self, request: &AppendEntriesRequest<Types>) -> Result<AppendReply, RpcError> {
+        let (heartbeat, peer) = (self.begin(request).await?, self.member);
+        // The answer would come too late for openraft, and the next entries would wait for nothing. It still counts for the lease.
+        if self.follower.round_trip() >= self.heartbeat_interval {
+            return Err(NetworkError::new(&PeerCallError::NotAwaited { peer }).into());
         }
-        Ok(appended)
+        let answer = heartbeat.answer.await.unwrap_or(Err(PeerCallError::Lost { peer }));
+        answer.map_err(|error| unreachable(&error).into())
+    }
+
+    /// Sends the request's entries, or waits for the append that already carries the first of them. Cancel safe.
+    async fn entries(&mut self, request: &AppendEntriesRequest<Types>) -> Result<AppendReply, RpcError> {
+        // A leadership never changes its own log, so appends with the same vote and start differ only in their length.
+        let start = (Vote::from(request.vote), request.prev_log_id.map(LogId::from));
+        let delivery = match self.delivery.take().filter(|it| (it.vote, it.previous) == start) {
+            Some(under_way) => under_way,
+            None => self.begin(request).await?,
+        };
+        let delivery = self.delivery.insert(delivery);
+        let answer = (&mut delivery.answer).await.unwrap_or(Err(PeerCallError::Lost { peer: self.member }));
+        let last_sent = delivery.last;
+        self.delivery = None;
+
+        self.batch_max = match &answer {
+            Ok(_) => self.batch_max.saturating_mul(2),
+            Err(PeerCallError::TimedOut { .. }) => 1,
+            Err(_) => self.batch_max,
+        };
+        let stored = match answer.map_err(|error| unreachable(&error))? {
+            AppendReply::All => last_sent,
+            AppendReply::Upto(last) => last,
+            refusal @ (AppendReply::Conflict | AppendReply::HigherVote(_)) => return Ok(refusal),
+        };
+        let wanted = request.entries.last().map(|entry| LogId::from(entry.log_id));
+        Ok(if stored >= wanted { AppendReply::All } else { AppendReply::Upto(stored) })
     }
 
     async fn ballot(&self, ballot: &BallotRequest, limit: Duration) -> Result<BallotReply, PeerCallError> {
-        let frame = self.json(FrameKind::Vote, ballot)?;
+        let frame = Frame::json(FrameKind::Vote, 0, ballot).map_err(self.bad())?;
         self.parse(&self.links.heartbeat.call(frame, limit).await?)
     }
 
@@ -131,7 +182,7 @@ impl Client {
         for (number, slice) in slices.enumerate() {
             chunk.done = number == last;
             let frame = snapshot_frame(&chunk, slice).map_err(self.bad())?;
-            newest = self.parse(&self.links.snapshot.call(frame, SNAPSHOT_CALL_LIMIT).await?)?;
+            newest = self.parse(&self.links.snapshot.request(frame).await?)?;
             if newest > vote {
                 break;
             }
@@ -150,12 +201,14 @@ impl RaftNetwork<Types> for Client {
     async fn append_entries(
         &mut self,
         request: AppendEntriesRequest<Types>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<AppendEntriesResponse<u64>, RpcError> {
-        let committed = request.leader_commit.map_or(0, |id| id.index);
-        self.tail.on_disk(committed).await.map_err(|error| Unreachable::new(&error))?;
-        let appended = self.append(request, option.hard_ttl()).await.map_err(|error| unreachable(&error))?;
-        Ok(match appended {
+        let reply = match self.follower.vote_above(request.vote.into()) {
+            Some(higher) => AppendReply::HigherVote(higher),
+            None if request.entries.is_empty() => self.heartbeat(&request).await?,
+            None => self.entries(&request).await?,
+        };
+        Ok(match reply {
             AppendReply::All => AppendEntriesResponse::Success,
             AppendReply::Upto(last) => AppendEntriesResponse::PartialSuccess(last.map(openraft::LogId::from)),
             AppendReply::Conflict => AppendEntriesResponse::Conflict,
@@ -181,9 +234,10 @@ impl RaftNetwork<Types> for Client {
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse<u64>, StreamingError<Types, Fatal<u64>>> {
-        let head = SnapshotHead::from(&snapshot.meta);
+        let (vote, head) = (Vote::from(vote), SnapshotHead::from(&snapshot.meta));
+        let sending = self.snapshot(vote, head, &snapshot.snapshot);
         tokio::select! {
-            sent = self.snapshot(vote.into(), head, &snapshot.snapshot) => match sent {
+            sent = self.follower.with_heartbeats(vote, true, sending) => match sent {
                 Ok(newest) => Ok(SnapshotResponse::new(newest.into())),
                 Err(error) => Err(StreamingError::Unreachable(unreachable(&error))),
             },
@@ -192,6 +246,6 @@ impl RaftNetwork<Types> for Client {
     }
 
     fn backoff(&self) -> Backoff {
-        Backoff::new(std::iter::repeat(self.pause))
+        Backoff::new(std::iter::repeat(self.heartbeat_interval))
     }
 }

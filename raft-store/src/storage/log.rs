@@ -15,8 +15,8 @@ use std::io;
 use std::ops::{Bound, RangeBounds};
 use std::sync::Arc;
 
-/// Maximum number of log bytes in one append call. This keeps a frame far below its size limit, even as JSON, and keeps the call within its
-/// time limit. At least one entry is always sent.
+/// Maximum number of log bytes in one append call. This keeps a frame far below its size limit, even as JSON, and lets a slow member
+/// acknowledge entries bit by bit. At least one entry is always sent.
 const REPLICATE_BYTES_MAX: usize = 128 << 10;
 
 /// The log storage for openraft. Cheap to clone; every replication task has one.

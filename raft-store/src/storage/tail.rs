@@ -65,6 +65,11 @@ impl Tail {
         Ok(())
     }
 
+    /// The index of the newest entry in memory.
+    pub(crate) fn last_index(&self) -> Option<u64> {
+        Some(self.0.borrow().retained.back()?.entries.last()?.log_id.index)
+    }
+
     /// Waits until every entry up to `index` is on disk.
     pub(crate) async fn on_disk(&self, index: u64) -> Result<(), DiskError> {
         self.until(|all| all.unwritten().all(|append| append.first > index)).await

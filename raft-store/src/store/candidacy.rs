@@ -8,7 +8,7 @@ use crate::base::types::Types;
 use crate::safety::rollback::RollbackDetector;
 use crate::store::Store;
 use openraft::Raft;
-use policies::MemberId;
+use policies::{MemberId, Millis};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -17,9 +17,9 @@ use tokio::time::Instant;
 const LAST_RESORT_AFTER: Duration = Duration::from_secs(3);
 /// Maximum age of a peer's status for the last-resort decision. An incapable member exchanges statuses every second.
 const STATUS_AGE_MAX: Duration = Duration::from_secs(2);
-/// How long entries may wait for a majority before the leader counts as unable to commit. With a lower value, a large entry on a slow link
-/// costs the leader its leadership. With a higher one, a failover waits longer.
-const COMMIT_MAX: Duration = Duration::from_secs(3);
+/// How long entries may wait for a majority, while nothing of them arrives anywhere, before the leader counts as unable to commit. With a
+/// lower value, a link has no time to try smaller packets (`net/pace.rs`). With a higher one, a failover waits longer.
+const COMMIT_MAX: Millis = Millis(3000);
 
 /// Enables or disables openraft's election timer.
 pub(crate) fn update(raft: &Raft<Types>, detector: &RollbackDetector) {
@@ -62,7 +62,7 @@ impl Store {
         let waits = committed < progress.last && self.is_leader();
         let mut waiting = self.inner.uncommitted.lock();
         *waiting = waiting.filter(|(index, _)| waits && *index == committed);
-        let since = waits.then(|| waiting.get_or_insert((committed, Instant::now())).1);
+        let since = waits.then(|| waiting.get_or_insert((committed, boottime())).1);
         // Require a majority of recent heartbeat acknowledgements. This excludes followers with slow disks, which acknowledge neither
         // entries nor heartbeats.
         let recently = |id: &&MemberId| {
@@ -75,6 +75,7 @@ impl Store {
         if !has_quorum {
             *waiting = None;
         }
-        has_quorum && since.is_some_and(|since| since.elapsed() >= COMMIT_MAX)
+        let stuck_since = since.map(|since| since.max(self.last_progress().unwrap_or(since)));
+        has_quorum && stuck_since.is_some_and(|since| boottime().since(since) >= COMMIT_MAX)
     }
 }

@@ -8,12 +8,12 @@
 use crate::base::clock::boottime;
 use crate::base::frame::Purpose;
 use crate::base::types::{Member, MemberAddress, Vote};
-use crate::net::link;
+use crate::net::link::{self, PeerCallError};
 use crate::store::{ProposeError, Store};
 use openraft::ChangeMembers;
 use openraft::error::{ChangeMembershipError, ClientWriteError, RaftError};
 use openraft::metrics::RaftMetrics;
-use policies::{MemberId, Millis, Mono};
+use policies::{MemberId, Millis};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -21,6 +21,9 @@ use std::time::Duration;
 /// Maximum number of entries that a learner may lack when it is promoted. With more, the new quorum could stall until the learner catches
 /// up.
 const BEHIND_MAX: u64 = 100;
+/// A transfer waits this many times `election_max` for the election. A distant member needs two tries, because the first one only opens
+/// its connections.
+const ELECTION_WAITS: u64 = 4;
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum MemberError {
@@ -218,7 +221,7 @@ impl Store {
 
     /// Hands leadership over to `to`. Takes slightly longer than `election_max`; nothing can be proposed meanwhile.
     ///
-    /// openraft 0.9 has no leadership transfer. So this function stops proposals, lets `to` catch up, and stops heartbeats until our lease
+    /// openraft 0.9 has no leadership transfer. So this function stops proposals, lets `to` catch up, and sends nothing until our lease
     /// has expired and every follower may vote again. Only then does it ask `to` to campaign, which is before any other follower would. If
     /// `to` is not elected in time and we still lead, we resume leading.
     ///
@@ -233,31 +236,71 @@ impl Store {
         if !target.voter {
             return Err(MemberError::NotAVoter(to));
         }
-        let guard = TransferGuard::begin(self)?;
-        let limit = Millis(self.inner.timing.election_max.0.saturating_mul(2));
-        let caught_up = |metrics: &RaftMetrics<u64, MemberAddress>| behind(metrics, to) == 0;
-        if !self.wait(limit, caught_up).await {
-            let behind = behind(&self.inner.raft.metrics().borrow(), to);
-            return Err(MemberError::Behind { id: to, behind });
-        }
-        self.inner.raft.runtime_config().heartbeat(false);
+        let _guard = TransferGuard::begin(self)?;
+        let vote = self.inner.raft.metrics().borrow().vote;
+        self.await_catch_up(to).await?;
+        self.inner.network.sender.set_muted(true);
+        self.wait_for_promises().await;
+
+        let limit = Millis(self.inner.timing.election_max.0.saturating_mul(ELECTION_WAITS));
         let not_elected = MemberError::NotElected { to, waited: limit };
-        let promises = self.wait_for_promises();
-        tokio::time::timeout(Duration::from_millis(limit.0), promises)
-            .await
-            .map_err(|_late| not_elected.clone())?;
-        self.must_lead()?;
-        let vote = Vote::from(self.inner.raft.metrics().borrow().vote);
-        let reply_limit = Duration::from_millis(self.inner.timing.election_min.0);
-        let requested = self.inner.network.campaign(to.0, &target.to_address(), vote, reply_limit).await;
-        if let Err(error) = requested {
+        if let Err(error) = self.request_campaign(&target, vote).await {
             tracing::warn!(%to, error = &error as &dyn std::error::Error, "cannot transfer leadership");
             return Err(not_elected);
         }
-        let elected = |metrics: &RaftMetrics<u64, MemberAddress>| metrics.current_leader == Some(to.0);
-        let elected = self.wait(limit, elected).await;
-        drop(guard);
-        if elected { Ok(()) } else { Err(not_elected) }
+        self.wait(limit, |metrics| metrics.vote != vote && metrics.current_leader.is_some()).await;
+        let is_elected = self.inner.raft.metrics().borrow().current_leader == Some(to.0);
+        if is_elected { Ok(()) } else { Err(not_elected) }
+    }
+
+    /// Waits until `to` has the whole log, as long as it makes progress. With one entry less it would not get our vote.
+    async fn await_catch_up(&self, to: MemberId) -> Result<(), MemberError> {
+        // Proposals that began before the transfer reach the Raft core before our question does.
+        drop(self.inner.appending.write().await);
+        self.inner
+            .raft
+            .with_raft_state(|_| ())
+            .await
+            .map_err(|fatal| MemberError::Fatal(fatal.to_string()))?;
+        // The metrics may not show the newest entry yet.
+        let last = self.inner.network.tail.last_index();
+
+        let (timing, began) = (self.inner.timing, boottime());
+        let limit = Millis(timing.election_max.0.saturating_mul(2));
+        let lacks = || behind(&self.inner.raft.metrics().borrow(), to);
+        loop {
+            let (round_began, lacked) = (boottime(), lacks());
+            if self.wait(limit, |metrics| metrics.last_log_index >= last && behind(metrics, to) == 0).await {
+                return self.must_lead();
+            }
+            let has_advanced =
+                lacks() < lacked || self.inner.network.peers.last_progress(to.0) > Some(round_began);
+            if !has_advanced || boottime().since(began) >= timing.propose_limit {
+                return Err(MemberError::Behind { id: to, behind: lacks() });
+            }
+        }
+    }
+
+    /// Asks `target` to campaign, unless an election has begun. A busy or distant member got our last call late and refuses at first, so
+    /// it is asked again.
+    async fn request_campaign(
+        &self,
+        target: &Member,
+        vote: openraft::Vote<u64>,
+    ) -> Result<(), PeerCallError> {
+        let (timing, address) = (self.inner.timing, target.to_address());
+        let (until, limit) = (boottime() + timing.election_max, Duration::from_millis(timing.election_max.0));
+        while self.inner.raft.metrics().borrow().vote == vote {
+            match self.inner.network.campaign(target.id.0, &address, Vote::from(vote), limit).await {
+                Err(PeerCallError::Failed { .. }) if boottime() < until => {
+                    tokio::time::sleep(Duration::from_millis(timing.heartbeat.0.div_ceil(4))).await;
+                }
+                // The member may still have heard the request, and its election is awaited.
+                Err(PeerCallError::TimedOut { .. }) => break,
+                result => return result,
+            }
+        }
+        Ok(())
     }
 
     /// Stops heartbeats until the other members have elected a leader, or have had time to do so. Use it when no successor can catch up.
@@ -267,7 +310,7 @@ impl Store {
     pub async fn resign(&self) -> Result<(), MemberError> {
         self.must_lead()?;
         let _guard = TransferGuard::begin(self)?;
-        self.inner.raft.runtime_config().heartbeat(false);
+        self.inner.network.sender.set_muted(true);
         let limit = Millis(self.inner.timing.election_max.0.saturating_mul(6));
         match self.wait(limit, |metrics| !metrics.state.is_leader()).await {
             true => Ok(()),
@@ -291,7 +334,7 @@ impl Store {
     async fn wait_for_promises(&self) {
         let timing = self.inner.timing;
         loop {
-            let sent = Mono(self.inner.network.last_sent.load(Ordering::SeqCst));
+            let sent = self.inner.network.sender.last_sent();
             let end = self.inner.gate.promised().max(sent + timing.election_max + timing.heartbeat);
             let now = boottime();
             if now >= end {
@@ -325,7 +368,7 @@ impl<'a> TransferGuard<'a> {
 
 impl Drop for TransferGuard<'_> {
     fn drop(&mut self) {
-        self.store.inner.raft.runtime_config().heartbeat(true);
+        self.store.inner.network.sender.set_muted(false);
         self.store.inner.transferring.store(false, Ordering::SeqCst);
     }
 }

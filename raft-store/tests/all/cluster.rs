@@ -257,12 +257,7 @@ async fn messages_reach_all_other_members_and_name_their_sender() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_proposal_that_is_too_large_is_refused_and_the_largest_is_replicated() {
-    // openraft gives an append one heartbeat, and an unoptimised build needs longer than the usual one for a megabyte.
-    let [heartbeat, election_min, election_max, propose_limit] =
-        [600, 1800, 2400, 6000].map(policies::Millis);
-    let timing =
-        raft_store::Timing { heartbeat, election_min, election_max, propose_limit, ..common::TIMING };
-    let cluster = Cluster::with_timing(2, timing).await;
+    let cluster = Cluster::new(2).await;
     let leader = cluster.leader().await;
     let too_large = leader.store.propose(note("x".repeat(raft_store::PROPOSAL_BYTES_MAX))).await;
     assert!(matches!(too_large, Err(ProposeError::TooLarge { .. })));

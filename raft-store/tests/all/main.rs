@@ -8,3 +8,5 @@ mod common;
 mod copies;
 mod door;
 mod membership;
+mod slow_links;
+mod wire;
