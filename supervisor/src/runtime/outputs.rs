@@ -148,7 +148,8 @@ impl<O: Drivers> Loop<O> {
         let (store, metrics) = (self.store.clone(), self.metrics.clone());
         self.spawn_store_task(async move {
             let began = Instant::now();
-            let index: Option<LogIndex> = match store.propose(proposal).await {
+            // No time limit: the engine would propose the same again, behind the entry that is still in the log.
+            let index: Option<LogIndex> = match store.propose_until_decided(proposal).await {
                 Ok((index, Ok(_))) => {
                     metrics.proposed("applied", began.elapsed());
                     Some(index)

@@ -24,7 +24,7 @@ pub(super) async fn run(store: &Store, mut alerts: watch::Receiver<Alerts>) {
         };
         let by = format!("member/{}", store.me());
         let proposal = Proposal { at: clock::wall(), by, command: Command::Webhook(change) };
-        let error = match store.propose(proposal).await {
+        let error = match store.propose_until_decided(proposal).await {
             Ok((_, Ok(_))) => continue,
             Ok((_, Err(reason))) => reason.to_string(),
             Err(error) => error.to_string(),

@@ -39,8 +39,8 @@ pub(super) fn register(table: &mut RouteTable) {
 }
 
 const KINDS: [&str; 4] = ["provider", "node", "instance", "policy"];
-/// Target size of one chunk of documents in the log. Lower: more commits. Higher: storing an entry takes longer than a Raft heartbeat
-/// interval.
+/// Target size of one chunk of documents in the log. Lower: more commits. Higher: on a slow link, a failover's step waits longer behind a
+/// chunk.
 const CHUNK_BYTES: usize = 96 << 10;
 /// Maximum number of objects listed in a conflict error.
 const NAMED_MAX: usize = 5;
@@ -310,7 +310,13 @@ async fn stage(state: &ApiState, caller: &Caller, command: &mut Command) -> Resu
     let (last, mut after) = (chunks.pop().unwrap_or_default(), None);
     for chunk in chunks {
         let chunk = Command::Chunk { after, documents: Arc::new(chunk), last: false };
+        let began = tokio::time::Instant::now();
         after = Some(propose(state, caller, chunk).await?.index);
+
+        // Leave a failover half of the time. Otherwise each of its steps would wait behind a chunk.
+        if state.store.read(|committed| committed.running().next().is_some()) {
+            tokio::time::sleep(began.elapsed()).await;
+        }
     }
     *command = match after {
         None => Command::ApplyInventory(Box::new(last)),
