@@ -135,6 +135,9 @@ fn phrases(fault: &Fault) -> Vec<(u64, String)> {
         | Fault::WallClock { .. }
         | Fault::OneWay { .. }
         | Fault::Lossy { .. }
+        | Fault::Congested { .. }
+        | Fault::Distant { .. }
+        | Fault::LeaderLostAndNextDistant { .. }
         | Fault::SlowDisk { .. }
         | Fault::Bmc { .. }
         | Fault::SelfBoot { .. }

@@ -40,6 +40,12 @@ pub enum Fault {
     BreakLeader(Breakage),
     /// Packets are lost and late everywhere.
     Lossy { in_thousand: u64, delay: u64, length: u64 },
+    /// What each member sends shares this rate, and an operator commits `load` bytes.
+    Congested { kbit_per_second: u64, load: u64, length: u64 },
+    /// A round trip between a member and any other takes this much longer.
+    Distant { member: MemberId, round_trip: u64, length: u64 },
+    /// Whoever leads loses power for good, and the next member is this far from the rest.
+    LeaderLostAndNextDistant { round_trip: u64 },
     /// A member's disk is slow.
     SlowDisk { member: MemberId, pace: u64, length: u64 },
     /// Every operation of a member's disk fails; later it has another disk cable.

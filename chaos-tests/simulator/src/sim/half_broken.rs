@@ -2,6 +2,7 @@
 
 use super::fault::Fault;
 use super::script::{Mode, Script, node_names};
+use super::slow_links;
 use super::small_modes::{FOR_EVER, rack};
 use super::world::WorldState;
 use operator::Dice;
@@ -32,7 +33,7 @@ const ALL: [Breakage; 7] = {
     [PortClosed, CannotConnect, LargePacketsLost, DiskHangs, NoBmcs, NoProviders, NoNodes]
 };
 
-/// Consecutive seeds take the breakages in turn. The script ends with the hang.
+/// Consecutive seeds take the breakages in turn; some have a slow link instead. The script ends with the hang.
 pub(super) fn script(seed: u64) -> Script {
     let dice = &mut Dice::of(seed, "half-broken");
     let members = if dice.chance(200) { 5 } else { 3 };
@@ -41,8 +42,9 @@ pub(super) fn script(seed: u64) -> Script {
     let breakage = ALL[usize::try_from(seed % ALL.len() as u64).unwrap_or(0)];
     let node = dice.one_of(&node_names(script.instances, 0)).clone();
     script.end = 100 + if dice.chance(300) { 0 } else { dice.between(0, 60_000) };
-    script.faults =
-        vec![(100, Fault::BreakLeader(breakage)), (script.end, Fault::Hang { node, length: FOR_EVER })];
+    let trouble = slow_links::with_hang(&mut Dice::of(seed, "slow links"), &script);
+    let trouble = trouble.unwrap_or((100, Fault::BreakLeader(breakage)));
+    script.faults = vec![trouble, (script.end, Fault::Hang { node, length: FOR_EVER })];
     script
 }
 

@@ -62,6 +62,9 @@ impl WorldState {
                 (self.net.loss, self.net.delay) = (in_thousand, delay);
                 self.after(length * MS, WorldState::calm_network);
             }
+            Fault::Congested { kbit_per_second, load, length } => self.congest(kbit_per_second, load, length),
+            Fault::Distant { member, round_trip, length } => self.move_away(member, round_trip, length),
+            Fault::LeaderLostAndNextDistant { round_trip } => self.lose_leader(round_trip),
             Fault::SlowDisk { member, pace, length } => {
                 self.process(member).platter.pace = pace;
                 self.after(length * MS, move |inner| inner.process(member).platter.pace = 0);
@@ -169,6 +172,9 @@ impl WorldState {
             | Fault::Isolate { .. }
             | Fault::BreakLeader(_)
             | Fault::Lossy { .. }
+            | Fault::Congested { .. }
+            | Fault::Distant { .. }
+            | Fault::LeaderLostAndNextDistant { .. }
             | Fault::SlowDisk { .. }
             | Fault::Stall { .. }
             | Fault::DiskDropsOut { .. }

@@ -59,6 +59,7 @@ mod service_faults;
 pub mod services;
 pub mod setup;
 pub mod simulation;
+mod slow_links;
 mod small_modes;
 mod switch;
 pub mod trace;

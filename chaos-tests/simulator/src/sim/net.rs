@@ -5,6 +5,7 @@
 //! What it never does: look at the bytes.
 
 use super::half_broken::Breakage;
+use super::slow_links::SlowLinks;
 use super::world::{World, WorldState};
 use policies::MemberId;
 use raft_store::base::environment::{BoxFuture, Dialer, IdentityCheck, Incoming, Listener, PeerStream};
@@ -57,6 +58,7 @@ pub struct Net {
     /// Ways that are cut, in this direction, until this time.
     pub cut: BTreeMap<(MemberId, MemberId), u64>,
     pub half_broken: Option<(MemberId, Breakage)>,
+    pub(super) slow: SlowLinks,
     /// Of 1,000 packets, how many are lost.
     pub loss: u64,
     /// How many usually are.
@@ -101,7 +103,8 @@ impl WorldState {
             }
             return;
         }
-        let at = (self.now + self.delay()).max(not_before);
+        let transit = self.net.slow.transit(self.now, sender, receiver, bytes);
+        let at = (self.now + transit + self.delay()).max(not_before);
         if let Some((.., receiving)) = self.net.ends.get_mut(&from.other()) {
             receiving.not_before = at;
         }
@@ -308,12 +311,12 @@ impl WorldState {
         {
             return self.leave_unanswered(answer);
         }
-        let there = self.now + self.delay();
+        let there = self.now + self.net.slow.transit(self.now, from.0, to, 0) + self.delay();
         self.at(there, move |inner| {
             if !inner.process(from.0).is(from.1) {
                 return;
             }
-            let back = inner.now + inner.delay();
+            let back = inner.now + inner.net.slow.transit(inner.now, to, from.0, 0) + inner.delay();
             let target = inner.process(to);
             let (life, up) = (target.life, target.is_up());
             if inner.is_cut(to, from.0) {

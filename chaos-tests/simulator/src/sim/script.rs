@@ -10,7 +10,7 @@ use super::machine::BmcFaultMode;
 use super::proofs::{self, ProofSite};
 use super::services::{self, Site};
 use super::world::ExitCause;
-use super::{combinations, small_modes};
+use super::{combinations, slow_links, small_modes};
 use operator::Dice;
 use policies::{After, MemberId, Millis, NodeId, Policy};
 
@@ -337,6 +337,7 @@ impl Script {
         script.policy.backups.kept = if backups.is_empty() { 0 } else { 2 };
         script.faults.extend(backups);
         script.faults.extend(heard_by_one(&mut Dice::of(seed, "heard by one"), &script));
+        script.faults.extend(slow_links::draw(&mut Dice::of(seed, "slow links"), &script));
         script.faults.sort_by_key(|(at, _)| *at);
         if mode == Mode::Liveness {
             // A member whose disk is not to be trusted is lost for good, and two such are a quorum lost.

@@ -597,6 +597,7 @@ fn heal(inner: &mut WorldState, script: &Script) {
     inner.net.usual_loss = 0;
     inner.calm_network();
     inner.net.cut.clear();
+    inner.net.slow = Default::default();
     inner.cut_nodes.clear();
     inner.array.fault_modes = Default::default();
     inner.trap = None;
