@@ -9,15 +9,15 @@
 //!
 //! ```text
 //! run ─┬─ scenario/ ── rig ─┬─ harness::rig: members and rack
-//!      │                    └─ inject/: net, control, clock, faultfs ── disk_model (pure)
+//!      │                    └─ inject/: net, distance, control, clock, faultfs ── disk_model (pure)
 //!      └─ gather ─┬─ facts (plain data) ─┬─ checks/ (pure)
 //!                 └─ logs                └─ audit_trail ── sim_checkers (pure)
 //! ```
 //!
 //! It needs root, and `iproute2`, `nftables` and `faketime`, which `.ci/chaos-tools` installs. Disk faults
-//! need `/dev/fuse`; `all-frozen`, `no-memory` and `no-processor` need cgroup v1. `/run/lock/vf-field`
-//! prevents two runs at once. Instances use the policy `cautious`, because the machine may be busy. Each
-//! function in `scenario/` says what it expects.
+//! need `/dev/fuse`; `all-frozen`, `no-memory`, `no-processor` and `short-of-processor` need cgroup v1.
+//! `/run/lock/vf-field` prevents two runs at once. Instances use the policy `cautious`, because the machine
+//! may be busy. Each function in `scenario/` says what it expects.
 
 mod audit_trail;
 mod background_operator;

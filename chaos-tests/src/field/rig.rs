@@ -33,6 +33,7 @@ use tokio::time::Instant;
 
 /// How long anything is waited for. Far more than it takes: the computer is shared, and a slow one is no failure.
 pub(super) const PATIENCE: Duration = Duration::from_secs(60);
+pub(super) const MEMBER_PORT: u16 = 7101;
 /// A BMC that takes half a second to switch off, so that something can happen in the middle of a fence.
 pub(super) const LATE_OFF: BehaviorChange = BehaviorChange::OffDelay(Millis(500));
 /// A BMC that takes its time for each answer: the fence is still at its first question when something happens.
@@ -404,7 +405,7 @@ pub(super) fn members() -> impl Iterator<Item = MemberId> {
 fn seat(id: MemberId, clocks: &BTreeMap<MemberId, WallClock>) -> MemberPlacement {
     let host = Host::Member(id);
     let at = |port: u16| SocketAddr::new(host.address(), port);
-    let mut seat = MemberPlacement::new(at(7101), at(7201), at(7301));
+    let mut seat = MemberPlacement::new(at(MEMBER_PORT), at(7201), at(7301));
     seat.around.net = Some(host.file());
     if let (Some(clock), Some(library)) = (clocks.get(&id), clock::library()) {
         seat.around.environment.extend(clock.environment(library));

@@ -8,6 +8,7 @@ pub(crate) mod kills;
 pub(crate) mod nodes;
 pub(crate) mod partitions;
 pub(crate) mod resource_limits;
+pub(crate) mod slow_links;
 
 use super::inject::control::Controller;
 use super::inject::{clock, net};
@@ -69,11 +70,21 @@ pub enum Scenario {
     NoMemory,
     /// All members get 5 % of a core
     NoProcessor,
+    /// The leader is killed while all members get 20 % of a core; then a large inventory is applied
+    ShortOfProcessor,
+    /// Each member sends 2 Mbit/s; a node hangs while a large inventory is applied
+    CongestedLink,
+    /// The leader's machine dies, one survivor is 100 ms away, and a node hangs
+    DistantSurvivor,
+    /// The members use jumbo frames, and no path passes them
+    JumboFramesDropped,
+    /// The leadership is transferred back and forth while one member is down
+    TransferWithOneDown,
 }
 
 impl Scenario {
     /// All, in the order in which they are run.
-    pub const ALL: [Scenario; 26] = [
+    pub const ALL: [Scenario; 31] = [
         Scenario::LeaderKilled,
         Scenario::AllKilledInTurn,
         Scenario::LeaderStopped,
@@ -100,6 +111,11 @@ impl Scenario {
         Scenario::NoFiles,
         Scenario::NoMemory,
         Scenario::NoProcessor,
+        Scenario::ShortOfProcessor,
+        Scenario::CongestedLink,
+        Scenario::DistantSurvivor,
+        Scenario::JumboFramesDropped,
+        Scenario::TransferWithOneDown,
     ];
 
     /// Its name on the command line, and what is done.
@@ -138,7 +154,12 @@ impl Scenario {
             | Scenario::NodeBeatsLost
             | Scenario::NoFiles
             | Scenario::NoMemory
-            | Scenario::NoProcessor => ScenarioSetup::default(),
+            | Scenario::NoProcessor
+            | Scenario::ShortOfProcessor
+            | Scenario::CongestedLink
+            | Scenario::DistantSurvivor
+            | Scenario::JumboFramesDropped
+            | Scenario::TransferWithOneDown => ScenarioSetup::default(),
         }
     }
 
@@ -147,7 +168,7 @@ impl Scenario {
         let controller = match self {
             Scenario::AllFrozen => Some(Controller::Freezer),
             Scenario::NoMemory => Some(Controller::Memory),
-            Scenario::NoProcessor => Some(Controller::Cpu),
+            Scenario::NoProcessor | Scenario::ShortOfProcessor => Some(Controller::Cpu),
             Scenario::LeaderKilled
             | Scenario::AllKilledInTurn
             | Scenario::LeaderStopped
@@ -170,7 +191,11 @@ impl Scenario {
             | Scenario::TornLeader
             | Scenario::DiskReplaced
             | Scenario::ClockJumps
-            | Scenario::NoFiles => None,
+            | Scenario::NoFiles
+            | Scenario::CongestedLink
+            | Scenario::DistantSurvivor
+            | Scenario::JumboFramesDropped
+            | Scenario::TransferWithOneDown => None,
         };
         let ScenarioSetup { disks, clocks, .. } = self.setting();
         let no_fuse =
@@ -211,6 +236,11 @@ impl Scenario {
             Scenario::NoFiles => resource_limits::no_files(rig).await,
             Scenario::NoMemory => resource_limits::no_memory(rig).await,
             Scenario::NoProcessor => resource_limits::no_processor(rig).await,
+            Scenario::ShortOfProcessor => slow_links::short_of_processor(rig).await,
+            Scenario::CongestedLink => slow_links::congested(rig).await,
+            Scenario::DistantSurvivor => slow_links::distant_survivor(rig).await,
+            Scenario::JumboFramesDropped => slow_links::jumbo_frames_dropped(rig).await,
+            Scenario::TransferWithOneDown => slow_links::transfer_with_one_down(rig).await,
         }
     }
 }

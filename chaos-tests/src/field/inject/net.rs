@@ -13,7 +13,7 @@ use crate::harness::error::{HarnessError, system};
 use crate::harness::netns::{self, ip};
 use crate::harness::process::run;
 use policies::MemberId;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
@@ -23,6 +23,10 @@ const NAMES: &str = "/run/netns";
 const SWITCH: &str = "vf-sw";
 /// Each namespace filters what comes in; `cut` adds rules.
 const FILTER: &str = "table inet vf { chain in { type filter hook input priority 0; policy accept; }; }";
+/// Only namespaces whose connections are diverted get this table.
+const NAT: &str = "table ip vf-nat { chain out { type nat hook output priority -100; policy accept; }; }";
+/// The queue of a congested link, in the words of tc-tbf(8).
+const QUEUE: [&str; 4] = ["burst", "16k", "latency", "50ms"];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Host {
@@ -51,6 +55,10 @@ impl Host {
 
     fn namespace(self) -> String {
         format!("vf-{}", self.name())
+    }
+
+    fn interface(self) -> String {
+        format!("vf-e-{}", self.name())
     }
 
     pub(crate) fn address(self) -> IpAddr {
@@ -104,9 +112,33 @@ impl Network {
         nft(at, &format!("add rule inet vf in {matching} counter drop"))
     }
 
-    /// Everything arrives everywhere.
+    /// New connections of `from` to the address `to` go to `via` instead.
+    pub(crate) fn divert(&self, from: Host, to: SocketAddr, via: SocketAddr) -> Result<(), HarnessError> {
+        let matching = format!("ip daddr {} tcp dport {}", to.ip(), to.port());
+        nft(from, &format!("{NAT}\nadd rule ip vf-nat out {matching} dnat to {via}"))
+    }
+
+    /// All that the host sends shares this rate, such as `2mbit`.
+    pub(crate) fn congest(&self, host: Host, rate: &str) -> Result<(), HarnessError> {
+        queue(host, &[["tbf", "rate", rate].as_slice(), &QUEUE].concat())
+    }
+
+    pub(crate) fn set_mtu(&self, host: Host, bytes: u16) -> Result<(), HarnessError> {
+        let bytes = bytes.to_string();
+        ip(&["-n", &host.namespace(), "link", "set", &host.interface(), "mtu", &bytes])?;
+        ip(&["-n", SWITCH, "link", "set", &format!("vf-p-{}", host.name()), "mtu", &bytes])
+    }
+
+    /// Everything arrives everywhere, at full speed.
     pub(crate) fn heal(&self) -> Result<(), HarnessError> {
-        Host::ALL.into_iter().try_for_each(|host| nft(host, "flush chain inet vf in"))
+        for host in Host::ALL {
+            nft(host, "flush chain inet vf in")?;
+            // Adding it first makes the deletion succeed in any case.
+            nft(host, "add table ip vf-nat; delete table ip vf-nat")?;
+            queue(host, &["pfifo"])?;
+            self.set_mtu(host, 1500)?;
+        }
+        Ok(())
     }
 }
 
@@ -145,7 +177,7 @@ pub(crate) fn missing() -> Option<String> {
 
 fn plug(host: Host) -> Result<(), HarnessError> {
     let (name, space) = (host.name(), host.namespace());
-    let (inside, outside) = (format!("vf-e-{name}"), format!("vf-p-{name}"));
+    let (inside, outside) = (host.interface(), format!("vf-p-{name}"));
     let address = format!("{}/24", host.address());
     ip(&["netns", "add", &space])?;
     ip(&[
@@ -155,6 +187,12 @@ fn plug(host: Host) -> Result<(), HarnessError> {
     ip(&["-n", &space, "link", "set", &inside, "up"])?;
     ip(&["-n", &space, "link", "set", "lo", "up"])?;
     ip(&["-n", SWITCH, "link", "set", &outside, "master", "vf-br", "up"])
+}
+
+fn queue(host: Host, discipline: &[&str]) -> Result<(), HarnessError> {
+    let (space, interface) = (host.namespace(), host.interface());
+    let replace = ["-n", &space, "qdisc", "replace", "dev", &interface, "root"];
+    run(Command::new("tc").args(replace).args(discipline), None)
 }
 
 fn nft(host: Host, rules: &str) -> Result<(), HarnessError> {

@@ -71,18 +71,24 @@ async fn member_port(rig: &ScenarioRig<'_>, member: MemberId) -> Result<String, 
     port.ok_or_else(|| HarnessError::Unexpected(format!("{member} has no address")))
 }
 
-/// `cause`: what the status must say about the member.
-async fn fail_over(
-    rig: &mut ScenarioRig<'_>,
-    broken: MemberId,
-    cause: Option<&str>,
-) -> Result<String, HarnessError> {
+/// Lets a node hang, and returns how long its instance was down.
+pub(super) async fn replace_hung_node(rig: &mut ScenarioRig<'_>) -> Result<Duration, HarnessError> {
     let (victim, _) = rig.victim()?;
     rig.strike(&victim, Fault::Hang).await?;
     let pause = rig.await_failover().await?;
     if pause > REPLACED_WITHIN {
         return Err(HarnessError::Unexpected(format!("the failover took {pause:.1?}")));
     }
+    Ok(pause)
+}
+
+/// `cause`: what the status must say about the member.
+async fn fail_over(
+    rig: &mut ScenarioRig<'_>,
+    broken: MemberId,
+    cause: Option<&str>,
+) -> Result<String, HarnessError> {
+    let pause = replace_hung_node(rig).await?;
     let next = rig.other_leader(broken).await?;
     if let Some(cause) = cause {
         let about = format!("member/{broken}");
