@@ -27,7 +27,11 @@ impl ClientAddress {
     pub fn parse(text: &str) -> Option<ClientAddress> {
         let bare = ["v1:", "v2:", "any:"].iter().find_map(|it| text.strip_prefix(it)).unwrap_or(text);
         let (socket, nonce) = bare.split_once('/')?;
-        Some(ClientAddress { socket: socket.parse().ok()?, nonce: nonce.parse().ok()? })
+        let without_port = || socket.parse().map(|ip| SocketAddr::new(ip, 0));
+        Some(ClientAddress {
+            socket: socket.parse().or_else(|_| without_port()).ok()?,
+            nonce: nonce.parse().ok()?,
+        })
     }
 
     pub fn ip(&self) -> IpAddr {
@@ -88,32 +92,61 @@ struct PrintedEntry {
     until: String,
 }
 
+impl PrintedEntry {
+    /// `None` for an entry without an IP address, which blocks no node.
+    fn parse(self, now: Timestamp) -> Option<Entry> {
+        if let Some(range) = self.range {
+            // A range has its prefix length in the place of the nonce.
+            let range = ClientAddress::parse(&range)?;
+            return Some(Entry::Range { first: range.ip(), prefix: range.nonce.try_into().ok()? });
+        }
+
+        let client = ClientAddress::parse(&self.addr?)?;
+        if client != ClientAddress::all_at(client.ip()) {
+            return Some(Entry::Client(client));
+        }
+
+        let lasts = |until: Timestamp| until.as_second() - now.as_second() >= FENCE_SECONDS_MIN;
+        Some(Entry::Address {
+            ip: client.ip(),
+            is_fence: self.until.parse().is_ok_and(lasts),
+            until: self.until,
+        })
+    }
+}
+
+/// The output of `osd blocklist ls` as one object (github.com/ceph/ceph/pull/65681).
+#[derive(Deserialize)]
+struct PrintedLists {
+    blocklist: Vec<PrintedEntry>,
+    #[serde(default)]
+    range_blocklist: Vec<PrintedEntry>,
+}
+
+/// True if two expiries are the same time. Each monitor prints them in its own time zone.
+pub(super) fn is_same_expiry(first: &str, second: &str) -> bool {
+    match (first.parse::<Timestamp>(), second.parse::<Timestamp>()) {
+        (Ok(first), Ok(second)) => first == second,
+        (Err(_), _) | (_, Err(_)) => first == second,
+    }
+}
+
 impl Blocklist {
-    /// Parses the JSON of `osd blocklist ls`: one array of addresses, which an array of ranges may follow.
+    /// Parses the JSON of `osd blocklist ls`. Up to Ceph 20 that is an array of addresses, followed by an array of ranges if the release
+    /// has ranges. Newer monitors print one object with both.
     ///
     /// # Errors
-    /// If it is no such JSON. An entry without an IP address blocks no node, and is skipped.
+    /// If it is no such JSON.
     pub fn parse(json: &[u8], now: Timestamp) -> Result<Blocklist, serde_json::Error> {
-        let entry = |PrintedEntry { addr, range, until }| {
-            if let Some(range) = range {
-                let range = ClientAddress::parse(&range)?;
-                return Some(Entry::Range { first: range.ip(), prefix: range.nonce.try_into().ok()? });
+        let lists: Vec<Vec<PrintedEntry>> = match json.trim_ascii_start().first() {
+            None => return Err(serde::de::Error::custom("it is empty")),
+            Some(b'{') => {
+                let PrintedLists { blocklist, range_blocklist } = serde_json::from_slice(json)?;
+                vec![blocklist, range_blocklist]
             }
-            let client = ClientAddress::parse(&addr?)?;
-            if client != ClientAddress::all_at(client.ip()) {
-                return Some(Entry::Client(client));
-            }
-            let is_fence = until
-                .parse()
-                .is_ok_and(|it: Timestamp| it.as_second() - now.as_second() >= FENCE_SECONDS_MIN);
-            Some(Entry::Address { ip: client.ip(), until, is_fence })
+            Some(_) => serde_json::Deserializer::from_slice(json).into_iter().collect::<Result<_, _>>()?,
         };
-        let arrays = serde_json::Deserializer::from_slice(json).into_iter::<Vec<PrintedEntry>>();
-        let arrays = arrays.collect::<Result<Vec<_>, _>>()?;
-        if arrays.is_empty() {
-            return Err(serde::de::Error::custom("it is empty"));
-        }
-        Ok(Blocklist(arrays.into_iter().flatten().filter_map(entry).collect()))
+        Ok(Blocklist(lists.into_iter().flatten().filter_map(|it| it.parse(now)).collect()))
     }
 
     pub fn blocking(&self, client: &ClientAddress) -> Option<&Entry> {

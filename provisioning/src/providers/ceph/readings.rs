@@ -1,7 +1,7 @@
 //! Whether what `ha-ceph` has read is the desired state.
 
-use super::blocklist::ClientAddress;
-use super::protocol::{Addresses, Change, Observation};
+use super::blocklist::{ClientAddress, is_same_expiry};
+use super::protocol::{Addresses, Barrier, Change, Observation};
 use crate::ProviderReading;
 use std::fmt::Display;
 use vocabulary::Refusal;
@@ -40,10 +40,13 @@ fn revoked(node: &Addresses, seen: &Observation) -> ProviderReading {
         return ProviderReading::new(false, format!("{address} has no lasting entry in the blocklist"));
     }
     // The monitors list an address before the OSDs know of it.
-    let barrier = seen.record.barrier.as_ref();
-    let barrier =
-        barrier.filter(|it| node.iter().all(|ip| it.entries.get(ip) == seen.blocklist.fenced_until(*ip)));
-    let Some(barrier) = barrier else {
+    let follows_entries = |barrier: &&Barrier| {
+        node.iter().all(|ip| {
+            let expiries = barrier.entries.get(ip).zip(seen.blocklist.fenced_until(*ip));
+            expiries.is_some_and(|(passed, listed)| is_same_expiry(passed, listed))
+        })
+    };
+    let Some(barrier) = seen.record.barrier.as_ref().filter(follows_entries) else {
         return ProviderReading::new(
             false,
             format!("{} blocklisted, but no write barrier has passed", list(node)),

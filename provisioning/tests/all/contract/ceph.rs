@@ -47,7 +47,11 @@ async fn a_fence_is_proven_only_by_a_barrier_for_the_same_lasting_entries_and_no
     with_own_run["own_clients"] = json!([other]);
     let both_listed =
         json!([{ "address": { "ip": NODE, "until": "2036", "is_fence": true } }, { "client": other }]);
+    let in_utc = || ("/record", record("2036-12-26T06:26:24.963150+0000"));
+    let listed_until = |until: &str| ("/blocklist/0/address/until", json!(until));
     let table = [
+        (NODE, vec![in_utc(), listed_until("2036-12-26T07:26:24.963150+0100")], ChangeStage::Reached),
+        (NODE, vec![in_utc(), listed_until("2036-12-26T06:26:24.963150+0100")], ChangeStage::NotYet),
         (NODE, vec![], ChangeStage::NotYet),
         (NODE, vec![passed()], ChangeStage::Reached),
         ("10.0.2.11,10.0.3.11", vec![passed()], ChangeStage::NotYet),
@@ -159,19 +163,50 @@ fn an_unusable_document_is_refused_with_its_key() {
     assert!(keyring.contains("ceph auth get-key") && !keyring.contains("sesame"), "{keyring}");
 }
 
+const PRINTED_ADDRESSES: &str = r#"[{"addr":"192.0.2.1:0/0","until":"2026-12-29T07:16:35.628936+0000"},
+    {"addr":"[2001:db8::5]:0/0","until":"2036-12-26T06:26:24.963150+0000"},
+    {"addr":"192.0.2.2:0/77","until":"2036-12-26T06:26:24.963150+0000"}]"#;
+const PRINTED_RANGES: &str = r#"[{"range":"192.0.2.128:0/28","until":"2026"},
+    {"range":"198.51.100.0/24","until":"2026"},{"range":"[2001:db8:1::]:0/64","until":"2026"}]"#;
+
+fn parse_blocklist(printed: &str) -> Result<Blocklist, serde_json::Error> {
+    Blocklist::parse(printed.as_bytes(), "2026-12-29T06:16:35Z".parse().unwrap())
+}
+
 #[test]
-fn the_blocklist_is_read_as_ceph_16_prints_it() {
-    let printed = br#"[{"addr":"192.0.2.1:0/0","until":"2026-12-29T07:16:35.628936+0000"},
-        {"addr":"[2001:db8::5]:0/0","until":"2036-12-26T06:26:24.963150+0000"},
-        {"addr":"192.0.2.2:0/77","until":"2036-12-26T06:26:24.963150+0000"}][{"range":"192.0.2.128:0/28","until":"2026"}]"#;
-    let list = Blocklist::parse(printed, "2026-12-29T06:16:35Z".parse().unwrap()).unwrap();
-    let blocks = |client| list.blocking(&ClientAddress::parse(client).unwrap()).is_some();
-    let clients =
-        ["192.0.2.1:0/9", "v1:192.0.2.2:0/77", "192.0.2.143:0/9", "192.0.2.2:0/78", "192.0.2.144:0/9"];
-    assert_eq!(clients.map(blocks), [true, true, true, false, false]);
-    let is_fenced = |ip: &str| list.fenced_until(ip.parse().unwrap()).is_some();
-    assert_eq!(["2001:db8::5", "192.0.2.1", "192.0.2.2"].map(is_fenced), [true, false, false]);
-    assert!(Blocklist::parse(b"", jiff::Timestamp::UNIX_EPOCH).is_err());
+fn the_blocklist_is_read_in_each_form_that_ceph_prints() {
+    let forms = [
+        (PRINTED_ADDRESSES.to_owned(), false),
+        (format!("{PRINTED_ADDRESSES}[]"), false),
+        (format!("{PRINTED_ADDRESSES}{PRINTED_RANGES}"), true),
+        (
+            format!(
+                "\n{{\"blocklist\":{PRINTED_ADDRESSES},\"range_blocklist\":{PRINTED_RANGES},\"new\":1}}\n"
+            ),
+            true,
+        ),
+    ];
+    for (printed, has_ranges) in forms {
+        let list = parse_blocklist(&printed).unwrap();
+        let blocks = |client| list.blocking(&ClientAddress::parse(client).unwrap()).is_some();
+        let is_fenced = |ip: &str| list.fenced_until(ip.parse().unwrap()).is_some();
+
+        assert_eq!(["192.0.2.1:0/9", "v1:192.0.2.2:0/77"].map(blocks), [true; 2], "{printed}");
+        assert_eq!(["192.0.2.2:0/78", "192.0.2.144:0/9"].map(blocks), [false; 2], "{printed}");
+        let in_ranges = ["192.0.2.143:0/9", "198.51.100.7:0/9", "[2001:db8:1::7]:0/9"];
+        assert_eq!(in_ranges.map(blocks), [has_ranges; 3], "{printed}");
+        assert_eq!(["2001:db8::5", "192.0.2.1", "192.0.2.2"].map(is_fenced), [true, false, false]);
+    }
+}
+
+#[test]
+fn an_unknown_form_is_not_taken_for_an_empty_blocklist() {
+    for printed in ["[]", "[][]", r#"{"blocklist":[],"range_blocklist":[]}"#] {
+        assert_eq!(parse_blocklist(printed).unwrap(), Blocklist::default());
+    }
+    for printed in ["", "\n", "{}", r#"{"entries":[]}"#, r#"{"blocklist":{}}"#, "[][", "listed 0 entries"] {
+        assert!(parse_blocklist(printed).is_err(), "{printed}");
+    }
 }
 
 proptest! {

@@ -6,7 +6,7 @@
 use crate::monitor::{self, PoolLayout};
 use crate::rados::Cluster;
 use provisioning::ceph::protocol::Failure;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// How often the barrier starts over because a pool's number of groups changed meanwhile.
 const ROUNDS_MAX: usize = 5;
@@ -14,7 +14,7 @@ const ROUNDS_MAX: usize = 5;
 const NAMES_PER_GROUP_MAX: u64 = 100;
 
 /// Returns the number of placement groups that took a write.
-pub(crate) fn pass(cluster: &Cluster, pool_ids: [i64; 2]) -> Result<u32, Failure> {
+pub(crate) fn pass(cluster: &Cluster, pool_ids: &BTreeSet<i64>) -> Result<u32, Failure> {
     for _ in 0..ROUNDS_MAX {
         let pools = monitor::pools(cluster, pool_ids)?;
         cluster.wait_for_latest_map().map_err(cluster.cannot("fetch the OSD map"))?;

@@ -110,7 +110,7 @@ fn revoke(session: &Session, volume: &VolumeId, node: &Addresses, token: LogInde
                     .to_owned(),
             )
         })?;
-        let barrier = Barrier { token, entries, placement_groups: barrier::pass(cluster, pool_ids)? };
+        let barrier = Barrier { token, entries, placement_groups: barrier::pass(cluster, &pool_ids)? };
         records.update(|records| {
             claim(records)?;
             records.volume.holder.retain(|it| !node.contains(it));
@@ -159,7 +159,7 @@ fn stop_earlier_runs(session: &Session, volume: &VolumeId) -> Result<(), Failure
     let earlier = Vec::from_iter(session.observe(Some(volume), NOBODY)?.own_watchers().copied());
     if !earlier.is_empty() {
         monitor::block(&session.cluster, &earlier, OWN_CLIENT_SECONDS)?;
-        barrier::pass(&session.cluster, session.pool_ids(volume)?)?;
+        barrier::pass(&session.cluster, &session.pool_ids(volume)?)?;
     }
     Ok(())
 }

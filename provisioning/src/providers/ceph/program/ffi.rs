@@ -61,6 +61,9 @@ library! {
     fn rados_mon_command(Handle, *const Text, usize, Text, usize, *mut *mut c_char, *mut usize, *mut *mut c_char, *mut usize) -> c_int;
     fn rados_buffer_free(*mut c_char);
     fn rados_wait_for_latest_osdmap(Handle) -> c_int;
+    fn rados_pool_list(Handle, *mut u8, usize) -> c_int;
+    fn rados_pool_lookup(Handle, Text) -> i64;
+    fn rados_pool_get_base_tier(Handle, i64, *mut i64) -> c_int;
     fn rados_ioctx_create(Handle, Text, *mut Handle) -> c_int;
     fn rados_ioctx_get_id(Handle) -> i64;
     fn rados_remove(Handle, Text) -> c_int;

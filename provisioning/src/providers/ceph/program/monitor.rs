@@ -1,21 +1,25 @@
 //! The commands that we send to Ceph's monitors.
+//!
+//! None describes all pools. From Ceph 18 on, `osd pool ls detail` and `osd dump` include a score for each, which can be a bare `inf` or
+//! `nan` (tracker.ceph.com/issues/66215). That is no JSON, so somebody else's pool would stop every fence.
 
-use crate::rados::Cluster;
+use crate::rados::{Cluster, MappedPool};
 use nix::errno::Errno;
 use provisioning::ceph::blocklist::{Blocklist, ClientAddress};
 use provisioning::ceph::protocol::Failure;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
+use std::collections::BTreeSet;
 use vocabulary::Refusal;
 
+/// The output of `osd pool get POOL pg_num`.
 #[derive(Debug, PartialEq, Eq, Deserialize)]
 pub(crate) struct PoolLayout {
     pool_id: i64,
+    #[serde(rename = "pool")]
     pub(crate) pool_name: String,
     pub(crate) pg_num: u32,
-    /// The pool that takes this pool's writes, or -1.
-    write_tier: i64,
 }
 
 fn unreadable(what: &str, error: &serde_json::Error) -> Failure {
@@ -80,21 +84,32 @@ pub(crate) fn check_blocklist_right(cluster: &Cluster) -> Result<(), Failure> {
 }
 
 /// The layouts of the pools with these ids.
-pub(crate) fn pools(cluster: &Cluster, ids: [i64; 2]) -> Result<Vec<PoolLayout>, Failure> {
-    let command = json!({"prefix": "osd pool ls", "detail": "detail", "format": "json"});
-    let mut pools: Vec<PoolLayout> = query(cluster, "the list of pools", &command)?;
-    pools.retain(|it| ids.contains(&it.pool_id));
+pub(crate) fn pools(cluster: &Cluster, ids: &BTreeSet<i64>) -> Result<Vec<PoolLayout>, Failure> {
+    cluster.wait_for_latest_map().map_err(cluster.cannot("fetch the OSD map"))?;
+    let mapped = cluster.mapped_pools().map_err(cluster.cannot("list the pools"))?;
+    ids.iter().map(|id| layout(cluster, &mapped, *id)).collect()
+}
+
+fn layout(cluster: &Cluster, mapped: &[MappedPool], id: i64) -> Result<PoolLayout, Failure> {
     let unusable = |reason| Err(Failure::Refused(Refusal::DeviceRefused(reason)));
-    if let Some(id) = ids.iter().find(|id| pools.iter().all(|it| it.pool_id != **id)) {
+    let Some(pool) = mapped.iter().find(|it| it.id == id) else {
         return unusable(format!("the image's pool {id} does not exist; see `rbd info`"));
+    };
+    let name = pool.name.escape_debug();
+    if mapped.iter().any(|other| other.base == id && other.id != id) {
+        return unusable(format!(
+            "pool {name} has a cache tier, which the write barrier does not cover; remove the tier"
+        ));
     }
-    match pools.iter().find(|it| it.write_tier >= 0) {
-        Some(pool) => unusable(format!(
-            "pool {} has a cache tier, which the write barrier does not cover; remove the tier",
-            pool.pool_name.escape_debug()
-        )),
-        None => Ok(pools),
+
+    let command = json!({"prefix": "osd pool get", "pool": pool.name, "var": "pg_num", "format": "json"});
+    let layout: PoolLayout = query(cluster, &format!("pg_num of pool {name}"), &command)?;
+    if layout.pool_id != id {
+        return Err(Failure::Unknown(format!(
+            "pool {name} has just been renamed; the next attempt may pass"
+        )));
     }
+    Ok(layout)
 }
 
 /// The placement group of an object, such as `1.3f`.

@@ -7,11 +7,22 @@ use nix::errno::Errno;
 use provisioning::ceph::blocklist::ClientAddress;
 use provisioning::ceph::protocol::{Account, Failure, MESSENGER_V2_PORT, Request};
 use std::collections::BTreeMap;
+use std::ffi::CStr;
 use std::ptr::{null, null_mut};
 use vocabulary::Refusal;
 
 /// `LIBRADOS_CMPXATTR_OP_EQ`
 const EQUALS: u8 = 1;
+/// Maximum size of all pools' names together, in bytes: ten thousand pools with long names.
+const POOL_NAMES_MAX: usize = 1024 * 1024;
+
+/// A pool, as the OSD map has it.
+pub(crate) struct MappedPool {
+    pub(crate) id: i64,
+    pub(crate) name: String,
+    /// The pool whose cache tier it is; otherwise its own id.
+    pub(crate) base: i64,
+}
 
 pub(crate) struct Cluster {
     library: &'static Librados,
@@ -115,6 +126,42 @@ impl Cluster {
     pub(crate) fn wait_for_latest_map(&self) -> Result<(), Errno> {
         // SAFETY: the handle is connected.
         status(unsafe { (self.library.rados_wait_for_latest_osdmap)(self.handle) })
+    }
+
+    /// The pools of the OSD map that the library has fetched. It asks the monitors nothing.
+    pub(crate) fn mapped_pools(&self) -> Result<Vec<MappedPool>, Errno> {
+        let mut names = vec![0; POOL_NAMES_MAX];
+        // SAFETY: the handle is connected, and the library writes at most this many bytes.
+        let needed = unsafe { (self.library.rados_pool_list)(self.handle, names.as_mut_ptr(), names.len()) };
+        status(needed)?;
+        let names = usize::try_from(needed).ok().and_then(|it| names.get(..it)).ok_or(Errno::ERANGE)?;
+
+        let mut pools = vec![];
+        for name in names.split_inclusive(|byte| *byte == 0) {
+            let name = CStr::from_bytes_with_nul(name).map_err(|_| Errno::EBADMSG)?;
+            // An empty name ends the list.
+            if name.is_empty() {
+                break;
+            }
+            match self.mapped_pool(name) {
+                Ok(pool) => pools.push(pool),
+                // A newer map has arrived, which lacks it.
+                Err(Errno::ENOENT) => {}
+                Err(errno) => return Err(errno),
+            }
+        }
+        Ok(pools)
+    }
+
+    fn mapped_pool(&self, name: &CStr) -> Result<MappedPool, Errno> {
+        // SAFETY: the handle is connected, and the name outlives the call.
+        let id = unsafe { (self.library.rados_pool_lookup)(self.handle, name.as_ptr()) };
+        status(id.min(0).try_into().map_err(|_| Errno::ERANGE)?)?;
+
+        let mut base = id;
+        // SAFETY: the handle is connected.
+        status(unsafe { (self.library.rados_pool_get_base_tier)(self.handle, id, &mut base) })?;
+        Ok(MappedPool { id, name: name.to_string_lossy().into_owned(), base })
     }
 
     pub(crate) fn pool(&self, name: &str) -> Result<Pool, Errno> {

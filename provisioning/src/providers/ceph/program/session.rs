@@ -8,6 +8,7 @@ use crate::records::{RecordKeys, Records};
 use nix::errno::Errno;
 use provisioning::ceph::blocklist::ClientAddress;
 use provisioning::ceph::protocol::{Account, Addresses, Failure, ImageState, Observation, Request};
+use std::collections::BTreeSet;
 use vocabulary::{Refusal, VolumeId};
 
 /// An object that never exists.
@@ -59,8 +60,8 @@ impl<'a> Session<'a> {
     }
 
     /// The pools of the image's header and of its data.
-    pub(crate) fn pool_ids(&self, volume: &VolumeId) -> Result<[i64; 2], Failure> {
-        Ok([self.pool.id(), self.image(volume, Access::Read)?.data_pool()])
+    pub(crate) fn pool_ids(&self, volume: &VolumeId) -> Result<BTreeSet<i64>, Failure> {
+        Ok([self.pool.id(), self.image(volume, Access::Read)?.data_pool()].into())
     }
 
     pub(crate) fn observe(
@@ -94,7 +95,7 @@ impl<'a> Session<'a> {
 
     /// Writes nothing: an OSD checks the right to remove an object first, and only then finds that there is none.
     pub(crate) fn check_write_rights(&self, volume: &VolumeId) -> Result<(), Failure> {
-        for pool in monitor::pools(&self.cluster, self.pool_ids(volume)?)? {
+        for pool in monitor::pools(&self.cluster, &self.pool_ids(volume)?)? {
             let removed = self.cluster.pool(&pool.pool_name).and_then(|it| it.remove(ABSENT_OBJECT));
             if removed != Err(Errno::ENOENT) {
                 removed.map_err(

@@ -140,6 +140,20 @@ async fn the_barrier_waits_for_a_frozen_osd_of_the_data_pool_and_leaves_nothing_
 
 #[tokio::test]
 #[ignore = "make test-ceph"]
+async fn other_pools_do_not_matter_unless_one_is_a_cache_tier_of_ours() {
+    let site = Site::start("");
+    site.sh("ceph <<< 'osd pool create other 1
+            osd pool create cache 1
+            osd tier add other cache'");
+    assert_eq!(site.check("a", N1, N2).await, Finding::Fine);
+    assert!(done(site.run(revoke("a"), "10.99.0.99", 1).await).contains(" 8 placement groups"));
+
+    site.sh("ceph osd tier remove other cache; ceph osd tier add vols cache");
+    assert_shows(&site.check("a", N1, N2).await, &["Faulty", "pool vols has a cache tier"]);
+}
+
+#[tokio::test]
+#[ignore = "make test-ceph"]
 async fn snapshots_are_kept_and_restored_only_while_nobody_writes() {
     let site = Site::start("");
     let content = |image: &str| site.sh(&format!("rbd export --no-progress vols/{image} - | md5sum"));
