@@ -1,6 +1,7 @@
 //! Decides what to do next from the committed state and the leader's state, and gives a reason wherever it waits.
 //! It has no side effects and no state of its own, so a new leader continues where the old one stopped.
 
+pub(crate) mod blocklist;
 mod claim;
 mod dependencies;
 mod drill;
@@ -149,6 +150,7 @@ impl<'a> PlanContext<'a> {
             | NodeState::Active { .. }
             | NodeState::Fencing { .. } => {}
         }
+        self.keep_blocked(record, output);
         self.node_operations(record, output);
         let Some(_) = &record.fence_order else { return };
         if let Some(plan) = self.state.plan_of_node(node) {
@@ -461,6 +463,9 @@ impl<'a> PlanContext<'a> {
                 None => self.fence(plan, policy, output),
             },
             Phase::Moving | Phase::Starting if let Some(reason) = self.second_writer(plan) => {
+                output.wait(Subject::Plan(plan.id), reason);
+            }
+            Phase::Moving | Phase::Starting if let Some(reason) = self.unblocked_writer(plan) => {
                 output.wait(Subject::Plan(plan.id), reason);
             }
             // A restore in place gives the node its volumes back, so no isolation protects against a false power reading. Wait while the

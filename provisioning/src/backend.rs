@@ -5,7 +5,7 @@
 use crate::inventory::CloudInventory;
 use crate::kind::{ClusterContext, ProviderConfig, Unseal, find};
 use crate::{
-    DesiredBoot, DesiredNode, DesiredPort, DesiredState, DesiredVolume, Provider, ProviderError,
+    ChangeStage, DesiredBoot, DesiredNode, DesiredPort, DesiredState, DesiredVolume, Provider, ProviderError,
     ProviderReading, no_inventory, no_login, unsupported,
 };
 use async_trait::async_trait;
@@ -14,8 +14,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 use vocabulary::{
-    Boot, Check, CloudNode, Finding, Initiators, LogIndex, Permit, ProviderKind, StorageLogin, SwitchPort,
-    Volume, VolumeId,
+    BlockedNode, Boot, Check, CloudNode, Finding, Initiators, LogIndex, Permit, ProviderKind, StorageLogin,
+    SwitchPort, Volume, VolumeId,
 };
 
 /// A storage system.
@@ -158,6 +158,13 @@ impl Backend {
     ) -> Result<Self, ProviderError> {
         Backend::new(kind, &|_| Ok(secret.to_vec().into()), context)
     }
+
+    /// Finds the entry absent only by a reading of the blocklist. Any error is inconclusive.
+    async fn check_blocked(&self, node: &BlockedNode, deadline: Instant) -> Result<Finding, ProviderError> {
+        let desired = DesiredVolume::Blocked { holder: node.known_as.clone() };
+        let seen = part(self.volumes.as_deref(), &desired)?.look(&desired, deadline).await?;
+        Ok(if seen.stage == ChangeStage::Reached { Finding::Fine } else { Finding::Absent(seen.reading) })
+    }
 }
 
 impl Default for Backend {
@@ -219,6 +226,7 @@ impl Provider for Backend {
             Check::Port(it) => (self.ports.as_ref().map(|part| part.check(it, deadline)), "ports"),
             Check::Boot(it) => (self.boot.as_ref().map(|part| part.check(it, deadline)), "images"),
             Check::Free(it) => (self.nodes.as_ref().map(|part| part.check(it, deadline)), "nodes"),
+            Check::Blocked(it) => return self.check_blocked(it, deadline).await,
         };
         match found {
             Some(found) => found.await,

@@ -49,6 +49,8 @@ pub enum DesiredVolume {
     Restored { volume: VolumeId, name: SnapshotName },
     /// The node `holder` is not on the storage's blocklist.
     Unblocked { holder: String },
+    /// The node `holder` is on the storage's blocklist.
+    Blocked { holder: String },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -142,6 +144,7 @@ impl DesiredState {
             }
             Action::Restore { volume, name, .. } => Self::Volume(DesiredVolume::Restored { volume, name }),
             Action::Unblock { .. } => Self::Volume(DesiredVolume::Unblocked { holder: holder()? }),
+            Action::Block { .. } => Self::Volume(DesiredVolume::Blocked { holder: holder()? }),
             Action::ClosePort { port, .. } => Self::Port(DesiredPort::Closed { port, holder: known() }),
             Action::AttachVif { port, vif, .. } => {
                 Self::Port(DesiredPort::VifAttached { port, vif, holder: holder()? })
@@ -188,6 +191,7 @@ impl fmt::Display for DesiredVolume {
             DesiredVolume::Created { volume, holder, .. } => write!(f, "create {volume} for {holder}"),
             DesiredVolume::Restored { volume, name } => write!(f, "restore {volume} from {name}"),
             DesiredVolume::Unblocked { holder } => write!(f, "unblock {holder}"),
+            DesiredVolume::Blocked { holder } => write!(f, "block {holder}"),
         }
     }
 }

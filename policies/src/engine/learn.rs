@@ -6,6 +6,7 @@
 use super::*;
 use crate::model::StartMethod;
 use crate::policy::GAP_MIN;
+use crate::preflight::readiness::blocklist_check;
 use crate::rules::holder_contacts::HolderContacts;
 use crate::util::records::Indexed;
 
@@ -158,7 +159,15 @@ impl Engine {
                 {
                     self.leader_state.checks.recheck(&record.node, now);
                 }
+                if let Some(Action::Block { node, provider }) = ended
+                    && let Some(record) = self.state.nodes.get(node)
+                    && let Some(check) = blocklist_check(&self.state, record, provider)
+                {
+                    self.leader_state.checks.make_due(&check, now);
+                }
             }
+            // Blocklists are watched from cluster level 4 on.
+            Step::Raise { .. } => self.recheck(now),
             Step::Place { plan, .. } => {
                 self.entered(now, *plan);
                 // The node is no longer a spare, so stop checking whether it is free at its cloud.
@@ -206,7 +215,6 @@ impl Engine {
             | Step::Claim { .. }
             | Step::Clean { .. }
             | Step::Drill { .. }
-            | Step::Raise { .. }
             | Step::Withhold { .. }
             | Step::MarkStuck { .. }
             | Step::Fail { .. }
@@ -265,6 +273,7 @@ impl Engine {
         for node in nodes {
             self.outlets.sync_node(node, self.state.nodes.get(node), now);
             self.sync_services(node, now);
+            self.leader_state.checks.sync_blocklists(&self.state, node, now);
         }
         let unpolled = nodes.iter().filter(|node| !self.polls.contains(node));
         let mut unpolled: Vec<_> = unpolled.filter_map(|node| self.state.nodes.get(node)).collect();

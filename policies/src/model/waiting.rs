@@ -261,6 +261,8 @@ pub enum Waiting {
     StillRunning { node: NodeId },
     /// The node is quarantined, but heartbeats still arrive under its name.
     QuarantinedButAlive { node: NodeId },
+    /// A fenced node that may still run has lost the blocklist entry that stops its writes.
+    NotBlocklisted { node: NodeId, provider: ProviderId },
 }
 
 /// Maximum number of spares in a shortened reason. A large cluster can have a thousand that do not fit.
@@ -661,6 +663,10 @@ impl fmt::Display for Waiting {
                     f,
                     "waiting for the heartbeats of {node} to stop; if they continue, cut its power yourself and check its BMC"
                 )
+            }
+            Waiting::NotBlocklisted { node, provider } => {
+                write!(f, "{node} has lost its blocklist entry at {provider}, and may write again")?;
+                advise(f, format_args!("; putting it back"))
             }
             Waiting::QuarantinedButAlive { node } => {
                 write!(f, "{node} is quarantined but still sends heartbeats")?;

@@ -94,8 +94,10 @@ impl PlanContext<'_> {
         let serves =
             |it: &NodeRecord| it.node.member.is_some() || matches!(it.state, NodeState::Active { .. });
         let serves = self.state.nodes.get(node).is_some_and(serves);
+        // A blocklist entry that is put back takes nothing that the fence has not taken.
         if serves
             && effect.action.access_effect() == AccessEffect::Removes
+            && !matches!(effect.action, Action::Block { .. })
             && let Err(reason) = self.may_stop(node)
         {
             output.note_successors(&reason);

@@ -136,6 +136,7 @@ impl PlanContext<'_> {
         let older = self.undrained(|_, intent| {
             intent.action.node() == action.node() && intent.action.is_undone_by(action)
         });
+        let older = older.or_else(|| self.undrained_operation(record, |it| it.action.is_undone_by(action)));
         match (older, failed().next()) {
             (Some(older), _) => output.wait(Subject::Node(record.node.name.clone()), older),
             (None, Some(last)) => {
@@ -187,7 +188,7 @@ pub(crate) fn unisolated_and_running(
 }
 
 /// True if another instance has left the plan's old node since. That node was then released in between, so its quarantine is a later one.
-fn has_run_another_instance(state: &ClusterState, plan: &Plan) -> bool {
+pub(super) fn has_run_another_instance(state: &ClusterState, plan: &Plan) -> bool {
     let Some(instance) = &plan.decision.instance else { return false };
     let later = state.plans.values().filter(|it| it.id > plan.id && it.decision.from == plan.decision.from);
     later.filter_map(|it| it.decision.instance.as_ref()).any(|other| other != instance)

@@ -6,6 +6,10 @@
 //!
 //! An unknown result rules out no spare: one unreachable switch controller would then stop all failovers.
 
+mod blocklists;
+
+pub(crate) use blocklists::blocklist_check;
+
 use crate::model::{Subject, Waiting};
 use crate::state::{ClusterState, InstanceRecord, NodeState};
 use crate::util::pace::{RateLimit, pause_after};
@@ -35,6 +39,9 @@ const MESSAGE_CHARS_MAX: usize = 300;
 
 /// This object's check interval. It varies by object so that checks do not coincide.
 fn pause(check: &Check) -> Millis {
+    if let Check::Blocked(_) = check {
+        return blocklists::READ_EVERY;
+    }
     spread(&check.to_string(), CHECK_EVERY)
 }
 
@@ -69,7 +76,7 @@ impl CheckResult {
     fn is_blocking(&self) -> bool {
         match (&self.finding, &*self.check) {
             (Finding::Fine | Finding::Unprovable(_), _)
-            | (_, Check::Snapshot(_) | Check::Backup(_))
+            | (_, Check::Snapshot(_) | Check::Backup(_) | Check::Blocked(_))
             | (Finding::Faulty(_), Check::Port(_)) => false,
             (Finding::Absent(_) | Finding::Unclaimed, _)
             | (Finding::Faulty(_), Check::Volume(_) | Check::Boot(_) | Check::Free(_)) => true,
@@ -189,6 +196,8 @@ pub(crate) struct Checks {
     troubled: BTreeSet<Arc<Check>>,
     /// The checks in `troubled` whose finding is [`Finding::Unclaimed`].
     unclaimed: BTreeSet<Arc<Check>>,
+    /// The checks in `objects` that read a blocklist entry.
+    blocklists: BTreeSet<Arc<Check>>,
     /// Cached reasons why spares are unusable and instances not ready, with the time of computation.
     reasons: Option<(Mono, Vec<(Subject, Waiting)>)>,
     /// Across all providers. Lower: a new leader knows the objects later. Higher: its first checks delay failovers.
@@ -226,6 +235,7 @@ impl Checks {
         };
         for (name, record) in &state.nodes {
             ports(&record.node).for_each(|check| want(check, Subject::Node(name.clone())));
+            blocklists::checks_of(state, record).for_each(|check| want(check, Subject::Node(name.clone())));
             if matches!(record.state, NodeState::Spare | NodeState::Reserved { .. }) {
                 claim_checks(&record.node).for_each(|check| want(check, Subject::Node(name.clone())));
             }
@@ -257,22 +267,26 @@ impl Checks {
         }
         self.troubled.retain(|check| wanted.get(check).is_some_and(|object| object.latest.is_some()));
         self.unclaimed.retain(|check| self.troubled.contains(check));
+        self.blocklists = wanted.keys().filter(|it| matches!(***it, Check::Blocked(_))).cloned().collect();
         self.objects = wanted;
         self.reasons = None;
     }
 
     /// Drops the claim checks of a node that is no longer a spare.
     pub(crate) fn remove_spare(&mut self, node: &Node) {
-        for check in claim_checks(node) {
-            self.objects.remove(&check);
-            self.troubled.remove(&check);
-            self.unclaimed.remove(&check);
-            if let Some(queue) = self.queues.get_mut(check.provider()) {
-                queue.in_flight.remove(&check);
-                queue.due.retain(|(_, other)| **other != check);
-            }
-        }
+        claim_checks(node).for_each(|check| self.remove(&check));
         self.reasons = None;
+    }
+
+    fn remove(&mut self, check: &Check) {
+        self.objects.remove(check);
+        self.troubled.remove(check);
+        self.unclaimed.remove(check);
+        self.blocklists.remove(check);
+        if let Some(queue) = self.queues.get_mut(check.provider()) {
+            queue.in_flight.remove(check);
+            queue.due.retain(|(_, other)| **other != *check);
+        }
     }
 
     pub(crate) fn user_of(&self, check: &Check) -> Option<&InstanceId> {
@@ -286,12 +300,15 @@ impl Checks {
 
     /// Makes the node's checks due at once, because the node was repaired and its results are stale.
     pub(crate) fn recheck(&mut self, node: &Node, now: Mono) {
-        for check in ports(node).chain(claim_checks(node)) {
-            let Some(queue) = self.queues.get_mut(check.provider()) else { continue };
-            if let Some(due) = queue.due.iter().find(|(_, other)| **other == check).cloned() {
-                queue.due.remove(&due);
-                queue.due.insert((now, due.1));
-            }
+        ports(node).chain(claim_checks(node)).for_each(|check| self.make_due(&check, now));
+    }
+
+    /// Makes the check due at once, unless it is in flight.
+    pub(crate) fn make_due(&mut self, check: &Check, now: Mono) {
+        let Some(queue) = self.queues.get_mut(check.provider()) else { return };
+        if let Some(due) = queue.due.iter().find(|(_, other)| **other == *check).cloned() {
+            queue.due.remove(&due);
+            queue.due.insert((now, due.1));
         }
     }
 

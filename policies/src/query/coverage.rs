@@ -6,6 +6,7 @@
 use crate::detect::abstention::is_mass_silence;
 use crate::engine::view::{NodeView, View};
 use crate::model::{Intent, Verdict, Waiting};
+use crate::planner::blocklist::blocked_nodes;
 use crate::planner::quarantine::unisolated_and_running;
 use crate::policy::relaxation::Relaxation;
 use crate::policy::relaxation_levels::RelaxationLevel;
@@ -168,7 +169,12 @@ impl Coverage {
             let home = &state.instances.get(plan.decision.instance.as_ref()?)?.node;
             Some((home.clone(), Waiting::OldNodeOn { node: old.node.name.clone() }))
         });
-        let blocked = paused.chain(view.needed.clone()).collect();
+        let unblocked = blocked_nodes(state).filter_map(|(instance, old)| {
+            let reasons = &view.nodes.get(&old.node.name)?.waiting;
+            let reason = reasons.iter().find(|it| matches!(it, Waiting::NotBlocklisted { .. }))?;
+            Some((state.instances.get(instance)?.node.clone(), reason.clone()))
+        });
+        let blocked = paused.chain(unblocked).chain(view.needed.clone()).collect();
         let (relaxation_levels, troubles, candidates) =
             (&relaxation_levels, &troubles, candidates.as_slice());
         CoverageBuilder { state, now: view.at, relaxation_levels, candidates, troubles, classes: vec![] }

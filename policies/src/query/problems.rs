@@ -63,6 +63,8 @@ pub enum ProblemCode {
     Strays,
     /// A volume is the same disk as another volume.
     VolumeClaimed,
+    /// A fenced node that may still run has lost its blocklist entry.
+    NotBlocklisted,
     /// A failover cannot continue.
     FailoverStuck,
     /// A node has failed, and its failover cannot start.

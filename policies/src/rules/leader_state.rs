@@ -424,6 +424,7 @@ pub(crate) fn effect_max(action: &Action, policy: &Policy) -> Millis {
         | Action::Clean { .. }
         | Action::MakeVolume { .. }
         | Action::Restore { .. }
+        | Action::Block { .. }
         | Action::Unblock { .. }
         | Action::SetBoot { .. } => policy.fencing.provider_effect_max,
     }

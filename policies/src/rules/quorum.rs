@@ -66,6 +66,7 @@ impl Quorum<'_> {
             intent.action.node() == node
                 && (intent.end.is_none() || self.leader_state.ended_within(intent.token, lingers, self.now))
                 && intent.action.access_effect() == AccessEffect::Removes
+                && !matches!(intent.action, Action::Block { .. })
                 && !self.leader_state.is_drained(intent, self.leader, &policy.policy, self.now)
         })
     }

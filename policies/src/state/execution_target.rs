@@ -66,6 +66,7 @@ impl ClusterState {
             | Action::AttachVif { provider, .. }
             | Action::Claim { provider, .. }
             | Action::Clean { provider, .. }
+            | Action::Block { provider, .. }
             | Action::Unblock { provider, .. }
             | Action::SetBoot { provider, .. } => {
                 let provider = self.provider(provider)?;

@@ -8,7 +8,7 @@
 //! A fence blocklists the node's addresses and not only the image's client, because the node could map the
 //! image again. It is proven by a reading after the barrier that shows the same entries, the barrier's
 //! record, and no other client that watches the image or holds its lock. The entries go when the node is
-//! released, or when a volume is attached to it.
+//! released, or when a volume is attached to it. One that somebody else removes is put back, with a barrier of its own.
 //!
 //! The pool holds the tokens in the object `ha-records.CLUSTER_ID`, and a one-byte object `ha-barrier.N` in
 //! each placement group.
@@ -172,6 +172,7 @@ fn change_to(desired: &DesiredVolume) -> Result<Change, ProviderError> {
         DesiredVolume::Snapshot { volume, name, keep } => Change::Snapshot { volume, name, keep },
         DesiredVolume::Restored { volume, name } => Change::Restore { volume, name },
         DesiredVolume::Unblocked { holder } => Change::Unblock { node: parse_holder(&holder)? },
+        DesiredVolume::Blocked { holder } => Change::Block { node: parse_holder(&holder)? },
         DesiredVolume::Created { .. } => return Err(unsupported(desired)),
     })
 }

@@ -418,7 +418,10 @@ fn volume_to_wire(desired: &DesiredVolume) -> Result<ExecDesiredState<'_>, Provi
         DesiredVolume::Snapshot { volume, name: name @ SnapshotName::Backup(_), keep } => {
             ExecDesiredState::Backup { volume, name: *name, keep: *keep }
         }
-        DesiredVolume::Created { .. } | DesiredVolume::Restored { .. } | DesiredVolume::Unblocked { .. } => {
+        DesiredVolume::Created { .. }
+        | DesiredVolume::Restored { .. }
+        | DesiredVolume::Blocked { .. }
+        | DesiredVolume::Unblocked { .. } => {
             return Err(unsupported(desired));
         }
     })

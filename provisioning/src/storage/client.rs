@@ -96,7 +96,7 @@ impl StorageClient {
                     }
                 }
             }
-            DesiredVolume::Unblocked { .. } => Err(unsupported(desired)),
+            DesiredVolume::Blocked { .. } | DesiredVolume::Unblocked { .. } => Err(unsupported(desired)),
         }
     }
 
@@ -169,7 +169,9 @@ impl StorageClient {
             DesiredVolume::Restored { volume, name, .. } => {
                 ("restores", volume, to_vec(&RestoreChange { name: *name, token }))
             }
-            DesiredVolume::Unblocked { .. } => return Err(unsupported(desired)),
+            DesiredVolume::Blocked { .. } | DesiredVolume::Unblocked { .. } => {
+                return Err(unsupported(desired));
+            }
         };
         self.put(&desired.to_string(), [kind, volume.as_str()], body, token, permit, deadline).await
     }

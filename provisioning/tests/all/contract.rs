@@ -122,6 +122,7 @@ async fn in_vain(device: &Device, action: &Action) -> Outcome {
 /// The name by which the device knows the node.
 fn known_as(face: DeviceKind, action: &Action) -> &'static str {
     match face {
+        DeviceKind::Ceph if matches!(action, Action::Block { .. }) => crate::device::ceph::UNLISTED,
         DeviceKind::Ceph => crate::device::ceph::NODE,
         DeviceKind::Rack | DeviceKind::Ovsdb | DeviceKind::Exec | DeviceKind::Iscsi => INITIATOR,
         DeviceKind::Cloud(_) if matches!(action, Action::Revoke { .. }) => cloud::ACTIVE,

@@ -2,7 +2,7 @@
 
 use super::{Command, Documents, PowerAction, Request, Step};
 use crate::model::waiting::Waiting;
-use vocabulary::{Confirmation, FenceDevice, HolderStatus, Holding, Level, Outcome};
+use vocabulary::{Action, Confirmation, FenceDevice, HolderStatus, Holding, Level, Outcome};
 
 impl Command {
     /// The lowest cluster level at which this command may be proposed.
@@ -62,6 +62,7 @@ impl Step {
         match self {
             Step::Holder { sender: Some(_), .. } | Step::SecondHolder { .. } => Level::INSPECTIONS,
             Step::Holder { status, .. } if **status != status_at_level_3(status) => Level::INSPECTIONS,
+            Step::Operate { action: Action::Block { .. }, .. } => Level::INSPECTIONS,
             Step::TestDependencies { .. } | Step::EndRecovery { .. } => Level::INSPECTIONS,
             Step::Withhold {
                 why:

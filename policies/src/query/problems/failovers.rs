@@ -148,6 +148,11 @@ impl ProblemContext<'_> {
                 let condition = format!("only after you have unplugged {node}");
                 Some(Advice::when(condition, Remedy::BeginMaintenance(node.clone())))
             }
+            Waiting::NotBlocklisted { node, .. } => {
+                let condition =
+                    format!("if the entry cannot be put back, once you have seen that {node} is off");
+                Some(Advice::when(condition, Remedy::ConfirmOff(node.clone())))
+            }
             Waiting::Disarmed { .. } if !self.state.armed.armed => {
                 Some(Advice::when("to fence the spare that did not start, and take another", Remedy::Arm))
             }

@@ -1,6 +1,9 @@
-//! Problems that could give a volume or an address two users: strays, one disk under two names, and a copied server.
+//! Problems that could give a volume or an address two users: strays, one disk under two names, a copied server, and a lost blocklist
+//! entry.
 
 use super::{Advice, Impact, Problem, ProblemCode, ProblemContext, ProblemSubject, Remedy, Severity};
+use crate::model::{Intent, Waiting};
+use crate::planner::blocklist::blocked_nodes;
 use crate::state::apply::holders::claims::{Claimant, WantedClaim};
 use crate::state::apply::holders::strays::stray_parts;
 use crate::state::{InstanceRecord, NodeRecord};
@@ -11,6 +14,9 @@ impl ProblemContext<'_> {
         for record in self.state.nodes.values() {
             all.extend(record.strays().filter_map(|(name, strays)| self.strays(record, name, strays)));
             all.extend(self.second_holder(record));
+            all.extend(
+                self.node_reasons(&record.node.name).iter().filter_map(|it| self.lost_entry(record, it)),
+            );
         }
         for record in self.state.instances.values() {
             all.extend(self.state.wanted_claims(record).filter_map(|it| self.refused_claim(record, &it)));
@@ -66,6 +72,27 @@ impl ProblemContext<'_> {
             node: Some(record.node.clone()),
             impact: Some(Impact::Unprotected),
             ..Problem::new(ProblemCode::VolumeClaimed, Severity::Critical, subject, text)
+                .next(Advice::manual(next))
+        })
+    }
+
+    fn lost_entry(&self, record: &NodeRecord, reason: &Waiting) -> Option<Problem> {
+        let Waiting::NotBlocklisted { node, provider } = reason else { return None };
+        let mut text = format!("{reason:#}");
+        let last_ended = record.blocks(provider).find(|it| it.end.is_some());
+        text.extend(
+            last_ended.and_then(Intent::trouble).map(|why| format!("; putting it back has failed: {why}")),
+        );
+
+        let next = format!(
+            "hactl provider check {provider}; or cut the power of {node}, then hactl confirm-off {node}"
+        );
+        let left = blocked_nodes(self.state).find(|(_, it)| it.node.name == *node);
+        let subject = ProblemSubject::Node(node.clone());
+        Some(Problem {
+            instance: left.map(|(instance, _)| instance.clone()),
+            reason: Some(reason.clone()),
+            ..Problem::new(ProblemCode::NotBlocklisted, Severity::Critical, subject, text)
                 .next(Advice::manual(next))
         })
     }

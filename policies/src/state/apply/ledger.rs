@@ -121,8 +121,12 @@ impl ClusterState {
                 (plan_keys(plan), format!("failover {id}: {action}, done by an operator"))
             }
             OperationPermit::Node { order, event } => {
-                let is_power_off = matches!(action, Action::PowerOff { .. });
-                check_no_earlier(self.blocking(self.node(action.node())?, is_power_off))?;
+                let record = self.node(action.node())?;
+                check_no_earlier(if let Action::Block { .. } = action {
+                    record.open_before_block(action)
+                } else {
+                    self.blocking(record, matches!(action, Action::PowerOff { .. }))
+                })?;
                 let record = self.node_mut(action.node())?;
                 record.operations.push(NodeOperation { order, intent });
                 record.operations.drain(..record.operations.len().saturating_sub(NODE_OPERATIONS_MAX));
@@ -276,7 +280,7 @@ impl NodeRecord {
         self.operation_intents().filter(|intent| matches!(intent.action, Action::PowerOff { .. }))
     }
 
-    /// The oldest node operation in progress. Normally only one runs at a time; [`ClusterState::blocking`] describes the exception.
+    /// The oldest node operation in progress. Normally only one runs at a time; [`ClusterState::blocking`] describes the exceptions.
     pub(crate) fn open_operation(&self) -> Option<&NodeOperation> {
         self.operations.iter().find(|operation| operation.intent.end.is_none())
     }
@@ -284,14 +288,26 @@ impl NodeRecord {
     pub(crate) fn has_open_operation(&self) -> bool {
         self.open_operation().is_some()
     }
+
+    /// The node operation that `block` must wait for. It waits for none that also cuts the node off, because a dead BMC or another storage
+    /// would then delay it.
+    pub(crate) fn open_before_block(&self, block: &Action) -> Option<&Intent> {
+        let comes_first =
+            |it: &&Intent| it.action == *block || it.action.access_effect() != AccessEffect::Removes;
+        self.operation_intents().filter(|it| it.end.is_none()).find(comes_first)
+    }
 }
 
 impl ClusterState {
     /// The node operation that a new operation must wait for. A power-off that keeps a fenced node off does not wait for a shutdown, which
-    /// can take minutes.
+    /// can take minutes. No power-off waits for a blocklist, whose storage may be down.
     pub(crate) fn blocking<'a>(&self, record: &'a NodeRecord, is_power_off: bool) -> Option<&'a Intent> {
         let is_urgent = is_power_off && self.level >= Level::SERVICES && record.must_stay_off();
-        let blocks = |it: &&Intent| !(is_urgent && matches!(it.action, Action::ShutDown { .. }));
+        let blocks = |it: &&Intent| {
+            let passes_shutdown = is_urgent && matches!(it.action, Action::ShutDown { .. });
+            let passes_block = is_power_off && matches!(it.action, Action::Block { .. });
+            !passes_shutdown && !passes_block
+        };
         record.operation_intents().filter(|it| it.end.is_none()).find(blocks)
     }
 }

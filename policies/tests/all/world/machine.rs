@@ -172,6 +172,7 @@ impl Machine {
             | Action::Claim { .. }
             | Action::Clean { .. }
             | Action::Preempt { .. }
+            | Action::Block { .. }
             | Action::Unblock { .. }
             | Action::MakeVolume { .. }
             | Action::Restore { .. }
@@ -237,6 +238,7 @@ impl Machine {
             | Action::Claim { .. }
             | Action::Clean { .. }
             | Action::Preempt { .. }
+            | Action::Block { .. }
             | Action::Unblock { .. }
             | Action::MakeVolume { .. }
             | Action::Restore { .. }
@@ -282,6 +284,7 @@ impl ScriptedOutcome {
             Action::Clean { .. } => 20_000,
             Action::MakeVolume { .. }
             | Action::Preempt { .. }
+            | Action::Block { .. }
             | Action::Unblock { .. }
             | Action::Restore { .. }
             | Action::StopService { .. }
@@ -321,6 +324,7 @@ impl ScriptedOutcome {
             | Action::Claim { .. }
             | Action::Clean { .. }
             | Action::Preempt { .. }
+            | Action::Block { .. }
             | Action::Unblock { .. }
             | Action::Restore { .. }
             | Action::SetBoot { .. } => Confirmation::ReadBack("as wished".to_owned()),

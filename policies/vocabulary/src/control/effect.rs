@@ -115,6 +115,9 @@ pub enum Action {
     Preempt { node: NodeId, provider: ProviderId, volume: VolumeId },
     /// Take a released node off the storage's blocklist.
     Unblock { node: NodeId, provider: ProviderId },
+    /// Put a fenced node back on the storage's blocklist. Unlike `Revoke` it names no volume: the node's volumes have another user by now,
+    /// or are gone.
+    Block { node: NodeId, provider: ProviderId },
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde's skip_serializing_if wants a reference")]
@@ -143,6 +146,7 @@ macro_rules! node_of {
             | Action::StopService { node, .. }
             | Action::StartService { node, .. }
             | Action::Preempt { node, .. }
+            | Action::Block { node, .. }
             | Action::Unblock { node, .. }
             | Action::Interrupt { node } => node,
         }
@@ -174,6 +178,7 @@ impl Action {
             | Action::Clean { .. }
             | Action::StopService { .. }
             | Action::Preempt { .. }
+            | Action::Block { .. }
             | Action::Interrupt { .. } => AccessEffect::Removes,
             Action::MakeVolume { .. }
             | Action::Restore { .. }
@@ -210,6 +215,7 @@ impl Action {
             | Action::Clean { .. }
             | Action::StopService { .. }
             | Action::StartService { .. }
+            | Action::Block { .. }
             | Action::Unblock { .. }
             | Action::SetBoot { .. } => matches!(confirmation, Confirmation::ReadBack(_)),
         }
@@ -220,7 +226,10 @@ impl Action {
         matches!(
             (self, other),
             (Action::ShutDown { .. } | Action::PowerOff { .. }, Action::PowerOn { .. })
-                | (Action::Revoke { .. }, Action::Attach { .. } | Action::Unblock { .. })
+                | (
+                    Action::Revoke { .. } | Action::Block { .. },
+                    Action::Attach { .. } | Action::Unblock { .. }
+                )
                 | (Action::ClosePort { .. }, Action::OpenPort { .. } | Action::AttachVif { .. })
         )
     }
@@ -266,6 +275,7 @@ impl fmt::Display for Action {
                 write!(f, "preempt the reservation of {volume} from {node}")
             }
             Action::Unblock { node, provider } => write!(f, "unblock {node} at {provider}"),
+            Action::Block { node, provider } => write!(f, "block {node} again at {provider}"),
         }
     }
 }

@@ -10,7 +10,7 @@ use utoipa::ToSchema;
 /// alarm. If higher, an outage that would block every failover is reported later.
 pub const INCONCLUSIVE_MAX: Millis = Millis(300_000);
 
-/// An object at a provider that a failover will need.
+/// An object at a provider that a failover will need, or that a fence rests on.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Check {
@@ -26,6 +26,17 @@ pub enum Check {
     Backup(Volume),
     /// The cloud reserves this node for the cluster: it is free and cannot be given to anyone else.
     Free(CloudNode),
+    /// The storage's blocklist still has this fenced node.
+    Blocked(BlockedNode),
+}
+
+/// A node on a storage's blocklist.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
+pub struct BlockedNode {
+    pub provider: ProviderId,
+    pub node: NodeId,
+    /// The provider's name for the node.
+    pub known_as: String,
 }
 
 /// A node's identity in its cloud.
@@ -43,6 +54,7 @@ impl Check {
             Check::Volume(volume) | Check::Snapshot(volume) | Check::Backup(volume) => &volume.provider,
             Check::Boot(boot) => &boot.provider,
             Check::Free(node) => &node.provider,
+            Check::Blocked(node) => &node.provider,
         }
     }
 }
@@ -57,6 +69,9 @@ impl fmt::Display for Check {
                 write!(f, "snapshots of volume {volume} at {provider}")
             }
             Check::Free(CloudNode { provider, node }) => write!(f, "node {node} at {provider}"),
+            Check::Blocked(BlockedNode { provider, node, .. }) => {
+                write!(f, "blocklist entry of {node} at {provider}")
+            }
             Check::Backup(Volume { provider, volume }) => {
                 write!(f, "backups of volume {volume} at {provider}")
             }

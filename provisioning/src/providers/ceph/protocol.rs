@@ -67,6 +67,7 @@ pub enum Change {
     Revoke { volume: VolumeId, node: Addresses },
     Attach { volume: VolumeId, node: Addresses },
     Unblock { node: Addresses },
+    Block { node: Addresses },
     Snapshot { volume: VolumeId, name: SnapshotName, keep: u32 },
     Restore { volume: VolumeId, name: SnapshotName },
 }
@@ -78,15 +79,16 @@ impl Change {
             | Change::Attach { volume, .. }
             | Change::Snapshot { volume, .. }
             | Change::Restore { volume, .. } => Some(volume),
-            Change::Unblock { .. } => None,
+            Change::Unblock { .. } | Change::Block { .. } => None,
         }
     }
 
     pub(super) fn node(&self) -> Addresses {
         match self {
-            Change::Revoke { node, .. } | Change::Attach { node, .. } | Change::Unblock { node } => {
-                node.clone()
-            }
+            Change::Revoke { node, .. }
+            | Change::Attach { node, .. }
+            | Change::Unblock { node }
+            | Change::Block { node } => node.clone(),
             Change::Snapshot { .. } | Change::Restore { .. } => Addresses::new(),
         }
     }
@@ -153,11 +155,15 @@ impl Observation {
 
 /// The newest tokens that changed an address's entry (R8). There are two because a node's volumes are revoked at the same time, each
 /// with a token of its own: only the opposite change makes a token too old.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct AddressRecord {
     pub blocked: LogIndex,
     pub unblocked: LogIndex,
+    /// The pools of the images that were revoked from the address since it was last unblocked.
+    pub pools: BTreeSet<i64>,
+    /// The newest token that put the entry back, and then passed a write barrier in these pools.
+    pub put_back: LogIndex,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

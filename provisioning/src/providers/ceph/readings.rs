@@ -11,6 +11,7 @@ pub(super) fn reading(change: &Change, seen: &Observation) -> Result<ProviderRea
         Change::Revoke { node, .. } => revoked(node, seen),
         Change::Attach { node, .. } => attached(node, seen),
         Change::Unblock { node } => unblocked(node, seen),
+        Change::Block { node } => blocked(node, seen),
         Change::Snapshot { name, .. } => {
             let snapshots = &seen.image.snapshots;
             ProviderReading::new(snapshots.contains(name), format!("snapshots: {}", list(snapshots)))
@@ -80,10 +81,20 @@ fn attached(node: &Addresses, seen: &Observation) -> ProviderReading {
 }
 
 fn unblocked(node: &Addresses, seen: &Observation) -> ProviderReading {
-    let token = |ip| seen.addresses.get(ip).copied().unwrap_or_default().unblocked;
+    let token = |ip| seen.addresses.get(ip).map(|it| it.unblocked).unwrap_or_default();
     match node.iter().find(|it| seen.blocklist.lists(**it)) {
         Some(address) => ProviderReading::new(false, format!("{address} is blocklisted")),
         None => ProviderReading::new(true, format!("{} not blocklisted", list(node))),
+    }
+    .with_token(node.iter().map(token).min().unwrap_or_default())
+}
+
+/// An entry counts however soon it expires: Ceph cannot prolong one, and replacing it would let the node write meanwhile.
+fn blocked(node: &Addresses, seen: &Observation) -> ProviderReading {
+    let token = |ip| seen.addresses.get(ip).map(|it| it.put_back).unwrap_or_default();
+    match node.iter().find(|it| !seen.blocklist.lists(**it)) {
+        Some(address) => ProviderReading::new(false, format!("{address} is not blocklisted")),
+        None => ProviderReading::new(true, format!("{} blocklisted", list(node))),
     }
     .with_token(node.iter().map(token).min().unwrap_or_default())
 }

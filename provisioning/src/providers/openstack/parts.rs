@@ -40,7 +40,9 @@ impl Volumes for Openstack {
             DesiredVolume::Restored { volume, name } => {
                 self.is_reverted(desired, volume.as_str(), *name, deadline).await
             }
-            DesiredVolume::Unblocked { .. } => Err(crate::unsupported(desired)),
+            DesiredVolume::Blocked { .. } | DesiredVolume::Unblocked { .. } => {
+                Err(crate::unsupported(desired))
+            }
         }
     }
 
@@ -67,7 +69,9 @@ impl Volumes for Openstack {
             DesiredVolume::Restored { volume, name } => {
                 self.revert(desired, volume.as_str(), (*name, token), permit, deadline).await
             }
-            DesiredVolume::Unblocked { .. } => Err(crate::unsupported(desired)),
+            DesiredVolume::Blocked { .. } | DesiredVolume::Unblocked { .. } => {
+                Err(crate::unsupported(desired))
+            }
         }
     }
 

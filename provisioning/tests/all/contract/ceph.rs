@@ -6,7 +6,7 @@ use proptest::prelude::*;
 use provisioning::ceph::blocklist::{Blocklist, ClientAddress};
 use provisioning::{Initiators, check_against};
 use serde_json::{Value, json};
-use vocabulary::StorageLogin;
+use vocabulary::{BlockedNode, StorageLogin};
 
 pub(super) fn cases() -> impl Iterator<Item = (DeviceKind, Action)> {
     let (node, provider): (NodeId, ProviderId) = ("n1".parse().unwrap(), "ceph".parse().unwrap());
@@ -14,7 +14,9 @@ pub(super) fn cases() -> impl Iterator<Item = (DeviceKind, Action)> {
     let restore = Action::Restore { node: node.clone(), provider: provider.clone(), volume, name };
     let stores =
         |it: &Action| matches!(it, Action::Revoke { .. } | Action::Snapshot { .. } | Action::Attach { .. });
-    let actions = actions().into_iter().filter(stores).chain([restore, Action::Unblock { node, provider }]);
+    let block = Action::Block { node: node.clone(), provider: provider.clone() };
+    let actions =
+        actions().into_iter().filter(stores).chain([restore, block, Action::Unblock { node, provider }]);
     actions.map(|action| (DeviceKind::Ceph, action))
 }
 
@@ -112,6 +114,32 @@ async fn a_check_finds_what_would_defeat_a_fence() {
     let without_lock = showing(&[("/image/features", json!(1))]).await;
     assert_eq!(found(&without_lock, &snapshot, PATIENCE).await, Finding::Fine);
     assert!(matches!(found(&without_lock, &backup, PATIENCE).await, Finding::Faulty(_)));
+}
+
+#[tokio::test]
+async fn an_entry_is_absent_only_if_the_blocklist_was_read_and_lacks_it() {
+    let check = |addresses: &str| {
+        let (provider, node) = ("ceph".parse().unwrap(), "n1".parse().unwrap());
+        Check::Blocked(BlockedNode { provider, node, known_as: addresses.to_owned() })
+    };
+    let absent = |address| Finding::Absent(format!("{address} is not blocklisted"));
+    let table = [
+        (NODE, vec![], Finding::Fine),
+        (NODE, vec![("/blocklist/0/address/is_fence", json!(false))], Finding::Fine),
+        (NODE, vec![("/blocklist", json!([]))], absent(NODE)),
+        (NODE, vec![("/blocklist", json!([{ "client": client(NODE) }]))], absent(NODE)),
+        ("10.0.2.11,10.0.3.11", vec![], absent("10.0.3.11")),
+    ];
+    for (addresses, changes, expected) in table {
+        assert_eq!(
+            found(&showing(&changes).await, &check(addresses), PATIENCE).await,
+            expected,
+            "{changes:?}"
+        );
+    }
+
+    let garbled = Device::start(DeviceKind::Ceph, Script::Garbage).await;
+    assert!(matches!(found(&garbled, &check(NODE), PATIENCE).await, Finding::Inconclusive(_)));
 }
 
 #[tokio::test]

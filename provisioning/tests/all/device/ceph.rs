@@ -8,6 +8,8 @@ use std::sync::Arc;
 use tempfile::TempDir;
 
 pub(crate) const NODE: &str = "10.0.2.11";
+/// A fenced node that has lost its entry.
+pub(crate) const UNLISTED: &str = "10.0.2.21";
 
 const BEGIN: &str = r#"#!/bin/sh
 cd "$(dirname "$0")" || exit 1
@@ -50,6 +52,13 @@ pub(super) fn device(script: Option<Script>) -> Device {
             observation(&[unlisted.clone(), ("/record", json!({ "token": "TOKEN", "holder": [NODE] }))]),
         ),
         ("unblock", observation(&[unlisted, ("/addresses", json!({ NODE: { "unblocked": "TOKEN" } }))])),
+        (
+            "block",
+            observation(&[
+                ("/blocklist/0/address/ip", json!(UNLISTED)),
+                ("/addresses", json!({ UNLISTED: { "put_back": "TOKEN" } })),
+            ]),
+        ),
         ("snapshot", observation(&[("/image/snapshots", json!(["ha-f7", "ha-b7"]))])),
         ("restore", observation(&[("/record", json!({ "restored": "ha-b1" }))])),
         ("source", [BEGIN, &behavior(script)].concat()),

@@ -28,6 +28,7 @@ fn confirmed(action: &Action, by: &str) -> Option<Confirmation> {
         | Action::Claim { .. }
         | Action::Clean { .. }
         | Action::Preempt { .. }
+        | Action::Block { .. }
         | Action::Unblock { .. }
         | Action::StopService { .. }
         | Action::StartService { .. } => None,

@@ -26,8 +26,18 @@ pub(crate) struct DueOperation {
     event: String,
 }
 
-const RULES: &[&OperationRule] =
-    &[&POWER_ON, &POWER_OFF, &SHUT_DOWN, &INTERRUPT, &CLAIM, &CLEAN, &UNBLOCK, &MAKE_VOLUME, &SNAPSHOT];
+const RULES: &[&OperationRule] = &[
+    &POWER_ON,
+    &POWER_OFF,
+    &SHUT_DOWN,
+    &INTERRUPT,
+    &CLAIM,
+    &CLEAN,
+    &BLOCK,
+    &UNBLOCK,
+    &MAKE_VOLUME,
+    &SNAPSHOT,
+];
 
 pub(crate) const POWER_ON: OperationRule = OperationRule {
     matches: |action| matches!(action, Action::PowerOn { .. }),
@@ -92,6 +102,14 @@ pub(crate) const CLEAN: OperationRule = OperationRule {
         })
     },
     limit: |_| CLEAN_WATCH_MAX,
+};
+
+/// A node can be on several blocklists, and none may wait for another. So no single action is due, and [`admit_block`] admits each.
+const BLOCK: OperationRule = OperationRule {
+    matches: |action| matches!(action, Action::Block { .. }),
+    allows: |state, record, action| matches!(action, Action::Block { node, provider } if *node == record.node.name && state.may_block(record, provider)),
+    due: only_on_order,
+    limit: |policy| policy.takeover.step_deadline,
 };
 
 pub(crate) const UNBLOCK: OperationRule = OperationRule {
@@ -225,9 +243,30 @@ pub(super) fn admit(
     action: &Action,
     at: Wall,
 ) -> Result<OperationPermit, Rejected> {
+    if let Action::Block { .. } = action {
+        return admit_block(state, record, action, at);
+    }
     let due = OperationRule::of(action).map(|rule| (rule.due)(state, record, at)).transpose()?;
     let due = due.filter(|due| due.action == *action).ok_or_else(|| not_found("reason to", action))?;
     Ok(OperationPermit::Node { order: due.order, event: due.event })
+}
+
+fn admit_block(
+    state: &ClusterState,
+    record: &NodeRecord,
+    action: &Action,
+    at: Wall,
+) -> Result<OperationPermit, Rejected> {
+    if !allows(state, record, action) {
+        return Err(not_found("reason to", action));
+    }
+    Ok(OperationPermit::Node {
+        order: Order::own("it is fenced, and has lost its blocklist entry", at),
+        event: format!(
+            "{} has lost its blocklist entry, and may have written since: {action}",
+            record.node.name
+        ),
+    })
 }
 
 /// Admits an operator's command.
@@ -294,6 +333,8 @@ pub(super) fn wants(state: &ClusterState, owner: &OperationOwner, action: &Actio
         OperationOwner::Failover(_) => false,
         // A node may be released while the failover that fenced it still starts the spare.
         OperationOwner::Node(_) if matches!(action, Action::Unblock { .. }) => true,
+        // The failover rests on the entry.
+        OperationOwner::Node(_) if matches!(action, Action::Block { .. }) => true,
         OperationOwner::Node(_) => is_undisturbed || record.must_stay_off(),
         OperationOwner::Backup(name) => {
             let stays = state.instances.get(name).is_some_and(|instance| instance.node == *node);

@@ -8,6 +8,7 @@ use crate::session::Session;
 use nix::errno::Errno;
 use provisioning::ceph::blocklist::{ClientAddress, Entry, FENCE_SECONDS};
 use provisioning::ceph::protocol::{Addresses, Barrier, Change, Failure, Observation};
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use vocabulary::{LogIndex, Refusal, SnapshotName, VolumeId};
 
@@ -25,6 +26,7 @@ pub(crate) fn carry_out(session: &Session, change: &Change, token: LogIndex) -> 
             session.records(None, node).update(|records| note_unblocked(records, token))?;
             unblock(session, node, token)
         }
+        Change::Block { node } => put_back(session, node, token),
         Change::Snapshot { volume, name, keep } => snapshot(session, volume, *name, *keep, token),
         Change::Restore { volume, name } => restore(session, volume, *name, token),
     }
@@ -52,6 +54,7 @@ fn note_unblocked(records: &mut Records, token: LogIndex) -> Result<(), Refusal>
     for record in records.addresses.values_mut() {
         check_token(token, record.blocked)?;
         record.unblocked = record.unblocked.max(token);
+        record.pools.clear();
     }
     Ok(())
 }
@@ -80,17 +83,25 @@ fn check_free(seen: &Observation, node: &Addresses, token: LogIndex) -> Result<(
     }
 }
 
-fn revoke(session: &Session, volume: &VolumeId, node: &Addresses, token: LogIndex) -> Result<(), Failure> {
-    let (cluster, records) = (&session.cluster, session.records(Some(volume), node));
-    if node.contains(&session.client.ip()) {
+fn check_not_own(session: &Session, node: &Addresses) -> Result<(), Failure> {
+    let own = session.client.ip();
+    if node.contains(&own) {
         return Err(Failure::Refused(Refusal::NotConfigured(format!(
-            "this member reaches Ceph from {}, so it would block itself; give the member another address",
-            session.client.ip()
+            "this member reaches Ceph from {own}, so it would block itself; give the member another address"
         ))));
     }
+    Ok(())
+}
+
+fn revoke(session: &Session, volume: &VolumeId, node: &Addresses, token: LogIndex) -> Result<(), Failure> {
+    let (cluster, records) = (&session.cluster, session.records(Some(volume), node));
+    check_not_own(session, node)?;
     let pool_ids = session.pool_ids(volume)?;
-    let claim =
-        |records: &mut Records| advance_token(records, token).and_then(|()| note_blocked(records, token));
+    let claim = |records: &mut Records| {
+        advance_token(records, token)?;
+        records.addresses.values_mut().for_each(|it| it.pools.extend(&pool_ids));
+        note_blocked(records, token)
+    };
     records.update(claim)?;
     let listed = monitor::blocklist(cluster)?;
     let missing = select(node, |it| listed.fenced_until(it).is_none());
@@ -117,6 +128,31 @@ fn revoke(session: &Session, volume: &VolumeId, node: &Addresses, token: LogInde
             records.volume.previous_holder = node.clone();
             records.volume.barrier = Some(barrier.clone());
             Ok(())
+        })
+    };
+    prove().map_err(after_change)
+}
+
+/// Adds the entries that a fenced node has lost. Removes none, and leaves the volumes' records to their new holders.
+fn put_back(session: &Session, node: &Addresses, token: LogIndex) -> Result<(), Failure> {
+    let (cluster, records) = (&session.cluster, session.records(None, node));
+    check_not_own(session, node)?;
+    records.update(|records| note_blocked(records, token))?;
+    let listed = monitor::blocklist(cluster)?;
+    monitor::block(cluster, &select(node, |it| !listed.lists(it)), FENCE_SECONDS)?;
+
+    let prove = || {
+        let mut pool_ids =
+            BTreeSet::from_iter(records.read()?.addresses.into_values().flat_map(|it| it.pools));
+        // A data pool may have been deleted since the fence, and a fence by an older release has recorded no pool.
+        let mapped = cluster.mapped_pools().map_err(cluster.cannot("list the pools"))?;
+        pool_ids.retain(|id| mapped.iter().any(|it| it.id == *id));
+        pool_ids.insert(session.pool_id());
+        barrier::pass(cluster, &pool_ids)?;
+
+        records.update(|records| {
+            records.addresses.values_mut().for_each(|it| it.put_back = it.put_back.max(token));
+            note_blocked(records, token)
         })
     };
     prove().map_err(after_change)

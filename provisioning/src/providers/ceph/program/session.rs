@@ -59,6 +59,10 @@ impl<'a> Session<'a> {
         })
     }
 
+    pub(crate) fn pool_id(&self) -> i64 {
+        self.pool.id()
+    }
+
     /// The pools of the image's header and of its data.
     pub(crate) fn pool_ids(&self, volume: &VolumeId) -> Result<BTreeSet<i64>, Failure> {
         Ok([self.pool.id(), self.image(volume, Access::Read)?.data_pool()].into())

@@ -13,7 +13,9 @@ use std::process::{Child, ChildStdout, Command, Stdio};
 use std::time::Duration;
 use tempfile::TempDir;
 use tokio::time::Instant;
-use vocabulary::{Action, Check, Effect, Finding, LogIndex, Outcome, ProviderKind, Sealed, Volume};
+use vocabulary::{
+    Action, BlockedNode, Check, Effect, Finding, LogIndex, Outcome, ProviderKind, Sealed, Volume,
+};
 
 const SCRIPTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../chaos-tests/ceph");
 const MEMBER: &str = "10.99.0.2";
@@ -148,6 +150,11 @@ impl Site {
     async fn check(&self, image: &str, active: &str, spare: &str) -> Finding {
         check_with(&self.provider(), image, active, spare).await
     }
+
+    async fn check_entry(&self, node: &str) -> Finding {
+        let entry = BlockedNode { provider: name("ceph"), node: name("n"), known_as: node.to_owned() };
+        provisioning::check(&self.provider(), &Check::Blocked(entry), Instant::now() + PATIENCE).await
+    }
 }
 
 async fn check_with(provider: &Backend, image: &str, active: &str, spare: &str) -> Finding {
@@ -169,6 +176,10 @@ fn revoke(image: &str) -> Action {
 
 fn attach(image: &str) -> Action {
     Action::Attach { node: name("n"), provider: name("ceph"), volume: name(image), index: 0 }
+}
+
+fn block() -> Action {
+    Action::Block { node: name("n"), provider: name("ceph") }
 }
 
 fn unblock() -> Action {

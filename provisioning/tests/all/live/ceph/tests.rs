@@ -86,6 +86,56 @@ async fn a_fence_stops_a_writer_until_the_node_is_released() {
     assert!(until.duration_since(jiff::Timestamp::now()).as_hours() > 9 * 365 * 24, "{until}");
 }
 
+#[tokio::test]
+#[ignore = "make test-ceph"]
+async fn a_lost_entry_is_found_and_put_back_while_the_spare_writes() {
+    let site = Site::start("");
+    site.sh("ceph osd pool create data 4
+        ceph auth caps client.ha mon 'profile rbd, allow command \"osd blocklist\"' osd 'profile rbd pool=vols, profile rbd pool=data'
+        rbd create vols/split --size 8M --data-pool data
+        rbd create vols/b --size 8M");
+    done(site.run(revoke("a"), N1, 1).await);
+    done(site.run(revoke("split"), N1, 2).await);
+    done(site.run(attach("a"), N2, 3).await);
+    let mut spare = site.writing(N2, "a");
+    assert_eq!(site.check_entry(N1).await, Finding::Fine);
+
+    // The revoked image is gone by now, and so are the barrier's objects in its pool.
+    site.sh("rbd rm --no-progress vols/split; rados -p data ls | grep ^ha-barrier | xargs rados -p data rm");
+    site.sh("ceph osd blocklist clear");
+    assert_eq!(site.check_entry(N1).await, Finding::Absent(format!("{N1} is not blocklisted")));
+    let mut writer = site.writing(N1, "b");
+
+    assert_eq!(done(site.run(block(), N1, 4).await), format!("{N1} blocklisted"));
+    let put_back_at = SystemTime::UNIX_EPOCH.elapsed().unwrap().as_nanos();
+    let last_write: u128 = name(writer.line().strip_prefix("refused ").unwrap());
+    assert!((1..put_back_at).contains(&last_write), "a write was accepted after the entry was back");
+    assert_eq!(groups_written(&site, "data"), "4");
+    assert_eq!(site.check_entry(N1).await, Finding::Fine);
+    assert_eq!(stage(&site, &attach("a"), N2).await, ChangeStage::Reached);
+
+    // An administrator's short entry stays as it is, and is replaced once it has expired.
+    let entry = || site.sh(&format!("ceph osd blocklist ls | grep ^{N1}:0/0"));
+    site.sh(&format!("ceph osd blocklist rm {N1}; ceph osd blocklist add {N1} 20"));
+    let short = entry();
+    done(site.run(block(), N1, 5).await);
+    assert_eq!(entry(), short);
+    until("the entry does not expire", || !site.is_listed(N1)).await;
+    assert_shows(&site.check_entry(N1).await, &["Absent"]);
+    done(site.run(block(), N1, 6).await);
+    assert_eq!(site.writer(N1, "b").line(), "refused 0");
+
+    // Neither change can undo a newer one (R8).
+    assert_eq!(site.run(unblock(), N1, 5).await, too_old(5, 6));
+    done(site.run(unblock(), N1, 7).await);
+    assert_eq!(site.run(block(), N1, 6).await, too_old(6, 7));
+    assert!(!site.is_listed(N1));
+    assert_shows(&site.run(block(), MEMBER, 8).await, &["Refused", "would block itself"]);
+
+    drop(spare.child.stdin.take());
+    assert_eq!(spare.line(), "closed");
+}
+
 struct Lease(AtomicBool);
 
 impl Permit for Lease {
