@@ -3,11 +3,11 @@
 //! It covers conflicts between an order and other work on the same node or instance. Preconditions of a single kind of order, such as a
 //! backup to restore, are checked where that order is applied.
 
-use crate::model::{Command, Object, Rejected};
+use crate::model::{Command, Intent, Object, PowerAction, Rejected};
 use crate::state::apply::{instance_key, node_key};
 use crate::state::{ClusterState, Evacuation, InstanceRecord, NodeRecord, Order};
 use AdmissionRule::{Accept as A, Refuse as R, RefuseFromLevel3 as N, RefuseOwners as O, Wait as W};
-use vocabulary::{Level, NodeId};
+use vocabulary::{Action, Level, NodeId};
 
 /// A cell of the admission table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -193,7 +193,10 @@ impl ClusterState {
             }
             Situation::Drill => home.check_no_drill().err(),
             Situation::PowerCommand => {
-                let intent = &home.open_operation()?.intent;
+                let is_power_off =
+                    matches!(command, Command::ManualPower { action: PowerAction::PowerOff, .. });
+                let is_passed = |it: &Intent| is_power_off && matches!(it.action, Action::Block { .. });
+                let intent = home.operation_intents().find(|it| it.end.is_none() && !is_passed(it))?;
                 Some(Rejected::AlreadyIntended { action: intent.action.to_string(), token: intent.token })
             }
             Situation::Backup => {
