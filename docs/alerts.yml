@@ -16,6 +16,11 @@ groups:
         annotations:
           summary: "A volume, an address or a unit of {{ $labels.name }} is also in use elsewhere."
           action: "`hactl status` says what {{ $labels.node }} has found, and what to do."
+      - alert: HaNodeNotBlocklisted
+        expr: max by (severity, node) (ha_problem{code="not_blocklisted",severity!="info"})
+        annotations:
+          summary: "{{ $labels.node }} is fenced, but has lost its blocklist entry and may write again."
+          action: "`hactl status` says why the entry is not back yet, and what to do."
       - alert: HaFailoverStuck
         expr: max by (severity, about, name) (ha_problem{code="failover_stuck",severity!="info"})
         for: 1m
@@ -125,7 +130,7 @@ groups:
           action: "`hactl instance show {{ $labels.name }}` says why."
       # Every code that has no alert of its own.
       - alert: HaProblem
-        expr: max by (severity, code, about) (ha_problem{code!~"strays|volume_claimed|failover_stuck|instance_down|dependency_failed|service_failed|service_unknown|disarmed|unverified|unprotected|unfenceable|fencing_at_risk|unjudged|never_heard|drill_failed|hardware_mismatch|unclean|member_silent|member_unheard|quarantined|not_isolated|quarantined_running|agent_silent|degraded|user_expiring|backup_failed|certificate_expiring|untold",severity!="info"})
+        expr: max by (severity, code, about) (ha_problem{code!~"strays|volume_claimed|not_blocklisted|failover_stuck|instance_down|dependency_failed|service_failed|service_unknown|disarmed|unverified|unprotected|unfenceable|fencing_at_risk|unjudged|never_heard|drill_failed|hardware_mismatch|unclean|member_silent|member_unheard|quarantined|not_isolated|quarantined_running|agent_silent|degraded|user_expiring|backup_failed|certificate_expiring|untold",severity!="info"})
         for: 10m
         annotations:
           summary: "{{ $labels.about }} has the problem {{ $labels.code }}."

@@ -326,6 +326,18 @@ tests:
             exp_annotations:
               summary: "A volume, an address or a unit of a is also in use elsewhere."
               action: "`hactl status` says what n2 has found, and what to do."
+  # A fenced node has lost its blocklist entry.
+  - interval: 15s
+    input_series:
+      - {series: 'ha_problem{instance="m1",code="not_blocklisted",severity="critical",about="node/n1",name="a",node="n1"}', values: '1+0x20'}
+    alert_rule_test:
+      - eval_time: 15s
+        alertname: HaNodeNotBlocklisted
+        exp_alerts:
+          - exp_labels: {severity: critical, node: "n1"}
+            exp_annotations:
+              summary: "n1 is fenced, but has lost its blocklist entry and may write again."
+              action: "`hactl status` says why the entry is not back yet, and what to do."
   # Services fail or are not reported. n3 and n4 are in maintenance.
   - interval: 15s
     input_series:

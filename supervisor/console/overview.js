@@ -32,6 +32,7 @@ const TITLES = {
   not_stopped: (who) => `${who} may still run`,
   quarantined_running: (who, is) => `${who} ${is} quarantined, but may still run`,
   not_isolated: (who, is) => `${who} ${is} quarantined, but may still have access`,
+  not_blocklisted: (who, is) => `${who} ${is} fenced, but no longer on the blocklist`,
   unclean: (who) => `${who} could not be cleaned`,
   agent_silent: (who) => `Heartbeats of ${who} are missing`,
   hardware_mismatch: (who) => `The hardware of ${who} differs from the inventory`,

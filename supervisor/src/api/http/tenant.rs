@@ -177,7 +177,7 @@ fn part_of_view(view: &View, own: &ClusterState) -> View {
     let plans = view.plans.iter().filter(|(id, _)| own.plans.contains_key(id));
     let is_own = |check: &Check| {
         own.instances.values().any(|record| match check {
-            Check::Port(_) | Check::Free(_) => false,
+            Check::Port(_) | Check::Free(_) | Check::Blocked(_) => false,
             Check::Volume(volume) | Check::Snapshot(volume) | Check::Backup(volume) => {
                 record.instance.all_volumes().any(|it| it == volume)
             }
@@ -272,6 +272,7 @@ pub(crate) fn redact_reason(reason: Waiting) -> Waiting {
         | Waiting::IsolationMissing { .. }
         | Waiting::IsolationUnproven { .. }
         | Waiting::OldNodeOn { .. }
+        | Waiting::NotBlocklisted { .. }
         | Waiting::StillRunning { .. }
         | Waiting::ServiceStopping { .. }
         | Waiting::ServiceStarting { .. }

@@ -98,6 +98,7 @@ impl Facts<'_> {
             checks: self.checks_matching(|check| match check {
                 Check::Port(port) => node.ports.contains(port),
                 Check::Free(free) => node.at_cloud(&free.provider) == Some(&free.node),
+                Check::Blocked(blocked) => blocked.node == node.name,
                 Check::Volume(_) | Check::Boot(_) | Check::Snapshot(_) | Check::Backup(_) => false,
             }),
             now: self.now,
@@ -162,7 +163,7 @@ impl Facts<'_> {
             can_release: self.state.can_release(record),
             failovers: its.map(|plan| self.failover_line(plan)).collect(),
             checks: self.checks_matching(|check| match check {
-                Check::Port(_) | Check::Free(_) => false,
+                Check::Port(_) | Check::Free(_) | Check::Blocked(_) => false,
                 Check::Volume(volume) | Check::Snapshot(volume) | Check::Backup(volume) => {
                     record.instance.all_volumes().any(|it| it == volume)
                 }

@@ -19,11 +19,16 @@ const NOT_ACTED_ON: AlertRule = ("HaFailedNodeNotActedOn", Millis::secs(60));
 const OTHER: AlertRule = ("HaProblem", Millis::secs(600));
 
 /// Each rule with its codes and a description. The description is fixed, because a problem's text may quote a device.
-const RULES: [(AlertRule, &[ProblemCode], &str); 19] = [
+const RULES: [(AlertRule, &[ProblemCode], &str); 20] = [
     (
         ("HaSecondWriter", Millis(0)),
         &[ProblemCode::Strays, ProblemCode::VolumeClaimed],
         "has a volume, an address or a unit that is also in use elsewhere",
+    ),
+    (
+        ("HaNodeNotBlocklisted", Millis(0)),
+        &[ProblemCode::NotBlocklisted],
+        "is fenced, but has lost its blocklist entry",
     ),
     (("HaFailoverStuck", Millis::secs(60)), &[ProblemCode::FailoverStuck], "is stuck"),
     (NOT_ACTED_ON, &[ProblemCode::InstanceDown], "has failed, but its failover is blocked"),
