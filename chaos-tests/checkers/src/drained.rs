@@ -25,6 +25,14 @@ fn contradicts(newer: &DeviceCommand, older: &DeviceCommand) -> bool {
         | (DeviceCommand::Unblock { node }, DeviceCommand::Revoke { node: same, .. })
         | (DeviceCommand::Revoke { node, .. }, DeviceCommand::Unblock { node: same })
         | (
+            DeviceCommand::Block { node },
+            DeviceCommand::Unblock { node: same } | DeviceCommand::Attach { node: same, .. },
+        )
+        | (
+            DeviceCommand::Unblock { node } | DeviceCommand::Attach { node, .. },
+            DeviceCommand::Block { node: same },
+        )
+        | (
             DeviceCommand::PowerOff { node } | DeviceCommand::ShutDown { node },
             DeviceCommand::PowerOn { node: same },
         )

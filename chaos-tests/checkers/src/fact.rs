@@ -51,6 +51,10 @@ pub enum DeviceCommand {
         node: NodeId,
         volume: VolumeId,
     },
+    /// Put the node back on the storage's blocklist.
+    Block {
+        node: NodeId,
+    },
     /// Take the node off the storage's blocklist.
     Unblock {
         node: NodeId,
@@ -85,6 +89,9 @@ impl DeviceCommand {
         Some(match desired {
             // The simulated world has no cloud.
             DesiredState::Port(DesiredPort::VifAttached { .. }) | DesiredState::Node(_) => return None,
+            DesiredState::Volume(DesiredVolume::Blocked { holder }) => {
+                DeviceCommand::Block { node: node(holder) }
+            }
             DesiredState::Volume(DesiredVolume::Unblocked { holder }) => {
                 DeviceCommand::Unblock { node: node(holder) }
             }
@@ -125,6 +132,7 @@ impl DeviceCommand {
             | Action::AttachVif { .. }
             | Action::Claim { .. }
             | Action::Clean { .. } => return None,
+            Action::Block { node, .. } => DeviceCommand::Block { node },
             Action::Unblock { node, .. } => DeviceCommand::Unblock { node },
             Action::Interrupt { node } => DeviceCommand::Interrupt { node },
             Action::ShutDown { node } => DeviceCommand::ShutDown { node },
@@ -153,6 +161,7 @@ impl DeviceCommand {
             | DeviceCommand::Interrupt { node }
             | DeviceCommand::PowerOn { node }
             | DeviceCommand::Make { holder: node, .. }
+            | DeviceCommand::Block { node }
             | DeviceCommand::Unblock { node }
             | DeviceCommand::Revoke { node, .. }
             | DeviceCommand::Attach { node, .. }
@@ -171,6 +180,7 @@ impl DeviceCommand {
             | DeviceCommand::ShutDown { node }
             | DeviceCommand::Interrupt { node }
             | DeviceCommand::PowerOn { node }
+            | DeviceCommand::Block { node }
             | DeviceCommand::Unblock { node }
             | DeviceCommand::Revoke { node, .. }
             | DeviceCommand::Attach { node, .. }
@@ -195,7 +205,9 @@ impl DeviceCommand {
                 format!("volume {volume}")
             }
             DeviceCommand::Close { node } | DeviceCommand::Open { node, .. } => format!("port of {node}"),
-            DeviceCommand::Unblock { node } => format!("blocklist entry of {node}"),
+            DeviceCommand::Block { node } | DeviceCommand::Unblock { node } => {
+                format!("blocklist entry of {node}")
+            }
             DeviceCommand::Boot { instance, .. } => format!("role of {instance}"),
         }
     }
@@ -210,6 +222,7 @@ impl DeviceCommand {
             | DeviceCommand::Close { .. }
             | DeviceCommand::Make { .. }
             | DeviceCommand::Restore { .. }
+            | DeviceCommand::Block { .. }
             | DeviceCommand::Unblock { .. }
             | DeviceCommand::Snapshot { .. } => false,
             DeviceCommand::PowerOn { .. }
@@ -232,6 +245,7 @@ impl fmt::Display for DeviceCommand {
             DeviceCommand::Make { volume, holder } => write!(f, "create {volume} for {holder}"),
             DeviceCommand::Restore { volume, name } => write!(f, "restore {volume} from {name}"),
             DeviceCommand::Attach { node, volume } => write!(f, "attach {volume} to {node}"),
+            DeviceCommand::Block { node } => write!(f, "block {node} again"),
             DeviceCommand::Unblock { node } => write!(f, "unblock {node}"),
             DeviceCommand::Close { node } => write!(f, "close the port of {node}"),
             DeviceCommand::Open { node, vlan } => write!(f, "open the port of {node} into vlan {vlan}"),

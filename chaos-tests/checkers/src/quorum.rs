@@ -21,7 +21,10 @@ pub struct QuorumChecker {
 /// A member on a node's own system does not depend on the volumes and ports of an instance.
 fn stops_member(context: &CheckContext, command: &DeviceCommand) -> bool {
     let record = command.node().and_then(|node| context.state.nodes.get(node));
-    let is_isolation = matches!(command, DeviceCommand::Revoke { .. } | DeviceCommand::Close { .. });
+    let is_isolation = matches!(
+        command,
+        DeviceCommand::Revoke { .. } | DeviceCommand::Block { .. } | DeviceCommand::Close { .. }
+    );
     !(command.gives() || is_isolation && record.is_some_and(|it| it.node.member.is_some()))
 }
 

@@ -79,6 +79,7 @@ impl DeviceTruth {
             | Action::StartService { .. }
             | Action::Clean { .. }
             | Action::Preempt { .. }
+            | Action::Block { .. }
             | Action::Unblock { .. }
             | Action::MakeVolume { .. }
             | Action::Restore { .. }
@@ -132,6 +133,7 @@ impl DeviceTruth {
             | Action::StartService { .. }
             | Action::Clean { .. }
             | Action::Preempt { .. }
+            | Action::Block { .. }
             | Action::Unblock { .. }
             | Action::MakeVolume { .. }
             | Action::Restore { .. }

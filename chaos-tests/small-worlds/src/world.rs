@@ -412,6 +412,7 @@ impl World {
             | Action::StartService { .. }
             | Action::Clean { .. }
             | Action::Preempt { .. }
+            | Action::Block { .. }
             | Action::Unblock { .. }
             | Action::MakeVolume { .. }
             | Action::Restore { .. }

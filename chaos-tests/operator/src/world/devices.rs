@@ -122,6 +122,7 @@ impl World {
             | Action::Claim { .. }
             | Action::Clean { .. }
             | Action::Preempt { .. }
+            | Action::Block { .. }
             | Action::Unblock { .. }
             | Action::StopService { .. }
             | Action::StartService { .. } => unreachable!("no device of a site does `{action}` at once"),

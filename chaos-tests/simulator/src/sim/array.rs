@@ -165,6 +165,7 @@ impl Array {
             DeviceCommand::PowerOff { .. }
             | DeviceCommand::ShutDown { .. }
             | DeviceCommand::Interrupt { .. }
+            | DeviceCommand::Block { .. }
             | DeviceCommand::Unblock { .. }
             | DeviceCommand::PowerOn { .. } => false,
         }
@@ -192,6 +193,7 @@ impl Array {
             DeviceCommand::Revoke { .. }
             | DeviceCommand::Close { .. }
             | DeviceCommand::Open { .. }
+            | DeviceCommand::Block { .. }
             | DeviceCommand::Unblock { .. }
             | DeviceCommand::Boot { .. } => None,
             DeviceCommand::PowerOff { .. }
@@ -271,6 +273,7 @@ impl WorldState {
             DeviceCommand::PowerOff { .. }
             | DeviceCommand::ShutDown { .. }
             | DeviceCommand::Interrupt { .. }
+            | DeviceCommand::Block { .. }
             | DeviceCommand::Unblock { .. }
             | DeviceCommand::PowerOn { .. } => {}
         }
@@ -309,6 +312,7 @@ impl WorldState {
             }
             Check::Boot(boot) => boot.image == IMAGE,
             Check::Free(_) => false,
+            Check::Blocked(blocked) => self.array.ceph.lists(&blocked.node),
         };
         if is_there { Finding::Fine } else { Finding::Absent(format!("there is no {check}")) }
     }

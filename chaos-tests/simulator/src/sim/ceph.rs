@@ -26,6 +26,7 @@ impl Ceph {
         match command {
             DeviceCommand::Revoke { node, volume } if self.volumes.contains(volume) => Some((node, true)),
             DeviceCommand::Attach { node, volume } if self.volumes.contains(volume) => Some((node, false)),
+            DeviceCommand::Block { node } => Some((node, true)),
             DeviceCommand::Unblock { node } => Some((node, false)),
             _ => None,
         }
@@ -34,6 +35,10 @@ impl Ceph {
     /// The reading after the barrier: monitors and OSDs agree.
     pub(super) fn reads(&self, node: &NodeId, is_blocked: bool) -> bool {
         self.listed.contains(node) == is_blocked && self.enforced.contains(node) == is_blocked
+    }
+
+    pub(super) fn lists(&self, node: &NodeId) -> bool {
+        self.listed.contains(node)
     }
 
     pub(super) fn refuses(&self, node: &NodeId, volume: &VolumeId) -> bool {

@@ -120,6 +120,7 @@ impl SimDrivers {
         if let DesiredState::Volume(
             DesiredVolume::Revoked { holder, .. }
             | DesiredVolume::Attached { holder, .. }
+            | DesiredVolume::Blocked { holder }
             | DesiredVolume::Unblocked { holder },
         ) = &mut named
             && let Some(node) = node_at(holder)
@@ -368,6 +369,7 @@ fn device(command: &DeviceCommand) -> usize {
         | DeviceCommand::Make { .. }
         | DeviceCommand::Restore { .. }
         | DeviceCommand::Attach { .. }
+        | DeviceCommand::Block { .. }
         | DeviceCommand::Unblock { .. }
         | DeviceCommand::PowerOff { .. }
         | DeviceCommand::ShutDown { .. }
@@ -432,7 +434,7 @@ impl provisioning::Provider for SimDrivers {
                 return;
             }
             let device = match check {
-                Check::Volume(_) | Check::Snapshot(_) | Check::Backup(_) => 0,
+                Check::Volume(_) | Check::Snapshot(_) | Check::Backup(_) | Check::Blocked(_) => 0,
                 Check::Port(_) | Check::Free(_) => 1,
                 Check::Boot(_) => 2,
             };
