@@ -9,7 +9,7 @@ mod console_text;
 pub(crate) mod dependencies;
 pub(crate) mod execution_target;
 pub(crate) mod holder_pause;
-mod holder_report;
+pub(crate) mod holder_report;
 mod reservation;
 pub mod select;
 pub(crate) mod service_health;

@@ -2,8 +2,8 @@
 
 use crate::model::{Cause, Phase, Plan};
 use crate::state::{ClusterState, NodeRecord};
-use std::collections::BTreeSet;
-use vocabulary::{NodeId, Obstacle};
+use std::collections::{BTreeMap, BTreeSet};
+use vocabulary::{NodeId, Obstacle, Owners};
 
 impl NodeRecord {
     /// Why the holder process cannot inspect its node, if it has said so.
@@ -76,5 +76,40 @@ impl ClusterState {
             .filter(|it| it.is_giveback())
             .map(|it| it.from.clone())
             .collect()
+    }
+}
+
+/// The reported users and groups that may be passed on to a spare. Its holder puts them into commands for an operator to paste, and one of
+/// release 0.3 does so unchecked. Root is the same everywhere, and no holder reports it.
+pub(crate) fn plain_owners(owners: &Owners) -> Owners {
+    let plain = |ids: &BTreeMap<String, u32>| {
+        let kept = ids.iter().filter(|(name, id)| is_plain_account(name) && *name != "root" && **id != 0);
+        kept.map(|(name, id)| (name.clone(), *id)).collect()
+    };
+    Owners { users: plain(&owners.users), groups: plain(&owners.groups) }
+}
+
+/// True if a shell reads the name as one literal word, and `useradd` takes it for neither an option nor an id.
+fn is_plain_account(name: &str) -> bool {
+    let is_plain = |char: char| char.is_ascii_alphanumeric() || matches!(char, '_' | '.' | '-' | '@');
+    let is_number = name.chars().all(|char| char.is_ascii_digit());
+
+    name.chars().all(is_plain) && !name.starts_with('-') && !is_number
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_plain_names_of_users_and_groups_are_passed_on() {
+        let plain = ["postgres", "www-data", "_apt", "Debian-exim", "ann.lee@corp.example", "389ds"];
+        let others = ["x; touch /pwn #", "$(id)", "`id`", "x -o -u 0", "-o", "a\nb", "", "0", "root", "é"];
+        let ids = |names: &[&str]| BTreeMap::from_iter(names.iter().map(|name| ((*name).to_owned(), 101)));
+
+        let mut all = ids(&[&plain[..], &others[..]].concat());
+        all.insert("toor".to_owned(), 0);
+        let passed = plain_owners(&Owners { users: all.clone(), groups: all });
+        assert_eq!(passed, Owners { users: ids(&plain), groups: ids(&plain) });
     }
 }

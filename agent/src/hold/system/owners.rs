@@ -87,17 +87,76 @@ fn units_and_processes(service: &Service) -> Result<(Vec<Arc<Description>>, Vec<
 
 /// How this node's ids differ from those of the node that holds the instance.
 pub(crate) fn differences(owners: &Owners) -> Vec<String> {
-    let users = owners.users.iter().map(|it| ("passwd", "user", 'u', it));
-    let groups = owners.groups.iter().map(|it| ("group", "group", 'g', it));
-    let difference = |(database, kind, flag, (name, id)): (&str, &str, char, (&String, &u32))| match look_up(
-        database, name,
-    ) {
-        Some((_, own)) if own == *id => None,
-        Some((_, own)) => Some(format!(
-            "{kind} {name} has id {own} here, but {id} on the active node; run `{kind}mod -{flag} {id} {name}`, and give \
-             its local files the new id"
-        )),
-        None => Some(format!("{kind} {name} does not exist here; run `{kind}add -{flag} {id} {name}`")),
+    let users = owners.users.iter().map(|account| (&USER, account));
+    let groups = owners.groups.iter().map(|account| (&GROUP, account));
+    let differs = |(kind, (name, id)): (&AccountKind, (&String, &u32))| {
+        let own_id = look_up(kind.database, name).map(|(_, id)| id);
+        difference(kind, name, *id, own_id)
     };
-    users.chain(groups).filter_map(difference).collect()
+    users.chain(groups).filter_map(differs).collect()
+}
+
+struct AccountKind {
+    word: &'static str,
+    database: &'static str,
+    /// The option of `useradd` and its relatives that sets the id.
+    id_flag: &'static str,
+}
+
+const USER: AccountKind = AccountKind { word: "user", database: "passwd", id_flag: "-u" };
+const GROUP: AccountKind = AccountKind { word: "group", database: "group", id_flag: "-g" };
+
+/// `name` and `id` are another node's words, and an operator pastes the command as root. So only a plain name gets into the text, and no
+/// command changes root or makes a second one.
+fn difference(kind: &AccountKind, name: &str, id: u32, own_id: Option<u32>) -> Option<String> {
+    let AccountKind { word, database, id_flag } = kind;
+    if own_id == Some(id) {
+        return None;
+    }
+
+    let concerns_root = id == 0 || own_id == Some(0);
+    if concerns_root || !is_plain(name) {
+        return Some(format!(
+            "the active node's {word} with id {id} differs here; compare `getent {database} {id}` on both nodes"
+        ));
+    }
+
+    Some(match own_id {
+        Some(own) => format!(
+            "{word} {name} has id {own} here, but {id} on the active node; run `{word}mod {id_flag} {id} {name}`, and give \
+             its local files the new id"
+        ),
+        None => format!("{word} {name} does not exist here; run `{word}add {id_flag} {id} {name}`"),
+    })
+}
+
+/// True if a shell reads the name as one literal word, and `useradd` takes it for neither an option nor an id.
+fn is_plain(name: &str) -> bool {
+    let is_plain = |char: char| char.is_ascii_alphanumeric() || matches!(char, '_' | '.' | '-' | '@');
+    let is_number = name.chars().all(|char| char.is_ascii_digit());
+
+    name.chars().all(is_plain) && !name.starts_with('-') && !is_number
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_plain_name_gets_into_a_command() {
+        let missing = difference(&USER, "www-data", 33, None).unwrap();
+        assert!(missing.ends_with("run `useradd -u 33 www-data`"), "{missing}");
+        assert!(difference(&GROUP, "db", 7, Some(8)).unwrap().contains("run `groupmod -g 7 db`"));
+        assert_eq!(difference(&GROUP, "domain users", 7, Some(7)), None);
+
+        let without_command =
+            "the active node's user with id 7 differs here; compare `getent passwd 7` on both nodes";
+        for name in ["x; touch /pwn #", "$(id)", "x -o -u 0", "-o", "a\nb", "", "33"] {
+            for own_id in [None, Some(8)] {
+                assert_eq!(difference(&USER, name, 7, own_id).unwrap(), without_command, "{name:?}");
+            }
+        }
+        assert_eq!(difference(&USER, "root", 7, Some(0)).unwrap(), without_command);
+        assert!(!difference(&USER, "toor", 0, None).unwrap().contains("useradd"));
+    }
 }
