@@ -156,7 +156,7 @@ impl ClusterState {
 
         let holding = self.nodes.get(&record.node).and_then(|home| home.holding_of(record));
         if let Some(holding) = holding.filter(|_| record.node != node.name) {
-            service.owners = holding.owners.clone();
+            service.owners = crate::state::holder_report::plain_owners(&holding.owners);
         }
         service
     }
@@ -462,7 +462,10 @@ mod tests {
             addresses: ["192.0.2.50".parse().unwrap()].into(),
             reached: Some(Milestone::UnitsStarted),
             state: ServiceState::Running,
-            owners: Owners { users: [("postgres".to_owned(), 101)].into(), ..Owners::default() },
+            owners: Owners {
+                users: [("postgres".to_owned(), 101), ("x; id".to_owned(), 102)].into(),
+                ..Owners::default()
+            },
             unreserved: Default::default(),
             is_address_taken: false,
             obstacle: None,
@@ -486,7 +489,7 @@ mod tests {
             panic!("a spare holds nothing");
         };
         assert_eq!(prepare[0].addresses[0].link.as_ref().unwrap().as_str(), "bond0");
-        assert_eq!(prepare[0].owners.users["postgres"], 101);
+        assert_eq!(Vec::from_iter(prepare[0].owners.users.clone()), [("postgres".to_owned(), 101)]);
     }
 
     #[test]
