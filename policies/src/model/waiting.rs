@@ -233,8 +233,8 @@ pub enum Waiting {
     Strays { node: NodeId, what: String },
     /// A dependency fails on the node. The spares' tests have not ended, or the fault has not lasted long enough.
     SparesTesting { node: NodeId, dependency: Dependency },
-    /// The dependency fails on a spare too, and works on none.
-    SharedFault { node: NodeId, dependency: Dependency, spare: NodeId },
+    /// The dependency fails on a spare too, and works on none. The spare is not named to an owner.
+    SharedFault { node: NodeId, dependency: Dependency, spare: Option<NodeId> },
     /// The node gets this long to recover from an outage that was not its own, or may not have been.
     Recovering { node: NodeId, max: Millis },
     /// A dependency fails on the node, and there is nothing to compare that with.
@@ -611,7 +611,8 @@ impl fmt::Display for Waiting {
                 write!(f, "{dependency} fails on {node}; the spares are testing whether it works for them")
             }
             Waiting::SharedFault { node, dependency, spare } => {
-                write!(f, "{dependency} fails on {node} and on spare {spare}, so a move would not help")?;
+                let spare = spare.as_ref().map_or_else(|| "a spare".to_owned(), |it| format!("spare {it}"));
+                write!(f, "{dependency} fails on {node} and on {spare}, so a move would not help")?;
                 let place = if dependency.is_storage() { "storage" } else { "network" };
                 advise(f, format_args!("; repair the {place}, and the service returns by itself"))
             }

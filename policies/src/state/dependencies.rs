@@ -34,6 +34,9 @@ pub struct DependencyRecord {
     /// The spares that the instance has left for a fault, and that have not reported it gone.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub retests: BTreeMap<NodeId, Retest>,
+    /// Set only in a tenant's part of the state, which lacks the spares whose tests the blame follows from.
+    #[serde(skip)]
+    pub known_blame: Option<Box<Blame>>,
 }
 
 /// The time in which the instance's node reports one fault or more without a break.
@@ -181,7 +184,7 @@ impl<'a> Comparison<'a> {
                 Err(Waiting::SparesTesting { node, dependency: dependency.clone() })
             }
             Comparison::Shared { spare, dependency, .. } => {
-                Err(Waiting::SharedFault { node, dependency: dependency.clone(), spare: spare.clone() })
+                Err(Waiting::SharedFault { node, dependency: dependency.clone(), spare: Some(spare.clone()) })
             }
             Comparison::Unknown { dependency, why } => {
                 Err(Waiting::UnknownFault { node, dependency: dependency.clone(), why })
@@ -256,7 +259,10 @@ impl ClusterState {
         let since = record.dependencies.episode.as_ref()?.since;
 
         let is_known = |it: &Comparison| home.is_reporting() || matches!(it, Comparison::Shared { .. });
-        let blame = self.compare_faults(record).filter(is_known)?.into_blame(&record.node)?;
+        let blame = match &record.dependencies.known_blame {
+            Some(blame) => Blame::clone(blame),
+            None => self.compare_faults(record).filter(is_known)?.into_blame(&record.node)?,
+        };
 
         Some(DependencyOutage { faults: home.faults_of(record).to_vec(), since, blame })
     }

@@ -55,7 +55,7 @@ impl<P: PowerDriver> Consoles<P> {
 }
 
 /// Identifies the owner of a node's console while this instance is on the node.
-pub(crate) fn occupant(record: &InstanceRecord) -> String {
+pub fn occupant(record: &InstanceRecord) -> String {
     format!("{} {} {:?}", record.instance.name, record.epoch, record.instance.tenant)
 }
 

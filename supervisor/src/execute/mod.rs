@@ -2,7 +2,7 @@
 
 pub(crate) mod agents;
 pub mod assignments;
-pub(crate) mod consoles;
+pub mod consoles;
 pub mod disks;
 pub(crate) mod drift;
 pub mod drivers;

@@ -42,7 +42,7 @@ pub(crate) struct Daemon {
     booting: tokio::task::JoinHandle<()>,
     pub(crate) flight: FlightReader,
     pub(crate) tape: FlightWriter,
-    _view: watch::Sender<Arc<View>>,
+    pub(crate) view: watch::Sender<Arc<View>>,
     _events: mpsc::UnboundedReceiver<StoreEvent>,
 }
 
@@ -95,10 +95,20 @@ impl Daemon {
                 engine.handle(clock::now(), Input::Installed(state));
                 match question {
                     RuntimeQuery::Engine(answer) => drop(answer.send(engine)),
-                    RuntimeQuery::Console(_, answer) => {
+                    RuntimeQuery::Console(node, answer) => {
                         let console = fencing::Console::default();
                         console.opened(jiff::Timestamp::UNIX_EPOCH);
                         console.add(b"Kernel panic - not syncing\r\n");
+                        // The BMC under a tenant's instance has stopped answering.
+                        if let Some(record) =
+                            engine.state().instance_on(&node).filter(|it| it.instance.tenant.is_some())
+                        {
+                            console.set_occupant(Some(supervisor::execute::consoles::occupant(record)));
+                            console.closed(format!(
+                                "no answer from {}",
+                                engine.state().nodes[&node].node.fencing[0].place()
+                            ));
+                        }
                         drop(answer.send(Arc::new(console)));
                     }
                     RuntimeQuery::CloudInventory(cloud, deadline, answer) => {
@@ -165,7 +175,7 @@ impl Daemon {
             booting,
             flight,
             tape,
-            _view: view_sender,
+            view: view_sender,
             _events: events,
         }
     }

@@ -12,6 +12,7 @@ mod api;
 mod boot;
 mod daemon;
 mod initiators;
+mod owners;
 mod real {
     mod agents;
     mod command_line;

@@ -6,6 +6,7 @@ use crate::api::ApiState;
 use crate::api::http::force::{ForceQuery, propose_gated};
 use crate::api::http::request::{JsonBody, validate_reason};
 use crate::api::http::{problem, tenant};
+use crate::api::views::owner;
 use crate::base::clock;
 use crate::security::auth::{Caller, Scope};
 use axum::Json;
@@ -40,6 +41,10 @@ pub(crate) async fn commit(
     let is_withdrawal = matches!(command, Command::Withdraw { .. });
     let proposal = Proposal { at: clock::wall(), by: caller.name.clone(), command };
     let began = Instant::now();
+    let by_owner = match &caller.scope {
+        Scope::Cluster => None,
+        Scope::Tenant { tenant, .. } => Some((tenant, proposal.clone())),
+    };
     let outcome = state.store.propose(proposal).await;
     let result = match &outcome {
         Ok((_, Ok(_))) => "applied",
@@ -48,15 +53,18 @@ pub(crate) async fn commit(
     };
     state.metrics.proposed(result, began.elapsed());
     match outcome {
-        Ok((index, Ok(mut applied))) => {
-            applied.events.iter_mut().for_each(|event| caller.shorten_names(&mut event.text));
-            Ok(Json(Committed { index, events: applied.events, warnings: vec![] }))
+        Ok((index, Ok(applied))) => {
+            let events = applied.events.into_iter().filter_map(|event| tenant::event_for(caller, event));
+            Ok(Json(Committed { index, events: events.collect(), warnings: vec![] }))
         }
         Ok((_, Err(rejection @ Rejected::NotThere { .. }))) if is_withdrawal => {
             let hint = "it may have begun or finished; see `hactl order list` and `hactl failover list`";
             Err(Problem::new(ErrorCode::Rejected, rejection.to_string(), hint))
         }
-        Ok((_, Err(rejection))) => {
+        Ok((_, Err(mut rejection))) => {
+            if let Some((tenant, proposal)) = by_owner {
+                rejection = owner::rejection(&state.store.read(Clone::clone), tenant, &proposal, rejection);
+            }
             let mut problem = Problem::rejected(&rejection);
             caller.shorten_names(&mut problem.error);
             Err(problem)

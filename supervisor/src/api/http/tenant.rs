@@ -1,7 +1,7 @@
 //! Tenant authorization and visibility: a tenant sees and controls only its own instances.
 //!
-//! Both deny by default: a new kind of order is refused, and a new state field is empty until it is listed here. Each route declares
-//! whether it is open to tenants (`table.rs`).
+//! Both deny by default: a new kind of order is refused until it is listed here, and a new field or event is hidden until `views/owner`
+//! lists it. Each route declares whether it is open to tenants (`table.rs`).
 //!
 //! A tenant cannot distinguish another tenant's object from one that does not exist.
 //!
@@ -10,14 +10,12 @@
 
 use crate::api::ApiState;
 use crate::api::views::facts::Facts;
+use crate::api::views::owner::{self, moves_own, owns};
 use crate::base::clock;
 use crate::security::auth::{Caller, Scope};
 use crate::security::tenants::TenantAuthError;
 use ha_api::{ErrorCode, Problem};
-use policies::{
-    Check, ClusterState, Command, DependencyRecord, Event, FaultEpisode, InstanceId, InstanceRecord, Level,
-    NodeView, Order, Plan, PolicyRecord, Request, TenantId, View, Waiting,
-};
+use policies::{ClusterState, Command, Event, InstanceId, InstanceRecord, Level, Request};
 
 pub(super) fn not_for_tenants(caller: &Caller) -> Problem {
     let error = format!("{} may not do this: only cluster operators can", caller.short_name());
@@ -110,197 +108,6 @@ pub(crate) fn instance<'a>(
     state.instances.get(name).filter(is_visible).ok_or_else(not_found)
 }
 
-fn owns(tenant: &TenantId, record: &InstanceRecord) -> bool {
-    record.instance.tenant.as_ref() == Some(tenant)
-}
-
-fn moves_own(state: &ClusterState, tenant: &TenantId, plan: &Plan) -> bool {
-    let instance = plan.decision.instance.as_ref().and_then(|name| state.instances.get(name));
-    instance.is_some_and(|record| owns(tenant, record))
-}
-
-/// Returns the tenant's part of the state and the view: its instances, and their nodes, policies and failovers.
-pub(crate) fn part(state: &ClusterState, view: &View, tenant: &TenantId) -> (ClusterState, View) {
-    let instances = state.instances.iter().filter(|(_, record)| owns(tenant, record));
-    let mut own = ClusterState {
-        applied: state.applied,
-        leadership: state.leadership,
-        armed: state.armed.clone(),
-        instances: instances.map(|(name, record)| (name.clone(), record.clone())).collect(),
-        // Omit the presets of the default state: a tenant sees only the policies that protect its instances.
-        policies: Default::default(),
-        ..ClusterState::default()
-    };
-    for record in own.instances.values() {
-        own.nodes.extend(state.nodes.get_key_value(&record.node).map(|(k, v)| (k.clone(), v.clone())));
-        let policy = state.policies.get_key_value(&record.policy);
-        own.policies.extend(policy.map(|(name, policy)| (name.clone(), only_for(tenant, policy))));
-    }
-    for record in own.instances.values_mut() {
-        // A drill names a spare and the storage's address.
-        record.reservations.drills.clear();
-
-        // Of its faults, only the time is left: the rest names spares.
-        let episode = record.dependencies.episode.take();
-        let episode = episode.map(|it| Box::new(FaultEpisode { testers: Some(Default::default()), ..*it }));
-        record.dependencies = DependencyRecord { episode, ..DependencyRecord::default() };
-    }
-    for record in own.nodes.values_mut() {
-        record.withheld = record.withheld.take().map(redact_reason);
-        record.leftovers = None;
-        record.key_known_to.clear();
-        if let Some(holder) = &mut record.holder {
-            holder.status.prepared.clear();
-            holder.status.reservations.clear();
-            holder.status.tested.clear();
-            holder.status.strays.retain(|instance, _| own.instances.contains_key(instance));
-            holder.status.holding.take_if(|it| !own.instances.contains_key(&it.instance));
-        }
-        // The node may have belonged to another tenant, so hide the operations that this tenant did not order. Keep the operation that
-        // paused this instance, whoever ordered it.
-        let pause = state.instance_on(&record.node.name).and_then(|it| state.pause_of(it));
-        let is_same = |order: &Order| pause.is_some_and(|it| it.by == order.by && it.reason == order.reason);
-        let pausing = record.operations.last().filter(|it| is_same(&it.order)).map(|it| it.intent.token);
-        let own_name = format!("tenant/{tenant}/");
-        record.operations.retain(|it| it.order.by.starts_with(&own_name) || Some(it.intent.token) == pausing);
-    }
-    let plans = state.plans.values().filter(|plan| moves_own(state, tenant, plan));
-    own.plans = plans.map(|plan| (plan.id, part_of_plan(plan, tenant))).collect();
-    let view = part_of_view(view, &own);
-    (own, view)
-}
-
-fn part_of_view(view: &View, own: &ClusterState) -> View {
-    let plain = |reasons: &Vec<Waiting>| reasons.iter().cloned().map(redact_reason).collect::<Vec<_>>();
-    let nodes = view.nodes.iter().filter(|(name, _)| own.nodes.contains_key(*name));
-    let instances = view.instances.iter().filter(|(name, _)| own.instances.contains_key(*name));
-    let plans = view.plans.iter().filter(|(id, _)| own.plans.contains_key(id));
-    let is_own = |check: &Check| {
-        own.instances.values().any(|record| match check {
-            Check::Port(_) | Check::Free(_) | Check::Blocked(_) => false,
-            Check::Volume(volume) | Check::Snapshot(volume) | Check::Backup(volume) => {
-                record.instance.all_volumes().any(|it| it == volume)
-            }
-            Check::Boot(boot) => record.instance.boot.as_ref() == Some(boot),
-        })
-    };
-    View {
-        differences: 0,
-        needed: Default::default(),
-        would_abstain: None,
-        checks_pending: Default::default(),
-        applied: view.applied,
-        member: view.member,
-        at: view.at,
-        leads: view.leads,
-        not_acting: view.not_acting.clone().map(redact_reason),
-        members: view.members.clone(),
-        nodes: nodes
-            .map(|(name, node)| {
-                (name.clone(), NodeView { waiting: plain(&node.waiting), fence: None, ..node.clone() })
-            })
-            .collect(),
-        instances: instances.map(|(name, reasons)| (name.clone(), plain(reasons))).collect(),
-        plans: plans.map(|(id, reasons)| (*id, plain(reasons))).collect(),
-        checks: view.checks.iter().filter(|checked| is_own(&checked.check)).cloned().collect(),
-    }
-}
-
-/// Removes other tenants' names from a policy's selector.
-fn only_for(tenant: &TenantId, record: &PolicyRecord) -> PolicyRecord {
-    let mut record = record.clone();
-    record.policy.applies.tenants.retain(|applies| applies == tenant);
-    record
-}
-
-fn part_of_plan(plan: &Plan, tenant: &TenantId) -> Plan {
-    let mut plan = plan.clone();
-    // Hide the spares that were not chosen: the reason for skipping a spare may reveal whom it is reserved for.
-    plan.decision.runners_up = vec![];
-    if plan.tenant.as_ref() != Some(tenant) {
-        plan.tenant = None;
-        plan.hide_console_text();
-    }
-    plan
-}
-
-/// Removes details about other tenants' spares and failovers from a reason.
-pub(crate) fn redact_reason(reason: Waiting) -> Waiting {
-    match reason {
-        Waiting::NoFittingSpare { .. } => Waiting::NoFittingSpare { missing: vec![] },
-        Waiting::Draining { token, older: _ } => {
-            Waiting::Draining { older: "a step of an earlier failover".to_owned(), token }
-        }
-        Waiting::OutsideWindow { begins, meanwhile } => {
-            Waiting::OutsideWindow { begins, meanwhile: Box::new(redact_reason(*meanwhile)) }
-        }
-        Waiting::CannotFinish { why } => Waiting::CannotFinish { why: Box::new(redact_reason(*why)) },
-        Waiting::WouldHold { place, max, .. } => Waiting::WouldHold { place, max, failed: vec![] },
-        Waiting::SharedFault { node, dependency, spare: _ } => {
-            Waiting::UnknownFault { node, dependency, why: "it fails on a spare too".to_owned() }
-        }
-        Waiting::UnknownFault { node, dependency, why: _ } => {
-            Waiting::UnknownFault { node, dependency, why: "no spare can test it".to_owned() }
-        }
-        reason @ (Waiting::NotLeader { .. }
-        | Waiting::TakingOver
-        | Waiting::Unfenceable { .. }
-        | Waiting::Disarmed { .. }
-        | Waiting::Maintenance { .. }
-        | Waiting::MembersDisagree { .. }
-        | Waiting::MembersAbstain { .. }
-        | Waiting::WouldAbstain { .. }
-        | Waiting::DomainsTooFew { .. }
-        | Waiting::Probing
-        | Waiting::CannotProbe { .. }
-        | Waiting::NeverHeard
-        | Waiting::NotSeenRunning { .. }
-        | Waiting::Degraded { .. }
-        | Waiting::Hold { .. }
-        | Waiting::CalledOff { .. }
-        | Waiting::HoldSettles { .. }
-        | Waiting::FencesInFlight { .. }
-        | Waiting::FencesPer10Min { .. }
-        | Waiting::QuorumNeeds { .. }
-        | Waiting::HandsOver { .. }
-        | Waiting::Shadow { .. }
-        | Waiting::Approval { .. }
-        | Waiting::NoDiskCopy { .. }
-        | Waiting::DiskBehind { .. }
-        | Waiting::UnprotectedMounts { .. }
-        | Waiting::NotReady { .. }
-        | Waiting::IsolationMissing { .. }
-        | Waiting::IsolationUnproven { .. }
-        | Waiting::OldNodeOn { .. }
-        | Waiting::NotBlocklisted { .. }
-        | Waiting::StillRunning { .. }
-        | Waiting::ServiceStopping { .. }
-        | Waiting::ServiceStarting { .. }
-        | Waiting::FileSystemCheck { .. }
-        | Waiting::WouldPowerOff { .. }
-        | Waiting::HeldElsewhere { .. }
-        | Waiting::Strays { .. }
-        | Waiting::SparesTesting { .. }
-        | Waiting::Recovering { .. }
-        | Waiting::FaultMovesOff { .. }
-        | Waiting::MovedRecently { .. }
-        | Waiting::HolderReport { .. }
-        | Waiting::PowerProofMissing { .. }
-        | Waiting::NothingToIsolate { .. }
-        | Waiting::InFlight { .. }
-        | Waiting::Retrying { .. }
-        | Waiting::CrashDump { .. }
-        | Waiting::StartsCold { .. }
-        | Waiting::FirstHeartbeat { .. }
-        | Waiting::PlanRunning { .. }
-        | Waiting::NothingToMove
-        | Waiting::Quarantined
-        | Waiting::Unclean { .. }
-        | Waiting::QuarantinedButOn { .. }
-        | Waiting::QuarantinedButAlive { .. }) => reason,
-    }
-}
-
 /// Whether the caller may see an event. A tenant may see it only if it concerns instances that the tenant currently owns, and no other
 /// instances.
 pub(crate) fn may_see(state: &ClusterState, caller: &Caller, event: &Event) -> bool {
@@ -318,11 +125,20 @@ pub(crate) fn may_see(state: &ClusterState, caller: &Caller, event: &Event) -> b
             _ => return false,
         }
     }
-    // This event is only about which spares test a fault.
-    let names_spares = event.code == "dependency_tests_ordered";
     // Check the event's text too: the instances that a forced order leaves unprotected are named only there.
     let mut named = event.text.split_whitespace().filter_map(|word| word.strip_prefix("instance/"));
-    about_own && !names_spares && named.all(|name| is_own(name.trim_end_matches([':', ';', ',', '.'])))
+    about_own && named.all(|name| is_own(name.trim_end_matches([':', ';', ',', '.'])))
+}
+
+/// Returns an event as the caller reads it; `None` if its kind is not for this caller.
+pub(crate) fn event_for(caller: &Caller, mut event: Event) -> Option<Event> {
+    match caller.scope {
+        Scope::Tenant { .. } => event = owner::event(&event)?,
+        Scope::Cluster if caller.reads_consoles() => {}
+        Scope::Cluster => event.hide_console_text(),
+    }
+    caller.shorten_names(&mut event.text);
+    Some(event)
 }
 
 /// Converts a tenant's authentication failure to an error response.
@@ -359,7 +175,7 @@ pub(crate) fn facts<T>(state: &ApiState, caller: &Caller, build: impl FnOnce(Fac
     match &caller.scope {
         Scope::Cluster => build(Facts { state: &committed, view: &view, now }),
         Scope::Tenant { tenant, .. } => {
-            let (own, view) = part(&committed, &view, tenant);
+            let (own, view) = owner::part(&committed, &view, tenant);
             build(Facts { state: &own, view: &view, now })
         }
     }
@@ -368,11 +184,10 @@ pub(crate) fn facts<T>(state: &ApiState, caller: &Caller, build: impl FnOnce(Fac
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::views::explain::{ExplainError, explain};
-    use crate::fixture::{mid_failover, name};
+    use crate::api::views::owner::tests::two_tenants;
+    use crate::fixture::name;
     use crate::security::auth::Role;
     use policies::{InstanceId, LogIndex, PlanId, Wall};
-    use std::sync::Arc;
     use tokio::time::Instant;
 
     fn caller(tenant: &str) -> Caller {
@@ -380,153 +195,32 @@ mod tests {
         Caller { name: format!("tenant/{tenant}/eve"), role: Role::Operator, scope }
     }
 
-    /// `web` belongs to shop and moves from n1 to n2; `db` belongs to bank and runs on n3.
-    fn two_tenants() -> (ClusterState, View) {
-        let fixture = mid_failover();
-        let (mut state, mut view) = (fixture.state, fixture.view);
-        let web = state.instances.get_mut(&name::<InstanceId>("web")).unwrap();
-        Arc::make_mut(&mut web.instance).tenant = Some(name("shop"));
-        let mut db = web.clone();
-        let described = Arc::make_mut(&mut db.instance);
-        (described.name, described.tenant, described.volumes) = (name("db"), Some(name("bank")), vec![]);
-        (described.node, db.node) = (name("n3"), name("n3"));
-        state.instances.insert(name("db"), db);
-        let applies = &mut state.policies.get_mut(&name("quick")).unwrap().policy.applies;
-        applies.tenants = [name("shop"), name("bank")].into();
-        let missing = vec![(name("n3"), "it carries db".to_owned())];
-        view.instances.insert(name("web"), vec![Waiting::NoFittingSpare { missing: missing.clone() }]);
-        view.instances.insert(name("db"), vec![Waiting::NoFittingSpare { missing }]);
-        (state, view)
-    }
-
     #[test]
-    fn the_consoles_lines_in_a_diagnosis_are_only_for_the_project_that_had_the_instance() {
-        use policies::{Confirmation, Outcome};
-        let (mut state, view) = two_tenants();
+    fn only_operators_read_a_consoles_lines_in_an_event() {
         let lines = ["chassis: power on", "console, connected since noon, last lines:", "root password"];
-        let outcome = Outcome::Done(Confirmation::Diagnosed(lines.map(String::from).into()));
-        for plan in state.plans.values_mut() {
-            (plan.tenant, plan.intents[0].end) = (Some(name("shop")), Some((outcome.clone(), Wall(1))));
-        }
-        let shown = |text: String| [lines[0], lines[2]].map(|line| text.contains(line));
-        let seen_by =
-            |state: &ClusterState, tenant| shown(format!("{:?}", part(state, &view, &name(tenant)).0));
-        assert_eq!(seen_by(&state, "shop"), [true, true]);
-        let mut for_readers = state.clone();
-        for_readers.hide_console_text();
-        assert_eq!(seen_by(&for_readers, "shop"), [true, false]);
-        state
-            .instances
-            .values_mut()
-            .for_each(|it| Arc::make_mut(&mut it.instance).tenant = Some(name("bank")));
-        assert_eq!(seen_by(&state, "bank"), [true, false]);
+        let action = policies::Action::Diagnose { node: name("n1") };
+        let values = serde_json::json!({ "action": action, "token": 1, "outcome": { "done": { "diagnosed": lines } } });
+        let event = Event { code: "step_ended".to_owned(), values: values.into(), ..Event::default() };
 
-        let (code, values) = ("step_ended".to_owned(), serde_json::json!({ "outcome": outcome }).into());
-        let event =
-            Event { index: LogIndex(1), at: Wall(1), about: vec![], text: String::new(), code, values };
         let of_cluster = |role| Caller { name: "ann".to_owned(), role, scope: Scope::Cluster };
-        for (caller, sees) in
-            [(of_cluster(Role::Operator), true), (of_cluster(Role::Reader), false), (caller("bank"), false)]
-        {
-            let event = crate::api::routes::events::redact_for(&caller, event.clone());
-            assert_eq!(shown(format!("{event:?}")), [true, sees], "{caller:?}");
+        for (caller, expected) in [
+            (of_cluster(Role::Operator), [true, true]),
+            (of_cluster(Role::Reader), [true, false]),
+            (caller("shop"), [false, false]),
+        ] {
+            let shown = format!("{:?}", event_for(&caller, event.clone()).unwrap());
+            assert_eq!([lines[0], lines[2]].map(|line| shown.contains(line)), expected, "{caller:?}");
         }
     }
 
     #[test]
     fn only_an_owner_reads_the_users_of_its_tenant_by_their_short_names() {
         let text = "tenant/shop/user/ann cancelled the order by tenant/shop/eve";
-        let event = Event { text: text.to_owned(), ..Event::default() };
-        let read_by = |caller: Caller| crate::api::routes::events::redact_for(&caller, event.clone()).text;
+        let event = Event { text: text.to_owned(), code: "order_cancelled".to_owned(), ..Event::default() };
+        let read_by = |caller: Caller| event_for(&caller, event.clone()).unwrap().text;
         assert_eq!(read_by(caller("shop")), "ann cancelled the order by eve");
         assert_eq!(read_by(caller("sho")), text);
         assert_eq!(read_by(Caller { scope: Scope::Cluster, ..caller("shop") }), text);
-    }
-
-    #[test]
-    fn the_part_of_a_tenant_has_nothing_of_another() {
-        let (state, view) = two_tenants();
-        let visible_json = |tenant: &str| {
-            let (own, own_view) = part(&state, &view, &name(tenant));
-            let own = serde_json::to_string(&own).unwrap();
-            own + &serde_json::to_string(&own_view).unwrap()
-        };
-        let shop = visible_json("shop");
-        for (other, is_there) in [("\"web\"", true), ("bank", false), ("db", false), ("n3", false)] {
-            assert_eq!(shop.contains(other), is_there, "{other}: {shop}");
-        }
-        let bank = visible_json("bank");
-        for other in ["web", "shop", "n1", "n2"] {
-            assert!(!bank.contains(other), "{other}: {bank}");
-        }
-        let (nobody, nobody_view) = part(&state, &view, &name("nobody"));
-        assert!(nobody.instances.is_empty() && nobody.nodes.is_empty() && nobody.plans.is_empty());
-        assert!(nobody.policies.is_empty() && nobody_view.nodes.is_empty() && nobody_view.checks.is_empty());
-    }
-
-    #[test]
-    fn a_tenant_s_node_names_no_other_instance_that_its_holder_knows() {
-        let (mut state, view) = two_tenants();
-        let mut status = crate::fixture::holding(policies::ServiceState::Running, None, policies::Epoch(1));
-        status.prepared.insert(name("payroll"), policies::SpareReadiness::default());
-        status.strays.insert(name("payroll"), policies::Strays::default());
-        let dependency = policies::Dependency::Volume { volume: name("payroll") };
-        let (token, result) = (LogIndex(1), policies::DependencyResult::Works);
-        status.tested.push(policies::DependencyReport {
-            token,
-            instance: name("payroll"),
-            dependency,
-            result,
-        });
-        let volumes = status.holding.as_ref().unwrap().volumes.clone();
-        let node = state.nodes.get_mut(&name("n1")).unwrap();
-        node.holder = Some(Box::new(policies::HolderRecord {
-            status,
-            since: Wall(1),
-            is_silent: false,
-            in_maintenance: false,
-            binding: None,
-            is_outdated: false,
-        }));
-        node.leftovers = Some(Box::new(policies::Leftovers { volumes, ..Default::default() }));
-        let own = serde_json::to_string(&part(&state, &view, &name("shop")).0).unwrap();
-        assert!(own.contains("holder") && !own.contains("payroll") && !own.contains("orders"), "{own}");
-    }
-
-    #[test]
-    fn a_tenant_does_not_learn_which_spares_test_its_fault() {
-        let (mut state, mut view) = two_tenants();
-        let (node, spare) = (name::<policies::NodeId>("n1"), name::<policies::NodeId>("n7"));
-        let dependency = policies::Dependency::Volume { volume: name("vol-web") };
-
-        let testers = Some([spare.clone()].into());
-        let episode = FaultEpisode { token: LogIndex(1), since: Wall(1), testers, has_result: true };
-        let dependencies = &mut state.instances.get_mut(&name::<InstanceId>("web")).unwrap().dependencies;
-        dependencies.episode = Some(Box::new(episode));
-        dependencies.left.push(policies::Departure { node: spare.clone(), at: Wall(1) });
-
-        let why = format!("{spare} cannot test it");
-        let unknown = Waiting::UnknownFault { node: node.clone(), dependency: dependency.clone(), why };
-        view.instances.insert(name("web"), vec![unknown, Waiting::SharedFault { node, dependency, spare }]);
-
-        let own = serde_json::to_string(&part(&state, &view, &name("shop"))).unwrap();
-        assert!(own.contains("episode") && !own.contains("n7"), "{own}");
-    }
-
-    #[test]
-    fn answers_are_made_of_the_part() {
-        let (state, view) = two_tenants();
-        let (own, own_view) = part(&state, &view, &name("shop"));
-        let facts = Facts { state: &own, view: &own_view, now: Wall(0) };
-        assert_eq!(facts.instances().len(), 1);
-        assert_eq!(facts.instances()[0].waiting, ["no spare left"]);
-        let plan = *own.plans.keys().next().unwrap();
-        assert_eq!(facts.failover(plan).unwrap().plan.decision.runners_up, []);
-        assert_eq!(facts.effective_policy(&name("web")).unwrap().detail.instances, 1);
-        assert!(explain(facts, "web").is_ok() && explain(facts, &format!("{plan}")).is_ok());
-        for other in ["db", "n2", "n3", "nothing"] {
-            assert_eq!(explain(facts, other), Err(ExplainError::NotFound(other.to_owned())));
-        }
     }
 
     #[test]

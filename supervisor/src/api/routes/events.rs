@@ -57,13 +57,17 @@ impl EventsQuery {
         }
     }
 
+    fn is_new(&self, event: &Event) -> bool {
+        self.after.is_none_or(|after| event.index > LogIndex(after))
+    }
+
     fn matches(&self, event: &Event) -> bool {
         let about = |filter: &String| event.about.contains(filter);
         let contains_terms = |terms: &String| {
             let text = event.text.to_lowercase();
             terms.split_whitespace().all(|word| text.contains(&word.to_lowercase()))
         };
-        self.after.is_none_or(|after| event.index > LogIndex(after))
+        self.is_new(event)
             && self.about.as_ref().is_none_or(about)
             && self.q.as_ref().is_none_or(contains_terms)
     }
@@ -91,30 +95,21 @@ async fn past_events(state: &ApiState, caller: &Caller, filter: &EventsQuery) ->
     let (owned_state, by) = (state.clone(), caller.clone());
     // Leave `after` out of the history search, so that the search reaches its limit and stops. Filter the results instead.
     let without_after = EventsQuery { after: None, ..filter.clone() };
-    let is_visible =
-        move |event: &Event| without_after.matches(event) && is_visible_to(&owned_state, &by, event);
+    let is_visible = move |event: &Event| is_selected(&owned_state, &by, &without_after, event);
     let found = state.store.history().query_visible(filter.query(), is_visible).await;
     let mut events = found.map_err(|error| Problem::internal(policies::causes(&error)))?;
-    events.retain(|event| filter.matches(event));
-    Ok(events.into_iter().map(|event| redact_for(caller, event)).collect())
+    events.retain(|event| filter.is_new(event));
+    Ok(events.into_iter().filter_map(|event| tenant::event_for(caller, event)).collect())
 }
 
-/// Hides an event's console output from tenants and readers. An owner can see that output in the failover's record, which names the tenant
-/// that the output belongs to. Also shortens the names of a tenant's own users.
-pub(crate) fn redact_for(caller: &Caller, mut event: Event) -> Event {
-    if caller.scope != Scope::Cluster || !caller.reads_consoles() {
-        event.hide_console_text();
+/// Whether the caller may see the event, and the filter selects it. An owner searches the text that it reads: a search of the original
+/// would reveal what is hidden, letter by letter.
+fn is_selected(state: &ApiState, caller: &Caller, filter: &EventsQuery, event: &Event) -> bool {
+    if caller.scope == Scope::Cluster {
+        return filter.matches(event);
     }
-    caller.shorten_names(&mut event.text);
-    event
-}
-
-/// Whether the caller may see the event. Reads the state only for a tenant.
-fn is_visible_to(state: &ApiState, caller: &Caller, event: &Event) -> bool {
-    match caller.scope {
-        Scope::Cluster => true,
-        Scope::Tenant { .. } => state.store.read(|committed| tenant::may_see(committed, caller, event)),
-    }
+    let is_own = state.store.read(|committed| tenant::may_see(committed, caller, event));
+    is_own && tenant::event_for(caller, event.clone()).is_some_and(|shown| filter.matches(&shown))
 }
 
 /// Lists the latest events, oldest first.
@@ -177,9 +172,8 @@ struct EventFollower {
 
 impl EventFollower {
     fn accepts(&self, event: &Event) -> bool {
-        self.filter.matches(event)
-            && self.last.is_none_or(|last| event.index > last)
-            && is_visible_to(&self.state, &self.caller, event)
+        self.last.is_none_or(|last| event.index > last)
+            && is_selected(&self.state, &self.caller, &self.filter, event)
     }
 }
 
@@ -192,7 +186,7 @@ async fn next(mut follower: EventFollower) -> Option<(Option<Event>, EventFollow
             _ = follower.tick.tick() => None,
         };
         if event.as_ref().is_none_or(|event| follower.accepts(event)) {
-            return Some((event.map(|event| redact_for(&follower.caller, event)), follower));
+            return Some((event.and_then(|event| tenant::event_for(&follower.caller, event)), follower));
         }
     }
 }

@@ -4,8 +4,9 @@
 use crate::api::ApiState;
 use crate::api::http::request::{Call, parse};
 use crate::api::http::table::prelude::*;
-use crate::api::http::tenant::facts;
+use crate::api::http::tenant::{event_for, facts};
 use crate::api::views::facts::Facts;
+use crate::api::views::owner::DETAILS_HIDDEN;
 use crate::security::auth::{Caller, Scope};
 use axum::Json;
 use axum::extract::Path;
@@ -122,12 +123,13 @@ async fn read(Call(state, caller): Call, Path(index): Path<String>) -> Result<Js
     let index = LogIndex(parse(&index)?);
     let events = events_of(&state, index).await?;
     let hint = "use the `index` in the answer to an order; `hactl events` shows what the history still has";
-    let event = events.iter().find(|event| is_order_for(&caller, event)).cloned();
+    let event = events.iter().find(|event| is_order_for(&caller, event));
     let event = event
+        .and_then(|event| event_for(&caller, event.clone()))
         .ok_or_else(|| Problem::new(ErrorCode::NotThere, format!("there is no order {}", index.0), hint))?;
     let (mut live, until) = (state.store.history().subscribe(), Instant::now() + HISTORY_LAG_MAX);
     loop {
-        let order = follow(&state, OrderTracker::new(index, &events), event.at).await?;
+        let order = follow(&state, &caller, OrderTracker::new(index, &events), event.at).await?;
         let status = state.store.read(|committed| order.status(committed));
         // The history may be a moment behind the state, so wait briefly for more events before reporting an order as lost.
         if status != OrderStatus::Lost
@@ -144,12 +146,26 @@ async fn read(Call(state, caller): Call, Path(index): Path<String>) -> Result<Js
 
 /// Feeds the tracker all events since the operator's order, given at `at`. Queries the history again after a node is renamed, because later
 /// events use the new name.
-async fn follow(state: &ApiState, mut order: OrderTracker, at: Wall) -> Result<OrderTracker, Problem> {
+async fn follow(
+    state: &ApiState,
+    caller: &Caller,
+    mut order: OrderTracker,
+    at: Wall,
+) -> Result<OrderTracker, Problem> {
     let mut seen = order.index();
     loop {
         let (known, node) = (order.clone(), order.node().cloned());
         let later = state.store.history().after(seen, at, move |event| known.concerns(event)).await;
-        let later = later.map_err(|error| Problem::internal(policies::causes(&error)))?;
+        let mut later = later.map_err(|error| Problem::internal(policies::causes(&error)))?;
+
+        // The tracker gives the text of the event that ends an order as the reason.
+        if caller.scope != Scope::Cluster {
+            for event in &mut later {
+                let shown = event_for(caller, event.clone());
+                event.text = shown.map_or_else(|| DETAILS_HIDDEN.to_owned(), |it| it.text);
+            }
+        }
+
         let renames = |event: &&Event| {
             order.observe(event);
             order.node() != node.as_ref()

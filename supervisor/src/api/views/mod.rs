@@ -5,3 +5,4 @@ pub(crate) mod diff;
 pub mod explain;
 pub mod facts;
 pub(crate) mod member_issues;
+pub(crate) mod owner;

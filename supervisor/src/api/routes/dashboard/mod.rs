@@ -11,8 +11,8 @@ pub(crate) mod summary;
 
 use crate::api::ApiState;
 use crate::api::http::table::RouteTable;
-use crate::api::http::tenant;
 use crate::api::views::facts::Facts;
+use crate::api::views::owner;
 use crate::security::auth::{Caller, Scope};
 use ha_api::Problem;
 use parking_lot::RwLock;
@@ -174,9 +174,9 @@ impl Dashboard {
     }
 
     fn for_tenant(&self, tenant: &TenantId) -> Dashboard {
-        let (state, view) = tenant::part(&self.state, &self.view, tenant);
+        let (state, view) = owner::part(&self.state, &self.view, tenant);
         let covers = state.instances.keys().filter_map(|name| {
-            Some((name.clone(), self.covers.get(name)?.clone().map(|_| None).map_err(tenant::redact_reason)))
+            Some((name.clone(), self.covers.get(name)?.clone().map(|_| None).map_err(owner::reason)))
         });
         let covers = covers.collect();
         Dashboard::new(state, Arc::new(view), covers, Coverage::default(), vec![])

@@ -6,7 +6,7 @@ use crate::api::ApiState;
 use crate::api::http::request::{Call, JsonBody, parse};
 use crate::api::http::table::prelude::*;
 use crate::api::http::tenant;
-use crate::api::routes::nodes::console::{LEADER_CHECK_INTERVAL, find, may_read, send_input};
+use crate::api::routes::nodes::console::{LEADER_CHECK_INTERVAL, find, may_read, send_input, status_for};
 use crate::execute::consoles::occupant;
 use crate::security::auth::Caller;
 use axum::body::{Body, Bytes};
@@ -99,8 +99,9 @@ async fn read(
     let Query(InstanceConsoleQuery { follow, plain }) =
         query.map_err(|error| Problem::bad_request(error.body_text(), "use follow=true or plain=true"))?;
     let reader = InstanceConsoleReader::open(state, caller, &name).await?;
-    let capture_status = HeaderValue::from_str(&reader.console.connection_status())
-        .unwrap_or_else(|_| HeaderValue::from_static("?"));
+    let capture_status =
+        HeaderValue::from_str(&status_for(&reader.caller, reader.console.connection_status()))
+            .unwrap_or_else(|_| HeaderValue::from_static("?"));
     let raw = "application/octet-stream";
     let (kind, body) = match (plain, follow) {
         (true, _) => ("text/plain; charset=utf-8", Body::from(reader.console.text_since(reader.from))),

@@ -173,6 +173,7 @@ async fn power_orders(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::api::views::owner::part;
     use crate::fixture::{BEGIN, ClusterFixture, healthy, name};
     use crate::security::auth::Role;
     use policies::{Confirmation, Level, Millis, Outcome, Pause, Step};
@@ -236,7 +237,7 @@ mod tests {
             panic!("one entry")
         };
         fixture.apply(10, "tenant/shop/ann", stop.clone());
-        let own = tenant::part(&fixture.state, &fixture.view, &name("shop")).0;
+        let own = part(&fixture.state, &fixture.view, &name("shop")).0;
         assert!(own.is_stopped(&own.instances[&name::<InstanceId>("web")]));
         assert_eq!(own.nodes[&name::<NodeId>("n1")].maintenance, None);
         assert_eq!(
@@ -258,9 +259,7 @@ mod tests {
                 .contains("6 power commands")
         );
         let operations = |fixture: &ClusterFixture, tenant| {
-            tenant::part(&fixture.state, &fixture.view, &name(tenant)).0.nodes[&name::<NodeId>("n1")]
-                .operations
-                .len()
+            part(&fixture.state, &fixture.view, &name(tenant)).0.nodes[&name::<NodeId>("n1")].operations.len()
         };
         assert_eq!(operations(&fixture, "shop"), 6);
         Arc::make_mut(&mut fixture.state.instances.get_mut(&name("web")).unwrap().instance).tenant =

@@ -6,6 +6,7 @@ use crate::api::http::request::{Call, JsonBody, parse, validate_reason};
 use crate::api::http::table::prelude::*;
 use crate::api::http::tenant;
 use crate::runtime::RuntimeQuery;
+use crate::security::auth::Scope;
 use axum::Json;
 use axum::extract::Path;
 use ha_api::types::{Committed, RestoreRequest};
@@ -30,6 +31,10 @@ async fn restore(
     let deadline = Instant::now() + crate::execute::disks::STORAGE_MAX;
     for volume in record.instance.all_volumes() {
         can_restore(&state, volume, backup, deadline).await.map_err(|cause| {
+            let cause = match caller.scope {
+                Scope::Cluster => cause,
+                Scope::Tenant { .. } => "the storage cannot restore it, or does not answer".to_owned(),
+            };
             let error =
                 format!("cannot restore {} from {backup}: {cause}; nothing was changed", volume.volume);
             Problem::new(

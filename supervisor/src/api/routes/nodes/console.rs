@@ -6,8 +6,9 @@
 use crate::api::ApiState;
 use crate::api::http::request::{Call, JsonBody, parse};
 use crate::api::http::table::prelude::*;
+use crate::api::views::owner::DETAILS_HIDDEN;
 use crate::runtime::RuntimeQuery;
-use crate::security::auth::Caller;
+use crate::security::auth::{Caller, Scope};
 use axum::body::{Body, Bytes};
 use axum::extract::{Path, Query};
 use axum::http::{HeaderValue, StatusCode, header};
@@ -75,6 +76,14 @@ pub(crate) fn may_read(caller: &Caller) -> Result<(), Problem> {
     Ok(())
 }
 
+/// A console's connection status as the caller reads it. Why it is not connected is the BMC's error, which an owner does not get.
+pub(crate) fn status_for(caller: &Caller, status: String) -> String {
+    if caller.scope == Scope::Cluster || status.starts_with("connected since ") {
+        return status;
+    }
+    format!("not connected: {DETAILS_HIDDEN}")
+}
+
 pub(crate) fn send_input(
     input: &ConsoleInputRequest,
     console: &Console,
@@ -82,6 +91,12 @@ pub(crate) fn send_input(
     caller: &Caller,
 ) -> Result<StatusCode, Problem> {
     let later = |error: ConsoleInputError| {
+        let error = match error {
+            ConsoleInputError::NotConnected(status) => {
+                ConsoleInputError::NotConnected(status_for(caller, status))
+            }
+            ConsoleInputError::Full => ConsoleInputError::Full,
+        };
         Problem::new(ErrorCode::NotYet, error.to_string(), "try again in a moment")
     };
     console.type_in(input.text.as_bytes()).map_err(later)?;
