@@ -75,6 +75,11 @@ impl ClusterState {
         self.retired.insert(member);
         Arc::make_mut(&mut self.access).invitations.remove(&member);
         self.withdraw_issued_by(events, by, &format!("member-{}", member.0));
+
+        // The member's sealing key and its copy of these records are enough to compute every open join code.
+        if self.level >= Level::INSPECTIONS {
+            Arc::make_mut(&mut self.access).join_codes.iter_mut().for_each(|it| it.is_withdrawn = true);
+        }
     }
 
     /// Accepts unrecorded join codes until all of them must have expired. Earlier cluster levels issued join codes without recording them.

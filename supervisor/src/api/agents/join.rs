@@ -80,7 +80,10 @@ async fn redeem(state: &ApiState, lock: &WriteLock, joining: &PendingJoin) -> Re
         return Err(refused(format!("this code expired at {}", time::utc(ticket.expires())), new_code));
     }
     if !state.store.read(|state| state.accepts_join_code(name, ticket.expires(), clock::wall())) {
-        return Err(refused("this code has ended with the rights of whoever created it", new_code));
+        return Err(refused(
+            "this code has ended with the rights of whoever created it, or when a member was removed",
+            new_code,
+        ));
     }
     verify_machine(&record.node, joining)?;
     if armed && is_monitored(state, &record) {

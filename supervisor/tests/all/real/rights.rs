@@ -12,16 +12,16 @@ use std::time::Instant;
 use supervisor::base::config::{Config, Home};
 use supervisor::setup::init::Addresses;
 
-struct Invitee {
-    home: Home,
-    addrs: Addresses,
+pub(super) struct Invitee {
+    pub(super) home: Home,
+    pub(super) addrs: Addresses,
     /// With its own certificate.
     client: Client,
     /// The body that adds it.
-    itself: Value,
+    pub(super) itself: Value,
 }
 
-async fn invite(dir: &Path, id: u64, ttl: &str) -> Result<Invitee, String> {
+pub(super) async fn invite(dir: &Path, id: u64, ttl: &str) -> Result<Invitee, String> {
     let addrs = addresses();
     let Addresses { member, api, heartbeat, .. } = &addrs;
     let at = format!("--member-addr {member} --api-addr {api} --heartbeat-addr {heartbeat}");
@@ -43,7 +43,7 @@ async fn until_answer(client: &Client, path: &str, holds: impl Fn(&Value) -> boo
     }
 }
 
-async fn until_event(client: &Client, text: &str) {
+pub(super) async fn until_event(client: &Client, text: &str) {
     until_answer(client, "/v1/events", |events| events.to_string().contains(text)).await;
 }
 
@@ -124,7 +124,7 @@ async fn redeem(home: &Home, code: &Value) -> JoinOutcome {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_join_code_ends_with_the_user_who_created_it() {
+async fn a_join_code_ends_with_the_user_who_created_it_and_when_a_member_is_removed() {
     let dir = member_aged(0);
     let home = Home::new(dir.path());
     let (_member, admin) = start(&home);
@@ -142,6 +142,12 @@ async fn a_join_code_ends_with_the_user_who_created_it() {
     let outcome = redeem(&home, &anns).await;
     assert!(matches!(&outcome, JoinOutcome::Refused(why) if why.contains("has ended")), "{outcome:?}");
     assert!(matches!(redeem(&home, &admins).await, JoinOutcome::Joined { .. }));
+
+    post(&admin, "/v1/members", invite(dir.path(), 2, "1h").await.unwrap().itself).await;
+    let known_to_member = post(&admin, "/v1/nodes/n1/join-code", json!({"ttl": "2h"})).await;
+    admin.order::<Value>(Method::DELETE, "/v1/members/2", &()).await.unwrap();
+    let outcome = redeem(&home, &known_to_member).await;
+    assert!(matches!(&outcome, JoinOutcome::Refused(why) if why.contains("has ended")), "{outcome:?}");
 }
 
 /// Turns the console on at a port beside the API, and returns its address.
