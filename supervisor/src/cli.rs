@@ -9,7 +9,7 @@ use crate::base::{clock, telemetry};
 use crate::security::auth::{Role, Tokens, create_token};
 use crate::security::expiry::Validity;
 use crate::security::seal::Seal;
-use crate::security::tls;
+use crate::security::{ca_rotation, tls};
 use crate::setup::{init, inspect, ownership, recovery, service};
 use crate::tasks::renewal;
 use crate::webhook;
@@ -76,6 +76,7 @@ fn dispatch(verb: Verb) -> Result<()> {
         Verb::Check { dir } => check(&Home::new(dir.dir)),
         Verb::FixOwner { dir, user } => fix_owner(&Home::new(dir.dir), &user),
         Verb::Renew { dir } => renew(&Home::new(dir.dir)),
+        Verb::RotateCa { dir } => rotate_ca(&Home::new(dir.dir)),
         Verb::Webhook { dir, verb } => manage_webhook(&Home::new(dir.dir), verb),
         Verb::Completion { shell } => {
             let mut script = vec![];
@@ -178,6 +179,20 @@ fn renew(home: &Home) -> Result<()> {
     )
 }
 
+fn rotate_ca(home: &Home) -> Result<()> {
+    let config = load(home)?;
+    let members = runtime()?.block_on(crate::setup::rotate_ca::rotate_ca(home, &config))?;
+    print(&format!(
+        "The cluster has a new CA, on {}. The old ca.key, `admin`, operator-NAME certificates and invitation bundles no longer work. Next:\n  \
+         keep an offline copy of {}\n  \
+         give {} to all users, browsers and Prometheus\n  \
+         if the old key may have been used, restart the members one at a time, and check `hactl user list` and `hactl member list`\n",
+        policies::counted(members, "member"),
+        home.ca_key().display(),
+        home.ca_cert().display(),
+    ))
+}
+
 fn require_member(home: &Home) -> Result<()> {
     let dir = home.dir().display();
     let exists =
@@ -195,6 +210,7 @@ fn configuration(home: &Home) -> Result<Config> {
 fn load(home: &Home) -> Result<Config> {
     let config = configuration(home)?;
     telemetry::filter("log.filter", &config.log.filter)?;
+    ca_rotation::complete_switch(home)?;
     let credentials = tls::Credentials::of_member(home)?;
     credentials.member_server()?;
     credentials.member_client()?;

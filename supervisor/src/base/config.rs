@@ -57,7 +57,7 @@ impl Home {
         self.dir.join("ca.pem")
     }
 
-    /// The CA's key, which issues and renews certificates; present only where the cluster was created. Keep an offline copy.
+    /// The CA's key, which issues and renews certificates; present only where `init`, `restore` or `rotate-ca` last ran. Keep an offline copy.
     pub fn ca_key(&self) -> PathBuf {
         self.dir.join("ca.key")
     }
@@ -70,6 +70,16 @@ impl Home {
     /// Its key.
     pub fn member_key(&self) -> PathBuf {
         self.dir.join("member.key")
+    }
+
+    /// The member's certificate from a new CA; present only during `rotate-ca`.
+    pub fn next_member_cert(&self) -> PathBuf {
+        self.dir.join("member-next.pem")
+    }
+
+    /// Its key.
+    pub fn next_member_key(&self) -> PathBuf {
+        self.dir.join("member-next.key")
     }
 
     /// A certificate chain that browsers trust, for the web console; optional.

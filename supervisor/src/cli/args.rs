@@ -36,7 +36,7 @@ pub(super) enum Verb {
         #[arg(long)]
         start: bool,
     },
-    /// Create the bundle that a new member needs to join. Run it where `init` was run.
+    /// Create the bundle that a new member needs to join. Run it on the member that has ca.key.
     #[command(
         after_help = "Example:\n  ha-supervisord invite --id 2 --host 10.0.0.2 | ssh sup-2 ha-supervisord join --start\n  ha-supervisord invite --id 2 --host 10.0.0.2 --out m2.bundle"
     )]
@@ -113,6 +113,14 @@ pub(super) enum Verb {
     ///
     /// Needs ca.key in this directory, or in another member's directory while both members are running.
     Renew {
+        #[command(flatten)]
+        dir: Dir,
+    },
+    /// Give the running cluster a new CA, so that the old ca.key, `admin` and all invitation bundles no longer work.
+    ///
+    /// Run it on one member while all are running; the new ca.key is written there. Afterwards, users and Prometheus need the new ca.pem.
+    #[command(after_help = "Example:\n  hactl member remove 1\n  ha-supervisord rotate-ca")]
+    RotateCa {
         #[command(flatten)]
         dir: Dir,
     },

@@ -21,6 +21,8 @@ pub enum RenewalError {
     NoSigner(Vec<String>),
     #[error("cannot ask this member for the others; start it, or copy ca.key into its directory")]
     Members(#[source] Box<ClientError>),
+    #[error("a rotation of the CA has not finished; run `ha-supervisord rotate-ca` again")]
+    Rotating,
     #[error(transparent)]
     Pki(#[from] PkiError),
     #[error(transparent)]
@@ -33,13 +35,21 @@ pub enum RenewalError {
 pub struct Certificates {
     pub(crate) home: Home,
     pub(crate) credentials: Credentials,
+    /// Held while the CA or the member's certificate is changed or reloaded.
+    pub(crate) rotation_lock: Mutex<()>,
     dates: Mutex<BTreeMap<MemberId, Vec<Validity>>>,
 }
 
 impl Certificates {
     pub fn new(home: &Home, me: MemberId, credentials: Credentials) -> Result<Self, TlsError> {
         let dates = Mutex::new([(me, Validity::watched(home)?)].into());
-        Ok(Certificates { home: home.clone(), credentials, dates })
+        Ok(Certificates { home: home.clone(), credentials, rotation_lock: Mutex::new(()), dates })
+    }
+
+    /// Puts the files into use. The lock keeps a reload that has read the old CA from ending after a rotation.
+    pub(crate) fn reload(&self) -> Result<(), TlsError> {
+        let _held = self.rotation_lock.lock();
+        self.credentials.reload(&self.home)
     }
 
     pub(crate) fn of(&self, member: MemberId) -> Vec<Validity> {

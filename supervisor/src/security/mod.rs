@@ -1,6 +1,7 @@
 //! Certificates, sealed secrets, and the authentication of callers.
 
 pub mod auth;
+pub(crate) mod ca_rotation;
 pub mod certificates;
 pub mod clouds;
 pub mod expiry;

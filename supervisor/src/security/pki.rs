@@ -58,13 +58,33 @@ fn sign_ca(mut params: CertificateParams, key: &KeyPair) -> Result<String, PkiEr
 /// The start date is unchanged, so a clock that is ahead cannot produce a certificate that is not valid yet.
 pub fn renew(ca: &IssuedCert, old: &CertificateDer<'_>, now: Timestamp) -> Result<String, PkiError> {
     let old = parse(old)?;
+    if old.is_ca() {
+        return sign_ca(params_like(&old, now)?, &key_of(ca)?);
+    }
+    let key = SubjectPublicKeyInfo::from_der(old.public_key().raw).map_err(failed("read a public key"))?;
+    sign(ca, params_like(&old, now)?, &key)
+}
+
+/// Like [`renew`], for a member's certificate and another key, given in PEM.
+pub(crate) fn reissue(
+    ca: &IssuedCert,
+    old: &CertificateDer<'_>,
+    public_key: &str,
+    now: Timestamp,
+) -> Result<String, PkiError> {
+    let key = SubjectPublicKeyInfo::from_pem(public_key).map_err(failed("read a public key"))?;
+    sign(ca, params_like(&parse(old)?, now)?, &key)
+}
+
+/// The names, uses and start date of `old`, with a new expiry.
+fn params_like(old: &X509Certificate<'_>, now: Timestamp) -> Result<CertificateParams, PkiError> {
     let name = old.subject().iter_common_name().next().and_then(|name| name.as_str().ok());
     let mut params = params(name.ok_or(PkiError::Damaged)?, vec![], now)?;
     params.not_before = old.validity().not_before.to_datetime();
     params.not_after += Duration::from_secs(now.as_second().rem_euclid(86_400).unsigned_abs());
     params.serial_number = Some(rand::random::<u64>().into());
     if old.is_ca() {
-        return sign_ca(params, &key_of(ca)?);
+        return Ok(params);
     }
     let names = old.subject_alternative_name().map_err(|_| PkiError::Damaged)?;
     params.subject_alt_names =
@@ -73,8 +93,25 @@ pub fn renew(ca: &IssuedCert, old: &CertificateDer<'_>, now: Timestamp) -> Resul
     if old.extended_key_usage().map_err(|_| PkiError::Damaged)?.is_some_and(|it| it.value.server_auth) {
         params.extended_key_usages.push(ExtendedKeyUsagePurpose::ServerAuth);
     }
-    let key = SubjectPublicKeyInfo::from_der(old.public_key().raw).map_err(failed("read a public key"))?;
-    sign(ca, params, &key)
+    Ok(params)
+}
+
+/// Generates a key, and returns it and its public key, both in PEM.
+pub(crate) fn make_key() -> Result<(Zeroizing<String>, String), PkiError> {
+    let key = KeyPair::generate().map_err(failed("generate a key"))?;
+    Ok((Zeroizing::new(key.serialize_pem()), key.public_key_pem()))
+}
+
+pub(crate) fn is_for_key(cert: &CertificateDer<'_>, key: &str) -> Result<bool, PkiError> {
+    let key = KeyPair::from_pem(key).map_err(failed("read a key"))?;
+    Ok(parse(cert)?.public_key().raw == key.subject_public_key_info())
+}
+
+/// Checks that the text holds a CA's certificate, and no other.
+pub(crate) fn require_one_ca(text: &str) -> Result<(), PkiError> {
+    let is_alone = CertificateDer::pem_slice_iter(text.as_bytes()).count() == 1;
+    let is_ca = parse(&from_pem(text)?)?.is_ca();
+    if is_alone && is_ca { Ok(()) } else { Err(PkiError::Damaged) }
 }
 
 /// Whether `new` is for the same key and name as `old`, and expires later.

@@ -5,24 +5,27 @@
 
 mod known;
 mod own;
+mod roots;
 
 use crate::base::config::Home;
 use crate::security::expiry::{self, Validity};
-use ha_api::security::client_tls::{TlsError, client_builder, provider, read_pair, read_roots};
+use ha_api::security::client_tls::{TlsError, provider, read_pair, read_roots};
 use known::KnownClients;
 use own::ReloadableCert;
 use raft_store::Store;
+use roots::ReloadableRoots;
+use rustls::client::{Resumption, WantsClientCert};
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{ParsedCertificate, ResolvesServerCert, WebPkiClientVerifier};
-use rustls::{ClientConfig, RootCertStore, ServerConfig};
+use rustls::{ClientConfig, ConfigBuilder, RootCertStore, ServerConfig};
 use std::path::Path;
 use std::sync::Arc;
 
 /// The CA and one certificate with its key.
 #[derive(Clone)]
 pub struct Credentials {
-    roots: Arc<RootCertStore>,
+    roots: Arc<ReloadableRoots>,
     own: Arc<ReloadableCert>,
     /// The certificate that the web console presents.
     console: Arc<ReloadableCert>,
@@ -36,17 +39,26 @@ impl Credentials {
     pub fn load(ca: &Path, cert: &Path, key: &Path) -> Result<Self, TlsError> {
         let pair = read_pair(cert, key)?;
         let [own, console] = [pair.clone(), pair].map(|pair| Arc::new(ReloadableCert::new(pair)));
-        Ok(Credentials { roots: read_roots(ca)?, own, console })
+        Ok(Credentials { roots: Arc::new(ReloadableRoots::new(read_roots(ca)?)?), own, console })
     }
 
-    /// Reloads the member's certificate for all servers and clients that were made from these credentials.
+    /// Reloads the CA and the member's certificate for all servers and clients that were made from these credentials.
     pub(crate) fn reload(&self, home: &Home) -> Result<(), TlsError> {
+        self.roots.replace(read_roots(&home.ca_cert())?)?;
         read_pair(&home.member_cert(), &home.member_key()).map(|pair| self.own.replace(pair))
+    }
+
+    /// Whether a CA that is trusted now has issued this client certificate. A connection can be older than the CA.
+    pub(crate) fn accepts_client(&self, cert: &CertificateDer<'_>) -> bool {
+        self.roots.accepts_client(cert)
     }
 
     /// Server for other members, which must present a certificate of the CA. raft-store checks their identity.
     pub fn member_server(&self) -> Result<Arc<ServerConfig>, TlsError> {
-        server(self.ca_verifier()?, self.own.clone(), &[])
+        let mut config = server(self.roots.clone(), self.own.clone(), &[])?;
+        // A resumed session checks no certificate, and so would outlast a rotation of the CA.
+        Arc::make_mut(&mut config).send_tls13_tickets = 0;
+        Ok(config)
     }
 
     pub fn member_client(&self) -> Result<Arc<ClientConfig>, TlsError> {
@@ -55,12 +67,21 @@ impl Credentials {
 
     /// Server of the HTTPS API. A client certificate is checked if present; without one, a token is required.
     pub fn api_server(&self, store: Store) -> Result<Arc<ServerConfig>, TlsError> {
-        server(Arc::new(KnownClients { ca: self.ca_verifier()?, store }), self.own.clone(), HTTP)
+        server(Arc::new(KnownClients { ca: self.roots.clone(), store }), self.own.clone(), HTTP)
     }
 
     /// TLS client settings that present this certificate.
     pub fn client(&self) -> Result<ClientConfig, TlsError> {
-        Ok(client_builder(self.roots.clone())?.with_client_cert_resolver(self.own.clone()))
+        let mut config = self.client_builder()?.with_client_cert_resolver(self.own.clone());
+        config.resumption = Resumption::disabled();
+        Ok(config)
+    }
+
+    /// TLS client settings that present no certificate.
+    pub(crate) fn anonymous_client(&self) -> Result<ClientConfig, TlsError> {
+        let mut config = self.client_builder()?.with_no_client_auth();
+        config.resumption = Resumption::disabled();
+        Ok(config)
     }
 
     /// Server of the web console. It requests no client certificate.
@@ -82,10 +103,11 @@ impl Credentials {
         read_pair(&cert, &key).map(|pair| self.console.replace(pair))
     }
 
-    fn ca_verifier(&self) -> Result<Arc<dyn ClientCertVerifier>, TlsError> {
-        WebPkiClientVerifier::builder_with_provider(self.roots.clone(), provider())
-            .build()
-            .map_err(TlsError::Verifier)
+    fn client_builder(&self) -> Result<ConfigBuilder<ClientConfig, WantsClientCert>, TlsError> {
+        let builder = ClientConfig::builder_with_provider(provider())
+            .with_protocol_versions(&[&rustls::version::TLS13])
+            .map_err(|source| TlsError::Rustls { doing: "set up a TLS client", source })?;
+        Ok(builder.dangerous().with_custom_certificate_verifier(self.roots.clone()))
     }
 }
 
@@ -115,4 +137,11 @@ pub fn common_name(cert: &CertificateDer<'_>) -> Option<String> {
 pub(crate) fn is_for(cert: &CertificateDer<'_>, host: &str) -> bool {
     let both = ParsedCertificate::try_from(cert).ok().zip(ServerName::try_from(host).ok());
     both.is_some_and(|(cert, name)| rustls::client::verify_server_name(&cert, &name).is_ok())
+}
+
+/// Whether this CA has issued the client certificate, and the certificate is valid now.
+pub(crate) fn is_issued_by(cert: &CertificateDer<'_>, ca: CertificateDer<'_>) -> Result<bool, TlsError> {
+    let mut roots = RootCertStore::empty();
+    roots.add(ca).map_err(|source| TlsError::Rustls { doing: "trust the CA's certificate", source })?;
+    Ok(ReloadableRoots::new(Arc::new(roots))?.accepts_client(cert))
 }

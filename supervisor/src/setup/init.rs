@@ -214,8 +214,10 @@ impl InviteBundle {
             )));
         }
         let Some(ca) = pki::ca_in(home).map_err(InitError::File)? else {
-            let reason =
-                format!("{} does not exist; run `invite` where `init` was run", home.ca_key().display());
+            let reason = format!(
+                "{} does not exist; run `invite` where `init` was run, or after `rotate-ca`, where that was",
+                home.ca_key().display()
+            );
             return Err(InitError::Refused(reason));
         };
         let member = addrs.into_member(id);

@@ -6,4 +6,5 @@ pub mod inspect;
 pub mod invitation;
 pub mod ownership;
 pub mod recovery;
+pub mod rotate_ca;
 pub mod service;

@@ -138,6 +138,8 @@ fn needed(home: &Home) -> Vec<PathBuf> {
         home.ca_key(),
         home.member_cert(),
         home.member_key(),
+        home.next_member_cert(),
+        home.next_member_key(),
         home.admin_cert(),
         home.admin_key(),
         home.seal_key(),

@@ -9,7 +9,7 @@ use crate::api::ApiState;
 use crate::base::config::{Config, Home};
 use crate::security::certificates::{Certificates, RenewalError, sign};
 use crate::security::expiry::Validity;
-use crate::security::pki;
+use crate::security::{ca_rotation, pki};
 use ha_api::base::files::{self, Access};
 use ha_api::base::time;
 use ha_api::client::context::Context;
@@ -67,7 +67,7 @@ async fn refresh(member: &ApiState, others: &[String]) -> Result<(), RenewalErro
         Validity::of_member(home)?.iter().any(|it| it.until.since(time::system_now()) < RENEW_BEFORE);
     let renewed = if is_due { renew(home, others).await } else { Ok(()) };
     // `ha-supervisord renew` may have changed the files too.
-    credentials.reload(home)?;
+    member.certificates.reload()?;
     let can_issue = home.ca_key().exists() || !member.store.members().is_empty();
     let issued = if can_issue { console::renew_if_due(home, &member.config, others).await } else { Ok(()) };
     let console_reloaded = member.config.console.listen.map_or(Ok(()), |_| credentials.reload_console(home));
@@ -94,6 +94,9 @@ pub async fn renew_now(home: &Home, config: &Config) -> Result<(), RenewalError>
 }
 
 async fn renew(home: &Home, others: &[String]) -> Result<(), RenewalError> {
+    if ca_rotation::is_unfinished(home)? {
+        return Err(RenewalError::Rotating);
+    }
     let renewed = match pki::ca_in(home)? {
         Some(ca) => {
             if home.admin_cert().exists() {

@@ -15,6 +15,7 @@ mod initiators;
 mod owners;
 mod real {
     mod agents;
+    mod ca_rotation;
     mod command_line;
     mod firmware;
     mod holder_port;

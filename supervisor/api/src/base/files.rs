@@ -111,6 +111,12 @@ fn temp_path(path: &Path) -> PathBuf {
     PathBuf::from(temp)
 }
 
+/// Moves a file durably, within its directory.
+pub fn rename(from: &Path, to: &Path) -> Result<(), FileError> {
+    let renamed = fs::rename(from, to).and_then(|()| sync_parent(to));
+    renamed.map_err(|source| io_error("replace", to, source))
+}
+
 /// Removes a file durably. A missing file is not an error.
 pub fn remove(path: &Path) -> Result<(), FileError> {
     let removed = remove_if_exists(path).and_then(|()| sync_parent(path));

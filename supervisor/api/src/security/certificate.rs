@@ -17,7 +17,9 @@ pub enum PkiError {
     /// The clock is outside the range of years that a certificate can represent.
     #[error("this machine's date is out of range for a certificate; set the clock")]
     Clock(#[source] jiff::Error),
-    #[error("ca.key is not the key of ca.pem; use the copy from this cluster's `init` or `restore`")]
+    #[error(
+        "ca.key is not the key of ca.pem; use the copy from this cluster's last `init`, `restore` or `rotate-ca`"
+    )]
     ForeignKey,
     #[error("the certificate is damaged")]
     Damaged,

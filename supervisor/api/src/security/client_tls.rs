@@ -44,7 +44,7 @@ pub fn certificate_client(ca: &Path, cert: &Path, key: &Path) -> Result<ClientCo
     Ok(client_builder(read_roots(ca)?)?.with_client_cert_resolver(own))
 }
 
-pub fn client_builder(
+fn client_builder(
     roots: Arc<RootCertStore>,
 ) -> Result<rustls::ConfigBuilder<ClientConfig, rustls::client::WantsClientCert>, TlsError> {
     let builder = ClientConfig::builder_with_provider(provider())
@@ -76,10 +76,13 @@ pub fn read_pair(cert: &Path, key: &Path) -> Result<CertifiedKey, TlsError> {
     })
 }
 
+/// Reads the CA's certificate. While the CA is rotated, the file holds the old and the new one.
 pub fn read_roots(ca: &Path) -> Result<Arc<RootCertStore>, TlsError> {
     let mut roots = RootCertStore::empty();
     let refused = |source| TlsError::Rustls { doing: "trust the CA's certificate", source };
-    roots.add(read_cert(ca)?).map_err(refused)?;
+    for cert in read_chain(ca)? {
+        roots.add(cert).map_err(refused)?;
+    }
     Ok(Arc::new(roots))
 }
 

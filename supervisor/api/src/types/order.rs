@@ -49,7 +49,7 @@ pub struct Committed {
     /// The resulting events.
     #[schema(value_type = Vec<EventSchema>)]
     pub events: Vec<Event>,
-    /// What is unprotected until a drain or maintenance is over.
+    /// What is unprotected until a drain or maintenance is over, or what the files of a removed member can still do.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
 }

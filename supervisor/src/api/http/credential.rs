@@ -39,6 +39,8 @@ pub(crate) struct PresentedCredential {
     pub(crate) credential: ClientCredential,
     /// Set if the credential came from a web console session.
     pub(crate) session: Option<SessionValidity>,
+    /// Set if the credential is the name in this certificate. It counts only while its CA is the cluster's.
+    certificate: Option<CertificateDer<'static>>,
 }
 
 /// A web console session is valid until `ends`, or until the cluster's session salt differs from `salt`.
@@ -57,13 +59,24 @@ impl PresentedCredential {
     ) -> Result<PresentedCredential, Problem> {
         // A header that is not valid text is treated as empty.
         let text = |value: &HeaderValue| value.to_str().unwrap_or_default().to_owned();
-        let directly = |proof| Ok(PresentedCredential { credential: proof, session: None });
+        let directly =
+            |proof| Ok(PresentedCredential { credential: proof, session: None, certificate: None });
         if let Some(token) = headers.remove(TENANT_TOKEN) {
             let provider = headers.get(TENANT_PROVIDER).map(text);
             return directly(ClientCredential::Keystone { token: text(&token), provider });
         }
-        if let Some(name) = certificate.and_then(auth::name_with_role) {
-            return directly(ClientCredential::Certificate(name));
+        if let Some(certificate) = certificate
+            && let Some(name) = auth::name_with_role(certificate)
+        {
+            if !state.certificates.credentials.accepts_client(certificate) {
+                return Err(unknown());
+            }
+            let certificate = Some(certificate.clone().into_owned());
+            return Ok(PresentedCredential {
+                credential: ClientCredential::Certificate(name),
+                session: None,
+                certificate,
+            });
         }
         let authorization = headers.get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
         match authorization.and_then(|value| value.split_once(' ')) {
@@ -75,6 +88,7 @@ impl PresentedCredential {
                 Ok(PresentedCredential {
                     session: Some(SessionValidity { ends: session.ends(), salt }),
                     credential: session.proof,
+                    certificate: None,
                 })
             }
             Some(_) | None => {
@@ -89,7 +103,11 @@ impl PresentedCredential {
         let is_valid = |SessionValidity { ends, salt }: &SessionValidity| {
             clock::wall() < *ends && state.store.read(|committed| committed.access.session_salt == *salt)
         };
-        self.session.as_ref().is_none_or(is_valid) && self.credential.caller(state).await.is_ok_and(is_same)
+        let is_from_ca = |it: &CertificateDer<'_>| state.certificates.credentials.accepts_client(it);
+
+        self.session.as_ref().is_none_or(is_valid)
+            && self.certificate.as_ref().is_none_or(is_from_ca)
+            && self.credential.caller(state).await.is_ok_and(is_same)
     }
 }
 

@@ -146,7 +146,16 @@ mod tests {
         ];
         assert_eq!(changing(|_, tenants| tenants == Own), own);
         assert_eq!(changing(|role, _| role == Reader), ["console-link"]);
-        let by_admins = ["invitations", "revocations", "users", "users/{name}", "webhook"];
+        let by_admins = [
+            "certificates/rotation",
+            "certificates/rotation/key",
+            "certificates/rotation/record",
+            "invitations",
+            "revocations",
+            "users",
+            "users/{name}",
+            "webhook",
+        ];
         assert_eq!(changing(|role, _| role == Admin), by_admins);
     }
 

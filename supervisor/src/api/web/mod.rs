@@ -20,7 +20,7 @@ use axum::middleware::{self, Next};
 use axum::response::Response;
 use forward::LeaderProxy;
 use ha_api::Problem;
-use ha_api::security::client_tls::{self, TlsError};
+use ha_api::security::client_tls::TlsError;
 use std::sync::Arc;
 
 const CSP: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
@@ -43,7 +43,7 @@ pub(crate) fn console(
     state: ApiState,
     api: Router,
 ) -> Result<(Arc<rustls::ServerConfig>, Router), WebError> {
-    let to_leader = client_tls::token_client(&home.ca_cert()).map_err(WebError::Tls)?;
+    let to_leader = credentials.anonymous_client().map_err(WebError::Tls)?;
     let forward = LeaderProxy::new(state.clone(), to_leader).map_err(WebError::Client)?;
     let router = Router::from(sign_in::session_routes())
         .route_layer(middleware::from_fn(same_origin))

@@ -42,7 +42,7 @@ pub(crate) enum MemberVerb {
     },
     /// Remove a member, or withdraw its invitation or an unfinished `member add`.
     ///
-    /// Refused if the remaining voters would have no quorum. Give a replacement a new id.
+    /// Refused if the remaining voters would have no quorum. Give a replacement a new id. If the member had ca.key, run `ha-supervisord rotate-ca` afterwards.
     #[command(after_help = "Example:\n  hactl member remove 2 --wait=30s")]
     Remove {
         /// Member id.
@@ -89,11 +89,7 @@ impl Session {
                 let path = format!("/v1/members/{id}{}", if force { "?force=true" } else { "" });
                 let committed: Committed = self.client.order(Method::DELETE, &path, &()).await?;
                 self.print(&committed, render::committed)?;
-                if id == 1 {
-                    inventory::print_stderr(
-                        "note: the first member also has ca.key and the credentials `admin`, which stay valid; see `hactl user revoke --help`\n",
-                    )?;
-                }
+                inventory::print_warnings(&committed.warnings)?;
                 self.wait_for_removal(wait.wait, MemberId(id)).await
             }
             MemberVerb::Transfer { id, wait } => {

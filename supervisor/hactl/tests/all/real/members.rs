@@ -95,7 +95,8 @@ async fn a_members_certificate_orders_only_while_it_is_a_member() {
     assert!(as_two(&disarm).2.contains("m2 is not a member"));
     assert_eq!(as_two(&add).0, 0);
     assert_eq!(as_two(&disarm).0, 0);
-    assert_eq!(run(&one, &["member", "remove", "2"]).0, 0);
+    let (code, _, stderr) = run(&one, &["member", "remove", "2"]);
+    assert!(code == 0 && stderr.contains("`ha-supervisord rotate-ca`"), "{stderr}");
     for args in [&disarm[..], &add, &["events"]] {
         let (code, _, stderr) = as_two(args);
         assert!(code == 6 && stderr.contains("m2 was removed"), "{args:?}: {code} {stderr}");

@@ -211,7 +211,22 @@ async fn remove(
         let change = AccessChange::EndSessions { salt: crate::security::seal::generate_salt() };
         drop(propose(&state, &caller, Command::Access(change)).await?);
     }
-    note(&state, &caller, format!("removed {id}")).await
+    let Json(committed) = note(&state, &caller, format!("removed {id}")).await?;
+    Ok(Json(Committed { warnings: remaining_rights(id), ..committed }))
+}
+
+/// What a removal cannot end. The cluster does not know who has a copy of ca.key.
+fn remaining_rights(id: MemberId) -> Vec<String> {
+    vec![
+        format!(
+            "if {id} had ca.key, admin.key or an invitation bundle, as the first member does, its files still make an admin; \
+             end that with `ha-supervisord rotate-ca` on a remaining member"
+        ),
+        format!(
+            "its files also open cluster backups, and reveal the passwords and agent keys that it stored; wipe its directory, \
+             and if {id} is not in your hands, change those (see docs/members.md)"
+        ),
+    ]
 }
 
 /// Transfers leadership to another voter.

@@ -2,6 +2,7 @@
 
 mod arming;
 pub(crate) mod backup;
+mod ca_rotation;
 pub(crate) mod certificates;
 pub(crate) mod flight;
 pub(crate) mod invitations;
@@ -15,6 +16,7 @@ use crate::api::http::table::RouteTable;
 pub(super) fn register(table: &mut RouteTable) {
     arming::register(table);
     backup::register(table);
+    ca_rotation::register(table);
     certificates::register(table);
     flight::register(table);
     invitations::register(table);
