@@ -29,7 +29,15 @@ impl ProblemContext<'_> {
             Some(stuck) => {
                 // The stored message includes advice; only the leader still has the structured reason.
                 let reason = reasons.iter().find(|why| why.to_string() == *stuck);
-                let text = reason.map_or_else(|| stuck.clone(), |why| self.text([why], None));
+                let mut text = reason.map_or_else(|| stuck.clone(), |why| self.text([why], None));
+
+                // A holder whose volume hangs reports no error, so only the comparison with other nodes says what is wrong.
+                let is_fault = |why: &&Waiting| {
+                    matches!(why, Waiting::SharedFault { .. } | Waiting::UnknownFault { .. })
+                };
+                let fault = reasons.iter().find(is_fault).filter(|fault| Some(*fault) != reason);
+                text.extend(fault.map(|fault| format!("; {}", self.text([fault], None))));
+
                 let severity = if still_runs { Severity::Warning } else { Severity::Critical };
                 Problem::new(ProblemCode::FailoverStuck, severity, subject, format!("stuck: {text}"))
                     .because(reason)
