@@ -139,7 +139,7 @@
 //! policy NAME KEY=VALUE [check=INDEX] | delete-policy NAME WHY
 //! delete KIND/NAME WHY
 //! force cordon|delete ...            accepts the loss of coverage that the leader reports
-//! node|instance|has|requires ...     as in the setup
+//! node|instance|has|requires ...     as in the setup; `+` joins several in one file
 //! ```
 //!
 //! By default a power-off takes 200 ms, a power-on or NMI 100 ms, a shutdown 8 s, a diagnosis 300 ms and any

@@ -79,14 +79,15 @@ impl ClusterState {
         for provider in &documents.providers {
             let what = || format!("provider/{}", provider.name);
             provider.kind.check().map_err(|why| Rejected::BadValue { what: what(), why })?;
-            self.check_volumes_stay(provider)?;
+            self.check_volumes_stay(provider, &documents.instances)?;
             let old = self.providers.insert(provider.name.clone(), provider.clone());
             push_event(what(), old.map(|old| changed_keys(&old, provider)));
         }
         let changed_bmcs = self.with_changed_bmcs(&documents.nodes);
+        let checked_later = self.checked_against_new_nodes(documents);
         for node in &documents.nodes {
             let keys = self.nodes.get(&node.name).map(|old| changed_keys(&*old.node, node));
-            self.apply_node(node)?;
+            self.apply_node(node, &checked_later)?;
             push_event(format!("node/{}", node.name), keys);
         }
         for instance in &documents.instances {
@@ -136,7 +137,16 @@ impl ClusterState {
         }
     }
 
-    fn apply_node(&mut self, node: &Node) -> Result<(), Rejected> {
+    /// The instances whose stored networks need not fit their node's new ports. Only the result counts: `apply_instance` replaces those
+    /// networks, and compares the new ones with the new ports.
+    fn checked_against_new_nodes<'a>(&self, documents: &'a Documents) -> BTreeSet<&'a InstanceId> {
+        if self.level < vocabulary::Level::INSPECTIONS {
+            return BTreeSet::new();
+        }
+        documents.instances.iter().map(|it| &it.name).collect()
+    }
+
+    fn apply_node(&mut self, node: &Node, checked_later: &BTreeSet<&InstanceId>) -> Result<(), Rejected> {
         check_node(node)?;
         for port in &node.ports {
             if !self.providers.contains_key(&port.provider) {
@@ -151,7 +161,8 @@ impl ClusterState {
         if let Some(why) = known.and_then(|(old, plan)| self.node_change_blocker(plan, &old.node, node)) {
             return Err(Rejected::InUse { what: format!("node/{}", node.name), why });
         }
-        let networks = self.instance_on(&node.name).map_or(&[][..], |record| &record.instance.networks);
+        let unchanged = self.instance_on(&node.name).filter(|it| !checked_later.contains(&it.instance.name));
+        let networks = unchanged.map_or(&[][..], |record| &record.instance.networks);
         let bad = |why| Err(Rejected::BadValue { what: format!("node/{}", node.name), why });
         if node.ports.len() < networks.len() {
             let networks = networks.len();
@@ -527,6 +538,48 @@ pub(crate) mod tests {
             let rejection = described(&document(network)).unwrap_err();
             assert!(rejection.contains(why), "{rejection}");
         }
+    }
+
+    #[test]
+    fn ports_and_networks_change_together_if_the_result_fits() {
+        use crate::state::apply::inventory::services::tests::{apply, describe};
+
+        const UUID: &str = "9dec6d8d-d678-4a82-bf92-9c664281f301";
+        let site = |ports: &str, networks: &str| {
+            describe(&format!(
+                "[[provider]]\nname = 'c'\nkind = 'openstack'\nkeystone = 'http://k'\nsecret = 's'\n\
+                 user = {{ by = 'application-credential', id = 'i' }}\n\
+                 [[provider]]\nname = 'r'\nkind = 'rack'\nurl = 'http://r'\ntoken = 't'\n\
+                 [[node]]\nname = 'n1'\nports = [{ports}]\n\
+                 fencing = [{{ driver = 'ironic', provider = 'c', node = '{UUID}' }}]\n\
+                 [[instance]]\nname = 'web'\nnode = 'n1'\nnetworks = [{networks}]\n"
+            ))
+        };
+        let (cloud_port, vif) =
+            (format!("{{ provider = 'c', port = '{UUID}' }}"), format!("{{ vif = '{UUID}' }}"));
+        let ports = ["", "{ provider = 'r', port = 'p1' }", &cloud_port];
+        let networks = ["", "{ vlan = 10 }", &vif];
+        let cluster = |level| ClusterState { level, ..ClusterState::default() };
+
+        let all = Vec::from_iter(ports.iter().flat_map(|port| networks.map(|network| site(port, network))));
+        let is_valid = |file: &Command| apply(&mut cluster(Level::INSPECTIONS), file.clone()).is_ok();
+        assert_eq!(all.iter().filter(|file| is_valid(file)).count(), 5);
+        for first in all.iter().filter(|file| is_valid(file)) {
+            for second in &all {
+                let mut state = cluster(Level::INSPECTIONS);
+                apply(&mut state, first.clone()).unwrap();
+                assert_eq!(
+                    apply(&mut state, second.clone()).is_ok(),
+                    is_valid(second),
+                    "{first:?}, then {second:?}"
+                );
+            }
+        }
+
+        // Members of release 0.3 refuse it.
+        let mut state = cluster(Level::SERVICES);
+        apply(&mut state, site(ports[1], networks[1])).unwrap();
+        assert!(apply(&mut state, site("", "")).unwrap_err().contains("its instance needs 1"));
     }
 
     #[test]

@@ -105,8 +105,8 @@ impl ClusterState {
     }
 
     /// Refuses to point the name of a mounted volume at other storage. The storage that is still mounted could otherwise be configured again
-    /// under another name.
-    pub(crate) fn check_volumes_stay(&self, new: &Provider) -> Result<(), Rejected> {
+    /// under another name. `instances` are those of the same documents.
+    pub(crate) fn check_volumes_stay(&self, new: &Provider, instances: &[Instance]) -> Result<(), Rejected> {
         let old = self.providers.get(&new.name).and_then(|old| old.kind.shared_volumes());
         for (name, old) in old.into_iter().flatten() {
             let now = new.kind.shared_volumes().and_then(|volumes| volumes.get(name));
@@ -125,7 +125,13 @@ impl ClusterState {
                     || record.leftovers.as_ref().is_some_and(|it| it.volumes.contains(&volume))
             };
             if let Some(record) = self.nodes.values().find(has_it) {
+                let user = self.instance_on(&record.node.name).map(|it| &it.instance.name);
+                let is_given_up = record.leftovers.as_ref().is_some_and(|it| it.volumes.contains(&volume))
+                    || instances.iter().any(|it| Some(&it.name) == user && !it.volumes.contains(&volume));
                 let next = match now {
+                    None | Some(_) if is_given_up => {
+                        "remove it from its instance in one step, and change the provider once it is unmounted".to_owned()
+                    }
                     None => format!("the document omits it; {}", list_all_volumes(&new.name)),
                     Some(_) if is_unreserved => {
                         "keep `reservations`, or remove the volume from its instance first".to_owned()

@@ -143,7 +143,9 @@ pub(super) fn command(world: &mut World, verb: &str, rest: &[&str]) -> Result<Co
         kind => {
             let mut documents = Documents::default();
             let words: Vec<&str> = [&[kind], rest].concat();
-            describe(world, &mut documents, &words)?;
+            for object in words.split(|word| *word == "+") {
+                describe(world, &mut documents, object)?;
+            }
             Command::ApplyInventory(Box::new(documents))
         }
     })
