@@ -741,6 +741,11 @@ impl ClusterState {
         self.running().find(|plan| plan.decision.from == *node || plan.decision.spare.as_ref() == Some(node))
     }
 
+    /// The failover that has yet to fence or stop this node, whether or not the node is in maintenance.
+    pub fn plan_leaving(&self, node: &NodeId) -> Option<&Plan> {
+        self.running().find(|plan| plan.decision.from == *node && plan.phase.is_before_proof())
+    }
+
     pub fn plan_of_instance(&self, instance: &InstanceId) -> Option<&Plan> {
         self.running().find(|plan| plan.decision.instance.as_ref() == Some(instance))
     }

@@ -116,6 +116,7 @@ impl ClusterState {
         };
         self.check_still_ordered(decision)?;
         self.check_still_valid(decision)?;
+        self.check_spare_still_free(decision)?;
         self.check_faults_allow(decision, events.at)?;
         let id = PlanId(events.index.0);
         let record = self.node_mut(&decision.from)?;
@@ -173,6 +174,19 @@ impl ClusterState {
             true => Err(wrong_state(from, "as it was when the failover was decided")),
             false => Ok(()),
         }
+    }
+
+    /// Rejects a decision that raced with an order that takes its spare out of use.
+    fn check_spare_still_free(&self, decision: &Decision) -> Result<(), Rejected> {
+        let Some(name) = decision.other_node().filter(|_| self.level >= Level::INSPECTIONS) else {
+            return Ok(());
+        };
+        let spare = self.node(name)?;
+
+        if spare.cordoned || spare.maintenance.is_some() || spare.fence_order.is_some() {
+            return Err(wrong_state(spare, "as it was when the failover was decided"));
+        }
+        Ok(())
     }
 
     fn forget_old_plans(&mut self) {

@@ -3,10 +3,12 @@
 //! It covers conflicts between an order and other work on the same node or instance. Preconditions of a single kind of order, such as a
 //! backup to restore, are checked where that order is applied.
 
-use crate::model::{Command, Intent, Object, PowerAction, Rejected};
+use crate::model::{Command, Intent, Object, Phase, Plan, PowerAction, Rejected};
 use crate::state::apply::{instance_key, node_key};
 use crate::state::{ClusterState, Evacuation, InstanceRecord, NodeRecord, Order};
-use AdmissionRule::{Accept as A, Refuse as R, RefuseFromLevel3 as N, RefuseOwners as O, Wait as W};
+use AdmissionRule::{
+    Accept as A, Refuse as R, RefuseForSpare as S, RefuseFromLevel3 as N, RefuseOwners as O, Wait as W,
+};
 use vocabulary::{Action, Level, NodeId};
 
 /// A cell of the admission table.
@@ -20,6 +22,8 @@ pub enum AdmissionRule {
     RefuseFromLevel3,
     /// Refused for owners, accepted for operators.
     RefuseOwners,
+    /// From cluster level 4 on, refused for the failover's spare until the spare has been started.
+    RefuseForSpare,
 }
 
 /// The columns of the admission table.
@@ -80,6 +84,7 @@ rows! {
     DELETE_INSTANCE "instance delete"            [R, R, N, R, A, A, R, A, A];
     DELETE_NODE     "node delete"                [R, R, A, R, R, R, A, A, A];
     RENAME          "node rename"                [R, R, R, R, R, R, R, A, R];
+    SET_ASIDE       "node cordon, maintenance on" [S, S, A, A, A, A, A, A, A];
 }
 
 impl ClusterState {
@@ -87,12 +92,16 @@ impl ClusterState {
     pub(crate) fn admit_command(&self, order: &Order, command: &Command) -> Result<(), Rejected> {
         let Some((row, nodes)) = self.row_of(command) else { return Ok(()) };
         let refuses = |rule: &AdmissionRule| match rule {
-            AdmissionRule::Accept | AdmissionRule::Wait => false,
+            AdmissionRule::Accept | AdmissionRule::Wait | AdmissionRule::RefuseForSpare => false,
             AdmissionRule::Refuse => true,
             AdmissionRule::RefuseFromLevel3 => self.level >= Level::SERVICES,
             AdmissionRule::RefuseOwners => self.level >= Level::SERVICES && order.is_owners(),
         };
         for node in nodes.into_iter().flatten().filter_map(|node| self.nodes.get(node)) {
+            if row.rules.contains(&AdmissionRule::RefuseForSpare) {
+                self.check_no_failover_needs(&node.node.name)?;
+            }
+
             let refused = SITUATIONS.iter().zip(&row.rules).filter(|(_, rule)| refuses(rule));
             if let Some(reason) =
                 refused.into_iter().find_map(|(it, _)| self.refusal(*it, node, order, command))
@@ -101,6 +110,23 @@ impl ClusterState {
             }
         }
         Ok(())
+    }
+
+    /// A failover cannot change its spare at will. It would still attach, boot and power on a node that somebody believes to be left alone.
+    fn check_no_failover_needs(&self, node: &NodeId) -> Result<(), Rejected> {
+        let power_on = Action::PowerOn { node: node.clone() };
+        let needs_it = |plan: &&Plan| {
+            let is_started = plan.did(&power_on) || plan.service_start().is_some();
+            plan.decision.other_node() == Some(node) && !is_started
+        };
+        let plan = self.running().filter(|_| self.level >= Level::INSPECTIONS).find(needs_it);
+        let Some(Plan { id, phase, .. }) = plan else { return Ok(()) };
+
+        let end = if *phase == Phase::Reserved { "cancel" } else { "abort" };
+        let why = format!(
+            "it is the spare of failover {id}, which is going to start it; wait for that, or run `hactl failover {end} {id}`"
+        );
+        Err(Rejected::InUse { what: node_key(node), why })
     }
 
     /// Returns the command's row in the table, and the nodes that the command affects.
@@ -128,6 +154,9 @@ impl ClusterState {
             Command::Delete { what: Object::Node(node), .. } => (&DELETE_NODE, Some(node)),
             Command::Rename { node, .. } => (&RENAME, Some(node)),
             Command::Drill { node, .. } => (&DRILL, Some(node)),
+            Command::Cordon { node, on: true, .. } | Command::Maintain { node, reason: Some(_), .. } => {
+                (&SET_ASIDE, Some(node))
+            }
             // These commands have no row: they exist to resolve the situations in the table, or do not depend on them.
             Command::ConfirmOff { .. }
             | Command::ConfirmStep { .. }
@@ -138,8 +167,8 @@ impl ClusterState {
             | Command::OfferDisk { .. }
             | Command::VerifyDisk { .. }
             | Command::CheckProvider { .. }
-            | Command::Cordon { .. }
-            | Command::Maintain { .. }
+            | Command::Cordon { on: false, .. }
+            | Command::Maintain { reason: None, .. }
             | Command::Delete { what: Object::Provider(_), .. }
             | Command::ApplyInventory(_)
             | Command::Chunk { .. }
