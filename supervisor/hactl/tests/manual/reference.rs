@@ -238,6 +238,7 @@ fn orders() {
         AdmissionRule::Wait => "waits",
         AdmissionRule::Refuse | AdmissionRule::RefuseFromLevel3 => "no",
         AdmissionRule::RefuseOwners => "operators",
+        AdmissionRule::RefuseForSpare => "not its spare",
     };
     let row = |first: &str, cells: [&str; SITUATIONS.len()]| format!("| {first} | {} |\n", cells.join(" | "));
     let mut table = row("order", SITUATIONS.map(situation)) + &row("---", SITUATIONS.map(|_| "---"));
