@@ -92,14 +92,21 @@ async fn maintenance(
     Query(force): Query<ForceQuery>,
     JsonBody(ToggleRequest { on, reason, until }): JsonBody<ToggleRequest>,
 ) -> Result<Json<Committed>, Problem> {
-    let node = parse(&name)?;
+    let node: policies::NodeId = parse(&name)?;
     let reason = if on { Some(validate_reason(&reason.unwrap_or_default())?) } else { None };
     let until = until.map(require_future).transpose()?;
-    let command = Command::Maintain { node, reason, until };
-    match on {
-        true => propose_gated(&state, &caller, command, force).await,
-        false => propose(&state, &caller, command).await,
+    let command = Command::Maintain { node: node.clone(), reason, until };
+    if !on {
+        return propose(&state, &caller, command).await;
     }
+
+    let Json(mut committed) = propose_gated(&state, &caller, command, force).await?;
+    if let Some(plan) = state.store.read(|it| it.plan_leaving(&node).map(|plan| plan.id)) {
+        committed.warnings.push(format!(
+            "failover {plan} goes on, and may power {node} off; wait for it before you work on the node"
+        ));
+    }
+    Ok(Json(committed))
 }
 
 /// Records that a node's instance is starting, so that the instance does not fail over until the node is up. Powers nothing on.
