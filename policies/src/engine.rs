@@ -3,6 +3,7 @@
 
 mod audit;
 mod capability;
+pub(crate) mod delays;
 mod dependencies;
 mod finality;
 mod holder_boots;

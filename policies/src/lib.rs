@@ -24,6 +24,7 @@ mod rules;
 pub mod state;
 pub mod util;
 
+pub use engine::delays::Delays;
 pub use engine::view::*;
 pub use engine::{Engine, IncapableReason, Input, Output, ProbeRequest, WatchedBy};
 pub use model::command::*;

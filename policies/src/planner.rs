@@ -48,6 +48,8 @@ pub(crate) struct PlanOutput {
     pub(crate) effects: Vec<(Effect, Millis)>,
     /// Committed intents that end without being sent.
     pub(crate) refused: Vec<(LogIndex, Refusal)>,
+    /// Committed power-ons that are done without being sent, because the node is on.
+    pub(crate) skipped: Vec<LogIndex>,
     /// If the leader must hand over: the members that can succeed it.
     pub(crate) successors: Vec<MemberId>,
     /// What each subject is waiting for.
@@ -247,12 +249,9 @@ impl<'a> PlanContext<'a> {
         let working = self.state.check_dependencies(record, &cause, self.wall)?;
         let trigger = Trigger::of(record, &cause);
         let mut gates = self.pass_gates(trigger, Some(record), from, &policy.policy)?;
-        if !matches!(cause, Cause::Ordered | Cause::DidNotStart)
-            && let Some(reason) = self.may_be_starting(record, from)
-        {
-            return Err(reason);
-        }
-        if !matches!(cause, Cause::Ordered | Cause::DidNotStart) && self.is_returning(&record.node) {
+        let may_be_starting =
+            || self.leader_state.awaits_start(from, self.wall) || self.is_returning(&record.node);
+        if !matches!(cause, Cause::Ordered | Cause::DidNotStart) && may_be_starting() {
             return Err(Waiting::FirstHeartbeat { node: record.node.clone(), epoch: record.epoch });
         }
         let rollback = self.state.rollback(record)?;

@@ -97,7 +97,7 @@ impl Engine {
             outputs,
         );
         let context = self.plan_context(leader, rejudged, Now { mono: now, wall });
-        let PlanOutput { commands, effects, refused, successors, waiting: planned } = plan(&context);
+        let PlanOutput { commands, effects, refused, skipped, successors, waiting: planned } = plan(&context);
         let work = context.work.get()
             + self.leader_state.unjudged.len()
             + self.leader_state.found.len()
@@ -124,6 +124,10 @@ impl Engine {
         self.hand_over(&self.prefer_capable(successors), now, outputs);
         for (token, refusal) in refused {
             self.leader_state.in_flight.insert(token, Some(Outcome::Refused(refusal)));
+        }
+        for token in skipped {
+            self.leader_state.skipped.insert(token);
+            self.leader_state.in_flight.insert(token, Some(Outcome::Done(vocabulary::Confirmation::On)));
         }
         for (effect, limit) in effects {
             self.leader_state.in_flight.insert(effect.token, None);

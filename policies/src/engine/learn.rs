@@ -79,8 +79,14 @@ impl Engine {
         if let Some(Operation { owner, intent, .. }) = self.state.operation(index) {
             self.leader_state.intents.insert(index, (now, intent.end.is_some().then_some(now)));
             self.leader_state.not_final.extend(intent.may_take_effect().then_some(index));
-            if let OperationOwner::Failover(plan) = owner {
-                self.entered(now, plan);
+            let is_power_on = matches!(intent.action, Action::PowerOn { .. });
+            match owner {
+                OperationOwner::Failover(plan) => self.entered(now, plan),
+                // The power-on of a node that runs waits for a fresh reading.
+                OperationOwner::Node(node) if is_power_on && self.leader_state.is_seen(&node, now) => {
+                    self.polls.set(&node, Some(now));
+                }
+                OperationOwner::Node(_) | OperationOwner::Backup(_) => {}
             }
         }
         #[expect(clippy::wildcard_enum_match_arm, reason = "most commands change only the state")]
@@ -245,6 +251,7 @@ impl Engine {
         let retained: BTreeSet<LogIndex> = state.operations().map(|it| it.intent.token).collect();
         self.leader_state.intents.retain(|token, _| retained.contains(token));
         self.leader_state.not_final.retain(|token| retained.contains(token));
+        self.leader_state.skipped.retain(|token| retained.contains(token));
         self.leader_state.phases.retain(|plan, _| state.plans.contains_key(plan));
     }
 

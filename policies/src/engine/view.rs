@@ -1,6 +1,7 @@
 //! A read-only snapshot of a member's observations and wait reasons, for `hactl`, the metrics and the console.
 
 use crate::engine::Engine;
+use crate::engine::delays::Delays;
 use crate::model::{Subject, Waiting};
 use crate::preflight::fence_readiness::FenceReadiness;
 use crate::preflight::readiness::CheckResult;
@@ -41,6 +42,8 @@ pub struct View {
     /// Set if one more silent active node would make this member abstain indefinitely.
     #[serde(skip)]
     pub would_abstain: Option<Waiting>,
+    #[serde(skip)]
+    pub delays: Delays,
     /// See [`Engine::differences`].
     #[serde(skip)]
     pub differences: u64,
@@ -168,6 +171,7 @@ impl Engine {
             applied: self.state.applied,
             needed: self.needed_nodes(now.mono),
             would_abstain: self.would_abstain(now.mono),
+            delays: self.delays(now),
             differences: self.differences(),
             ..View::default()
         };

@@ -8,10 +8,21 @@ use crate::policy::Policy;
 use crate::state::apply::steps::contradicts;
 use crate::state::apply::steps::node_operation::{MAKE_VOLUME, OperationRule};
 use crate::state::{InstanceRecord, NodeRecord, NodeState};
-use vocabulary::{AccessEffect, Action, Effect, Millis, Outcome, Refusal, UnknownReason};
+use vocabulary::{
+    AccessEffect, Action, Effect, LogIndex, Millis, NodeId, Outcome, Power, Refusal, UnknownReason,
+};
 
 /// Pause before a failed volume creation is retried. Lower: more log entries. Higher: later protection.
 const MAKE_VOLUME_RETRY: Millis = Millis(15_000);
+/// How long the power-on of a node that runs waits for a power reading. Lower: with a slow BMC it is sent, and delays a failover. Higher: a
+/// node that has just lost power is powered on later.
+const READING_WAIT_MAX: Millis = Millis(2_000);
+
+enum PowerOnNeed {
+    Needed,
+    AwaitsReading,
+    AlreadyOn,
+}
 
 impl PlanContext<'_> {
     pub(super) fn make_disk_volume(&self, record: &InstanceRecord, output: &mut PlanOutput) {
@@ -91,6 +102,14 @@ impl PlanContext<'_> {
     /// run when nobody expects it.
     fn send(&self, effect: Effect, limit: Millis, output: &mut PlanOutput) {
         let node = effect.action.node();
+        if let Action::PowerOn { .. } = effect.action {
+            match self.power_on_need(node, effect.token) {
+                PowerOnNeed::Needed => {}
+                PowerOnNeed::AwaitsReading => return,
+                PowerOnNeed::AlreadyOn => return output.skipped.push(effect.token),
+            }
+        }
+
         let serves =
             |it: &NodeRecord| it.node.member.is_some() || matches!(it.state, NodeState::Active { .. });
         let serves = self.state.nodes.get(node).is_some_and(serves);
@@ -104,5 +123,23 @@ impl PlanContext<'_> {
             return output.refused.push((effect.token, Refusal::MemberNeeded(reason.to_string())));
         }
         output.effects.push((effect, limit));
+    }
+
+    /// A power-on that may have been sent delays every fence of its node by `power_effect_max` (R5). So none is sent to a node that the
+    /// members hear, if its BMC has read "on" since the order.
+    fn power_on_need(&self, node: &NodeId, token: LogIndex) -> PowerOnNeed {
+        // Fence agents are not polled, and Ironic's power state is a cached one.
+        let bmc = self.state.nodes.get(node).and_then(|record| record.node.fencing.first()?.bmc());
+        if bmc.is_none() || !self.leader_state.is_seen(node, self.now) {
+            return PowerOnNeed::Needed;
+        }
+
+        let waited = self.leader_state.age(token, self.now);
+        let reading = self.leader_state.powers.get(node).filter(|it| self.now.since(it.requested) <= waited);
+        match reading.map(|it| it.power) {
+            Some(Some(Power::On)) => PowerOnNeed::AlreadyOn,
+            None if waited < READING_WAIT_MAX => PowerOnNeed::AwaitsReading,
+            Some(Some(Power::Off) | None) | None => PowerOnNeed::Needed,
+        }
     }
 }

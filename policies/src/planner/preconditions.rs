@@ -3,7 +3,7 @@
 use super::{PlanContext, PlanOutput};
 use crate::model::{Command, Subject, Verdict, Waiting};
 use crate::rules::gates;
-use crate::state::{InstanceRecord, NodeOperation, NodeRecord, NodeState, Order, Verification};
+use crate::state::{InstanceRecord, NodeRecord, NodeState, Order, Verification};
 use vocabulary::*;
 
 /// How long a new leader trusts its predecessor's finding that a move cannot finish, while its own checks complete.
@@ -143,15 +143,5 @@ impl PlanContext<'_> {
         let reason =
             format!("spare {spare} may be running {instance}; the members may have been rolled back");
         Some(Command::MarkUnverified { reason })
-    }
-
-    /// Delays the failover of a node that an operator has powered on outside maintenance. The node gets as long to start as a spare does.
-    pub(super) fn may_be_starting(&self, record: &InstanceRecord, from: &NodeRecord) -> Option<Waiting> {
-        let NodeOperation { order, intent } = from.operations.last()?;
-        let ordered = self.leader_state.intents.get(&intent.token).map(|(began, _)| began);
-        let is_starting = order.until.is_some_and(|until| self.wall < until)
-            && !matches!(intent.end, Some((Outcome::Refused(_), _)))
-            && self.leader_state.alive_since.get(&record.node) <= ordered;
-        is_starting.then(|| Waiting::FirstHeartbeat { node: record.node.clone(), epoch: record.epoch })
     }
 }

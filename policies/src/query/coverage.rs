@@ -144,12 +144,29 @@ impl Coverage {
             let record = state.nodes.get(node).filter(|it| it.verdict == Verdict::Degraded);
             record.is_some_and(|it| it.evidence.members.values().any(is_down_report))
         };
-        let counts = FailureCounts::among(state.nodes.values(), state, &is_recent, &has_shut_down);
-        Coverage::compute(state, view, &counts, view.would_abstain.as_ref())
+        let mut counts = FailureCounts::among(state.nodes.values(), state, &is_recent, &has_shut_down);
+        counts.settles = view.delays.hold_settles;
+
+        let mut coverage = Coverage::compute(state, view, &counts, view.would_abstain.as_ref());
+        coverage.uncover_delayed(state, view);
+        coverage
     }
 
-    /// Like `of`, but as if no node had failed or been fenced. The fencing limits are ignored because they block only temporarily, and an
-    /// operator's order does not affect them.
+    /// An instance whose failover would have to wait is not covered meanwhile. The domains' losses ignore such short waits.
+    fn uncover_delayed(&mut self, state: &ClusterState, view: &View) {
+        for (name, cover) in &mut self.instances {
+            let (Cover::Spare(spare) | Cover::Lesser { spare, .. }) = &*cover else { continue };
+            let delay = state.instances.get(name).and_then(|record| view.delays.of_failover(record, spare));
+
+            if let Some(reason) = delay {
+                *cover = Cover::Uncovered(reason);
+                self.last_resorts.remove(name);
+            }
+        }
+    }
+
+    /// Like `of`, but as if no node had failed or been fenced. The fencing limits and the delays are ignored because they block only
+    /// temporarily.
     pub(crate) fn without_limits(state: &ClusterState, view: &View) -> Coverage {
         Coverage::compute(state, view, &FailureCounts::default(), None)
     }

@@ -8,7 +8,7 @@ use crate::preflight::readiness::Checks;
 use crate::preflight::risk::Risk;
 use crate::rules::holder_contacts::HolderContacts;
 use crate::rules::lease_clock::LeaseClock;
-use crate::state::ClusterState;
+use crate::state::{ClusterState, NodeOperation, NodeRecord};
 use std::collections::{BTreeMap, BTreeSet};
 use vocabulary::*;
 
@@ -117,6 +117,8 @@ pub(crate) struct LeaderState {
     pub(crate) finalize_at: Mono,
     /// Shutdown commands that were not sent, each with the time of its next attempt. Until then they count as in flight.
     pub(crate) unsent: BTreeMap<LogIndex, Mono>,
+    /// Power-ons that this process has ended without sending them, because the node was on.
+    pub(crate) skipped: BTreeSet<LogIndex>,
     /// The current phase of each plan, and when this member applied the entry that began the phase.
     pub(crate) phases: BTreeMap<PlanId, (Phase, Mono)>,
     /// Effects that this process is executing (`None`), or whose outcome is not in the log yet. They are kept across leader changes: a
@@ -308,6 +310,16 @@ impl LeaderState {
         }
     }
 
+    /// True while a node that an operator has powered on outside maintenance does not fail over. It gets as long to start as a spare does.
+    pub(crate) fn awaits_start(&self, record: &NodeRecord, now: Wall) -> bool {
+        let Some(NodeOperation { order, intent }) = record.operations.last() else { return false };
+        let ordered = || self.intents.get(&intent.token).map(|(began, _)| began);
+
+        order.until.is_some_and(|until| now < until)
+            && !matches!(intent.end, Some((Outcome::Refused(_), _)))
+            && self.alive_since.get(&record.node.name) <= ordered()
+    }
+
     /// True if some member's fresh report says that the node is alive.
     pub(crate) fn is_seen(&self, node: &NodeId, now: Mono) -> bool {
         self.fresh_observations(node, now).any(|observation| matches!(observation, Observation::Alive { .. }))
@@ -341,6 +353,9 @@ impl LeaderState {
         // Trust "not sent" only for intents of this leadership: an earlier leader may already have sent an older intent's command.
         let unsent = matches!(&intent.end, Some((Outcome::Refused(refusal), _)) if refusal.is_unsent());
         if intent.is_final || intent.leader == leader && unsent {
+            return true;
+        }
+        if self.skipped.contains(&intent.token) {
             return true;
         }
         let Some((began, ended)) = self.intents.get(&intent.token) else { return false };

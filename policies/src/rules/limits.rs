@@ -131,7 +131,7 @@ impl<'a> FailureCounts<'a> {
 pub(crate) const HOLD_SETTLES: Millis = Millis(30_000);
 
 /// Whether a suspension of fencing ended recently. A new leader infers this from the refusals that the old leader committed.
-fn settles(state: &ClusterState, leader_state: &LeaderState, now: Mono) -> bool {
+pub(crate) fn settles(state: &ClusterState, leader_state: &LeaderState, now: Mono) -> bool {
     let held = |record: &NodeRecord| {
         matches!(record.withheld, Some(Waiting::Hold { .. } | Waiting::HoldSettles { .. }))
     };

@@ -241,6 +241,7 @@ impl ProblemContext<'_> {
             Waiting::FencesPer10Min { .. } | Waiting::HoldSettles { .. } => {
                 "wait; the limit ends by itself".to_owned()
             }
+            Waiting::Draining { .. } => "wait; it ends by itself".to_owned(),
             Waiting::Unfenceable { node, .. } => format!("hactl node check {node}"),
             Waiting::PowerProofMissing { node, .. } => format!("give {node} a fence device"),
             Waiting::NothingToIsolate { .. } => return Some(power_alone(&record.policy)),

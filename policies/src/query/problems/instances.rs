@@ -45,10 +45,15 @@ impl ProblemContext<'_> {
         let listed = BTreeSet::from_iter(listed.filter_map(|it| it.instance.clone()));
         for (name, reason) in self.coverage.uncovered().filter(|(name, _)| !listed.contains(*name)) {
             let Some(record) = self.state.instances.get(name) else { continue };
-            let text = format!("{:#}", reason.shortened());
-            let problem = about(record, ProblemCode::Unprotected, Severity::Warning, text)
-                .because(Some(reason))
-                .explained();
+
+            // A cool-down follows most failovers and power commands, and ends by itself.
+            let (severity, text) = if let Waiting::Draining { .. } = reason {
+                (Severity::Info, format!("a failover would be delayed: {}", self.text([reason], None)))
+            } else {
+                (Severity::Warning, format!("{:#}", reason.shortened()))
+            };
+            let problem =
+                about(record, ProblemCode::Unprotected, severity, text).because(Some(reason)).explained();
             let next = self.advice_for_obstacle(record, reason).or(problem.next);
             all.push(Problem { impact: Some(Impact::Unprotected), next, ..problem });
         }

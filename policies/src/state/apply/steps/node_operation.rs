@@ -298,7 +298,7 @@ pub(crate) fn admit_order(
     }
     let is_up = state.level >= Level::SERVICES && record.verdict == Verdict::Healthy;
     if matches!(action, Action::PowerOn { .. }) && !is_out_of_service(state, record) && !is_up {
-        // No failover of this node begins until `order.until` (`planner/preconditions.rs`).
+        // No failover of this node begins until `order.until` (`LeaderState::awaits_start`).
         let policy = state.policy_of_node(action.node());
         order.until =
             policy.map(|(_, it)| Wall(order.at.0.saturating_add(it.policy.takeover.start_deadline.0)));
