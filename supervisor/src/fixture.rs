@@ -145,6 +145,7 @@ fn view(plan: PlanId) -> View {
         differences: 0,
         needed: [].into(),
         would_abstain: None,
+        delays: Default::default(),
         checks_pending: [].into(),
         applied: LogIndex(0),
         member: MemberId(1),
