@@ -1,9 +1,9 @@
 //! Runs one seed: orders, faults and waits in turn.
 
 use crate::checks::{Violation, advice, promise, way_out};
-use crate::generate::reason;
+use crate::generate::{aim, reason};
 use crate::world::{MINUTE, SECOND, World};
-use crate::{Dice, OrderPairs, draw};
+use crate::{Dice, Kind, OrderPairs, draw};
 use policies::Command;
 
 /// Orders in one seed. Fewer: no long histories. More: the state grows, and each order costs more.
@@ -60,10 +60,14 @@ pub fn play(seed: u64, logs: bool) -> SeedResult {
             .beginning()
             .filter(|_| dice.chance(100))
             .map(|plan| Command::Cancel { plan, reason: reason() });
+        let concerned = aim(&world.state, &order.command);
+        // What a power-on does to the protection lasts only a minute, which a random moment would mostly miss.
+        let is_power_on = matches!(Kind::of(&order.command), Some(Kind::PowerOn));
         world.give(order.by, cancel.unwrap_or(order.command));
         totals.orders += 1;
         wait(&mut world, &mut dice);
-        totals.promises += u64::from(dice.chance(50) && promise::check(&mut world));
+        let tries_promise = dice.chance(50) || is_power_on;
+        totals.promises += u64::from(tries_promise && promise::check(&mut world, concerned.as_ref()));
         totals.advices += if dice.chance(20) { advice::check(&mut world) } else { 0 };
     }
     way_out::check(&mut world);

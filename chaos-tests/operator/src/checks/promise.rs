@@ -1,19 +1,23 @@
 //! An instance that coverage counts as able to fail over does so in time if its node is killed at that moment.
 //!
+//! A boot takes minutes, so a deadline alone would miss a failover that first waits for a minute. Such waits are findings too.
+//!
 //! The leader may die with it. Nothing is tried while a fault is too new to have been noticed, or below
 //! cluster level 3.
 
 use crate::site::{NODES, number_of};
-use crate::world::{MINUTE, System, TIMERS_FOLLOWED, World};
+use crate::world::{MINUTE, SECOND, System, TIMERS_FOLLOWED, World};
 use policies::*;
 
 /// Detection, a boot, and twice the time in which an older power command may take effect.
 const FAILOVER_MAX: u64 = 5 * MINUTE;
+/// Detection and an election, with time to spare.
+const DECISION_MAX: u64 = 15 * SECOND;
 /// By then the old leader has committed that its commands can no longer take effect.
 const FINAL_AFTER: u64 = 3 * MINUTE;
 
-/// True if a promise was tried.
-pub(crate) fn check(world: &mut World) -> bool {
+/// True if a promise was tried. `concerned` is the instance of the last order, which is tried if it counts as protected.
+pub(crate) fn check(world: &mut World, concerned: Option<&InstanceId>) -> bool {
     // Until all members are upgraded, the cluster keeps the rules of the earlier release.
     if world.state.level < Level::SERVICES {
         return false;
@@ -25,12 +29,12 @@ pub(crate) fn check(world: &mut World) -> bool {
         copy.run_for(TIMERS_FOLLOWED);
     }
     copy.run_for(if with_leader { FINAL_AFTER + MINUTE } else { 0 });
-    let is_tried = copy.await_log() && kill_covered(&mut copy, with_leader).is_some();
+    let is_tried = copy.await_log() && kill_covered(&mut copy, concerned, with_leader).is_some();
     world.learn_from(copy);
     is_tried
 }
 
-fn kill_covered(world: &mut World, with_leader: bool) -> Option<()> {
+fn kill_covered(world: &mut World, concerned: Option<&InstanceId>, with_leader: bool) -> Option<()> {
     let (state, view) = (world.state.clone(), world.view());
     let coverage = Coverage::of(&state, &view);
     let is_covered = |(name, cover): &(&InstanceId, &Cover)| {
@@ -39,7 +43,8 @@ fn kill_covered(world: &mut World, with_leader: bool) -> Option<()> {
             && policy.is_some_and(|it| it.policy.acting.mode == Mode::Automatic)
             && !coverage.last_resorts.contains_key(*name)
     };
-    let (name, _) = world.dice.pick(coverage.instances.iter().filter(is_covered))?;
+    let covered = Vec::from_iter(coverage.instances.iter().filter(is_covered).map(|(name, _)| name));
+    let name = concerned.filter(|it| covered.contains(it)).or_else(|| world.dice.pick(covered))?;
     let home = &state.instances.get(name)?.node;
     if !state.armed.armed || !world.is_served(name) || has_news(world, &view) {
         return None;
@@ -51,20 +56,39 @@ fn kill_covered(world: &mut World, with_leader: bool) -> Option<()> {
     if with_leader {
         world.change_leader();
     }
-    let mut waits_again = None;
+    let (mut waits_again, mut delay) = (None, None);
     let is_back = world.run_until(FAILOVER_MAX, |it| {
         waits_again = waits_again.or_else(|| long_ended(it, killed).filter(|_| with_leader));
+        delay = delay.take().or_else(|| delay_of(it, name, &state, killed));
         it.is_served(name)
     });
     // What was promised for this moment does not hold beside a failover that begins later.
     let is_other = |plan: &Plan| plan.id.0 > state.applied.0 && plan.decision.instance.as_ref() != Some(name);
     if let Some(token) = waits_again {
         world.report("promise", format!("a new leader waits for command {token}, which has long ended"));
-    } else if !is_back && !world.state.plans.values().any(is_other) {
+    } else if world.state.plans.values().any(is_other) {
+        return Some(());
+    } else if let Some(delay) = delay {
+        world.report("promise", format!("{name} counted as protected, and {delay}"));
+    } else if !is_back {
         let reasons = format!("{:?}", world.engine.waiting());
         world.report("promise", format!("{name} counted as protected, and is still down: {reasons}"));
     }
     Some(())
+}
+
+/// What keeps the instance's failover waiting. `before` is the state in which its node was killed.
+fn delay_of(world: &World, name: &InstanceId, before: &ClusterState, killed: Wall) -> Option<String> {
+    let is_its = |plan: &&Plan| plan.id.0 > before.applied.0 && plan.decision.instance.as_ref() == Some(name);
+    let Some(plan) = world.state.plans.values().rev().find(is_its) else {
+        let is_late = world.wall().since(killed).0 > DECISION_MAX;
+        return is_late.then(|| format!("its failover does not begin: {:?}", world.engine.waiting()));
+    };
+
+    let is_older =
+        |why: &&Waiting| matches!(why, Waiting::Draining { token, .. } if *token <= before.applied);
+    let reason = world.engine.waiting().get(&Subject::Plan(plan.id))?.iter().find(is_older)?;
+    Some(format!("its failover waits: {reason}"))
 }
 
 fn long_ended(world: &World, killed: Wall) -> Option<LogIndex> {

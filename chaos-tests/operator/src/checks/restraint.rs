@@ -1,5 +1,5 @@
-//! What the cluster must not do: power off a machine that serves or could hand its instance back, start a stopped instance, ignore a maintenance, begin a move
-//! that is known to fail, or skip the shutdown of a planned move.
+//! What the cluster must not do: power off a machine that serves or could hand its instance back, start a stopped instance, ignore a maintenance or a cordon,
+//! begin a move that is known to fail, or skip the shutdown of a planned move.
 
 use crate::site::SiteKind;
 use crate::world::{MINUTE, SECOND, System, World};
@@ -72,6 +72,10 @@ pub(crate) fn after_entry(world: &mut World, proposal: &Proposal, events: &[Even
                 format!("{} is in maintenance, and fails over: {}", decision.from, decision.cause_text())
             })
         }
+        Command::Lead { step: Step::Place { plan, .. }, .. } => {
+            let spare = spare_of(world, *plan).filter(|it| it.cordoned || it.maintenance.is_some());
+            spare.map(|it| format!("{} is cordoned or in maintenance, and gets an instance", it.node.name))
+        }
         Command::Lead {
             step: Step::Resolve { token, outcome: Outcome::Refused(Refusal::LeaseEnded) },
             ..
@@ -93,6 +97,13 @@ pub(crate) fn after_entry(world: &mut World, proposal: &Proposal, events: &[Even
     report(world, found);
 }
 
+/// The failover's spare, if that is another node. Below level 4, a failover ignores what is ordered for its spare meanwhile.
+fn spare_of(world: &World, plan: PlanId) -> Option<&NodeRecord> {
+    let plan = world.state.plans.get(&plan).filter(|it| it.id.0 > world.raised.0)?;
+    let spare = plan.decision.spare.as_ref().filter(|it| **it != plan.decision.from)?;
+    world.state.nodes.get(spare).filter(|_| world.state.level >= Level::INSPECTIONS)
+}
+
 /// The command is about to take effect.
 pub(crate) fn on_command(world: &mut World, Effect { token, plan, action }: &Effect) {
     let (state, node) = (&world.state, action.node());
@@ -103,7 +114,11 @@ pub(crate) fn on_command(world: &mut World, Effect { token, plan, action }: &Eff
         .nodes
         .get(node)
         .is_some_and(|it| it.drill.as_ref().is_some_and(|it| !matches!(it.stage, DrillStage::Ended { .. })));
+    let spare = plan.and_then(|it| spare_of(world, it)).filter(|it| it.node.name == *node);
     let found = match action {
+        _ if spare.is_some_and(|it| it.maintenance.is_some()) => {
+            Some(format!("the spare {node} is in maintenance, and gets `{action}`"))
+        }
         Action::PowerOn { .. } if !is_ordered && state.level >= Level::SERVICES => {
             let starts = state.instances.on(node).filter(|it| !it.instance.is_held() && state.is_stopped(it));
             starts.map(|it| format!("{} is stopped, and {node} is powered on", it.instance.name))

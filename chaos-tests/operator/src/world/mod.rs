@@ -77,6 +77,8 @@ pub(crate) struct World {
     misplaced: BTreeSet<InstanceId>,
     /// An old state, for a restore or a recovery.
     saved: Option<ClusterState>,
+    /// The entry that last raised the cluster level.
+    pub(crate) raised: LogIndex,
     /// What the member's release supports.
     release: Level,
     boots: u64,
@@ -120,6 +122,7 @@ impl World {
             log: logs.then(Vec::new),
             misplaced: BTreeSet::new(),
             saved: None,
+            raised: LogIndex(0),
             release,
             boots: 0,
             watched: BTreeMap::new(),
@@ -288,7 +291,11 @@ impl World {
         let before = is_order.then(|| self.state.clone());
         let index = LogIndex(self.state.applied.0 + 1);
         let proposal = Proposal { at: self.wall(), by: by.to_owned(), command };
+        let level = self.state.level;
         let result = self.state.apply(index, &proposal);
+        if self.state.level > level {
+            self.raised = index;
+        }
         match &result {
             Err(why) => self.note(|| format!("refused: {why}")),
             Ok(Applied { events }) => {
