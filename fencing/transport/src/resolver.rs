@@ -6,7 +6,7 @@
 
 use dns_lookup::{AddrInfoHints, LookupErrorKind, SockType};
 use parking_lot::{Mutex, MutexGuard};
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, LazyLock};
@@ -90,6 +90,19 @@ pub fn prefetch(host: &str) {
     }
 }
 
+/// Host names, each with its last known addresses.
+pub type KnownNames = BTreeMap<String, Vec<SocketAddr>>;
+
+/// The names that are in use and have addresses, for [`restore`] in a later process.
+pub fn known() -> KnownNames {
+    SYSTEM.state().known()
+}
+
+/// Fills the cache with what an earlier process knew. Each name is still looked up when it is first used.
+pub fn restore(known: KnownNames) {
+    SYSTEM.state().restore(known);
+}
+
 enum LookupFailure {
     NoSuchName,
     /// The name server did not reply or failed, so the name may still exist.
@@ -148,7 +161,8 @@ struct NameEntry {
 
 struct CachedLookup {
     addresses: Result<Vec<SocketAddr>, String>,
-    at: Instant,
+    /// `None` if an earlier process made the lookup.
+    at: Option<Instant>,
     /// The lookup took longer than a caller would wait for a refresh.
     was_slow: bool,
     /// The addresses come from an earlier lookup.
@@ -193,13 +207,14 @@ impl Resolver {
     fn request(self: &Arc<Self>, name: &str, ttl: Duration, priority: Priority) -> io::Result<()> {
         let mut state = self.state();
         let entry = state.entry(name)?;
-        if entry.cached.as_ref().is_some_and(|cached| cached.at.elapsed() < ttl) {
+        let looked_up = entry.cached.as_ref().and_then(|cached| cached.at);
+        if looked_up.is_some_and(|at| at.elapsed() < ttl) {
             return Ok(());
         }
-        let priority = if entry.cached.is_none() { priority } else { Priority::Background };
+        let priority = if looked_up.is_none() { priority } else { Priority::Background };
         let is_new = match &mut entry.pending {
-            Some(PendingLookup { queued: Some(queued), .. }) if priority > *queued => {
-                *queued = priority;
+            Some(PendingLookup { queued: Some(queued), since, .. }) if priority > *queued => {
+                (*queued, *since) = (priority, Instant::now());
                 true
             }
             Some(_) => false,
@@ -280,6 +295,26 @@ impl ResolverState {
         Ok(entry)
     }
 
+    fn known(&self) -> KnownNames {
+        let in_use = self.names.iter().filter(|(_, entry)| entry.used.elapsed() < UNUSED_MAX);
+        let with_addresses = |(name, entry): (&String, &NameEntry)| {
+            Some((name.clone(), entry.cached.as_ref()?.addresses.clone().ok()?))
+        };
+        in_use.filter_map(with_addresses).collect()
+    }
+
+    fn restore(&mut self, known: KnownNames) {
+        for (name, mut addresses) in known.into_iter().filter(|(_, addresses)| !addresses.is_empty()) {
+            addresses.truncate(ADDRESSES_MAX);
+            let restored =
+                CachedLookup { addresses: Ok(addresses), at: None, was_slow: false, is_outdated: false };
+            match self.entry(&name) {
+                Ok(entry) => entry.cached = entry.cached.take().or(Some(restored)),
+                Err(error) => tracing::debug!(%error, "cannot restore the addresses of a name"),
+            }
+        }
+    }
+
     fn queue(&mut self, priority: Priority) -> &mut Queue {
         match priority {
             Priority::First => &mut self.first,
@@ -313,7 +348,7 @@ impl ResolverState {
             (Ok(_) | Err(LookupFailure::NoSuchName), _) => (Err("no such name".to_owned()), false),
         };
         let was_slow = took > REFRESH_WAIT_MAX;
-        entry.cached = Some(CachedLookup { addresses, at: Instant::now(), was_slow, is_outdated });
+        entry.cached = Some(CachedLookup { addresses, at: Some(Instant::now()), was_slow, is_outdated });
         entry.pending = None;
         let before = self.outdated;
         self.outdated = before + usize::from(is_outdated) - usize::from(was_outdated);

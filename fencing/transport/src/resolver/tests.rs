@@ -30,7 +30,7 @@ fn seed_cache(
     let mut state = resolver.state();
     state.entry(name).unwrap();
     state.record_result(name, found, took);
-    state.entry(name).unwrap().cached.as_mut().unwrap().at -= CACHE_TTL;
+    state.entry(name).unwrap().cached.as_mut().unwrap().at = Instant::now().checked_sub(CACHE_TTL);
 }
 
 #[tokio::test]
@@ -66,6 +66,26 @@ async fn only_a_prompt_denial_or_a_new_answer_replaces_known_addresses() {
         seed_cache(&resolver, "bmc", found, took);
         assert_eq!(resolver.resolve("bmc", Priority::First).await.ok(), expected);
     }
+}
+
+#[tokio::test]
+async fn addresses_of_an_earlier_process_are_used_only_while_the_name_server_is_silent() {
+    let (earlier, _unanswered) = scripted();
+    seed_cache(&earlier, "bmc", Ok(at(1)), Duration::ZERO);
+    seed_cache(&earlier, "gone", Err(LookupFailure::NoSuchName), Duration::ZERO);
+    let known = earlier.state().known();
+    assert_eq!(known, KnownNames::from([("bmc".to_owned(), at(1))]));
+
+    let (resolver, queries) = scripted();
+    resolver.state().restore(known);
+    assert_eq!(resolver.resolve("bmc", Priority::First).await.unwrap(), at(1));
+    assert_eq!(resolver.state().first.threads, 1, "the look-up does not queue behind the refreshes");
+
+    let mut ended = resolver.state().names["bmc"].pending.as_ref().unwrap().end.subscribe();
+    let (_, reply) = queries.recv_timeout(PATIENCE).unwrap();
+    reply.send(Ok(at(2))).unwrap();
+    ended.changed().await.unwrap_err();
+    assert_eq!(resolver.state().known()["bmc"], at(2));
 }
 
 #[test]
