@@ -102,6 +102,8 @@ pub async fn run(home: &Home, config: Config, stop: watch::Receiver<bool>) -> Re
     let listener = listen(api_addr, "the API")?;
     let boot_listener = config.member.boot_listen.map(|at| listen(at, "boot requests")).transpose()?;
     let console_listener = config.console.listen.map(|at| listen(at, "the web console")).transpose()?;
+    // Before the store, because the other members may have host names too.
+    crate::base::resolver::restore(home);
     let (store, events) = open_store(home, &config, &credentials).await?;
     if let Err(moved) = check_addresses(&store, &config).await {
         store.shutdown().await;
@@ -130,6 +132,8 @@ pub async fn run(home: &Home, config: Config, stop: watch::Receiver<bool>) -> Re
     let mut tasks = JoinSet::new();
     tasks.spawn(crate::base::clock::follow(store.clone()).map(Ok));
     tasks.spawn(crate::base::resolver::prefetch(store.clone()).map(Ok));
+    tasks.spawn(crate::base::resolver::save(home.clone()));
+    tasks.spawn(crate::webhook::prefetch(home.clone(), store.clone(), seal.clone()).map(Ok));
     tasks.spawn(crate::tasks::member_issues::run(store.clone()).map(Ok));
     tasks.spawn_on(notices::run(home.clone(), state.clone()), &requests.handle);
     tasks.spawn(crate::tasks::instance_backups::run(store.clone()).map(Ok));

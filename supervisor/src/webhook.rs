@@ -6,6 +6,7 @@ pub(crate) mod formats;
 
 use crate::base::clock;
 use crate::base::config::{Config, Home};
+use crate::base::resolver::PREFETCH_EVERY;
 use crate::security::seal::Seal;
 use crate::webhook::endpoint::{Endpoint, URL_BYTES_MAX, WebhookError};
 use crate::webhook::formats::body;
@@ -92,6 +93,17 @@ pub(crate) async fn own(home: &Home) -> Result<Endpoint, WebhookError> {
 pub(crate) fn of_cluster(store: &Store, seal: &Seal) -> Result<Endpoint, WebhookError> {
     let webhook = store.read(|state| state.webhook.clone()).ok_or(WebhookError::NotSet)?;
     Endpoint::open(&webhook.endpoint, seal)
+}
+
+/// Resolves the webhooks' host names in advance, for as long as this member runs. Its first notice may be about the name server's failure.
+pub(crate) async fn prefetch(home: Home, store: Store, seal: Seal) {
+    loop {
+        // A webhook that cannot be read is reported when a notice is due.
+        for endpoint in [of_cluster(&store, &seal), own(&home).await].into_iter().flatten() {
+            endpoint.url.host_str().into_iter().for_each(transport::resolver::prefetch);
+        }
+        tokio::time::sleep(PREFETCH_EVERY).await;
+    }
 }
 
 /// Sends a test notice to the member's own webhook, without retries.

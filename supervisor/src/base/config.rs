@@ -122,6 +122,11 @@ impl Home {
         self.dir.join("webhook.url")
     }
 
+    /// The last known addresses of host names, for a start while the name server is down; it may be deleted.
+    pub fn names(&self) -> PathBuf {
+        self.dir.join("names.json")
+    }
+
     /// The `hactl` context of the first operator.
     pub fn hactl(&self) -> PathBuf {
         self.dir.join("hactl.toml")

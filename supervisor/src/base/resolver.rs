@@ -1,18 +1,79 @@
 //! Fills the cache of [`transport::resolver`].
 //!
 //! Only the leader contacts devices, and a follower may take over when the name server is already down. So every member resolves the
-//! inventory's names in advance, without ever waiting for a name server.
+//! inventory's names in advance, without ever waiting for a name server. It also keeps the addresses in a file, because after a power cut
+//! the name server may be waiting for a failover itself.
 
+use crate::base::config::Home;
+use ha_api::base::files::{self, Access, FileError};
 use policies::{ClusterState, FenceDevice, Node};
 use raft_store::Store;
 use reqwest::Url;
 use std::collections::BTreeSet;
+use std::io::ErrorKind;
 use std::net::IpAddr;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::task::JoinError;
+use transport::resolver::KnownNames;
 
 /// Interval between prefetches, and so how soon a new host name is resolved.
-const PREFETCH_EVERY: Duration = Duration::from_secs(5);
+pub(crate) const PREFETCH_EVERY: Duration = Duration::from_secs(5);
+
+#[derive(Debug, thiserror::Error)]
+enum NamesFileError {
+    #[error(transparent)]
+    File(FileError),
+    #[error("the file is not a list of names and addresses")]
+    Format(#[source] serde_json::Error),
+}
+
+/// Fills the cache from the member's file. A member starts without it if need be.
+pub(crate) fn restore(home: &Home) {
+    match read_names(&home.names()) {
+        Ok(known) => transport::resolver::restore(known),
+        Err(error) => {
+            let (error, file) = (policies::causes(&error), home.names());
+            tracing::warn!(%error, file = %file.display(), "starting without the last known addresses of host names");
+        }
+    }
+}
+
+/// Keeps the member's file up to date. Runs until it is dropped, or returns the panic of a write.
+pub(crate) async fn save(home: Home) -> Result<(), JoinError> {
+    let (mut saved, mut has_warned) = (KnownNames::new(), false);
+    loop {
+        tokio::time::sleep(PREFETCH_EVERY).await;
+        let known = transport::resolver::known();
+        if known == saved {
+            continue;
+        }
+
+        let (path, names) = (home.names(), known.clone());
+        match tokio::task::spawn_blocking(move || write_names(&path, &names)).await? {
+            Ok(()) => (saved, has_warned) = (known, false),
+            Err(_) if has_warned => {}
+            Err(error) => {
+                tracing::warn!(error = %policies::causes(&error), "cannot save the addresses of host names");
+                has_warned = true;
+            }
+        }
+    }
+}
+
+fn read_names(path: &Path) -> Result<KnownNames, NamesFileError> {
+    match files::read_text(path) {
+        Ok(text) => serde_json::from_str(&text).map_err(NamesFileError::Format),
+        Err(FileError::Io { source, .. }) if source.kind() == ErrorKind::NotFound => Ok(KnownNames::new()),
+        Err(error) => Err(NamesFileError::File(error)),
+    }
+}
+
+fn write_names(path: &Path, known: &KnownNames) -> Result<(), NamesFileError> {
+    let json = serde_json::to_vec(known).map_err(NamesFileError::Format)?;
+    files::replace(path, &json, Access::Member).map_err(NamesFileError::File)
+}
 
 /// Resolves the host names of the inventory and the members in advance, for as long as this member runs.
 pub(crate) async fn prefetch(store: Store) {
@@ -78,6 +139,21 @@ fn name_in(address: &str) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_file_of_names_may_be_missing_or_damaged() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = Home::new(dir.path()).names();
+        assert_eq!(read_names(&path).unwrap(), KnownNames::new());
+
+        let addresses = ["192.0.2.1:0", "[fe80::1%2]:0"].map(|it| it.parse().unwrap());
+        let known = KnownNames::from([("bmc.test".to_owned(), addresses.to_vec())]);
+        write_names(&path, &known).unwrap();
+        assert_eq!(read_names(&path).unwrap(), known);
+
+        std::fs::write(&path, "{\"bmc.test\": [").unwrap();
+        assert!(matches!(read_names(&path), Err(NamesFileError::Format(_))));
+    }
 
     #[test]
     fn names_of_probes_bmcs_and_providers_are_found_and_addresses_are_left_out() {

@@ -148,6 +148,7 @@ fn needed(home: &Home) -> Vec<PathBuf> {
         home.console_key(),
         home.issued_console_cert(),
         home.webhook(),
+        home.names(),
         home.hactl(),
         home.bootstrap_marker(),
         home.store(),
