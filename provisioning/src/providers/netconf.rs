@@ -8,10 +8,12 @@ mod framing;
 mod openconfig;
 mod proof;
 mod relay;
+mod save;
 mod session;
 mod settings;
 mod ssh;
 mod switch;
+mod trial;
 mod xml;
 
 use crate::backend::Ports;
@@ -111,16 +113,24 @@ impl Ports for Netconf {
             Ok(Finding::Absent(text)) => Finding::Absent(self.labelled(switch, &text)),
             Ok(Finding::Faulty(text)) => Finding::Faulty(self.labelled(switch, &text)),
             Ok(Finding::Unprovable(text)) => Finding::Unprovable(self.labelled(switch, &text)),
-            Ok(other) => other,
+            Ok(Finding::Inconclusive(text)) => Finding::Inconclusive(self.labelled(switch, &text)),
+            Ok(other @ (Finding::Fine | Finding::Unclaimed)) => other,
             Err(failure) => Finding::Inconclusive(format!("switch {}: {failure}", switch.address())),
         });
         let severity = |finding: &Finding| match finding {
             Finding::Fine | Finding::Unclaimed => 0,
             Finding::Inconclusive(_) => 1,
             Finding::Unprovable(_) => 2,
-            Finding::Faulty(_) | Finding::Absent(_) => 3,
+            Finding::Faulty(_) => 3,
+            Finding::Absent(_) => 4,
         };
-        Ok(findings.max_by_key(severity).unwrap_or(Finding::Fine))
+        let findings = Vec::from_iter(findings);
+        let is_unprovable = findings.iter().any(|it| matches!(it, Finding::Unprovable(_)));
+        Ok(match findings.into_iter().max_by_key(severity) {
+            // `Faulty` would mean that the port can still be proven closed.
+            Some(Finding::Faulty(text)) if is_unprovable => Finding::Absent(text),
+            worst => worst.unwrap_or(Finding::Fine),
+        })
     }
 }
 

@@ -1,11 +1,12 @@
 //! A port in the models openconfig-interfaces, -if-ethernet, -if-aggregate and -vlan: the filters, their results, and the edit.
 
-use super::session::BASE;
+use super::failure::{Failure, excerpt};
+use super::session::{BASE, Session};
 use super::xml::{self, escape, value, values};
 use roxmltree::Node;
 use std::collections::BTreeSet;
 use std::fmt;
-use vocabulary::LogIndex;
+use vocabulary::{LogIndex, Refusal};
 
 const INTERFACES: &str = "http://openconfig.net/yang/interfaces";
 const ETHERNET: &str = "http://openconfig.net/yang/interfaces/ethernet";
@@ -15,7 +16,7 @@ const VLAN_MAX: u16 = 4094;
 /// The length of ` [ha:TOKEN]` with 12 digits.
 const TOKEN_BYTES: usize = 18;
 
-pub(super) const VLANS_FILTER: &str = "<network-instances xmlns=\"http://openconfig.net/yang/network-instance\">\
+const VLANS_FILTER: &str = "<network-instances xmlns=\"http://openconfig.net/yang/network-instance\">\
     <network-instance><name/><vlans><vlan><vlan-id/><state><status/></state></vlan></vlans></network-instance></network-instances>";
 
 #[derive(Debug, PartialEq, Eq)]
@@ -58,10 +59,12 @@ pub(super) struct Port {
     description: String,
     pub(super) token: LogIndex,
     pub(super) configured_vlans: Option<Vlans>,
+    /// The leaves that `configured_vlans` was read from, as XML.
+    vlan_leaves: String,
     pub(super) applied_vlans: Option<Vlans>,
 }
 
-pub(super) fn port_filter(name: &str) -> String {
+fn port_filter(name: &str) -> String {
     format!(
         "<interfaces xmlns=\"{INTERFACES}\"><interface><name>{}</name></interface></interfaces>",
         escape(name)
@@ -69,7 +72,7 @@ pub(super) fn port_filter(name: &str) -> String {
 }
 
 /// Asks for all interfaces, because the model lists a bond's members only if the bond is static.
-pub(super) fn members_filter() -> String {
+fn members_filter() -> String {
     let bond = format!("<aggregate-id xmlns=\"{AGGREGATE}\"/>");
     format!(
         "<interfaces xmlns=\"{INTERFACES}\"><interface><name/><config/>\
@@ -78,12 +81,15 @@ pub(super) fn members_filter() -> String {
     )
 }
 
-/// The first of these VLANs that the switch lacks or has suspended. A switch that lists no VLANs lacks none.
-pub(super) fn missing_vlan(data: Node, needed: &BTreeSet<u16>) -> Option<u16> {
-    let listed = xml::all(data, "network-instances/network-instance/vlans/vlan");
-    let active = listed.iter().filter(|it| value(**it, "state/status") != Some("SUSPENDED"));
-    let active = BTreeSet::from_iter(active.filter_map(|it| value(*it, "vlan-id")?.parse().ok()));
-    needed.difference(&active).next().copied().filter(|_| !listed.is_empty())
+/// The switch's VLANs that are not suspended. A switch without the model answers with an error or an empty list, which gives `None`.
+pub(super) async fn active_vlans(session: &mut Session) -> Result<Option<BTreeSet<u16>>, Failure> {
+    let read = |data: Node| {
+        let listed = xml::all(data, "network-instances/network-instance/vlans/vlan");
+        let active = listed.iter().filter(|it| value(**it, "state/status") != Some("SUSPENDED"));
+        let active = active.filter_map(|it| value(*it, "vlan-id")?.parse().ok());
+        (!listed.is_empty()).then(|| active.collect())
+    };
+    Ok(session.get(VLANS_FILTER, read).await?.ok().flatten())
 }
 
 impl Vlans {
@@ -188,8 +194,26 @@ impl Interface {
 }
 
 impl Port {
+    pub(super) async fn get(session: &mut Session, name: &str) -> Result<Port, Failure> {
+        let absent = || {
+            let reason = format!("the switch has no port {}; check the node's `ports`", excerpt(name));
+            Failure::Refused(Refusal::NotConfigured(reason))
+        };
+        // XML cannot carry these.
+        if name.contains(char::is_control) {
+            return Err(absent());
+        }
+        let port = session.get(&port_filter(name), |data| Port::read(data, name)).await?;
+        let mut port = port.map_err(|error| error.refusal())?.ok_or_else(absent)?;
+        if port.members.is_some() {
+            let members = session.get(&members_filter(), |data| port.read_members(data)).await?;
+            members.map_err(|error| error.refusal())?;
+        }
+        Ok(port)
+    }
+
     /// Reads the result of [`port_filter`]. A bond needs [`Port::read_members`] too.
-    pub(super) fn read(data: Node, name: &str) -> Option<Port> {
+    fn read(data: Node, name: &str) -> Option<Port> {
         let node =
             xml::all(data, "interfaces/interface").into_iter().find(|it| value(*it, "name") == Some(name))?;
         let listed = values(node, "aggregation/state/member");
@@ -200,6 +224,10 @@ impl Port {
         let parent = if is_bond { "aggregation" } else { "ethernet" };
         let vlans =
             |part| xml::all(node, &format!("{parent}/switched-vlan/{part}")).pop().and_then(Vlans::read);
+        let leaves = |leaf: &&str| {
+            let found = values(node, &format!("{parent}/switched-vlan/config/{leaf}"));
+            String::from_iter(found.iter().map(|it| format!("<{leaf}>{}</{leaf}>", escape(it))))
+        };
         let (description, token) = split_token(value(node, "config/description").unwrap_or_default());
         Some(Port {
             interface: Interface::read(node),
@@ -207,12 +235,16 @@ impl Port {
             description: description.to_owned(),
             token,
             configured_vlans: vlans("config"),
+            vlan_leaves: ["interface-mode", "native-vlan", "access-vlan", "trunk-vlans"]
+                .iter()
+                .map(leaves)
+                .collect(),
             applied_vlans: vlans("state"),
         })
     }
 
     /// Reads the result of [`members_filter`]. An interface is a member if either the configuration or the state says so.
-    pub(super) fn read_members(&mut self, data: Node) {
+    fn read_members(&mut self, data: Node) {
         let Some(members) = &mut self.members else { return };
         let mut listed = BTreeSet::from_iter(members.iter().map(|it| it.name.clone()));
         let names_bond = |node, path| value(node, path) == Some(&self.interface.name);
@@ -237,40 +269,49 @@ impl Port {
             && !self.description.contains(char::REPLACEMENT_CHARACTER)
     }
 
-    /// The `config` of an edit that means no change, but differs from the stored text: switches check rights only for what differs.
-    pub(super) fn trial_edit(&self) -> String {
-        let (name, text) =
-            (escape(&self.interface.name), format!("{} [ha:0{}]", self.description, self.token.0));
-        let config = format!("<config><description>{}</description></config>", escape(text.trim_start()));
-        format!(
-            "<config><interfaces xmlns=\"{INTERFACES}\"><interface><name>{name}</name>{config}</interface></interfaces></config>"
-        )
-    }
-
     /// The `config` of the `edit-config` that gives the port this setting.
     pub(super) fn edit(&self, setting: &PortSetting, token: Option<LogIndex>) -> String {
+        let token = token.map(|it| it.0.to_string());
+        match setting {
+            PortSetting::Closed => self.config(token, None, |_| false),
+            PortSetting::Open(vlans) => self.config(token, Some(&vlans.xml()), |_| true),
+        }
+    }
+
+    /// The `config` of an open whose leaves all have their present values, except that the token is spelled differently.
+    pub(super) fn restating_edit(&self, has_token: bool) -> String {
+        let token = has_token.then(|| format!("0{}", self.token.0));
+        let vlan_leaves = Some(self.vlan_leaves.as_str()).filter(|it| !it.is_empty());
+        self.config(token, vlan_leaves, |it| it.is_enabled)
+    }
+
+    fn config(
+        &self,
+        token: Option<String>,
+        vlan_leaves: Option<&str>,
+        is_enabled: fn(&Interface) -> bool,
+    ) -> String {
         let description = token.map_or(String::new(), |token| {
             format!(
                 "<description>{}</description>",
-                escape(format!("{} [ha:{}]", self.description, token.0).trim_start())
+                escape(format!("{} [ha:{token}]", self.description).trim_start())
             )
         });
         let (kind, parent, namespace) = match self.members {
             Some(_) => ("ieee8023adLag", "aggregation", AGGREGATE),
             None => ("ethernetCsmacd", "ethernet", ETHERNET),
         };
-        let vlans = match setting {
-            PortSetting::Closed => String::new(),
-            // A merge would keep the old tagged VLANs.
-            PortSetting::Open(vlans) => format!(
+        // A merge would keep the old tagged VLANs.
+        let vlans = vlan_leaves.map_or(String::new(), |leaves| {
+            format!(
                 "<{parent} xmlns=\"{namespace}\"><switched-vlan xmlns=\"{VLAN}\">\
-                 <config xmlns:nc=\"{BASE}\" nc:operation=\"replace\">{}</config></switched-vlan></{parent}>",
-                vlans.xml()
-            ),
-        };
-        let is_enabled = *setting != PortSetting::Closed;
-        let port = self.interface.edit(kind, is_enabled, &description, &vlans);
-        let members = self.members.iter().flatten().map(|it| it.edit("ethernetCsmacd", is_enabled, "", ""));
+                 <config xmlns:nc=\"{BASE}\" nc:operation=\"replace\">{leaves}</config></switched-vlan></{parent}>"
+            )
+        });
+
+        let port = self.interface.edit(kind, is_enabled(&self.interface), &description, &vlans);
+        let members =
+            self.members.iter().flatten().map(|it| it.edit("ethernetCsmacd", is_enabled(it), "", ""));
         format!(
             "<config><interfaces xmlns=\"{INTERFACES}\">{port}{}</interfaces></config>",
             String::from_iter(members)

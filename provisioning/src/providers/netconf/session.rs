@@ -48,11 +48,14 @@ impl fmt::Display for RpcError {
 }
 
 impl RpcError {
+    /// Whether another session's lock or uncommitted changes are in the way.
+    pub(super) fn is_busy(&self) -> bool {
+        ["lock-denied", "in-use", "resource-denied"].contains(&self.tag.as_str())
+    }
+
     pub(super) fn refusal(&self) -> Failure {
         let next = match self.tag.as_str() {
-            "lock-denied" | "in-use" | "resource-denied" => {
-                "end the session that locks the switch, and commit or discard its changes"
-            }
+            _ if self.is_busy() => "end the session that locks the switch, and commit or discard its changes",
             "access-denied" => "check the account's rights",
             _ => "see the switch's log",
         };
@@ -73,8 +76,8 @@ impl Session {
         let hello = session.exchange(&session.frame(&hello), None).await?;
         let hello = xml::parse(&hello)?;
         let announced = xml::values(hello.root(), "hello/capabilities/capability");
-        let standard = announced.iter().filter_map(|it| it.strip_prefix("urn:ietf:params:netconf:"));
-        session.capabilities = standard.map(str::to_owned).collect();
+        let shortened = announced.iter().map(|it| it.strip_prefix("urn:ietf:params:netconf:").unwrap_or(it));
+        session.capabilities = shortened.map(str::to_owned).collect();
         if session.capabilities.iter().any(|it| it == "base:1.1") {
             session.decoder.framing = Framing::Chunked;
         } else if !session.capabilities.iter().any(|it| it == "base:1.0") {
@@ -88,8 +91,20 @@ impl Session {
         self.capabilities.iter().any(|it| it.starts_with(&format!("capability:{capability}:")))
     }
 
+    /// Whether the switch has announced a YANG model whose namespace begins with this.
+    pub(super) fn has_model(&self, namespace: &str) -> bool {
+        self.capabilities.iter().any(|it| it.starts_with(namespace))
+    }
+
     pub(super) fn has_test_only(&self) -> bool {
         self.capabilities.iter().any(|it| it.starts_with("capability:validate:1.1"))
+    }
+
+    /// The operation that writes `config`, all or nothing if the switch can do that.
+    pub(super) fn edit_config(&self, datastore: Datastore, test_option: &str, config: &str) -> String {
+        let rolls_back = self.has("rollback-on-error");
+        let error_option = if rolls_back { "<error-option>rollback-on-error</error-option>" } else { "" };
+        format!("<edit-config>{}{test_option}{error_option}{config}</edit-config>", datastore.target())
     }
 
     fn frame(&self, message: &str) -> String {
@@ -104,7 +119,8 @@ impl Session {
         Ok(String::from_utf8_lossy(&reply).into_owned())
     }
 
-    async fn rpc<T>(
+    /// Sends an operation. `read` receives the element `rpc-reply`, unless it has an error.
+    pub(super) async fn rpc<T>(
         &mut self,
         operation: &str,
         permit: Option<&dyn Permit>,
@@ -124,8 +140,9 @@ impl Session {
         if reply.tag_name().name() != "rpc-reply" || reply.attribute("message-id") != Some(&id) {
             return Err(Failure::Garbled(format!("it is not the reply to request {id}")));
         }
-        let errors = xml::all(reply, "rpc-error");
-        let reply = match errors.into_iter().find(|it| xml::value(*it, "error-severity") != Some("warning")) {
+        // Some switches put errors inside an element of their own, and `ok` beside it.
+        let mut errors = reply.descendants().filter(|it| it.tag_name().name() == "rpc-error");
+        let reply = match errors.find(|it| xml::value(*it, "error-severity") != Some("warning")) {
             Some(error) => Err(RpcError {
                 tag: excerpt(xml::value(error, "error-tag").unwrap_or("operation-failed")),
                 message: excerpt(xml::value(error, "error-message").unwrap_or("no message")),
@@ -163,6 +180,10 @@ impl Session {
         self.rpc(operation, permit, |reply| is_ok(reply).then_some(())).await
     }
 
+    pub(super) async fn try_lock(&mut self, datastore: Datastore) -> Result<Reply<()>, Failure> {
+        self.command(&format!("<lock>{}</lock>", datastore.target()), None).await
+    }
+
     /// Locks the datastore. If a session of the same user keeps the lock, it is a former leader's, and is ended.
     pub(super) async fn lock(
         &mut self,
@@ -170,10 +191,9 @@ impl Session {
         user: &str,
         permit: &dyn Permit,
     ) -> Result<(), Failure> {
-        let lock = format!("<lock>{}</lock>", datastore.target());
         let end = Instant::now() + LOCK_WAIT_MAX;
         let denied = loop {
-            match self.command(&lock, None).await? {
+            match self.try_lock(datastore).await? {
                 Ok(()) => return Ok(()),
                 Err(error) if error.tag == "lock-denied" && Instant::now() < end => sleep(LOCK_PAUSE).await,
                 Err(error) => break error,
@@ -192,7 +212,7 @@ impl Session {
         }
         let kill = format!("<kill-session><session-id>{holder}</session-id></kill-session>");
         self.command(&kill, Some(permit)).await?.map_err(|_| denied.refusal())?;
-        self.command(&lock, None).await?.map_err(|error| error.refusal())
+        self.try_lock(datastore).await?.map_err(|error| error.refusal())
     }
 
     /// Discards what is not committed, and releases the lock. If that fails, dropping the session does both (RFC 6241, 8.3.5.2).

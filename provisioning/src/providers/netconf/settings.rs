@@ -12,9 +12,12 @@ pub(super) struct Settings {
     pub(super) user: String,
     /// If absent, the candidate where the switch has one.
     pub(super) datastore: Option<Datastore>,
-    /// Whether a change is copied to the startup configuration, where the switch has one.
+    /// Whether a change is copied to the startup configuration.
     #[serde(default = "yes")]
     pub(super) save: bool,
+    /// Whether the readiness check tries the edits of a failover.
+    #[serde(default = "yes")]
+    pub(super) try_edits: bool,
     /// The longest description that the switch accepts, in bytes. A token is stored only where it fits.
     #[serde(default = "description_max")]
     pub(super) description_max: usize,

@@ -5,9 +5,11 @@
 use super::failure::{Failure, excerpt};
 use super::openconfig::{self, Port, PortSetting};
 use super::proof;
+use super::save::Saves;
 use super::session::Session;
 use super::settings::{Datastore, Settings};
 use super::ssh::Login;
+use super::trial::{TrialResult, Trials};
 use crate::{ChangeStage, ProviderReading};
 use std::collections::BTreeSet;
 use std::fmt;
@@ -19,12 +21,17 @@ use vocabulary::{Finding, LogIndex, Permit, Refusal};
 
 /// How long a closed port must receive nothing. It is added to every fence. Lower: fewer of a running node's frames fall within it.
 const QUIET_FOR: Duration = Duration::from_millis(250);
+/// A call waits for a save for its remaining time divided by this. Lower: a slow save delays a failover more. Higher: more fences are
+/// complete before their save is, and need another login.
+const SAVE_WAIT_DIVISOR: u32 = 8;
 
 pub(super) struct Switch {
-    login: Login,
+    login: Arc<Login>,
     settings: Arc<Settings>,
     /// The idle session. A login takes long and switches allow few sessions, so calls take turns with one.
     idle: Mutex<Option<Session>>,
+    saves: Saves,
+    trials: Trials,
 }
 
 impl fmt::Debug for Switch {
@@ -43,11 +50,18 @@ impl ActiveSession<'_> {
     fn release(mut self) {
         *self.idle = Some(self.session).filter(|it| it.is_usable);
     }
+
+    async fn save_and_release(mut self, saves: &Saves) {
+        let wait = self.session.deadline.saturating_duration_since(Instant::now()) / SAVE_WAIT_DIVISOR;
+        *self.idle = saves.save(self.session, wait).await;
+    }
 }
 
 impl Switch {
     pub(super) fn new(login: Login, settings: Arc<Settings>) -> Switch {
-        Switch { login, settings, idle: Mutex::default() }
+        let login = Arc::new(login);
+        let saves = Saves::new(Arc::clone(&login));
+        Switch { login, settings, idle: Mutex::default(), saves, trials: Trials::default() }
     }
 
     pub(super) fn address(&self) -> &str {
@@ -68,7 +82,7 @@ impl Switch {
                 None => Session::open(&self.login, deadline).await?,
             };
             session.deadline = deadline;
-            match read(&mut session, name).await {
+            match Port::get(&mut session, name).await {
                 Ok(port) => return Ok((ActiveSession { session, idle }, port)),
                 // Switches close idle sessions.
                 Err(_) if is_reused && !session.is_usable && Instant::now() < deadline => {}
@@ -105,6 +119,15 @@ impl Switch {
                 reading = ProviderReading::new(false, text);
             }
         }
+        if let Some(failure) = self.saves.failure() {
+            reading.reading = format!("{}; {failure}", reading.reading);
+            // A port that the next restart opens keeps no node out.
+            if *setting == PortSetting::Closed && reading.stage == ChangeStage::Reached {
+                reading.stage = ChangeStage::Unprovable;
+            }
+        } else if self.saves.is_pending() {
+            reading.reading.push_str("; not saved yet");
+        }
         reading.newest = port.has_room_for_token(self.settings.description_max).then_some(port.token);
         Ok(reading)
     }
@@ -114,39 +137,61 @@ impl Switch {
             Err(Failure::Refused(Refusal::NotConfigured(missing))) => return Ok(Finding::Absent(missing)),
             begun => begun?,
         };
-        let missing = missing_vlan(&mut active.session, &self.settings.vlans).await?;
-        let unwritable = match self.datastore(&active.session) {
-            Ok(datastore) => self.write_refusal(&mut active.session, datastore, &port).await?,
-            Err(reason) => Some(reason),
-        };
-        let fault = unwritable.or_else(|| proof::bond_member(&port)).or(missing);
-        active.release();
-        // `Faulty` would mean that the port can still be proven closed.
-        Ok(fault
-            .map(Finding::Absent)
-            .or_else(|| proof::caveat(&port).map(Finding::Unprovable))
-            .unwrap_or(Finding::Fine))
+        let session = &mut active.session;
+        let result = self.would_change(session, name, &port).await?;
+        let cannot_save = self.saves.lack(session).filter(|_| self.settings.save);
+        if self.saves.take_repetition(session) {
+            active.save_and_release(&self.saves).await;
+        } else {
+            active.release();
+        }
+
+        let caveats = proof::caveat(&port).into_iter().chain(cannot_save.or_else(|| self.saves.failure()));
+        let caveat = caveats.reduce(|first, second| format!("{first}; {second}"));
+        Ok(match (result, caveat) {
+            (TrialResult::Accepted, None) => Finding::Fine,
+            (TrialResult::Accepted, Some(caveat)) => Finding::Unprovable(caveat),
+            (TrialResult::Untested(reason), None) => Finding::Inconclusive(reason),
+            (TrialResult::Untested(reason), Some(caveat)) => {
+                Finding::Unprovable(format!("{caveat}; {reason}"))
+            }
+            // `Faulty` means that the port can still be proven closed.
+            (TrialResult::CannotOpen(reason), None) => Finding::Faulty(reason),
+            (TrialResult::CannotOpen(reason), Some(_)) | (TrialResult::CannotClose(reason), _) => {
+                Finding::Absent(reason)
+            }
+        })
     }
 
-    /// Asks the switch whether it would accept a change, with `test-only` (RFC 6241, 8.6). A switch that applied it anyway would only
-    /// respell the token.
-    async fn write_refusal(
+    /// Whether a failover could close and open the port.
+    async fn would_change(
         &self,
         session: &mut Session,
-        datastore: Datastore,
+        name: &str,
         port: &Port,
-    ) -> Result<Option<String>, Failure> {
-        if !(session.has_test_only() && port.has_room_for_token(self.settings.description_max)) {
-            return Ok(None);
+    ) -> Result<TrialResult, Failure> {
+        let datastore = match self.datastore(session) {
+            Ok(datastore) => datastore,
+            Err(reason) => return Ok(TrialResult::CannotClose(reason)),
+        };
+        let needed = &self.settings.vlans;
+        let active =
+            if needed.is_empty() { Some(BTreeSet::new()) } else { openconfig::active_vlans(session).await? };
+        if let Some(reason) = proof::bond_member(port).or_else(|| missing_vlan(needed, active.as_ref())) {
+            return Ok(TrialResult::CannotClose(reason));
         }
-        let edit = format!(
-            "<edit-config>{}<test-option>test-only</test-option>{}</edit-config>",
-            datastore.target(),
-            port.trial_edit()
-        );
-        let denied = session.command(&edit, None).await?.err().filter(|error| error.tag == "access-denied");
-        Ok(denied
-            .map(|error| format!("the account may not change it ({error}); let it configure interfaces")))
+
+        let result = if self.settings.try_edits {
+            self.trials.run(session, &self.settings, datastore, name).await?
+        } else {
+            TrialResult::Accepted
+        };
+        if result == TrialResult::Accepted && active.is_none() {
+            let reason =
+                "the switch lists no VLANs; let the account read network-instances, or remove `vlans`";
+            return Ok(TrialResult::Untested(reason.to_owned()));
+        }
+        Ok(result)
     }
 
     pub(super) async fn change(
@@ -159,23 +204,40 @@ impl Switch {
     ) -> Result<(), Failure> {
         let (mut active, port) = self.begin(name, deadline).await.map_err(Failure::unsent)?;
         let session = &mut active.session;
-        let changed = async {
+        let locked = async {
             let datastore = self.datastore(session).map_err(not_configured)?;
             if let PortSetting::Open(vlans) = setting {
-                let missing = missing_vlan(session, &vlans.ids()).await.map_err(Failure::unsent)?;
+                let active = openconfig::active_vlans(session).await.map_err(Failure::unsent)?;
+                let missing = missing_vlan(&vlans.ids(), active.as_ref());
                 proof::bond_member(&port).or(missing).map_or(Ok(()), |reason| Err(not_configured(reason)))?;
             }
             session.lock(datastore, &self.login.user, permit).await.map_err(Failure::unsent)?;
-            let edited = self.edit(session, datastore, name, setting, token, permit).await;
-            if edited.is_ok() {
-                self.save(session).await;
-            }
-            session.unlock(datastore).await;
-            edited
+            Ok(datastore)
         };
-        let changed = changed.await;
-        active.release();
-        changed
+        let datastore = match locked.await {
+            Ok(datastore) => datastore,
+            Err(failure) => {
+                active.release();
+                return Err(failure);
+            }
+        };
+
+        // If this call is given up from here on, the next check saves.
+        let was_due = self.saves.set_due(self.settings.save);
+        let edited = self.edit(session, datastore, name, setting, token, permit).await;
+        let is_refused = edited.as_ref().is_err_and(Failure::changed_nothing);
+        if is_refused {
+            self.saves.set_due(was_due);
+        }
+
+        // Some switches cannot save while they are locked.
+        session.unlock(datastore).await;
+        if self.settings.save && !is_refused && Instant::now() < deadline {
+            active.save_and_release(&self.saves).await;
+        } else {
+            active.release();
+        }
+        edited
     }
 
     /// Compares the token and changes the port. The lock makes these one step (R8).
@@ -188,15 +250,14 @@ impl Switch {
         token: LogIndex,
         permit: &dyn Permit,
     ) -> Result<(), Failure> {
-        let port = read(session, name).await.map_err(Failure::unsent)?;
+        let port = Port::get(session, name).await.map_err(Failure::unsent)?;
         if port.token > token {
             return Err(Failure::Refused(Refusal::TokenTooOld { ours: token, newest: port.token }));
         }
         let config =
             port.edit(setting, port.has_room_for_token(self.settings.description_max).then_some(token));
         let rolls_back = session.has("rollback-on-error");
-        let option = if rolls_back { "<error-option>rollback-on-error</error-option>" } else { "" };
-        let edit = format!("<edit-config>{}{option}{config}</edit-config>", datastore.target());
+        let edit = session.edit_config(datastore, "", &config);
         let (change, is_atomic) = match datastore {
             Datastore::Running => (edit.as_str(), rolls_back),
             Datastore::Candidate => {
@@ -218,21 +279,6 @@ impl Switch {
         })
     }
 
-    /// Keeps a closed port closed when the switch restarts. The change holds until then even if this fails.
-    async fn save(&self, session: &mut Session) {
-        if !(self.settings.save && session.has("startup")) {
-            return;
-        }
-        // Leave time to read the proof.
-        session.deadline -= session.deadline.saturating_duration_since(Instant::now()) / 2;
-        let copy = "<copy-config><target><startup/></target><source><running/></source></copy-config>";
-        if let Err(error) =
-            session.command(copy, None).await.and_then(|it| it.map_err(|error| error.refusal()))
-        {
-            tracing::warn!(switch = self.address(), %error, "a port change is not saved; save the switch's configuration");
-        }
-    }
-
     fn datastore(&self, session: &Session) -> Result<Datastore, String> {
         let offered = [(Datastore::Candidate, "candidate"), (Datastore::Running, "writable-running")];
         let mut offered =
@@ -249,28 +295,8 @@ fn not_configured(reason: String) -> Failure {
     Failure::Refused(Refusal::NotConfigured(reason))
 }
 
-async fn read(session: &mut Session, name: &str) -> Result<Port, Failure> {
-    let absent =
-        || not_configured(format!("the switch has no port {}; check the node's `ports`", excerpt(name)));
-    // XML cannot carry these.
-    if name.contains(char::is_control) {
-        return Err(absent());
-    }
-    let port = session.get(&openconfig::port_filter(name), |data| Port::read(data, name)).await?;
-    let mut port = port.map_err(|error| error.refusal())?.ok_or_else(absent)?;
-    if port.members.is_some() {
-        let members = session.get(&openconfig::members_filter(), |data| port.read_members(data)).await?;
-        members.map_err(|error| error.refusal())?;
-    }
-    Ok(port)
-}
-
-/// Says which of these VLANs the switch lacks. A switch without the model answers with an error or an empty list, and lacks none.
-async fn missing_vlan(session: &mut Session, needed: &BTreeSet<u16>) -> Result<Option<String>, Failure> {
-    if needed.is_empty() {
-        return Ok(None);
-    }
-    let missing =
-        session.get(openconfig::VLANS_FILTER, |data| openconfig::missing_vlan(data, needed)).await?;
-    Ok(missing.ok().flatten().map(|vlan| format!("the switch has no active VLAN {vlan}; create it there")))
+/// Says which of the needed VLANs the switch lacks, if it lists its VLANs.
+fn missing_vlan(needed: &BTreeSet<u16>, active: Option<&BTreeSet<u16>>) -> Option<String> {
+    let vlan = needed.difference(active?).next()?;
+    Some(format!("the switch has no active VLAN {vlan}; create it there"))
 }

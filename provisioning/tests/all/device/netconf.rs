@@ -2,11 +2,13 @@
 
 pub(crate) mod model;
 pub(crate) mod sshd;
+pub(crate) mod system;
 
 use super::{Device, DeviceKind, DeviceLog, Script};
 use model::{Model, StateSource};
 use roxmltree::{Document, Node};
 use std::sync::{Arc, Mutex};
+use system::System;
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, UnixListener, UnixStream};
@@ -25,6 +27,13 @@ pub(crate) struct Switch {
     pub(crate) drops_session: bool,
     /// Makes it hold back its next reply until another request arrives.
     pub(crate) delays_reply: bool,
+    pub(crate) system: System,
+    /// The names of all operations so far.
+    pub(crate) operations: Vec<String>,
+    /// The candidate, if it has uncommitted changes.
+    pub(crate) candidate: Option<Model>,
+    /// What the latest save has stored.
+    pub(crate) startup: Option<Model>,
 }
 
 /// The contract's device.
@@ -49,8 +58,17 @@ pub(crate) async fn start(model: Model, script: Script) -> (Device, Arc<Mutex<Sw
     let inner = UnixListener::bind(&socket).unwrap();
     let subsystem = format!("exec socat -t 0 STDIO UNIX-CONNECT:{}", socket.display());
     sshd::configure(directory.path(), &subsystem);
-    let switch =
-        Arc::new(Mutex::new(Switch { model, script, logins: 0, drops_session: false, delays_reply: false }));
+    let switch = Arc::new(Mutex::new(Switch {
+        model,
+        script,
+        logins: 0,
+        drops_session: false,
+        delays_reply: false,
+        system: System::standard(),
+        operations: vec![],
+        candidate: None,
+        startup: None,
+    }));
     let seen: Arc<Mutex<DeviceLog>> = Arc::default();
     let (path, sessions) = (directory.path().to_owned(), serve(inner, switch.clone(), seen.clone()));
     let task = tokio::spawn(async move {
@@ -100,15 +118,17 @@ enum Response {
     Disconnect,
 }
 
+fn error(tag: &str) -> Response {
+    Response::Reply(format!("<rpc-error><error-tag>{tag}</error-tag></rpc-error>"))
+}
+
 async fn session(
     mut stream: UnixStream,
     switch: Arc<Mutex<Switch>>,
     seen: Arc<Mutex<DeviceLog>>,
 ) -> Option<()> {
     switch.lock().unwrap().logins += 1;
-    let capabilities = ["base:1.0", "capability:writable-running:1.0", "capability:rollback-on-error:1.0"];
-    let capabilities =
-        capabilities.map(|it| format!("<capability>urn:ietf:params:netconf:{it}</capability>")).concat();
+    let capabilities = switch.lock().unwrap().system.hello();
     let hello = format!("<hello xmlns='{BASE}'><capabilities>{capabilities}</capabilities></hello>{END}");
     stream.write_all(hello.as_bytes()).await.ok()?;
     let (mut input, mut output) = (vec![], String::new());
@@ -141,12 +161,34 @@ impl Switch {
         if std::mem::take(&mut self.drops_session) {
             return Response::Disconnect;
         }
-        match operation.tag_name().name() {
-            "lock" | "unlock" => Response::Reply("<ok/>".to_owned()),
-            "get" => self.get(operation, seen),
-            "edit-config" => self.edit(operation, seen),
-            other => panic!("{other}"),
+        let name = operation.tag_name().name();
+        self.operations.push(name.to_owned());
+        let has = |name: &str| operation.descendants().any(|it| it.has_tag_name(name));
+        if let Some((_, tag)) = self.system.refuses.filter(|(element, _)| has(element)) {
+            return error(tag);
         }
+        match name {
+            "get" => return self.get(operation, seen),
+            "lock" if has("candidate") && self.candidate.is_some() => return error("lock-denied"),
+            "lock" | "unlock" | "validate" => {}
+            "edit-config" if has("test-option") && !self.system.ignores_test_only => {}
+            "edit-config" if has("running") => return self.edit(operation, seen),
+            "edit-config" => self.candidate.get_or_insert_with(|| self.model.clone()).edit(operation),
+            "discard-changes" => self.candidate = None,
+            "commit" => {
+                seen.changes += 1;
+                self.model = self.candidate.take().unwrap();
+                self.model.apply();
+            }
+            _ if operation.has_tag_name(self.system.save_call) => return self.save(),
+            _ => return error("operation-not-supported"),
+        }
+        Response::Reply("<ok/>".to_owned())
+    }
+
+    fn save(&mut self) -> Response {
+        self.startup = Some(self.model.clone());
+        self.system.save_reply.map_or(Response::Silence, |it| Response::Reply(it.to_owned()))
     }
 
     fn get(&mut self, filter: Node, seen: &mut DeviceLog) -> Response {
@@ -174,8 +216,7 @@ impl Switch {
         match self.script {
             Script::HangOnChange => return Response::Silence,
             Script::Answer(status) => {
-                let tag = if status < 500 { "access-denied" } else { "operation-failed" };
-                return Response::Reply(format!("<rpc-error><error-tag>{tag}</error-tag></rpc-error>"));
+                return error(if status < 500 { "access-denied" } else { "operation-failed" });
             }
             Script::Lie | Script::ObeyAfterLooks(_) => self.model.edit(edit),
             _ => {

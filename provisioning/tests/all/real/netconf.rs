@@ -2,6 +2,7 @@
 
 mod data_plane;
 mod netconfd;
+mod systems;
 
 use crate::device::netconf::model::Model;
 use crate::device::netconf::{entry, kind_with, sshd, start};

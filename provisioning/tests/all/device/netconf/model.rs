@@ -12,7 +12,7 @@ pub(crate) struct InterfaceConfig {
     pub(crate) vlans: Vec<(String, String)>,
 }
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Interface {
     pub(crate) config: InterfaceConfig,
     applied: InterfaceConfig,
@@ -29,7 +29,7 @@ pub(crate) enum StateSource {
     Nothing,
 }
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Model {
     /// Names that begin with `Po` are bonds.
     pub(crate) interfaces: BTreeMap<String, Interface>,

@@ -133,7 +133,7 @@ fn assert_asked(outcome: &Outcome) {
 #[tokio::test]
 async fn the_real_models_accept_every_change_in_both_datastores_and_framings() {
     for options in
-        [["--target=running", "--protocols=netconf1.0"], ["--target=candidate", "--protocols=netconf1.1"]]
+        [["--target=running", "--protocols=netconf1.1"], ["--target=candidate", "--protocols=netconf1.0"]]
     {
         let switch = Netconfd::start(&[&options[..], &["--with-startup=true"]].concat()).await;
         let ports = &switch.ports;
@@ -144,6 +144,8 @@ async fn the_real_models_accept_every_change_in_both_datastores_and_framings() {
                 matches!(check(ports, port).await, Finding::Unprovable(why) if why.contains("does not report"))
             );
             done(run(ports, open(port, 10, &[20, 30]), 5).await);
+            let finding = check(ports, port).await;
+            assert!(matches!(&finding, Finding::Unprovable(why) if !why.contains("untested")), "{finding:?}");
             done(run(ports, open(port, 11, &[40]), 6).await);
             assert_eq!(switch.saved(port, "trunk-vlans"), ["11", "40"]);
             assert_asked(&run(ports, close(port), 7).await);
@@ -201,6 +203,26 @@ async fn an_edit_whose_lease_ends_before_the_commit_is_never_committed() {
         carry_out(&switch.ports, &effect(close("e1"), 7), None, &lease, Instant::now() + PATIENCE).await;
     assert_eq!(outcome, Outcome::Refused(Refusal::LeaseEnded));
     assert_asked(&run(&switch.ports, close("Po1"), 8).await);
+    assert_eq!(switch.saved("e1", "description"), ["n1 & more"]);
+}
+
+#[tokio::test]
+async fn the_check_leaves_an_operators_uncommitted_changes_alone() {
+    let switch = Netconfd::start(&["--target=candidate", "--with-startup=true"]).await;
+    let finding = check(&switch.ports, "e1").await;
+    assert!(matches!(&finding, Finding::Unprovable(why) if !why.contains("untested")), "{finding:?}");
+
+    let edit = "<edit-config><target><candidate/></target><config><interfaces xmlns='http://openconfig.net/yang/interfaces'>\
+        <interface><name>Po1</name><config><description>pending</description></config></interface></interfaces></config></edit-config>";
+    let _editing = switch.session("ann", edit).await;
+    let finding = check(&switch.ports, "e1").await;
+    assert!(matches!(&finding, Finding::Unprovable(why) if why.contains("untested: no lock")), "{finding:?}");
+
+    switch.session("ben", "<commit/>").await;
+    switch
+        .session("cy", "<copy-config><target><startup/></target><source><running/></source></copy-config>")
+        .await;
+    assert_eq!(switch.saved("Po1", "description"), ["pending"]);
     assert_eq!(switch.saved("e1", "description"), ["n1 & more"]);
 }
 
