@@ -13,6 +13,7 @@
 mod bridge;
 mod openflow;
 mod tls;
+mod trial;
 mod wire;
 
 use crate::backend::Ports;
@@ -184,14 +185,22 @@ impl Ports for Ovsdb {
 
     /// Checks the switch port. A missing link is not a fault, because the node may just be off.
     async fn check(&self, port: &SwitchPort, deadline: Instant) -> Result<Finding, ProviderError> {
-        let (doing, port) = (format!("check {}", Check::Port(port.clone())), &port.port);
+        let (doing, name) = (format!("check {}", Check::Port(port.clone())), &port.port);
         let mut connection = self.connect(&doing, deadline).await?;
-        let (port, _) = match PortRow::read(&mut connection, &doing, port).await {
+        let (port, is_applied) = match PortRow::read(&mut connection, &doing, name).await {
             Err(ProviderError::Refused { reason: Refusal::NotConfigured(missing), .. }) => {
                 return Ok(Finding::Absent(missing));
             }
             read => read?,
         };
+        if let Some(reason) = trial::refusal(&mut connection, &doing, name, &port, &self.parked()).await? {
+            return Ok(Finding::Absent(reason));
+        }
+        if !is_applied {
+            let reason = "the switch has not applied its database's latest change; check ovs-vswitchd";
+            return Ok(Finding::Inconclusive(reason.to_owned()));
+        }
+
         let bridge = Bridge::read(&mut connection, &doing, &port.uuid, &port.links).await?;
         Ok(match self.channel(&bridge, deadline).await {
             Err(reason) if port.protected && port.may_be_blocked() => Finding::Faulty(reason),
@@ -292,12 +301,14 @@ impl Ovsdb {
         Err(reason)
     }
 
+    fn parked(&self) -> PortConfig {
+        PortConfig { tag: self.park_vlan, trunks: BTreeSet::new(), protected: true }
+    }
+
     /// The port name and configuration for a desired state.
     fn wanted<'w>(&self, desired: &'w DesiredPort) -> Result<(&'w str, PortConfig), ProviderError> {
         match desired {
-            DesiredPort::Closed { port, holder: _ } => {
-                Ok((port, PortConfig { tag: self.park_vlan, trunks: BTreeSet::new(), protected: true }))
-            }
+            DesiredPort::Closed { port, holder: _ } => Ok((port, self.parked())),
             DesiredPort::Open { vlan, tagged, .. }
                 if tagged.iter().chain([vlan]).any(|vlan| *vlan == self.park_vlan) =>
             {

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct Database {
     ports: BTreeMap<String, Value>,
     /// The TCP port of its OpenFlow listener.
@@ -55,8 +55,9 @@ async fn talk(
         let used = values.byte_offset();
         read.drain(..used);
         let operations = request["params"].as_array().unwrap()[1..].to_vec();
-        let changes = operations.iter().any(|operation| operation["op"] == "update");
-        let looks = operations.iter().any(|operation| operation["table"] == "Port") && !changes;
+        let has = |op: &str| operations.iter().any(|operation| operation["op"] == op);
+        let changes = has("update") && !has("abort");
+        let looks = operations.iter().any(|operation| operation["table"] == "Port") && !has("update");
         {
             let mut seen = seen.lock().unwrap();
             seen.changes += usize::from(changes);
@@ -94,13 +95,14 @@ async fn talk(
 
 impl Database {
     fn transact(&mut self, script: Script, operations: &[Value]) -> Vec<Value> {
-        let mut results = vec![];
+        let (mut results, before) = (vec![], self.clone());
         for operation in operations {
             let result = self.operate(script, operation);
             let failed = result.get("error").is_some();
             results.push(result);
             if failed {
                 results.push(Value::Null);
+                *self = before;
                 break;
             }
         }
@@ -152,6 +154,7 @@ impl Database {
                 json!({ "count": 1 })
             }
             ("comment", _) => json!({}),
+            ("abort", _) => json!({ "error": "aborted", "details": "aborted by request" }),
             other => panic!("{other:?}"),
         }
     }

@@ -281,6 +281,22 @@ async fn a_switch_whose_daemon_is_dead_has_closed_nothing() {
     let outcome = carry_out(&switch.plain(), &effect, None, &AlwaysPermit, deadline).await;
     let Outcome::Unknown(why) = outcome else { panic!("{outcome:?}") };
     assert!(why.to_string().contains("not yet applied by the switch"), "{why}");
+    assert!(matches!(found(&switch, "p2").await, Finding::Inconclusive(why) if why.contains("ovs-vswitchd")));
+}
+
+#[tokio::test]
+async fn the_check_changes_nothing_and_finds_a_database_that_is_read_only() {
+    let switch = Switch::start();
+    let before = switch.port("p1");
+    assert_eq!(found(&switch, "p1").await, Finding::Fine);
+    assert_eq!(switch.port("p1"), before);
+    assert!(switch.forwards("p1"));
+
+    let (control, active) = (switch.path("db.ctl"), format!("unix:{}", switch.path("active.sock")));
+    run("ovs-appctl", &["-t", &control, "ovsdb-server/set-active-ovsdb-server", &active]);
+    run("ovs-appctl", &["-t", &control, "ovsdb-server/connect-active-ovsdb-server"]);
+    let finding = found(&switch, "p1").await;
+    assert!(matches!(&finding, Finding::Absent(why) if why.contains("read only")), "{finding:?}");
 }
 
 async fn found(switch: &Switch, port: &str) -> Finding {
