@@ -1,13 +1,15 @@
 //! Prints responses as human-readable text, JSON or YAML.
 //!
 //! Commands print the same way whether or not they need a cluster. This module does not interpret what it prints.
+//! All output passes through it, so that other people's text cannot begin a line or steer the terminal.
 
 use crate::args::{Cli, Output};
-use crate::render::{self, Screen};
+use crate::render::{self, Response, Screen};
 use crate::session::{CliError, CliResult};
 use ha_api::base::time;
 use jiff::tz::TimeZone;
 use policies::Event;
+use policies::util::text::printable;
 use serde::Serialize;
 use std::ffi::OsStr;
 use std::io::{IsTerminal, Write};
@@ -44,9 +46,9 @@ impl Printer {
         matches!(self.output, Output::Table | Output::Wide)
     }
 
-    pub(crate) fn print<A: Serialize>(&self, response: &A, screen: impl Fn(&A) -> String) -> CliResult {
+    pub(crate) fn print<A: Response>(&self, response: &A, screen: impl Fn(&A) -> String) -> CliResult {
         let text = match self.output {
-            Output::Table | Output::Wide => render::sanitize(&screen(response)),
+            Output::Table | Output::Wide => render::sanitize(&response.shown(screen)),
             Output::Json => {
                 let json = serde_json::to_string_pretty(response);
                 json.map_err(|error| CliError::local("write JSON", &error))? + "\n"
@@ -57,7 +59,7 @@ impl Printer {
     }
 
     /// Prints one item of a stream: as text, a line of JSON or a YAML document.
-    pub(crate) fn print_one<A: Serialize>(
+    pub(crate) fn print_one<A: Response>(
         &self,
         response: &A,
         screen: impl Fn(&A) -> String,
@@ -65,14 +67,14 @@ impl Printer {
         self.print_after("", response, screen)
     }
 
-    fn print_after<A: Serialize>(
+    fn print_after<A: Response>(
         &self,
         clear: &str,
         response: &A,
         screen: impl Fn(&A) -> String,
     ) -> Result<PipeState, CliError> {
         let text = match self.output {
-            Output::Table | Output::Wide => format!("{clear}{}", render::sanitize(&screen(response))),
+            Output::Table | Output::Wide => format!("{clear}{}", render::sanitize(&response.shown(screen))),
             Output::Json => {
                 serde_json::to_string(response).map_err(|error| CliError::local("write JSON", &error))? + "\n"
             }
@@ -90,7 +92,7 @@ impl Printer {
     }
 
     /// Prints a `--watch` update with a timestamp. On a terminal it replaces the previous update; otherwise it is appended.
-    pub(crate) fn print_update<A: Serialize>(
+    pub(crate) fn print_update<A: Response>(
         &self,
         response: &A,
         screen: &impl Fn(&A, &Screen) -> String,
@@ -142,6 +144,17 @@ pub(crate) fn write(text: &str) -> Result<PipeState, CliError> {
         Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => Ok(PipeState::Closed),
         Err(error) => Err(CliError::local("write to standard output", &error)),
     }
+}
+
+/// Writes one line to standard error. It may contain anyone's text.
+pub(crate) fn eprint_line(line: &str) -> Result<(), CliError> {
+    eprint_screen(&(printable(line) + "\n"))
+}
+
+/// Writes text to standard error whose line breaks are all ours, such as the result of [`Response::shown`].
+pub(crate) fn eprint_screen(text: &str) -> Result<(), CliError> {
+    write!(std::io::stderr(), "{}", render::sanitize(text))
+        .map_err(|error| CliError::local("write to standard error", &error))
 }
 
 #[cfg(test)]

@@ -16,7 +16,7 @@ use crate::args::{Cli, TenantOptions, Verb, Watch};
 use crate::local::clouds_yaml::CloudsLocator;
 use crate::local::context::{ContextDetail, ContextFile};
 use crate::output::{PipeState, Printer};
-use crate::render::{self, Screen};
+use crate::render::{self, Response, Screen};
 use crate::session::cluster::bundle::DebugVerb;
 use crate::session::follow::wait::OrderKind;
 use ::openstack::CallError;
@@ -25,6 +25,7 @@ use ha_api::ErrorCode;
 use ha_api::base::{document, files, time};
 use ha_api::client::{Client, ClientError};
 use ha_api::types::{Committed, EventList, ExpiringRequest, Explanation, ReasonRequest};
+use policies::util::text::printable;
 use policies::{Coverage, LogIndex, Loss};
 use reqwest::Method;
 use serde::Serialize;
@@ -39,6 +40,8 @@ use std::time::Duration;
 pub(crate) enum CliError {
     /// The command line or a file given to it is wrong.
     Usage(String),
+    /// Like `Usage`, with a list below the message.
+    UsageList { summary: String, items: Vec<String> },
     /// A local operation failed.
     Local(String),
     /// The cluster refused the request or is unreachable.
@@ -47,6 +50,8 @@ pub(crate) enum CliError {
     NoResult(Box<CliError>),
     /// The order will not complete without operator action.
     Ended(String),
+    /// Like `Ended`, with a line that says what to do.
+    EndedWithHint { reason: String, hint: String },
     /// The order did not complete in time, but still may.
     TimedOut {
         limit: Duration,
@@ -62,9 +67,9 @@ impl CliError {
 
     pub(crate) fn exit_code(&self) -> ExitCode {
         ExitCode::from(match self {
-            CliError::Ended(_) => 1,
+            CliError::Ended(_) | CliError::EndedWithHint { .. } => 1,
             CliError::TimedOut { .. } => 5,
-            CliError::Usage(_) => 2,
+            CliError::Usage(_) | CliError::UsageList { .. } => 2,
             CliError::Local(_) => 3,
             CliError::NoResult(_) => 255,
             CliError::Cluster(error) => match error {
@@ -99,30 +104,35 @@ impl CliError {
     }
 }
 
-impl fmt::Display for CliError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+impl CliError {
+    /// The message, then the lines that are indented below it.
+    fn lines(&self) -> Vec<String> {
         match self {
-            CliError::NoResult(failure) => failure.fmt(f),
+            CliError::NoResult(failure) => failure.lines(),
             CliError::Usage(message) | CliError::Local(message) | CliError::Ended(message) => {
-                write!(f, "hactl: {message}")
+                vec![message.clone()]
             }
+            CliError::UsageList { summary, items } => [summary].into_iter().chain(items).cloned().collect(),
+            CliError::EndedWithHint { reason, hint } => vec![reason.clone(), hint.clone()],
             CliError::TimedOut { limit, last } => {
-                write!(f, "hactl: not done after {limit:?}; it may still finish")?;
-                if last.is_empty() { Ok(()) } else { write!(f, "; last state: {last}") }
+                let last = if last.is_empty() { String::new() } else { format!("; last state: {last}") };
+                vec![format!("not done after {limit:?}; it may still finish{last}")]
             }
             CliError::Cluster(ClientError::Refused(problem)) => {
-                write!(f, "hactl: {}\n  {}", problem.error, problem.hint)
+                vec![problem.error.clone(), problem.hint.clone()]
             }
             CliError::Cluster(error) => {
-                write!(f, "hactl: {error}")?;
-                let mut source = std::error::Error::source(error);
-                while let Some(error) = source {
-                    write!(f, ": {error}")?;
-                    source = error.source();
-                }
-                Ok(())
+                let causes = std::iter::successors(Some(error as &dyn std::error::Error), |it| it.source());
+                vec![Vec::from_iter(causes.map(ToString::to_string)).join(": ")]
             }
         }
+    }
+}
+
+impl fmt::Display for CliError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let lines = Vec::from_iter(self.lines().iter().map(|line| printable(line)));
+        write!(f, "hactl: {}", lines.join("\n  "))
     }
 }
 
@@ -257,8 +267,8 @@ impl Session {
 
     async fn check(&self) -> CliResult {
         let status = self.read_status().await?;
-        let (code, text) = render::check(&status);
-        self.print(&status, |_| text.clone())?;
+        let (code, _) = render::check(&status);
+        self.print(&status, |status| render::check(status).1)?;
         Ok(ExitCode::from(code))
     }
 
@@ -286,7 +296,8 @@ impl Session {
                         "no instance runs in the failure domain {domain:?}{hint}"
                     )));
                 };
-                self.printer.print(loss, |loss| render::losing(domain, loss, &self.printer.screen()))?;
+                self.printer
+                    .print(loss, |loss| render::losing(&printable(domain), loss, &self.printer.screen()))?;
                 loss.is_covered()
             }
         };
@@ -340,7 +351,7 @@ impl Session {
         Ok(committed.index)
     }
 
-    pub(crate) fn print<A: Serialize>(&self, response: &A, screen: impl Fn(&A) -> String) -> CliResult {
+    pub(crate) fn print<A: Response>(&self, response: &A, screen: impl Fn(&A) -> String) -> CliResult {
         self.printer.print(response, screen)
     }
 }

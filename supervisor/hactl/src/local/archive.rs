@@ -6,7 +6,7 @@
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use ha_api::security::secrets::SEALED_V1;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use std::io;
 use std::path::PathBuf;
 
@@ -17,7 +17,7 @@ pub(crate) struct BundlePart {
     pub text: String,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct MissingPart {
     pub name: String,
     pub why: String,
@@ -30,7 +30,7 @@ pub(crate) struct Bundle {
     secrets: Vec<zeroize::Zeroizing<String>>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct BundleContents {
     pub file: PathBuf,
     pub bytes: u64,
@@ -38,7 +38,7 @@ pub(crate) struct BundleContents {
     pub missing: Vec<MissingPart>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct PartSize {
     pub name: String,
     /// Its size before compression.

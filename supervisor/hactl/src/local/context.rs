@@ -35,7 +35,7 @@ struct NamedDocument {
 }
 
 /// A context for display. It contains file paths, never file contents.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ContextDetail {
     /// Its name; absent if the file describes one cluster.
     pub name: Option<String>,

@@ -10,13 +10,14 @@ use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
 use ratatui::style::{Color, Modifier, Style};
 use ratatui::text::{Line, Span};
+use serde::{Deserialize, Serialize};
 
 /// Height of the problem section and of the failover section on a 24-line screen. On taller screens, each gets a quarter of the lines.
 const SECTION_LINES_MIN: usize = 4;
 /// Maximum width of a node state's name.
 const STATE_WIDTH: usize = 12;
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct LiveView {
     pub status: ClusterStatus,
     pub nodes: Vec<NodeLine>,

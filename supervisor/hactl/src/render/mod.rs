@@ -5,6 +5,7 @@
 
 mod detail;
 mod diff;
+mod escape;
 mod fence;
 mod inventory;
 pub(crate) mod layout;
@@ -20,6 +21,7 @@ pub(crate) use detail::{
     policy, policy_history, power,
 };
 pub(crate) use diff::{diff, dry_run, import_columns, removed_keys};
+pub(crate) use escape::{Escaped, Response};
 pub(crate) use fence::node_check;
 pub(crate) use inventory::{drift, import};
 pub(crate) use layout::sanitize;

@@ -169,8 +169,7 @@ pub(crate) fn coverage(coverage: &Coverage, screen: &Screen) -> String {
             needs.iter().for_each(|need| by_need.entry(need).or_default().push(name.to_string()));
         }
         for (need, names) in by_need {
-            let line = format!("{}: {need}", first_of(names, NAMED_MAX).join(", "));
-            text.push_str(&format!("  {}\n", super::sanitize(&line)));
+            text.push_str(&format!("  {}: {need}\n", first_of(names, NAMED_MAX).join(", ")));
         }
     }
     if !coverage.last_resorts.is_empty() {

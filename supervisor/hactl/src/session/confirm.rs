@@ -4,15 +4,17 @@
 //! must type the node's name or serial number, and the expected serial number is never shown.
 
 use crate::args::Yes;
+use crate::output::{eprint_line, eprint_screen};
 use crate::session::follow::wait::is_refused_as;
 use crate::session::{CliError, Session, segment};
 use ha_api::client::{Client, ClientError};
 use ha_api::types::{InstanceDetail, NodeDetail};
 use ha_api::{ErrorCode, Problem};
+use policies::util::text::printable;
 use reqwest::Method;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use std::io::{BufRead, IsTerminal, Read, Write};
+use std::io::{BufRead, IsTerminal, Read};
 
 const INPUT_BYTES_MAX: u64 = 256;
 
@@ -158,13 +160,13 @@ pub(crate) async fn order_gated<A: DeserializeOwned>(
 }
 
 fn confirm_force(problem: &Problem) -> Result<bool, CliError> {
-    let input = prompt_line(&format!("{}\nDo it anyway? [y/N] ", problem.error))?;
+    eprint_line(&problem.error)?;
+    let input = prompt_line("Do it anyway? [y/N] ")?;
     Ok(["y", "yes"].contains(&input.to_ascii_lowercase().as_str()))
 }
 
 pub(crate) fn prompt_line(prompt: &str) -> Result<String, CliError> {
-    write!(std::io::stderr(), "{}", crate::render::sanitize(prompt))
-        .map_err(|error| CliError::local("ask", &error))?;
+    eprint_screen(&printable(prompt))?;
     let mut line = String::new();
     let read = std::io::stdin().lock().take(INPUT_BYTES_MAX).read_line(&mut line);
     read.map_err(|error| CliError::local("read the answer", &error))?;

@@ -5,7 +5,7 @@
 pub(crate) mod replay;
 
 use crate::args::{Force, Watch, parse_duration};
-use crate::output::print_stdout;
+use crate::output::{eprint_line, print_stdout};
 use crate::render::{self, Screen};
 use crate::session::{CliError, CliResult, Session, read_input, segment};
 use clap::Subcommand;
@@ -203,8 +203,10 @@ impl Session {
             PolicyVerb::Effective { instance } => {
                 let path = format!("/v1/instances/{}/policy", segment(&instance));
                 let effective: EffectivePolicy = self.client.get(&path).await?;
-                let text = render::effective_policy(&effective).map_err(not_written)?;
-                self.print(&effective, |_| text.clone())
+                self.print(&effective, |effective| {
+                    render::effective_policy(effective)
+                        .unwrap_or_else(|error| format!("cannot write TOML: {error}\n"))
+                })
             }
             PolicyVerb::Lint { file: Some(file) } => lint(&file),
             PolicyVerb::Lint { file: None } => self.lint_in_force().await,
@@ -373,11 +375,10 @@ impl PolicyDraft {
 
     /// Keeps the file and returns `failure`.
     fn keep(self, failure: CliError) -> CliResult {
-        let written = match self.0.keep() {
-            Ok((_, path)) => writeln!(std::io::stderr(), "Your edits are saved in {}", path.display()),
-            Err(error) => writeln!(std::io::stderr(), "Could not save your edits: {error}"),
-        };
-        written.map_err(|error| CliError::local("write to standard error", &error))?;
+        eprint_line(&match self.0.keep() {
+            Ok((_, path)) => format!("Your edits are saved in {}", path.display()),
+            Err(error) => format!("Could not save your edits: {error}"),
+        })?;
         Err(failure)
     }
 }

@@ -3,16 +3,16 @@
 //! Knowing where instances run matters most during an outage. Stale data always comes with its age and exit code 4. It is printed as JSON or
 //! YAML only if the response has a field that marks it as stale.
 
-use crate::render::{self, Screen};
+use crate::output::eprint_screen;
+use crate::render::{self, Escaped, Response, Screen};
 use crate::session::follow::timeless::Timeless;
 use crate::session::follow::wait::{is_refused_as, is_transient};
-use crate::session::{CliError, CliResult, Session};
+use crate::session::{CliResult, Session};
 use ha_api::ErrorCode;
 use ha_api::client::{Client, ClientError, QUORUM_CHECK_AFTER};
 use ha_api::types::ClusterStatus;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use std::io::Write;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -30,7 +30,17 @@ pub(crate) struct MaybeStale<A> {
 
 impl<A> MaybeStale<A> {
     pub(crate) fn notice(&self, screen: &Screen) -> String {
-        self.stale.iter().map(|status| render::stale_notice(status, screen)).collect()
+        self.stale.iter().map(|status| status.shown(|it| render::stale_notice(it, screen))).collect()
+    }
+}
+
+impl<A: Response> Response for MaybeStale<A> {
+    fn escaped(&self) -> Escaped<Self> {
+        match self.answer.escaped() {
+            Escaped::NotNeeded => Escaped::NotNeeded,
+            Escaped::Copy(answer) => Escaped::Copy(MaybeStale { answer, stale: self.stale.clone() }),
+            Escaped::Impossible => Escaped::Impossible,
+        }
     }
 }
 
@@ -53,8 +63,7 @@ impl Session {
         screen: impl Fn(&A, &Screen) -> String,
     ) -> CliResult {
         let reading: MaybeStale<A> = self.read(path).await?;
-        let warned = write!(std::io::stderr(), "{}", reading.notice(&self.printer.screen()));
-        warned.map_err(|error| CliError::local("write to standard error", &error))?;
+        eprint_screen(&reading.notice(&self.printer.screen()))?;
         let code = self.print(&reading.answer, |response| screen(response, &self.printer.screen()))?;
         Ok(if reading.stale.is_some() { ExitCode::from(4) } else { code })
     }

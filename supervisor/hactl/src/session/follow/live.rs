@@ -4,7 +4,7 @@
 //! waits for a member.
 
 use crate::output::Printer;
-use crate::render::{self, LiveView};
+use crate::render::{self, Escaped, LiveView, Response};
 use crate::session::follow::feed::EventFeed;
 use crate::session::follow::wait::{POLL_INTERVAL, is_transient};
 use crate::session::{CliError, CliResult, Session};
@@ -12,6 +12,7 @@ use crossterm::event::{Event, EventStream, KeyCode, KeyEventKind, KeyModifiers};
 use futures::StreamExt;
 use ha_api::client::ClientError;
 use ha_api::types::{EventList, NodeLine};
+use policies::util::text::printable;
 use ratatui::DefaultTerminal;
 use std::io::IsTerminal;
 use std::process::ExitCode;
@@ -53,7 +54,7 @@ impl Session {
                 Ok(live) => drop(view.send_replace(Some(live))),
                 Err(error) if is_transient(&error) && view.borrow().is_some() => view.send_modify(|view| {
                     if let Some(live) = view {
-                        live.refresh_error = Some(policies::causes(&error));
+                        live.refresh_error = Some(printable(&policies::causes(&error)));
                     }
                 }),
                 Err(error) => return Err(error.into()),
@@ -67,7 +68,12 @@ impl Session {
         let nodes = if status.local { "/v1/nodes?local=true" } else { "/v1/nodes" };
         let nodes: Vec<NodeLine> = self.client.get(nodes).await?;
         let events: EventList = self.client.get(&format!("/v1/events?limit={EVENTS_MAX}")).await?;
-        Ok(LiveView { status, nodes, events: events.events, refresh_error: None })
+        let view = LiveView { status, nodes, events: events.events, refresh_error: None };
+        Ok(match view.escaped() {
+            Escaped::Copy(copy) => copy,
+            // The terminal's buffer drops control characters.
+            Escaped::NotNeeded | Escaped::Impossible => view,
+        })
     }
 }
 

@@ -13,7 +13,6 @@ use ha_api::types::{ClusterStatus, FailoverDetail, FailoverLine, InstanceDetail,
 use openstack::CallError;
 use policies::{LogIndex, MemberId, PlanId};
 use std::collections::BTreeSet;
-use std::io::Write;
 use std::process::ExitCode;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -48,8 +47,7 @@ impl ProgressLog {
         for line in lines {
             self.last.clone_from(&line);
             if self.lines.insert(line) {
-                let written = writeln!(std::io::stderr(), "{}", crate::render::sanitize(&self.last));
-                written.map_err(|error| CliError::local("write to standard error", &error))?;
+                crate::output::eprint_line(&self.last)?;
             }
         }
         Ok(())

@@ -4,8 +4,8 @@
 //! output is closed.
 
 use crate::args::Watch;
-use crate::output::PipeState;
-use crate::render::Screen;
+use crate::output::{PipeState, eprint_screen};
+use crate::render::{Response, Screen};
 use crate::session::follow::feed::EventFeed;
 use crate::session::follow::timeless::Timeless;
 use crate::session::follow::wait::{POLL_INTERVAL, is_transient};
@@ -14,7 +14,6 @@ use crate::session::{CliError, CliResult, Session};
 use ha_api::client::ClientError;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use std::io::Write;
 use std::process::ExitCode;
 use tokio::time::Instant;
 
@@ -35,7 +34,7 @@ impl Session {
         }
     }
 
-    pub(crate) async fn watch<A: Serialize + Timeless>(
+    pub(crate) async fn watch<A: Response + Timeless>(
         &self,
         poll: impl AsyncFn() -> Result<A, ClientError>,
         screen: impl Fn(&A, &Screen) -> String,
@@ -61,8 +60,7 @@ impl Session {
                     previous = Some(timeless);
                 }
                 Err(error) if previous.is_some() && is_transient(&error) => {
-                    let written = writeln!(std::io::stderr(), "{}; still watching", CliError::from(error));
-                    written.map_err(|error| CliError::local("write to standard error", &error))?;
+                    eprint_screen(&format!("{}; still watching\n", CliError::from(error)))?;
                 }
                 Err(error) => return Err(error.into()),
             }

@@ -136,9 +136,9 @@ fn select_step(detail: &FailoverDetail, step: Option<LogIndex>) -> Result<&Faili
         ([only], None) => Some(only),
         (_, step) => failing.iter().find(|it| Some(it.step) == step),
     };
-    found.ok_or_else(|| {
-        let steps = String::from_iter(failing.iter().map(|it| format!("\n  {}  {}", it.step, it.action)));
-        CliError::Usage(format!("name one of the failing steps of {id}:{steps}"))
+    found.ok_or_else(|| CliError::UsageList {
+        summary: format!("name one of the failing steps of {id}:"),
+        items: failing.iter().map(|it| format!("{}  {}", it.step, it.action)).collect(),
     })
 }
 

@@ -12,7 +12,9 @@ pub(crate) use formats::toml_text;
 pub(crate) use parts::allow_options;
 
 use crate::args::Force;
-use crate::render;
+use crate::output::eprint_line;
+pub(crate) use crate::output::eprint_screen as print_stderr;
+use crate::render::{self, Response};
 use crate::session::confirm::order_gated;
 use crate::session::{CliError, CliResult, Session, segment};
 use clap::Args;
@@ -23,9 +25,10 @@ use ha_api::client::{Client, ClientError};
 use ha_api::types::{
     AmendRequest, ApplyRequest, ApplyResponse, DryRunResponse, INVENTORY_TIME_MAX, ObjectChange,
 };
+use policies::util::text::printable;
 use policies::{Documents, NodeId, first_of};
 use reqwest::Method;
-use std::io::{BufRead, IsTerminal, Read, Write};
+use std::io::{BufRead, IsTerminal, Read};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -159,8 +162,8 @@ impl Session {
             Err(failure) = self.show_progress(total), if total >= PROGRESS_FROM => return Err(failure),
         };
         let done = self.print(&applied, |applied| render::applied(applied, &self.printer.screen()));
-        print_stderr(&render::removed_keys(&applied.objects))?;
-        print_stderr(&replaced_keys(&applied))?;
+        print_stderr(&applied.shown(|applied| render::removed_keys(&applied.objects)))?;
+        print_stderr(&applied.shown(replaced_keys))?;
         print_warnings(&applied.warnings)?;
         done
     }
@@ -192,7 +195,7 @@ impl Session {
         let applied: ApplyResponse =
             self.order_gated(Method::POST, "/v1/amend", &amending, writing.force.force).await?;
         let done = self.print(&applied, |applied| render::diff(&applied.objects, "", &self.printer.screen()));
-        print_stderr(&replaced_keys(&applied))?;
+        print_stderr(&applied.shown(replaced_keys))?;
         print_warnings(&applied.warnings)?;
         done
     }
@@ -227,7 +230,7 @@ fn replaced_keys(applied: &ApplyResponse) -> String {
 
 /// Joins up to `LISTED_MAX` names. Returns `None` if there are none.
 fn listed(names: impl IntoIterator<Item = impl std::fmt::Display>) -> Option<String> {
-    let names = first_of(names.into_iter().map(|name| name.to_string()), LISTED_MAX);
+    let names = first_of(names.into_iter().map(|name| printable(&name.to_string())), LISTED_MAX);
     (!names.is_empty()).then(|| names.join(", "))
 }
 
@@ -270,20 +273,10 @@ pub(crate) fn read_secret(prompt: &str) -> Result<String, CliError> {
     Ok(line.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']).to_owned())
 }
 
-pub(crate) fn print_stderr(text: &str) -> Result<(), CliError> {
-    write!(std::io::stderr(), "{}", printable(text))
-        .map_err(|error| CliError::local("write to standard error", &error))
-}
-
 pub(crate) fn print_warnings(warnings: &[String]) -> Result<(), CliError> {
-    warnings.iter().try_for_each(|text| print_stderr(&format!("warning: {text}\n")))
+    warnings.iter().try_for_each(|text| eprint_line(&format!("warning: {text}")))
 }
 
 fn usage(reason: impl std::fmt::Display) -> CliError {
-    CliError::Usage(printable(&format!("{reason}")))
-}
-
-/// Replaces control characters, so that text from a file cannot control the terminal.
-fn printable(text: &str) -> String {
-    text.replace(|c: char| c.is_control() && c != '\n', " ")
+    CliError::Usage(reason.to_string())
 }

@@ -1,4 +1,4 @@
-//! Finds probes that point at a BMC. A BMC replies regardless of its server's state, so a hung server would look healthy.
+//! Finds probes that point at a BMC or at the member itself. These reply regardless of the server's state, so a hung server would look healthy.
 //!
 //! Addresses are compared as written. Names are not resolved, because the members may resolve them differently.
 
@@ -32,6 +32,17 @@ impl ProbeEndpoint {
     fn has_usual_port(&self) -> bool {
         self.port.is_none_or(|port| BMC_PORTS.contains(&port))
     }
+}
+
+/// Whether the address is one of the usual ways to write "this machine".
+pub(crate) fn is_localhost(address: &str) -> bool {
+    const HOSTS: &str = "127.0.0.1 ::1 0.0.0.0 :: localhost localhost4 localhost6 localhost.localdomain ip6-localhost ip6-loopback";
+    let host = ProbeEndpoint::new(address).host;
+    HOSTS.split(' ').any(|it| it == host) || host.ends_with(".localhost")
+}
+
+pub(crate) fn is_loopback(address: &str) -> bool {
+    ProbeEndpoint::new(address).host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
 }
 
 fn bmcs(node: &Node) -> impl Iterator<Item = ProbeEndpoint> {

@@ -15,7 +15,7 @@ use policies::{
     SwitchPort,
 };
 use reqwest::Method;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::net::{Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
@@ -25,7 +25,7 @@ const RMCP_PORT: u16 = 623;
 /// The default port for TCP probes. A refused connection counts as a reply too, so nothing has to listen there.
 const PROBE_PORT: u16 = 22;
 
-#[derive(Serialize)]
+#[derive(Serialize, Deserialize)]
 struct NodeAddOutput {
     #[serde(flatten)]
     described: ApplyResponse,
@@ -179,9 +179,10 @@ impl Session {
         let checked = self.client.order(Method::POST, "/v1/bmc-check", &bmc).await;
         let DeviceCheck { device, power, guid, findings, .. } = checked.map_err(with_upgrade_hint)?;
         let refuse = |reason: &str, fix: &str| {
-            Err(CliError::Ended(format!(
-                "{device}: {reason}; nothing was changed\n  {fix}; --no-check skips this test"
-            )))
+            Err(CliError::EndedWithHint {
+                reason: format!("{device}: {reason}; nothing was changed"),
+                hint: format!("{fix}; --no-check skips this test"),
+            })
         };
         let mut warnings = vec![];
         for finding in findings {

@@ -7,20 +7,20 @@ use ha_api::base::address::host_port;
 use ha_api::types::{HeartbeatAddress, JoinCodeRequest, JoinCodeResponse, MemberLine, MemberList};
 use policies::{Millis, Wall};
 use reqwest::Method;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 
 /// A join code's default lifetime: long enough to add a rack of servers first and visit them afterwards.
 pub(crate) const TTL: Millis = Millis::secs(3600);
 
-#[derive(Serialize)]
+#[derive(Serialize, Deserialize)]
 pub(crate) struct JoinCommand {
     node: String,
     command: String,
     expires: Wall,
     /// The `--allow-*` options that the existing services need. They are not part of `command`, because a node no longer starts an allowed
     /// unit by itself.
-    #[serde(skip_serializing_if = "String::is_empty")]
+    #[serde(default, skip_serializing_if = "String::is_empty")]
     allow: String,
 }
 

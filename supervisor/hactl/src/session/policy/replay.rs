@@ -12,7 +12,6 @@ use policies::detect::flight::FlightEntry;
 use policies::query::replay::{self, BadReplay, ReplayParams};
 use policies::{MemberId, Millis, Phase, PolicyId, Wall, causes};
 use std::cell::RefCell;
-use std::io::Write;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -169,5 +168,5 @@ fn records<'a>(
 
 /// Prints progress to standard error, because the result goes to standard output.
 fn progress(text: &str) -> Result<(), CliError> {
-    writeln!(std::io::stderr(), "{text}").map_err(|error| CliError::local("write to standard error", &error))
+    crate::output::eprint_line(text)
 }

@@ -133,6 +133,10 @@ impl ColumnOverrides {
         arguments.iter().map(pair).collect::<Result<_, _>>().map(ColumnOverrides)
     }
 
+    pub(super) fn names(&self, header: &str) -> bool {
+        self.0.iter().any(|(named, _)| normalize_header(named) == normalize_header(header))
+    }
+
     pub(super) fn mappings(
         &self,
         ImportTable { headers, naming, .. }: &ImportTable,

@@ -251,6 +251,46 @@ fn a_bmc_never_becomes_the_probe() {
 }
 
 #[test]
+fn the_member_itself_never_becomes_the_probe() {
+    for variables in [
+        "ansible_host: 127.0.0.1, ansible_port: 2201",
+        "ansible_host: LocalHost",
+        "ansible_host: '::ffff:127.0.0.1'",
+        "ip: 0.0.0.0",
+        "ansible_connection: local, probe: {icmp: '::1', http: 'http://localhost:8080/up'}",
+    ] {
+        let (found, report) = of(&host(&format!("bmc: b, {variables}")));
+        assert!(found.nodes[0].probe.is_empty(), "{variables}");
+        assert_has(&report, &["would probe itself", "nothing monitors"]);
+    }
+    assert_has(&of(&host("bmc: b, ansible_host: 127.0.1.1")).1, &["n1: the probe is a loopback address"]);
+}
+
+#[test]
+fn a_port_of_another_protocol_is_not_used_silently() {
+    for (variables, place, warning) in [
+        ("idrac_ip: b, idrac_port: 443", "ipmi:b:623", Some("is not used")),
+        ("ilo_ip: b, ilo_port: 17988", "ipmi:b:623", Some("is not used")),
+        ("bmc: b, bmcport: 1", "ipmi:b:623", Some("is not used")),
+        ("bmc: 'http://b', bmcport: 1", "redfish:http://b", Some("is not used")),
+        ("bmc: 'http://b', ipmi_port: 6230", "redfish:http://b", Some("is not used")),
+        ("idrac_ip: 'b:443'", "ipmi:b:443", Some("UDP port 443")),
+        ("bmc: b, bmc_port: 6230", "ipmi:b:6230", None),
+        ("bmc: 'http://b', idrac_port: 8000", "redfish:http://b:8000", None),
+    ] {
+        let (found, report) = of(&host(variables));
+        assert_eq!(places(&found), [format!("n1 {place}")], "{variables}");
+        let warned = report.lines().find(|it| it.starts_with("warning") && it.contains(" port "));
+        assert_eq!(warned.is_some(), warning.is_some(), "{report}");
+        assert_has(warned.unwrap_or_default(), warning.as_slice());
+    }
+
+    let options = ImportOptions { columns: &["idrac_port=bmc.port".to_owned()], ..ImportOptions::default() };
+    let (found, _) = imported(host("idrac_ip: b, idrac_port: 6230").as_bytes(), &options).unwrap();
+    assert_eq!(places(&found), ["n1 ipmi:b:6230"]);
+}
+
+#[test]
 fn foreign_variables_are_passed_over() {
     let foreign = "bmc: {ip4: b, vendor: acme, name: bn1}, ports: {http: 80}, fencing: {enabled: true}, probe: {interval: 5}, host: x";
     assert_eq!(of(&host(foreign)).0, of(&host("bmc: b")).0);

@@ -13,6 +13,7 @@ mod format_tests;
 mod ironic;
 mod metal3;
 mod pcs;
+mod port;
 mod servers;
 mod sheet;
 mod table;
@@ -22,7 +23,7 @@ mod warnings;
 
 use super::formats::InputText;
 use super::{ApplyMode, LISTED_MAX, edit, edits, print_stderr, printable, read_secret, usage};
-use crate::render::{self, Screen};
+use crate::render::{self, Response, Screen};
 use crate::session::confirm::prompt_line;
 use crate::session::inventory::ImportArgs;
 use crate::session::{CliError, CliResult, Session};
@@ -65,22 +66,19 @@ impl Session {
         }
         print_stderr(&format!(
             "{}: {}, {}\n{}{left_out}",
-            text.file,
+            printable(&text.file),
             table.format,
             text.encoding.name(),
             table.mapping_report(&mappings)
         ))?;
         let defaults = edits(&default)?;
         let existing = self.exported("node,instance", true).await?;
-        let failed = |errors: Vec<String>| {
-            usage(format!(
-                "{}: nothing was imported\n  {}",
-                text.file,
-                first_of(errors, LISTED_MAX).join("\n  ")
-            ))
+        let failed = |errors: Vec<String>| CliError::UsageList {
+            summary: format!("{}: nothing was imported", text.file),
+            items: first_of(errors, LISTED_MAX),
         };
-        let mut servers =
-            servers::read(&table, &mappings, &defaults, &existing, text.is_unicode()).map_err(failed)?;
+        let mut servers = servers::read(&table, &mappings, &columns, &defaults, &existing, text.is_unicode())
+            .map_err(failed)?;
         servers::fill(&mut servers, &defaults).map_err(usage)?;
         if is_interactive {
             prompt_missing_keys(&mut servers)?;
@@ -96,7 +94,8 @@ impl Session {
     async fn confirm_import(&self, documents: &Documents, route: ApplyMode) -> Result<(), CliError> {
         // Force the dry run, so that it does not fail on lost coverage; the real request asks the user about the loss.
         let preview = self.dry_run(documents.clone(), route, true).await?;
-        print_stderr(&render::dry_run(&preview, &Screen { colour: false, ..self.printer.screen() }))?;
+        let screen = Screen { colour: false, ..self.printer.screen() };
+        print_stderr(&preview.shown(|preview| render::dry_run(preview, &screen)))?;
         match preview.refused {
             Some(problem) => Err(ClientError::Refused(problem).into()),
             None if prompt_yes_no("Import this?")? => Ok(()),
@@ -106,8 +105,7 @@ impl Session {
 }
 
 fn prompt_yes_no(question: &str) -> Result<bool, CliError> {
-    Ok(["y", "yes"]
-        .contains(&prompt_line(&format!("{} [y/N] ", printable(question)))?.to_lowercase().as_str()))
+    Ok(["y", "yes"].contains(&prompt_line(&format!("{question} [y/N] "))?.to_lowercase().as_str()))
 }
 
 fn prompt_unclear_columns(table: &ImportTable, mappings: &mut [ColumnMapping]) -> Result<(), CliError> {

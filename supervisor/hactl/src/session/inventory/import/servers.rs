@@ -1,7 +1,9 @@
 //! Merges the rows of a table into the existing nodes. An import adds and changes keys but never removes them.
 
 use super::cells::{self, SSH_PORT, bracketed, with_port};
-use super::columns::{ColumnMapping, normalize_header};
+use super::columns::{ColumnMapping, ColumnOverrides, HeaderStyle, normalize_header};
+use super::port::{IPMI_PORT, PortColumn, is_unlikely_for_ipmi};
+use super::table::Cell;
 use super::warnings::ImportWarnings;
 use super::{ImportRow, ImportTable};
 use crate::session::inventory::edit::{self, KeyEdit};
@@ -15,7 +17,6 @@ use std::collections::BTreeMap;
 /// The keys that a BMC requires, and whether one prompted value may apply to several nodes.
 pub(super) const REQUIRED: [(&str, bool); 4] =
     [("bmc.address", false), ("bmc.user", true), ("bmc.password", true), ("bmc.fingerprint", false)];
-const IPMI_PORT: &str = "623";
 /// Keys that only the Redfish driver has. `IPMI_KEYS` lists those that only the IPMI driver has.
 const REDFISH_KEYS: [&str; 3] = ["bmc.system", "bmc.fingerprint", "bmc.ca"];
 const IPMI_KEYS: [&str; 2] = ["bmc.cipher_suite", "bmc.console"];
@@ -30,12 +31,15 @@ pub(super) struct ImportedServer {
     default_policy: Option<String>,
     /// Whether the header of the BMC address column mentions IPMI.
     names_ipmi: bool,
+    /// The header of the column with `bmc.port`, if only its name suggests that meaning.
+    port_header: Option<String>,
     warnings: Vec<String>,
 }
 
 pub(super) fn read(
     table: &ImportTable,
     mappings: &[ColumnMapping],
+    overrides: &ColumnOverrides,
     defaults: &[KeyEdit],
     known: &Documents,
     is_unicode: bool,
@@ -83,6 +87,7 @@ pub(super) fn read(
             mappings.get(*column).and_then(ColumnMapping::key) == Some("bmc.address")
                 && table.headers.get(*column).is_some_and(|header| normalize_header(header).contains("ipmi"))
         });
+        let port_header = guessed_port_header(table, row, mappings, overrides);
         match old.map_or_else(|| object(&json!({ "name": name })), |old| Ok((*old).clone())) {
             Ok(node) => servers.push(ImportedServer {
                 location: location.clone(),
@@ -91,6 +96,7 @@ pub(super) fn read(
                 values,
                 default_policy: None,
                 names_ipmi,
+                port_header,
                 warnings,
             }),
             Err(reason) => errors.push(format!("{location}: {reason}")),
@@ -100,6 +106,20 @@ pub(super) fn read(
         errors.push("it lists no servers that can be imported; check that this is the right file".to_owned());
     }
     if errors.is_empty() { Ok(servers) } else { Err(errors) }
+}
+
+fn guessed_port_header(
+    table: &ImportTable,
+    row: &ImportRow,
+    mappings: &[ColumnMapping],
+    overrides: &ColumnOverrides,
+) -> Option<String> {
+    let is_port = |column: usize| mappings.get(column).and_then(ColumnMapping::key) == Some("bmc.port");
+    let is_filled = |cell: &Cell| cell.as_ref().is_ok_and(|it| !cells::is_blank(it));
+    let (column, _) = row.cells.iter().find(|(column, cell)| is_port(**column) && is_filled(cell))?;
+    let header = table.headers.get(*column)?;
+    let is_certain = overrides.names(header) || matches!(table.naming, HeaderStyle::Fixed(_));
+    (!is_certain).then(|| header.clone())
 }
 
 fn values(
@@ -202,7 +222,7 @@ pub(super) fn documents(
         );
         server.warnings.into_iter().for_each(|text| warnings.add(&server.node.name, text));
     }
-    warnings.drop_bmc_probes(&mut amending.documents, known);
+    warnings.drop_foreign_probes(&mut amending.documents, known);
     let warnings = warnings.text(&amending);
     if errors.is_empty() { Ok((amending, warnings)) } else { Err(errors) }
 }
@@ -311,7 +331,7 @@ impl ImportedServer {
             let text = "the file says neither IPMI nor Redfish, so IPMI is used; choose with --default bmc.driver=ipmi or =redfish";
             self.warnings.push(text.to_owned());
         }
-        if let Some(port) = self.values.remove("bmc.port").filter(|port| !is_redfish || port != IPMI_PORT) {
+        if let Some(port) = self.take_port(is_redfish) {
             address = with_port(&address, &port);
             if !address.ends_with(&format!(":{port}")) {
                 return Err("the port in the BMC's address differs from bmc.port; keep one".to_owned());
@@ -320,15 +340,37 @@ impl ImportedServer {
         let (driver, key, complete) = match (is_redfish, address.contains("://")) {
             (true, true) => ("redfish", "bmc.url", address.clone()),
             (true, false) => ("redfish", "bmc.url", format!("https://{}", bracketed(&address))),
-            (false, false) => ("ipmi", "bmc.address", with_port(&address, IPMI_PORT)),
+            (false, false) => ("ipmi", "bmc.address", with_port(&address, &IPMI_PORT.to_string())),
             (false, true) => {
                 return Err("the BMC's address is a URL, but its driver is not redfish; write only the host"
                     .to_owned());
             }
         };
+        let port = complete.rsplit_once(':').and_then(|(_, port)| port.parse().ok());
+        if let Some(port) = port.filter(|port| !is_redfish && is_unlikely_for_ipmi(*port)) {
+            self.warnings.push(format!(
+                "IPMI is sent to UDP port {port}, although BMCs use {IPMI_PORT}; if that is a web port, remove it or add --default bmc.driver=redfish"
+            ));
+        }
         self.values.entry("bmc.driver".to_owned()).or_insert_with(|| driver.to_owned());
         self.set_address(key, &address, complete);
         Ok(())
+    }
+
+    /// Removes `bmc.port`, and returns it unless it belongs to another protocol than the driver's.
+    fn take_port(&mut self, is_redfish: bool) -> Option<String> {
+        let port = self.values.remove("bmc.port")?;
+        let Ok(number) = port.parse() else { return Some(port) };
+        if let Some(header) = &self.port_header
+            && PortColumn::of(header).is_foreign(number, is_redfish)
+        {
+            let protocol = if is_redfish { "Redfish" } else { "IPMI" };
+            self.warnings.push(format!(
+                "column {header:?} does not seem to be the port of {protocol}, and is not used; if it is, add --column '{header}=bmc.port'"
+            ));
+            return None;
+        }
+        (!is_redfish || number != IPMI_PORT).then_some(port)
     }
 
     /// Sets an address. If the host is unchanged, keeps the node's existing scheme and port.

@@ -5,6 +5,7 @@ use super::{ROWS_MAX, ansible, cells};
 use crate::render;
 use crate::session::inventory::{LISTED_MAX, listed};
 use policies::first_of;
+use policies::util::text::printable;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -182,8 +183,9 @@ impl ImportTable {
             lines.push(vec![header.clone(), format!("{filled} of {}", self.rows.len()), mapping]);
         }
         let unused = listed(unused).map(|headers| format!("not used: {headers}\n"));
-        let notes =
-            first_of(self.notes.clone(), LISTED_MAX).into_iter().map(|note| format!("note: {note}\n"));
+        let notes = first_of(self.notes.clone(), LISTED_MAX)
+            .into_iter()
+            .map(|note| format!("note: {}\n", printable(&note)));
         let warning = self.warning.map(|warning| format!("warning: {warning}\n"));
         [render::import_columns(lines)].into_iter().chain(unused).chain(notes).chain(warning).collect()
     }
@@ -195,8 +197,8 @@ impl ImportTable {
             .map(|row| {
                 format!(
                     "warning: {} is not imported: {}\n",
-                    row.location,
-                    row.skip_reason.unwrap_or_default()
+                    printable(&row.location),
+                    printable(&row.skip_reason.unwrap_or_default())
                 )
             })
             .collect()

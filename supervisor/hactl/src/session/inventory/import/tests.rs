@@ -29,7 +29,8 @@ pub(super) fn imported(bytes: &[u8], options: &ImportOptions<'_>) -> Result<(Doc
     let defaults = Vec::from_iter(options.defaults.iter().map(default));
     let failed = |all: Vec<String>| report.clone() + &all.join("\n");
     let mut servers =
-        servers::read(&table, &meanings, &defaults, &options.known, text.is_unicode()).map_err(failed)?;
+        servers::read(&table, &meanings, &columns, &defaults, &options.known, text.is_unicode())
+            .map_err(failed)?;
     servers::fill(&mut servers, &defaults)?;
     let (amending, warnings) = servers::documents(servers, &options.known).map_err(failed)?;
     Ok((amending.documents, report + &warnings))
@@ -111,8 +112,8 @@ fn a_sheet_reads_the_same_however_it_was_saved() {
 #[test]
 fn cells_become_values() {
     for (header, cell, key, value) in [
-        ("IP", "127.0.0.1/8", "probe.tcp", "127.0.0.1:22"),
-        ("IP", "::1", "probe.tcp", "[::1]:22"),
+        ("IP", "192.0.2.1/24", "probe.tcp", "192.0.2.1:22"),
+        ("IP", "fd00::1", "probe.tcp", "[fd00::1]:22"),
         ("IPMI port", "6230.0", "bmc.address", "b1:6230"),
         ("S/N", "=\"007\"", "identity.serial", "007"),
         ("S/N", "n/a", "identity.serial", ""),
