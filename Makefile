@@ -95,7 +95,7 @@ soak-faults: $(if $(PROGRAMS),,programs) ## Random faults against it, judged by 
 bench-holder: $(if $(PROGRAMS),,build) ## Measure a holder's processor time at rest, with 1 and with 100 services (root; PROGRAMS=DIR)
 	@chaos-tests/service/run "$(or $(PROGRAMS),target/release)" rest
 
-test-chaos: rig-field ## Break the real programs (root; otherwise SKIPPED): 26 scenarios; SOAK=1h: by chance, as long (SEED=n)
+test-chaos: rig-field ## Break the real programs (root; otherwise SKIPPED): 31 scenarios; SOAK=1h: by chance, as long (SEED=n)
 	@.ci/chaos-tools
 	@target/release/field $(if $(SEED),--seed $(SEED)) $(if $(SOAK),soak $(SOAK),run --all)
 
@@ -138,10 +138,16 @@ test-volumes: ## The holder against iSCSI, NVMe/TCP, NFS, multipath, reservation
 	@chaos-tests/volumes/test "$$($(CARGO) test --locked --package ha-agent --test all --no-run --message-format json-render-diagnostics | \
 		sed -n 's|.*"executable":"\([^"]*/deps/all-[^"]*\)".*|\1|p')" $(TESTS)
 
+# Debian 13, with Ceph 18. The tests are built here, and run with its programs and libraries.
+CEPH_ROOT = $(CURDIR)/target/ceph-trixie
+CEPH_TESTS = --test all -- --ignored --test-threads 2 ceph_cluster::tests::$(TESTS)
+
 .PHONY: test-ceph bench-ceph
-test-ceph: ## The provider `ceph` against real Ceph clusters (root, Debian; TESTS=WORD: only those)
+test-ceph: ## The provider `ceph` against real clusters of this machine's Ceph and of Debian 13's (root, Debian; TESTS=WORD: only those)
 	@chaos-tests/ceph/install
-	@$(CARGO) test $(ALL) --test all -- --ignored --test-threads 2 ceph_cluster::tests::$(TESTS)
+	@$(CARGO) test $(ALL) $(CEPH_TESTS)
+	@chaos-tests/ceph/install trixie $(CEPH_ROOT)
+	@$(CARGO) test $(ALL) --config "target.'cfg(all())'.runner=['$(CURDIR)/chaos-tests/ceph/within','$(CEPH_ROOT)']" $(CEPH_TESTS)
 
 bench-ceph: ## Measure a Ceph fence beside the same fence by Ceph's own commands (root, Debian; RUNS=10)
 	@chaos-tests/ceph/install
@@ -208,7 +214,7 @@ agent-static: ## ha-agent as one static file for any Linux of this architecture
 	RUSTFLAGS='-C target-feature=+crt-static' $(CARGO) build --release --package ha-agent --target $(HOST)
 	ldd target/$(HOST)/release/ha-agent 2>&1 | grep -q 'statically linked'
 
-.PHONY: packages lint-packages test-packages test-guide
+.PHONY: packages lint-packages test-static test-packages test-guide
 packages: ## .deb, .rpm and a static tar archive in target/packages (PROGRAMS=DIR: pack those, build nothing; docs/install.md)
 ifndef PROGRAMS
 	$(call release,$(SHIPPED))
@@ -219,6 +225,9 @@ endif
 
 lint-packages: $(if $(PROGRAMS),,programs) ## Check the packages with lintian, and follow every link inside them (PROGRAMS=DIR)
 	@.ci/timed $@ python3 -B chaos-tests/packages/lint.py "$(or $(PROGRAMS),target/debug)"
+
+test-static: ## Check that the static programs of `make packages` load no name service module (root; PROGRAMS=DIR)
+	@python3 -B chaos-tests/packages/static.py "$(or $(PROGRAMS),target/$(HOST)/release)"
 
 test-packages: $(if $(PROGRAMS),,programs) ## Play docs/members.md with the packages under systemd, then alerts, upgrade and removal (root; PROGRAMS=DIR)
 	@chaos-tests/packages/test "$(or $(PROGRAMS),target/debug)"
