@@ -277,7 +277,8 @@ impl WorldState {
             | Fact::Released { .. }
             | Fact::Outage { .. }
             | Fact::GaveUp { .. }
-            | Fact::Stray { .. } => {
+            | Fact::Stray { .. }
+            | Fact::Lies { .. } => {
                 self.trace.log(now, || fact.to_string().replacen("world  ", "is   ", 1));
             }
             Fact::Applied { index, proposal, .. } => {

@@ -148,7 +148,7 @@ impl Holder {
             ["polls"] => self.exchange.poll_at = 0,
             ["is", "old"] => self.is_old = true,
             ["lies", "about", instance] => {
-                self.lies_about = Some(instance.parse().map_err(|it: BadName| it.to_string())?)
+                self.lies_about = Some(instance.parse().map_err(|it: BadName| it.to_string())?);
             }
             ["is", "copied"] => self.copy = Some(Box::new(Holder::new(COPY))),
             ["copy", "stops"] => self.copy = None,

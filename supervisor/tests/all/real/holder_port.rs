@@ -113,7 +113,7 @@ async fn shows(client: &Client, path: &str, words: &str) -> Option<()> {
     client.get_text(path).await.is_ok_and(|text| text.contains(words)).then_some(())
 }
 
-fn holding(signed: SignedAssignment) -> HolderStatus {
+fn holding(signed: &SignedAssignment) -> HolderStatus {
     let holding = json!({
         "instance": signed.instance, "epoch": signed.epoch, "volumes": signed.volumes, "addresses": [],
         "state": { "state": "running" },
@@ -134,7 +134,7 @@ async fn a_node_speaks_only_for_itself(client: &Client, tenant: &mut Tenant) {
     let login: LoginResponse = tenant.call(&HolderRequest::Login(foreign)).await;
     assert_eq!(login.unwrap_err(), "n2 neither holds volume db nor may take it over");
 
-    let forged = holding(SignedAssignment { epoch: Epoch(999), ..assignment.signed.unwrap() });
+    let forged = holding(&SignedAssignment { epoch: Epoch(999), ..assignment.signed.unwrap() });
     until(async || {
         let order = tenant.poll(&forged).await.order;
         assert!(matches!(order, Some(HolderOrder::Hold(_))), "{order:?}");

@@ -67,8 +67,8 @@ fn confined(state: &ClusterState, name: &str, mut status: HolderStatus) -> Holde
     status
 }
 
-fn is_believed(state: &ClusterState, name: &str, status: HolderStatus) -> bool {
-    confined(state, name, status.clone()) == status
+fn is_believed(state: &ClusterState, name: &str, status: &HolderStatus) -> bool {
+    confined(state, name, status.clone()) == *status
 }
 
 fn commit(state: &mut ClusterState, name: &str, status: HolderStatus) {
@@ -102,7 +102,7 @@ fn a_holding_counts_only_within_an_assignment() {
         ("s1", signed(holds("db", 2, &["db"])), (true, true)),
         ("s1", signed(holds("deleted", 1, &["db"])), (true, true)),
     ] {
-        let found = [&verified, &unverified].map(|state| is_believed(state, name, status.clone()));
+        let found = [&verified, &unverified].map(|state| is_believed(state, name, &status));
         assert_eq!(found, <[bool; 2]>::from(expected), "{name}: {status:?}");
     }
 }
@@ -147,7 +147,7 @@ fn a_node_hears_and_speaks_of_no_other_project() {
     let about_db = json!({ "strays": { "db": {}, "future": {} }, "prepared": { "db": {} } });
     let about_db: HolderStatus = serde_json::from_value(about_db).unwrap();
     assert_eq!(confined(&state, "n2", about_db.clone()), HolderStatus::default());
-    assert!(is_believed(&state, "s1", about_db));
+    assert!(is_believed(&state, "s1", &about_db));
 }
 
 #[test]
