@@ -34,6 +34,8 @@ SYSTEMD_SINCE = {
         StartLimitIntervalSec StateDirectory StateDirectoryMode SystemCallArchitectures SystemCallFilter TimeoutStopSec Type=notify
         Type=oneshot User WantedBy Wants""",
 }
+# glibc's functions that read nsswitch.conf.
+LOOKUP = re.compile(r"\b(getaddrinfo|getnameinfo|gethostby\w+|getpw\w+|getgr(?:nam|gid|ent|ouplist)\w*|initgroups|getserv\w+)@")
 # Inline links and images, definitions of reference links, and HTML.
 LINK = re.compile(r'\]\(<?([^)\s>]+)|^ {0,3}\[[^]^]+\]: +<?([^\s>]+)|\b(?:href|src)="([^"]+)"', re.MULTILINE)
 
@@ -155,6 +157,13 @@ def unmet_systemd(package: Path, prefix: Path) -> Iterator[str]:
                 yield f"{unit.name}: {setting} needs systemd {since[setting]}, which the package does not require"
 
 
+def unguarded_lookups(prefix: Path) -> Iterator[str]:
+    """ha-storage is packed static too, and is the only such program that does not limit its name services. Only a dynamic one shows its calls."""
+    for program in prefix.glob("bin/ha-storage"):
+        for function in LOOKUP.findall(output("readelf", "--dyn-syms", "--wide", program)):
+            yield f"{program.name} calls {function}; call static_glibc::use_built_in_name_services in its main, and test it in static.py"
+
+
 def faults(package: Path, root: Path) -> Iterator[str]:
     root.mkdir()
     subprocess.run(["bash", "-o", "pipefail", "-c", UNPACK[package.suffix], package], cwd=root, check=True)
@@ -165,6 +174,7 @@ def faults(package: Path, root: Path) -> Iterator[str]:
             yield from broken_links(prefix / "share/doc" / name)
     yield from missing_documentation(prefix)
     yield from stray_keys(prefix)
+    yield from unguarded_lookups(prefix)
     yield from missing_notices(package, prefix)
     if package.suffix != ".gz":
         yield from unmet_systemd(package, prefix)
