@@ -82,15 +82,17 @@ impl ServiceTracker {
         self.reports.len()
     }
 
-    /// When a report with this status may be proposed. One that replaces a waiting report takes its turn.
-    fn due_at(&mut self, record: &NodeRecord, status: &HolderStatus, now: Mono) -> Mono {
+    /// When this report may be proposed. One that replaces a waiting report takes its turn.
+    fn due_at(&mut self, record: &NodeRecord, report: &HolderReport, now: Mono) -> Mono {
         let node = &record.node.name;
+        let is_same = |it: &HolderReport| it.status == report.status && it.machine == report.machine;
         let pending = self.reports.get(node);
-        if let Some(pending) = pending.filter(|it| it.due_at > now || it.report.status == *status) {
+        if let Some(pending) = pending.filter(|it| it.due_at > now || is_same(&it.report)) {
             return pending.due_at;
         }
 
-        let is_committed = record.holder.as_ref().is_some_and(|it| it.status == *status);
+        let is_committed = record.holder.as_ref().is_some_and(|it| it.status == report.status)
+            && record.binding().is_none_or(|it| it.identity.machine == report.machine);
         if is_committed { now } else { self.pace.next_turn(node, now) }
     }
 }
@@ -140,7 +142,7 @@ impl Engine {
         self.services.silent.remove(&node);
         self.services.silent_at.set(&node, Some(silent_at));
         let bound_at = record.binding().map(|binding| binding.since);
-        let due_at = self.services.due_at(record, &report.status, now);
+        let due_at = self.services.due_at(record, &report, now);
         self.services.reports.insert(node, PendingReport { report, bound_at, is_ahead, due_at });
     }
 

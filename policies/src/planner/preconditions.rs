@@ -138,7 +138,8 @@ impl PlanContext<'_> {
                 Observation::Alive { epoch, .. } => *epoch > record.epoch,
             })
         };
-        let mut spares = self.state.nodes.spares().filter(|it| it.drilling().is_none());
+        let spares = self.state.nodes.spares().filter(|it| it.drilling().is_none());
+        let mut spares = spares.filter(|it| it.is_trusted_with(record));
         let (spare, instance) = (&spares.find(may_run_it)?.node.name, &record.instance.name);
         let reason =
             format!("spare {spare} may be running {instance}; the members may have been rolled back");

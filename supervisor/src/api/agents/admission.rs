@@ -1,10 +1,11 @@
-//! Keeps the holders' port open for every node, whatever a stranger or one node sends.
+//! Keeps the agents' ports open for every node, whatever a stranger or one node sends.
 //!
 //! A stranger can send bodies, and requests that it has recorded. A node can also send any number of new ones.
 
 use axum::body::{Body, HttpBody};
 use futures::StreamExt;
 use ha_agent::protocol::sealed::HOLDER;
+use ha_api::Problem;
 use parking_lot::Mutex;
 use policies::{BootId, HolderRequest, NodeId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -88,6 +89,28 @@ impl Admission {
         };
         open?.acquire_owned().await.ok()
     }
+
+    /// Waits until the node's disk guard may have one more request open. A replay of its requests is harmless.
+    pub(super) async fn admit_guard(&self, node: &NodeId, is_login: bool) -> Option<OwnedSemaphorePermit> {
+        let open = {
+            let mut nodes = self.nodes.lock();
+            let known = nodes.entry(node.clone()).or_insert_with(NodeRequests::new);
+            if is_login { known.open_logins.clone() } else { known.open_polls.clone() }
+        };
+        open.acquire_owned().await.ok()
+    }
+}
+
+/// Keeps the turn until the work ends, even if the client hangs up: a call to the storage or a proposal would go on without it.
+pub(super) async fn during_turn<T: Send + 'static>(
+    turn: OwnedSemaphorePermit,
+    work: impl Future<Output = Result<T, Problem>> + Send + 'static,
+) -> Result<T, Problem> {
+    let task = tokio::spawn(async move {
+        let _turn = turn;
+        work.await
+    });
+    task.await.map_err(|error| Problem::internal(error.to_string()))?
 }
 
 impl NodeRequests {
@@ -175,6 +198,19 @@ mod tests {
         assert!(admit_now(&busy, poll(1, 100)).is_none());
         assert!(matches!(admit_now(&busy, login()), Some(Some(_))));
         assert!(matches!(admit_now(&other, poll(1, 1)), Some(Some(_))));
+    }
+
+    #[tokio::test]
+    async fn a_client_that_hangs_up_keeps_its_turn_until_its_work_ends() {
+        let turns = Arc::new(Semaphore::new(1));
+        let (finish, work) = tokio::sync::oneshot::channel::<()>();
+        let turn = turns.clone().acquire_owned().await.unwrap();
+
+        assert!(during_turn(turn, work.map(Ok)).now_or_never().is_none());
+        assert_eq!(turns.available_permits(), 0);
+
+        finish.send(()).unwrap();
+        drop(turns.acquire().await.unwrap());
     }
 
     #[tokio::test]

@@ -4,6 +4,7 @@
 //! replaced while it was off finds out before it runs anything. Only requests from a disk guard are authenticated, with its node's key. Only
 //! a disk guard can change state or read a secret, and it can read only the secret of its own volume.
 
+use super::admission::{Admission, during_turn};
 use crate::api::{ApiState, limit_time, record_metrics};
 use crate::security::seal::Secret;
 use axum::body::Bytes;
@@ -12,10 +13,10 @@ use axum::http::{HeaderMap, StatusCode, header};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
-use axum::{Json, Router};
+use axum::{Extension, Json, Router};
 use ha_agent::disk::client::GuardRequest;
 use ha_agent::protocol::key::Key;
-use ha_agent::protocol::sealed::DISKS;
+use ha_agent::protocol::sealed::{DISKS, Responder};
 use ha_api::{ErrorCode, Problem};
 use policies::{
     BootRole, ClusterState, Epoch, Mac, NodeId, ProviderCapability, ProviderId, StorageLogin, Volume,
@@ -23,6 +24,7 @@ use policies::{
 use provisioning::ipxe;
 use raft_store::BarrierError;
 use serde::{Deserialize, Serialize};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -40,6 +42,7 @@ pub fn boot_router(state: ApiState) -> Router {
         .route_layer(by_leader)
         .route("/boot/disk/{node}", post(handle_disk_guard).layer(DefaultBodyLimit::max(DISKS.bytes_max)))
         .route("/boot/start/{provider}", get(start))
+        .layer(Extension(Arc::<Admission>::default()))
         .layer(middleware::from_fn_with_state(state.clone(), limit_time))
         .layer(middleware::from_fn_with_state(state.clone(), record_metrics))
         .with_state(state)
@@ -161,12 +164,25 @@ fn role(state: &ApiState, mac: Mac, runs: Option<Epoch>) -> BootRole {
 /// Handles a request from a disk guard, the agent process that mirrors a node's local disk.
 async fn handle_disk_guard(
     State(state): State<ApiState>,
+    Extension(admission): Extension<Arc<Admission>>,
     Path(node): Path<NodeId>,
     body: Bytes,
 ) -> Result<Vec<u8>, Problem> {
     let node = state.store.read(|state| current_name(state, &node));
     let request = agent_key(&state, &node).and_then(|key| DISKS.read_request(&body, key));
     let (question, reply) = request.ok_or_else(|| wrong_key(&node))?;
+
+    let turn = admission.admit_guard(&node, matches!(question, GuardRequest::Login)).await;
+    let turn = turn.ok_or_else(|| Problem::internal("the boot service is closed".to_owned()))?;
+    during_turn(turn, answer_disk_guard(state, node, question, reply)).await
+}
+
+async fn answer_disk_guard(
+    state: ApiState,
+    node: NodeId,
+    question: GuardRequest,
+    reply: Responder,
+) -> Result<Vec<u8>, Problem> {
     let response = match question {
         GuardRequest::Orders(report) => {
             let response = crate::execute::disks::handle_report(&state.store, &node, report).await;

@@ -1,6 +1,6 @@
 //! Serves the nodes' holder processes (`ha-agent hold`) over TCP, on the same port number as the heartbeats.
 
-use super::admission::Admission;
+use super::admission::{Admission, during_turn};
 use super::boot::{agent_key, current_name, login, storage_error_for, wrong_key};
 use super::wakeups::Wakeups;
 use crate::api::{ApiPeer, ApiState, listen};
@@ -80,18 +80,21 @@ async fn handle_request(
     let (request, reply) = HOLDER.read_request(&body, key).ok_or_else(|| wrong_key(&node))?;
 
     // Until its turn comes, the connection can be evicted like a stranger's.
-    let _turn = port.admission.admit(&node, &request, &body).await.ok_or_else(replayed)?;
+    let turn = port.admission.admit(&node, &request, &body).await.ok_or_else(replayed)?;
     drop(body);
     peer.slot.set_authenticated();
 
+    let connects = matches!(request, HolderRequest::Connect(_));
     let response = match request {
         HolderRequest::Poll { report, known } => {
             let (events, holder) = (port.wakeups.subscribe(&node), (&node, &assignment_key));
             let response = poll(&state.store, &port.reports, events, holder, report, known).await;
             reply.respond(&response.ok_or_else(not_leader)?)
         }
-        HolderRequest::Login(volume) => reply.respond(&volume_login(&state, &node, volume, false).await?),
-        HolderRequest::Connect(volume) => reply.respond(&volume_login(&state, &node, volume, true).await?),
+        HolderRequest::Login(volume) | HolderRequest::Connect(volume) => {
+            let login = async move { volume_login(&state, &node, volume, connects).await };
+            reply.respond(&during_turn(turn, login).await?)
+        }
     };
     response.map_err(|error| Problem::internal(error.to_string()))
 }

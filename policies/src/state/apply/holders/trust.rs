@@ -102,14 +102,18 @@ impl ClusterState {
 
         // A signature does not end, and what it names may have gone to another project since. Unverified records cannot tell.
         // They also need the reports of holders of release 0.3, which have no signature; nothing acts on them until an operator has looked.
+        // A spare of no project is believed without one too, as it is about strays: it may run what rolled-back members have forgotten.
         let is_unverified = self.unverified().is_some();
+        let is_own_spare = node.state == NodeState::Spare && node.key_known_to.is_empty();
         let counts_unrecorded = |is_signed: bool, is_trusted: &dyn Fn() -> bool| match is_unverified {
             true => is_signed || is_trusted(),
-            false => is_signed && is_trusted(),
+            false => is_own_spare || (is_signed && is_trusted()),
         };
 
-        let is_recorded = reported_before.is_some() || own.is_some_and(|it| holding.epoch <= it.epoch);
+        // The name of a deleted instance may have gone to another project.
         let is_trusted = || self.instances.get(&holding.instance).is_none_or(|it| node.is_trusted_with(it));
+        let is_recorded =
+            (reported_before.is_some() && is_trusted()) || own.is_some_and(|it| holding.epoch <= it.epoch);
         if !is_recorded && !counts_unrecorded(signed.is_some(), &is_trusted) {
             return false;
         }

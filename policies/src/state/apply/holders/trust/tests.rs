@@ -98,7 +98,7 @@ fn a_holding_counts_only_within_an_assignment() {
             HolderStatus { holding: holds("blog", 7, &[]).holding, ..signed(holds("blog", 1, &[])) },
             (false, true),
         ),
-        ("s1", holds("db", 2, &["db"]), (false, true)),
+        ("s1", holds("db", 2, &["db"]), (true, true)),
         ("s1", signed(holds("db", 2, &["db"])), (true, true)),
         ("s1", signed(holds("deleted", 1, &["db"])), (true, true)),
     ] {
@@ -132,6 +132,17 @@ fn a_report_that_is_not_believed_frees_nothing() {
 
     commit(&mut state, "n2", holds("blog", 1, &["blog"]));
     assert!(node(&state, "n2").leftovers.is_none());
+}
+
+#[test]
+fn a_node_is_not_believed_about_a_name_that_has_gone_to_another_project() {
+    let mut state = cluster();
+    commit(&mut state, "n2", signed(holds("old", 1, &[])));
+    assert!(is_believed(&state, "n2", &holds("old", 1, &[])));
+
+    let reused = "[[instance]]\nname = 'old'\nnode = 's1'\ntenant = 'shop'\nunits = ['a.service']";
+    apply(&mut state, describe(reused)).unwrap();
+    assert!(!is_believed(&state, "n2", &holds("old", 1, &[])));
 }
 
 #[test]
