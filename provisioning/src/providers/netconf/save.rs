@@ -13,12 +13,16 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 /// Longest time for one save. Lower: a large chassis never confirms one. Higher: a save that hangs is reported later.
 const SAVE_MAX: Duration = Duration::from_secs(120);
 /// Pause between two repetitions of a failed save. Lower: more writes to the switch's flash. Higher: a repair is noticed later.
 const REPEAT_EVERY: Duration = Duration::from_secs(30);
+/// Pause before a save is repeated that the switch has refused because somebody has its lock.
+const BUSY_PAUSE: Duration = Duration::from_millis(500);
+/// How often that is repeated. A trial holds the lock for seconds at most.
+const BUSY_REPEATS_MAX: u32 = 10;
 /// The `result` with which IOS XE reports success. The model allows any text there, so all other texts count as failures.
 const IOS_XE_SAVED: &str = "Save running-config successful";
 
@@ -175,9 +179,14 @@ async fn save_once(login: &Login, session: Option<Session>) -> Result<Session, S
 
     // Other switches, too, may take the standard call without announcing it.
     let call = SaveCall::announced(&session).unwrap_or(SaveCall::CopyConfig);
-    match session.rpc(call.xml(), None, |reply| Some(confirmation(reply))).await.map_err(text)? {
-        Ok(confirmed) => confirmed.map(|()| session),
-        Err(error) => Err(text(error.refusal())),
+    let mut repeats = 0;
+    loop {
+        match session.rpc(call.xml(), None, |reply| Some(confirmation(reply))).await.map_err(text)? {
+            Ok(confirmed) => return confirmed.map(|()| session),
+            Err(error) if error.is_busy() && repeats < BUSY_REPEATS_MAX => repeats += 1,
+            Err(error) => return Err(text(error.refusal())),
+        }
+        sleep(BUSY_PAUSE).await;
     }
 }
 

@@ -32,6 +32,8 @@ pub(super) struct Switch {
     idle: Mutex<Option<Session>>,
     saves: Saves,
     trials: Trials,
+    /// Each step of a failover has a clone while it waits for the session or uses it.
+    steps: Arc<()>,
 }
 
 impl fmt::Debug for Switch {
@@ -61,7 +63,14 @@ impl Switch {
     pub(super) fn new(login: Login, settings: Arc<Settings>) -> Switch {
         let login = Arc::new(login);
         let saves = Saves::new(Arc::clone(&login));
-        Switch { login, settings, idle: Mutex::default(), saves, trials: Trials::default() }
+        Switch {
+            login,
+            settings,
+            idle: Mutex::default(),
+            saves,
+            trials: Trials::default(),
+            steps: Arc::default(),
+        }
     }
 
     pub(super) fn address(&self) -> &str {
@@ -106,6 +115,7 @@ impl Switch {
         setting: &PortSetting,
         deadline: Instant,
     ) -> Result<ProviderReading, Failure> {
+        let _step = Arc::clone(&self.steps);
         let mut port = self.port(name, deadline).await?;
         let mut reading = proof::reading(&port, setting);
         // A switch that derives its statuses from the configuration still counts what it receives.
@@ -181,10 +191,13 @@ impl Switch {
             return Ok(TrialResult::CannotClose(reason));
         }
 
-        let result = if self.settings.try_edits {
-            self.trials.run(session, &self.settings, datastore, name).await?
-        } else {
+        let is_step_waiting = Arc::strong_count(&self.steps) > 1;
+        let result = if !self.settings.try_edits {
             TrialResult::Accepted
+        } else if is_step_waiting {
+            self.trials.last_result(name)
+        } else {
+            self.trials.run(session, &self.settings, datastore, name).await?
         };
         if result == TrialResult::Accepted && active.is_none() {
             let reason =
@@ -202,6 +215,7 @@ impl Switch {
         permit: &dyn Permit,
         deadline: Instant,
     ) -> Result<(), Failure> {
+        let _step = Arc::clone(&self.steps);
         let (mut active, port) = self.begin(name, deadline).await.map_err(Failure::unsent)?;
         let session = &mut active.session;
         let locked = async {

@@ -59,6 +59,13 @@ impl Trials {
         self.0.lock().record(name, began, Instant::now(), result.as_ref().ok());
         result
     }
+
+    /// The result to report while a failover uses the switch, which a trial would keep waiting.
+    pub(super) fn last_result(&self, name: &str) -> TrialResult {
+        let history = self.0.lock();
+        let recent = history.results.get(name).filter(|(at, _)| at.elapsed() < RESULT_AGE_MAX);
+        recent.map_or_else(|| untested("a failover was using the switch"), |(_, result)| result.clone())
+    }
 }
 
 impl History {
