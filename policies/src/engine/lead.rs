@@ -108,6 +108,14 @@ impl Engine {
         if planned.values().flatten().any(holds) {
             self.leader_state.held = Some(now);
         }
+        let pauses = |it: &Waiting| matches!(it, Waiting::NotBlocklisted { .. } | Waiting::OldNodeOn { .. });
+        for (subject, reasons) in &planned {
+            if let Subject::Plan(plan) = subject
+                && reasons.iter().any(pauses)
+            {
+                self.leader_state.paused.insert(*plan, now);
+            }
+        }
         for (subject, reason) in self.leader_state.checks.reasons(&self.state, now) {
             waiting.entry(subject.clone()).or_default().push(reason.clone());
         }

@@ -253,6 +253,7 @@ impl Engine {
         self.leader_state.not_final.retain(|token| retained.contains(token));
         self.leader_state.skipped.retain(|token| retained.contains(token));
         self.leader_state.phases.retain(|plan, _| state.plans.contains_key(plan));
+        self.leader_state.paused.retain(|plan, _| state.plans.contains_key(plan));
     }
 
     fn forget_deleted_nodes(&mut self) {

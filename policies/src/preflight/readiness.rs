@@ -345,7 +345,14 @@ impl Checks {
         }
         for queue in queues {
             let free = CHECKS_IN_FLIGHT_MAX.saturating_sub(queue.in_flight.len()).min(available - due.len());
-            let next = queue.due.iter().take_while(|(at, _)| *at <= now).take(free);
+            let waiting = queue.due.iter().take_while(|(at, _)| *at <= now);
+
+            // A fence rests on a blocklist entry now; the other checks only prepare a failover.
+            let is_entry = |(_, check): &&(Mono, Arc<Check>)| matches!(**check, Check::Blocked(_));
+            let has_entries = free > 0 && !self.blocklists.is_empty();
+            let entries = has_entries.then(|| waiting.clone().filter(is_entry)).into_iter().flatten();
+            let next = entries.chain(waiting.filter(|it| !is_entry(it))).take(free);
+
             let next: Vec<(Mono, Arc<Check>)> = next.cloned().collect();
             for entry in next {
                 queue.due.remove(&entry);

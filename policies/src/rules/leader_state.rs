@@ -121,6 +121,8 @@ pub(crate) struct LeaderState {
     pub(crate) skipped: BTreeSet<LogIndex>,
     /// The current phase of each plan, and when this member applied the entry that began the phase.
     pub(crate) phases: BTreeMap<PlanId, (Phase, Mono)>,
+    /// When each plan last waited because its old node could write again.
+    pub(crate) paused: BTreeMap<PlanId, Mono>,
     /// Effects that this process is executing (`None`), or whose outcome is not in the log yet. They are kept across leader changes: a
     /// re-elected leader must not resend an effect that still runs.
     pub(crate) in_flight: BTreeMap<LogIndex, Option<Outcome>>,
@@ -386,9 +388,11 @@ impl LeaderState {
         self.lease.counted(self.age(token, now), now)
     }
 
-    /// Like `in_phase`, but only the time under the lease. Use this for a deadline against a node.
+    /// Like `in_phase`, but only the time under the lease since the plan was last paused. Use this for a deadline against a node.
     pub(crate) fn in_phase_under_lease(&self, plan: PlanId, now: Mono) -> Millis {
-        self.lease.counted(self.in_phase(plan, now), now)
+        let in_phase = self.in_phase(plan, now);
+        let unpaused = self.paused.get(&plan).map_or(in_phase, |at| in_phase.min(now.since(*at)));
+        self.lease.counted(unpaused, now)
     }
 
     /// How long ago this member applied the intent's outcome.
