@@ -71,15 +71,21 @@ pub(super) fn log_in(remote: &RemoteVolume, chap: Option<&Chap>) -> Result<(), S
     let owner = record::prepare(remote, chap)
         .map_err(|cause| StorageError::Client(format!("cannot prepare the login to {name}: {cause}")))?;
 
+    let remote = &match &owner {
+        RecordOwner::Holder => remote.at(portal.host),
+        RecordOwner::Administrator { host } => remote.at(host),
+    };
     let output = node(remote, &["--login"]).map_err(StorageError::Login)?;
     match output.code() {
         Some(0 | SESSION_EXISTS) => Ok(()),
         Some(NOT_AUTHORIZED) => Err(StorageError::LoginRefused {
             name: (*name).to_owned(),
             initiator: initiator().unwrap_or_else(|| "its initiator".to_owned()),
-            settings: match owner {
+            settings: match &owner {
                 RecordOwner::Holder => "/etc/iscsi/iscsid.conf".to_owned(),
-                RecordOwner::Administrator => format!("its record (`{}`)", record::show_command(remote)),
+                RecordOwner::Administrator { .. } => {
+                    format!("its record (`{}`)", record::show_command(remote))
+                }
             },
         }),
         Some(DAEMON_FAILED | DAEMON_UNREACHABLE) => Err(StorageError::Client(format!(

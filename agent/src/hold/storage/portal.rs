@@ -108,15 +108,25 @@ impl Portal<'_> {
         REACHED.get(self.to_string(), || (self.reach().map(drop), REACHED_FOR))
     }
 
-    /// Whether `host` and `port`, as the kernel reports them, refer to this portal.
+    /// Whether `host` and `port`, as the kernel or an iSCSI record has them, refer to this portal.
     pub(super) fn is(self, host: &str, port: &str) -> Result<bool, StorageError> {
         if port.parse() != Ok(self.port) {
             return Ok(false);
         }
-        let Ok(ip) = host.parse::<IpAddr>() else { return Ok(host.eq_ignore_ascii_case(self.host)) };
+        let Ok(ip) = host.parse::<IpAddr>() else { return Ok(self.has_name(host)) };
 
         let addresses = self.known_addresses().or_else(|_| look_up(self.host));
         Ok(addresses.map_err(|cause| self.unresolved(cause))?.contains(&ip))
+    }
+
+    fn has_name(self, name: &str) -> bool {
+        if name.eq_ignore_ascii_case(self.host) {
+            return true;
+        }
+        match (self.known_addresses(), Portal { host: name, port: self.port }.known_addresses()) {
+            (Ok(own), Ok(others)) => others.iter().any(|it| own.contains(it)),
+            (Err(_), _) | (_, Err(_)) => false,
+        }
     }
 
     /// The host, in brackets if it is an IPv6 address.

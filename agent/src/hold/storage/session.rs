@@ -43,6 +43,11 @@ pub(super) struct StorageSession {
 }
 
 impl RemoteVolume<'_> {
+    /// The same volume, with another name of its portal.
+    pub(super) fn at<'a>(&'a self, host: &'a str) -> RemoteVolume<'a> {
+        RemoteVolume { portal: Portal { host, port: self.portal.port }, ..*self }
+    }
+
     /// The first session through this volume's own portal.
     pub(super) fn session(&self) -> Result<Option<StorageSession>, StorageError> {
         Ok(self.sessions()?.into_iter().next())
@@ -114,7 +119,7 @@ impl RemoteVolume<'_> {
         if self.transport == Transport::Iscsi {
             // Another volume may have opened the session, under another name of the portal.
             for portal in marks.iter().filter_map(|it| marks::portal(it)).chain([self.portal]) {
-                iscsi::record::delete_own(&RemoteVolume { portal, ..*self }).map_err(StorageError::Client)?;
+                iscsi::record::delete_own(&self.at(portal.host)).map_err(StorageError::Client)?;
             }
         }
         marks::remove(self, &marks)

@@ -7,7 +7,8 @@
 use super::{NOT_FOUND, node};
 use crate::config::disk::is_word;
 use crate::disk::entries;
-use crate::hold::storage::session::RemoteVolume;
+use crate::hold::storage::session::{LOGIN_MAX, RemoteVolume};
+use crate::hold::system::program;
 use std::fs::{self, Permissions};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::PermissionsExt;
@@ -19,23 +20,58 @@ const DIRECTORIES: [&str; 2] = ["/etc/iscsi/nodes", "/var/lib/iscsi/nodes"];
 /// Records outlast a reboot and an upgrade, so this line must never change.
 const MARK: &str = "# Written by ha-agent, which deletes it after the logout.\n";
 
-#[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum RecordOwner {
     Holder,
-    Administrator,
+    /// `host` is the portal's name or address, as the record has it.
+    Administrator {
+        host: String,
+    },
+}
+
+struct FoundRecord {
+    host: String,
+    secret: Option<String>,
 }
 
 /// Makes sure that the target has a record at this portal. `chap` is ignored if the administrator has one.
 pub(super) fn prepare(remote: &RemoteVolume, chap: Option<&Chap>) -> Result<RecordOwner, String> {
     delete_own(remote)?;
-
-    let found = node(remote, &[])?;
-    if found.code() != Some(NOT_FOUND) {
-        return found.success().map(|_| RecordOwner::Administrator);
+    if let Some(FoundRecord { host, .. }) = find(remote)?.into_iter().next() {
+        return Ok(RecordOwner::Administrator { host });
     }
 
     create(remote, chap)?;
     Ok(RecordOwner::Holder)
+}
+
+/// The records of the portal, under any of its names. With `--portal`, open-iscsi 2.1.8 shows only those that spell it alike, although it
+/// logs in with the others too.
+fn find(remote: &RemoteVolume) -> Result<Vec<FoundRecord>, String> {
+    let name = remote.name;
+    let shown = program::output("iscsiadm", ["--mode", "node", "--targetname", name, "--show"], LOGIN_MAX)?;
+    match shown.code() {
+        Some(0) => {}
+        Some(NOT_FOUND) => return Ok(Vec::new()),
+        // The output has secrets, so no message may quote it.
+        Some(_) | None => {
+            return Err(format!("iscsiadm cannot read its records; see `iscsiadm -m node -T {name}`"));
+        }
+    }
+
+    let mut found = Vec::new();
+    for record in shown.stdout.split("\n# END RECORD") {
+        let value = |key: &str| record.lines().find_map(|it| it.strip_prefix(key)?.strip_prefix(" = "));
+        let Some((host, port)) = value("node.conn[0].address").zip(value("node.conn[0].port")) else {
+            continue;
+        };
+
+        let host = host.trim_matches(['[', ']']);
+        if remote.portal.is(host, port)? {
+            let secret = value("node.session.auth.password").map(str::to_owned);
+            found.push(FoundRecord { host: host.to_owned(), secret });
+        }
+    }
+    Ok(found)
 }
 
 /// Does not use `iscsiadm --op delete`, which also deletes the records of other interfaces, and of other names of the portal.
@@ -57,15 +93,12 @@ pub(in crate::hold::storage) fn expect_secret(remote: &RemoteVolume, chap: &Chap
         return Ok(());
     }
 
-    // The output has secrets, so no message may quote it.
-    let shown = node(remote, &["--show"])?;
-    let mut secrets = shown.stdout.lines().filter_map(|it| it.strip_prefix("node.session.auth.password = "));
-    if shown.code() == Some(NOT_FOUND) || secrets.any(|it| it == chap.secret) {
-        return Ok(());
-    }
+    let records = find(remote)?;
+    let has_secret = records.iter().any(|it| it.secret.as_ref() == Some(&chap.secret));
+    let Some(record) = records.first().filter(|_| !has_secret) else { return Ok(()) };
     Err(format!(
         "this node's iSCSI record lacks the provider's CHAP secret; set it there, or run `{} -o delete`",
-        show_command(remote)
+        show_command(&remote.at(&record.host))
     ))
 }
 

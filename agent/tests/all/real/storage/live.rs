@@ -206,6 +206,22 @@ fn an_administrators_record_is_used_as_it_is() {
 
 #[test]
 #[ignore = "make test-volumes"]
+fn a_record_is_found_under_a_host_name_and_at_an_ipv6_address() {
+    for (in_record, in_url) in [("nas", "127.0.0.1"), ("[::1]", "[::1]")] {
+        begin();
+        let node = format!("iscsiadm -m node -T iqn.2026-01.example:plain -p {in_record}:3260");
+        sh(&format!("{node} -o new; {node} -o update -n node.session.timeo.replacement_timeout -v 600"));
+        let (target, before) = (iscsi(in_url, "plain", 0), records());
+
+        take(&target, "/a");
+        assert_eq!(sh("cat /sys/class/iscsi_session/*/recovery_tmo"), "600");
+        release(&target, "/a");
+        assert_eq!((records(), sessions()), (before, 0));
+    }
+}
+
+#[test]
+#[ignore = "make test-volumes"]
 fn records_that_the_administrator_adds_or_changes_later_are_kept() {
     begin();
     let node = "iscsiadm -m node -T iqn.2026-01.example:plain -p 127.0.0.1";
@@ -246,6 +262,7 @@ fn a_record_for_each_of_two_interfaces_leaves_no_session() {
 fn an_administrators_session_stays_open() {
     begin();
     sh("node='iscsiadm -m node -T iqn.2026-01.example:plain -p 127.0.0.1'; $node -o new; $node -l
+        modprobe nvme_tcp
         nvme connect --transport tcp --traddr 127.0.0.1 --trsvcid 4420 --nqn nqn.2026-01.example:two");
     let targets = [iscsi("127.0.0.1", "plain", 0), nvme("two", 1)];
 
