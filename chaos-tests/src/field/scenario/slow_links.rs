@@ -11,13 +11,15 @@ use ha_api::types::{ApplyResponse, TransferLeaderRequest};
 use policies::MemberId;
 use reqwest::Method;
 use serde_json::json;
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 const RATE: &str = "2mbit";
 const ROUND_TRIP: Duration = Duration::from_millis(100);
-/// Enough for several entries of the largest size.
-const NODES: usize = 1_000;
+/// Together about 220 kB, or three entries. More nodes would slow the checks, which read each of them from each member.
+const NODES: usize = 200;
+const LABELS: usize = 15;
 /// Processor time of all three members together: a fifth of one core, in slices that are longer than a heartbeat interval.
 const QUOTA_US: &str = "40000";
 const PERIOD_US: &str = "200000";
@@ -130,7 +132,8 @@ async fn transfer(client: &Client, to: MemberId) -> Result<(), HarnessError> {
 
 /// Describes nodes without any address, and returns how long that took.
 async fn apply_inventory(client: &Client) -> Result<Duration, HarnessError> {
-    let node = |number| json!({ "name": format!("extra-{number}"), "labels": { "note": "x".repeat(60) } });
+    let labels = BTreeMap::from_iter((0..LABELS).map(|number| (format!("note-{number}"), "x".repeat(60))));
+    let node = |number| json!({ "name": format!("extra-{number}"), "labels": labels });
     let request = json!({ "node": Vec::from_iter((0..NODES).map(node)) });
     let began = Instant::now();
     let applied = client.order::<ApplyResponse>(Method::POST, "/v1/apply", &request).await;
