@@ -106,8 +106,8 @@ impl Dialer for Plug {
         let (wire, from) = (self.wire.clone(), self.member);
         Box::pin(async move {
             // TCP and TLS take a round trip each.
-            let round_trip = wire.0.lock().conditions.round_trip;
-            sleep(2 * round_trip).await;
+            let delay = 2 * wire.0.lock().conditions.round_trip;
+            sleep(delay).await;
 
             let ((ours, near), (theirs, far)) =
                 (tokio::io::duplex(BUFFER_BYTES), tokio::io::duplex(BUFFER_BYTES));

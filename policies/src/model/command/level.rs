@@ -2,7 +2,7 @@
 
 use super::{Command, Documents, PowerAction, Request, Step};
 use crate::model::waiting::Waiting;
-use vocabulary::{Action, Confirmation, FenceDevice, HolderStatus, Holding, Level, Outcome, ProviderKind};
+use vocabulary::{Action, Confirmation, FenceDevice, HolderStatus, Holding, Level, Outcome};
 
 impl Command {
     /// The lowest cluster level at which this command may be proposed.
@@ -162,10 +162,7 @@ impl Documents {
                 .any(|it| it.member.is_some() || !it.links.is_empty() || !it.storage_addresses.is_empty());
         let mut agents = self.nodes.iter().flat_map(|node| &node.fencing).flat_map(FenceDevice::agents);
         let has_new_checks = self.instances.iter().any(|it| !it.all_checks().fit_level_3());
-        let has_new_settings = self.providers.iter().any(|it| {
-            matches!(&it.kind, ProviderKind::Generic(it) if it.kind == "netconf" && it.settings.contains_key("try_edits"))
-        });
-        let level = if has_new_checks || has_new_settings {
+        let level = if has_new_checks {
             Level::INSPECTIONS
         } else if has_services || agents.any(vocabulary::AgentDevice::needs_level_3) {
             Level::SERVICES

@@ -64,7 +64,7 @@ impl ClusterState {
         if let (HolderOrder::Release { prepare, .. }, Some(record)) = (&mut order, self.nodes.get(node))
             && matches!(record.state, NodeState::Spare | NodeState::Reserved { .. })
         {
-            prepare.extend(self.instances_told_to(record).map(|it| self.service_on(it, &record.node)));
+            prepare.extend(self.instances_visible_to(record).map(|it| self.service_on(it, &record.node)));
         }
         order
     }
@@ -129,7 +129,7 @@ impl ClusterState {
         let service = self.service_on(placed, &record.node);
         HolderOrder::Hold(Box::new(ServiceAssignment {
             epoch: placed.epoch,
-            signed: Some(SignedAssignment::to_be_signed(&service, placed.epoch)),
+            signed: Some(service.assignment_to_sign(placed.epoch)),
             service,
             supervision,
             claims: self.claims_of(&placed.instance),
@@ -480,7 +480,7 @@ mod tests {
     }
 
     #[test]
-    fn a_spare_is_told_its_own_link_and_the_owners_of_the_active_node() {
+    fn a_spare_is_visible_its_own_link_and_the_owners_of_the_active_node() {
         let mut state = site(SITE).unwrap();
         assert!(matches!(report(&mut state, "n1", &holds(1)), HolderOrder::Hold(_)));
         let HolderOrder::Release { handover: None, prepare, .. } =

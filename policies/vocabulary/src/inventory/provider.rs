@@ -277,6 +277,9 @@ impl ProviderKind {
     /// The lowest cluster level whose members can read this configuration.
     pub fn required_level(&self) -> Level {
         match self {
+            ProviderKind::Generic(it) if it.kind == "netconf" && it.settings.contains_key("try_edits") => {
+                Level::INSPECTIONS
+            }
             ProviderKind::Shared { .. } | ProviderKind::Generic(_) => Level::SERVICES,
             ProviderKind::Agent(_) => Level::PROOFS,
             ProviderKind::Openstack { trust, .. } if !trust.is_empty() => Level::PROOFS,

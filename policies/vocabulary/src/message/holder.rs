@@ -217,6 +217,18 @@ pub struct Service {
     pub owners: Owners,
 }
 
+impl Service {
+    pub fn assignment_to_sign(&self, epoch: Epoch) -> SignedAssignment {
+        SignedAssignment {
+            instance: self.instance.clone(),
+            epoch,
+            volumes: self.mounts.iter().map(ServiceMount::volume).collect(),
+            addresses: self.addresses.iter().map(|it| it.address.ip).collect(),
+            signature: String::new(),
+        }
+    }
+}
+
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServiceMount {
     pub mount: Mount,

@@ -2,7 +2,6 @@
 
 use crate::base::primitives::{Epoch, InstanceId};
 use crate::inventory::Volume;
-use crate::message::holder::{Service, ServiceMount};
 use core::net::IpAddr;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -18,16 +17,4 @@ pub struct SignedAssignment {
     /// Covers the other fields and the node's agent key. The member that serves the holder adds it to an order, and removes the whole
     /// assignment from a report if it is wrong.
     pub signature: String,
-}
-
-impl SignedAssignment {
-    pub fn to_be_signed(service: &Service, epoch: Epoch) -> SignedAssignment {
-        SignedAssignment {
-            instance: service.instance.clone(),
-            epoch,
-            volumes: service.mounts.iter().map(ServiceMount::volume).collect(),
-            addresses: service.addresses.iter().map(|it| it.address.ip).collect(),
-            signature: String::new(),
-        }
-    }
 }

@@ -63,8 +63,8 @@ impl ClusterState {
     /// The services that the node's holder process looks for. The list changes only with [`Self::holder_watch_revision`].
     pub fn holder_watch(&self, node: &NodeId) -> Option<WatchList> {
         let (revision, record) = (self.holder_watch_revision(node)?, self.nodes.get(node)?);
-        let told = self.instances_told_to(record);
-        let services = told.map(|it| self.described_service(&it.instance, &record.node)).collect();
+        let visible = self.instances_visible_to(record);
+        let services = visible.map(|it| self.described_service(&it.instance, &record.node)).collect();
         Some(WatchList { revision, services })
     }
 

@@ -45,12 +45,12 @@ impl Part<'_> {
 
 impl ClusterState {
     /// The held instances that the node's holder process checks in advance and looks for.
-    pub(super) fn instances_told_to<'a>(
+    pub(super) fn instances_visible_to<'a>(
         &'a self,
         node: &'a NodeRecord,
     ) -> impl Iterator<Item = &'a InstanceRecord> {
-        let is_told = |it: &&InstanceRecord| it.instance.is_held() && node.is_trusted_with(it);
-        self.instances.values().filter(is_told).take(PREPARED_MAX)
+        let is_visible = |it: &&InstanceRecord| it.instance.is_held() && node.is_trusted_with(it);
+        self.instances.values().filter(is_visible).take(PREPARED_MAX)
     }
 
     /// True if the node holds the volume's instance, or is a spare that may take it.
