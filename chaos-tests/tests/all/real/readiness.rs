@@ -50,6 +50,9 @@ async fn wrong_passwords_and_swapped_or_doubled_bmcs_are_reported_beforehand() {
 async fn a_drilled_spare_is_off_and_covers_again() {
     let (member, rack) = Member::with_rack().await;
     fails(member.hactl("spare drill node-1"), "not a free spare");
+    // The spare covers nothing while the drill's power-off could still take effect.
+    let short = "fencing.power_effect_max=8s fencing.level_deadline=8s";
+    member.hactl(&format!("policy set cautious {short} --reason test")).unwrap();
     let said = member.hactl("spare drill node-2 --wait=1m").unwrap();
     assert!(said.contains("drill passed: answered"), "{said}");
     assert_eq!(rack.status().machines[&node(2)].life, MachineState::Off);
