@@ -39,7 +39,9 @@ test('an owner’s console', async (t) => {
   await page.signIn(tokens.ann);
   await page.call('Network.enable');
   page.on('Network.responseReceived', ({ requestId, response, type }) => type === 'Fetch' && urls.set(requestId, response.url));
-  page.on('Network.loadingFinished', ({ requestId }) => urls.has(requestId) && sent.push(page.call('Network.getResponseBody', { requestId }).then(({ body }) => body)));
+  // A body that is still being fetched when Chromium ends would fail the test.
+  let isRecording = true;
+  page.on('Network.loadingFinished', ({ requestId }) => isRecording && urls.has(requestId) && sent.push(page.call('Network.getResponseBody', { requestId }).then(({ body }) => body)));
   page.on('Network.eventSourceMessageReceived', ({ data }) => sent.push(data));
 
   await step('an owner sees which instances are protected, but not by which spare', async () => {
@@ -158,6 +160,7 @@ test('an owner’s console', async (t) => {
   await step('nothing of another’s is shown, sent or ordered', async () => {
     await page.visit('nodes/node-2');
     await page.shows('2 of your 2 instances are not protected', 'h1');
+    isRecording = false;
     const all = (await Promise.all(sent)).join();
     assert.match(all, /web-3.*new kernel/s);
     assert.doesNotMatch(all + await page.text(), OTHERS);
