@@ -82,6 +82,20 @@ struct SaveState {
     repeated: Option<Instant>,
 }
 
+impl SaveState {
+    fn failure(&self) -> Option<String> {
+        let error = self.latest.as_ref()?.as_ref().err()?;
+        Some(format!("the configuration is not saved, so a restart of the switch undoes changes: {error}"))
+    }
+}
+
+/// How far the save of the latest change has come.
+pub(super) enum SaveProgress {
+    Done,
+    Pending,
+    Failed(String),
+}
+
 impl Saves {
     pub(super) fn new(login: Arc<Login>) -> Saves {
         Saves { login, state: Arc::default(), turn: Arc::default(), tasks: Mutex::default() }
@@ -145,16 +159,24 @@ impl Saves {
         repeats
     }
 
-    pub(super) fn is_pending(&self) -> bool {
+    /// A save copies the whole configuration, so an earlier error does not count while a newer save runs.
+    pub(super) fn progress(&self) -> SaveProgress {
         let state = self.state.lock();
-        state.is_due || state.unfinished > 0
+        if state.unfinished > 0 {
+            return SaveProgress::Pending;
+        }
+
+        match state.failure() {
+            Some(failure) => SaveProgress::Failed(failure),
+            None if state.is_due => SaveProgress::Pending,
+            None => SaveProgress::Done,
+        }
     }
 
-    /// Why the latest change would not survive a restart of the switch.
+    /// The error of the last save that has ended, even while a newer one runs. Checks repeat a failed save, so they would otherwise
+    /// never report a switch whose saves all time out.
     pub(super) fn failure(&self) -> Option<String> {
-        let state = self.state.lock();
-        let error = state.latest.as_ref()?.as_ref().err()?;
-        Some(format!("the configuration is not saved, so a restart of the switch undoes changes: {error}"))
+        self.state.lock().failure()
     }
 
     /// Why the next change could not be saved, as far as the hello shows.

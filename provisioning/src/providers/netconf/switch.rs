@@ -5,7 +5,7 @@
 use super::failure::{Failure, excerpt};
 use super::openconfig::{self, Port, PortSetting};
 use super::proof;
-use super::save::Saves;
+use super::save::{SaveProgress, Saves};
 use super::session::Session;
 use super::settings::{Datastore, Settings};
 use super::ssh::Login;
@@ -129,15 +129,19 @@ impl Switch {
                 reading = ProviderReading::new(false, text);
             }
         }
-        if let Some(failure) = self.saves.failure() {
-            reading.reading = format!("{}; {failure}", reading.reading);
-            // A port that the next restart opens keeps no node out.
-            if *setting == PortSetting::Closed && reading.stage == ChangeStage::Reached {
-                reading.stage = ChangeStage::Unprovable;
+
+        match self.saves.progress() {
+            SaveProgress::Done => {}
+            SaveProgress::Pending => reading.reading.push_str("; not saved yet"),
+            SaveProgress::Failed(failure) => {
+                reading.reading = format!("{}; {failure}", reading.reading);
+                // A port that the next restart opens keeps no node out.
+                if *setting == PortSetting::Closed && reading.stage == ChangeStage::Reached {
+                    reading.stage = ChangeStage::Unprovable;
+                }
             }
-        } else if self.saves.is_pending() {
-            reading.reading.push_str("; not saved yet");
         }
+
         reading.newest = port.has_room_for_token(self.settings.description_max).then_some(port.token);
         Ok(reading)
     }

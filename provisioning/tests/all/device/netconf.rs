@@ -27,6 +27,8 @@ pub(crate) struct Switch {
     pub(crate) drops_session: bool,
     /// Makes it hold back its next reply until another request arrives.
     pub(crate) delays_reply: bool,
+    /// How many of the next saves it refuses with `in-use`.
+    pub(crate) busy_saves: usize,
     pub(crate) system: System,
     /// The names of all operations so far.
     pub(crate) operations: Vec<String>,
@@ -64,6 +66,7 @@ pub(crate) async fn start(model: Model, script: Script) -> (Device, Arc<Mutex<Sw
         logins: 0,
         drops_session: false,
         delays_reply: false,
+        busy_saves: 0,
         system: System::standard(),
         operations: vec![],
         candidate: None,
@@ -187,6 +190,11 @@ impl Switch {
     }
 
     fn save(&mut self) -> Response {
+        if self.busy_saves > 0 {
+            self.busy_saves -= 1;
+            return error("in-use");
+        }
+
         self.startup = Some(self.model.clone());
         self.system.save_reply.map_or(Response::Silence, |it| Response::Reply(it.to_owned()))
     }

@@ -17,6 +17,11 @@ fn is_saved_closed(switch: &Mutex<Switch>, port: &str) -> bool {
     switch.lock().unwrap().startup.as_ref().is_some_and(|it| !it.interfaces[port].config.is_enabled)
 }
 
+/// Each trial and each change takes the lock once.
+fn locks_taken(switch: &Mutex<Switch>) -> usize {
+    switch.lock().unwrap().operations.iter().filter(|it| *it == "lock").count()
+}
+
 #[track_caller]
 fn assert_says(found: &impl std::fmt::Debug, kind: &str, text: &str) {
     let found = format!("{found:?}");
@@ -75,6 +80,58 @@ async fn a_slow_save_does_not_hold_the_fence_up() {
     let deadline = Instant::now() + Duration::from_secs(16);
     let outcome = carry_out(&ports, &effect(close("e1"), 7), None, &AlwaysPermit, deadline).await;
     assert_says(&outcome, "Done(ReadBack", "not saved yet");
+}
+
+#[tokio::test]
+async fn an_older_saves_error_does_not_count_against_a_fence_whose_save_still_runs() {
+    let refusing = System { refuses: Some(("save-config", "access-denied")), ..System::ios_xe() };
+    let (_device, switch, ports) = start_as(refusing, "").await;
+    assert_says(&run(&ports, close("e1"), 7).await, "Done(Asked", "access-denied");
+
+    switch.lock().unwrap().system = System { save_reply: None, ..System::ios_xe() };
+    let deadline = Instant::now() + Duration::from_secs(16);
+    let outcome = carry_out(&ports, &effect(close("Po1"), 8), None, &AlwaysPermit, deadline).await;
+    assert_says(&outcome, "Done(ReadBack", "not saved yet");
+
+    // Only a save that has succeeded ends the finding.
+    assert_says(&check(&ports, "e1").await, "Unprovable", "access-denied");
+}
+
+#[tokio::test]
+async fn a_save_is_repeated_while_the_switch_is_busy() {
+    let (_device, switch, ports) = start_as(System::nx_os(), "").await;
+    switch.lock().unwrap().busy_saves = 2;
+
+    assert_eq!(done(run(&ports, close("e1"), 7).await), "e1 disabled (admin DOWN, oper DOWN)");
+    assert!(is_saved_closed(&switch, "e1"));
+}
+
+#[tokio::test]
+async fn checks_that_are_queued_before_a_fence_report_earlier_results_and_try_nothing() {
+    let refusing = System { refuses: Some(("switched-vlan", "unknown-element")), ..System::nx_os() };
+    let (_device, switch, ports) = start_as(refusing, "").await;
+    assert_says(&check(&ports, "e1").await, "Faulty", "would not open");
+    switch.lock().unwrap().system = System::nx_os();
+    let locks_before = locks_taken(&switch);
+
+    let (tried, untried, closed) =
+        tokio::join!(check(&ports, "e1"), check(&ports, "Po1"), run(&ports, close("e1"), 7));
+    done(closed);
+    assert_says(&tried, "Faulty", "would not open");
+    assert_says(&untried, "Inconclusive", "a failover was using the switch");
+    assert_eq!(locks_taken(&switch), locks_before + 1);
+
+    assert_eq!(check(&ports, "Po1").await, Finding::Fine);
+}
+
+#[tokio::test]
+async fn a_check_between_a_fences_first_reading_and_its_edit_tries_nothing() {
+    let (_device, switch, ports) = start_as(System::nx_os(), "").await;
+
+    let (closed, found) = tokio::join!(run(&ports, close("e1"), 7), check(&ports, "Po1"));
+    done(closed);
+    assert_says(&found, "Inconclusive", "a failover was using the switch");
+    assert_eq!(locks_taken(&switch), 1);
 }
 
 #[tokio::test]
