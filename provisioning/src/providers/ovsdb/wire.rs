@@ -43,6 +43,35 @@ pub(super) fn uuid(value: &Value) -> Option<String> {
 pub(super) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
+/// Why the database has undone a transaction.
+pub(super) struct TransactionError {
+    pub(super) kind: TransactionErrorKind,
+    /// The members `error` and `details` (§3.1).
+    pub(super) text: String,
+}
+
+pub(super) enum TransactionErrorKind {
+    /// It has reached an `abort` (§5.2.8).
+    Aborted,
+    /// The condition of a `wait` does not hold (§5.2.6).
+    TimedOut,
+    Other,
+}
+
+impl TransactionError {
+    fn read(error: &Value) -> TransactionError {
+        let field = |key: &str| error.get(key).and_then(Value::as_str).unwrap_or_default();
+        let kind = match field("error") {
+            "aborted" => TransactionErrorKind::Aborted,
+            "timed out" => TransactionErrorKind::TimedOut,
+            _ => TransactionErrorKind::Other,
+        };
+
+        let text = format!("{} {}", field("error"), field("details"));
+        TransactionError { kind, text: text.trim().chars().take(200).collect() }
+    }
+}
+
 /// A connection for a single read or a single change.
 pub(super) struct OvsdbConnection {
     stream: Box<dyn Stream>,
@@ -62,6 +91,18 @@ impl OvsdbConnection {
         doing: &str,
         operations: &[Value],
     ) -> Result<Vec<Value>, ProviderError> {
+        self.try_transact(doing, operations).await?.map_err(|error| ProviderError::Refused {
+            doing: doing.to_owned(),
+            reason: Refusal::DeviceRefused(error.text),
+        })
+    }
+
+    /// Like [`OvsdbConnection::transact`], but keeps the database's own error apart from a failed exchange.
+    pub(super) async fn try_transact(
+        &mut self,
+        doing: &str,
+        operations: &[Value],
+    ) -> Result<Result<Vec<Value>, TransactionError>, ProviderError> {
         self.id += 1;
         let mut params = vec![json!("Open_vSwitch")];
         params.extend_from_slice(operations);
@@ -83,22 +124,17 @@ impl OvsdbConnection {
             Ok(Err(source)) => return Err(no_answer(Some(source))),
             Err(_) => return Err(no_answer(None)),
         };
-        let refused = |reason: &Value| {
-            let field = |key: &str| reason.get(key).and_then(Value::as_str).unwrap_or_default();
-            let text = format!("{} {}", field("error"), field("details"));
-            let reason = Refusal::DeviceRefused(text.trim().chars().take(200).collect());
-            ProviderError::Refused { doing: doing.to_owned(), reason }
-        };
+
         if let Some(error) = response.get("error").filter(|error| !error.is_null()) {
-            return Err(refused(error));
+            return Ok(Err(TransactionError::read(error)));
         }
         let garbled = || ProviderError::Garbled { doing: doing.to_owned(), reason: "no result".to_owned() };
         let results = response.get("result").and_then(Value::as_array).ok_or_else(garbled)?;
         // A failed operation undoes the whole transaction (§4.1.3); the results of the operations after it are null.
-        match results.iter().find(|result| result.get("error").is_some()) {
-            Some(error) => Err(refused(error)),
+        Ok(match results.iter().find(|result| result.get("error").is_some()) {
+            Some(error) => Err(TransactionError::read(error)),
             None => Ok(results.clone()),
-        }
+        })
     }
 
     /// Reads the response to the latest request. Server requests (`echo`) are ignored, because connections are short-lived.
