@@ -115,7 +115,10 @@ impl RemoteVolume<'_> {
             }
         }
 
-        sessions.iter().try_for_each(|it| self.log_out(it))?;
+        remove_maps(&sessions)
+            .and_then(|()| sessions.iter().try_for_each(|it| self.log_out(it)))
+            .map_err(|cause| StorageError::Logout { name: self.name.to_owned(), cause })?;
+
         if self.transport == Transport::Iscsi {
             // Another volume may have opened the session, under another name of the portal.
             for portal in marks.iter().filter_map(|it| marks::portal(it)).chain([self.portal]) {
@@ -125,22 +128,32 @@ impl RemoteVolume<'_> {
         marks::remove(self, &marks)
     }
 
-    fn log_out(&self, session: &StorageSession) -> Result<(), StorageError> {
-        let log_out = || {
-            // Remove each multipath map whose last path is in this session: a map without a path may queue requests for ever.
-            for map in session.disks.values().filter_map(BlockDevice::map).filter(|it| it.path_count() == 1) {
-                let flush = ["-f".as_ref(), map.node.as_os_str()];
-                wait_for(|| program::run("multipath", flush, LOGIN_MAX))?;
-            }
-            match self.transport {
-                Transport::Iscsi => iscsi::log_out(session)?,
-                Transport::NvmeTcp => nvme::log_out(session)?,
-            }
-            wait_for(|| {
-                let is_there = self.sessions()?.iter().any(|it| it.sysfs == session.sysfs);
-                if is_there { Err("the session is still there".to_owned()) } else { Ok(()) }
-            })
-        };
-        log_out().map_err(|cause| StorageError::Logout { name: self.name.to_owned(), cause })
+    fn log_out(&self, session: &StorageSession) -> Result<(), String> {
+        match self.transport {
+            Transport::Iscsi => iscsi::log_out(session)?,
+            Transport::NvmeTcp => nvme::log_out(session)?,
+        }
+        wait_for(|| {
+            let is_there = self.sessions()?.iter().any(|it| it.sysfs == session.sysfs);
+            if is_there { Err("the session is still there".to_owned()) } else { Ok(()) }
+        })
     }
+}
+
+/// Removes each multipath map that has no path outside `sessions`: a map without a path may queue requests for ever.
+///
+/// This comes before the first logout, because a map lists a lost path until multipathd has reloaded it.
+fn remove_maps(sessions: &[StorageSession]) -> Result<(), String> {
+    let paths = sessions.iter().flat_map(|it| it.disks.values());
+    let map_of_each_path = Vec::from_iter(paths.filter_map(BlockDevice::map));
+
+    for map in &map_of_each_path {
+        let closing_paths = map_of_each_path.iter().filter(|it| *it == map).count();
+        // A map that was removed for an earlier path has no paths now.
+        if map.path_count() == closing_paths {
+            let flush = ["-f".as_ref(), map.node.as_os_str()];
+            wait_for(|| program::run("multipath", flush, LOGIN_MAX))?;
+        }
+    }
+    Ok(())
 }

@@ -36,7 +36,17 @@ struct FoundRecord {
 /// Makes sure that the target has a record at this portal. `chap` is ignored if the administrator has one.
 pub(super) fn prepare(remote: &RemoteVolume, chap: Option<&Chap>) -> Result<RecordOwner, String> {
     delete_own(remote)?;
-    if let Some(FoundRecord { host, .. }) = find(remote)?.into_iter().next() {
+
+    let mut administrators_host = None;
+    for FoundRecord { host, .. } in find(remote)? {
+        // A crash can leave the holder's record under another name of the portal.
+        if own_file(&remote.at(&host))?.is_some() {
+            delete_own(&remote.at(&host))?;
+        } else if administrators_host.is_none() {
+            administrators_host = Some(host);
+        }
+    }
+    if let Some(host) = administrators_host {
         return Ok(RecordOwner::Administrator { host });
     }
 

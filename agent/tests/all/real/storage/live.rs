@@ -299,6 +299,19 @@ fn a_session_is_closed_under_another_name_of_its_portal() {
 
 #[test]
 #[ignore = "make test-volumes"]
+fn the_holders_record_from_before_a_crash_is_not_the_administrators() {
+    begin();
+    connect(&iscsi("nas", "plain", 0)).unwrap();
+    sh("iscsiadm -m node -u; rm -r /run/ha");
+
+    let target = iscsi("127.0.0.1", "plain", 0);
+    take(&target, "/a");
+    release(&target, "/a");
+    assert_eq!((sessions(), sh("find /etc/iscsi/nodes -type f")), (0, String::new()));
+}
+
+#[test]
+#[ignore = "make test-volumes"]
 fn a_volume_that_is_not_offered_is_named_before_it_is_needed() {
     begin();
     let portal = "127.0.0.1";
@@ -403,7 +416,16 @@ fn with_multipathd_the_map_is_mounted() {
     release(&by_url[1], "/b");
     assert_eq!((sessions(), sh("multipath -l")), (0, String::new()));
 
+    // The administrator's record gives each map two paths, which the holder opens and closes.
     let node = "iscsiadm -m node -T iqn.2026-01.example:multipath -p";
+    sh(&format!("{node} 127.0.0.1 -o new; {node} 127.0.0.1 -o update -n node.session.nr_sessions -v 2"));
+    wait_until("the map is there", || connect(&by_url[0]).inspect_err(|why| println!("{why}")).is_ok());
+    wait_until("both maps have two paths", || sh("multipath -l").matches(" running").count() == 4);
+    take(&by_url[0], "/a");
+    release(&by_url[0], "/a");
+    assert_eq!((sessions(), sh("multipath -l")), (0, String::new()));
+    sh(&format!("{node} 127.0.0.1 -o delete"));
+
     sh(&format!("for portal in 127.0.0.1 127.0.0.2; do {node} $portal -o new; {node} $portal -l; done"));
     wait_until("both maps have both paths", || sh("multipath -l").matches(" running").count() == 4);
     let target = target(&format!("wwid = '{}'", wwid(5, 0)));
