@@ -467,6 +467,9 @@ impl<'a> PlanContext<'a> {
             Phase::Moving | Phase::Starting if let Some(reason) = self.unblocked_writer(plan) => {
                 output.wait(Subject::Plan(plan.id), reason);
             }
+            Phase::Moving if let Some(reason) = self.unread_entry(plan) => {
+                output.wait(Subject::Plan(plan.id), reason);
+            }
             // A restore in place gives the node its volumes back, so no isolation protects against a false power reading. Wait while the
             // node is seen alive.
             Phase::Moving

@@ -108,7 +108,12 @@ impl Engine {
         if planned.values().flatten().any(holds) {
             self.leader_state.held = Some(now);
         }
-        let pauses = |it: &Waiting| matches!(it, Waiting::NotBlocklisted { .. } | Waiting::OldNodeOn { .. });
+        let pauses = |it: &Waiting| {
+            matches!(
+                it,
+                Waiting::NotBlocklisted { .. } | Waiting::BlocklistUnread { .. } | Waiting::OldNodeOn { .. }
+            )
+        };
         for (subject, reasons) in &planned {
             if let Subject::Plan(plan) = subject
                 && reasons.iter().any(pauses)

@@ -263,6 +263,8 @@ pub enum Waiting {
     QuarantinedButAlive { node: NodeId },
     /// A fenced node that may still run has lost the blocklist entry that stops its writes.
     NotBlocklisted { node: NodeId, provider: ProviderId },
+    /// The fence rests on a blocklist entry, and the leader has no reading since the proof that shows it.
+    BlocklistUnread { node: NodeId, provider: ProviderId },
 }
 
 /// Maximum number of spares in a shortened reason. A large cluster can have a thousand that do not fit.
@@ -668,6 +670,10 @@ impl fmt::Display for Waiting {
             Waiting::NotBlocklisted { node, provider } => {
                 write!(f, "{node} has lost its blocklist entry at {provider}, and may write again")?;
                 advise(f, format_args!("; putting it back"))
+            }
+            Waiting::BlocklistUnread { node, provider } => {
+                write!(f, "waiting for {provider} to confirm that {node} is still blocklisted")?;
+                advise(f, format_args!("; if this lasts, run `hactl provider check {provider}`"))
             }
             Waiting::QuarantinedButAlive { node } => {
                 write!(f, "{node} is quarantined but still sends heartbeats")?;

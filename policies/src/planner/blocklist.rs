@@ -32,6 +32,19 @@ impl PlanContext<'_> {
         })
     }
 
+    /// Makes the plan wait until a reading shows each entry that its fence rests on. The revocation's own reading is as old as the wait for
+    /// the rest of the proof, which has no limit, and entries are watched only from the proof on.
+    pub(super) fn unread_entry(&self, plan: &Plan) -> Option<Waiting> {
+        let record = self.state.nodes.get(&plan.decision.from)?;
+        let is_unread = |provider: &&ProviderId| {
+            let check = blocklist_check(self.state, record, provider);
+            check.is_some_and(|it| !self.leader_state.checks.has_passed(&it))
+        };
+
+        let provider = self.state.watched_blocklists(record).find(is_unread)?;
+        Some(Waiting::BlocklistUnread { node: record.node.name.clone(), provider: provider.clone() })
+    }
+
     /// The providers at which the node has lost an entry that its fence rests on.
     fn lost_entries<'r>(&'r self, record: &'r NodeRecord) -> impl Iterator<Item = &'r ProviderId> {
         self.state.watched_blocklists(record).filter(move |provider| self.is_lost(record, provider))

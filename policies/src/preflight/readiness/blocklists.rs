@@ -7,7 +7,7 @@ use super::{CheckedObject, Checks};
 use crate::model::Subject;
 use crate::state::{ClusterState, NodeRecord};
 use std::sync::Arc;
-use vocabulary::{BlockedNode, Check, Millis, Mono, NodeId, ProviderId};
+use vocabulary::{BlockedNode, Check, Finding, Millis, Mono, NodeId, ProviderId};
 
 /// Interval between two readings of an entry. Lower: more logins at the storage, one for each fenced node. Higher: a node whose entry is
 /// removed can write for longer.
@@ -28,6 +28,12 @@ pub(super) fn checks_of(state: &ClusterState, record: &NodeRecord) -> impl Itera
 }
 
 impl Checks {
+    /// True if the check has a finding, and its latest is fine.
+    pub(crate) fn has_passed(&self, check: &Check) -> bool {
+        let latest = self.objects.get(check).and_then(|object| object.latest.as_ref());
+        latest.is_some_and(|it| it.finding == Finding::Fine)
+    }
+
     /// Updates the node's checks of blocklist entries to match the state. New checks are due at once.
     pub(crate) fn sync_blocklists(&mut self, state: &ClusterState, node: &NodeId, now: Mono) {
         let wanted = Vec::from_iter(state.nodes.get(node).into_iter().flat_map(|it| checks_of(state, it)));

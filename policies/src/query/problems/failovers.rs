@@ -161,6 +161,11 @@ impl ProblemContext<'_> {
                     format!("if the entry cannot be put back, once you have seen that {node} is off");
                 Some(Advice::when(condition, Remedy::ConfirmOff(node.clone())))
             }
+            Waiting::BlocklistUnread { node, provider } => {
+                let condition =
+                    format!("if {provider} cannot be read, once you have seen that {node} is off");
+                Some(Advice::when(condition, Remedy::ConfirmOff(node.clone())))
+            }
             Waiting::Disarmed { .. } if !self.state.armed.armed => {
                 Some(Advice::when("to fence the spare that did not start, and take another", Remedy::Arm))
             }

@@ -95,6 +95,7 @@ pub(crate) fn reason(waiting: Waiting) -> Waiting {
         | Waiting::DiskBehind { instance: _, as_of: _ }
         | Waiting::OldNodeOn { node: _ }
         | Waiting::NotBlocklisted { node: _, provider: _ }
+        | Waiting::BlocklistUnread { node: _, provider: _ }
         | Waiting::StillRunning { node: _ }
         | Waiting::FileSystemCheck { node: _ }
         | Waiting::SparesTesting { node: _, dependency: _ }
