@@ -140,10 +140,10 @@ test-volumes: ## The holder against iSCSI, NVMe/TCP, NFS, multipath, reservation
 
 # Debian 13, with Ceph 18. The tests are built here, and run with its programs and libraries.
 CEPH_ROOT = $(CURDIR)/target/ceph-trixie
-CEPH_TESTS = --test all -- --ignored --test-threads 2 ceph_cluster::tests::$(TESTS)
+CEPH_TESTS = --test all -- --ignored --test-threads 2 ceph_cluster::tests::$(TESTS) real::live::ceph::$(TESTS)
 
 .PHONY: test-ceph bench-ceph
-test-ceph: ## The provider `ceph` against real clusters of this machine's Ceph and of Debian 13's (root, Debian; TESTS=WORD: only those)
+test-ceph: programs ## The provider `ceph` and a member against real clusters of this machine's Ceph and of Debian 13's (root, Debian; TESTS=START: only names that start so)
 	@chaos-tests/ceph/install
 	@$(CARGO) test $(ALL) $(CEPH_TESTS)
 	@chaos-tests/ceph/install trixie $(CEPH_ROOT)

@@ -13,25 +13,38 @@ pub(super) struct Member {
     dir: TempDir,
 }
 
+fn daemon(verb: &str, dir: &TempDir) -> Command {
+    let mut command = Command::new(program("ha-supervisord"));
+    command.args([verb, "--dir"]).arg(dir.path().join("m1"));
+    command
+}
+
+fn start(dir: &TempDir) -> Child {
+    daemon("run", dir).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap()
+}
+
 impl Member {
     /// web-1 runs on node-1; node-2 is the spare.
     pub(super) async fn with_rack() -> (Member, Rack) {
         let [raft, api, beats] = [(); 3].map(|()| own_address().to_string());
         let spec = RackSpec::new("cautious".parse().unwrap(), vec![beats.clone()]);
         let (rack, dir) = start_with(&RackSpec { machines: 2, spares: 1, ..spec }, with_agent()).await;
-        let daemon = |verb| {
-            let mut command = Command::new(program("ha-supervisord"));
-            command.args([verb, "--dir"]).arg(dir.path().join("m1"));
-            command
-        };
         let addresses = ["--member-addr", &raft, "--api-addr", &api, "--heartbeat-addr", &beats];
-        run(daemon("init").args(["--cluster", "test"]).args(addresses)).unwrap();
-        let process = daemon("run").stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
-        let member = Member { process, dir };
+        run(daemon("init", &dir).args(["--cluster", "test"]).args(addresses)).unwrap();
+        let member = Member { process: start(&dir), dir };
         member.shows("status", "Nothing needs attention").await;
         member.apply(&rack.description().inventory().unwrap()).unwrap();
         eventually("web-1 is covered", async || member.says("coverage").contains("node-2")).await;
         (member, rack)
+    }
+
+    pub(super) fn kill(&mut self) {
+        self.process.kill().unwrap();
+        self.process.wait().unwrap();
+    }
+
+    pub(super) fn start_again(&mut self) {
+        self.process = start(&self.dir);
     }
 
     pub(super) fn hactl(&self, line: &str) -> Result<String, String> {
@@ -56,8 +69,7 @@ impl Member {
 
 impl Drop for Member {
     fn drop(&mut self) {
-        self.process.kill().unwrap();
-        self.process.wait().unwrap();
+        self.kill();
     }
 }
 

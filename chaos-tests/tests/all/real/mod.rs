@@ -8,6 +8,9 @@ mod demo;
 mod hot_spare;
 mod ipmi_sim;
 mod join;
+mod live {
+    mod ceph;
+}
 mod member;
 mod orders;
 mod rack;
