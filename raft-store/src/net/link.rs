@@ -59,6 +59,12 @@ pub(crate) enum PeerCallError {
     },
 }
 
+impl PeerCallError {
+    fn timed_out(peer: MemberId, limit: Duration) -> PeerCallError {
+        PeerCallError::TimedOut { peer, limit: Millis(u64::try_from(limit.as_millis()).unwrap_or(u64::MAX)) }
+    }
+}
+
 /// A link's destination, and the values for its hello.
 #[derive(Clone)]
 pub(crate) struct LinkConfig {
@@ -118,8 +124,7 @@ impl PeerLink {
 
     /// Sends a request and waits for its reply, at most `limit`.
     pub(crate) async fn call(&self, frame: Frame, limit: Duration) -> Result<Frame, PeerCallError> {
-        let millis = Millis(u64::try_from(limit.as_millis()).unwrap_or(u64::MAX));
-        let late = |_elapsed| PeerCallError::TimedOut { peer: self.peer, limit: millis };
+        let late = |_elapsed| PeerCallError::timed_out(self.peer, limit);
         timeout(limit, self.request(frame)).await.map_err(late)?
     }
 

@@ -6,7 +6,6 @@
 use super::{Connection, LinkConfig, LinkJob, PeerCallError, Progress};
 use crate::base::frame::{Frame, FrameKind};
 use crate::net::pace::{ONE_PACKET_BYTES, Pace};
-use policies::Millis;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout};
@@ -93,7 +92,7 @@ impl BulkSender<'_> {
         match timeout(limit, self.connection.write(frame)).await {
             Ok(Ok(())) => Ok(()),
             Ok(Err(_broken)) => Err(PeerCallError::Lost { peer: self.route.peer }),
-            Err(_late) => Err(self.timed_out(limit)),
+            Err(_late) => Err(PeerCallError::timed_out(self.route.peer, limit)),
         }
     }
 
@@ -107,14 +106,9 @@ impl BulkSender<'_> {
             biased;
             answer = timeout(limit, answer) => match answer {
                 Ok(answer) => answer.unwrap_or(Err(PeerCallError::Lost { peer })),
-                Err(_late) => Err(self.timed_out(limit)),
+                Err(_late) => Err(PeerCallError::timed_out(peer, limit)),
             },
             _ended = self.connection.receiving.join_next() => Err(PeerCallError::Lost { peer }),
         }
-    }
-
-    fn timed_out(&self, limit: Duration) -> PeerCallError {
-        let limit = Millis(u64::try_from(limit.as_millis()).unwrap_or(u64::MAX));
-        PeerCallError::TimedOut { peer: self.route.peer, limit }
     }
 }
