@@ -8,6 +8,7 @@
 pub(crate) mod backlog;
 mod barrier;
 pub(crate) mod candidacy;
+mod distance;
 pub(crate) mod handshake;
 pub(crate) mod members;
 mod proposals;
@@ -267,6 +268,7 @@ impl Store {
             timing,
             dialer,
             campaign_lock: RwLock::default(),
+            long_lease_end: Mutex::default(),
         };
         let closing = Arc::new(AtomicBool::new(false));
         let mut tasks = JoinSet::new();

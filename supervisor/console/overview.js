@@ -20,6 +20,7 @@ export const advice = (next) => sentence(cap(next.replace(/hactl [^`]*$/, '`$&`'
 /** Problem titles. `who` names the affected objects and `is` is the matching verb form. The server provides the details. */
 const TITLES = {
   not_acting: () => 'This member has no leader to ask',
+  lease_too_short: () => 'The leader is too far from the other members',
   unverified: () => 'The cluster’s records may be out of date',
   not_judging: () => 'Failures cannot be detected',
   disarmed: () => 'The cluster is disarmed',
@@ -38,6 +39,7 @@ const TITLES = {
   hardware_mismatch: (who) => `The hardware of ${who} differs from the inventory`,
   backup_failed: (who) => `The backup of ${who} has failed`,
   user_expiring: (who) => `The access of ${who} expires`,
+  member_distant: (who, is) => `${cap(who)} ${is} too far away for an election`,
   member_abstains: (who) => `${cap(who)} abstains`,
   dependency_failed: (who) => `The service of ${who} has lost its storage or network`,
   service_failed: (who) => `The service of ${who} is down`,
@@ -119,6 +121,7 @@ const firstSteps = (voters) => [
 ].filter(Boolean);
 
 const has = ({ problems }, code) => problems.some((it) => it.code === code);
+const hasProblem = ({ problems }, problem) => problems.some((it) => it.problem === problem);
 const isHeld = ({ problems }) => problems.some((it) => it.code === 'down' && it.reason?.code === 'hold');
 
 /** Returns the cluster's overall status: icon, tone, short label, headline and text. */
@@ -128,6 +131,7 @@ export function verdict(overview) {
   const all = sum(instances), bare = all - covered - down - moving - off;
   const are = (n) => `${number(n)} of ${many(all, 'instance')} ${n === 1 ? 'is' : 'are'}`;
   if (has(overview, 'not_acting')) return ['down', 'bad', 'No leader', 'This member sees no working leader', 'Without a leader nothing can fail over. What follows is what this member last knew.'];
+  if (hasProblem(overview, 'lease_too_short')) return ['down', 'bad', 'Cannot fence', 'The leader cannot fence, so nothing fails over', 'The members are too far apart for their timers.'];
   if (has(overview, 'unverified')) return ['down', 'bad', 'Not verified', 'Nothing is protected until the records are verified', 'The cluster was restored or recovered, and only monitors.'];
   if (has(overview, 'not_judging')) return ['down', 'bad', 'Most nodes silent', 'Most nodes are silent, and nothing fails over', 'The members suspect their own network, so they fence nothing.'];
   if (!all) return ['warn', 'warn', 'Nothing protected', 'Nothing is protected yet', 'This cluster has no instances.'];
@@ -167,7 +171,7 @@ function facts(overview) {
   const voters = members.filter((it) => it.voter), leader = !has(overview, 'not_acting') && members.find((it) => it.leader);
   const heard = voters.filter((it) => isHeard(it, answered_by)).length;
   const mayFail = heard - Math.floor(voters.length / 2) - 1, all = sum(instances), faulty = (nodes.spare ?? 0) - spares_usable;
-  const isBlind = ['not_acting', 'not_judging', 'unverified'].some((code) => has(overview, code));
+  const isBlind = ['not_acting', 'not_judging', 'unverified'].some((code) => has(overview, code)) || hasProblem(overview, 'lease_too_short');
   const acting = !armed.armed ? 'Disarmed' : isBlind ? 'Not working' : isHeld(overview) ? 'On hold' : 'Armed';
   const running = all - (instances.off ?? 0), areUnused = spares_usable > 0 && running > 0 && !covered;
   return h('dl', { class: 'panel facts' },

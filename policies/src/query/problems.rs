@@ -55,6 +55,8 @@ pub struct Problem {
 pub enum ProblemCode {
     /// The member does not act as leader.
     NotActing,
+    /// The leader is too far from a majority to fence.
+    LeaseTooShort,
     /// The cluster's records may be out of date.
     Unverified,
     /// Too many members abstain.
@@ -113,6 +115,8 @@ pub enum ProblemCode {
     MemberFault,
     /// A member is reachable one way only, or lacks devices that others reach.
     MemberCutOff,
+    /// A member is too far from the leader for an election.
+    MemberDistant,
     /// A member has no vote.
     MemberLearner,
     /// A member runs an older version.

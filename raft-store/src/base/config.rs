@@ -51,8 +51,8 @@ pub struct MemberTls {
 pub struct Timing {
     /// The heartbeat interval. openraft ticks every 1.5 heartbeats. A lower value costs CPU; a higher one delays elections.
     pub heartbeat: Millis,
-    /// The shortest election timeout, after which a follower may campaign. It is also the length of the lease that a leader needs in order
-    /// to act (R5).
+    /// The shortest election timeout, after which a follower may campaign. It is also the usual length of the lease that a leader needs in
+    /// order to act (R5).
     pub election_min: Millis,
     /// The longest election timeout. For this long after contact with the leader, a follower also refuses to vote for anyone else (openraft
     /// 0.9.25 `engine_config.rs:56`, `engine_impl.rs:305`).
@@ -163,6 +163,11 @@ impl StoreSettings {
 }
 
 impl Timing {
+    /// The lease that a leader asks a distant voter for. It is limited to twice the usual one, because a successor must wait for it.
+    pub(crate) fn long_lease(&self) -> Millis {
+        self.election_max.min(Millis(self.election_min.0.saturating_mul(2)))
+    }
+
     /// Checks the relations between the times.
     ///
     /// # Errors

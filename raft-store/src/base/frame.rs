@@ -211,7 +211,7 @@ pub(crate) struct Hello {
     pub(crate) level: u32,
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) provider_kinds: BTreeSet<String>,
-    /// The longest lease that the sender takes as a leader; absent if its software is too old to announce it.
+    /// The lease that the sender takes as a leader, unless it is granted a longer one; absent if its software is too old to announce it.
     #[serde(default)]
     pub(crate) lease_ms: Option<u64>,
     pub(crate) protocol: u32,
@@ -254,12 +254,17 @@ pub(crate) struct AppendRequest {
     pub(crate) previous: Option<LogId>,
     pub(crate) entries: Vec<LogEntry>,
     pub(crate) committed: Option<LogId>,
+    /// Asks the receiver to help elect nobody for this long. Releases up to 0.3 ignore it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) long_lease_ms: Option<u64>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum AppendReply {
     All,
+    /// Like `All`, and grants the request's `long_lease_ms`.
+    LongLease,
     Upto(Option<LogId>),
     Conflict,
     HigherVote(Vote),

@@ -11,10 +11,12 @@ use crate::base::types::Vote;
 use crate::net::link::PeerCallError;
 use crate::net::pace::ONE_PACKET_BYTES;
 use crate::net::peers::Links;
+use crate::safety::lease::lease_end;
+use crate::safety::renewals::{Renewal, Renewals};
 use crate::safety::vote_gate::VoteGate;
 use crate::storage::disk::RaftDisk;
 use parking_lot::Mutex;
-use policies::{MemberId, Mono};
+use policies::{MemberId, Millis, Mono};
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -30,11 +32,20 @@ pub(crate) struct Sender {
     is_muted: AtomicBool,
     /// When we last sent an append or heartbeat to anybody, in [`boottime`] milliseconds.
     last_sent: AtomicU64,
+    pub(crate) renewals: Mutex<Renewals>,
 }
 
 impl Sender {
     pub(crate) fn new(timing: Timing, gate: Arc<VoteGate>, disk: Arc<RaftDisk>) -> Sender {
-        Sender { timing, gate, disk, is_muted: AtomicBool::new(false), last_sent: AtomicU64::new(0) }
+        let renewals = Mutex::new(Renewals::new(timing.heartbeat));
+        Sender {
+            timing,
+            gate,
+            disk,
+            is_muted: AtomicBool::new(false),
+            last_sent: AtomicU64::new(0),
+            renewals,
+        }
     }
 
     /// While muted, no append or heartbeat is begun, so that the followers may vote again. openraft's own switch stops only its timer, and
@@ -82,7 +93,8 @@ impl Follower {
 
     /// Sends a heartbeat that says nothing about the log. Every member that follows `vote` acknowledges it.
     pub(crate) async fn heartbeat(&self, vote: Vote) -> Result<AppendReply, PeerCallError> {
-        let request = AppendRequest { vote, previous: None, entries: vec![], committed: None };
+        let long_lease_ms = self.long_lease_ms();
+        let request = AppendRequest { vote, previous: None, entries: vec![], committed: None, long_lease_ms };
         self.call(&request, self.encode(&request)?).await
     }
 
@@ -125,9 +137,14 @@ impl Follower {
         self.seen.lock().higher_vote.filter(|higher| *higher > vote)
     }
 
-    /// How long the last answered heartbeat took.
-    pub(crate) fn round_trip(&self) -> Duration {
-        self.seen.lock().round_trip
+    /// Whether the last answered heartbeat took a heartbeat interval or more.
+    pub(crate) fn is_distant(&self) -> bool {
+        self.seen.lock().round_trip >= self.sender.heartbeat_interval()
+    }
+
+    /// The lease to ask for. A near member is not asked, so that it can succeed a dead leader sooner.
+    pub(crate) fn long_lease_ms(&self) -> Option<u64> {
+        self.is_distant().then_some(self.sender.timing.long_lease().0)
     }
 
     fn encode(&self, request: &AppendRequest) -> Result<Frame, PeerCallError> {
@@ -152,9 +169,8 @@ impl Follower {
 
         let reply = reply.parse().map_err(|source| PeerCallError::Frame { peer, source })?;
         match reply {
-            AppendReply::All | AppendReply::Upto(_) => {
-                self.sender.gate.acknowledge(request.vote, peer.0, sent);
-            }
+            AppendReply::All | AppendReply::Upto(_) => self.renew_lease(request, sent, None),
+            AppendReply::LongLease => self.renew_lease(request, sent, request.long_lease_ms.map(Millis)),
             AppendReply::HigherVote(vote) => {
                 let mut seen = self.seen.lock();
                 seen.higher_vote = seen.higher_vote.max(Some(vote));
@@ -162,6 +178,20 @@ impl Follower {
             AppendReply::Conflict => {}
         }
         Ok(reply)
+    }
+
+    fn renew_lease(&self, request: &AppendRequest, sent: Mono, long_lease: Option<Millis>) {
+        let (sender, member) = (&self.sender, self.member.0);
+        let end = lease_end(sent, long_lease.unwrap_or(sender.timing.election_min));
+        sender.gate.acknowledge(request.vote, member, sent);
+        if long_lease.is_some() {
+            sender.gate.extend_lease(request.vote, member, end);
+        }
+
+        // The time of an append also depends on its size and on the member's disk.
+        if request.entries.is_empty() {
+            sender.renewals.lock().record(member, Renewal { sent, answered: boottime(), lease_end: end });
+        }
     }
 
     /// Sends a heartbeat's frame. Its answer is awaited until an election could have begun.

@@ -56,6 +56,26 @@ pub(crate) struct PeerService {
     pub(crate) dialer: Arc<dyn Dialer>,
     /// Read-locked while openraft processes a leader's request, and write-locked while deciding whether to campaign.
     pub(crate) campaign_lock: RwLock<()>,
+    /// The end of the latest long lease that we granted (`safety/lease.rs`). Changed only under `campaign_lock`.
+    pub(crate) long_lease_end: Mutex<Option<Instant>>,
+}
+
+impl PeerService {
+    /// openraft and the vote gate refuse votes for `election_max`, so only our own campaign has to wait for the lease.
+    fn grant_long_lease(&self, received: Instant, length: Millis) -> bool {
+        if length > self.timing.election_max {
+            return false;
+        }
+        let mut end = self.long_lease_end.lock();
+        *end = (*end).max(Some(received + Duration::from_millis(length.0)));
+        true
+    }
+
+    /// `None` if every long lease that we granted has ended.
+    fn long_lease_left(&self) -> Option<Duration> {
+        let end = (*self.long_lease_end.lock())?;
+        Some(end.saturating_duration_since(Instant::now())).filter(|left| !left.is_zero())
+    }
 }
 
 /// Why a connection or call is refused. The text goes to the peer and, for connections, into our log.
@@ -91,6 +111,8 @@ enum PeerRequestError {
     OldLeader,
     #[error("this member cannot start an election yet: its last contact with the leader was only {0:?} ago")]
     Promised(Duration),
+    #[error("this member cannot start an election yet: the leader's lease lasts another {0:?}")]
+    LongLease(Duration),
     #[error("Raft core error: {0}")]
     Core(String),
 }
@@ -318,6 +340,7 @@ impl PeerSession<'_> {
 
     async fn append(&mut self, mut append: AppendRequest) -> Result<AppendReply, PeerRequestError> {
         self.must_be_of_peer(append.vote)?;
+        let (received, long_lease) = (Instant::now(), append.long_lease_ms.map(Millis));
         // Reject entries with a gap. A leader can purge entries that a replication task is about to read. openraft 0.9.25 then sends the
         // remaining entries, and the follower would store them after a hole in its log.
         let first = append.previous.map_or(0, |id| id.index.saturating_add(1));
@@ -341,7 +364,10 @@ impl PeerSession<'_> {
         let _guard = self.service.campaign_lock.read().await;
         Ok(match self.service.raft.append_entries(request).await.map_err(core)? {
             _ if is_early => return Err(Ineligible::StartupGrace.into()),
-            AppendEntriesResponse::Success => AppendReply::All,
+            AppendEntriesResponse::Success => {
+                let is_granted = long_lease.is_some_and(|it| self.service.grant_long_lease(received, it));
+                if is_granted { AppendReply::LongLease } else { AppendReply::All }
+            }
             AppendEntriesResponse::PartialSuccess(last) => AppendReply::Upto(last.map(LogId::from)),
             AppendEntriesResponse::Conflict => AppendReply::Conflict,
             AppendEntriesResponse::HigherVote(vote) => AppendReply::HigherVote(vote.into()),
@@ -408,6 +434,9 @@ impl PeerSession<'_> {
         {
             return Ok(());
         }
+        if let Some(left) = self.service.long_lease_left() {
+            tokio::time::sleep(left).await;
+        }
         match self.campaign_after(leader, turn).await {
             Err(PeerRequestError::Promised(ago)) => tokio::time::sleep(turn.saturating_sub(ago)).await,
             done => return done,
@@ -430,6 +459,9 @@ impl PeerSession<'_> {
             self.service.raft.with_raft_state(move |state| inspect(state)).await.map_err(core)?;
         if newest != leader {
             return Err(PeerRequestError::OldLeader);
+        }
+        if let Some(left) = self.service.long_lease_left() {
+            return Err(PeerRequestError::LongLease(left));
         }
         match last_contact {
             Some(ago) if ago < promise => Err(PeerRequestError::Promised(ago)),

@@ -119,6 +119,7 @@ impl Client {
             previous: request.prev_log_id.map(LogId::from),
             entries: request.entries.iter().take(self.batch_max).map(LogEntry::from).collect(),
             committed: request.leader_commit.map(LogId::from),
+            long_lease_ms: self.follower.long_lease_ms(),
         };
         let (reply, answer) = oneshot::channel();
         let last = append.entries.last().map(|entry| entry.id);
@@ -134,7 +135,7 @@ impl Client {
     async fn heartbeat(&mut self, request: &AppendEntriesRequest<Types>) -> Result<AppendReply, RpcError> {
         let (heartbeat, peer) = (self.begin(request).await?, self.member);
         // The answer would come too late for openraft, and the next entries would wait for nothing. It still counts for the lease.
-        if self.follower.round_trip() >= self.heartbeat_interval {
+        if self.follower.is_distant() {
             return Err(NetworkError::new(&PeerCallError::NotAwaited { peer }).into());
         }
         let answer = heartbeat.answer.await.unwrap_or(Err(PeerCallError::Lost { peer }));
@@ -160,7 +161,7 @@ impl Client {
             Err(_) => self.batch_max,
         };
         let stored = match answer.map_err(|error| unreachable(&error))? {
-            AppendReply::All => last_sent,
+            AppendReply::All | AppendReply::LongLease => last_sent,
             AppendReply::Upto(last) => last,
             refusal @ (AppendReply::Conflict | AppendReply::HigherVote(_)) => return Ok(refusal),
         };
@@ -209,7 +210,7 @@ impl RaftNetwork<Types> for Client {
             None => self.entries(&request).await?,
         };
         Ok(match reply {
-            AppendReply::All => AppendEntriesResponse::Success,
+            AppendReply::All | AppendReply::LongLease => AppendEntriesResponse::Success,
             AppendReply::Upto(last) => AppendEntriesResponse::PartialSuccess(last.map(openraft::LogId::from)),
             AppendReply::Conflict => AppendEntriesResponse::Conflict,
             AppendReply::HigherVote(vote) => AppendEntriesResponse::HigherVote(vote.into()),

@@ -10,6 +10,8 @@
 //! lease that it issued lasts. Every electing quorum shares a voter with the quorum that acknowledged, so nobody is elected before the
 //! send time plus `election_max`; the lease is the shorter `election_min`, minus an allowance for clock drift.
 //! A voter may campaign sooner, but never within the `election_min` that we announced to it ([`crate::safety::succession`]).
+//! A distant voter's answer leaves too little of that. So it is asked for a *long lease* of at most its own `election_max`, and if its
+//! answer grants that, it does not campaign within it either (`net/listen.rs`).
 //! Voters measure with CLOCK_MONOTONIC, which stops during suspend and so only lengthens their promise; the leader measures with
 //! CLOCK_BOOTTIME, which keeps running.
 
@@ -48,6 +50,8 @@ pub(crate) struct LeaderLease {
     vote: Option<Vote>,
     /// Per voter: send time of the newest request of this leadership that it acknowledged.
     acknowledged: BTreeMap<u64, Mono>,
+    /// Per voter: the end of the latest long lease that it granted to this leadership.
+    long_ends: BTreeMap<u64, Mono>,
     /// The end of the longest lease issued. Until then we refuse all vote requests.
     promised: Mono,
     /// Number of vote requests that openraft is processing. While there are any, we may already have voted.
@@ -72,9 +76,18 @@ impl LeaderLease {
             }
             self.vote = Some(vote);
             self.acknowledged.clear();
+            self.long_ends.clear();
         }
         let newest = self.acknowledged.entry(voter).or_default();
         *newest = (*newest).max(sent);
+    }
+
+    /// `voter` granted a long lease until `end`, in an answer that was passed to [`LeaderLease::acknowledge`].
+    pub(crate) fn extend(&mut self, vote: Vote, voter: u64, end: Mono) {
+        if self.vote == Some(vote) {
+            let latest = self.long_ends.entry(voter).or_default();
+            *latest = (*latest).max(end);
+        }
     }
 
     /// Issues the lease of leadership `vote` as of `now`, and promises not to vote until it ends. The returned end may be in the past.
@@ -90,11 +103,17 @@ impl LeaderLease {
             return None;
         }
         let same = self.vote == Some(vote);
-        let of = |id: u64| match id == me {
-            true => Some(now),
-            false => self.acknowledged.get(&id).copied().filter(|_| same),
+        // No lease reaches further ahead than this, because a restarted leader waits only `election_min` before it campaigns.
+        let own_end = lease_end(now, election_min);
+        let end_of = |id: u64| {
+            if id == me {
+                return Some(own_end);
+            }
+            let usual = self.acknowledged.get(&id).map(|sent| lease_end(*sent, election_min));
+            usual.max(self.long_ends.get(&id).copied()).filter(|_| same)
         };
-        let end = lease_end(quorum_time(voter_sets, of)?, election_min);
+
+        let end = quorum_time(voter_sets, end_of)?.min(own_end);
         self.promised = self.promised.max(end);
         Some(end)
     }
@@ -175,6 +194,25 @@ mod tests {
             Some(Mono(1284)),
             "long past, and says so"
         );
+    }
+
+    #[test]
+    fn a_long_lease_needs_a_quorum_and_ends_with_the_leadership() {
+        let mut lease = LeaderLease::default();
+        let voters = [set(&[1, 2, 3, 4, 5])];
+        lease.acknowledge(VOTE, 2, Mono(900));
+        lease.acknowledge(VOTE, 3, Mono(900));
+        lease.extend(VOTE, 2, Mono(1488));
+        assert_eq!(lease.issue(VOTE, 1, &voters, Mono(1100), MIN), Some(Mono(1194)));
+        lease.extend(VOTE, 3, Mono(1488));
+        assert_eq!(lease.issue(VOTE, 1, &voters, Mono(1100), MIN), Some(Mono(1100 + 294)));
+        assert_eq!(lease.issue(VOTE, 1, &voters, Mono(1300), MIN), Some(Mono(1488)));
+        assert_eq!(lease.vote_begins(Mono(1487)), Err(LeaseActive { left: Millis(1) }));
+
+        let next = Vote { term: 4, ..VOTE };
+        lease.acknowledge(next, 2, Mono(1000));
+        lease.extend(VOTE, 3, Mono(1488));
+        assert_eq!(lease.issue(next, 1, &voters, Mono(1300), MIN), None);
     }
 
     #[test]

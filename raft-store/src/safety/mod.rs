@@ -2,6 +2,7 @@
 
 pub(crate) mod connectivity;
 pub(crate) mod lease;
+pub(crate) mod renewals;
 pub(crate) mod rollback;
 pub(crate) mod succession;
 pub(crate) mod vote_gate;

@@ -3,6 +3,7 @@
 //! openraft waits for `election_max` plus an election timeout, which suits a leader that is only slow. When the leader's connection closes
 //! and its port refuses new ones, its followers campaign as soon as the lease announced in its hello has expired. Even if the leader is
 //! alive, no election overlaps its lease (R5): the lease counts from when a call is sent, and a follower's wait from when the call arrives.
+//! A follower that has granted a long lease waits for that too.
 //!
 //! A follower refuses to vote until it is a candidate itself, and among the candidates of one term openraft prefers the higher id. So the
 //! followers take turns to campaign, in ascending order of their ids. If that elects nobody, openraft's timer takes over.

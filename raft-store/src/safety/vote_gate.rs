@@ -50,6 +50,11 @@ impl VoteGate {
         self.lease().acknowledge(vote, voter, sent);
     }
 
+    /// See [`LeaderLease::extend`].
+    pub(crate) fn extend_lease(&self, vote: Vote, voter: u64, end: Mono) {
+        self.lease().extend(vote, voter, end);
+    }
+
     /// See [`LeaderLease::acknowledged`].
     pub(crate) fn acknowledged(&self, member: u64) -> Option<Mono> {
         self.lease().acknowledged(member)

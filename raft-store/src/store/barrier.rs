@@ -102,7 +102,15 @@ impl Store {
         };
         while !is_majority(&following) {
             match heartbeats.join_next().await {
-                Some(Ok((id, Ok(AppendReply::All | AppendReply::Upto(_) | AppendReply::Conflict)))) => {
+                Some(Ok((
+                    id,
+                    Ok(
+                        AppendReply::All
+                        | AppendReply::LongLease
+                        | AppendReply::Upto(_)
+                        | AppendReply::Conflict,
+                    ),
+                ))) => {
                     following.insert(id);
                 }
                 Some(Ok((_, Ok(AppendReply::HigherVote(_))))) => {

@@ -2,7 +2,7 @@
 
 use crate::common::{PATIENCE, TIMING, note, until};
 use crate::wire::{Conditions, Wire};
-use policies::{Command, Level, MemberId, Millis, Proposal};
+use policies::{Command, LeaderEpoch, Level, MemberId, Millis, Mono, Proposal, Step};
 use raft_store::base::environment::{Environment, MemoryBlockStore};
 use raft_store::{Member, ProposeError, SnapshotConfig, Store, StoreEvent, StoreSettings, Timing};
 use serde_json::json;
@@ -20,8 +20,17 @@ const SOUND: Conditions = Conditions {
 };
 const TWO_MBIT: Conditions = Conditions { bytes_per_second: Some(250_000), ..SOUND };
 const FAR: Conditions = Conditions { round_trip: Duration::from_millis(100), ..SOUND };
+/// Longer than the usual lease, and than the time for a vote.
+const VERY_FAR: Conditions = Conditions { round_trip: Duration::from_millis(320), ..SOUND };
+/// What the supervisor needs of the lease to send a command.
+const SEND_MAX: Millis = Millis(50);
 /// The shortest limit that is allowed, so that the tests exceed it soon.
 const PROPOSE_LIMIT: Millis = Millis(2 * TIMING.election_max.0);
+
+fn now() -> Mono {
+    let now = Duration::from(nix::time::clock_gettime(nix::time::ClockId::CLOCK_BOOTTIME).unwrap());
+    Mono(now.as_millis().try_into().unwrap())
+}
 
 /// Three voters, of which the first leads.
 struct Members {
@@ -77,6 +86,14 @@ impl Members {
         self.stores[0].propose(note("x".repeat(bytes))).await.unwrap().1.unwrap();
     }
 
+    /// The followers learn of the last commit by a heartbeat, so their links for heartbeats are open afterwards.
+    async fn await_heartbeats(&self) {
+        self.commit(1).await;
+        let last = self.stores[0].progress().last;
+        until("all have applied it", || self.stores.iter().all(|store| store.progress().applied >= last))
+            .await;
+    }
+
     /// Each new leadership begins with an entry, so there was no election if the log has grown by the proposals alone.
     fn log_length(&self) -> u64 {
         self.stores[0].progress().last.unwrap().0
@@ -118,13 +135,64 @@ async fn a_distant_majority_elects_commits_reads_and_grants_the_lease() {
     members.stores[0].shutdown().await;
 
     let survivors = &members.stores[1..];
-    let now = || Duration::from(nix::time::clock_gettime(nix::time::ClockId::CLOCK_BOOTTIME).unwrap());
-    let has_lease = |store: &Store| store.lease_end().is_some_and(|end| Duration::from_millis(end.0) > now());
+    let has_lease = |store: &Store| store.lease_end() > Some(now());
     until("a survivor has the lease", || survivors.iter().any(has_lease)).await;
     let leader = survivors.iter().find(|store| store.is_leader()).unwrap();
     let (index, _) = leader.propose(note("x".repeat(5_000))).await.unwrap();
     leader.barrier().await.unwrap();
     assert_eq!(leader.read(|state| state.applied), index);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn very_distant_voters_grant_a_long_lease_and_are_named_as_too_far_to_vote() {
+    let members = Members::new(SOUND).await;
+    members.await_heartbeats().await;
+    members.wire.set(VERY_FAR);
+    let leader = &members.stores[0];
+
+    until("both are too far", || leader.voters_beyond_election().len() == 2).await;
+    until("the leader may act", || leader.lease_end() > Some(now() + SEND_MAX)).await;
+    assert_eq!(leader.round_trip_beyond_lease(SEND_MAX), None);
+    assert!(members.stores[1].voters_beyond_election().is_empty());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_that_gets_no_long_lease_knows_that_it_cannot_act() {
+    let old = Conditions { is_release_0_3: true, ..SOUND };
+    let members = Members::new(old).await;
+    members.await_heartbeats().await;
+    let leader = &members.stores[0];
+    assert_eq!(leader.round_trip_beyond_lease(SEND_MAX), None);
+
+    members.wire.set(Conditions { is_release_0_3: true, ..VERY_FAR });
+    until("the leader knows", || leader.round_trip_beyond_lease(SEND_MAX) > Some(TIMING.election_min)).await;
+    assert!(leader.lease_end() < Some(now()));
+
+    members.wire.set(old);
+    until("it is over", || leader.round_trip_beyond_lease(SEND_MAX).is_none()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_follower_succeeds_a_dead_leader_only_after_the_long_lease_that_it_granted() {
+    let members = Members::new(SOUND).await;
+    let leader = &members.stores[0];
+    let command = Command::Lead { leader: LeaderEpoch(0), step: Step::Raise { level: Level::NEWEST } };
+    leader.propose(Proposal { command, ..note("") }).await.unwrap().1.unwrap();
+    members.await_heartbeats().await;
+
+    // The heartbeats beside these entries show the leader the distance.
+    members.wire.set(FAR);
+    for _ in 0..3 {
+        members.commit(1).await;
+    }
+    let asked = now();
+    members.commit(1).await;
+    members.wire.set(SOUND);
+    leader.shutdown().await;
+
+    let follows = |store: &Store| store.leader().is_some_and(|it| it.id == leader.me());
+    until("both have given it up", || !members.stores[1..].iter().any(follows)).await;
+    assert!(now() >= asked + TIMING.election_max);
 }
 
 #[tokio::test(flavor = "multi_thread")]

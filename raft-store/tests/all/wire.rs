@@ -19,7 +19,7 @@ pub(crate) struct Conditions {
     pub(crate) round_trip: Duration,
     /// A larger write is lost, and so is all that follows on its connection.
     pub(crate) write_bytes_max: Option<usize>,
-    /// No member announces that it reads parts.
+    /// No member announces that it reads parts, and none grants a long lease.
     pub(crate) is_release_0_3: bool,
 }
 
@@ -57,11 +57,13 @@ impl Wire {
         if conditions.write_bytes_max.is_some_and(|max| bytes.len() > max) {
             return None;
         }
-        let flag = b"reads_parts";
-        if conditions.is_release_0_3
-            && let Some(at) = bytes.windows(flag.len()).position(|window| window == flag)
-        {
-            bytes[at] = b'_';
+        for key in ["reads_parts", "long_lease_ms"].map(str::as_bytes) {
+            // Calls that overlap may share a write.
+            while conditions.is_release_0_3
+                && let Some(at) = bytes.windows(key.len()).position(|window| window == key)
+            {
+                bytes[at] = b'_';
+            }
         }
 
         let size = u32::try_from(bytes.len()).unwrap();

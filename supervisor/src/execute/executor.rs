@@ -25,7 +25,7 @@ use tracing::{Instrument, info_span};
 /// Lease time that must remain at the last lease check, to cover a socket write and a trip across a LAN. Lower: a scheduling pause after the
 /// check is not covered. Higher: a leader whose heartbeats are slow cannot act. Requests that arrive even later are covered by the wait for
 /// older commands (`power_effect_max`, `provider_effect_max`).
-const SEND_MAX: Millis = Millis(50);
+pub(crate) const SEND_MAX: Millis = Millis(50);
 
 /// Time limit for one pre-failover check at a provider. Longer: a hung provider is reported late and delays other checks. Shorter: a storage
 /// controller that takes seconds appears to be down.

@@ -131,8 +131,11 @@ impl ProblemContext<'_> {
             }
             all.extend(self.cut_off(id));
         }
-        let faults = members.faults.iter().cloned();
-        all.extend(faults.map(|MemberFault { id, code, text, next }| warning(code, id, text, next)));
+        for MemberFault { id, code, text, next } in members.faults.iter().cloned() {
+            let stops_failovers = code == ProblemCode::LeaseTooShort;
+            let severity = if stops_failovers { Severity::Critical } else { Severity::Warning };
+            all.push(Problem { severity, ..warning(code, id, text, next) });
+        }
         all.extend(self.not_judging(&listed));
     }
 

@@ -25,8 +25,9 @@ pub(crate) fn status(status: &ClusterStatus, screen: &Screen) -> String {
     }
     text.extend(next.map(|next| format!("Next:  {next}\n")));
     // The headline or the footer already reports these.
-    let already_reported = [ProblemCode::NotActing, ProblemCode::NotJudging, ProblemCode::Disarmed]
-        .map(|code| variant_name(&code));
+    let already_reported =
+        [ProblemCode::NotActing, ProblemCode::LeaseTooShort, ProblemCode::NotJudging, ProblemCode::Disarmed]
+            .map(|code| variant_name(&code));
     let (notes, faults): (Vec<_>, Vec<_>) = problems
         .iter()
         .filter(|it| !already_reported.contains(&it.code))
@@ -206,7 +207,7 @@ fn protection<'a>(
         let next = "start or reconnect a majority of the voters; see hactl member list";
         not_protected("no quorum, so nothing can fail over", Some(next))
     } else if let Some(reason) = &status.not_acting {
-        not_protected(reason, next(ProblemCode::NotActing))
+        not_protected(reason, next(ProblemCode::NotActing).or(next(ProblemCode::LeaseTooShort)))
     } else if let Some(reason) = &status.not_judging {
         not_protected(&format!("failure detection is suspended: {reason}"), next(ProblemCode::NotJudging))
     } else if status.instances == 0 {

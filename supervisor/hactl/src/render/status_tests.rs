@@ -4,6 +4,7 @@ use super::tests::{golden, members, screen, status_alone, status_of, status_with
 use super::*;
 use crate::fixture::*;
 use ha_api::types::{ClusterStatus, MemberList};
+use policies::query::problems::{MemberFault, ProblemCode};
 use policies::*;
 
 /// `web` runs on n1, and n2 would take over.
@@ -49,6 +50,17 @@ fn protected_is_said_only_if_nothing_stands_in_the_way() {
         assert!(!text.contains("Nothing needs attention"), "{text}");
         assert_ne!(check(&found).0, 0, "{text}");
     }
+}
+
+#[test]
+fn a_leader_whose_lease_is_too_short_protects_nothing() {
+    let (text, next) = ("too far".to_owned(), "raise the timers".to_owned());
+    let fault = MemberFault { id: MemberId(1), code: ProblemCode::LeaseTooShort, text, next };
+    let found = healthy().facts().status(vec![members().remove(0)], vec![fault], Some(&cover()), None);
+
+    let text = status(&found, &screen());
+    assert!(text.starts_with("NOT PROTECTED: too far\nNext:") && text.contains("raise the timers"), "{text}");
+    assert_eq!(check(&found).0, 2, "{text}");
 }
 
 #[test]

@@ -1,9 +1,10 @@
 //! Describes the member issues that the store detects.
 
+use crate::execute::executor::SEND_MAX;
 use ha_api::base::time;
-use policies::query::problems::ProblemCode;
+use policies::query::problems::{MemberFault, ProblemCode};
 use policies::{MemberId, Millis, first_of};
-use raft_store::MemberIssue;
+use raft_store::{MemberIssue, Store};
 
 /// Returns what is wrong with the member, and what to do next.
 pub(crate) fn describe(id: MemberId, issue: &MemberIssue) -> (String, String) {
@@ -50,6 +51,24 @@ pub(crate) fn describe(id: MemberId, issue: &MemberIssue) -> (String, String) {
             "correct that clock (timedatectl). If it is the right one, restart the members one at a time".to_owned(),
         ),
     }
+}
+
+/// The faults of members that are too far apart for their timers. Only the leader has any.
+pub(crate) fn distance_faults(store: &Store) -> Vec<MemberFault> {
+    let next = "raise raft.election_max and then raft.election_min on every member; see docs/members.md";
+    let fault = |id, code, text| MemberFault { id, code, text, next: next.to_owned() };
+
+    let lease = store.round_trip_beyond_lease(SEND_MAX).map(|round_trip| {
+        let text = format!(
+            "the leader cannot fence: a round trip of {round_trip} to a majority is too long for its lease"
+        );
+        fault(store.me(), ProblemCode::LeaseTooShort, text)
+    });
+    let votes = store.voters_beyond_election().into_iter().map(|(id, round_trip)| {
+        let text = format!("its round trip of {round_trip} to the leader is too long for an election");
+        fault(id, ProblemCode::MemberDistant, text)
+    });
+    lease.into_iter().chain(votes).collect()
 }
 
 pub(crate) fn code(issue: &MemberIssue) -> ProblemCode {

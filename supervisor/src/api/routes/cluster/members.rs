@@ -79,7 +79,7 @@ pub(crate) fn listed(state: &ApiState, committed: &ClusterState, view: &View) ->
     MemberLine::with_faults(&lines(state), faults(state, committed, view))
 }
 
-/// Returns the faults in the members' data, clocks, agents, certificates and webhooks.
+/// Returns the faults in the members' data, distances, clocks, agents, certificates and webhooks.
 pub(crate) fn faults(state: &ApiState, committed: &ClusterState, view: &View) -> Vec<MemberFault> {
     let fault = |code| move |(id, (text, next))| MemberFault { id, code, text, next };
     let concerns = state
@@ -101,6 +101,7 @@ pub(crate) fn faults(state: &ApiState, committed: &ClusterState, view: &View) ->
         super::certificates::expiry_warnings(state).map(fault(problems::ProblemCode::CertificateExpiring));
     let unannounced = policies::query::problems::webhook_faults(committed, &state.cache.own_webhooks());
     concerns
+        .chain(member_issues::distance_faults(&state.store))
         .chain(never_seen.map(fault(problems::ProblemCode::MemberFault)))
         .chain(expiring)
         .chain(unannounced)

@@ -23,14 +23,15 @@ impl Facts<'_> {
     ) -> ClusterStatus {
         let listed = MemberLine::with_faults(&members, faults);
         let all = problems(self.state, self.view, coverage.unwrap_or(&Coverage::default()), &listed);
+        let text_of = |code| all.iter().find(|it| it.code == code).map(|it| it.text.clone());
         ClusterStatus {
             cluster: String::new(),
             level: Some(self.state.level.into()),
             now: self.now,
             answered_by: self.view.member,
             local: false,
-            not_acting: self.view.not_acting.as_ref().map(ToString::to_string),
-            not_judging: all.iter().find(|it| it.code == ProblemCode::NotJudging).map(|it| it.text.clone()),
+            not_acting: text_of(ProblemCode::NotActing).or_else(|| text_of(ProblemCode::LeaseTooShort)),
+            not_judging: text_of(ProblemCode::NotJudging),
             armed: self.state.armed.clone(),
             members,
             nodes: self.node_counts(),
