@@ -32,7 +32,7 @@ pub(super) struct ScenarioFacts {
     /// What the cluster acknowledged.
     pub(super) acked: Vec<AckedOrder>,
     pub(super) ends: Vec<MemberExit>,
-    /// What each running member remembers, at the same moment.
+    /// What each running member remembers at the end.
     pub(super) memories: BTreeMap<MemberId, AppliedState>,
     /// What each member left on its disk.
     #[serde(skip)]
@@ -106,9 +106,9 @@ impl AppliedState {
 }
 
 impl ScenarioFacts {
-    /// The memory of the first member; [`super::checks`] and [`super::sim_checkers`] make sure that all are the same.
+    /// The newest memory; [`super::checks`] and [`super::sim_checkers`] make sure that all come from the same log.
     pub(super) fn memory(&self) -> Option<&AppliedState> {
-        self.memories.values().next()
+        self.memories.values().max_by_key(|memory| memory.applied)
     }
 
     /// All failovers, oldest first.

@@ -1,13 +1,13 @@
 //! The end of a scenario: heals all faults, waits for the members to settle, and reads their state.
 //!
-//! Why it exists: members can only be compared at an equal log index, and only a healed cluster comes to one.
+//! Why it exists: a member's state must be read at one log index, and only in a healed cluster do all members catch up.
 //! What it never does: judge; a member that does not answer is missing from the facts, and a check says so.
 
 use super::facts::{AppliedState, ScenarioFacts};
 use super::logs;
 use super::rig::{ScenarioRig, members};
 use crate::harness::error::HarnessError;
-use crate::harness::wait::WaitStatus;
+use crate::harness::wait::{WaitStatus, until};
 use crate::rack::description::MachineDescription;
 use ha_api::types::{
     ClusterStatus, FailoverDetail, FailoverLine, InstanceDetail, InstanceLine, NodeDetail, NodeLine,
@@ -16,6 +16,11 @@ use ha_api::types::{
 use policies::{LogIndex, MemberId, causes};
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// A member's memory is read with one request for each node, and again if an entry comes meanwhile. So this covers the last entries of a
+/// failover, and two readings of a large inventory.
+const MEMORY_PATIENCE: Duration = Duration::from_secs(180);
 
 /// Ends the scenario and returns what is known of it.
 pub(super) async fn gather(mut rig: ScenarioRig<'_>) -> Result<ScenarioFacts, HarnessError> {
@@ -56,29 +61,44 @@ pub(super) async fn gather(mut rig: ScenarioRig<'_>) -> Result<ScenarioFacts, Ha
     Ok(facts)
 }
 
-/// What every running member remembers, all at the same index.
+/// What every running member remembers, once it has reached the index that the leader had. The indexes may differ: the leader records
+/// that commands are final until a minute after a failover, and each memory is compared with the log up to its own index.
 async fn memories(rig: &ScenarioRig<'_>) -> Result<BTreeMap<MemberId, AppliedState>, HarnessError> {
     let running: Vec<MemberId> = members().filter(|id| rig.stage.cluster.pid(*id).is_some()).collect();
-    rig.look_for("all running members to remember up to the same index", async || {
-        let mut found = BTreeMap::new();
-        for member in &running {
-            match memory(rig, *member).await {
-                Ok(memory) => found.insert(*member, memory),
-                Err(error) => return WaitStatus::NotYet(format!("{member}: {}", causes(&error))),
-            };
-        }
-        let indices: Vec<LogIndex> = found.values().map(|memory| memory.applied).collect();
-        match indices.windows(2).all(|pair| pair.first() == pair.last()) {
-            true => WaitStatus::There(found),
-            false => WaitStatus::NotYet(format!("{indices:?}")),
-        }
-    })
-    .await
+    let mut newest = LogIndex(0);
+    for &member in &running {
+        let answers = async || status_of(applied(rig, member).await);
+        newest = newest.max(rig.look_for(&format!("{member} to answer"), answers).await?);
+    }
+
+    let mut found = BTreeMap::new();
+    for member in running {
+        let (what, log) =
+            (format!("{member} to remember up to {newest}"), rig.stage.cluster.newest_log(member));
+        let remembers = async || Ok(status_of(memory(rig, member, newest).await));
+        found.insert(member, until(&what, MEMORY_PATIENCE, &log, remembers).await?);
+    }
+    Ok(found)
 }
 
-/// What one member remembers; read again if it learned something meanwhile.
-async fn memory(rig: &ScenarioRig<'_>, member: MemberId) -> Result<AppliedState, HarnessError> {
+fn status_of<T>(result: Result<T, HarnessError>) -> WaitStatus<T> {
+    match result {
+        Ok(found) => WaitStatus::There(found),
+        Err(error) => WaitStatus::NotYet(causes(&error)),
+    }
+}
+
+/// What one member remembers. Fails if it has not applied `wanted` yet, or applies more while it is read.
+async fn memory(
+    rig: &ScenarioRig<'_>,
+    member: MemberId,
+    wanted: LogIndex,
+) -> Result<AppliedState, HarnessError> {
     let before = applied(rig, member).await?;
+    if before < wanted {
+        return Err(HarnessError::Unexpected(format!("it has applied only {before}")));
+    }
+
     let nodes: Vec<NodeLine> = get(rig, member, "/v1/nodes").await?;
     let mut records = policies::util::records::Records::default();
     for name in nodes.into_iter().map(|line| line.name) {

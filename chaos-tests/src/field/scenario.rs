@@ -74,7 +74,7 @@ pub enum Scenario {
     ShortOfProcessor,
     /// Each member sends 2 Mbit/s; a node hangs while a large inventory is applied
     CongestedLink,
-    /// The leader's machine dies, one survivor is 100 ms away, and a node hangs
+    /// The leader's machine dies, one survivor is 100 ms away each way, and a node hangs
     DistantSurvivor,
     /// The members use jumbo frames, and no path passes them
     JumboFramesDropped,

@@ -16,10 +16,11 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 const RATE: &str = "2mbit";
-const ROUND_TRIP: Duration = Duration::from_millis(100);
-/// Together about 220 kB, or three entries. More nodes would slow the checks, which read each of them from each member.
-const NODES: usize = 200;
-const LABELS: usize = 15;
+const ROUND_TRIP: Duration = Duration::from_millis(200);
+/// Enough for several entries of the largest size.
+const MANY_NODES: Inventory = Inventory { nodes: 1_000, labels: 1 };
+/// About 220 kB, or three entries. The checks read each node from each member, so these take less time.
+const LARGE_NODES: Inventory = Inventory { nodes: 200, labels: 15 };
 /// Processor time of all three members together: a fifth of one core, in slices that are longer than a heartbeat interval.
 const QUOTA_US: &str = "40000";
 const PERIOD_US: &str = "200000";
@@ -27,18 +28,26 @@ const PERIOD_US: &str = "200000";
 const ORDERS: usize = 10;
 const TRANSFERS: usize = 4;
 
+#[derive(Clone, Copy)]
+struct Inventory {
+    nodes: usize,
+    /// Of each node.
+    labels: usize,
+}
+
 /// A node hangs while the inventory is on its way.
 pub(crate) async fn congested(rig: &mut ScenarioRig<'_>) -> Result<String, HarnessError> {
     let leader = rig.leader().await?;
     members().try_for_each(|id| rig.net.congest(Host::Member(id), RATE))?;
     let client = rig.client(leader)?.with_extra_timeout(PATIENCE);
-    let (applied, pause) = tokio::try_join!(apply_inventory(&client), replace_hung_node(rig))?;
+    let (applied, pause) = tokio::try_join!(apply_inventory(&client, MANY_NODES), replace_hung_node(rig))?;
     let leads = rig.leader().await?;
-    Ok(format!("{NODES} nodes took {applied:.1?}, the failover {pause:.1?}; {leader} led, {leads} leads"))
+    let nodes = MANY_NODES.nodes;
+    Ok(format!("{nodes} nodes took {applied:.1?}, the failover {pause:.1?}; {leader} led, {leads} leads"))
 }
 
 pub(crate) async fn distant_survivor(rig: &mut ScenarioRig<'_>) -> Result<String, HarnessError> {
-    let (leader, distant) = (rig.leader().await?, rig.follower().await?);
+    let distant = rig.follower().await?;
     let mut relays = Vec::new();
     for other in rig.others(distant) {
         for (from, to) in [(other, distant), (distant, other)] {
@@ -52,8 +61,10 @@ pub(crate) async fn distant_survivor(rig: &mut ScenarioRig<'_>) -> Result<String
     rig.kill(distant).await?;
     rig.run(distant).await?;
     rig.await_orders(ORDERS).await?;
-    if rig.leader().await? != leader {
-        return Err(HarnessError::Unexpected(format!("{leader} lost the leadership to a distant member")));
+    // Its return may cause an election, because connecting to it takes about as long as it waits for a leader.
+    let leader = rig.leader().await?;
+    if leader == distant {
+        return Err(HarnessError::Unexpected(format!("{distant} is distant, and has become the leader")));
     }
 
     // A dead machine closes no connection and refuses none.
@@ -83,9 +94,9 @@ pub(crate) async fn jumbo_frames_dropped(rig: &mut ScenarioRig<'_>) -> Result<St
     }
 
     let client = rig.client(rig.leader().await?)?.with_extra_timeout(PATIENCE);
-    let applied = apply_inventory(&client).await?;
+    let applied = apply_inventory(&client, LARGE_NODES).await?;
     let pause = replace_hung_node(rig).await?;
-    Ok(format!("{NODES} nodes took {applied:.1?}, a failover {pause:.1?}"))
+    Ok(format!("{} nodes took {applied:.1?}, a failover {pause:.1?}", LARGE_NODES.nodes))
 }
 
 pub(crate) async fn short_of_processor(rig: &mut ScenarioRig<'_>) -> Result<String, HarnessError> {
@@ -100,10 +111,11 @@ pub(crate) async fn short_of_processor(rig: &mut ScenarioRig<'_>) -> Result<Stri
     let next = rig.other_leader(leader).await?;
     rig.await_orders(ORDERS).await?;
     let resumed = killed.elapsed();
-    let applied = apply_inventory(&rig.client(next)?.with_extra_timeout(PATIENCE)).await?;
+    let applied = apply_inventory(&rig.client(next)?.with_extra_timeout(PATIENCE), LARGE_NODES).await?;
     rig.await_orders(ORDERS).await?;
     Ok(format!(
-        "{next} had committed {ORDERS} orders {resumed:.1?} after the kill; {NODES} nodes took {applied:.1?}"
+        "{next} had committed {ORDERS} orders {resumed:.1?} after the kill; {} nodes took {applied:.1?}",
+        LARGE_NODES.nodes
     ))
 }
 
@@ -131,10 +143,11 @@ async fn transfer(client: &Client, to: MemberId) -> Result<(), HarnessError> {
 }
 
 /// Describes nodes without any address, and returns how long that took.
-async fn apply_inventory(client: &Client) -> Result<Duration, HarnessError> {
-    let labels = BTreeMap::from_iter((0..LABELS).map(|number| (format!("note-{number}"), "x".repeat(60))));
+async fn apply_inventory(client: &Client, inventory: Inventory) -> Result<Duration, HarnessError> {
+    let label = |number: usize| (format!("note-{number}"), "x".repeat(60));
+    let labels = BTreeMap::from_iter((0..inventory.labels).map(label));
     let node = |number| json!({ "name": format!("extra-{number}"), "labels": labels });
-    let request = json!({ "node": Vec::from_iter((0..NODES).map(node)) });
+    let request = json!({ "node": Vec::from_iter((0..inventory.nodes).map(node)) });
     let began = Instant::now();
     let applied = client.order::<ApplyResponse>(Method::POST, "/v1/apply", &request).await;
     applied.map_err(|source| HarnessError::Cluster { doing: "apply a large inventory", source })?;
