@@ -17,6 +17,7 @@ mod services;
 pub mod view;
 
 pub use capability::IncapableReason;
+pub use report_pace::ReportPace;
 
 use crate::detect::abstention::{LivenessTable, MassSilence};
 use crate::detect::observations::Observations;

@@ -26,7 +26,7 @@ pub mod util;
 
 pub use engine::delays::Delays;
 pub use engine::view::*;
-pub use engine::{Engine, IncapableReason, Input, Output, ProbeRequest, WatchedBy};
+pub use engine::{Engine, IncapableReason, Input, Output, ProbeRequest, ReportPace, WatchedBy};
 pub use model::command::*;
 pub use model::console_text::hide_console_text;
 pub use model::disk_verification::{PendingVerification, VerificationResult};

@@ -12,11 +12,11 @@ const BURST: u64 = 60;
 
 /// For each node, when its entries so far would have ended at one per [`INTERVAL`].
 #[derive(Clone, Debug, Default)]
-pub(super) struct ReportPace(BTreeMap<NodeId, Mono>);
+pub struct ReportPace(BTreeMap<NodeId, Mono>);
 
 impl ReportPace {
     /// Counts one more entry of the node. Returns when it may be proposed.
-    pub(super) fn next_turn(&mut self, node: &NodeId, now: Mono) -> Mono {
+    pub fn next_turn(&mut self, node: &NodeId, now: Mono) -> Mono {
         let ends_at = self.0.entry(node.clone()).or_insert(now);
         *ends_at = (*ends_at).max(now) + INTERVAL;
 

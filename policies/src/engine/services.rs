@@ -302,3 +302,38 @@ fn service_url(record: &NodeRecord) -> Option<&HttpUrl> {
     let is_watched = record.node.agent_key.is_some() && matches!(record.state, NodeState::Active { .. });
     record.node.probe.http.as_ref().filter(|_| is_watched)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::state::apply::inventory::services::tests::{SITE, apply, site};
+
+    #[test]
+    fn a_changed_machine_id_takes_a_turn_like_a_changed_status() {
+        let (node, now): (NodeId, _) = ("n2".parse().unwrap(), Mono(1_000));
+        let with_card = |card: u32| HolderReport {
+            boot: BootId(1),
+            machine: MachineId([0, card].into()),
+            sequence: 1,
+            seen: LogIndex(0),
+            status: HolderStatus::default(),
+        };
+
+        let mut state = site(SITE).unwrap();
+        let sender = Some(HolderIdentity::of(&with_card(1)));
+        let first = Step::Holder { node: node.clone(), seen: LogIndex(0), status: Box::default(), sender };
+        for step in [Step::Raise { level: Level::INSPECTIONS }, first] {
+            apply(&mut state, Command::Lead { leader: LeaderEpoch(0), step }).unwrap();
+        }
+
+        let mut tracker = ServiceTracker::default();
+        let mut waits = |report: HolderReport| {
+            let due_at = tracker.due_at(&state.nodes[&node], &report, now);
+            let pending = PendingReport { report, bound_at: None, is_ahead: false, due_at };
+            tracker.reports.insert(node.clone(), pending);
+            due_at > now
+        };
+        assert!(!(0..100).any(|_| waits(with_card(1))));
+        assert!((2..100).any(|card| waits(with_card(card))));
+    }
+}

@@ -11,6 +11,11 @@ use vocabulary::{Instance, InstanceId, Level, NodeId, TenantId};
 const PROJECTS_MAX: usize = 2;
 
 impl NodeRecord {
+    /// Whether any project knows the node's present agent key.
+    pub fn is_key_known_to_project(&self) -> bool {
+        !self.key_known_to.is_empty()
+    }
+
     /// Whether a project other than the instance's knows the node's present agent key.
     pub fn exposes_key(&self, instance: &Instance) -> bool {
         self.key_known_to.iter().any(|project| Some(project) != instance.tenant.as_ref())

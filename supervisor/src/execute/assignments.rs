@@ -27,7 +27,7 @@ impl AssignmentKey {
 
     /// Holders keep signatures across upgrades of the members, so this encoding must not change.
     fn signature(&self, assignment: &SignedAssignment) -> blake3::Hash {
-        let SignedAssignment { instance, epoch, volumes, addresses, signature: _ } = assignment;
+        let SignedAssignment { instance, epoch, volumes, addresses, verified, signature: _ } = assignment;
         let mut hasher = blake3::Hasher::new_keyed(&self.0);
         let mut add = |name: &str, value: &str| {
             hasher.update(format!("{name} {} {value}\n", value.len()).as_bytes());
@@ -35,6 +35,7 @@ impl AssignmentKey {
 
         add("instance", instance.as_str());
         add("epoch", &epoch.0.to_string());
+        add("verified", &verified.0.to_string());
         for volume in volumes {
             add("provider", volume.provider.as_str());
             add("volume", volume.volume.as_str());
@@ -49,7 +50,7 @@ impl AssignmentKey {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use policies::Epoch;
+    use policies::{Epoch, LogIndex};
 
     fn key(cluster: u8, node: u8) -> AssignmentKey {
         AssignmentKey::new(&Seal::new(&[cluster; 32], "lab").unwrap(), &Key::new([node; 32]))
@@ -58,7 +59,7 @@ mod tests {
     #[test]
     fn a_signature_holds_for_one_assignment_of_one_node() {
         let text = r#"{"instance": "db", "epoch": 3, "volumes": [{"provider": "nas", "volume": "a"}],
-                       "addresses": ["192.0.2.50"], "signature": ""}"#;
+                       "addresses": ["192.0.2.50"], "verified": 7, "signature": ""}"#;
         let mut signed: SignedAssignment = serde_json::from_str(text).unwrap();
         assert!(!key(1, 1).has_signed(&signed));
 
@@ -69,6 +70,7 @@ mod tests {
         for changed in [
             SignedAssignment { instance: "web".parse().unwrap(), ..signed.clone() },
             SignedAssignment { epoch: Epoch(4), ..signed.clone() },
+            SignedAssignment { verified: LogIndex(8), ..signed.clone() },
             SignedAssignment { volumes: [].into(), ..signed.clone() },
             SignedAssignment { addresses: [[192, 0, 2, 51].into()].into(), ..signed.clone() },
         ] {

@@ -8,7 +8,8 @@ use std::time::Duration;
 /// Time limit for a storage call while a request waits.
 pub(crate) const STORAGE_MAX: Duration = Duration::from_secs(8);
 
-/// Commits the changes in a disk guard's report, and returns the resulting disk state.
+/// Commits the changes in a disk guard's report, and returns the resulting disk state. Only a report that changes something waits for
+/// `log_turn`.
 ///
 /// # Errors
 /// Why this member cannot reply; only a leader with a quorum replies.
@@ -16,6 +17,7 @@ pub async fn handle_report(
     store: &Store,
     node: &NodeId,
     report: Option<DiskReport>,
+    log_turn: impl Future<Output = ()>,
 ) -> Result<DiskResponse, String> {
     store.barrier().await.map_err(|error| causes(&error))?;
     let at = clock::wall();
@@ -24,6 +26,7 @@ pub async fn handle_report(
     if let Some(report) =
         report.filter(|report| store.read(|state| state.is_disk_report_new(node, report, at)))
     {
+        log_turn.await;
         let command = Command::Disk { node: node.clone(), report };
         let proposal = Proposal { at, by: format!("node/{node}"), command };
         if let (_, Err(reason)) = store.propose(proposal).await.map_err(|error| causes(&error))? {

@@ -372,7 +372,7 @@ async fn serve(store: &Store, for_holders: &HolderChannels, call: ClientCall) ->
             Some(CallResult::Answer { request, answer })
         }
         ClientCall::Disk { node, asked, report } => {
-            let answer = supervisor::execute::disks::handle_report(store, &node, report).await.ok();
+            let answer = supervisor::execute::disks::handle_report(store, &node, report, async {}).await.ok();
             Some(CallResult::Disk { node, asked, answer })
         }
         ClientCall::Hold(poll) => {

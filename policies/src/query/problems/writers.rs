@@ -29,6 +29,9 @@ impl ProblemContext<'_> {
         if record.node == *node && !self.state.is_stopped(record) {
             return None;
         }
+        if !found_on.is_trusted_with(record) {
+            return None;
+        }
 
         let mut text = format!("{node} does not hold it, but uses its {}", stray_parts(strays));
         if !strays.findings.is_empty() {

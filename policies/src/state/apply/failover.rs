@@ -126,8 +126,11 @@ impl ClusterState {
             self.node_mut(spare)?.state = NodeState::Reserved { plan: id };
         }
         let moved = decision.instance.as_ref().and_then(|name| self.instances.get(name));
-        let tenant =
-            moved.and_then(|it| it.instance.tenant.clone()).filter(|_| self.level >= Level::SERVICES);
+        let tenant = if self.level >= Level::SERVICES {
+            moved.and_then(|it| it.instance.tenant.clone())
+        } else {
+            None
+        };
         let plan = Plan {
             id,
             at: events.at,
@@ -162,8 +165,12 @@ impl ClusterState {
 
     /// Rejects a decision that raced with the node entering maintenance, or with a stop or start of the instance.
     fn check_still_valid(&self, decision: &Decision) -> Result<(), Rejected> {
+        if self.level < Level::SERVICES {
+            return Ok(());
+        }
+
         let record = decision.instance.as_ref().and_then(|name| self.instances.get(name));
-        let Some(record) = record.filter(|_| self.level >= Level::SERVICES) else { return Ok(()) };
+        let Some(record) = record else { return Ok(()) };
         let from = self.node(&decision.from)?;
         let is_held_back = match Trigger::of(record, &decision.cause) {
             Trigger::Failure => self.may_be_silent(from),
@@ -178,9 +185,11 @@ impl ClusterState {
 
     /// Rejects a decision that raced with an order that takes its spare out of use.
     fn check_spare_still_free(&self, decision: &Decision) -> Result<(), Rejected> {
-        let Some(name) = decision.other_node().filter(|_| self.level >= Level::INSPECTIONS) else {
+        if self.level < Level::INSPECTIONS {
             return Ok(());
-        };
+        }
+
+        let Some(name) = decision.other_node() else { return Ok(()) };
         let spare = self.node(name)?;
 
         if spare.cordoned || spare.maintenance.is_some() || spare.fence_order.is_some() {

@@ -17,7 +17,6 @@ use crate::state::apply::holders::strays::push_stray_events;
 use crate::state::apply::{Events, instance_key, node_key, plan_keys};
 use crate::state::{
     ClusterState, HolderBinding, HolderIdentity, HolderRecord, InstanceRecord, NodeRecord, NodeState,
-    Verification,
 };
 use serde_json::json;
 use vocabulary::*;
@@ -129,7 +128,7 @@ impl ClusterState {
         let service = self.service_on(placed, &record.node);
         HolderOrder::Hold(Box::new(ServiceAssignment {
             epoch: placed.epoch,
-            signed: Some(service.assignment_to_sign(placed.epoch)),
+            signed: Some(service.assignment_to_sign(placed.epoch, self.verified_at().unwrap_or_default())),
             service,
             supervision,
             claims: self.claims_of(&placed.instance),
@@ -190,18 +189,27 @@ impl ClusterState {
     }
 
     /// True if a node's holder process has a placement (epoch) that this state has never made, and no operator has verified the state
-    /// since this leadership began.
+    /// since the placement was signed, or since this leadership began.
     pub(crate) fn is_behind(&self, status: &HolderStatus) -> bool {
-        // Until all members are upgraded, the leader that made the placement may have been one that does not sign.
-        let unsigned = status.holding.as_ref().filter(|_| self.level < Level::INSPECTIONS);
-        let signed = status.signed.as_ref().map(|it| (&it.instance, it.epoch));
-        let Some((instance, epoch)) = signed.or(unsigned.map(|it| (&it.instance, it.epoch))) else {
-            return false;
-        };
-
-        let newest = self.instances.get(instance).map_or(self.epochs_gone, |record| record.epoch);
+        let Some(verified) = self.verified_at() else { return false };
         let leader = self.leadership.map_or(0, |leadership| leadership.epoch.0);
-        epoch > newest && !matches!(self.verification, Verification::Done(at) if at.0 > leader)
+        if verified.0 > leader {
+            return false;
+        }
+
+        let is_unknown = |instance: &InstanceId, epoch: Epoch| {
+            epoch > self.instances.get(instance).map_or(self.epochs_gone, |record| record.epoch)
+        };
+        // What a rollback makes this state forget was signed under its verification, or under a later one.
+        if let Some(signed) = &status.signed {
+            return signed.verified >= verified && is_unknown(&signed.instance, signed.epoch);
+        }
+
+        // Until all members are upgraded, the leader that made the placement may have been one that does not sign.
+        if self.level >= Level::INSPECTIONS {
+            return false;
+        }
+        status.holding.as_ref().is_some_and(|it| is_unknown(&it.instance, it.epoch))
     }
 
     /// True if committing the report would change anything.
@@ -266,16 +274,18 @@ impl ClusterState {
             (record.withheld, record.approved) = (None, None);
         }
         if was("running").is_some_and(|old| events.at.since(old.since) >= MOVE_AGAIN)
-            && let Some(placed) = status.holding.as_ref().and_then(|it| self.instances.get_mut(&it.instance))
+            && let Some(holding) = &status.holding
+            && !self.is_foreign_to(node, &holding.instance)
+            && let Some(placed) = self.instances.get_mut(&holding.instance)
         {
             placed.was_moved = false;
         }
         self.note_foreign_parts(node, events.index);
         self.note_running(node);
 
-        push_holder_events(events, node, old.as_deref(), status, is_newly_bound);
+        push_holder_events(self, events, node, old.as_deref(), status, is_newly_bound);
         let old_status = old.map(|old| old.status).unwrap_or_default();
-        push_stray_events(events, node, &old_status.strays, &status.strays);
+        push_stray_events(self, events, node, &old_status.strays, &status.strays);
         self.push_inspection_events(events, node, &old_status, status);
 
         self.conclude_restart(events, node);
@@ -397,6 +407,7 @@ impl ClusterState {
 }
 
 fn push_holder_events(
+    cluster: &ClusterState,
     events: &mut Events,
     node: &NodeId,
     old: Option<&HolderRecord>,
@@ -415,6 +426,10 @@ fn push_holder_events(
     let same = |a: &Holding, b: &Holding| (&a.instance, a.epoch) == (&b.instance, b.epoch);
     let mut push_event = |holding: &Holding, state: Option<&ServiceState>| {
         let Holding { instance, epoch, .. } = holding;
+        if cluster.is_foreign_to(node, instance) {
+            return;
+        }
+
         let (word, why) = state.map_or(("stopped", None), |state| (state.name(), state.trouble()));
         let values = json!({ "instance": instance, "node": node, "epoch": epoch, "state": word, "why": why });
         let text = format!("{instance} on {node} is {}", state.map_or(word.to_owned(), ToString::to_string));

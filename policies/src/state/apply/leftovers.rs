@@ -86,9 +86,7 @@ impl ClusterState {
 
     /// Why the instance's node may not start the instance yet: another node has leftovers or strays of it.
     pub(crate) fn held_elsewhere(&self, record: &InstanceRecord) -> Option<Waiting> {
-        let mut others = self.nodes.to_reconcile().filter(|other| other.node.name != record.node);
-        let strays = others.find_map(|other| other.strays_of(&record.instance.name));
-        strays.or_else(|| held_by(self.nodes.to_reconcile(), record))
+        self.strays_elsewhere(record).or_else(|| held_by(self.nodes.to_reconcile(), record))
     }
 
     /// Why the instance could not start on a spare. Strays on its own node count in a planned move: the holder process could not confirm

@@ -1,7 +1,7 @@
 //! Advance checks of the provider objects that a failover will need, and their results.
 
 use crate::base::primitives::*;
-use crate::inventory::{Boot, SwitchPort, Volume};
+use crate::inventory::{Boot, Instance, SwitchPort, Volume};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use utoipa::ToSchema;
@@ -55,6 +55,17 @@ impl Check {
             Check::Boot(boot) => &boot.provider,
             Check::Free(node) => &node.provider,
             Check::Blocked(node) => &node.provider,
+        }
+    }
+
+    /// True if it checks a volume or the boot image of the instance.
+    pub fn belongs_to(&self, instance: &Instance) -> bool {
+        match self {
+            Check::Port(_) | Check::Free(_) | Check::Blocked(_) => false,
+            Check::Volume(volume) | Check::Snapshot(volume) | Check::Backup(volume) => {
+                instance.all_volumes().any(|it| it == volume)
+            }
+            Check::Boot(boot) => instance.boot.as_ref() == Some(boot),
         }
     }
 }

@@ -218,12 +218,13 @@ pub struct Service {
 }
 
 impl Service {
-    pub fn assignment_to_sign(&self, epoch: Epoch) -> SignedAssignment {
+    pub fn assignment_to_sign(&self, epoch: Epoch, verified: LogIndex) -> SignedAssignment {
         SignedAssignment {
             instance: self.instance.clone(),
             epoch,
             volumes: self.mounts.iter().map(ServiceMount::volume).collect(),
             addresses: self.addresses.iter().map(|it| it.address.ip).collect(),
+            verified,
             signature: String::new(),
         }
     }

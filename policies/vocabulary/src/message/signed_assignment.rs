@@ -1,6 +1,6 @@
 //! The evidence that a leader has given an instance to a node.
 
-use crate::base::primitives::{Epoch, InstanceId};
+use crate::base::primitives::{Epoch, InstanceId, LogIndex};
 use crate::inventory::Volume;
 use core::net::IpAddr;
 use serde::{Deserialize, Serialize};
@@ -14,6 +14,8 @@ pub struct SignedAssignment {
     pub epoch: Epoch,
     pub volumes: BTreeSet<Volume>,
     pub addresses: BTreeSet<IpAddr>,
+    /// The log entry that had last verified the cluster's records, or 0. After a later one, the assignment no longer disarms the cluster.
+    pub verified: LogIndex,
     /// Covers the other fields and the node's agent key. The member that serves the holder adds it to an order, and removes the whole
     /// assignment from a report if it is wrong.
     pub signature: String,

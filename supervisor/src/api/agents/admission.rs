@@ -2,16 +2,18 @@
 //!
 //! A stranger can send bodies, and requests that it has recorded. A node can also send any number of new ones.
 
+use crate::base::clock;
 use axum::body::{Body, HttpBody};
 use futures::StreamExt;
 use ha_agent::protocol::sealed::HOLDER;
 use ha_api::Problem;
 use parking_lot::Mutex;
-use policies::{BootId, HolderRequest, NodeId};
+use policies::{BootId, HolderRequest, NodeId, ReportPace};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::hash::{BuildHasher, RandomState};
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// Every connection may buffer a body of this size. Only a spare that lacks much for many instances sends a larger one.
@@ -32,6 +34,7 @@ pub(super) struct Admission {
     large_bodies: [tokio::sync::Mutex<()>; LARGE_BODY_QUEUES],
     /// Only nodes that have authenticated.
     nodes: Mutex<BTreeMap<NodeId, NodeRequests>>,
+    disk_reports: Mutex<ReportPace>,
     /// Keyed at random, so that nobody can choose a queue or a collision.
     hasher: RandomState,
 }
@@ -98,6 +101,15 @@ impl Admission {
             if is_login { known.open_logins.clone() } else { known.open_polls.clone() }
         };
         open.acquire_owned().await.ok()
+    }
+
+    /// Waits until one more report of the node's disk guard may enter the log.
+    pub(super) async fn wait_for_log_turn(&self, node: &NodeId) {
+        let now = clock::mono();
+        let due_at = self.disk_reports.lock().next_turn(node, now);
+        if due_at > now {
+            tokio::time::sleep(Duration::from_millis(due_at.since(now).0)).await;
+        }
     }
 }
 

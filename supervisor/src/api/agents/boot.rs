@@ -174,18 +174,20 @@ async fn handle_disk_guard(
 
     let turn = admission.admit_guard(&node, matches!(question, GuardRequest::Login)).await;
     let turn = turn.ok_or_else(|| Problem::internal("the boot service is closed".to_owned()))?;
-    during_turn(turn, answer_disk_guard(state, node, question, reply)).await
+    during_turn(turn, answer_disk_guard(state, admission, node, question, reply)).await
 }
 
 async fn answer_disk_guard(
     state: ApiState,
+    admission: Arc<Admission>,
     node: NodeId,
     question: GuardRequest,
     reply: Responder,
 ) -> Result<Vec<u8>, Problem> {
     let response = match question {
         GuardRequest::Orders(report) => {
-            let response = crate::execute::disks::handle_report(&state.store, &node, report).await;
+            let log_turn = admission.wait_for_log_turn(&node);
+            let response = crate::execute::disks::handle_report(&state.store, &node, report, log_turn).await;
             reply.respond(
                 &response.map_err(|reason| Problem::new(ErrorCode::NotYet, reason, "try another member"))?,
             )
@@ -235,7 +237,7 @@ pub(crate) async fn login(state: &ApiState, node: &NodeId, volume: Volume) -> Re
 /// What the node is told of an error of the storage. Such a text names devices and other nodes, so a project's node does not get it.
 pub(super) fn storage_error_for(state: &ApiState, node: &NodeId, volume: &Volume, reason: String) -> String {
     let is_projects =
-        state.store.read(|state| state.nodes.get(node).is_some_and(|it| !it.key_known_to.is_empty()));
+        state.store.read(|state| state.nodes.get(node).is_some_and(|it| it.is_key_known_to_project()));
     if !is_projects {
         return reason;
     }

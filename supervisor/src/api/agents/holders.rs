@@ -76,8 +76,7 @@ async fn handle_request(
 
     let node = state.store.read(|state| current_name(state, &node));
     let key = agent_key(&state, &node).ok_or_else(|| wrong_key(&node))?;
-    let assignment_key = AssignmentKey::new(&state.seal, &key);
-    let (request, reply) = HOLDER.read_request(&body, key).ok_or_else(|| wrong_key(&node))?;
+    let (request, reply) = HOLDER.read_request(&body, key.clone()).ok_or_else(|| wrong_key(&node))?;
 
     // Until its turn comes, the connection can be evicted like a stranger's.
     let turn = port.admission.admit(&node, &request, &body).await.ok_or_else(replayed)?;
@@ -87,6 +86,7 @@ async fn handle_request(
     let connects = matches!(request, HolderRequest::Connect(_));
     let response = match request {
         HolderRequest::Poll { report, known } => {
+            let assignment_key = AssignmentKey::new(&state.seal, &key);
             let (events, holder) = (port.wakeups.subscribe(&node), (&node, &assignment_key));
             let response = poll(&state.store, &port.reports, events, holder, report, known).await;
             reply.respond(&response.ok_or_else(not_leader)?)

@@ -162,13 +162,7 @@ impl Facts<'_> {
             because: self.state.selection(name).map(|selection| selection.reason),
             can_release: self.state.can_release(record),
             failovers: its.map(|plan| self.failover_line(plan)).collect(),
-            checks: self.checks_matching(|check| match check {
-                Check::Port(_) | Check::Free(_) | Check::Blocked(_) => false,
-                Check::Volume(volume) | Check::Snapshot(volume) | Check::Backup(volume) => {
-                    record.instance.all_volumes().any(|it| it == volume)
-                }
-                Check::Boot(boot) => record.instance.boot.as_ref() == Some(boot),
-            }),
+            checks: self.checks_matching(|check| check.belongs_to(&record.instance)),
             now: self.now,
         })
     }

@@ -77,9 +77,11 @@ impl ClusterState {
     /// # Errors
     /// Why the sender has to wait.
     pub fn check_holder_bound(&self, node: &NodeId, report: &HolderReport) -> Result<(), String> {
-        let Some(record) = self.nodes.get(node).filter(|_| self.level >= Level::INSPECTIONS) else {
+        if self.level < Level::INSPECTIONS {
             return Ok(());
-        };
+        }
+
+        let Some(record) = self.nodes.get(node) else { return Ok(()) };
         match record.binding() {
             None => Err("its first report is being recorded, unless its BMC says that it is off".to_owned()),
             Some(binding) if binding.identity.has_sent(report) => Ok(()),

@@ -92,7 +92,7 @@ impl ClusterState {
         // With a new key, a node is trusted with other projects' instances again.
         let changes_own_list = |node: &Node| {
             self.nodes.get(&node.name).is_some_and(|old| {
-                let has_new_key = old.node.agent_key != node.agent_key && !old.key_known_to.is_empty();
+                let has_new_key = old.node.agent_key != node.agent_key && old.is_key_known_to_project();
                 old.node.links != node.links || has_new_key
             })
         };
@@ -142,9 +142,10 @@ impl ClusterState {
         Some(format!("{node} has not yet checked that it uses no part of {name}"))
     }
 
-    fn strays_elsewhere(&self, record: &InstanceRecord) -> Option<Waiting> {
-        let mut others = self.nodes.to_reconcile().filter(|it| it.node.name != record.node);
-        others.find_map(|it| it.strays_of(&record.instance.name))
+    /// A node's last report can be older than the instance's name or project, so its strays count only while it is trusted.
+    pub(crate) fn strays_elsewhere(&self, record: &InstanceRecord) -> Option<Waiting> {
+        let others = self.nodes.to_reconcile().filter(|it| it.node.name != record.node);
+        others.filter(|it| it.is_trusted_with(record)).find_map(|it| it.strays_of(&record.instance.name))
     }
 
     /// The strays that keep a node that already holds the instance from adding a volume or an address.
@@ -152,6 +153,7 @@ impl ClusterState {
         let (instance, name) = (&record.instance, &record.instance.name);
         let is_in_the_way = |other: &&NodeRecord| {
             other.node.name != record.node
+                && other.is_trusted_with(record)
                 && other.strays().any(|(of, strays)| of == name && adds_any_of(instance, holding, strays))
         };
         self.nodes.to_reconcile().find(is_in_the_way)?.strays_of(name)
@@ -209,6 +211,7 @@ impl ClusterState {
 
 /// The events leave the findings out: a tenant may read them, and the node may be another tenant's.
 pub(super) fn push_stray_events(
+    state: &ClusterState,
     events: &mut Events,
     node: &NodeId,
     old: &BTreeMap<InstanceId, Strays>,
@@ -225,7 +228,7 @@ pub(super) fn push_stray_events(
             push(instance, Some(parts), text);
         }
     }
-    for instance in old.keys().filter(|it| !new.contains_key(*it)) {
+    for instance in old.keys().filter(|it| !new.contains_key(*it) && !state.is_foreign_to(node, it)) {
         push(instance, None, format!("{node} has no stray part of {instance} any more"));
     }
 }

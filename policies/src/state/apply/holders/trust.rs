@@ -86,7 +86,15 @@ impl ClusterState {
 
     /// A name that no instance has may be given to any project's.
     fn is_trusted_with_name(&self, node: &NodeRecord, name: &InstanceId) -> bool {
-        self.instances.get(name).map_or(node.key_known_to.is_empty(), |it| node.is_trusted_with(it))
+        self.instances.get(name).map_or(!node.is_key_known_to_project(), |it| node.is_trusted_with(it))
+    }
+
+    /// True if the instance of this name is another project's. A node's last report can still name it, as when a name was reused.
+    pub(super) fn is_foreign_to(&self, node: &NodeId, name: &InstanceId) -> bool {
+        let (Some(node), Some(record)) = (self.nodes.get(node), self.instances.get(name)) else {
+            return false;
+        };
+        self.level >= Level::INSPECTIONS && !node.is_trusted_with(record)
     }
 
     fn believes_holding(
@@ -98,23 +106,14 @@ impl ClusterState {
         let is_same = |instance: &InstanceId, epoch| *instance == holding.instance && epoch == holding.epoch;
         let signed = signed.filter(|it| is_same(&it.instance, it.epoch));
         let reported_before = node.holding().filter(|it| is_same(&it.instance, it.epoch));
-        let own = self.instances.get(&holding.instance).filter(|it| self.is_assigned_to(node, it));
-
-        // A signature does not end, and what it names may have gone to another project since. Unverified records cannot tell.
-        // They also need the reports of holders of release 0.3, which have no signature; nothing acts on them until an operator has looked.
-        // A spare of no project is believed without one too, as it is about strays: it may run what rolled-back members have forgotten.
-        let is_unverified = self.unverified().is_some();
-        let is_own_spare = node.state == NodeState::Spare && node.key_known_to.is_empty();
-        let counts_unrecorded = |is_signed: bool, is_trusted: &dyn Fn() -> bool| match is_unverified {
-            true => is_signed || is_trusted(),
-            false => is_own_spare || (is_signed && is_trusted()),
-        };
+        let named = self.instances.get(&holding.instance);
+        let own = named.filter(|it| self.is_assigned_to(node, it));
 
         // The name of a deleted instance may have gone to another project.
-        let is_trusted = || self.instances.get(&holding.instance).is_none_or(|it| node.is_trusted_with(it));
+        let is_trusted = named.is_none_or(|it| node.is_trusted_with(it));
         let is_recorded =
-            (reported_before.is_some() && is_trusted()) || own.is_some_and(|it| holding.epoch <= it.epoch);
-        if !is_recorded && !counts_unrecorded(signed.is_some(), &is_trusted) {
+            (reported_before.is_some() && is_trusted) || own.is_some_and(|it| holding.epoch <= it.epoch);
+        if !is_recorded && !self.believes_unrecorded(node, signed.is_some(), named.as_slice()) {
             return false;
         }
 
@@ -122,14 +121,32 @@ impl ClusterState {
             let is_recorded = own.is_some_and(|it| part.is_of(&it.instance))
                 || node.holding().is_some_and(|it| part.is_among(&it.volumes, &it.addresses))
                 || node.leftovers.as_ref().is_some_and(|it| part.is_among(&it.volumes, &it.addresses));
-            let is_signed = signed.is_some_and(|it| part.is_among(&it.volumes, &it.addresses));
-            let is_trusted =
-                || self.instances.values().all(|it| !part.is_of(&it.instance) || node.is_trusted_with(it));
+            if is_recorded {
+                return true;
+            }
 
-            is_recorded || counts_unrecorded(is_signed, &is_trusted)
+            let is_signed = signed.is_some_and(|it| part.is_among(&it.volumes, &it.addresses));
+            let users = Vec::from_iter(self.instances.values().filter(|it| part.is_of(&it.instance)));
+            self.believes_unrecorded(node, is_signed, &users)
         };
         let addresses = holding.addresses.iter().copied().map(Part::Address);
         holding.volumes.iter().map(Part::Volume).chain(addresses).all(believes_part)
+    }
+
+    /// Decides on a name, a volume or an address that the records do not give to the node. `users` are the instances that have it now.
+    fn believes_unrecorded(&self, node: &NodeRecord, is_signed: bool, users: &[&InstanceRecord]) -> bool {
+        let is_trusted = users.iter().all(|it| node.is_trusted_with(it));
+
+        // What a signature names may have gone to another project since, but unverified records cannot tell. They also need the reports of
+        // holders of release 0.3, which have no signature. What no instance has would become a leftover, which no other node may get.
+        if self.unverified().is_some() {
+            let affects_other_projects = users.is_empty() && node.is_key_known_to_project();
+            return is_signed || (is_trusted && !affects_other_projects);
+        }
+
+        // A spare of no project is believed without a signature, as it is about strays: it may run what rolled-back members have forgotten.
+        let is_own_spare = node.state == NodeState::Spare && !node.is_key_known_to_project();
+        is_own_spare || (is_signed && is_trusted)
     }
 
     /// True if the instance is on the node, or a failover is moving it away from there.

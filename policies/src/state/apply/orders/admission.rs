@@ -114,12 +114,16 @@ impl ClusterState {
 
     /// A failover cannot change its spare at will. It would still attach, boot and power on a node that somebody believes to be left alone.
     fn check_no_failover_needs(&self, node: &NodeId) -> Result<(), Rejected> {
+        if self.level < Level::INSPECTIONS {
+            return Ok(());
+        }
+
         let power_on = Action::PowerOn { node: node.clone() };
         let needs_it = |plan: &&Plan| {
             let is_started = plan.did(&power_on) || plan.service_start().is_some();
             plan.decision.other_node() == Some(node) && !is_started
         };
-        let plan = self.running().filter(|_| self.level >= Level::INSPECTIONS).find(needs_it);
+        let plan = self.running().find(needs_it);
         let Some(Plan { id, phase, .. }) = plan else { return Ok(()) };
 
         let end = if *phase == Phase::Reserved { "cancel" } else { "abort" };

@@ -18,6 +18,14 @@ impl ClusterState {
         }
     }
 
+    /// The log entry that verified the state, or 0 if that was never needed. `None` while the state is not trusted.
+    pub(crate) fn verified_at(&self) -> Option<LogIndex> {
+        match self.verification {
+            Verification::Due(_) => None,
+            Verification::Done(index) => Some(index),
+        }
+    }
+
     /// Marks the state as unverified. Disarms the cluster and drops pending orders and drills, which may have been executed or cancelled
     /// since the state was written.
     pub(crate) fn mark_unverified(

@@ -186,7 +186,8 @@ fn part_of_view(view: &View, own: &ClusterState) -> View {
     let nodes = view.nodes.iter().filter(|(name, _)| own.nodes.contains_key(*name));
     let instances = view.instances.iter().filter(|(name, _)| own.instances.contains_key(*name));
     let plans = view.plans.iter().filter(|(id, _)| own.plans.contains_key(id));
-    let checks = view.checks.iter().filter(|it| own.instances.values().any(|own| needs(own, &it.check)));
+    let is_own = |check: &Check| own.instances.values().any(|record| check.belongs_to(&record.instance));
+    let checks = view.checks.iter().filter(|it| is_own(&it.check));
 
     View {
         applied: view.applied,
@@ -200,16 +201,6 @@ fn part_of_view(view: &View, own: &ClusterState) -> View {
         plans: plans.map(|(id, waiting)| (*id, reasons::all(waiting))).collect(),
         checks: checks.map(check_result).collect(),
         ..View::default()
-    }
-}
-
-fn needs(record: &InstanceRecord, check: &Check) -> bool {
-    match check {
-        Check::Port(_) | Check::Free(_) | Check::Blocked(_) => false,
-        Check::Volume(volume) | Check::Snapshot(volume) | Check::Backup(volume) => {
-            record.instance.all_volumes().any(|it| it == volume)
-        }
-        Check::Boot(boot) => record.instance.boot.as_ref() == Some(boot),
     }
 }
 

@@ -1,5 +1,5 @@
 use super::*;
-use crate::model::{Command, Step};
+use crate::model::{Command, Proposal, Step};
 use crate::state::apply::inventory::services::tests::{apply, describe, site};
 use serde_json::json;
 
@@ -58,7 +58,8 @@ fn holds(instance: &str, epoch: u64, volumes: &[&str]) -> HolderStatus {
 
 fn signed(mut status: HolderStatus) -> HolderStatus {
     let Holding { instance, epoch, volumes, addresses, .. } = status.holding.clone().unwrap();
-    status.signed = Some(SignedAssignment { instance, epoch, volumes, addresses, signature: String::new() });
+    let (verified, signature) = (LogIndex(0), String::new());
+    status.signed = Some(SignedAssignment { instance, epoch, volumes, addresses, verified, signature });
     status
 }
 
@@ -71,17 +72,31 @@ fn is_believed(state: &ClusterState, name: &str, status: &HolderStatus) -> bool 
     confined(state, name, status.clone()) == *status
 }
 
-fn commit(state: &mut ClusterState, name: &str, status: HolderStatus) {
+/// Returns what the report's events are about.
+fn commit(state: &mut ClusterState, name: &str, status: HolderStatus) -> BTreeSet<String> {
     let (status, seen) = (Box::new(confined(state, name, status)), state.applied);
     let step = Step::Holder { node: name.parse().unwrap(), seen, status, sender: None };
-    apply(state, Command::Lead { leader: LeaderEpoch(0), step }).unwrap();
+    let command = Command::Lead { leader: LeaderEpoch(0), step };
+
+    let proposal = Proposal { at: Wall(0), by: "test".to_owned(), command };
+    let applied = state.apply(LogIndex(seen.0 + 1), &proposal).unwrap();
+    applied.events.into_iter().flat_map(|it| it.about).collect()
+}
+
+fn distrust(state: &mut ClusterState) {
+    apply(state, Command::MarkUnverified { reason: "restored".to_owned() }).unwrap();
+}
+
+fn arm_and_elect(state: &mut ClusterState) {
+    apply(state, Command::Arm { reason: "verified".to_owned() }).unwrap();
+    apply(state, Command::TookOver { member: MemberId(2), boot: BootId(1) }).unwrap();
 }
 
 #[test]
 fn a_holding_counts_only_within_an_assignment() {
     let verified = cluster();
     let mut unverified = verified.clone();
-    apply(&mut unverified, Command::MarkUnverified { reason: "restored".to_owned() }).unwrap();
+    distrust(&mut unverified);
 
     // The node, its report, and whether verified and unverified records believe it.
     for (name, status, expected) in [
@@ -90,7 +105,9 @@ fn a_holding_counts_only_within_an_assignment() {
         ("n2", signed(holds("blog", 999, &["blog"])), (true, true)),
         ("n2", holds("db", 1, &[]), (false, false)),
         ("n2", holds("blog", 1, &["blog", "db"]), (false, false)),
-        ("n2", holds("blog", 1, &["unused"]), (false, true)),
+        ("n2", holds("unused", 1, &[]), (false, false)),
+        ("n2", signed(holds("unused", 1, &[])), (true, true)),
+        ("n2", holds("blog", 1, &["unused"]), (false, false)),
         ("n2", signed(holds("blog", 1, &["unused"])), (true, true)),
         ("n2", signed(holds("blog", 1, &["db"])), (false, true)),
         (
@@ -99,6 +116,7 @@ fn a_holding_counts_only_within_an_assignment() {
             (false, true),
         ),
         ("s1", holds("db", 2, &["db"]), (true, true)),
+        ("s1", holds("unused", 1, &["unused"]), (true, true)),
         ("s1", signed(holds("db", 2, &["db"])), (true, true)),
         ("s1", signed(holds("deleted", 1, &["db"])), (true, true)),
     ] {
@@ -113,6 +131,43 @@ fn only_a_signed_epoch_shows_that_the_records_are_behind() {
     assert!(!state.is_behind(&holds("blog", 999, &[])));
     assert!(!state.is_behind(&signed(holds("blog", 1, &[]))));
     assert!(state.is_behind(&signed(holds("blog", 2, &[]))));
+}
+
+#[test]
+fn an_assignment_from_before_the_last_verification_disarms_no_more() {
+    let (mut state, forgotten) = (cluster(), signed(holds("blog", 2, &["blog"])));
+    distrust(&mut state);
+    assert!(!state.is_behind(&forgotten));
+
+    arm_and_elect(&mut state);
+    assert!(!state.is_behind(&forgotten));
+    assert!(is_believed(&state, "n2", &forgotten));
+}
+
+#[test]
+fn an_assignment_from_after_the_last_verification_exposes_any_older_state() {
+    let never_verified = cluster();
+    let mut verified = never_verified.clone();
+    distrust(&mut verified);
+    arm_and_elect(&mut verified);
+
+    let HolderOrder::Hold(assignment) = verified.intended_order(node(&verified, "n2")) else {
+        panic!("n2 has an instance");
+    };
+    let next = SignedAssignment { epoch: Epoch(2), ..assignment.signed.unwrap() };
+    let forgotten = HolderStatus { signed: Some(next), ..holds("blog", 2, &["blog"]) };
+    assert!(verified.is_behind(&forgotten));
+    assert!(never_verified.is_behind(&forgotten));
+}
+
+#[test]
+fn unverified_records_let_no_project_keep_an_unused_volume_from_others() {
+    let mut state = cluster();
+    distrust(&mut state);
+
+    commit(&mut state, "n2", holds("blog", 1, &["blog", "unused"]));
+    assert!(node(&state, "n2").leftovers.is_none());
+    assert_eq!(node(&state, "n2").stale_reason(), Some(NOT_ASSIGNED));
 }
 
 #[test]
@@ -143,6 +198,26 @@ fn a_node_is_not_believed_about_a_name_that_has_gone_to_another_project() {
     let reused = "[[instance]]\nname = 'old'\nnode = 's1'\ntenant = 'shop'\nunits = ['a.service']";
     apply(&mut state, describe(reused)).unwrap();
     assert!(!is_believed(&state, "n2", &holds("old", 1, &[])));
+    assert!(!commit(&mut state, "n2", HolderStatus::default()).contains("instance/old"));
+}
+
+#[test]
+fn reported_strays_end_when_the_name_goes_to_another_project() {
+    let mut state = cluster();
+    let is_held_back = |state: &ClusterState| {
+        let blog = state.instances.get(&"blog".parse::<InstanceId>().unwrap()).unwrap();
+        state.held_elsewhere(blog).is_some()
+    };
+    let spare = state.nodes.get_mut(&"s1".parse::<NodeId>().unwrap()).unwrap();
+    spare.key_known_to.insert("other".parse().unwrap());
+
+    let strays: HolderStatus = serde_json::from_value(json!({ "strays": { "blog": {} } })).unwrap();
+    assert!(commit(&mut state, "s1", strays).contains("instance/blog"));
+    assert!(is_held_back(&state));
+
+    apply(&mut state, describe(&SITE.replace("\"other\"", "\"shop\""))).unwrap();
+    assert!(!is_held_back(&state));
+    assert!(!commit(&mut state, "s1", HolderStatus::default()).contains("instance/blog"));
 }
 
 #[test]
