@@ -268,7 +268,10 @@ impl Store {
             timing,
             dialer,
             campaign_lock: RwLock::default(),
-            long_lease_end: Mutex::default(),
+            // The process before this one may have granted a long lease.
+            long_lease_end: Mutex::new(
+                tokio::time::Instant::now() + Duration::from_millis(timing.election_max.0),
+            ),
         };
         let closing = Arc::new(AtomicBool::new(false));
         let mut tasks = JoinSet::new();

@@ -57,7 +57,7 @@ pub(crate) struct PeerService {
     /// Read-locked while openraft processes a leader's request, and write-locked while deciding whether to campaign.
     pub(crate) campaign_lock: RwLock<()>,
     /// The end of the latest long lease that we granted (`safety/lease.rs`). Changed only under `campaign_lock`.
-    pub(crate) long_lease_end: Mutex<Option<Instant>>,
+    pub(crate) long_lease_end: Mutex<Instant>,
 }
 
 impl PeerService {
@@ -67,13 +67,13 @@ impl PeerService {
             return false;
         }
         let mut end = self.long_lease_end.lock();
-        *end = (*end).max(Some(received + Duration::from_millis(length.0)));
+        *end = (*end).max(received + Duration::from_millis(length.0));
         true
     }
 
     /// `None` if every long lease that we granted has ended.
     fn long_lease_left(&self) -> Option<Duration> {
-        let end = (*self.long_lease_end.lock())?;
+        let end = *self.long_lease_end.lock();
         Some(end.saturating_duration_since(Instant::now())).filter(|left| !left.is_zero())
     }
 }
