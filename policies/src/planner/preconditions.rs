@@ -4,6 +4,7 @@ use super::{PlanContext, PlanOutput};
 use crate::model::{Command, Subject, Verdict, Waiting};
 use crate::rules::gates;
 use crate::state::{InstanceRecord, NodeRecord, NodeState, Order, Verification};
+use std::borrow::Cow;
 use vocabulary::*;
 
 /// How long a new leader trusts its predecessor's finding that a move cannot finish, while its own checks complete.
@@ -40,8 +41,8 @@ impl PlanContext<'_> {
             return Err(Waiting::ServiceStarting { node: node.clone(), reached: None, trouble: None });
         }
         let checks_max = CHECKS_MAX.max(Millis(self.state.nodes.len() as u64 * CHECKS_PER_NODE_MAX.0));
-        let levels = needs_fence.then(|| self.leader_state.fences.levels(node));
-        match (gates::failing_step(self.state, record, from, levels, &trouble), &from.withheld) {
+        let levels = needs_fence.then(|| self.fence_levels(from));
+        match (gates::failing_step(self.state, record, from, levels.as_deref(), &trouble), &from.withheld) {
             (Some(reason), _) => Err(Waiting::CannotFinish { why: Box::new(reason) }),
             (None, Some(reason @ Waiting::CannotFinish { .. }))
                 if self.now.since(self.leader_state.took_over) < checks_max =>
@@ -50,6 +51,22 @@ impl PlanContext<'_> {
             }
             (None, _) => Ok(()),
         }
+    }
+
+    /// What is known of the node's fence devices. The power poll finds a dead one some seconds before the check that it triggers.
+    fn fence_levels(&self, record: &NodeRecord) -> Cow<'_, [DeviceCheck]> {
+        let node = &record.node.name;
+        let checked = self.leader_state.fences.levels(node);
+
+        let is_silent = self.leader_state.powers.get(node).is_some_and(|it| it.power.is_none());
+        let is_explained = checked.iter().any(|level| level.blocker().is_some());
+        let has_other_level = record.node.fencing.len() > 1;
+        if !is_silent || is_explained || has_other_level {
+            return Cow::Borrowed(checked);
+        }
+
+        let finding = FenceFinding::blocking(FenceFault::Unreachable, "it does not answer");
+        Cow::Owned(vec![DeviceCheck { findings: vec![finding], ..DeviceCheck::default() }])
     }
 
     /// Checks that a move that is meant to leave a healthy node on would not cut its power: its holder process can confirm the release.
