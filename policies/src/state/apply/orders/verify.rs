@@ -9,6 +9,9 @@ use crate::state::{ClusterState, NodeState, Order, Verification};
 use serde_json::json;
 use vocabulary::*;
 
+/// More placements than any restore loses. Epochs are never used again, so one that a node makes up could leave none for other instances.
+const FORGOTTEN_EPOCHS_MAX: u64 = 1 << 32;
+
 impl ClusterState {
     /// Why the state is not trusted, if it is not.
     pub fn unverified(&self) -> Option<&Order> {
@@ -78,6 +81,11 @@ impl ClusterState {
         // Use the epoch that the node's holder process reports: in any other epoch, the holder would stop the service and start it again.
         let held = target.holding().filter(|holding| holding.instance == *name).map(|holding| holding.epoch);
         let epoch = Epoch(record.epoch.0.saturating_add(1)).max(seen).max(held.unwrap_or_default());
+        if self.level >= Level::INSPECTIONS && epoch.0.saturating_sub(record.epoch.0) > FORGOTTEN_EPOCHS_MAX {
+            let why = format!("it reports epoch {}, which no leader gave it; restart its agent", epoch.0);
+            return Err(Rejected::BadValue { what: node_key(node), why });
+        }
+
         let from = self.node_mut(&old)?;
         if matches!(from.state, NodeState::Active { .. }) {
             (from.state, from.verdict, from.cordoned) = (NodeState::Spare, Verdict::Unknown, true);

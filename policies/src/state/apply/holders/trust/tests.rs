@@ -171,6 +171,21 @@ fn unverified_records_let_no_project_keep_an_unused_volume_from_others() {
 }
 
 #[test]
+fn a_made_up_epoch_is_not_adopted() {
+    let mut state = cluster();
+    distrust(&mut state);
+    let adopt = |epoch| Command::Adopt {
+        instance: "blog".parse().unwrap(),
+        node: "s1".parse().unwrap(),
+        epoch: Epoch(epoch),
+        reason: "it runs there".to_owned(),
+    };
+
+    assert!(apply(&mut state, adopt(u64::MAX)).is_err());
+    apply(&mut state, adopt(7)).unwrap();
+}
+
+#[test]
 fn a_report_that_is_not_believed_frees_nothing() {
     let mut state = cluster();
     commit(&mut state, "n2", HolderStatus::default());
