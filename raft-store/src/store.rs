@@ -270,7 +270,7 @@ impl Store {
             campaign_lock: RwLock::default(),
             // The process before this one may have granted a long lease.
             long_lease_end: Mutex::new(
-                tokio::time::Instant::now() + Duration::from_millis(timing.election_max.0),
+                tokio::time::Instant::now() + Duration::from_millis(timing.long_lease().0),
             ),
         };
         let closing = Arc::new(AtomicBool::new(false));

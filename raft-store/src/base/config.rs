@@ -163,7 +163,7 @@ impl StoreSettings {
 }
 
 impl Timing {
-    /// The lease that a leader asks a distant voter for. It is limited to twice the usual one, because a successor must wait for it.
+    /// The lease that a leader asks a distant voter for, and the longest that a voter grants. It is limited to twice the usual one, because a successor must wait for it.
     pub(crate) fn long_lease(&self) -> Millis {
         self.election_max.min(Millis(self.election_min.0.saturating_mul(2)))
     }

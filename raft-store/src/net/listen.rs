@@ -63,7 +63,7 @@ pub(crate) struct PeerService {
 impl PeerService {
     /// openraft and the vote gate refuse votes for `election_max`, so only our own campaign has to wait for the lease.
     fn grant_long_lease(&self, received: Instant, length: Millis) -> bool {
-        if length > self.timing.election_max {
+        if length > self.timing.long_lease() {
             return false;
         }
         let mut end = self.long_lease_end.lock();
