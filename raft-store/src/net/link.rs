@@ -285,29 +285,36 @@ async fn handshake(route: &LinkConfig, stream: &mut Box<dyn PeerStream>) -> io::
 
 type ReplySender = oneshot::Sender<Result<Frame, PeerCallError>>;
 
-/// Calls awaiting a reply, by id, with their send times.
 #[derive(Default)]
-struct PendingCalls(Mutex<BTreeMap<u64, (Instant, ReplySender)>>);
+struct PendingCalls {
+    /// Calls awaiting a reply, by id, with their send times.
+    waiting: Mutex<BTreeMap<u64, (Instant, ReplySender)>>,
+    /// Of the last answered call.
+    round_trip: Mutex<Duration>,
+}
 
 impl PendingCalls {
     fn insert(&self, id: u64, reply: ReplySender) {
-        self.0.lock().insert(id, (Instant::now(), reply));
+        self.waiting.lock().insert(id, (Instant::now(), reply));
     }
 
     fn complete(&self, frame: Frame) {
-        let waiting = self.0.lock().remove(&frame.id);
-        if let Some((_, reply)) = waiting {
+        let waiting = self.waiting.lock().remove(&frame.id);
+        if let Some((sent, reply)) = waiting {
+            *self.round_trip.lock() = sent.elapsed();
             // openraft may have given the call up meanwhile.
             drop(reply.send(Ok(frame)));
         }
     }
 
     /// Whether the oldest call has waited longer than `silence_max`, or too many calls are unanswered. Ids grow, so the first entry is the
-    /// oldest.
+    /// oldest. A distant member gets two round trips more, because connecting to it again takes long enough to cause an election.
     fn is_stalled(&self, silence_max: Duration) -> bool {
-        let waiting = self.0.lock();
+        let round_trip = *self.round_trip.lock();
+        let limit = silence_max + 2 * round_trip.min(silence_max);
+        let waiting = self.waiting.lock();
         let oldest = waiting.first_key_value().map(|(_, (sent, _))| sent.elapsed());
-        oldest.is_some_and(|age| age > silence_max) || waiting.len() >= UNANSWERED_MAX
+        oldest.is_some_and(|age| age > limit) || waiting.len() >= UNANSWERED_MAX
     }
 }
 
@@ -378,5 +385,26 @@ async fn serve(
 async fn receive(mut reader: impl AsyncRead + Unpin, pending: Arc<PendingCalls>) {
     while let Ok(frame) = frame::read(&mut reader, frame::FRAME_BYTES_MAX).await {
         pending.complete(frame);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_distant_member_may_be_silent_for_two_round_trips_longer() {
+        let (pending, second) = (PendingCalls::default(), Duration::from_secs(1));
+        let call = |id: u64, age: Duration| {
+            drop(pending.waiting.lock().insert(id, (Instant::now() - age, oneshot::channel().0)));
+        };
+        call(1, 3 * second);
+        call(2, 6 * second);
+        pending.complete(Frame { kind: FrameKind::Reply, id: 1, body: vec![] });
+        assert!(!pending.is_stalled(4 * second));
+        assert!(pending.is_stalled(second));
+
+        *pending.round_trip.lock() = Duration::ZERO;
+        assert!(pending.is_stalled(4 * second));
     }
 }

@@ -89,6 +89,11 @@ enum PeerRequestError {
     Cluster { ours: String, theirs: String },
     #[error("the peer's certificate is not valid for {0}: it lacks the name member-{n}", n = .0.0)]
     Certificate(MemberId),
+    #[error(
+        "raft.election_min of {peer} is {lease}, above raft.election_max of {me}, which is {promise}; two leaders could act at \
+         once, so use the same [raft] values on every member"
+    )]
+    LeaseTooLong { peer: MemberId, lease: Millis, me: MemberId, promise: Millis },
     #[error(transparent)]
     Peer(#[from] crate::net::peers::PeerRejected),
     #[error(transparent)]
@@ -272,6 +277,12 @@ async fn check_hello(
     let member = MemberId(hello.member);
     if !is_member(hello.member) {
         return Err(PeerRequestError::Certificate(member));
+    }
+    // We refuse other votes for `election_max` only, so we must acknowledge nothing that gives a longer lease (R5). Reports give none.
+    let (lease, promise) = (Millis(hello.lease_ms.unwrap_or(0)), service.timing.election_max);
+    if lease > promise && hello.purpose != Purpose::Message {
+        let me = service.identity.member;
+        return Err(PeerRequestError::LeaseTooLong { peer: member, lease, me, promise });
     }
     service.registry.admit(member, hello.store, hello.level, hello.provider_kinds.clone()).await?;
     let mut welcome = Welcome {

@@ -84,6 +84,21 @@ async fn a_hello_that_does_not_fit_is_refused_with_the_reason() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_peer_whose_lease_would_outlast_our_promise_is_refused() {
+    let cluster = Cluster::new(1).await;
+    let promise = common::TIMING.election_max.0;
+    let too_long = with(hello(), "lease_ms", json!(promise + 1));
+    let why = refused(&cluster, "member-9", &too_long).await;
+    assert!(why.contains("the same [raft] values"), "{why}");
+
+    let known = cluster.authority.tls("member-9").client;
+    for hello in [with(hello(), "lease_ms", json!(promise)), with(too_long, "purpose", json!("message"))] {
+        let mut stream = connect(cluster.node(1).config.listen, &known).await.unwrap();
+        assert_eq!(send(&mut stream, HELLO, &hello).await.unwrap().0, WELCOME);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_member_that_lost_its_store_is_refused_under_its_old_id() {
     let mut cluster = Cluster::new(1).await;
     let known = cluster.authority.tls("member-9").client;
