@@ -121,14 +121,17 @@ impl ClusterState {
         let power_on = Action::PowerOn { node: node.clone() };
         let needs_it = |plan: &&Plan| {
             let is_started = plan.did(&power_on) || plan.service_start().is_some();
-            plan.decision.other_node() == Some(node) && !is_started
+            // A node that is restored in place is its own spare once it is fenced.
+            let is_old_node = plan.decision.is_in_place() && plan.phase.is_before_proof();
+            plan.decision.spare.as_ref() == Some(node) && !is_old_node && !is_started
         };
         let plan = self.running().find(needs_it);
-        let Some(Plan { id, phase, .. }) = plan else { return Ok(()) };
+        let Some(Plan { id, phase, decision, .. }) = plan else { return Ok(()) };
 
         let end = if *phase == Phase::Reserved { "cancel" } else { "abort" };
+        let role = if decision.is_in_place() { "being restored by" } else { "the spare of" };
         let why = format!(
-            "it is the spare of failover {id}, which is going to start it; wait for that, or run `hactl failover {end} {id}`"
+            "it is {role} failover {id}, which is going to start it; wait for that, or run `hactl failover {end} {id}`"
         );
         Err(Rejected::InUse { what: node_key(node), why })
     }
