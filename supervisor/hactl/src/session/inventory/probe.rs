@@ -3,7 +3,7 @@
 //! Addresses are compared as written. Names are not resolved, because the members may resolve them differently.
 
 use policies::{FenceDevice, Node, Probe};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 pub(crate) const REASON: &str = "a BMC answers even when its server hangs";
@@ -93,8 +93,38 @@ impl BmcHosts {
     }
 }
 
-/// Returns a warning if a node's probe points at a BMC, otherwise an empty string.
-pub(super) fn warning(nodes: &[Node]) -> String {
+/// Returns warnings of probes that something other than the server answers, or an empty string.
+pub(crate) fn warning(nodes: &[Node]) -> String {
+    [bmc_warning(nodes), localhost_warning(nodes), shared_host_warning(nodes)].concat()
+}
+
+fn localhost_warning(nodes: &[Node]) -> String {
+    let is_local = |node: &&Node| {
+        let Probe { tcp, icmp, http, .. } = &node.probe;
+        let probes = [tcp.as_deref(), icmp.as_deref(), http.as_ref().map(|url| url.authority())];
+        probes.into_iter().flatten().any(is_localhost)
+    };
+    super::listed(nodes.iter().filter(is_local).map(|node| &node.name)).map_or(String::new(), |nodes| {
+        format!("warning: {nodes}: each member would probe itself; give `probe` the server's own address\n")
+    })
+}
+
+/// A gateway that forwards ports answers for a server that is dead. Emulated servers share a loopback address.
+fn shared_host_warning(nodes: &[Node]) -> String {
+    let mut by_host: BTreeMap<String, Vec<&Node>> = BTreeMap::new();
+    for node in nodes {
+        if let Some(tcp) = node.probe.tcp.as_deref().filter(|it| !is_loopback(it) && !is_localhost(it)) {
+            by_host.entry(ProbeEndpoint::new(tcp).host).or_default().push(node);
+        }
+    }
+
+    let sharing = by_host.into_values().filter(|nodes| nodes.len() > 1).flatten();
+    super::listed(sharing.map(|node| &node.name)).map_or(String::new(), |nodes| {
+        format!("warning: {nodes}: their probes go to one host, which may answer for a dead server; give `probe` the server's own address\n")
+    })
+}
+
+fn bmc_warning(nodes: &[Node]) -> String {
     let bmcs = BmcHosts::of(nodes);
     let probed = super::listed(nodes.iter().filter(|node| bmcs.is_probed(node)).map(|node| &node.name));
     probed.map_or(String::new(), |nodes| {
@@ -128,6 +158,15 @@ mod tests {
         ] {
             assert_eq!(!warning(&[node(bmc, probe)]).is_empty(), is_bmc, "{bmc} {probe}");
         }
+    }
+
+    #[test]
+    fn a_probe_of_the_member_or_of_a_gateway_is_named() {
+        let probed = |tcp: &str| node("192.0.2.9:623", &format!("tcp = '{tcp}'"));
+        assert!(warning(&[probed("localhost:2201")]).contains("would probe itself"));
+        assert!(warning(&[probed("192.0.2.5:2201"), probed("192.0.2.5:2202")]).contains("one host"));
+        assert_eq!(warning(&[probed("192.0.2.5:22"), probed("192.0.2.6:22")]), "");
+        assert_eq!(warning(&[probed("127.0.1.1:2201"), probed("127.0.1.1:2202")]), "");
     }
 
     #[test]

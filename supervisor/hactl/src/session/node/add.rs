@@ -1,5 +1,6 @@
 //! `hactl node add` and `spare add`: build a new node's document from options, test its BMC, and apply it.
 
+use crate::output::eprint_screen;
 use crate::render;
 use crate::session::follow::wait::{ProgressLog, is_refused_as};
 use crate::session::inventory::probe::{self, BmcHosts};
@@ -124,6 +125,7 @@ impl Session {
         let instances = serde_json::from_value(instances.collect())
             .map_err(|error| CliError::local("describe the instance", &error))?;
         let documents = Documents { nodes: vec![node], instances, ..Documents::default() };
+        eprint_screen(&probe::warning(&documents.nodes))?;
         let described = self.client.order(Method::POST, "/v1/apply", &ApplyRequest { documents }).await?;
         let mut added = NodeAddOutput { described, join: None };
         if let Some(members) = members {
