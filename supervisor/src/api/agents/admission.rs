@@ -22,6 +22,8 @@ const SMALL_BODY_BYTES_MAX: usize = 64 << 10;
 const LARGE_BODY_QUEUES: usize = 16;
 /// Polls that one node may have open, and the same number of logins. A holder has two polls open for each address of the member.
 const OPEN_MAX: usize = 8;
+/// Bytes of one node's requests that may wait for a turn. Each is kept decoded, which can take ten times its size.
+const WAITING_BYTES_MAX: usize = 2 * HOLDER.bytes_max;
 /// A poll is accepted if fewer than this many later ones have overtaken it.
 const SEQUENCES_MAX: usize = 8;
 /// Boots remembered for each node.
@@ -46,6 +48,7 @@ struct NodeRequests {
     logins: VecDeque<u64>,
     open_polls: Arc<Semaphore>,
     open_logins: Arc<Semaphore>,
+    waiting_bytes: Arc<Semaphore>,
 }
 
 impl Admission {
@@ -71,24 +74,28 @@ impl Admission {
         self.large_bodies.get(usize::try_from(number).ok()?)
     }
 
-    /// Waits until the node may have one more request open. `None` for a replay. `body` is the authentic request as it was sent.
+    /// Waits until the node may have one more request open. `None` for a replay, or if too much waits already. `body` is the
+    /// authentic request as it was sent.
     pub(super) async fn admit(
         &self,
         node: &NodeId,
         request: &HolderRequest,
         body: &[u8],
     ) -> Option<OwnedSemaphorePermit> {
-        let open = {
+        let (open, _waiting) = {
             let mut nodes = self.nodes.lock();
             let known = nodes.entry(node.clone()).or_insert_with(NodeRequests::new);
-            match request {
+            let size = u32::try_from(body.len()).ok()?;
+            let waiting = known.waiting_bytes.clone().try_acquire_many_owned(size).ok()?;
+            let open = match request {
                 HolderRequest::Poll { report, .. } => {
                     known.note_poll(report.boot, report.sequence).then(|| known.open_polls.clone())
                 }
                 HolderRequest::Login(_) | HolderRequest::Connect(_) => {
                     known.note_login(self.hasher.hash_one(body)).then(|| known.open_logins.clone())
                 }
-            }
+            };
+            (open, waiting)
         };
         open?.acquire_owned().await.ok()
     }
@@ -132,6 +139,7 @@ impl NodeRequests {
             logins: VecDeque::new(),
             open_polls: Arc::new(Semaphore::new(OPEN_MAX)),
             open_logins: Arc::new(Semaphore::new(OPEN_MAX)),
+            waiting_bytes: Arc::new(Semaphore::new(WAITING_BYTES_MAX)),
         }
     }
 
@@ -210,6 +218,17 @@ mod tests {
         assert!(admit_now(&busy, poll(1, 100)).is_none());
         assert!(matches!(admit_now(&busy, login()), Some(Some(_))));
         assert!(matches!(admit_now(&other, poll(1, 1)), Some(Some(_))));
+    }
+
+    #[tokio::test]
+    async fn only_so_much_of_one_node_waits_for_a_turn() {
+        let (admission, node) = (Admission::default(), "n1".parse().unwrap());
+        let (polls, body) = (Vec::from_iter((0..20).map(|it| poll(1, it))), vec![0; HOLDER.bytes_max]);
+        let mut calls = Vec::from_iter(polls.iter().map(|it| Box::pin(admission.admit(&node, it, &body))));
+
+        let outcomes = Vec::from_iter(calls.iter_mut().map(|it| it.as_mut().now_or_never()));
+        assert_eq!(outcomes.iter().filter(|it| matches!(it, Some(Some(_)))).count(), OPEN_MAX);
+        assert_eq!(outcomes.iter().filter(|it| it.is_none()).count(), 2);
     }
 
     #[tokio::test]

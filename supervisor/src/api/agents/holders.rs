@@ -113,7 +113,8 @@ fn too_large() -> Problem {
 }
 
 fn replayed() -> Problem {
-    Problem::new(ErrorCode::Rejected, "the request is a repetition, or out of date", "send a new one")
+    let error = "the request is a repetition or out of date, or too many of this node wait";
+    Problem::new(ErrorCode::Rejected, error, "send a new one")
 }
 
 /// Returns a volume's login details, if the node holds the volume or is a spare that may take it. Spares request the login to check their
