@@ -152,7 +152,11 @@ fn manage_webhook(home: &Home, verb: WebhookVerb) -> Result<()> {
 fn check(home: &Home) -> Result<()> {
     let now = clock::wall();
     let warn = |warning: &String| writeln!(std::io::stderr(), "warning: {warning}");
-    let warnings = inspect::warnings(home, now);
+    let mut warnings = inspect::warnings(home, now);
+    if ca_rotation::is_unfinished(home).is_ok_and(|it| it) {
+        let text = "a rotation of the CA has not finished, so the old CA is still accepted";
+        warnings.push(format!("{text}; run `ha-supervisord rotate-ca` again"));
+    }
     warnings.iter().try_for_each(warn)?;
     let config = load(home)?;
     let certificates = Validity::of_member(home)?;

@@ -149,6 +149,7 @@ async fn an_interrupted_rotation_is_repeated_and_users_only_need_the_new_ca_pem(
     }
     client(home.dir(), "member", &home, &api).order_no_content(Method::POST, path, &trust).await.unwrap();
     assert!(sh(home.dir(), "ha renew --dir .").await.unwrap_err().contains("rotate-ca"));
+    assert!(sh(home.dir(), "ha check --dir .").await.unwrap().contains("see the warnings"));
 
     let said = sh(home.dir(), "ha rotate-ca --dir .; ha renew --dir .; ha check --dir .").await.unwrap();
     assert!(said.ends_with(": good\n") && !home.admin_key().exists(), "{said}");
