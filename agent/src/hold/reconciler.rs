@@ -1,5 +1,7 @@
 //! The holder's main loop: inspect the node, let [`Holder`] decide, and start its actions. It decides nothing itself.
 
+mod foreign_logins;
+
 use super::actions::{self, TaskContext};
 use super::client::Client;
 use super::context::NodeContext;
@@ -13,6 +15,7 @@ use super::spare::Spare;
 use super::storage::{self, StorageTarget};
 use super::{admission, log_line, now, spawn};
 use crate::config::Config;
+use foreign_logins::ForeignLogins;
 use holder::{
     Action, ActionError, ActionResult, Decision, Holder, Instructions, Outcome, PlacedAddress, Round, TaskId,
 };
@@ -41,6 +44,7 @@ pub(super) struct HoldReconciler {
     running: BTreeMap<TaskId, Arc<()>>,
     announced: Vec<PlacedAddress>,
     logged_state: String,
+    foreign_logins: ForeignLogins,
 }
 
 impl HoldReconciler {
@@ -70,6 +74,7 @@ impl HoldReconciler {
             running: BTreeMap::new(),
             announced: Vec::new(),
             logged_state: String::new(),
+            foreign_logins: ForeignLogins::default(),
         })
     }
 
@@ -88,6 +93,9 @@ impl HoldReconciler {
         self.collect_events();
 
         let (order, confirmed_at) = self.node.exchange.confirmed_order();
+        if order.as_ref().is_some_and(|it| self.foreign_logins.must_forget(&it.content)) {
+            foreign_logins::restart_process();
+        }
         self.spare.collect(order.as_ref());
         let allowed = self.settings.allowed();
         let held = self.holder.record().map(|it| it.service());

@@ -325,6 +325,7 @@ pub(crate) fn unit(service: &Service) -> UnitName {
 
 pub(crate) fn assignment(service: &Service) -> ServiceAssignment {
     ServiceAssignment {
+        has_tenant: false,
         epoch: Epoch(1),
         service: service.clone(),
         supervision: Some(SUPERVISION),

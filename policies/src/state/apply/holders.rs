@@ -134,6 +134,7 @@ impl ClusterState {
             claims: self.claims_of(&placed.instance),
             fault_limits: policy.map(Policy::fault_limits).unwrap_or_default(),
             restart: placed.restart.clone(),
+            has_tenant: placed.instance.tenant.is_some(),
         }))
     }
 

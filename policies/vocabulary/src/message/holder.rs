@@ -159,6 +159,9 @@ pub struct ServiceAssignment {
     /// The holder returns it in [`HolderStatus::signed`]. `None` from members of release 0.3.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub signed: Option<SignedAssignment>,
+    /// The instance's tenant may be root on the node, so the holder must keep no login of another instance.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_tenant: bool,
 }
 
 /// An order to stop a service's units and start them again, once. Mounts and addresses stay.

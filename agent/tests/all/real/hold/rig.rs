@@ -257,6 +257,7 @@ pub(super) fn assignment(
     supervision: Option<Supervision>,
 ) -> ServiceAssignment {
     ServiceAssignment {
+        has_tenant: false,
         claims: None,
         epoch: Epoch(epoch),
         service: service.clone(),
