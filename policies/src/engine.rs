@@ -209,6 +209,8 @@ pub enum Output {
         check: Check,
         provider: Box<Provider>,
         expected: Initiators,
+        /// For a spare's port: what a failover may open it in.
+        networks: Vec<Vlans>,
     },
     /// Try the node's fence devices without switching anything.
     CheckFence {

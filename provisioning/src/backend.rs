@@ -15,7 +15,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use vocabulary::{
     BlockedNode, Boot, Check, CloudNode, Finding, Initiators, LogIndex, Permit, ProviderKind, StorageLogin,
-    SwitchPort, Volume, VolumeId,
+    SwitchPort, Vlans, Volume, VolumeId,
 };
 
 /// A storage system.
@@ -87,6 +87,16 @@ pub(crate) trait Ports: Debug + Send + Sync {
     ) -> Result<(), ProviderError>;
 
     async fn check(&self, port: &SwitchPort, deadline: Instant) -> Result<Finding, ProviderError>;
+
+    /// Like `check`, for a port that a failover may open in any of these networks.
+    async fn check_for(
+        &self,
+        port: &SwitchPort,
+        _networks: &[Vlans],
+        deadline: Instant,
+    ) -> Result<Finding, ProviderError> {
+        self.check(port, deadline).await
+    }
 }
 
 /// What decides what a node boots.
@@ -231,6 +241,18 @@ impl Provider for Backend {
         match found {
             Some(found) => found.await,
             None => Ok(Finding::Absent(format!("this kind of provider has no {objects}; use another"))),
+        }
+    }
+
+    async fn check_port(
+        &self,
+        port: &SwitchPort,
+        networks: &[Vlans],
+        deadline: Instant,
+    ) -> Result<Finding, ProviderError> {
+        match &self.ports {
+            Some(ports) => ports.check_for(port, networks, deadline).await,
+            None => self.check(&Check::Port(port.clone()), deadline).await,
         }
     }
 

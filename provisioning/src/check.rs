@@ -6,7 +6,7 @@
 
 use crate::{Initiators, Provider};
 use tokio::time::Instant;
-use vocabulary::{Check, Finding, causes};
+use vocabulary::{Check, Finding, SwitchPort, Vlans, causes};
 
 /// Queries the provider once. Any error becomes [`Finding::Inconclusive`].
 pub async fn check(provider: &impl Provider, check: &Check, deadline: Instant) -> Finding {
@@ -21,5 +21,16 @@ pub async fn check_against(
     deadline: Instant,
 ) -> Finding {
     let found = provider.check_against(check, configured, deadline).await;
+    found.unwrap_or_else(|error| Finding::Inconclusive(causes(&error)))
+}
+
+/// Like [`check`], for a port that a failover may open in any of these networks.
+pub async fn check_port(
+    provider: &impl Provider,
+    port: &SwitchPort,
+    networks: &[Vlans],
+    deadline: Instant,
+) -> Finding {
+    let found = provider.check_port(port, networks, deadline).await;
     found.unwrap_or_else(|error| Finding::Inconclusive(causes(&error)))
 }

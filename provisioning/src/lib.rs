@@ -19,7 +19,7 @@ pub mod storage;
 
 pub use backend::Backend;
 pub use carry_out::carry_out;
-pub use check::{check, check_against};
+pub use check::{check, check_against, check_port};
 pub use desired_state::{DesiredBoot, DesiredNode, DesiredPort, DesiredState, DesiredVolume};
 pub use kind::{ClusterContext, addresses, kind_names, validate};
 pub use providers::{ceph, rack};
@@ -29,7 +29,8 @@ use std::future::Future;
 use std::time::Duration;
 use tokio::time::Instant;
 use vocabulary::{
-    Check, Finding, LogIndex, Millis, Outcome, Permit, Refusal, StorageLogin, UnknownReason, VolumeId,
+    Check, Finding, LogIndex, Millis, Outcome, Permit, Refusal, StorageLogin, SwitchPort, UnknownReason,
+    Vlans, VolumeId,
 };
 
 /// A whole provider, as the executor uses it: a [`Backend`], or the simulator's.
@@ -67,6 +68,20 @@ pub trait Provider: Send + Sync {
         deadline: Instant,
     ) -> impl Future<Output = Result<Finding, ProviderError>> + Send {
         self.check(check, deadline)
+    }
+
+    /// Like [`Provider::check`]. If the switch can try an edit, also tries to open the port in these networks.
+    ///
+    /// # Errors
+    /// As [`Provider::check`].
+    fn check_port(
+        &self,
+        port: &SwitchPort,
+        _networks: &[Vlans],
+        deadline: Instant,
+    ) -> impl Future<Output = Result<Finding, ProviderError>> + Send {
+        let check = Check::Port(port.clone());
+        async move { self.check(&check, deadline).await }
     }
 
     /// Lists the nodes and their resources. Changes nothing. Only clouds support it.

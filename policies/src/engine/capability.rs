@@ -142,7 +142,7 @@ impl Engine {
                 let (check, user) = crate::preflight::readiness::any_check(&self.state, name)?;
                 let provider = self.state.provider(name).ok()?;
                 let expected = user.map(|user| self.state.initiators(user, &provider)).unwrap_or_default();
-                Some(Output::Check { check, provider, expected })
+                Some(Output::Check { check, provider, expected, networks: vec![] })
             }
             ReachTarget::Heartbeats | ReachTarget::Holders => None,
         }

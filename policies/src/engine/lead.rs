@@ -56,7 +56,11 @@ impl Engine {
             let user =
                 self.leader_state.checks.user_of(&check).and_then(|name| self.state.instances.get(name));
             let expected = user.map(|user| self.state.initiators(user, &provider)).unwrap_or_default();
-            outputs.push(Output::Check { check, provider, expected });
+            let networks = match (&check, self.leader_state.checks.node_of(&check)) {
+                (Check::Port(port), Some(node)) => self.state.networks_for(node, port),
+                _ => vec![],
+            };
+            outputs.push(Output::Check { check, provider, expected, networks });
         }
         for (node, by_operator) in self.leader_state.fences.due(&self.state, now) {
             let levels = self.state.nodes.get(&node).map_or(vec![], |it| self.state.fence_levels(&it.node));

@@ -298,6 +298,13 @@ impl Checks {
         }
     }
 
+    pub(crate) fn node_of(&self, check: &Check) -> Option<&NodeId> {
+        match self.objects.get(check)?.owners.first()? {
+            Subject::Node(node) => Some(node),
+            Subject::Instance(_) | Subject::Plan(_) => None,
+        }
+    }
+
     /// Makes the node's checks due at once, because the node was repaired and its results are stale.
     pub(crate) fn recheck(&mut self, node: &Node, now: Mono) {
         ports(node).chain(claim_checks(node)).for_each(|check| self.make_due(&check, now));

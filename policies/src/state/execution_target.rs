@@ -1,6 +1,7 @@
 //! The data that the runtime needs to execute an output, copied from the state when the output is decided.
 
 use crate::state::{ClusterState, InstanceRecord, NodeRecord, NodeState};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use vocabulary::*;
 
@@ -85,6 +86,31 @@ impl ClusterState {
         let spares = self.nodes.spares().filter(could_take(&record.instance)).filter(in_pool);
         Initiators { active: named(active), spares: spares.filter_map(named).collect() }
     }
+
+    /// The different VLAN settings that a failover may give this port. Empty unless the node is a spare.
+    pub(crate) fn networks_for(&self, node: &NodeId, port: &SwitchPort) -> Vec<Vlans> {
+        let Some(spare) = self.nodes.get(node).filter(|it| it.state == NodeState::Spare) else {
+            return vec![];
+        };
+        let Some(index) = spare.node.ports.iter().position(|it| it == port) else { return vec![] };
+        let fits = |record: &InstanceRecord| {
+            let pool = self.policies.get(&record.policy).map(|it| &it.policy.spares.labels);
+            record.instance.networks.len() <= spare.node.ports.len()
+                && could_take(&record.instance)(&spare)
+                && pool.into_iter().flatten().all(|label| has(spare, label))
+        };
+
+        let mut networks = BTreeMap::new();
+        for record in self.instances.values() {
+            if let Some(Network::Vlans(vlans)) = record.instance.networks.get(index)
+                && !networks.contains_key(&(vlans.vlan, &vlans.tagged))
+                && fits(record)
+            {
+                networks.insert((vlans.vlan, &vlans.tagged), vlans);
+            }
+        }
+        networks.into_values().cloned().collect()
+    }
 }
 
 /// Whether the spare fits by configuration alone; its health may change before a failover.
@@ -99,4 +125,30 @@ fn could_take(instance: &Instance) -> impl Fn(&&NodeRecord) -> bool {
 
 fn has(record: &NodeRecord, (key, value): (&String, &String)) -> bool {
     record.node.labels.get(key) == Some(value)
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::state::apply::inventory::documents::tests::described;
+
+    #[test]
+    fn a_spares_port_is_checked_for_the_networks_of_the_instances_that_fit_it() {
+        let mut text = crate::query::coverage::tests::PROVIDER.to_owned();
+        for node in ["n1", "n2", "n3", "n4", "s1"] {
+            text += &format!("[[node]]\nname = '{node}'\nports = [{{ provider = 'sw', port = '{node}' }}]\n");
+        }
+        for (node, vlan, needs) in [("n1", 10, ""), ("n2", 10, ""), ("n3", 20, ""), ("n4", 30, "room = 'b'")]
+        {
+            text += &format!("[[instance]]\nname = 'on-{node}'\nnode = '{node}'\n");
+            text += &format!("networks = [{{ vlan = {vlan} }}]\nneeds = {{ {needs} }}\n");
+        }
+        let state = described(&text).unwrap();
+
+        let vlans_of = |name: &str| {
+            let node = &state.nodes.values().find(|it| it.node.name.as_str() == name).unwrap().node;
+            Vec::from_iter(state.networks_for(&node.name, &node.ports[0]).iter().map(|it| it.vlan))
+        };
+        assert_eq!(vlans_of("s1"), [10, 20]);
+        assert!(vlans_of("n1").is_empty());
+    }
 }

@@ -106,9 +106,19 @@ impl Ports for Netconf {
         }
     }
 
-    /// A missing link is not a fault, because the node may just be off.
     async fn check(&self, port: &SwitchPort, deadline: Instant) -> Result<Finding, ProviderError> {
-        let found = self.switches.iter().map(async |it| (it, it.check(&port.port, deadline).await));
+        self.check_for(port, &[], deadline).await
+    }
+
+    /// A missing link is not a fault, because the node may just be off.
+    async fn check_for(
+        &self,
+        port: &SwitchPort,
+        networks: &[vocabulary::Vlans],
+        deadline: Instant,
+    ) -> Result<Finding, ProviderError> {
+        let wanted = Vec::from_iter(networks.iter().map(|it| Vlans::new(it.vlan, &it.tagged)));
+        let found = self.switches.iter().map(async |it| (it, it.check(&port.port, &wanted, deadline).await));
         let findings = join_all(found).await.into_iter().map(|(switch, found)| match found {
             Ok(Finding::Absent(text)) => Finding::Absent(self.labelled(switch, &text)),
             Ok(Finding::Faulty(text)) => Finding::Faulty(self.labelled(switch, &text)),
@@ -119,8 +129,8 @@ impl Ports for Netconf {
         });
         let severity = |finding: &Finding| match finding {
             Finding::Fine | Finding::Unclaimed => 0,
-            Finding::Inconclusive(_) => 1,
-            Finding::Unprovable(_) => 2,
+            Finding::Unprovable(_) => 1,
+            Finding::Inconclusive(_) => 2,
             Finding::Faulty(_) => 3,
             Finding::Absent(_) => 4,
         };

@@ -11,7 +11,7 @@ use futures::future::join_all;
 use policies::{
     Action, BackupId, Check, Confirmation, DeviceCheck, Effect, ExecutionTarget, FenceLevel, Finding,
     Identity, Initiators, LeaderEpoch, LogIndex, Millis, Outcome, Permit, Power, Provider, Refusal,
-    SnapshotName, StorageLogin, Volume, VolumeId,
+    SnapshotName, StorageLogin, Vlans, Volume, VolumeId,
 };
 use provisioning::inventory::CloudInventory;
 use provisioning::{DesiredState, DesiredVolume, Provider as _, ProviderError};
@@ -197,15 +197,19 @@ impl<O: Drivers> Executor<O> {
         check: Check,
         provider: &Provider,
         expected: Initiators,
+        networks: Vec<Vlans>,
     ) -> impl Future<Output = (Check, Finding)> + Send + use<O> {
         let provider = self.drivers.provider(provider);
         async move {
-            let finding = match provider {
-                Ok(provider) => {
-                    provisioning::check_against(&provider, &check, &expected, Instant::now() + CHECK_MAX)
-                        .await
+            let deadline = Instant::now() + CHECK_MAX;
+            let finding = match (provider, &check) {
+                (Ok(provider), Check::Port(port)) => {
+                    provisioning::check_port(&provider, port, &networks, deadline).await
                 }
-                Err(refusal) => Finding::Inconclusive(refusal.to_string()),
+                (Ok(provider), _) => {
+                    provisioning::check_against(&provider, &check, &expected, deadline).await
+                }
+                (Err(refusal), _) => Finding::Inconclusive(refusal.to_string()),
             };
             (check, finding)
         }
@@ -218,7 +222,7 @@ impl<O: Drivers> Executor<O> {
         volume: Volume,
         users: Initiators,
     ) -> impl Future<Output = Finding> + Send + use<O> {
-        let check = storage.map(|storage| self.checker(Check::Volume(volume), &storage, users));
+        let check = storage.map(|storage| self.checker(Check::Volume(volume), &storage, users, vec![]));
         async move {
             match check {
                 Ok(check) => check.await.1,

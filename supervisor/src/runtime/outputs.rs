@@ -90,8 +90,8 @@ impl<O: Drivers> Loop<O> {
                     Some(TaskResult::Input(Input::FenceChecked { node, levels: checks.await }))
                 });
             }
-            Output::Check { check, provider, expected } => {
-                let started = self.executor.checker(check, &provider, expected);
+            Output::Check { check, provider, expected, networks } => {
+                let started = self.executor.checker(check, &provider, expected, networks);
                 self.spawn_device_task(async move {
                     let (check, finding) = started.await;
                     let failed = matches!(finding, policies::Finding::Inconclusive(_))

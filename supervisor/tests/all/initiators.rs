@@ -22,7 +22,7 @@ fn first_check(state: ClusterState) -> (Check, Box<Provider>, Initiators) {
     ];
     let mut engine = Engine::new(member, boot, "room");
     let asked = |output| match output {
-        Output::Check { check, provider, expected } => Some((check, provider, expected)),
+        Output::Check { check, provider, expected, .. } => Some((check, provider, expected)),
         _ => None,
     };
     inputs.into_iter().flat_map(|input| engine.handle(Now::default(), input)).find_map(asked).unwrap()
@@ -58,7 +58,7 @@ async fn a_wrong_name_of_the_active_node_or_of_a_fitting_spare_is_a_fault() {
         let seal = Seal::load(&daemon.home.seal_key(), &daemon.config.cluster.id).unwrap();
         let executor = Executor::new(daemon.store.clone(), Arc::new(Devices::new(seal, dir.path().into())));
         let (check, provider, expected) = first_check(daemon.store.read(Clone::clone));
-        match (executor.checker(check, &provider, expected).await.1, fault) {
+        match (executor.checker(check, &provider, expected, vec![]).await.1, fault) {
             (Finding::Fine, None) => {}
             (Finding::Faulty(why), Some(fault)) if why.contains(fault) => {}
             other => panic!("{other:?}"),

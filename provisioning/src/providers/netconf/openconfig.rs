@@ -25,7 +25,7 @@ pub(super) enum PortSetting {
     Open(Vlans),
 }
 
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Vlans {
     Access(u16),
     /// `allowed` includes the native VLAN, which some switches do not pass otherwise.

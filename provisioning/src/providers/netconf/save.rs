@@ -106,6 +106,14 @@ impl Saves {
         std::mem::replace(&mut self.state.lock().is_due, is_due)
     }
 
+    /// Makes a first save due. An earlier leader, or the provider before it was edited, may have left a change unsaved.
+    pub(super) fn note_earlier_change(&self) {
+        let mut state = self.state.lock();
+        if state.latest.is_none() && state.unfinished == 0 {
+            state.is_due = true;
+        }
+    }
+
     /// Saves, and returns the session if that ends within `wait`. A slower save goes on, and keeps the session.
     pub(super) async fn save(&self, session: Session, wait: Duration) -> Option<Session> {
         let (login, state, turn) = (Arc::clone(&self.login), Arc::clone(&self.state), Arc::clone(&self.turn));

@@ -3,7 +3,7 @@
 //! What it never does: send a change twice, change a port without the lock, or use a confirmed commit, which the switch would undo by itself.
 
 use super::failure::{Failure, excerpt};
-use super::openconfig::{self, Port, PortSetting};
+use super::openconfig::{self, Port, PortSetting, Vlans};
 use super::proof;
 use super::save::{SaveProgress, Saves};
 use super::session::Session;
@@ -146,14 +146,24 @@ impl Switch {
         Ok(reading)
     }
 
-    pub(super) async fn check(&self, name: &str, deadline: Instant) -> Result<Finding, Failure> {
+    /// `wanted` are the settings that a failover may give the port.
+    pub(super) async fn check(
+        &self,
+        name: &str,
+        wanted: &[Vlans],
+        deadline: Instant,
+    ) -> Result<Finding, Failure> {
         let (mut active, port) = match self.begin(name, deadline).await {
             Err(Failure::Refused(Refusal::NotConfigured(missing))) => return Ok(Finding::Absent(missing)),
             begun => begun?,
         };
         let session = &mut active.session;
-        let result = self.would_change(session, name, &port).await?;
+        let result = self.would_change(session, name, &port, wanted).await?;
         let cannot_save = self.saves.lack(session).filter(|_| self.settings.save);
+        // Only a failover writes a token.
+        if self.settings.save && port.token > LogIndex(0) {
+            self.saves.note_earlier_change();
+        }
         if self.saves.take_repetition(session) {
             active.save_and_release(&self.saves).await;
         } else {
@@ -166,8 +176,9 @@ impl Switch {
             (TrialResult::Accepted, None) => Finding::Fine,
             (TrialResult::Accepted, Some(caveat)) => Finding::Unprovable(caveat),
             (TrialResult::Untested(reason), None) => Finding::Inconclusive(reason),
+            // `Unprovable` would mean that the port can be closed.
             (TrialResult::Untested(reason), Some(caveat)) => {
-                Finding::Unprovable(format!("{caveat}; {reason}"))
+                Finding::Inconclusive(format!("{reason}; {caveat}"))
             }
             // `Faulty` means that the port can still be proven closed.
             (TrialResult::CannotOpen(reason), None) => Finding::Faulty(reason),
@@ -183,14 +194,15 @@ impl Switch {
         session: &mut Session,
         name: &str,
         port: &Port,
+        wanted: &[Vlans],
     ) -> Result<TrialResult, Failure> {
         let datastore = match self.datastore(session) {
             Ok(datastore) => datastore,
             Err(reason) => return Ok(TrialResult::CannotClose(reason)),
         };
         let needed = &self.settings.vlans;
-        let active =
-            if needed.is_empty() { Some(BTreeSet::new()) } else { openconfig::active_vlans(session).await? };
+        let reads_vlans = !needed.is_empty() || !wanted.is_empty();
+        let active = if reads_vlans { openconfig::active_vlans(session).await? } else { None };
         if let Some(reason) = proof::bond_member(port).or_else(|| missing_vlan(needed, active.as_ref())) {
             return Ok(TrialResult::CannotClose(reason));
         }
@@ -201,9 +213,15 @@ impl Switch {
         } else if is_step_waiting {
             self.trials.last_result(name)
         } else {
-            self.trials.run(session, &self.settings, datastore, name).await?
+            self.trials.run(session, &self.settings, datastore, name, wanted).await?
         };
-        if result == TrialResult::Accepted && active.is_none() {
+
+        let can_close = !matches!(result, TrialResult::CannotClose(_));
+        let wanted_ids = wanted.iter().flat_map(Vlans::ids).collect();
+        if can_close && let Some(reason) = missing_vlan(&wanted_ids, active.as_ref()) {
+            return Ok(TrialResult::CannotOpen(reason));
+        }
+        if result == TrialResult::Accepted && !needed.is_empty() && active.is_none() {
             let reason =
                 "the switch lists no VLANs; let the account read network-instances, or remove `vlans`";
             return Ok(TrialResult::Untested(reason.to_owned()));

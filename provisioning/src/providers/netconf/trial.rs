@@ -19,6 +19,8 @@ const BUDGET_PERIOD: Duration = Duration::from_secs(30);
 const BUDGET: Duration = Duration::from_secs(3);
 /// How long a result may be reused. Lower: a slow switch is locked more often. Higher: a change of rights is noticed later there.
 const RESULT_AGE_MAX: Duration = Duration::from_secs(600);
+/// Networks that one trial opens the port in. Higher: the switch is locked for longer. Lower: more refusals are found only in a failover.
+const NETWORKS_TRIED_MAX: usize = 4;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum TrialResult {
@@ -49,13 +51,14 @@ impl Trials {
         settings: &Settings,
         datastore: Datastore,
         name: &str,
+        wanted: &[Vlans],
     ) -> Result<TrialResult, Failure> {
         let began = Instant::now();
         if let Some(result) = self.0.lock().instead_of_trial(name, began, session.deadline) {
             return Ok(result);
         }
 
-        let result = try_edits(session, settings, datastore, name).await;
+        let result = try_edits(session, settings, datastore, name, wanted).await;
         self.0.lock().record(name, began, Instant::now(), result.as_ref().ok());
         result
     }
@@ -103,6 +106,7 @@ async fn try_edits(
     settings: &Settings,
     datastore: Datastore,
     name: &str,
+    wanted: &[Vlans],
 ) -> Result<TrialResult, Failure> {
     let tried_in = if datastore == Datastore::Running && session.has_test_only() {
         Datastore::Running
@@ -130,7 +134,7 @@ async fn try_edits(
         // Another member may have changed the port before we had the lock.
         let port = Port::get(session, name).await?;
         match tried_in {
-            Datastore::Candidate => in_candidate(session, settings, &port, datastore).await,
+            Datastore::Candidate => in_candidate(session, settings, &port, datastore, wanted).await,
             Datastore::Running => in_running(session, settings, &port).await,
         }
     };
@@ -145,22 +149,23 @@ async fn in_candidate(
     settings: &Settings,
     port: &Port,
     datastore: Datastore,
+    wanted: &[Vlans],
 ) -> Result<TrialResult, Failure> {
     let token =
         port.has_room_for_token(settings.description_max).then_some(LogIndex(port.token.0.saturating_add(1)));
     let close = session.edit_config(Datastore::Candidate, "", &port.edit(&PortSetting::Closed, token));
-    let open = PortSetting::Open(vlans_to_try(settings, port));
-    let open = session.edit_config(Datastore::Candidate, "", &port.edit(&open, token));
+    let open =
+        |vlans| session.edit_config(Datastore::Candidate, "", &port.edit(&PortSetting::Open(vlans), token));
+    let opens = Vec::from_iter(vlans_to_try(settings, port, wanted).into_iter().map(open));
     let validate = session.has("validate").then_some("<validate><source><candidate/></source></validate>");
 
     let (cannot_close, cannot_open): (fn(_) -> _, fn(_) -> _) =
         (TrialResult::CannotClose, TrialResult::CannotOpen);
-    let steps = [
-        (Some(close.as_str()), "close", cannot_close),
-        (validate, "close", cannot_close),
-        (Some(open.as_str()), "open", cannot_open),
-        (validate, "open", cannot_open),
-    ];
+    let mut steps = vec![(Some(close.as_str()), "close", cannot_close), (validate, "close", cannot_close)];
+    for open in &opens {
+        steps.extend([(Some(open.as_str()), "open", cannot_open), (validate, "open", cannot_open)]);
+    }
+
     for (operation, verb, fault) in steps {
         let Some(operation) = operation else { continue };
         let Err(error) = session.command(operation, None).await? else { continue };
@@ -196,8 +201,22 @@ async fn in_running(session: &mut Session, settings: &Settings, port: &Port) -> 
     })
 }
 
+/// Of many networks, takes those with the fewest and with the most VLANs, so that both modes of a port are tried.
+fn vlans_to_try(settings: &Settings, port: &Port, wanted: &[Vlans]) -> Vec<Vlans> {
+    if wanted.is_empty() {
+        return vec![any_vlans(settings, port)];
+    }
+
+    let mut tried = wanted.to_vec();
+    tried.sort_by_cached_key(|it| it.ids().len());
+    if tried.len() > NETWORKS_TRIED_MAX {
+        tried.drain(NETWORKS_TRIED_MAX / 2..tried.len() - NETWORKS_TRIED_MAX / 2);
+    }
+    tried
+}
+
 /// Prefers a VLAN that differs from the port's, because switches check rights only for what differs.
-fn vlans_to_try(settings: &Settings, port: &Port) -> Vlans {
+fn any_vlans(settings: &Settings, port: &Port) -> Vlans {
     const DEFAULT_VLAN: u16 = 1;
     let other_than = |present: Option<u16>| settings.vlans.iter().copied().find(|it| Some(*it) != present);
     match &port.configured_vlans {

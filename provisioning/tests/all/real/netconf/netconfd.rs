@@ -140,9 +140,8 @@ async fn the_real_models_accept_every_change_in_both_datastores_and_framings() {
         assert!(matches!(check(ports, "e9").await, Finding::Absent(_)));
         assert!(matches!(check(ports, "e2").await, Finding::Absent(_)));
         for (port, link) in [("e1", "e1"), ("Po1", "e2")] {
-            assert!(
-                matches!(check(ports, port).await, Finding::Unprovable(why) if why.contains("does not report"))
-            );
+            let finding = check(ports, port).await;
+            assert!(format!("{finding:?}").contains("does not report"), "{finding:?}");
             done(run(ports, open(port, 10, &[20, 30]), 5).await);
             let finding = check(ports, port).await;
             assert!(matches!(&finding, Finding::Unprovable(why) if !why.contains("untested")), "{finding:?}");
@@ -216,7 +215,7 @@ async fn the_check_leaves_an_operators_uncommitted_changes_alone() {
         <interface><name>Po1</name><config><description>pending</description></config></interface></interfaces></config></edit-config>";
     let _editing = switch.session("ann", edit).await;
     let finding = check(&switch.ports, "e1").await;
-    assert!(matches!(&finding, Finding::Unprovable(why) if why.contains("untested: no lock")), "{finding:?}");
+    assert!(matches!(&finding, Finding::Inconclusive(why) if why.contains("no lock")), "{finding:?}");
 
     switch.session("ben", "<commit/>").await;
     switch

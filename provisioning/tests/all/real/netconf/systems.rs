@@ -75,6 +75,36 @@ async fn a_save_that_is_not_confirmed_is_no_proof_until_a_check_has_repeated_it(
 }
 
 #[tokio::test]
+async fn a_new_leader_or_an_edited_provider_saves_what_was_left_unsaved() {
+    let refusing = System { refuses: Some(("save-config", "access-denied")), ..System::ios_xe() };
+    let (device, switch, ports) = start_as(refusing, "").await;
+    assert_says(&run(&ports, close("e1"), 7).await, "Done(Asked", "access-denied");
+    assert_says(&check(&provider(&[&device], ""), "e1").await, "Unprovable", "not saved");
+
+    switch.lock().unwrap().system = System::ios_xe();
+    assert_eq!(check(&provider(&[&device], ""), "e1").await, Finding::Fine);
+    assert!(is_saved_closed(&switch, "e1"));
+}
+
+#[tokio::test]
+async fn a_spares_port_is_tried_in_the_networks_that_it_may_get() {
+    let without_trunks = System { refuses: Some(("trunk-vlans", "unknown-element")), ..System::nx_os() };
+    let (_device, _, ports) = start_as(without_trunks, "").await;
+    let port = SwitchPort { provider: "sw".parse().unwrap(), port: "e1".to_owned() };
+    let network = |vlan, tagged: &[u16]| Vlans { vlan, tagged: tagged.iter().copied().collect(), mac: None };
+    let check_for = async |networks: &[Vlans]| {
+        provisioning::check_port(&ports, &port, networks, Instant::now() + PATIENCE).await
+    };
+
+    let mut networks = Vec::from([1, 7, 10, 20, 100].map(|vlan| network(vlan, &[])));
+    assert_eq!(check_for(&networks).await, Finding::Fine);
+    assert_says(&check_for(&[network(30, &[])]).await, "Faulty", "no active VLAN 30");
+
+    networks.insert(2, network(10, &[20]));
+    assert_says(&check_for(&networks).await, "Faulty", "would not open");
+}
+
+#[tokio::test]
 async fn a_slow_save_does_not_hold_the_fence_up() {
     let (_device, _, ports) = start_as(System { save_reply: None, ..System::nx_os() }, "").await;
     let deadline = Instant::now() + Duration::from_secs(16);
@@ -146,7 +176,9 @@ async fn a_missing_capability_is_a_finding_unless_the_operator_does_without_it()
     let (device, switch, ports) = start_as(System::standard(), "").await;
     switch.lock().unwrap().system.capabilities = "writable-running:1.0";
     switch.lock().unwrap().system.refuses = Some(("startup", "unknown-element"));
-    assert_says(&check(&ports, "e1").await, "Unprovable", "cannot be saved");
+    assert_says(&check(&ports, "e1").await, "Inconclusive", "cannot be saved");
+    let reading_only = provider(&[&device], "try_edits = false");
+    assert_says(&check(&reading_only, "e1").await, "Unprovable", "cannot be saved");
     assert_says(&run(&ports, close("e1"), 7).await, "Done(Asked", "not saved");
     assert_says(&check(&provider(&[&device], "save = false"), "e1").await, "Inconclusive", "rights");
 
