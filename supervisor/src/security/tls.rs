@@ -15,7 +15,7 @@ use own::ReloadableCert;
 use raft_store::Store;
 use roots::ReloadableRoots;
 use rustls::client::{Resumption, WantsClientCert};
-use rustls::pki_types::{CertificateDer, ServerName};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{ParsedCertificate, ResolvesServerCert, WebPkiClientVerifier};
 use rustls::{ClientConfig, ConfigBuilder, RootCertStore, ServerConfig};
@@ -50,7 +50,12 @@ impl Credentials {
 
     /// Whether a CA that is trusted now has issued this client certificate. A connection can be older than the CA.
     pub(crate) fn accepts_client(&self, cert: &CertificateDer<'_>) -> bool {
-        self.roots.accepts_client(cert)
+        // The handshake has seen the certificate valid. A clock that jumps back since then must not cut the leader off from all orders.
+        let Ok((_, parsed)) = x509_parser::parse_x509_certificate(cert) else { return false };
+        let seconds = u64::try_from(parsed.validity().not_before.timestamp()).unwrap_or(0);
+        let valid_from = UnixTime::since_unix_epoch(std::time::Duration::from_secs(seconds));
+
+        self.roots.accepts_client(cert, UnixTime::now().max(valid_from))
     }
 
     /// Server for other members, which must present a certificate of the CA. raft-store checks their identity.
@@ -143,5 +148,5 @@ pub(crate) fn is_for(cert: &CertificateDer<'_>, host: &str) -> bool {
 pub(crate) fn is_issued_by(cert: &CertificateDer<'_>, ca: CertificateDer<'_>) -> Result<bool, TlsError> {
     let mut roots = RootCertStore::empty();
     roots.add(ca).map_err(|source| TlsError::Rustls { doing: "trust the CA's certificate", source })?;
-    Ok(ReloadableRoots::new(Arc::new(roots))?.accepts_client(cert))
+    Ok(ReloadableRoots::new(Arc::new(roots))?.accepts_client(cert, UnixTime::now()))
 }

@@ -44,8 +44,8 @@ impl ReloadableRoots {
         Ok(())
     }
 
-    pub(super) fn accepts_client(&self, cert: &CertificateDer<'_>) -> bool {
-        self.verify_client_cert(cert, &[], UnixTime::now()).is_ok()
+    pub(super) fn accepts_client(&self, cert: &CertificateDer<'_>, at: UnixTime) -> bool {
+        self.verify_client_cert(cert, &[], at).is_ok()
     }
 
     fn of_clients(&self) -> Arc<dyn ClientCertVerifier> {
