@@ -14,13 +14,22 @@ pub struct AssignmentKey(Zeroizing<[u8; blake3::KEY_LEN]>);
 impl AssignmentKey {
     /// `None` if the agent key cannot be decrypted.
     pub fn of(seal: &Seal, node: &NodeId, agent_key: &Sealed) -> Option<AssignmentKey> {
+        AssignmentKey::with_agent_key(seal, node, agent_key).map(|(key, _)| key)
+    }
+
+    /// Also returns the agent key, so that a request decrypts it only once.
+    pub(crate) fn with_agent_key(
+        seal: &Seal,
+        node: &NodeId,
+        agent_key: &Sealed,
+    ) -> Option<(AssignmentKey, Key)> {
         let (text, sealed_with) = seal.open_with_key(Secret::AgentKey(node), agent_key).ok()?;
         let agent_key: Key = std::str::from_utf8(&text).ok()?.parse().ok()?;
 
         let mut hasher = blake3::Hasher::new_derive_key("ha-supervisor assignments version 1");
         hasher.update(sealed_with.watermarks.to_hex().as_bytes());
         hasher.update(agent_key.to_hex().as_bytes());
-        Some(AssignmentKey(Zeroizing::new(hasher.finalize().into())))
+        Some((AssignmentKey(Zeroizing::new(hasher.finalize().into())), agent_key))
     }
 
     pub(super) fn sign(&self, assignment: &mut SignedAssignment) {

@@ -1,7 +1,7 @@
 //! Serves the nodes' holder processes (`ha-agent hold`) over TCP, on the same port number as the heartbeats.
 
 use super::admission::{Admission, during_turn};
-use super::boot::{agent_key, current_name, login, storage_error_for, wrong_key};
+use super::boot::{current_name, login, storage_error_for, wrong_key};
 use super::wakeups::Wakeups;
 use crate::api::{ApiPeer, ApiState, listen};
 use crate::execute::assignments::AssignmentKey;
@@ -11,6 +11,7 @@ use axum::body::Body;
 use axum::extract::{Path, State};
 use axum::routing::post;
 use axum::{Extension, Router};
+use ha_agent::protocol::key::Key;
 use ha_agent::protocol::sealed::HOLDER;
 use ha_api::{ErrorCode, Problem};
 use policies::{
@@ -75,7 +76,7 @@ async fn handle_request(
     let body = body.map_err(|_| too_slow())?.ok_or_else(too_large)?;
 
     let node = state.store.read(|state| current_name(state, &node));
-    let key = agent_key(&state, &node).ok_or_else(|| wrong_key(&node))?;
+    let (assignment_key, key) = keys(&state, &node).ok_or_else(|| wrong_key(&node))?;
     let (request, reply) = HOLDER.read_request(&body, key).ok_or_else(|| wrong_key(&node))?;
 
     // Until its turn comes, the connection can be evicted like a stranger's.
@@ -86,7 +87,6 @@ async fn handle_request(
     let connects = matches!(request, HolderRequest::Connect(_));
     let response = match request {
         HolderRequest::Poll { report, known } => {
-            let assignment_key = assignment_key(&state, &node).ok_or_else(|| wrong_key(&node))?;
             let (events, holder) = (port.wakeups.subscribe(&node), (&node, &assignment_key));
             let response = poll(&state.store, &port.reports, events, holder, report, known).await;
             reply.respond(&response.ok_or_else(not_leader)?)
@@ -99,9 +99,9 @@ async fn handle_request(
     response.map_err(|error| Problem::internal(error.to_string()))
 }
 
-fn assignment_key(state: &ApiState, node: &NodeId) -> Option<AssignmentKey> {
+fn keys(state: &ApiState, node: &NodeId) -> Option<(AssignmentKey, Key)> {
     let agent_key = state.store.read(|it| it.nodes.get(node)?.node.agent_key.clone())?;
-    AssignmentKey::of(&state.seal, node, &agent_key)
+    AssignmentKey::with_agent_key(&state.seal, node, &agent_key)
 }
 
 fn not_leader() -> Problem {
