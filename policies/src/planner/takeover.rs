@@ -110,7 +110,7 @@ impl PlanContext<'_> {
         }
 
         // A holder of release 0.3 reports no inspections and no obstacles. A newer one names an obstacle as soon as an error has lasted.
-        let names_obstacles = spare.holder.as_ref().is_some_and(|it| it.status.inspected.is_some());
+        let names_obstacles = !spare.may_have_old_holder();
         match holding.obstacle {
             Some(Obstacle::FileSystemCheck | Obstacle::InUse) => NextStep::Wait,
             Some(Obstacle::Volume) => fail(),

@@ -228,9 +228,7 @@ impl NodeRecord {
     /// True for a spare whose holder process carries out tests. One of release 0.3 does not, and reports no inspections either.
     pub(crate) fn can_test(&self) -> bool {
         let is_spare = matches!(self.state, NodeState::Spare | NodeState::Reserved { .. });
-        let is_new_holder = self.holder.as_ref().is_some_and(|it| it.status.inspected.is_some());
-
-        is_spare && is_new_holder && self.is_reporting() && !self.has_second_holder()
+        is_spare && self.is_reporting() && !self.may_have_old_holder() && !self.has_second_holder()
     }
 
     /// The results in the holder's last report that concern this instance, whatever their token.

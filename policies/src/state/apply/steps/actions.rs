@@ -1,9 +1,10 @@
 //! The concrete actions of a failover's steps: which node, volumes and ports. `failover.rs` defines their sequence.
 
 use crate::model::{Cause, Plan, Rollback, StartMethod, is_shared, isolation};
-use crate::state::{ClusterState, InstanceRecord, NodeRecord};
+use crate::state::{ClusterState, InstanceRecord};
 use vocabulary::{
-    Action, Millis, Network, NodeId, ProviderCapability, ProviderId, SnapshotName, Vlans, Volume, VolumeId,
+    Action, Level, Millis, Network, NodeId, ProviderCapability, ProviderId, SnapshotName, Vlans, Volume,
+    VolumeId,
 };
 
 pub(super) fn shut_down(state: &ClusterState, plan: &Plan) -> Vec<Action> {
@@ -103,14 +104,16 @@ pub(super) fn restart(state: &ClusterState, plan: &Plan) -> Vec<Action> {
 }
 
 impl ClusterState {
-    /// True if a planned move stops the instance through the node's holder process instead of a shutdown. The holder must have reported this
-    /// placement; otherwise it may not work at all.
+    /// True if a planned move stops the instance through the node's holder process instead of a shutdown. A holder that inspects its node can
+    /// confirm the release of an instance that it has not started yet. An older one must have reported this placement.
     pub fn can_release(&self, record: &InstanceRecord) -> bool {
-        let home = self.nodes.get(&record.node);
-        let reports = |home: &NodeRecord| {
-            home.holding_of(record).is_some() || self.is_stopped(record) && home.holder.is_some()
-        };
-        record.instance.is_held() && home.is_some_and(reports)
+        let Some(home) = self.nodes.get(&record.node) else { return false };
+        if !record.instance.is_held() || home.holder.is_none() {
+            return false;
+        }
+
+        let inspects = self.level >= Level::INSPECTIONS && !home.may_have_old_holder();
+        inspects || home.holding_of(record).is_some() || self.is_stopped(record)
     }
 
     /// The instance whose volumes and networks the old node may still access: the instance that moves or, for a fence-only plan, the
