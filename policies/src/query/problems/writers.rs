@@ -25,11 +25,7 @@ impl ProblemContext<'_> {
 
     fn strays(&self, found_on: &NodeRecord, name: &InstanceId, strays: &Strays) -> Option<Problem> {
         let (node, record) = (&found_on.node.name, self.state.instances.get(name)?);
-        // The instance's own node is about to take these parts over, and reports it if it cannot.
-        if record.node == *node && !self.state.is_stopped(record) {
-            return None;
-        }
-        if !found_on.is_trusted_with(record) {
+        if self.state.will_adopt(node, name) || !found_on.is_trusted_with(record) {
             return None;
         }
 

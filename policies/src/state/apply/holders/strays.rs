@@ -87,6 +87,11 @@ impl ClusterState {
         }
     }
 
+    /// True if the node is about to take over what it finds of the instance. Its holder reports it if it cannot.
+    pub(crate) fn will_adopt(&self, node: &NodeId, instance: &InstanceId) -> bool {
+        self.instances.get(instance).is_some_and(|record| record.node == *node && !self.is_stopped(record))
+    }
+
     /// True if the documents may change a service on some node's list.
     pub(crate) fn changes_watch_lists(&self, documents: &Documents) -> bool {
         // With a new key, a node is trusted with other projects' instances again.
@@ -218,6 +223,9 @@ pub(super) fn push_stray_events(
     new: &BTreeMap<InstanceId, Strays>,
 ) {
     let mut push = |instance: &InstanceId, parts: Option<String>, text: String| {
+        if state.will_adopt(node, instance) {
+            return;
+        }
         let values = json!({ "instance": instance, "node": node, "parts": parts });
         events.push(&[instance_key(instance), node_key(node)], "strays_changed", values, text);
     };
