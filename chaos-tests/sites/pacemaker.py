@@ -73,7 +73,7 @@ def measure_theirs(site: Site) -> Times:
 
 
 def hand_over(site: Site) -> None:
-    first, second = site.nodes
+    first, _ = site.nodes
     site.wait_until_healthy()
     site.delete_instance(TARGET)
     site.hactl("disarm --reason test")
@@ -86,8 +86,12 @@ def hand_over(site: Site) -> None:
         iscsiadm --mode discovery --type sendtargets --portal 10.0.1.20; {LOG_IN}; sync""")
     first.run(f"vgchange --yes --systemid {first.name} {TARGET}")
 
+
+def start_pacemaker(site: Site) -> None:
+    first, second = site.nodes
     second.run("systemctl start pacemaker")
-    until(f"{second.name} is the DC", lambda: second.name in second.run("crmadmin --dc_lookup"), every=3)
+    # `crmadmin --dc_lookup` never returns if it is asked before the election.
+    until(f"{second.name} is the DC", lambda: f"Current DC: {second.name}" in second.run("crm_mon -1"), every=3)
     first.run("systemctl start pacemaker")
     until("both are online", lambda: f"Online: [ {first.name} {second.name} ]" in second.run("crm_mon -1"), every=3)
     second.run(f"cibadmin --modify --allow-create --xml-text '{configuration(site)}'")
@@ -135,6 +139,7 @@ def pairs(owner: str, options: dict[str, object]) -> str:
 def compare(site: Site, count: int) -> None:
     ours = [measure_ours(site) for _ in range(count)]
     hand_over(site)
+    start_pacemaker(site)
     theirs = [measure_theirs(site) for _ in range(count)]
 
     print(f"\n| {count} hangs each, median and range | to the power-off | from there to the next write | in all |\n| --- | --- | --- | --- |")
