@@ -21,6 +21,7 @@ pub use report_pace::ReportPace;
 
 use crate::detect::abstention::{LivenessTable, MassSilence};
 use crate::detect::observations::Observations;
+use crate::detect::partners::SilentPartners;
 use crate::detect::watch::{WatchChange, WatchLimits};
 use crate::model::proposals::{Proposals, topics};
 use crate::model::{Command, Object, OperationOwner, Phase, Plan, Proposal, Step, Subject, Verdict, Waiting};
@@ -276,6 +277,7 @@ pub struct Engine {
     sent: report::ReportState,
     liveness: LivenessTable,
     mass_silence: MassSilence,
+    silent_partners: SilentPartners,
     watched: BTreeMap<NodeId, WatchSpec>,
     proposals: Proposals,
     outlets: OutletChecks,
@@ -309,6 +311,7 @@ impl Engine {
             sent: report::ReportState::default(),
             liveness: LivenessTable::default(),
             mass_silence: MassSilence::default(),
+            silent_partners: SilentPartners::default(),
             watched: BTreeMap::new(),
             proposals: Proposals::default(),
             outlets: OutletChecks::default(),
@@ -414,7 +417,7 @@ impl Engine {
                 if self.observations.change(&node, &change, has_probe, now) {
                     self.probe(node.clone(), now, outputs);
                 }
-                self.liveness.set(&node, self.liveness_of(&node));
+                self.update_liveness(&node, now);
                 self.await_holder(&node, &change, now);
                 if let WatchChange::Silent { .. } | WatchChange::DownReport(_) = change
                     && let Some(member) = self.state.member_on(&node).filter(|member| *member != self.me)
@@ -641,8 +644,7 @@ impl Engine {
     }
 
     pub(crate) fn would_abstain(&self, now: Mono) -> Option<Waiting> {
-        let (silent, watched) =
-            self.mass_silence.after_one_more(self.liveness.counts(), self.state.nodes.len(), now)?;
+        let (silent, watched) = self.mass_silence.after_one_more(self.liveness.counts(), now)?;
         Some(Waiting::WouldAbstain { silent, watched })
     }
 

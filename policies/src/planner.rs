@@ -286,8 +286,8 @@ impl<'a> PlanContext<'a> {
         let choice = self.choose_spare(record, &request, &cause, shutdown.is_some(), working.as_ref());
         let Choice { spare, start, gives_up, runners_up, risk } =
             choice.map_err(|missing| Waiting::NoFittingSpare { missing })?;
-        if trigger == Trigger::Failure && self.may_follow_partner(from, &spare) {
-            return Err(Waiting::FirstHeartbeat { node: record.node.clone(), epoch: record.epoch });
+        if trigger == Trigger::Failure && self.may_follow_partner(&record.node, &spare) {
+            return Err(Waiting::PartnerReturned { node: record.node.clone(), partner: spare });
         }
         if stays_stopped && start == StartMethod::Deploy {
             let reason = "its cloud would start the instance, which is stopped; start that first".to_owned();

@@ -3,9 +3,6 @@
 //! An abstaining member casts no vote, so permanently silent nodes must not prolong the abstention: no node would ever be judged again.
 //! Nodes that are judged failed are expected to be silent. Silent spares can start an abstention but cannot prolong it, because operators
 //! power spares off. An abstention is prolonged only while most active nodes are silent, until they are back or an operator acts.
-//!
-//! A cluster of two servers never has three silent nodes. Its members abstain when both are silent. That costs no failover while it lasts,
-//! because the spare is gone too, and it keeps the server that returns second from being fenced.
 
 use crate::model::{ABSTENTION_SETTLE_TIME, Verdict};
 use std::collections::BTreeMap;
@@ -52,11 +49,6 @@ pub(crate) struct LivenessCounts {
 }
 
 impl LivenessCounts {
-    /// For a cluster of two nodes. A spare that has become a cold one is not counted, and can take over.
-    fn is_pair_silent(self) -> bool {
-        self.active_silent == 1 && self.spare_silent == 1
-    }
-
     pub(crate) fn count_mut(&mut self, liveness: Liveness) -> &mut u32 {
         match liveness {
             Liveness::ActiveAlive => &mut self.active_alive,
@@ -111,38 +103,25 @@ pub(crate) struct MassSilence {
 
 impl MassSilence {
     /// Returns the numbers of silent and watched nodes if one more silent active node would cause a lasting abstention.
-    pub(crate) fn after_one_more(
-        mut self,
-        mut counts: LivenessCounts,
-        nodes: usize,
-        now: Mono,
-    ) -> Option<(u32, u32)> {
+    pub(crate) fn after_one_more(mut self, mut counts: LivenessCounts, now: Mono) -> Option<(u32, u32)> {
         counts.active_alive = counts.active_alive.checked_sub(1)?;
         counts.active_silent += 1;
-        self.abstention(counts, nodes, now);
+        self.abstention(counts, now);
         let Abstention::MostNodesSilent { silent, watched } =
-            self.abstention(counts, nodes, now + ABSTENTION_SETTLE_TIME)?
+            self.abstention(counts, now + ABSTENTION_SETTLE_TIME)?
         else {
             return None;
         };
         Some((silent, watched))
     }
 
-    /// Updates the state, and returns the member's current abstention, if any. `nodes` is the size of the inventory.
-    pub(crate) fn abstention(
-        &mut self,
-        counts: LivenessCounts,
-        nodes: usize,
-        now: Mono,
-    ) -> Option<Abstention> {
+    /// Updates the state, and returns the member's current abstention, if any.
+    pub(crate) fn abstention(&mut self, counts: LivenessCounts, now: Mono) -> Option<Abstention> {
         let alive = counts.active_alive + counts.spare_alive;
         let unexplained = counts.active_silent + counts.spare_silent;
         let silent = unexplained + counts.failed;
-        let most = match nodes {
-            2 => counts.is_pair_silent(),
-            // A running abstention ends only when most nodes are alive, even if a fence brings the silent count below the minimum.
-            _ => unexplained > alive && (self.until.is_some() || silent >= ABSTAIN_SILENT_MIN),
-        };
+        // A running abstention ends only when most nodes are alive, even if a fence brings the silent count below the minimum.
+        let most = unexplained > alive && (self.until.is_some() || silent >= ABSTAIN_SILENT_MIN);
         let begins = !self.is_ongoing && self.until.is_none();
         let is_cut_off = alive == 0 || counts.active_silent > counts.active_alive;
         if most && (begins || is_cut_off) {

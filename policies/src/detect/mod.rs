@@ -3,5 +3,6 @@
 pub(crate) mod abstention;
 pub mod flight;
 pub(crate) mod observations;
+pub(crate) mod partners;
 pub(crate) mod reachability;
 pub mod watch;

@@ -272,7 +272,7 @@ impl Engine {
             nodes.iter().partition(|node| self.state.nodes.contains_key(*node));
         for node in gone.into_iter().chain(present) {
             self.rewatch(node, outputs);
-            self.liveness.set(node, self.liveness_of(node));
+            self.update_liveness(node, now);
             self.leader_state.unjudged.insert(node.clone());
         }
         if self.leads.is_none() {

@@ -34,6 +34,12 @@ impl Engine {
         self.observations.witness(record).filter(|_| counts)
     }
 
+    pub(super) fn update_liveness(&mut self, node: &NodeId, now: Mono) {
+        let liveness = self.liveness_of(node);
+        self.liveness.set(node, liveness);
+        self.silent_partners.set(node, self.state.pair_of(node), liveness, now);
+    }
+
     /// Updates this member's report. Sends it when it has changed, and periodically.
     pub(super) fn report(&mut self, now: Mono, outputs: &mut Vec<Output>) {
         let written = Stamp { boot: self.boot, moment: now.0 };
@@ -54,10 +60,16 @@ impl Engine {
             self.sent.changed.insert(node.clone());
             self.leader_state.unjudged.insert(node);
         }
-        let abstention = self.mass_silence.abstention(self.liveness.counts(), self.state.nodes.len(), now);
+        let abstention = self.mass_silence.abstention(self.liveness.counts(), now);
         self.sent.has_changes |=
             own.abstention != abstention || !self.leader_state.missed.is_subset(&own.series.missed);
         own.abstention = abstention;
+
+        // No report may show the partner alive without this.
+        let expected_back = self.silent_partners.expected_back(now);
+        self.sent.has_changes |= own.expected_back != expected_back;
+        own.expected_back = expected_back;
+
         // Only a change in a device's reachability is sent at once. Changes for heartbeats and holder processes are compared slowly, and can
         // wait.
         let devices = |reach: &[(ReachTarget, Reachability)]| {

@@ -10,6 +10,9 @@ use vocabulary::*;
 /// How long a member keeps abstaining after a mass silence. Nodes return one by one, because a restarted switch brings up its ports
 /// over seconds. Lower: nodes that are about to return are fenced. Higher: a node that really died waits longer.
 pub(crate) const ABSTENTION_SETTLE_TIME: Millis = Millis(30_000);
+/// How long a server of a pair gets to follow its partner back. Lower: a switch port that comes up late costs a healthy server its power.
+/// Higher: a server that died in the same incident is replaced later.
+pub(crate) const PARTNER_WAIT: Millis = Millis(30_000);
 
 /// What a reason is about.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -97,6 +100,8 @@ pub enum Waiting {
         /// How long those nodes get to recover after the suspension ends.
         after: Millis,
     },
+    /// The node's partner was silent too, and has just come back. The node may be about to follow.
+    PartnerReturned { node: NodeId, partner: NodeId },
     /// The limit of concurrent fences is reached.
     FencesInFlight {
         /// Fences in flight.
@@ -428,6 +433,9 @@ impl fmt::Display for Waiting {
             }
             Waiting::HoldSettles { after } => {
                 write!(f, "a fencing hold has just ended; nodes that are still down get {after} to recover")
+            }
+            Waiting::PartnerReturned { node, partner } => {
+                write!(f, "{partner} was unreachable too, and is back; {node} gets {PARTNER_WAIT} to follow")
             }
             Waiting::FencesInFlight { now, max } => {
                 write!(

@@ -22,6 +22,7 @@ use crate::rules::placement::{
     PlacementRequest, Preference, SpareCandidate, candidates, choose, choose_named, in_other_failover,
     location_misfit, misfit, preference,
 };
+use crate::state::pairs::FailedNodes;
 use crate::state::{ClusterState, InstanceRecord, NodeRecord, NodeState};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -297,8 +298,8 @@ type Domain<'a> = (&'a str, &'a str);
 #[derive(Default)]
 struct NodeCounts<'a> {
     watched: u32,
-    failed: u32,
-    watched_in: BTreeMap<Domain<'a>, u32>,
+    failed: FailedNodes<'a>,
+    watched_in: BTreeMap<Domain<'a>, Vec<&'a NodeRecord>>,
     failed_in: BTreeMap<Domain<'a>, u32>,
 }
 
@@ -393,8 +394,10 @@ impl<'a> CoverageBuilder<'a> {
             (reason @ Some(Waiting::Maintenance { .. }), _) => reason,
             _ if from.verdict == Verdict::Unknown => Some(Waiting::NeverHeard),
             _ if record.pause.is_some() => Some(Waiting::FirstHeartbeat { node, epoch: record.epoch }),
-            // A cancellation ends when the verdict changes, so it applies only to a node that has failed or is fenced.
-            (_, Some(reason @ Waiting::CalledOff { .. })) if from.verdict != Verdict::Healthy => {
+            // These end when the verdict changes, so they apply only to a node that has failed or is fenced.
+            (_, Some(reason @ (Waiting::CalledOff { .. } | Waiting::PartnerReturned { .. })))
+                if from.verdict != Verdict::Healthy =>
+            {
                 Some(reason.clone())
             }
             (reason, _) => reason,
@@ -531,13 +534,18 @@ fn hold_reason(
     instances: &[(&InstanceRecord, &NodeRecord)],
     node_counts: &NodeCounts,
 ) -> Option<HoldReason> {
-    let count = |of: &BTreeMap<Domain, u32>| of.get(&domain).copied().unwrap_or(0);
-    let (silent, already) = (count(&node_counts.watched_in), count(&node_counts.failed_in));
+    let lost = node_counts.watched_in.get(&domain).map_or(&[][..], Vec::as_slice);
+    let silent = u32::try_from(lost.len()).unwrap_or(u32::MAX);
     if is_mass_silence(silent, node_counts.watched) {
         return Some(HoldReason::Abstention { silent, watched: node_counts.watched });
     }
-    let in_domain = silent + already;
-    let all = in_domain + node_counts.failed - already;
+
+    let in_domain = silent + node_counts.failed_in.get(&domain).copied().unwrap_or(0);
+    let mut in_cluster = node_counts.failed.clone();
+    for record in lost {
+        in_cluster.add(record);
+    }
+
     instances.iter().find_map(|(record, _)| {
         let (policy, record) = state.policies.get_key_value(&record.policy)?;
         let brakes = &record.policy.brakes;
@@ -546,7 +554,7 @@ fn hold_reason(
             (failed > max).then(|| HoldReason::Brake { policy: policy.clone(), key, failed, max })
         };
         held("hold_above_failed_per_domain", in_domain, brakes.hold_above_failed_per_domain)
-            .or_else(|| held("hold_above_failed", all, brakes.hold_above_failed))
+            .or_else(|| held("hold_above_failed", in_cluster.count(), brakes.hold_above_failed))
     })
 }
 
@@ -563,9 +571,13 @@ impl<'a> NodeCounts<'a> {
                 NodeState::Quarantined { .. } | NodeState::Cleaning { .. } => (false, false),
             };
             node_counts.watched += u32::from(watched);
-            node_counts.failed += u32::from(failed);
+            if failed {
+                node_counts.failed.add(record);
+            }
             for (kind, name) in &record.node.domains {
-                *node_counts.watched_in.entry((kind, name)).or_default() += u32::from(watched);
+                if watched {
+                    node_counts.watched_in.entry((kind, name)).or_default().push(record);
+                }
                 *node_counts.failed_in.entry((kind, name)).or_default() += u32::from(failed);
             }
         }

@@ -184,7 +184,7 @@ fn closed_by(reason: &Waiting) -> Option<GateName> {
         Waiting::Hold { .. } | Waiting::HoldSettles { .. } => GateName::Hold,
         Waiting::FencesInFlight { .. } => GateName::FencesInFlight,
         Waiting::FencesPer10Min { .. } => GateName::FencesPer10Min,
-        Waiting::FirstHeartbeat { .. } => GateName::Starting,
+        Waiting::FirstHeartbeat { .. } | Waiting::PartnerReturned { .. } => GateName::Starting,
         Waiting::NoDiskCopy { .. } | Waiting::DiskBehind { .. } | Waiting::UnprotectedMounts { .. } => {
             GateName::Disk
         }

@@ -3,7 +3,7 @@
 use crate::model::{Gate, Intent, Phase, Plan, Verdict, Waiting};
 use crate::policy::Brakes;
 use crate::rules::leader_state::LeaderState;
-use crate::state::pairs::PairFailures;
+use crate::state::pairs::FailedNodes;
 use crate::state::{ClusterState, NodeRecord, NodeState};
 use std::collections::{BTreeMap, BTreeSet};
 use vocabulary::*;
@@ -62,9 +62,7 @@ pub(crate) struct FailureCounts<'a> {
     /// Nodes that count as failed, and how many of them each failure domain has.
     failed: Vec<&'a NodeRecord>,
     failed_in: BTreeMap<(&'a str, &'a str), u32>,
-    /// The number of failed nodes, with each pair counted once.
-    failures: u32,
-    pairs: PairFailures<'a>,
+    in_cluster: FailedNodes<'a>,
     /// Whether a hold has just ended.
     pub(crate) settles: bool,
     pub(crate) in_flight: u32,
@@ -90,10 +88,9 @@ impl<'a> FailureCounts<'a> {
             *failed_in.entry((kind, name)).or_default() += 1;
         }
 
-        let (mut failures, mut pairs) = (0, PairFailures::default());
+        let mut in_cluster = FailedNodes::default();
         for &record in &failed {
-            failures += u32::from(pairs.would_count(record));
-            pairs.add(record);
+            in_cluster.add(record);
         }
 
         let is_in_trouble = |plan: &&Plan| {
@@ -104,8 +101,7 @@ impl<'a> FailureCounts<'a> {
         FailureCounts {
             failed,
             failed_in,
-            failures,
-            pairs,
+            in_cluster,
             settles: false,
             in_flight: state.fences_in_flight(),
             in_trouble: count(state.running().filter(is_in_trouble).count()),
@@ -119,7 +115,7 @@ impl<'a> FailureCounts<'a> {
     }
 
     pub(crate) fn hold(&self, brakes: &Brakes) -> Result<String, Waiting> {
-        hold_above(self.failures, &self.failed_in, brakes, || common_domain(&self.failed))
+        hold_above(self.in_cluster.count(), &self.failed_in, brakes, || common_domain(&self.failed))
     }
 
     /// Like `hold`, but as if this node had failed too.
@@ -131,8 +127,7 @@ impl<'a> FailureCounts<'a> {
         for (kind, name) in &node.node.domains {
             *failed_in.entry((kind, name)).or_default() += 1;
         }
-        let failures = self.failures + u32::from(self.pairs.would_count(node));
-        hold_above(failures, &failed_in, brakes, || None).map_err(|reason| {
+        hold_above(self.in_cluster.count_with(node), &failed_in, brakes, || None).map_err(|reason| {
             let Waiting::Hold { place, max, .. } = reason else { return reason };
             let failed = first_of(self.failed.iter().map(|record| record.node.name.to_string()), NAMED_MAX);
             Waiting::WouldHold { place, max, failed }

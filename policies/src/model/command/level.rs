@@ -67,6 +67,7 @@ impl Step {
             Step::Withhold {
                 why:
                     Waiting::Strays { .. }
+                    | Waiting::PartnerReturned { .. }
                     | Waiting::WouldPowerOff { .. }
                     | Waiting::SparesTesting { .. }
                     | Waiting::SharedFault { .. }

@@ -241,6 +241,9 @@ impl ProblemContext<'_> {
             Waiting::FencesPer10Min { .. } | Waiting::HoldSettles { .. } => {
                 "wait; the limit ends by itself".to_owned()
             }
+            Waiting::PartnerReturned { node, .. } => {
+                format!("wait; only if {node} is dead: hactl instance evacuate {name} --reason TEXT")
+            }
             Waiting::Draining { .. } => "wait; it ends by itself".to_owned(),
             Waiting::Unfenceable { node, .. } => format!("hactl node check {node}"),
             Waiting::PowerProofMissing { node, .. } => format!("give {node} a fence device"),

@@ -490,14 +490,14 @@ impl<'a> Simulation<'a> {
     /// Updates a member's abstention. Call this both before and after the member's tally of silent nodes changes. The first call records how
     /// long the old tally lasted.
     fn update_abstention(&mut self, member: u8) {
-        let (now, nodes) = (self.now, self.nodes.len());
+        let now = self.now;
         let Some(replay_member) =
             self.members.get_mut(usize::from(member)).filter(|replay_member| replay_member.is_recording)
         else {
             return;
         };
         let before = replay_member.abstention.is_some();
-        replay_member.abstention = replay_member.mass_silence.abstention(replay_member.tally, nodes, now);
+        replay_member.abstention = replay_member.mass_silence.abstention(replay_member.tally, now);
         let ended = before && replay_member.abstention.is_none();
         if replay_member.abstention.is_some() && !std::mem::replace(&mut replay_member.has_settle_timer, true)
         {

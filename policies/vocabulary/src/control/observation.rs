@@ -289,6 +289,9 @@ pub struct Report {
     pub reach: Vec<(ReachTarget, Reachability)>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub second_senders: BTreeMap<NodeId, SecondSender>,
+    /// Silent servers of pairs whose partner was silent too, and has just come back.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub expected_back: BTreeSet<NodeId>,
 }
 
 impl Report {
@@ -306,6 +309,7 @@ impl Report {
             series,
             reach,
             second_senders,
+            expected_back: BTreeSet::new(),
         }
     }
 }

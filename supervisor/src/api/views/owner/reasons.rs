@@ -85,6 +85,7 @@ pub(crate) fn reason(waiting: Waiting) -> Waiting {
         | Waiting::NotSeenRunning { node: _ }
         | Waiting::Degraded { after: _ }
         | Waiting::HoldSettles { after: _ }
+        | Waiting::PartnerReturned { node: _, partner: _ }
         | Waiting::FencesInFlight { now: _, max: _ }
         | Waiting::FencesPer10Min { now: _, max: _ }
         | Waiting::QuorumNeeds { node: _, member: _, missing: _ }

@@ -1,0 +1,60 @@
+//! Which silent servers may be about to follow their partner back.
+//!
+//! The two servers of a pair often share a switch or a power feed. When that returns, one of them is heard first, and the other one must
+//! not be fenced for being second. Each member keeps track of this by itself, because the log may have had no quorum meanwhile: two of
+//! the members may run on that very pair.
+
+use crate::detect::abstention::Liveness;
+use crate::model::PARTNER_WAIT;
+use std::collections::{BTreeMap, BTreeSet};
+use vocabulary::{Mono, NodeId};
+
+/// The servers of pairs that this member does not hear.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct SilentPartners {
+    servers: BTreeMap<NodeId, SilentServer>,
+}
+
+#[derive(Clone, Debug)]
+struct SilentServer {
+    pair: String,
+    /// When its partner last came back, within this silence.
+    partner_returned: Option<Mono>,
+}
+
+impl SilentPartners {
+    /// Records a node's liveness. `pair` is `None` for a node that is in no pair.
+    pub(crate) fn set(&mut self, node: &NodeId, pair: Option<&str>, liveness: Option<Liveness>, now: Mono) {
+        let Some((pair, liveness)) = pair.zip(liveness) else {
+            self.servers.remove(node);
+            return;
+        };
+
+        match liveness {
+            Liveness::ActiveSilent | Liveness::SpareSilent | Liveness::Failed => {
+                let partner_returned = self.servers.get(node).and_then(|known| known.partner_returned);
+                self.servers.insert(node.clone(), SilentServer { pair: pair.to_owned(), partner_returned });
+            }
+            Liveness::ActiveAlive | Liveness::SpareAlive => {
+                let was_silent = self.servers.remove(node).is_some();
+                if was_silent {
+                    self.record_return(pair, now);
+                }
+            }
+        }
+    }
+
+    /// Each return starts the wait anew: a switch that boots may bring its ports up more than once.
+    fn record_return(&mut self, pair: &str, now: Mono) {
+        for partner in self.servers.values_mut().filter(|it| it.pair == pair) {
+            partner.partner_returned = Some(now);
+        }
+    }
+
+    /// The silent servers whose partner has just come back.
+    pub(crate) fn expected_back(&self, now: Mono) -> BTreeSet<NodeId> {
+        let is_expected =
+            |server: &SilentServer| server.partner_returned.is_some_and(|at| now.since(at) < PARTNER_WAIT);
+        self.servers.iter().filter(|(_, server)| is_expected(server)).map(|(node, _)| node.clone()).collect()
+    }
+}
