@@ -39,6 +39,11 @@ pub(crate) enum HoldError {
     StillRuns(UnitName),
     #[error("{}", failed_stop(.0))]
     FailedStop(UnitName),
+    /// `systemctl reset-failed` would change nothing that the holder can see.
+    #[error(
+        "the stop of {0} has failed, and it has not run since; see `journalctl -u {0}`, and reboot this node"
+    )]
+    ErasedStop(UnitName),
     /// A part of a service that is handed over is in use, although the holder has not set it up or has undone that.
     #[error("{0}")]
     LeftOver(String),
@@ -80,6 +85,7 @@ impl HoldError {
             | HoldError::AddressNotSeen(_)
             | HoldError::StillRuns(_)
             | HoldError::FailedStop(_)
+            | HoldError::ErasedStop(_)
             | HoldError::Unreadable(_) => Some(Obstacle::Node),
             HoldError::Action(ActionError::InUse(_)) | HoldError::LeftOver(_) => Some(Obstacle::InUse),
             HoldError::Action(ActionError::AddressTaken(_))

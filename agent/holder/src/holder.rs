@@ -167,8 +167,7 @@ impl<Target: Clone> Holder<Target> {
             self.devices_after = now;
         }
         if let Some(instance) = &mut self.instance {
-            let handed_over = instructions.handover().map_or(&[][..], |it| &it.service.units);
-            instance.note_failed_stops(round.inspection, handed_over);
+            instance.note_failed_stops(round, &self.tasks);
             instance.begin_round(round);
         }
 
@@ -316,7 +315,7 @@ impl<Target: Clone> Holder<Target> {
                 (Err(Halt::Fail(_)), Some(Handover { epoch, service, .. })) => {
                     let record = HoldRecord::new(self.boot, *epoch, service);
                     let instance = self.instance.insert(HeldInstance::new(record));
-                    instance.note_failed_stops(round.inspection, &service.units);
+                    instance.note_failed_stops(round, &self.tasks);
                 }
                 (progress, _) => return progress.is_ok(),
             }

@@ -7,6 +7,7 @@ mod additions;
 mod addresses;
 mod checks;
 mod dependencies;
+mod failed_stops;
 mod failures;
 mod fencing;
 mod housekeeping;
@@ -56,6 +57,8 @@ pub(crate) struct HeldInstance<Target> {
     is_permitted: bool,
     /// The units whose permits this process has taken away since.
     revoked: BTreeSet<UnitName>,
+    /// Since when each unit of [`HoldRecord::failed_stops`] has been active again.
+    active_since: BTreeMap<UnitName, Millis>,
     /// When this process last mounted a volume. An older observation of a file system may be of the mount before.
     mounted_at: Millis,
     addition_failure: Option<MinorFailure>,
@@ -132,6 +135,7 @@ impl<Target: Clone> HeldInstance<Target> {
             needs_round: false,
             is_permitted: false,
             revoked: BTreeSet::new(),
+            active_since: BTreeMap::new(),
             mounted_at: Millis(0),
             addition_failure: None,
             housekeeping_failure: None,

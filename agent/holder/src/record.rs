@@ -7,7 +7,7 @@ pub(crate) use additions::Additions;
 
 use crate::lifecycle::{Lifecycle, read_any_release};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use vocabulary::{
     Address, BootId, Epoch, FaultLimits, Holding, LogIndex, Milestone, Millis, MountPath, Owners, Service,
     ServiceAssignment, ServiceChecks, ServiceMount, ServiceState, SignedAssignment, Supervision, UnitName,
@@ -54,6 +54,9 @@ pub struct HoldRecord<Target> {
     /// For each unit whose last stop has failed, that unit or the member that failed. systemd forgets this in a reload.
     #[serde(default)]
     pub(crate) failed_stops: BTreeMap<UnitName, UnitName>,
+    /// The units of `failed_stops` that a later start has taken out of the state `failed`, and that have not become active.
+    #[serde(default)]
+    pub(crate) erased_stops: BTreeSet<UnitName>,
     #[serde(default)]
     pub(crate) additions: Additions,
     #[serde(default)]
@@ -150,6 +153,7 @@ impl<Target> HoldRecord<Target> {
             is_part_in_use: false,
             claims: None,
             failed_stops: BTreeMap::new(),
+            erased_stops: BTreeSet::new(),
             additions: Additions::default(),
             fault_limits: FaultLimits::default(),
             restarted: None,
@@ -170,6 +174,11 @@ impl<Target> HoldRecord<Target> {
     /// Where the volumes are that the node may have connected.
     pub fn targets(&self) -> impl Iterator<Item = &Target> {
         self.volumes.iter().map(|it| &it.target)
+    }
+
+    /// True if the last stop of the unit, or of one of its members, has failed.
+    pub fn has_failed_stop(&self, unit: &UnitName) -> bool {
+        self.failed_stops.contains_key(unit)
     }
 
     /// The epoch for the node's heartbeats, from when the units may start until they are stopped.

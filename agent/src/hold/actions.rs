@@ -20,6 +20,8 @@ pub(super) struct TaskContext {
     pub(super) allowed: Option<Arc<HoldConfig>>,
     /// The order under which the action was decided.
     pub(super) order: Option<Arc<TaggedOrder>>,
+    /// The action starts a unit whose last stop has failed.
+    pub(super) follows_failed_stop: bool,
     /// Dangles once the holder no longer waits for the result.
     pub(super) is_wanted: Weak<()>,
 }
@@ -86,7 +88,7 @@ pub(super) fn perform(
             done(fencing::compare_addresses(node, &wanted, target))
         }
 
-        Action::Start(unit) => done(systemd::start(&unit)),
+        Action::Start(unit) => done(systemd::start(&unit, context.follows_failed_stop)),
         Action::Stop(unit) => done(systemd::stop(&unit)),
         Action::CheckService { check, addresses, pace, .. } => {
             if let Some(unit) = check.unit() {

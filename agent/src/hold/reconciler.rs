@@ -176,10 +176,13 @@ impl HoldReconciler {
                 exchange.wake();
             }
         };
+
+        let has_failed_stop = |unit| self.holder.record().is_some_and(|it| it.has_failed_stop(unit));
         let context = TaskContext {
             node: self.node.clone(),
             allowed: self.settings.allowed(),
             order: order.cloned(),
+            follows_failed_stop: matches!(&action, Action::Start(unit) if has_failed_stop(unit)),
             is_wanted: Arc::downgrade(self.running.entry(task).or_default()),
         };
 

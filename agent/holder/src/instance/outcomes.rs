@@ -128,6 +128,7 @@ impl<Target: Clone> HeldInstance<Target> {
                 self.revoked.retain(|it| !units.contains(it));
             }
             (Action::Revoke(units), _) => self.note_revoked(units, tasks),
+            (Action::Start(unit), _) => self.note_start_after_failed_stop(&unit),
             (Action::Stop(unit), _) if self.revoked.contains(&unit) => {
                 self.attempt.stopped.insert(unit);
             }

@@ -61,7 +61,7 @@ impl Supervisor {
     }
 }
 
-fn is_start_of<Target>(action: &Action<Target>, unit: &UnitName) -> bool {
+pub(super) fn is_start_of<Target>(action: &Action<Target>, unit: &UnitName) -> bool {
     matches!(action, Action::Start(starting) if starting == unit)
 }
 

@@ -3,10 +3,9 @@
 use super::{Halt, HeldInstance, Progress, act};
 use crate::action::Action;
 use crate::error::HoldError;
-use crate::inspection::Inspection;
 use crate::record::units_and_check;
 use crate::round::Round;
-use crate::unit::{Activity, LastStop};
+use crate::unit::Activity;
 use vocabulary::{Service, UnitName};
 
 impl<Target: Clone> HeldInstance<Target> {
@@ -80,28 +79,5 @@ impl<Target: Clone> HeldInstance<Target> {
             return act(Action::Stop(unit.clone()));
         }
         Ok(())
-    }
-
-    /// Remembers each failed stop until the unit is seen to run, or to have been reset.
-    pub(crate) fn note_failed_stops(&mut self, inspection: &Inspection, handed_over: &[UnitName]) {
-        let record = &mut self.record;
-        let units =
-            Vec::from_iter(record.units.iter().chain(handed_over).chain(record.failed_stops.keys()).cloned());
-
-        for unit in units {
-            let Ok(reading) = inspection.unit(&unit) else { continue };
-            match reading.map(|it| &it.last_stop) {
-                Some(LastStop::Failed(failed)) => drop(record.failed_stops.insert(unit, failed.clone())),
-                Some(LastStop::Clean) | None => drop(record.failed_stops.remove(&unit)),
-                Some(LastStop::NotShown) => {}
-            }
-        }
-    }
-
-    pub(super) fn expect_no_failed_stop(&self) -> Progress<Target> {
-        match self.record.failed_stops.values().next() {
-            Some(unit) => Err(HoldError::FailedStop(unit.clone()).into()),
-            None => Ok(()),
-        }
     }
 }

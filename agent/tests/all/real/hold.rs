@@ -2,6 +2,7 @@
 
 mod additions;
 mod dependencies;
+mod failed_stops;
 mod fencing;
 mod leader;
 mod machine;

@@ -36,14 +36,17 @@ enum JobOutcome {
 }
 
 /// Starts the unit. First it clears the failed states in its group, and systemd's counts of starts and restarts.
-pub(crate) fn start(unit: &UnitName) -> Result<(), SystemdError> {
+///
+/// If the group `has_failed_stop`, its failed states stay: should systemd refuse the start, they are what an operator resets.
+pub(crate) fn start(unit: &UnitName, has_failed_stop: bool) -> Result<(), SystemdError> {
     let (groups, states) = read_group(unit)?;
     let in_use = Vec::from_iter(groups.iter().flat_map(|it| states.of_group(it)));
 
     // The starts of a unit that has always ended cleanly count against its start limit too.
     let described = groups.iter().flat_map(|it| it.units()).map(|it| &it.id);
     let idle = described.filter(|id| states.of_unit(id).is_none());
-    let ended = in_use.iter().filter(|it| it.has_ended() || it.waits_for_restart()).map(|it| &it.id);
+    let ended = in_use.iter().filter(|it| it.has_ended() || it.waits_for_restart());
+    let ended = ended.filter(|it| !(has_failed_stop && it.is_failed())).map(|it| &it.id);
     for id in idle.chain(ended) {
         // systemd refuses if it has unloaded the unit, and then has no counts either.
         ignore_refusal(reset_failed(id))?;
