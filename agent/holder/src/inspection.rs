@@ -117,7 +117,7 @@ pub struct Inspection {
     pub units: BTreeMap<UnitName, Observation<UnitReading>>,
     pub addresses: BTreeMap<IpAddr, Observation<AddressReading>>,
     pub mounts: BTreeMap<MountPath, Observation<MountReading>>,
-    /// A device is present if anything has it mounted or open exclusively. The sentence says what, and how to end that.
+    /// A device is present if anything has it mounted or open exclusively, or writes to a linked one. The sentence says what, and how to end that.
     pub devices: BTreeMap<Device, Observation<String>>,
     /// Each reading with the time at which the newest probe began that has ended.
     pub dependencies: BTreeMap<Dependency, (Millis, DependencyReading)>,

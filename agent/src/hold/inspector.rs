@@ -208,10 +208,28 @@ fn scan_devices(node: &NodeContext, request: &ScanRequest) -> Observations<Devic
         };
         observations.insert(device, Observation { at, presence });
     }
-    for (device, presence) in devices.into_iter().zip(read_usage(node, request, &targets, &table)) {
-        observations.insert(device, Observation { at, presence });
+    for (device, presence) in devices.iter().zip(read_usage(node, request, &targets, &table)) {
+        observations.insert(device.clone(), Observation { at, presence });
+    }
+
+    // A handover relies on no earlier search.
+    let asked_at = if is_handover { at } else { request.after };
+    let may_have_writer = |device: &Device| {
+        let is_unclaimed = observations.get(device).is_some_and(|it| it.presence == Presence::Absent);
+        is_unclaimed && wanted.get(device).is_some_and(is_on_linked_volume)
+    };
+    let (linked, targets): (Vec<&Device>, Vec<&StorageTarget>) =
+        devices.iter().zip(&targets).filter(|(device, _)| may_have_writer(device)).unzip();
+
+    for (device, writer) in linked.into_iter().zip(storage::raw_writers(&targets, asked_at)) {
+        let presence = presence_of(writer.map(|it| it.to_string()));
+        observations.insert(device.clone(), Observation { at, presence });
     }
     observations
+}
+
+fn is_on_linked_volume(wanted: &ServiceMount) -> bool {
+    wanted.mount.path.is_link() || wanted.mount.lv.is_some()
 }
 
 fn read_usage(

@@ -29,10 +29,12 @@ pub(crate) use readiness::test_read;
 pub use readiness::{VolumeSharing, lacks};
 pub use session::udev;
 pub(crate) use topology::completions::{DeviceCompletions, has_writes_in_flight, nfs_bytes};
+pub(crate) use usage::raw_writers::raw_writers;
 pub use usage::{DeviceUse, usage, visible_mounts};
 
+use block::BlockDevice;
 use block::lvm::{self, Lvm};
-use block::{BlockDevice, writers};
+use block::writers::Writers;
 use portal::Portal;
 use serde::{Deserialize, Serialize};
 use session::{RemoteVolume, Transport};
@@ -207,7 +209,7 @@ pub fn free_linked(target: &StorageTarget) -> Result<(), StorageError> {
     let access = target.access()?;
     for devices in Topology::fresh().devices(target, &access).iter() {
         devices.tested().iter().try_for_each(lvm::deactivate)?;
-        if let Some(writer) = writers::find(&devices.overlapping) {
+        if let Some(writer) = Writers::read().find(&devices.overlapping) {
             return Err(StorageError::InUse(writer));
         }
         devices.tested().iter().flat_map(BlockDevice::with_partitions).for_each(|it| it.write_back());

@@ -196,7 +196,7 @@ impl RbdImage {
             return Err(StorageError::Client(self.no_answer()));
         }
         for mapping in self.mappings().iter().filter(|it| it.is_ours) {
-            if !usage::is_needed(&mapping.device())? {
+            if !usage::is_any_needed(&[&mapping.device()])? {
                 self.unmap(mapping).map_err(StorageError::Client)?;
             }
         }

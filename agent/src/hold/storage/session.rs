@@ -110,10 +110,9 @@ impl RemoteVolume<'_> {
         if marks.is_empty() && !sessions.is_empty() {
             return Ok(());
         }
-        for disk in sessions.iter().flat_map(|it| it.disks.values()) {
-            if usage::is_needed(disk)? {
-                return Ok(());
-            }
+        let disks = Vec::from_iter(sessions.iter().flat_map(|it| it.disks.values()));
+        if usage::is_any_needed(&disks)? {
+            return Ok(());
         }
 
         remove_maps(&sessions)

@@ -2,8 +2,11 @@
 //!
 //! The watch for strays, a release's proof and the start of a file system check all rest on this reading.
 
+pub(super) mod raw_writers;
+
+use super::block::BlockDevice;
 use super::block::claims::{self, Claim, VolumeDevices};
-use super::block::{BlockDevice, writers};
+use super::block::writers::Writers;
 use super::portal::Portal;
 use super::topology::Topology;
 use super::{StorageError, StorageTarget, VolumeAccess, nfs};
@@ -222,13 +225,23 @@ pub(super) fn prove_device_unused(
     read_disk(path, partition)?.expect_unused()
 }
 
-/// Whether any part of the disk is in use, is linked, is open for writing, or is about to be mounted by the holder.
-pub(super) fn is_needed(path: &BlockDevice) -> Result<bool, StorageError> {
-    let linked = volume_links::devices().map_err(StorageError::System)?;
-    let own = VolumeDevices::of(path, None).overlapping;
-    let is_linked = linked.iter().filter_map(mounts::device_of).any(|it| own.contains_key(&it));
+/// Whether any part of these disks is in use, is linked, is open for writing, or is about to be mounted by the holder.
+pub(super) fn is_any_needed(paths: &[&BlockDevice]) -> Result<bool, StorageError> {
+    if paths.is_empty() {
+        return Ok(false);
+    }
+    let devices = BTreeMap::from_iter(paths.iter().flat_map(|it| VolumeDevices::of(it, None).overlapping));
 
-    Ok(is_linked || read_disk(path, None)?.expect_unused().is_err() || writers::find(&own).is_some())
+    let linked = volume_links::devices().map_err(StorageError::System)?;
+    if linked.iter().filter_map(mounts::device_of).any(|it| devices.contains_key(&it)) {
+        return Ok(true);
+    }
+    for path in paths {
+        if read_disk(path, None)?.expect_unused().is_err() {
+            return Ok(true);
+        }
+    }
+    Ok(Writers::read().find(&devices).is_some())
 }
 
 fn read_target(

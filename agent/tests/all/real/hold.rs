@@ -6,6 +6,7 @@ mod failed_stops;
 mod fencing;
 mod leader;
 mod machine;
+mod raw_writers;
 mod restarts;
 mod rig;
 mod stops;

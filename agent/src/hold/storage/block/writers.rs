@@ -8,13 +8,39 @@ use std::fs;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
-/// A process that has one of the devices open for writing. `devices` are listed by their numbers.
-pub(in crate::hold::storage) fn find(devices: &BTreeMap<u64, PathBuf>) -> Option<DeviceUse> {
-    entries("/proc").iter().find_map(|process| {
-        let pid = file_name(process).parse().ok()?;
-        let device = entries(process.join("fd")).iter().find_map(|it| devices.get(&written_device(it)?))?;
-        Some(DeviceUse::OpenForWriting { device: device.clone(), pid })
-    })
+/// One reading of `/proc`: each process that has a block device open for writing, with that device's number.
+pub(in crate::hold::storage) struct Writers(Vec<(u32, u64)>);
+
+impl Writers {
+    /// Takes time in proportion to the open files of all processes.
+    pub(in crate::hold::storage) fn read() -> Writers {
+        let mut writers = Vec::new();
+        for process in entries("/proc") {
+            let Ok(pid) = file_name(&process).parse() else { continue };
+            let descriptors = entries(process.join("fd"));
+            writers.extend(descriptors.iter().filter_map(|it| Some((pid, written_device(it)?))));
+        }
+        Writers(writers)
+    }
+
+    /// Leaves out the holder's own programs. `sg_persist` opens a disk for writing, also on a spare.
+    pub(in crate::hold::storage) fn without_own(mut self) -> Writers {
+        self.0.retain(|(pid, _)| parent_of(*pid) != Some(std::process::id()));
+        self
+    }
+
+    /// `devices` are listed by their numbers.
+    pub(in crate::hold::storage) fn find(&self, devices: &BTreeMap<u64, PathBuf>) -> Option<DeviceUse> {
+        self.0.iter().find_map(|(pid, number)| {
+            Some(DeviceUse::OpenForWriting { device: devices.get(number)?.clone(), pid: *pid })
+        })
+    }
+}
+
+fn parent_of(pid: u32) -> Option<u32> {
+    // The process's name in that file need not be UTF-8.
+    let status = fs::read(format!("/proc/{pid}/status")).ok()?;
+    String::from_utf8_lossy(&status).lines().find_map(|it| it.strip_prefix("PPid:"))?.trim().parse().ok()
 }
 
 /// `descriptor` is a link in `/proc/PID/fd`. Its own mode shows how the file was opened (`proc_pid_fd(5)`).
