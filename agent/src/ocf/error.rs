@@ -15,7 +15,8 @@ pub enum OcfError {
     )]
     Promotable { agent: String },
     #[error(
-        "the agent's probe {outcome}, so nothing was started; check its parameters and its messages above"
+        "the agent's probe {outcome}, so nothing was started or stopped; check its parameters and its messages above, and that \
+         no other copy of the service runs here"
     )]
     Unusable { outcome: String },
     #[error("the agent's {action} {outcome}; see its messages above")]

@@ -23,7 +23,8 @@ pub(super) fn run(
     }
     agent.create_state_directory()?;
 
-    // Such an agent usually fails its `stop` for the same reason, and a typing error would get the node fenced.
+    // Such an agent cannot find the service, so its `stop` would fail for the same reason, and a typing error would get the node fenced.
+    // Pacemaker takes a probe's 2 and 5 for "stopped" too (`pcmk_xe_mask_probe_failure` in its libcrmcommon).
     let probe = agent.call(Action::Probe);
     if probe.status() == Status::Unusable {
         return Err(OcfError::Unusable { outcome: probe.to_string() });

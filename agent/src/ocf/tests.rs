@@ -205,6 +205,18 @@ fn a_refusal_is_no_failed_stop() {
 }
 
 #[test]
+fn a_probe_that_cannot_tell_neither_starts_a_second_copy_nor_stops_the_first() {
+    for code in [2, 5, 6] {
+        let node = Node::with_parameters(&format!("on_probe = 'exit {code}'"));
+        fs::write(node.path("running"), "").unwrap();
+
+        let run = node.start_and_stop();
+        assert_eq!((&*run.actions, run.was_ready), ("probe", false));
+        assert_contains(&run.error, "no other copy of the service runs");
+    }
+}
+
+#[test]
 fn after_a_kill_the_service_is_stopped_as_it_was_started() {
     for (on_stop, has_stopped) in [("true", true), ("exit 1", false)] {
         let node = Node::with_file("edited since the start");
