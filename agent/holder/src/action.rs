@@ -50,7 +50,7 @@ pub enum Action<Target> {
         service: Service,
         unbound: Vec<MountPath>,
     },
-    /// For a link, only drops what the node has cached of the volume.
+    /// For a link, only drops what the node has cached of the volume, and reads its partition table again.
     CheckFileSystem {
         mount: Mount,
         connection: VolumeConnection,

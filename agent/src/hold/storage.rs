@@ -21,7 +21,7 @@ mod usage;
 
 pub(crate) use block::direct_read::{read_connected, unless_unreadable};
 pub use error::{StorageError, StorageFault};
-pub use file_system::{check, drop_cache, warnings};
+pub use file_system::{check, warnings};
 pub use holder::MountSource;
 pub(crate) use portal_probe::{PortalError, probe_portal};
 pub use rbd::RbdImage;
@@ -32,9 +32,9 @@ pub(crate) use topology::completions::{DeviceCompletions, has_writes_in_flight, 
 pub(crate) use usage::raw_writers::raw_writers;
 pub use usage::{DeviceUse, usage, visible_mounts};
 
-use block::BlockDevice;
 use block::lvm::{self, Lvm};
 use block::writers::Writers;
+use block::{BlockDevice, partitions};
 use portal::Portal;
 use serde::{Deserialize, Serialize};
 use session::{RemoteVolume, Transport};
@@ -149,6 +149,13 @@ impl StorageTarget {
     }
 
     fn usable(&self, path: &BlockDevice) -> Result<BlockDevice, StorageError> {
+        if self.partition.is_some() {
+            let disk = wait_for(|| path.usable(None))?;
+            // The kernel refuses a partition that ends beyond the size that it knows.
+            follow_size(&disk);
+            follow_partitions(&disk)?;
+        }
+
         match wait_for(|| path.usable(self.partition)) {
             // The kernel makes no partitions of a disk whose table it cannot read.
             Err(error @ StorageError::NoPartition { .. }) => Err(unless_unreadable(&path.node, error)),
@@ -184,11 +191,38 @@ pub fn connect(target: &StorageTarget) -> Result<MountSource, StorageError> {
         }
     };
 
-    // The old size is enough unless what is on the volume has grown too.
-    if let Err(error) = device.disk().follow_size_of_paths() {
-        super::log_line(format_args!("{} may have an old size: {error}", device.node.display()));
+    if target.partition.is_none() {
+        follow_size(&device);
     }
     Ok(source_of(&device))
+}
+
+/// Comes before a volume is linked. Drops what this node remembers of it from the time when another node had it.
+pub fn prepare_link(source: &MountSource) -> Result<(), StorageError> {
+    let node = Path::new(&source.what);
+    follow_partitions(
+        &BlockDevice::at(node).ok_or_else(|| StorageError::unreadable(node, "the device is gone"))?,
+    )?;
+    file_system::drop_cache(&source.what)
+}
+
+/// The old size is enough unless what is on the volume has grown too, so a failure is only logged.
+fn follow_size(disk: &BlockDevice) {
+    if let Err(error) = disk.follow_size_of_paths() {
+        super::log_line(format_args!("{} may have an old size: {error}", disk.node.display()));
+    }
+}
+
+/// The same for the disk's partitions. Fails only if the disk cannot be read.
+fn follow_partitions(disk: &BlockDevice) -> Result<(), StorageError> {
+    match partitions::follow_table(disk) {
+        Ok(()) => {}
+        Err(error @ StorageError::Unreadable { .. }) => return Err(error),
+        Err(error) => {
+            super::log_line(format_args!("{} may have old partitions: {error}", disk.node.display()));
+        }
+    }
+    Ok(())
 }
 
 fn source_of(device: &BlockDevice) -> MountSource {

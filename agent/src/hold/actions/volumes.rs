@@ -65,7 +65,7 @@ pub(super) fn activate(mount: &Mount) -> Performed {
 
 pub(super) fn check(mount: &Mount, connection: &VolumeConnection) -> Performed {
     match mount.path.is_link() {
-        true => storage::drop_cache(&connection.source)?,
+        true => storage::prepare_link(&connection.source)?,
         false => storage::check(&connection.source, mount)?,
     }
     Ok(Outcome::Done)

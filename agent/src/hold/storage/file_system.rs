@@ -46,8 +46,8 @@ pub fn check(source: &MountSource, mount: &Mount) -> Result<(), StorageError> {
 }
 
 /// Prepares a device for a program that reads it through the page cache. The device may be in use.
-pub fn drop_cache(source: &MountSource) -> Result<(), StorageError> {
-    read_start(&source.what, Extent::FirstBlock, flush_cache).map(drop)
+pub(super) fn drop_cache(device: &str) -> Result<(), StorageError> {
+    read_start(device, Extent::FirstBlock, flush_cache).map(drop)
 }
 
 fn check_device(device: &str, mount: &Mount) -> Result<(), StorageError> {

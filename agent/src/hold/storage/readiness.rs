@@ -129,7 +129,7 @@ fn test_attached(
     {
         return Err(error.to_string());
     }
-    let device = path.usable(target.partition)?;
+    let device = path.usable(target.partition).or_else(|_| find_new_partition(target, &path))?;
 
     if let Some(lv) = lv {
         static GROUPS: Cache<(Wwid, LogicalVolume), Result<(), StorageError>> = Cache::new();
@@ -141,6 +141,15 @@ fn test_attached(
     } else {
         Ok(())
     }
+}
+
+/// The instance's node may have grown the disk and added the partition since this node has read its table.
+fn find_new_partition(target: &StorageTarget, path: &BlockDevice) -> Result<BlockDevice, StorageError> {
+    path.rescan()?;
+    let disk = path.usable(None)?;
+    super::follow_size(&disk);
+    super::follow_partitions(&disk)?;
+    path.usable(target.partition)
 }
 
 /// Tests a login. The caller holds the volume's lock.

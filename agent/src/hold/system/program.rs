@@ -153,7 +153,7 @@ fn not_installed(program: &str) -> String {
         "mount.nfs" => "nfs-common (RHEL: nfs-utils)",
         "multipath" => "multipath-tools (RHEL: device-mapper-multipath)",
         "e2fsck" => "e2fsprogs",
-        "blkid" => "util-linux",
+        "blkid" | "partx" => "util-linux",
         "sg_persist" | "sg_raw" => "sg3-utils (RHEL: sg3_utils)",
         "modprobe" => "kmod",
         "lvm" | "dmsetup" => "lvm2",

@@ -1,6 +1,7 @@
 //! The holder's volumes against the real kernel, on loop devices. Two of them on one image stand for two nodes.
 
 mod live;
+mod partitions;
 mod probes;
 mod usage;
 

@@ -428,6 +428,14 @@ fn with_multipathd_the_map_is_mounted() {
 
     sh(&format!("for portal in 127.0.0.1 127.0.0.2; do {node} $portal -o new; {node} $portal -l; done"));
     wait_until("both maps have both paths", || sh("multipath -l").matches(" running").count() == 4);
+
+    // Another node grows a partition of a map that stays connected here.
+    let second = partition(target(&format!("wwid = '{}'", wwid(5, 1))), 2);
+    let name = connect(&second).unwrap().what;
+    sh("echo ,12288 | sfdisk --quiet -N 2 /images/parts");
+    assert_eq!(connect(&second).unwrap().what, name);
+    assert_eq!(sh(&format!("blockdev --getsz {name}")), "12288");
+
     let target = target(&format!("wwid = '{}'", wwid(5, 0)));
     assert_eq!(take(&target, "/a").what, format!("/dev/mapper/{}", wwid(5, 0).replace("naa.", "3")));
     sh(&format!("{node} 127.0.0.1 -u"));
