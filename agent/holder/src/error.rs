@@ -22,6 +22,10 @@ pub(crate) enum HoldError {
     ReservationRefused { volume: VolumeId, why: String },
     #[error("{device} is mounted at {path}, in place of volume {volume}; run `umount {path}`")]
     OtherMount { device: String, path: MountPath, volume: VolumeId },
+    #[error(
+        "the service already runs, and is left running; to adopt it, correct the mount's `path`. Otherwise: {0}"
+    )]
+    NotAdopted(String),
     #[error("{device} is mounted over {path}; run `umount {path}`")]
     MountedOver { device: String, path: MountPath },
     #[error(
@@ -87,7 +91,9 @@ impl HoldError {
             | HoldError::FailedStop(_)
             | HoldError::ErasedStop(_)
             | HoldError::Unreadable(_) => Some(Obstacle::Node),
-            HoldError::Action(ActionError::InUse(_)) | HoldError::LeftOver(_) => Some(Obstacle::InUse),
+            HoldError::Action(ActionError::InUse(_)) | HoldError::NotAdopted(_) | HoldError::LeftOver(_) => {
+                Some(Obstacle::InUse)
+            }
             HoldError::Action(ActionError::AddressTaken(_))
             | HoldError::InMaintenance(_)
             | HoldError::AwaitsOrder

@@ -83,6 +83,8 @@ enum Purpose {
 struct Attempt {
     volumes: BTreeMap<MountPath, VolumeStage>,
     awaited_claim: Option<AwaitedClaim>,
+    /// Units run that the holder has not started, and it has mounted nothing yet.
+    is_adopting: bool,
     has_loaded_unit_files: bool,
     /// The unit files that were loaded last bind the units to the additions too.
     has_bound_all_mounts: bool,

@@ -5,6 +5,7 @@ mod additions;
 
 pub(crate) use additions::Additions;
 
+use crate::inspection::Device;
 use crate::lifecycle::{Lifecycle, read_any_release};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -296,6 +297,20 @@ impl<Target> HoldRecord<Target> {
             parts: vec![],
             restarted: self.restarted.filter(|it| *it > LogIndex::default()),
         }
+    }
+
+    /// The path of a volume that the service now wants mounted at another, and that new mount.
+    pub(crate) fn corrected_path(&self) -> Option<(MountPath, ServiceMount)> {
+        let is_plain = |it: &&ServiceMount| !it.mount.path.is_link() && it.mount.lv.is_none();
+        let is_wanted = |taken: &ServiceMount| self.service.mounts.iter().any(|it| is_same_mount(it, taken));
+        let is_new = |wanted: &ServiceMount| self.volumes.iter().all(|it| *it.path() != wanted.mount.path);
+
+        let mut going = self.volumes.iter().map(|it| &it.wanted).filter(is_plain).filter(|it| !is_wanted(it));
+        going.find_map(|old| {
+            let mut coming = self.service.mounts.iter().filter(is_plain).filter(|it| is_new(it));
+            let new = coming.find(|it| Device::of(it) == Device::of(old) && it.source == old.source)?;
+            Some((old.mount.path.clone(), new.clone()))
+        })
     }
 
     /// The volumes that must be unmounted: those that are no longer wanted, and those below a mount that is added or removed.

@@ -48,6 +48,7 @@ impl<Target: Clone> HeldInstance<Target> {
             },
             Err(error) => match self.absorb(&action, error, now, tasks) {
                 Ok(line) => return line,
+                Err(ActionError::InUse(usage)) if self.attempt.is_adopting => HoldError::NotAdopted(usage),
                 Err(error) => error.into(),
             },
         };

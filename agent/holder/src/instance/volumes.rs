@@ -66,6 +66,7 @@ impl<Target: Clone> HeldInstance<Target> {
                 self.await_first_probe(tasks)?;
             }
             self.prepare_devices(round, &missing)?;
+            self.check_before_stopping(round, &missing)?;
             // A running unit would write into the empty mount point.
             self.stop_all_units(round)?;
         }
@@ -74,6 +75,17 @@ impl<Target: Clone> HeldInstance<Target> {
             self.load_unit_files()?;
         }
         missing.iter().try_for_each(|wanted| self.mount(round, wanted))
+    }
+
+    /// Units that ran before the take-over may have their volume mounted at another path. Its check then fails, with nothing stopped.
+    fn check_before_stopping(&mut self, round: &Round<'_>, missing: &[ServiceMount]) -> Progress<Target> {
+        let runs = |unit| matches!(round.inspection.unit(unit), Ok(Some(it)) if it.in_use.is_some());
+        self.attempt.is_adopting = self.record.reached.is_none() && self.record.units.iter().any(runs);
+
+        if !self.attempt.is_adopting {
+            return Ok(());
+        }
+        missing.iter().try_for_each(|wanted| self.check(round, wanted))
     }
 
     /// Mounts the volumes that are added to a running service. Its units are not bound to those yet, and go on running.
@@ -185,18 +197,24 @@ impl<Target: Clone> HeldInstance<Target> {
         Err(Halt::Wait)
     }
 
-    fn mount(&self, round: &Round<'_>, wanted: &ServiceMount) -> Progress<Target> {
-        let mount = wanted.mount.clone();
+    fn check(&self, round: &Round<'_>, wanted: &ServiceMount) -> Progress<Target> {
         let connection = self.connection(wanted).ok_or(Halt::Wait)?.clone();
         self.may_take(round)?;
 
-        if !self.has_reached(wanted, VolumeStage::Checked) {
-            act(Action::CheckFileSystem { mount, connection })
-        } else if !self.has_reached(wanted, VolumeStage::Mounted) {
-            act(Action::Mount { mount, connection })
-        } else {
-            Err(HoldError::MountNotSeen { path: mount.path, volume: mount.volume }.into())
+        if self.has_reached(wanted, VolumeStage::Checked) {
+            return Ok(());
         }
+        act(Action::CheckFileSystem { mount: wanted.mount.clone(), connection })
+    }
+
+    fn mount(&self, round: &Round<'_>, wanted: &ServiceMount) -> Progress<Target> {
+        self.check(round, wanted)?;
+
+        let mount = wanted.mount.clone();
+        if self.has_reached(wanted, VolumeStage::Mounted) {
+            return Err(HoldError::MountNotSeen { path: mount.path, volume: mount.volume }.into());
+        }
+        act(Action::Mount { mount, connection: self.connection(wanted).ok_or(Halt::Wait)?.clone() })
     }
 
     /// A file system that has aborted, as after a long storage outage, recovers only by being checked and mounted again.
@@ -215,6 +233,8 @@ impl<Target: Clone> HeldInstance<Target> {
     }
 
     pub(super) fn drop_surplus_volumes(&mut self, round: &Round<'_>) -> Progress<Target> {
+        self.follow_corrected_paths(round)?;
+
         let surplus = self.record.surplus_volumes();
         let last = surplus.iter().rfind(|it| it.wanted.mount.lv.is_none());
         let disconnect =
@@ -230,6 +250,26 @@ impl<Target: Clone> HeldInstance<Target> {
 
         self.record.volumes.retain(|it| it.wanted.mount.lv.is_none() || !paths.contains(it.path()));
         disconnect.map_or(Ok(()), act)
+    }
+
+    /// Keeps a volume connected whose path is corrected before its first mount. It could not be disconnected while a service that is to
+    /// be adopted has it mounted at the right path.
+    fn follow_corrected_paths(&mut self, round: &Round<'_>) -> Progress<Target> {
+        if self.record.reached.is_some() {
+            return Ok(());
+        }
+
+        while let Some((wrong, corrected)) = self.record.corrected_path() {
+            if has_volume(round, &wrong)? {
+                break;
+            }
+            self.unmount(round, vec![wrong.clone()])?;
+
+            if let Some(taken) = self.record.volume_at(&wrong) {
+                (taken.wanted, taken.connection) = (corrected, None);
+            }
+        }
+        Ok(())
     }
 
     /// Unmounts the volumes, but leaves them connected.

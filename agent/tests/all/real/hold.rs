@@ -1,6 +1,7 @@
 //! The real holder under the real systemd, against a scripted leader. Needs root.
 
 mod additions;
+mod adoption;
 mod dependencies;
 mod failed_stops;
 mod fencing;
