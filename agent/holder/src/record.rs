@@ -177,6 +177,11 @@ impl<Target> HoldRecord<Target> {
         self.volumes.iter().map(|it| &it.target)
     }
 
+    /// The addresses that the node may have added.
+    pub fn placed_addresses(&self) -> impl Iterator<Item = &PlacedAddress> {
+        self.addresses.iter().map(|it| &it.placed)
+    }
+
     /// True if the last stop of the unit, or of one of its members, has failed.
     pub fn has_failed_stop(&self, unit: &UnitName) -> bool {
         self.failed_stops.contains_key(unit)

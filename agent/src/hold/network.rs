@@ -27,7 +27,7 @@ pub use probe::{ProbeError, probe};
 pub use snapshot::{LinkFault, Network};
 
 use interface::Interface;
-use vocabulary::{Address, Cidr};
+use vocabulary::Cidr;
 
 /// Adds the VLAN interface, the address and its gateway where they are missing. Returns whether anything was changed.
 pub fn ensure(placed: &PlacedAddress) -> Result<bool, NetworkError> {
@@ -60,9 +60,27 @@ fn expect_no_other_prefix(interface: &Interface, wanted: Cidr) -> Result<(), Net
 
 /// Gives an address that the holder has added as /32 or /128 its own prefix. Pacemaker's `IPaddr2` sees it only so, and would otherwise
 /// leave it behind in a move.
-pub(super) fn restore_prefix(wanted: &Address) -> Result<(), NetworkError> {
+///
+/// An IPv6 address must be deleted for that, so an interrupted call may have lost it. A missing address is therefore put back, unless
+/// another machine answers on it. `Ok` means that the address was seen with its prefix.
+pub fn restore_prefix(placed: &PlacedAddress) -> Result<(), ProbeError> {
+    let wanted = placed.address.address;
+
     let network = Network::read()?;
-    network.interfaces.iter().try_for_each(|it| address::restore_prefix(it, wanted.address))
+    if network.find(wanted.ip).is_some() {
+        network.interfaces.iter().try_for_each(|it| address::restore_prefix(it, wanted))?;
+    } else {
+        let interface = network.expect_interface(&placed.interface).map_err(NetworkError::from)?;
+        probe(std::slice::from_ref(placed), || ())?;
+        address::add_with_prefix(interface, wanted)?;
+    }
+
+    let network = Network::read()?;
+    let is_there = network.interfaces.iter().flat_map(|it| &it.addresses).any(|it| it.cidr == wanted);
+    if is_there {
+        return Ok(());
+    }
+    Err(NetworkError::NotRestored { address: wanted, interface: placed.interface.clone() }.into())
 }
 
 /// Undoes [`ensure`]. `Ok` means that the address was seen to be gone in the forms that a holder gives it.

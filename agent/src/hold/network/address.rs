@@ -97,10 +97,15 @@ pub(super) fn restore_prefix(interface: &Interface, wanted: Cidr) -> Result<(), 
     let Some(host) = entries(interface, wanted).find(|it| it.cidr != wanted) else { return Ok(()) };
 
     if wanted.ip.is_ipv4() {
-        add(interface, wanted, 0).and_then(|()| delete(interface, host))
+        add_with_prefix(interface, wanted).and_then(|()| delete(interface, host))
     } else {
-        delete(interface, host).and_then(|()| add(interface, wanted, 0))
+        delete(interface, host).and_then(|()| add_with_prefix(interface, wanted))
     }
+}
+
+/// Adds the address without the holder's mark.
+pub(super) fn add_with_prefix(interface: &Interface, wanted: Cidr) -> Result<(), NetworkError> {
+    add(interface, wanted, 0)
 }
 
 fn add(interface: &Interface, cidr: Cidr, metric: u32) -> Result<(), NetworkError> {

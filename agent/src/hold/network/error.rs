@@ -44,6 +44,8 @@ pub enum NetworkError {
     OtherPrefix { found: Cidr, interface: String },
     #[error("cannot remove {ip}: it is back on {interface}; take it out of the network configuration")]
     CameBack { ip: IpAddr, interface: String },
+    #[error("{address} is not on {interface} with that prefix length; check `ip address show {interface}`")]
+    NotRestored { address: Cidr, interface: String },
 }
 
 impl From<LinkFault> for NetworkError {

@@ -7,7 +7,7 @@
 use crate::config::{Config, HoldConfig};
 use crate::hold::client::Client;
 use crate::hold::exchange::{HolderExchange, TaggedOrder};
-use crate::hold::network::{self, NetworkError};
+use crate::hold::network::{self, ProbeError};
 use crate::hold::now;
 use crate::hold::run_dir::{self, RunDir};
 use crate::hold::storage::StorageTarget;
@@ -49,7 +49,7 @@ pub enum ForgetError {
     )]
     NoCompleteList,
     #[error("{0}; then run this again")]
-    Address(NetworkError),
+    Address(ProbeError),
     #[error("{0}")]
     Files(String),
 }
@@ -78,7 +78,7 @@ pub fn forget(config: &Config) -> Result<String, ForgetError> {
     let order = ask_leader(config, &record)?;
     expect_deleted(service, &order)?;
 
-    service.addresses.iter().try_for_each(network::restore_prefix).map_err(ForgetError::Address)?;
+    record.placed_addresses().try_for_each(network::restore_prefix).map_err(ForgetError::Address)?;
     remove_files(&mut run_dir, &allowed, service).map_err(ForgetError::Files)?;
     Ok(summary(service))
 }
