@@ -3,15 +3,15 @@
 //! Each change of a report is a log entry. So the list changes together with the state, and by itself only for a condition that lasts.
 
 use super::HeldInstance;
-use crate::inspection::Unknown;
+use crate::inspection::{DependencyReading, Unknown};
 use crate::record::HoldStage;
 use crate::round::Round;
 use crate::tasks::Tasks;
 use crate::time::has_lasted;
 use crate::unit::Activity;
 use vocabulary::{
-    Address, Holding, LIST_MAX, Milestone, Millis, PartCondition, PartStatus, ServiceMount, ServicePart,
-    ServiceState, UnitName,
+    Address, Dependency, Holding, LIST_MAX, Milestone, Millis, PartCondition, PartStatus, ServiceMount,
+    ServicePart, ServiceState, UnitName,
 };
 
 /// How long a condition must last to be worth a report of its own. Lower: each crash of a crash loop adds log entries.
@@ -63,6 +63,17 @@ fn unknown(unknown: Unknown<'_>) -> Condition {
     match unknown {
         Unknown::NotInspected => (PartCondition::Unknown, None),
         Unknown::Unreadable(why) => (PartCondition::Unknown, Some(why.to_owned())),
+    }
+}
+
+/// A link stays when its device goes, and has no file system that would fail with it.
+fn device_failure<'a>(link: &ServiceMount, round: &Round<'a>) -> Option<&'a str> {
+    let volume = Dependency::Volume { volume: link.mount.volume.clone() };
+    match &round.inspection.dependencies.get(&volume)?.1 {
+        DependencyReading::Fails { why, .. } => Some(why),
+        DependencyReading::Works | DependencyReading::WritesHang { .. } | DependencyReading::Unknown(_) => {
+            None
+        }
     }
 }
 
@@ -125,7 +136,11 @@ impl<Target: Clone> HeldInstance<Target> {
             return self.missing(true);
         }
 
-        match (self.is_mounted(round, wanted), self.file_system_failure(round.inspection, path)) {
+        let failure = match path.is_link() {
+            true => device_failure(wanted, round),
+            false => self.file_system_failure(round.inspection, path),
+        };
+        match (self.is_mounted(round, wanted), failure) {
             (Err(why), _) => unknown(why),
             (Ok(false), _) => self.missing(false),
             (Ok(true), Some(why)) => (PartCondition::Failed, Some(why.to_owned())),

@@ -6,6 +6,7 @@ mod dependencies;
 mod failed_stops;
 mod fencing;
 mod leader;
+mod links;
 mod machine;
 mod raw_writers;
 mod restarts;
