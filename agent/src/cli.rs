@@ -1,11 +1,11 @@
 //! Parses the agent's command line.
 
-use crate::config::HoldConfig;
+use crate::config::{Allowance, HoldConfig};
 use crate::join::{Code, exchange::Join, install::Install};
 use crate::ocf::{OcfVerb, ResourceName};
 use std::path::PathBuf;
 use std::time::Duration;
-use vocabulary::{DownReport, Millis, NodeId};
+use vocabulary::{DownReport, Millis, MountPath, NodeId, UnitName};
 
 /// The file of the packaged services, and the default of the commands that an operator types.
 const CONFIG_FILE: &str = "/etc/ha-agent/agent.toml";
@@ -22,6 +22,9 @@ Usage:
       --dir DIR                            write the files to DIR and start nothing
       --uuid UUID|none                     compare this with the BMC's GUID instead of the SMBIOS UUID
       --timeout TIME                       how long to wait for the members (default: 30s)
+  ha-agent allow [--config FILE]           add to [hold] on a node that has joined; the holder applies it within seconds
+      --unit UNIT                          as --allow-unit; may be repeated
+      --path PATH                          as --allow-path; may be repeated
   ha-agent run --config FILE               send heartbeats; on SIGTERM or SIGINT report a shutdown and exit,
                                            on SIGHUP exit without reporting one
   ha-agent hold --config FILE              mount the volumes, add the addresses and start the units of this node's instance;
@@ -47,6 +50,7 @@ pub enum Invocation {
     Help,
     Version,
     Join(Box<Install>),
+    Allow(Allowance, PathBuf),
     Run(PathBuf),
     Hold(PathBuf),
     /// For the holder's udev rule. Succeeds if the holder has connected the device.
@@ -95,6 +99,7 @@ impl Invocation {
                 "--help" | "-h" | "help" => return Ok(Invocation::Help),
                 "--version" | "-V" => return Ok(Invocation::Version),
                 "join" if verb.is_none() && file.is_none() && down_report.is_none() => return join(rest),
+                "allow" if verb.is_none() && down_report.is_none() => return allow(rest, file),
                 "disk" if verb.is_none() && file.is_none() && down_report.is_none() => {
                     return disk(&Vec::from_iter(rest));
                 }
@@ -110,8 +115,9 @@ impl Invocation {
                 unknown => return Err(format!("unknown argument {unknown:?}")),
             }
         }
-        let verb = verb
-            .ok_or("give a command: join, run, hold, forget, spare, gasp, check, disk, ocf or inventory")?;
+        let verb = verb.ok_or(
+            "give a command: join, allow, run, hold, forget, spare, gasp, check, disk, ocf or inventory",
+        )?;
         if verb == "inventory" {
             let alone = file.is_none() && down_report.is_none();
             return if alone {
@@ -174,6 +180,41 @@ fn ocf(args: &[&str]) -> Result<Invocation, String> {
     Ok(Invocation::Ocf(verb, name.parse()?))
 }
 
+fn allow<'a>(
+    mut rest: impl Iterator<Item = &'a str>,
+    mut file: Option<PathBuf>,
+) -> Result<Invocation, String> {
+    let mut allowance = Allowance::default();
+    while let Some(argument) = rest.next() {
+        let mut value = || rest.next().ok_or_else(|| format!("{argument} needs a value"));
+        match argument {
+            "--help" | "-h" => return Ok(Invocation::Help),
+            "--unit" => allowance.units.push(unit(argument, value()?)?),
+            "--path" => allowance.paths.push(path(argument, value()?)?),
+            "--config" => file = Some(value()?.into()),
+            unknown => {
+                return Err(format!("unknown argument {unknown:?}; allow takes --unit, --path and --config"));
+            }
+        }
+    }
+
+    if allowance.is_empty() {
+        return Err("allow needs --unit UNIT or --path PATH".into());
+    }
+    Ok(Invocation::Allow(allowance, file.unwrap_or_else(|| CONFIG_FILE.into())))
+}
+
+fn unit(flag: &str, value: &str) -> Result<UnitName, String> {
+    value.parse().map_err(|_| format!("{flag} needs a unit's whole name, such as nginx.service"))
+}
+
+fn path(flag: &str, value: &str) -> Result<MountPath, String> {
+    value
+        .trim_end_matches('/')
+        .parse()
+        .map_err(|_| format!("{flag} needs an absolute path, such as /srv/data"))
+}
+
 /// Parses the arguments of `join`. Errors never quote an argument, because a misplaced argument may be the secret join code.
 fn join<'a>(mut rest: impl Iterator<Item = &'a str>) -> Result<Invocation, String> {
     const NEEDS: &str = "join needs NODE, --members and --code; copy the whole command that hactl printed";
@@ -186,17 +227,8 @@ fn join<'a>(mut rest: impl Iterator<Item = &'a str>) -> Result<Invocation, Strin
             "--help" | "-h" => return Ok(Invocation::Help),
             "--members" => members = Some(value()?),
             "--code" => code = Some(value()?),
-            "--allow-unit" => allowed.units.push(
-                value()?
-                    .parse()
-                    .map_err(|_| "--allow-unit needs a unit's whole name, such as nginx.service")?,
-            ),
-            "--allow-path" => allowed.paths.push(
-                value()?
-                    .trim_end_matches('/')
-                    .parse()
-                    .map_err(|_| "--allow-path needs an absolute path, such as /srv/data")?,
-            ),
+            "--allow-unit" => allowed.units.push(unit(argument, value()?)?),
+            "--allow-path" => allowed.paths.push(path(argument, value()?)?),
             "--dir" => dir = Some(PathBuf::from(value()?)),
             "--timeout" => timeout = value()?.parse().map_err(|_| "--timeout needs a time, such as 30s")?,
             "--uuid" => match value()? {
@@ -259,6 +291,11 @@ mod tests {
             ("join n1 --uuid nome", "--uuid needs"),
             ("join n1 --allow-unit nginx", "--allow-unit needs"),
             ("join n1 --allow-path /", "--allow-path needs"),
+            ("allow", "allow needs --unit UNIT or --path PATH"),
+            ("allow --unit", "--unit needs a value"),
+            ("allow --unit nginx", "--unit needs a unit's whole name"),
+            ("allow --path srv", "--path needs an absolute path"),
+            ("allow nginx.service", "allow takes --unit"),
             ("ocf check", "ocf check NAME"),
             ("ocf check ../agent", "not a resource name"),
             ("run", "run needs --config FILE"),

@@ -3,6 +3,7 @@
 //! Every mistake in the file is reported here, with file, line and key. No error quotes a line of the file, because the line may
 //! contain the secret key.
 
+mod allowance;
 pub mod disk;
 mod hold;
 mod watchdog;
@@ -10,6 +11,7 @@ mod watchdog;
 use crate::protocol::MEMBERS_MAX;
 use crate::protocol::heartbeat::boot_id_of;
 use crate::protocol::key::Key;
+pub use allowance::Allowance;
 use disk::DiskConfig;
 pub(crate) use hold::toml_list;
 pub use hold::{CheckServer, HoldConfig};
@@ -147,6 +149,24 @@ struct RawConfig {
     hold: Option<HoldConfig>,
 }
 
+impl RawConfig {
+    fn parse(file: &Path, text: &str) -> Result<RawConfig, ConfigError> {
+        toml::from_str(text).map_err(|error| ConfigError::Parse {
+            file: file.to_owned(),
+            line: line_of(text, error.span().map_or(0, |span| span.start)),
+            message: error.message().to_owned(),
+        })
+    }
+}
+
+/// The section `[hold]` of a configuration. Reads no other file, so it works before the node has its key.
+pub(crate) fn parse_hold(file: &Path, text: &str) -> Result<Option<HoldConfig>, ConfigError> {
+    let raw = RawConfig::parse(file, text)?;
+    epoch_source(file, raw.epoch, raw.epoch_file, raw.hold.as_ref())
+        .map_err(|message| ConfigError::Invalid { file: file.to_owned(), message })?;
+    Ok(raw.hold)
+}
+
 fn key_from_hex<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Key>, D::Error> {
     let text = Zeroizing::new(String::deserialize(from)?);
     text.parse().map(Some).map_err(serde::de::Error::custom)
@@ -172,11 +192,7 @@ impl Config {
         text: &str,
         read: impl Fn(&Path, &'static str) -> Result<Zeroizing<String>, ConfigError>,
     ) -> Result<Self, ConfigError> {
-        let raw: RawConfig = toml::from_str(text).map_err(|error| ConfigError::Parse {
-            file: file.to_owned(),
-            line: line_of(text, error.span().map_or(0, |span| span.start)),
-            message: error.message().to_owned(),
-        })?;
+        let raw = RawConfig::parse(file, text)?;
         let invalid = |message: String| ConfigError::Invalid { file: file.to_owned(), message };
         let interval = raw.interval.unwrap_or(Millis(250));
         check(&raw.paths, interval).map_err(invalid)?;

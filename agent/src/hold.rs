@@ -66,7 +66,10 @@ fn wait_for_section(file: &Path, config: Config) -> Result<Config, String> {
         system::unit_files::set_runtime(run_dir.path(), &system::unit_files::Files::new())?;
         system::unit_files::set_guards(run_dir.path(), &[])?;
     }
-    log_line(format_args!("{} has no section [hold]; waiting for one", file.display()));
+    log_line(format_args!(
+        "{} has no section [hold]; waiting for one, as `ha-agent allow` adds it",
+        file.display()
+    ));
     let mut last_error = String::new();
     loop {
         std::thread::sleep(Duration::from_millis(holder::TICK.0));

@@ -10,6 +10,7 @@
 //!                        keyed BLAKE3 of all this (32)
 //! ```
 
+pub mod allow;
 pub mod exchange;
 pub mod install;
 

@@ -4,7 +4,7 @@
 //! on signals and the boot service, and writes only to standard error and its watchdogs.
 
 use ha_agent::cli::{DiskVerb, HELP, Invocation};
-use ha_agent::config::{Config, EpochSource, disk};
+use ha_agent::config::{Allowance, Config, EpochSource, disk};
 use ha_agent::disk::guard::Guard;
 use ha_agent::disk::{enable, start};
 use ha_agent::heartbeat::sender::Beacon;
@@ -41,6 +41,7 @@ fn main() -> ExitCode {
         Ok(Invocation::Help) => print(HELP),
         Ok(Invocation::Version) => print(concat!("ha-agent ", env!("CARGO_PKG_VERSION"), "\n")),
         Ok(Invocation::Join(install)) => install.run(&mut io::stdout()).map_err(Into::into),
+        Ok(Invocation::Allow(allowance, file)) => allow(&allowance, &file),
         Ok(Invocation::Run(file)) => run(&file),
         Ok(Invocation::Hold(file)) => read(&file).and_then(|config| match hold::run(&file, config)? {}),
         Ok(Invocation::HasConnected(device)) => {
@@ -80,6 +81,10 @@ fn read(file: &Path) -> Result<Config, Box<dyn Error>> {
         log_line(format_args!("warning: {warning}{inline}"));
     }
     Ok(config)
+}
+
+fn allow(allowance: &Allowance, file: &Path) -> Result<(), Box<dyn Error>> {
+    print(&ha_agent::join::allow::allow(allowance, file)?)
 }
 
 fn check(file: &Path) -> Result<(), Box<dyn Error>> {

@@ -46,10 +46,8 @@ def add_services(cluster: Cluster, spare: Server) -> None:
     numbers = range(1, SERVICES)
     for number in numbers:
         spare.write(f"/etc/systemd/system/app{number}.service", "[Service]\nExecStart=/bin/sleep infinity\n")
-    units = "".join(f'"app{number}.service", ' for number in numbers)
-    paths = "".join(f'"/srv/app{number}", ' for number in numbers)
-    spare.run(f"""systemctl daemon-reload
-        sed -i 's|^units = \\[|&{units}|; s|^paths = \\[|&{paths}|' /etc/ha-agent/agent.toml""")
+    allowed = " ".join(f"--unit app{number}.service --path /srv/app{number}" for number in numbers)
+    spare.run(f"systemctl daemon-reload; ha-agent allow {allowed}")
 
     volumes = "".join(f'volumes.app{number} = {{ wwid = "naa.6001405{number:025x}" }}\n' for number in numbers)
     provider = f'[[provider]]\nname = "apps"\nkind = "shared"\n{volumes}'

@@ -9,7 +9,7 @@ use super::check;
 use super::system::systemd::{self, Description, Group, LeftOut, SystemdError};
 use super::system::unit_files::{self, GUARD};
 use super::system::{conditions, mounts};
-use crate::config::{CheckServer, HoldConfig, toml_list};
+use crate::config::{Allowance, CheckServer, HoldConfig, toml_list};
 use crate::ocf;
 use holder::units_and_check;
 use std::collections::BTreeSet;
@@ -20,17 +20,19 @@ use vocabulary::{MountPath, Service, UnitName};
 const PROGRAM_DIRS: [&str; 6] =
     ["/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin", "/sbin", "/bin"];
 
-/// Returns the parts of the service that `[hold]` does not allow, each with the configuration line that would allow it.
+/// Returns the parts of the service that `[hold]` does not allow, each with the command or the configuration line that would allow it.
 pub(super) fn not_allowed(allowed: Option<&HoldConfig>, service: &Service) -> Vec<String> {
     let Some(allowed) = allowed else {
-        return vec!["agent.toml has no section [hold]; add it".to_owned()];
+        return vec!["agent.toml has no section [hold]; add it, as `ha-agent allow` does".to_owned()];
     };
 
-    let units = units_and_check(service).filter(|it| !allowed.units.contains(it));
-    let units = refusal("units", allowed.units.iter().map(UnitName::as_str), units.map(UnitName::as_str));
-
-    let paths = service.file_systems().map(|it| &it.mount.path).filter(|it| !allowed.allows_path(it));
-    let paths = refusal("paths", allowed.paths.iter().map(MountPath::as_str), paths.map(MountPath::as_str));
+    let needed = Allowance {
+        units: units_and_check(service).cloned().collect(),
+        paths: service.file_systems().map(|it| it.mount.path.clone()).collect(),
+    };
+    let missing = needed.missing_from(allowed);
+    let units_and_paths = (!missing.is_empty())
+        .then(|| format!("this node does not allow {}; on it, run `{}`", missing.names(), missing.command()));
 
     let listed = Vec::from_iter(allowed.mount_options.iter().flat_map(|it| it.as_str().split(',')));
     let options =
@@ -47,7 +49,7 @@ pub(super) fn not_allowed(allowed: Option<&HoldConfig>, service: &Service) -> Ve
         servers.iter().map(CheckServer::as_str),
     );
 
-    [units, paths, options, servers].into_iter().flatten().collect()
+    [units_and_paths, options, servers].into_iter().flatten().collect()
 }
 
 /// `None` if nothing is missing from the list `key`.

@@ -4,11 +4,12 @@
 //! appended on request.
 
 use super::exchange::{Join, JoinExchange};
-use crate::config::{Config, HoldConfig};
+use crate::config::{Allowance, Config, HoldConfig};
+use crate::node::file::StagedFile;
 use crate::protocol::key::Key;
-use std::fs::{self, File, OpenOptions, Permissions};
+use std::fs::{self, File, Permissions};
 use std::io::{self, Write};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, chown};
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use vocabulary::causes;
@@ -102,11 +103,7 @@ impl Install {
             let mut text = fs::read_to_string(&file).map_err(unreadable)?;
             if self.lacks_hold(&file, self.check(&file, &text, &key_file, &key)?.hold.as_ref())? {
                 text = format!("{text}\n{}", self.allowed.to_toml());
-                let target = fs::canonicalize(&file).map_err(unreadable)?;
-                let old = fs::metadata(&target).map_err(unreadable)?;
-                let new = StagedFile::new(&target, &text, old.mode() & 0o777).map_err(failed)?;
-                chown(&new.temporary, Some(old.uid()), Some(old.gid())).map_err(failed)?;
-                staged.push(new);
+                staged.push(StagedFile::replacing(&file, &text).map_err(failed)?);
             }
             text
         } else {
@@ -116,7 +113,7 @@ impl Install {
         };
         self.check(&file, &text, &key_file, &key)?;
         let verified = exchange.redeem()?;
-        staged.iter().try_for_each(|it| fs::rename(&it.temporary, &it.target)).map_err(failed)?;
+        staged.iter().try_for_each(StagedFile::put_in_place).map_err(failed)?;
         File::open(&dir).and_then(|dir| dir.sync_all()).map_err(failed)?;
         Ok(verified)
     }
@@ -133,16 +130,16 @@ impl Install {
     /// Whether `[hold]` is to be appended to an existing file.
     fn lacks_hold(&self, file: &Path, present: Option<&HoldConfig>) -> Result<bool, String> {
         let Some(present) = present else { return Ok(!self.allowed.allows_nothing()) };
-        let units = self.allowed.units.iter().filter(|it| !present.units.contains(it)).map(|it| it.as_str());
-        let paths = self.allowed.paths.iter().filter(|it| !present.allows_path(it)).map(|it| it.as_str());
-        match Vec::from_iter(units.chain(paths)).as_slice() {
-            [] => Ok(false),
-            missing => Err(format!(
-                "{} already has a section [hold], without {}. Add that there and run this again; the code is still valid",
-                file.display(),
-                missing.join(", ")
-            )),
+        let asked = Allowance { units: self.allowed.units.clone(), paths: self.allowed.paths.clone() };
+        let missing = asked.missing_from(present);
+        if missing.is_empty() {
+            return Ok(false);
         }
+
+        let (file, names, command) = (file.display(), missing.names(), missing.command());
+        Err(format!(
+            "{file} already has a section [hold], without {names}. Run `{command} --config {file}`, then this again; the code is still valid"
+        ))
     }
 
     /// Checks that an agent with this configuration would run as this node and use the new key.
@@ -160,31 +157,6 @@ impl Install {
             file.display(),
             self.join.node
         ))
-    }
-}
-
-/// A complete file next to its target. It is deleted unless it has been renamed.
-struct StagedFile {
-    temporary: PathBuf,
-    target: PathBuf,
-}
-
-impl StagedFile {
-    fn new(target: &Path, text: &str, mode: u32) -> io::Result<StagedFile> {
-        let temporary = target.with_extension(format!("new-{}", std::process::id()));
-        let mut file = OpenOptions::new().write(true).create_new(true).mode(mode).open(&temporary)?;
-        let staged = StagedFile { temporary, target: target.to_owned() };
-        file.set_permissions(Permissions::from_mode(mode))?;
-        file.write_all(text.as_bytes())?;
-        file.sync_all()?;
-        Ok(staged)
-    }
-}
-
-impl Drop for StagedFile {
-    fn drop(&mut self) {
-        // Ignore errors: after the rename there is nothing to delete, and nothing reads a leftover file.
-        fs::remove_file(&self.temporary).ok();
     }
 }
 

@@ -10,6 +10,7 @@
 mod reservation;
 
 mod real {
+    mod allow;
     mod checks;
     mod hold;
     mod isolation;

@@ -43,9 +43,9 @@ def install_units(server: Server) -> None:
         server.write(f"/etc/systemd/system/{name}", text)
     server.write("/opt/web.py", Path(web.__file__).read_text())
 
-    allowed = "".join(f'"{unit}", ' for unit in (TARGET, TUNNEL, WEB, ONE_SHOT, ONE_SHOT_CHECK))
+    allowed = " ".join(f"--unit {unit}" for unit in (TARGET, TUNNEL, WEB, ONE_SHOT, ONE_SHOT_CHECK))
     server.run(f"""install -D /usr/bin/sleep /opt/{WORKER}
-        sed -i 's|^units = \\[|&{allowed}|; s|^paths = \\[|&"{SECOND_MOUNT_POINT}", |' /etc/ha-agent/agent.toml
+        ha-agent allow {allowed} --path {SECOND_MOUNT_POINT}
         systemctl daemon-reload; systemctl restart ha-agent-hold""")
 
 

@@ -25,7 +25,7 @@ class OcfCluster(Cluster):
             remove_pacemaker(server)
             DATABASE.install(server)
             SYMLINK.install(server)
-            server.run(f"""sed -i 's/"{UNIT}"/{units}/' /etc/ha-agent/agent.toml""")
+            server.run(f"ha-agent allow --unit {DATABASE.unit} --unit {SYMLINK.unit}")
 
         # The agents' `monitor` is its only check.
         document = instance_document("n2").replace(f'"{UNIT}"', units).replace(CHECK_ENTRY, "")

@@ -230,9 +230,11 @@ fn what_the_node_does_not_allow_is_refused_until_its_file_does() {
     wait_until("the holder waits", || node.log().contains("has no section [hold]"));
     rig.configure("[hold]\nunits = ['meta.service']\n");
     rig.leader.order(hold(1, &db()));
-    rig.state(r#"set units = ["meta.service", "db.service", "db-check.service"]"#);
-    rig.configure(ALLOWED);
+    let command = "ha-agent allow --unit db.service --unit db-check.service --path /srv/db";
+    rig.state(&format!("run `{command}`"));
+    node.run(command);
     rig.state("running");
+    rig.configure(ALLOWED);
     rig.leader.order(release());
     rig.expect_released();
 
@@ -240,7 +242,7 @@ fn what_the_node_does_not_allow_is_refused_until_its_file_does() {
     let at = |path| Service { mounts: vec![mount(0, path)], ..db() };
     for (service, refusal) in [
         (unchecked(with_units(&["meta.service"])), "is a one-shot unit"),
-        (at("/srv/db2"), r#"set paths = ["/srv/db", "/srv/db2"]"#),
+        (at("/srv/db2"), "run `ha-agent allow --path /srv/db2`"),
         (at("/srv/db/link/x"), "is a symbolic link"),
     ] {
         rig.leader.order(hold(2, &service));
