@@ -190,6 +190,41 @@ fn a_stop_that_hangs_is_killed_and_has_failed() {
 }
 
 #[test]
+fn a_start_or_a_monitor_that_hangs_is_killed_at_its_own_limit_and_followed_by_a_stop() {
+    for (limit, action, actions) in [
+        ("start_max", "start", "probe start stop probe"),
+        ("monitor_max", "monitor", "probe start monitor stop probe"),
+    ] {
+        let node = Node::with_file(&format!("{FAKE}{limit} = '2s'\n[parameters]\non_{action} = 'sleep 600'"));
+        let run = node.run_until_failure();
+
+        assert_contains(&run.error, &format!("{action} did not finish in 2s"));
+        assert_eq!((&*run.actions, run.was_ready, &*run.finish_error), (actions, false, ""));
+    }
+}
+
+#[test]
+fn a_probe_that_hangs_is_killed_with_its_children_and_the_service_is_stopped_before_its_start() {
+    // The stop waits for the lock, which the probe's children hold for as long as they live.
+    let parameters = "on_probe = '[ -e lock ] || flock lock sleep 600'\non_stop = 'flock lock true'";
+    let run =
+        Node::with_file(&format!("{FAKE}monitor_max = '2s'\n[parameters]\n{parameters}")).start_and_stop();
+
+    assert_eq!((&*run.actions, &*run.error), ("probe stop probe start monitor stop probe", ""));
+}
+
+#[test]
+fn each_action_is_told_its_own_limit() {
+    let limits = "start_max = '41s'\nstop_max = '42s'\nmonitor_max = '43s'";
+    let note = |action| format!("on_{action} = 'echo $OCF_RESKEY_CRM_meta_timeout >> limits'\n");
+    let parameters = ["start", "monitor", "stop"].map(note).concat();
+
+    let node = Node::with_file(&format!("{FAKE}{limits}\n[parameters]\n{parameters}"));
+    node.start_and_stop();
+    assert_eq!(fs::read_to_string(node.path("limits")).unwrap(), "41000\n43000\n42000\n");
+}
+
+#[test]
 fn a_refusal_is_no_failed_stop() {
     let unusable = format!("{FAKE}[parameters]\non_probe = 'exit 6'\non_stop = 'exit 6'");
     for (text, actions, error) in [

@@ -1,5 +1,6 @@
 //! The holder's volumes against the real kernel, on loop devices. Two of them on one image stand for two nodes.
 
+mod links;
 mod live;
 mod partitions;
 mod probes;

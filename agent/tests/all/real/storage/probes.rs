@@ -63,6 +63,12 @@ impl Active {
         Active { prober: Prober::new(&context), context, probes }
     }
 
+    /// As if the device had this WWID when it was connected.
+    pub(super) fn with_wwid(mut self, wwid: &str) -> Active {
+        self.probes.volumes[0].connection.as_mut().unwrap().wwid = Some(wwid.parse().unwrap());
+        self
+    }
+
     /// The volume is, or will be, mounted at `m`.
     fn on(disk: &Loop, id: &str) -> Active {
         let (target, source) = disk.publish_as(id);
