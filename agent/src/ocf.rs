@@ -105,10 +105,14 @@ pub fn check(name: &ResourceName) -> Result<String, OcfError> {
     Ok(warnings.iter().fold(summary, |text, warning| format!("{text}warning: {warning}\n")))
 }
 
+/// The NAME, if `unit` is `ha-ocf@NAME.service`.
+pub(crate) fn resource_of(unit: &str) -> Option<&str> {
+    unit.strip_prefix("ha-ocf@")?.strip_suffix(".service")
+}
+
 /// If `unit` is an instance of `ha-ocf@.service`, returns what is wrong with its file, or that its agent is missing. It runs no program.
 pub(crate) fn lack_of_unit(unit: &str) -> Option<String> {
-    let name = unit.strip_prefix("ha-ocf@")?.strip_suffix(".service")?;
-    let lack = match name.parse::<ResourceName>() {
+    let lack = match resource_of(unit)?.parse::<ResourceName>() {
         Ok(name) => load(&Directories::of_node(), &name).err()?.to_string(),
         Err(reason) => reason,
     };

@@ -1,22 +1,20 @@
 //! Calls one action of an agent, with the environment of the OCF Resource Agent API 1.1 and the additions of Pacemaker that agents rely on.
 
 use super::{Definition, Directories, OcfError, ResourceName};
+use crate::node::child::wait;
 use nix::sys::memfd::{MFdFlags, memfd_create};
-use nix::sys::signal::{SigSet, Signal, killpg};
-use nix::unistd::Pid;
+use nix::sys::signal::SigSet;
+use std::fmt;
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, Read, Seek};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
-use std::{fmt, thread};
+use std::process::{Command, Stdio};
+use std::time::Duration;
 use vocabulary::Millis;
 
 const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
-/// How often a running action is looked at. Half of it is added to each action, on average.
-const POLL_EVERY: Duration = Duration::from_millis(10);
 /// Bytes read of the output of `meta-data`.
 const META_DATA_BYTES_MAX: u64 = 1 << 20;
 /// Agents of the provider `heartbeat` that offer `promote`, but run a single ordinary server unless Pacemaker tells them otherwise.
@@ -140,7 +138,12 @@ impl Agent {
         command.arg(action.argument()).current_dir("/").stdin(Stdio::null()).stdout(output).process_group(0);
         self.set_environment(&mut command, action, limit);
         unblock_signals(&mut command);
-        command.spawn().and_then(|child| wait(child, limit)).unwrap_or_else(Outcome::NotRun)
+
+        match command.spawn().and_then(|child| wait(child, Duration::from_millis(limit.0))) {
+            Ok(Some(status)) => status.code().map_or(Outcome::Killed, Outcome::Exited),
+            Ok(None) => Outcome::TimedOut(limit),
+            Err(error) => Outcome::NotRun(error),
+        }
     }
 
     fn set_environment(&self, command: &mut Command, action: Action, limit: Millis) {
@@ -178,21 +181,6 @@ fn unblock_signals(command: &mut Command) {
     // SAFETY: the closure calls only sigemptyset and pthread_sigmask, which are async-signal-safe, and allocates nothing.
     unsafe {
         command.pre_exec(unblock);
-    }
-}
-
-/// After `limit`, kills the child's process group and returns at once, because the child may be stuck in the kernel.
-fn wait(mut child: Child, limit: Millis) -> io::Result<Outcome> {
-    let deadline = Instant::now() + Duration::from_millis(limit.0);
-    loop {
-        if let Some(status) = child.try_wait()? {
-            return Ok(status.code().map_or(Outcome::Killed, Outcome::Exited));
-        }
-        if Instant::now() >= deadline {
-            killpg(Pid::from_raw(child.id().cast_signed()), Signal::SIGKILL)?;
-            return Ok(Outcome::TimedOut(limit));
-        }
-        thread::sleep(POLL_EVERY);
     }
 }
 

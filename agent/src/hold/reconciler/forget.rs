@@ -13,6 +13,7 @@ use crate::hold::run_dir::{self, RunDir};
 use crate::hold::storage::StorageTarget;
 use crate::hold::system::unit_files::{self, Files};
 use crate::hold::system::volume_links;
+use crate::ocf;
 use holder::{HoldRecord, Holder, Inspection, Instructions, Round, units_and_check};
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -69,7 +70,7 @@ pub fn forget(config: &Config) -> Result<String, ForgetError> {
 
     let service = record.service();
     expect_running(&record)?;
-    if let Some(unit) = service.units.iter().find(|it| it.as_str().starts_with("ha-ocf@")) {
+    if let Some(unit) = service.units.iter().find(|it| ocf::resource_of(it.as_str()).is_some()) {
         return Err(ForgetError::RunsOcfAgent(unit.clone()));
     }
     if let Some(unit) = units_and_check(service).find(|it| allowed.units.contains(it)) {

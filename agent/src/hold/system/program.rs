@@ -1,9 +1,6 @@
 //! Runs the system's programs with a time limit. Messages never repeat the arguments, which may hold secrets.
 
-use nix::errno::Errno;
-use nix::sys::signal::{Signal, killpg};
-use nix::sys::wait::{Id, WaitPidFlag, waitid};
-use nix::unistd::Pid;
+use crate::node::child::wait;
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::io::{self, Read};
@@ -12,8 +9,8 @@ use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
-use std::process::{Child, Command, ExitStatus, Stdio};
-use std::sync::{Mutex, PoisonError, mpsc};
+use std::process::{Command, ExitStatus, Stdio};
+use std::sync::{Mutex, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
@@ -84,24 +81,6 @@ pub fn output(
     };
     let (stdout, stderr) = (stdout.finish().map_err(cannot)?, stderr.finish().map_err(cannot)?);
     Ok(ProcessOutput { program: program.to_owned(), status, stdout, stderr })
-}
-
-/// Waits for the child. After `limit`, kills its process group and returns `None` at once, because the child may be stuck in the kernel.
-fn wait(mut child: Child, limit: Duration) -> io::Result<Option<ExitStatus>> {
-    let pid = Pid::from_raw(child.id().cast_signed());
-    let (ended, has_ended) = mpsc::channel();
-    // WNOWAIT keeps the pid reserved, so the signal cannot hit an unrelated process.
-    let watch = move || waitid(Id::Pid(pid), WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT);
-    let watcher = thread::Builder::new().spawn(move || {
-        while watch() == Err(Errno::EINTR) {}
-        ended.send(())
-    });
-    if watcher.is_ok() && has_ended.recv_timeout(limit).is_ok() {
-        return child.wait().map(Some);
-    }
-    killpg(pid, Signal::SIGKILL)?;
-    thread::Builder::new().spawn(move || child.wait())?;
-    watcher.map(|_| None)
 }
 
 /// Captures one output stream of a child. Unlike a pipe, a socket can be shut down while a daemon that the child started keeps it open.
@@ -195,6 +174,8 @@ fn modprobe_result(feature: &str, ended: Result<ProcessOutput, String>) -> Resul
 #[cfg(test)]
 mod tests {
     use super::*;
+    use nix::sys::signal::Signal;
+    use nix::unistd::Pid;
 
     const LONG: Duration = Duration::from_secs(60);
 

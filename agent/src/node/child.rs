@@ -1,0 +1,28 @@
+//! Waits for a program that leads a process group of its own, with a time limit.
+
+use nix::errno::Errno;
+use nix::sys::signal::{Signal, killpg};
+use nix::sys::wait::{Id, WaitPidFlag, waitid};
+use nix::unistd::Pid;
+use std::process::{Child, ExitStatus};
+use std::sync::mpsc;
+use std::time::Duration;
+use std::{io, thread};
+
+/// Waits for the child. After `limit`, kills its process group and returns `None` at once, because the child may be stuck in the kernel.
+pub(crate) fn wait(mut child: Child, limit: Duration) -> io::Result<Option<ExitStatus>> {
+    let pid = Pid::from_raw(child.id().cast_signed());
+    let (ended, has_ended) = mpsc::channel();
+    // WNOWAIT keeps the pid reserved, so the signal cannot hit an unrelated process.
+    let watch = move || waitid(Id::Pid(pid), WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT);
+    let watcher = thread::Builder::new().spawn(move || {
+        while watch() == Err(Errno::EINTR) {}
+        ended.send(())
+    });
+    if watcher.is_ok() && has_ended.recv_timeout(limit).is_ok() {
+        return child.wait().map(Some);
+    }
+    killpg(pid, Signal::SIGKILL)?;
+    thread::Builder::new().spawn(move || child.wait())?;
+    watcher.map(|_| None)
+}
