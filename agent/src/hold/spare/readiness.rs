@@ -53,7 +53,9 @@ impl ReadinessCheck {
             let mut lacks =
                 self.prepare_units(service, &mut files).unwrap_or_else(|error| vec![error.to_string()]);
 
-            let mut outside = Vec::from_iter(service.mounts.iter().flat_map(|it| self.volume_lacks(it)));
+            // A logical volume is tested together with the link of the volume that it names.
+            let volumes = service.mounts.iter().filter(|it| it.mount.lv.is_none());
+            let mut outside = Vec::from_iter(volumes.flat_map(|it| self.volume_lacks(service, it)));
             if let Some(network) = &network {
                 let peers = node.peers(&service.mounts);
                 outside.extend(service.addresses.iter().flat_map(|it| network.lacks(it, &peers)));
@@ -98,7 +100,10 @@ impl ReadinessCheck {
         Ok(lacks)
     }
 
-    fn volume_lacks(&self, wanted: &ServiceMount) -> Vec<String> {
+    fn volume_lacks(&self, service: &Service, wanted: &ServiceMount) -> Vec<String> {
+        let on_volume = service.mounts.iter().filter(|it| it.volume() == wanted.volume());
+        let logical = Vec::from_iter(on_volume.map(|it| &it.mount).filter(|it| it.lv.is_some()));
+
         let sharing = match (&wanted.source, wanted.reservation_key) {
             (VolumeSource::Shared(_), None) => VolumeSharing::Open,
             (VolumeSource::Shared(_), Some(_)) => VolumeSharing::Reserved,
@@ -108,7 +113,7 @@ impl ReadinessCheck {
         let may_be_refused = sharing == VolumeSharing::Exclusive && admission::is_installed("iscsiadm");
 
         match self.node.locations.recent(wanted, may_be_refused) {
-            Ok(target) => storage::lacks(&target, &wanted.mount, sharing),
+            Ok(target) => storage::lacks_with_logical(&target, &wanted.mount, sharing, &logical),
             Err(_) if may_be_refused => vec![],
             Err(reason) => vec![format!(
                 "{reason}; if it is an iSCSI volume: iscsiadm is not installed; install open-iscsi"

@@ -33,11 +33,21 @@ pub enum VolumeSharing {
     Exclusive,
 }
 
-static TRIALS: Cache<(StorageTarget, VolumeSharing, Option<LogicalVolume>), Result<(), String>> =
-    Cache::new();
+static TRIALS: Cache<(StorageTarget, VolumeSharing, Vec<LogicalVolume>), Result<(), String>> = Cache::new();
 
 /// The reasons why this node could not mount the volume.
 pub fn lacks(target: &StorageTarget, mount: &Mount, sharing: VolumeSharing) -> Vec<String> {
+    lacks_with_logical(target, mount, sharing, &[])
+}
+
+/// The same for a volume and the `logical` mounts that name it. One trial login serves them all.
+pub fn lacks_with_logical(
+    target: &StorageTarget,
+    mount: &Mount,
+    sharing: VolumeSharing,
+    logical: &[&Mount],
+) -> Vec<String> {
+    let lvs = Vec::from_iter(logical.iter().filter_map(|it| it.lv.clone()));
     let (may_be_refused, is_reserved) =
         (sharing == VolumeSharing::Exclusive, sharing == VolumeSharing::Reserved);
     let access = match target.access() {
@@ -54,7 +64,7 @@ pub fn lacks(target: &StorageTarget, mount: &Mount, sharing: VolumeSharing) -> V
     if is_reserved {
         lacks.extend(["sg_persist", "sg_raw"].into_iter().find_map(program::missing));
     }
-    if mount.lv.is_some() {
+    if !lvs.is_empty() {
         lacks.extend(["lvm", "dmsetup"].into_iter().find_map(program::missing));
     }
 
@@ -69,8 +79,8 @@ pub fn lacks(target: &StorageTarget, mount: &Mount, sharing: VolumeSharing) -> V
     let path = match &access {
         VolumeAccess::Session(remote) => match remote.portal.expect_reachable() {
             Ok(()) if may_be_refused || !lacks.is_empty() => Ok(()),
-            Ok(()) => TRIALS.get((target.clone(), sharing, mount.lv.clone()), || {
-                let result = access.locked(|| try_login(target, remote, is_reserved, mount.lv.as_ref()));
+            Ok(()) => TRIALS.get((target.clone(), sharing, lvs.clone()), || {
+                let result = access.locked(|| try_login(target, remote, is_reserved, &lvs));
                 let kept_for = if result.is_ok() { PASSED_FOR } else { FAILED_FOR };
                 (result, kept_for)
             }),
@@ -83,10 +93,12 @@ pub fn lacks(target: &StorageTarget, mount: &Mount, sharing: VolumeSharing) -> V
         VolumeAccess::Nfs(portal, _) => portal.expect_reachable().map_err(String::from),
         VolumeAccess::Rbd(_) => Ok(()),
         VolumeAccess::Attached(_) if may_be_refused => Ok(()),
-        VolumeAccess::Attached(wwid) => expect_attached(target, wwid, is_reserved, mount.lv.as_ref()),
+        VolumeAccess::Attached(wwid) => expect_attached(target, wwid, is_reserved, &lvs),
     };
     lacks.extend(path.err().map(|reason| format!("volume {}: {reason}", mount.volume)));
-    lacks.extend(file_system::lacks(mount, !matches!(access, VolumeAccess::Nfs(..))));
+
+    let is_block = !matches!(access, VolumeAccess::Nfs(..));
+    lacks.extend([mount].iter().chain(logical).flat_map(|it| file_system::lacks(it, is_block)));
     lacks
 }
 
@@ -94,17 +106,17 @@ fn expect_attached(
     target: &StorageTarget,
     wwid: &Wwid,
     is_reserved: bool,
-    lv: Option<&LogicalVolume>,
+    lvs: &[LogicalVolume],
 ) -> Result<(), String> {
-    static TESTS: Background<(StorageTarget, bool, Option<LogicalVolume>), Result<(), String>> =
+    static TESTS: Background<(StorageTarget, bool, Vec<LogicalVolume>), Result<(), String>> =
         Background::new();
     let wait = if TESTS.is_any_running() { DISK_TEST_SHORT_WAIT } else { DISK_TEST_WAIT };
     let test = {
-        let (target, wwid, lv) = (target.clone(), wwid.clone(), lv.cloned());
-        move || test_attached(&target, &wwid, is_reserved, lv.as_ref())
+        let (target, wwid, lvs) = (target.clone(), wwid.clone(), lvs.to_vec());
+        move || test_attached(&target, &wwid, is_reserved, &lvs)
     };
 
-    match TESTS.run(&(target.clone(), is_reserved, lv.cloned()), wait, test) {
+    match TESTS.run(&(target.clone(), is_reserved, lvs.to_vec()), wait, test) {
         JobState::Done(result) => result,
         JobState::Running { age, last } if age < DISK_TEST_MAX => last.unwrap_or(Ok(())),
         JobState::Running { .. } => {
@@ -118,7 +130,7 @@ fn test_attached(
     target: &StorageTarget,
     wwid: &Wwid,
     is_reserved: bool,
-    lv: Option<&LogicalVolume>,
+    lvs: &[LogicalVolume],
 ) -> Result<(), String> {
     let topology = Topology::recent();
     let path = topology.working_path(wwid)?;
@@ -131,9 +143,11 @@ fn test_attached(
     }
     let device = path.usable(target.partition).or_else(|_| find_new_partition(target, &path))?;
 
-    if let Some(lv) = lv {
+    for lv in lvs {
         static GROUPS: Cache<(Wwid, LogicalVolume), Result<(), StorageError>> = Cache::new();
-        GROUPS.get((wwid.clone(), lv.clone()), || (Lvm::on(vec![device]).expect_usable(lv), FAILED_FOR))?;
+        GROUPS.get((wwid.clone(), lv.clone()), || {
+            (Lvm::on(vec![device.clone()]).expect_usable(lv), FAILED_FOR)
+        })?;
     }
 
     if path.is_scsi() {
@@ -157,12 +171,12 @@ fn try_login(
     target: &StorageTarget,
     remote: &RemoteVolume,
     is_reserved: bool,
-    lv: Option<&LogicalVolume>,
+    lvs: &[LogicalVolume],
 ) -> Result<(), String> {
     let (found, logout) = while_logged_in(target, remote, |device| {
         let device = device?;
-        if let Some(lv) = lv {
-            Lvm::on(vec![device]).expect_usable(lv)?;
+        for lv in lvs {
+            Lvm::on(vec![device.clone()]).expect_usable(lv)?;
         }
         reservation::expect_obtainable(&target.access()?, &Topology::fresh(), is_reserved)
     });
