@@ -22,6 +22,10 @@ pub(crate) enum HoldError {
     ReservationRefused { volume: VolumeId, why: String },
     #[error("{device} is mounted at {path}, in place of volume {volume}; run `umount {path}`")]
     OtherMount { device: String, path: MountPath, volume: VolumeId },
+    #[error(
+        "the service already runs, and is left running; to adopt it, correct the mount's `path`. Otherwise: {0}"
+    )]
+    NotAdopted(String),
     #[error("{device} is mounted over {path}; run `umount {path}`")]
     MountedOver { device: String, path: MountPath },
     #[error(
@@ -39,6 +43,11 @@ pub(crate) enum HoldError {
     StillRuns(UnitName),
     #[error("{}", failed_stop(.0))]
     FailedStop(UnitName),
+    /// `systemctl reset-failed` would change nothing that the holder can see.
+    #[error(
+        "the stop of {0} has failed, and it has not run since; see `journalctl -u {0}`, and reboot this node"
+    )]
+    ErasedStop(UnitName),
     /// A part of a service that is handed over is in use, although the holder has not set it up or has undone that.
     #[error("{0}")]
     LeftOver(String),
@@ -80,8 +89,11 @@ impl HoldError {
             | HoldError::AddressNotSeen(_)
             | HoldError::StillRuns(_)
             | HoldError::FailedStop(_)
+            | HoldError::ErasedStop(_)
             | HoldError::Unreadable(_) => Some(Obstacle::Node),
-            HoldError::Action(ActionError::InUse(_)) | HoldError::LeftOver(_) => Some(Obstacle::InUse),
+            HoldError::Action(ActionError::InUse(_)) | HoldError::NotAdopted(_) | HoldError::LeftOver(_) => {
+                Some(Obstacle::InUse)
+            }
             HoldError::Action(ActionError::AddressTaken(_))
             | HoldError::InMaintenance(_)
             | HoldError::AwaitsOrder

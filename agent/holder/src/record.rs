@@ -5,9 +5,10 @@ mod additions;
 
 pub(crate) use additions::Additions;
 
+use crate::inspection::Device;
 use crate::lifecycle::{Lifecycle, read_any_release};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use vocabulary::{
     Address, BootId, Epoch, FaultLimits, Holding, LogIndex, Milestone, Millis, MountPath, Owners, Service,
     ServiceAssignment, ServiceChecks, ServiceMount, ServiceState, SignedAssignment, Supervision, UnitName,
@@ -54,6 +55,9 @@ pub struct HoldRecord<Target> {
     /// For each unit whose last stop has failed, that unit or the member that failed. systemd forgets this in a reload.
     #[serde(default)]
     pub(crate) failed_stops: BTreeMap<UnitName, UnitName>,
+    /// The units of `failed_stops` that a later start has taken out of the state `failed`, and that have not become active.
+    #[serde(default)]
+    pub(crate) erased_stops: BTreeSet<UnitName>,
     #[serde(default)]
     pub(crate) additions: Additions,
     #[serde(default)]
@@ -150,6 +154,7 @@ impl<Target> HoldRecord<Target> {
             is_part_in_use: false,
             claims: None,
             failed_stops: BTreeMap::new(),
+            erased_stops: BTreeSet::new(),
             additions: Additions::default(),
             fault_limits: FaultLimits::default(),
             restarted: None,
@@ -170,6 +175,16 @@ impl<Target> HoldRecord<Target> {
     /// Where the volumes are that the node may have connected.
     pub fn targets(&self) -> impl Iterator<Item = &Target> {
         self.volumes.iter().map(|it| &it.target)
+    }
+
+    /// The addresses that the node may have added.
+    pub fn placed_addresses(&self) -> impl Iterator<Item = &PlacedAddress> {
+        self.addresses.iter().map(|it| &it.placed)
+    }
+
+    /// True if the last stop of the unit, or of one of its members, has failed.
+    pub fn has_failed_stop(&self, unit: &UnitName) -> bool {
+        self.failed_stops.contains_key(unit)
     }
 
     /// The epoch for the node's heartbeats, from when the units may start until they are stopped.
@@ -287,6 +302,20 @@ impl<Target> HoldRecord<Target> {
             parts: vec![],
             restarted: self.restarted.filter(|it| *it > LogIndex::default()),
         }
+    }
+
+    /// The path of a volume that the service now wants mounted at another, and that new mount.
+    pub(crate) fn corrected_path(&self) -> Option<(MountPath, ServiceMount)> {
+        let is_plain = |it: &&ServiceMount| !it.mount.path.is_link() && it.mount.lv.is_none();
+        let is_wanted = |taken: &ServiceMount| self.service.mounts.iter().any(|it| is_same_mount(it, taken));
+        let is_new = |wanted: &ServiceMount| self.volumes.iter().all(|it| *it.path() != wanted.mount.path);
+
+        let mut going = self.volumes.iter().map(|it| &it.wanted).filter(is_plain).filter(|it| !is_wanted(it));
+        going.find_map(|old| {
+            let mut coming = self.service.mounts.iter().filter(is_plain).filter(|it| is_new(it));
+            let new = coming.find(|it| Device::of(it) == Device::of(old) && it.source == old.source)?;
+            Some((old.mount.path.clone(), new.clone()))
+        })
     }
 
     /// The volumes that must be unmounted: those that are no longer wanted, and those below a mount that is added or removed.

@@ -48,6 +48,7 @@ impl<Target: Clone> HeldInstance<Target> {
             },
             Err(error) => match self.absorb(&action, error, now, tasks) {
                 Ok(line) => return line,
+                Err(ActionError::InUse(usage)) if self.attempt.is_adopting => HoldError::NotAdopted(usage),
                 Err(error) => error.into(),
             },
         };
@@ -128,6 +129,7 @@ impl<Target: Clone> HeldInstance<Target> {
                 self.revoked.retain(|it| !units.contains(it));
             }
             (Action::Revoke(units), _) => self.note_revoked(units, tasks),
+            (Action::Start(unit), _) => self.note_start_after_failed_stop(&unit),
             (Action::Stop(unit), _) if self.revoked.contains(&unit) => {
                 self.attempt.stopped.insert(unit);
             }

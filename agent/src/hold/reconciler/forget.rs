@@ -7,12 +7,13 @@
 use crate::config::{Config, HoldConfig};
 use crate::hold::client::Client;
 use crate::hold::exchange::{HolderExchange, TaggedOrder};
-use crate::hold::network::{self, NetworkError};
+use crate::hold::network::{self, ProbeError};
 use crate::hold::now;
 use crate::hold::run_dir::{self, RunDir};
 use crate::hold::storage::StorageTarget;
 use crate::hold::system::unit_files::{self, Files};
 use crate::hold::system::volume_links;
+use crate::ocf;
 use holder::{HoldRecord, Holder, Inspection, Instructions, Round, units_and_check};
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -49,7 +50,7 @@ pub enum ForgetError {
     )]
     NoCompleteList,
     #[error("{0}; then run this again")]
-    Address(NetworkError),
+    Address(ProbeError),
     #[error("{0}")]
     Files(String),
 }
@@ -69,7 +70,7 @@ pub fn forget(config: &Config) -> Result<String, ForgetError> {
 
     let service = record.service();
     expect_running(&record)?;
-    if let Some(unit) = service.units.iter().find(|it| it.as_str().starts_with("ha-ocf@")) {
+    if let Some(unit) = service.units.iter().find(|it| ocf::resource_of(it.as_str()).is_some()) {
         return Err(ForgetError::RunsOcfAgent(unit.clone()));
     }
     if let Some(unit) = units_and_check(service).find(|it| allowed.units.contains(it)) {
@@ -78,7 +79,7 @@ pub fn forget(config: &Config) -> Result<String, ForgetError> {
     let order = ask_leader(config, &record)?;
     expect_deleted(service, &order)?;
 
-    service.addresses.iter().try_for_each(network::restore_prefix).map_err(ForgetError::Address)?;
+    record.placed_addresses().try_for_each(network::restore_prefix).map_err(ForgetError::Address)?;
     remove_files(&mut run_dir, &allowed, service).map_err(ForgetError::Files)?;
     Ok(summary(service))
 }

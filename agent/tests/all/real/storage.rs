@@ -1,6 +1,8 @@
 //! The holder's volumes against the real kernel, on loop devices. Two of them on one image stand for two nodes.
 
+mod links;
 mod live;
+mod partitions;
 mod probes;
 mod usage;
 
