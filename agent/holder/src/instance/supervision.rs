@@ -80,8 +80,11 @@ impl<Target: Clone> HeldInstance<Target> {
 
         self.record.restarted = Some(token);
         self.reset_failed_repair();
+
         // Otherwise the units are still to be started.
-        if self.record.has_run() && matches!(self.record.stage, HoldStage::Taking | HoldStage::Holding) {
+        let has_tried_early_units = self.record.early_units().is_some() && self.record.reached.is_some();
+        let has_tried_units = self.record.has_run() || has_tried_early_units;
+        if has_tried_units && matches!(self.record.stage, HoldStage::Taking | HoldStage::Holding) {
             let units = restart.unit.clone().map_or_else(|| self.record.service.units.clone(), |it| vec![it]);
             self.record.lifecycle.begin_ordered_restart(units, round.now);
         }

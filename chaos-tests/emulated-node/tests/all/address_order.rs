@@ -37,3 +37,20 @@ fn a_first_unit_that_does_not_start_fails_the_service_without_its_address() {
     rig.run_for(Millis::secs(600));
     rig.expect_running(&service);
 }
+
+#[test]
+fn an_ordered_restart_tries_a_first_unit_again_that_has_no_restart_left() {
+    for named in [None, Some(unit(&db())), Some(proxy())] {
+        let (mut rig, service) = (Rig::spare(), db_with_late_address());
+        rig.add_fault(Fault::BrokenService);
+        rig.follow(hold(ServiceAssignment { supervision: None, ..assignment(&service) }));
+        rig.recover();
+        rig.run_for(Millis::secs(60));
+        assert_eq!(rig.holding().state.name(), "failed");
+
+        let restart = Some(Restart { token: LogIndex(9), unit: named });
+        rig.follow(hold(ServiceAssignment { supervision: None, restart, ..assignment(&service) }));
+        rig.run_for(Millis::secs(5));
+        rig.expect_running(&service);
+    }
+}
