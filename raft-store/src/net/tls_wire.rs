@@ -6,11 +6,17 @@
 use crate::base::config::MemberTls;
 use crate::base::environment::{BoxFuture, Dialer, IdentityCheck, Incoming, Listener, PeerStream};
 use rustls::pki_types::ServerName;
+use socket2::SockRef;
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::server::TlsStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
+
+/// A connection ends when its data has gone unacknowledged for this long. Messages get no answer, so nothing else would notice, and after
+/// an outage they would wait up to two minutes for TCP's next attempt. Lower: a congested link loses its connections.
+const UNACKNOWLEDGED_MAX: Duration = Duration::from_secs(5);
 
 pub(crate) struct TlsDialer(TlsConnector);
 
@@ -36,6 +42,8 @@ impl Dialer for TlsDialer {
         let (connector, address) = (self.0.clone(), address.to_owned());
         Box::pin(async move {
             let tcp = transport::tcp::connect(&address).await?;
+            SockRef::from(&tcp).set_tcp_user_timeout(Some(UNACKNOWLEDGED_MAX))?;
+
             let name = server_name(member).map_err(io::Error::other)?;
             Ok(Box::new(connector.connect(name, tcp).await?) as Box<dyn PeerStream>)
         })
