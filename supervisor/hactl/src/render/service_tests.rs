@@ -34,6 +34,17 @@ fn only_a_running_service_is_healthy_and_protected() {
 }
 
 #[test]
+fn a_service_that_is_down_in_maintenance_is_planned_work() {
+    let mut fixture = held();
+    let maintain = Command::Maintain { node: name("n1"), reason: Some("fans".into()), until: None };
+    fixture.apply(9, "admin", maintain);
+    fixture.service(10, "n1", ServiceState::Failed { why: "exit status 1".to_owned() });
+
+    let (code, text) = check(&status_alone(&fixture));
+    assert!(code == 0 && text.starts_with("OK - DOWN FOR PLANNED WORK: orders; "), "{text}");
+}
+
+#[test]
 fn a_service_without_its_link_is_critical_and_shows_which_part_fails() {
     let mut fixture = held();
     fixture.state.level = Level::INSPECTIONS;

@@ -138,7 +138,9 @@ fn headline<'a>(
     let (unknown, starting) =
         (variant_name(&ProblemCode::ServiceUnknown), variant_name(&ProblemCode::ServiceStarting));
     let kind = |it: &ProblemLine| match it.impact {
-        Some(Impact::Down) if it.severity == Severity::Info => Some((3, "DOWN FOR PLANNED WORK")),
+        Some(Impact::Down | Impact::ServiceDown) if it.severity == Severity::Info => {
+            Some((3, "DOWN FOR PLANNED WORK"))
+        }
         Some(Impact::Down) => Some((0, "DOWN")),
         Some(Impact::ServiceDown) => Some((1, "SERVICE DOWN")),
         _ if it.code == unknown => Some((2, "SERVICE UNKNOWN")),
