@@ -126,8 +126,8 @@ fn check_agent(words: &[String], form: Form) -> Result<(), String> {
     let filled = words.iter().enumerate().map(|(at, word)| match words[..at].last().map(String::as_str) {
         _ if !is_placeholder(word) => word.as_str(),
         Some("--members") => "192.0.2.1:7301",
-        Some("--allow-unit") => "sample.service",
-        Some("--allow-path") => "/srv/data",
+        Some("--allow-unit" | "--unit") => "sample.service",
+        Some("--allow-path" | "--path") => "/srv/data",
         Some("--timeout") => "1s",
         Some("--uuid") => "none",
         _ => "sample",
@@ -145,6 +145,7 @@ fn check_agent(words: &[String], form: Form) -> Result<(), String> {
         "inventory",
         "enable",
         "--config file",
+        "--unit sample.service",
         "--panic --config file",
         "--members 192.0.2.1:7301 --code code",
         "node --members 192.0.2.1:7301 --code code",

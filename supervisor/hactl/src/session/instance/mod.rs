@@ -38,7 +38,7 @@ pub(crate) enum InstanceVerb {
     /// Add an instance, and start its service on its node.
     ///
     /// The node mounts the volumes, adds the addresses and starts the units. After a failure, a spare does the same. The node and the spare
-    /// must have joined with --allow-unit and --allow-path for these units and mounts.
+    /// must allow these units and mounts; see `ha-agent allow`.
     #[command(
         after_help = "Example:\n  hactl instance add web --node node-1 --address 192.0.2.50/24 --unit nginx.service\n  hactl instance add orders --node node-2 --volume nas/orders --mount orders:/srv/orders --unit postgresql@15-main.service --check postgresql:5432\n  hactl instance add files --node node-5 --volume san/lun1 --mount lun1/data/files:/srv/files --address 192.0.2.53/24 --unit nfs-server.service --addresses-after nfs-server.service --check tcp:2049\n  hactl instance add shop --node node-3 --address 192.0.2.51/24 --unit mariadb.service --unit nginx.service --check mariadb.service=mariadb:3306 --check nginx.service=https://shop.example/health,timeout=5s\n  hactl instance add cache --node node-4 --address 192.0.2.52/24 --unit memcached.service --check 'tcp:11211,send=version\\r\\n,expect=VERSION'"
     )]
