@@ -11,12 +11,14 @@ from service.network import CLIENTS
 from service.watcher import Watcher, has_address
 
 from . import page
-from .machines import Site
+from .machines import Machine, Site
 from .reader import Reader
 
 WEB_ADDRESS = CLIENTS.address(60)
 # Enough for a verdict and a fence, and well within the 30 s that a server gets to follow its partner.
 SECOND_PORT_SECONDS = 10
+# Longer than a heartbeat's interval and the probes, and shorter than the 2 s after which a server is suspected.
+PORTS_APART_SECONDS = 0.8
 
 
 @dataclass
@@ -92,6 +94,12 @@ def both_ways(site: Site) -> None:
         require(not site.machines["node-2"].is_on(), "node-2 is still on")
 
 
+def has_unacknowledged_data(machine: Machine) -> bool:
+    """Towards a member. Such a connection would resume only at TCP's next attempt, up to two minutes after the switch is back."""
+    connections = machine.run("ss --no-header --tcp --numeric state established dport = :7101").splitlines()
+    return any(line.split()[1] != "0" for line in connections)
+
+
 def switch(site: Site) -> None:
     """The servers' switch fails, and the spare's port comes up first."""
     with first_pair(site) as pair:
@@ -100,6 +108,7 @@ def switch(site: Site) -> None:
         spare.cut_cable()
         pair.reader.wait_for_status("no quorum")
         throughout(5, "the third machine alone cuts no power", lambda: not site.powered_off())
+        until("the third machine gives up its dead connections", lambda: not has_unacknowledged_data(third))
 
         spare.mend_cable()
         until("two members elect a leader", lambda: "no quorum" not in third.run("hactl status 2>&1", check=False))
@@ -120,13 +129,31 @@ def expect_web_on(site: Site, name: str) -> None:
         require(connection.getresponse().status == 200, f"nginx on {name} does not serve its page")
 
 
+def switch_of_second_pair(pair: Pair) -> None:
+    """The members keep their quorum. The active server's port dies first, and comes up last."""
+    active, spare = (pair.site.machines[name] for name in ("node-3", "node-4"))
+    active.cut_cable()
+    throughout(PORTS_APART_SECONDS, "node-3 keeps its power", lambda: not pair.site.powered_off())
+    spare.cut_cable()
+    pair.reader.wait_for_status("no spare fits; node-4: failed")
+
+    spare.mend_cable()
+    pair.reader.wait_for_status("node-3 gets 30s to follow")
+    active.mend_cable()
+    pair.reader.wait_for_status("Nothing needs attention")
+
+    pair.expect_powered_off([])
+    expect_web_on(pair.site, "node-3")
+
+
 def second_pair(site: Site) -> None:
-    """The second pair finds its own spare. When both of its servers are dead, the first pair still fails over."""
+    """The second pair finds its own spare, and survives its switch. When both of its servers are dead, the first pair still fails over."""
     with first_pair(site) as pair:
         site.add(["node-3", "node-4"])
         pair.reader.follow(page.SECOND_PAIR)
         pair.reader.wait_for_status("Nothing needs attention")
         expect_web_on(site, "node-3")
+        switch_of_second_pair(pair)
 
         pair.hang("node-4")
         pair.reader.wait_for_status("no spare fits; node-4: failed")

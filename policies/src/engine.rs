@@ -10,6 +10,7 @@ mod holder_boots;
 mod lead;
 mod learn;
 mod outlets;
+mod partners;
 mod report;
 mod report_pace;
 mod senders;
@@ -414,6 +415,9 @@ impl Engine {
                 if let WatchChange::Alive { boot, .. } = change {
                     self.second_senders.record_boot(&node, boot);
                 }
+                if let WatchChange::Silent { .. } | WatchChange::NeverSeen { .. } = change {
+                    self.probe_partners(record, outputs);
+                }
                 if self.observations.change(&node, &change, has_probe, now) {
                     self.probe(node.clone(), now, outputs);
                 }
@@ -434,6 +438,9 @@ impl Engine {
                     without_probe_after(self.state.nodes.get(&node)?, &policy.policy.detection, fault)
                 });
                 self.observations.record_probe(&node, answers, without_after, now);
+                if let (Ok(true), Some(pair)) = (answers, self.state.pair_of(&node)) {
+                    self.silent_partners.record_answer(&node, pair);
+                }
             }
             Input::MayPing(may) => self.observations.probe_faults.ping_denied = !may,
             Input::PowerRead { node, power, took } => {

@@ -8,6 +8,7 @@ mod drill;
 mod forensics;
 mod members;
 mod operations;
+mod partners;
 mod power_on;
 mod preconditions;
 pub(crate) mod quarantine;
@@ -17,6 +18,7 @@ mod start;
 mod takeover;
 
 use crate::detect::observations::Observations;
+use crate::detect::partners::SilentPartners;
 use crate::model::*;
 use crate::policy::relaxation::format_relaxations;
 use crate::policy::{Acting, After, Mode, Policy};
@@ -60,6 +62,7 @@ pub(crate) struct PlanContext<'a> {
     pub(crate) state: &'a ClusterState,
     pub(crate) leader_state: &'a LeaderState,
     pub(crate) observations: &'a Observations,
+    pub(crate) silent_partners: &'a SilentPartners,
     /// Nodes whose committed verdict is out of date because a new one is being proposed.
     pub(crate) rejudged: BTreeSet<NodeId>,
     pub(crate) leader: LeaderEpoch,
@@ -228,9 +231,10 @@ impl<'a> PlanContext<'a> {
                 let kind = std::mem::discriminant(&reason);
                 let step = Step::Withhold { node: node.clone(), why: reason.clone() };
                 let is_new = from.withheld.as_ref().map(std::mem::discriminant) != Some(kind);
-                // The report that ends a fault clears the refusal, which must not be committed after it.
-                let may_be_over = matches!(reason, Waiting::HolderReport { .. })
-                    || (has_faults && self.leader_state.holders.is_ahead(node));
+                // The report that ends a fault clears the refusal, which must not be committed after it. A probe ends within moments.
+                let may_be_over =
+                    matches!(reason, Waiting::HolderReport { .. } | Waiting::PartnerUnconfirmed { .. })
+                        || (has_faults && self.leader_state.holders.is_ahead(node));
                 if is_new && !may_be_over && step.required_level() <= self.state.level {
                     output.propose(self.leader, step);
                 }
@@ -286,8 +290,8 @@ impl<'a> PlanContext<'a> {
         let choice = self.choose_spare(record, &request, &cause, shutdown.is_some(), working.as_ref());
         let Choice { spare, start, gives_up, runners_up, risk } =
             choice.map_err(|missing| Waiting::NoFittingSpare { missing })?;
-        if trigger == Trigger::Failure && self.may_follow_partner(&record.node, &spare) {
-            return Err(Waiting::PartnerReturned { node: record.node.clone(), partner: spare });
+        if trigger == Trigger::Failure {
+            self.check_failed_alone(&record.node, &cause, &spare)?;
         }
         if stays_stopped && start == StartMethod::Deploy {
             let reason = "its cloud would start the instance, which is stopped; start that first".to_owned();

@@ -1,8 +1,8 @@
-//! Which silent servers may be about to follow their partner back.
+//! Whether a silent server of a pair has failed alone, or together with its partner.
 //!
-//! The two servers of a pair often share a switch or a power feed. When that returns, one of them is heard first, and the other one must
-//! not be fenced for being second. Each member keeps track of this by itself, because the log may have had no quorum meanwhile: two of
-//! the members may run on that very pair.
+//! The two often share a switch or a power feed. When that fails, one of them is missed first, and when it returns, one is heard first. The
+//! active server must be fenced in neither moment. Each member keeps track of this by itself, because the log may have no quorum
+//! meanwhile: two of the members may run on that very pair.
 
 use crate::detect::abstention::Liveness;
 use crate::model::PARTNER_WAIT;
@@ -15,11 +15,13 @@ pub(crate) struct SilentPartners {
     servers: BTreeMap<NodeId, SilentServer>,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 struct SilentServer {
     pair: String,
     /// When its partner last came back, within this silence.
     partner_returned: Option<Mono>,
+    /// Whether its partner has answered a probe, within this silence.
+    has_partner_answered: bool,
 }
 
 impl SilentPartners {
@@ -32,8 +34,8 @@ impl SilentPartners {
 
         match liveness {
             Liveness::ActiveSilent | Liveness::SpareSilent | Liveness::Failed => {
-                let partner_returned = self.servers.get(node).and_then(|known| known.partner_returned);
-                self.servers.insert(node.clone(), SilentServer { pair: pair.to_owned(), partner_returned });
+                let server = self.servers.entry(node.clone()).or_default();
+                pair.clone_into(&mut server.pair);
             }
             Liveness::ActiveAlive | Liveness::SpareAlive => {
                 let was_silent = self.servers.remove(node).is_some();
@@ -49,6 +51,17 @@ impl SilentPartners {
         for partner in self.servers.values_mut().filter(|it| it.pair == pair) {
             partner.partner_returned = Some(now);
         }
+    }
+
+    /// Records that a server of this pair has answered a probe.
+    pub(crate) fn record_answer(&mut self, node: &NodeId, pair: &str) {
+        for (_, partner) in self.servers.iter_mut().filter(|(name, it)| *name != node && it.pair == pair) {
+            partner.has_partner_answered = true;
+        }
+    }
+
+    pub(crate) fn has_partner_answered(&self, node: &NodeId) -> bool {
+        self.servers.get(node).is_some_and(|it| it.has_partner_answered)
     }
 
     /// The silent servers whose partner has just come back.

@@ -185,6 +185,7 @@ impl Engine {
             state,
             leader_state,
             observations,
+            silent_partners: &self.silent_partners,
             rejudged,
             leader,
             now,

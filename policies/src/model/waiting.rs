@@ -100,8 +100,10 @@ pub enum Waiting {
         /// How long those nodes get to recover after the suspension ends.
         after: Millis,
     },
-    /// The node's partner was silent too, and has just come back. The node may be about to follow.
+    /// The node's partner may have just come back from the same outage. The node may be about to follow.
     PartnerReturned { node: NodeId, partner: NodeId },
+    /// The node's partner has answered no probe since the node fell silent, and may be in the same outage.
+    PartnerUnconfirmed { partner: NodeId },
     /// The limit of concurrent fences is reached.
     FencesInFlight {
         /// Fences in flight.
@@ -435,7 +437,13 @@ impl fmt::Display for Waiting {
                 write!(f, "a fencing hold has just ended; nodes that are still down get {after} to recover")
             }
             Waiting::PartnerReturned { node, partner } => {
-                write!(f, "{partner} was unreachable too, and is back; {node} gets {PARTNER_WAIT} to follow")
+                write!(
+                    f,
+                    "{partner} may have just come back from the same outage, so {node} gets {PARTNER_WAIT} to follow"
+                )
+            }
+            Waiting::PartnerUnconfirmed { partner } => {
+                write!(f, "checking that {partner} has not failed too")
             }
             Waiting::FencesInFlight { now, max } => {
                 write!(

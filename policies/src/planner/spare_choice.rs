@@ -1,11 +1,11 @@
 //! Which spares a failover may choose from, depending on why it runs. `placement.rs` ranks them.
 
 use super::PlanContext;
-use crate::model::{Cause, PARTNER_WAIT};
+use crate::model::Cause;
 use crate::rules::placement::{Choice, PlacementRequest, choose, choose_named, choose_unless};
 use crate::state::dependencies::WorkingSpares;
 use crate::state::{Destination, InstanceRecord};
-use vocabulary::{NodeId, Observation};
+use vocabulary::NodeId;
 
 impl PlanContext<'_> {
     /// `working` is set if the instance moves for a fault of its node.
@@ -36,30 +36,6 @@ impl PlanContext<'_> {
                 choose(self.state, self.candidates(), request)
             }
         }
-    }
-
-    /// True if the node is one of a pair, and its spare has just come back from a silence that both have shared.
-    pub(super) fn may_follow_partner(&self, node: &NodeId, spare: &NodeId) -> bool {
-        if self.state.pair_of(node).is_none() {
-            return false;
-        }
-        let (leader_state, now) = (self.leader_state, self.now);
-        let is_expected_back = leader_state.fresh_reports(now).any(|it| it.expected_back.contains(node));
-
-        // The spare's own member never lost it, and the others may not have heard it again yet.
-        let (mut hearing, mut missing) = (0, 0);
-        for observation in leader_state.fresh_observations(spare, now) {
-            match observation {
-                Observation::Alive { .. } => hearing += 1,
-                Observation::Silent { .. } => missing += 1,
-                Observation::ReportedDown(_) => {}
-            }
-        }
-        let is_coming_back = missing > 0 && (1..leader_state.majority()).contains(&hearing);
-        let has_just_failed =
-            leader_state.failed_since.get(node).is_some_and(|at| now.since(*at) < PARTNER_WAIT);
-
-        is_expected_back || (is_coming_back && has_just_failed)
     }
 
     /// Chooses the successor of a spare that is given up. One that has already handed the instance back is tried again only if the

@@ -255,6 +255,11 @@ impl LeaderState {
         self.failed_since.get(node).map_or(Millis(0), |since| now.since(*since))
     }
 
+    /// True if this member learned less than `length` ago that the node was judged failed.
+    pub(crate) fn failed_within(&self, node: &NodeId, length: Millis, now: Mono) -> bool {
+        self.failed_since.get(node).is_some_and(|since| now.since(*since) < length)
+    }
+
     /// The steps that record hardware that agents have reported and the state does not have yet.
     pub(crate) fn hardware_updates(&self, state: &ClusterState, now: Mono) -> Vec<Step> {
         let is_news = |node: &NodeId, found: &Capabilities| {

@@ -68,6 +68,7 @@ impl Step {
                 why:
                     Waiting::Strays { .. }
                     | Waiting::PartnerReturned { .. }
+                    | Waiting::PartnerUnconfirmed { .. }
                     | Waiting::WouldPowerOff { .. }
                     | Waiting::SparesTesting { .. }
                     | Waiting::SharedFault { .. }

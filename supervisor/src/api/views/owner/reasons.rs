@@ -86,6 +86,7 @@ pub(crate) fn reason(waiting: Waiting) -> Waiting {
         | Waiting::Degraded { after: _ }
         | Waiting::HoldSettles { after: _ }
         | Waiting::PartnerReturned { node: _, partner: _ }
+        | Waiting::PartnerUnconfirmed { partner: _ }
         | Waiting::FencesInFlight { now: _, max: _ }
         | Waiting::FencesPer10Min { now: _, max: _ }
         | Waiting::QuorumNeeds { node: _, member: _, missing: _ }
