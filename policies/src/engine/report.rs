@@ -66,7 +66,9 @@ impl Engine {
         own.abstention = abstention;
 
         // No report may show the partner alive without this.
-        let expected_back = self.silent_partners.expected_back(now);
+        let is_healthy =
+            |node: &NodeId| self.state.nodes.get(node).is_some_and(|it| it.verdict == Verdict::Healthy);
+        let expected_back = self.silent_partners.expected_back(is_healthy, now);
         self.sent.has_changes |= own.expected_back != expected_back;
         own.expected_back = expected_back;
 

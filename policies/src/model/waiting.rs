@@ -595,7 +595,7 @@ impl fmt::Display for Waiting {
             }
             Waiting::FirstHeartbeat { node, .. } => write!(f, "waiting for the first heartbeat from {node}"),
             Waiting::ServiceStopping { node, max, trouble } => {
-                write!(f, "waiting for {node} to stop the service; it is fenced after {max}")?;
+                write!(f, "waiting for {node} to stop the service; it is fenced after {}", max.rounded())?;
                 trouble.iter().try_for_each(|trouble| write!(f, " ({trouble})"))
             }
             Waiting::ServiceStarting { node, reached, trouble } => {

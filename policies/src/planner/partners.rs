@@ -5,14 +5,15 @@ use crate::model::{Cause, PARTNER_WAIT, Waiting};
 use vocabulary::{NodeId, Observation};
 
 impl PlanContext<'_> {
-    /// Passes for a node that is in no pair.
+    /// Passes for a node that is in no pair, and for one that has reported its failure.
     pub(super) fn check_failed_alone(
         &self,
         node: &NodeId,
         cause: &Cause,
         spare: &NodeId,
     ) -> Result<(), Waiting> {
-        if self.state.pair_of(node).is_none() {
+        let is_unreachable = matches!(cause, Cause::Silent | Cause::PowerOff | Cause::DegradedTooLong);
+        if !is_unreachable || self.state.pair_of(node).is_none() {
             return Ok(());
         }
 
@@ -47,15 +48,20 @@ impl PlanContext<'_> {
 
     /// True if all members have just started, as after a power cut. None of them then knows since when the spare runs.
     fn may_have_just_booted(&self, node: &NodeId, spare: &NodeId) -> bool {
-        let is_new_member = |observation: &Observation| match observation {
-            Observation::Silent { never, lasting, .. } => *never && *lasting < PARTNER_WAIT,
-            Observation::Alive { .. } | Observation::ReportedDown(_) => false,
-        };
-        let are_all_new = self.leader_state.fresh_observations(node, self.now).all(is_new_member);
+        let (leader_state, now) = (self.leader_state, self.now);
 
-        are_all_new
-            && self.leader_state.is_seen(spare, self.now)
-            && self.leader_state.failed_within(node, PARTNER_WAIT, self.now)
+        // One member may hear the node before the others do, so those that hear it are left out.
+        let (mut new, mut old) = (0, 0);
+        for observation in leader_state.fresh_observations(node, now) {
+            match observation {
+                Observation::Silent { never: true, lasting, .. } if *lasting < PARTNER_WAIT => new += 1,
+                Observation::Silent { .. } | Observation::ReportedDown(_) => old += 1,
+                Observation::Alive { .. } => {}
+            }
+        }
+        let are_all_new = new > 0 && old == 0;
+
+        are_all_new && leader_state.is_seen(spare, now) && leader_state.failed_within(node, PARTNER_WAIT, now)
     }
 
     /// True if the spare may have fallen silent just after the node, so that nobody suspects it yet. Without an answer to a probe, only time
