@@ -120,6 +120,26 @@ def switch(site: Site) -> None:
         pair.expect_powered_off([])
 
 
+def power_cut(site: Site) -> None:
+    """All three machines lose power and get it back. The active server's network comes up last."""
+    with first_pair(site) as pair:
+        active, spare, third = (site.machines[name] for name in ("node-1", "node-2", "third"))
+        for machine in (third, spare, active):
+            machine.power_off()
+
+        active.power_on()
+        active.cut_cable()
+        spare.power_on()
+        third.power_on()
+        third.wait_for_boot()
+        pair.reader.wait_for_status("node-1 gets 30s to follow")
+
+        active.mend_cable()
+        pair.reader.wait_for_status("Nothing needs attention")
+        pair.expect_service_on("node-1")
+        pair.expect_powered_off([])
+
+
 def expect_web_on(site: Site, name: str) -> None:
     holders = [it.name for it in site.machines.values() if has_address(it, WEB_ADDRESS)]
     require(holders == [name], f"{name} should have {WEB_ADDRESS}: {holders}")
@@ -166,4 +186,9 @@ def second_pair(site: Site) -> None:
         pair.expect_powered_off(["node-1"])
 
 
-SCENES: dict[str, Callable[[Site], None]] = {"both-ways": both_ways, "switch": switch, "second-pair": second_pair}
+SCENES: dict[str, Callable[[Site], None]] = {
+    "both-ways": both_ways,
+    "switch": switch,
+    "power-cut": power_cut,
+    "second-pair": second_pair,
+}
