@@ -169,7 +169,7 @@ test-proofs: $(if $(PROGRAMS),,programs) ## Fail PostgreSQL over in QEMU with th
 	@chaos-tests/proofs/run "$(or $(PROGRAMS),target/debug)" "$(STORAGE)" $(if $(filter file,$(origin FAILOVERS)),20,$(FAILOVERS))
 
 .PHONY: test-sites
-test-sites: $(if $(PROGRAMS),,programs) ## Play the recipes for LVM, NFS and ZFS in QEMU, and fail them over (root, Debian; ONLY="mariadb lvm claims nfs", and on request "zfs pacemaker"; FAILOVERS=4; PROGRAMS=DIR)
+test-sites: $(if $(PROGRAMS),,programs) ## Play the recipes for LVM, NFS and ZFS in QEMU, and fail them over (root, Debian; ONLY="mariadb lvm daily claims nfs", and on request "zfs pacemaker"; FAILOVERS=4; PROGRAMS=DIR)
 	@chaos-tests/sites/run "$(or $(PROGRAMS),target/debug)" $(if $(filter file,$(origin FAILOVERS)),4,$(FAILOVERS)) $(ONLY)
 
 test-released: programs ## Data, flags, routes and metrics of earlier releases still work (root; RELEASED_PROGRAMS="COMMIT=FILE ...": rolling upgrades too)
@@ -251,5 +251,5 @@ test-guide: $(if $(PROGRAMS),,build) ## Play docs/getting-started.md as written 
 	@chaos-tests/guide/test "$(or $(PROGRAMS),target/release)"
 
 .PHONY: test-two-servers
-test-two-servers: $(if $(PROGRAMS),,programs) ## Play docs/two-servers.md as written in containers, under a writing client (root; ONLY="both-ways switch second-pair"; PROGRAMS=DIR)
+test-two-servers: $(if $(PROGRAMS),,programs) ## Play docs/two-servers.md as written in containers, under a writing client (root; ONLY="both-ways switch power-cut second-pair"; PROGRAMS=DIR)
 	@chaos-tests/two_servers/run "$(or $(PROGRAMS),target/debug)" $(ONLY)

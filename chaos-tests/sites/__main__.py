@@ -10,7 +10,7 @@ from proofs.machine import WORK
 from service import commands
 from service.commands import Failed, require, shell
 
-from . import claims, lvm, mariadb, nfs, pacemaker, zfs
+from . import claims, daily, lvm, mariadb, nfs, pacemaker, zfs
 from .server import CACHE
 from .site import Site
 
@@ -20,6 +20,8 @@ def play(site: Site, trials: list[str], failovers: int) -> None:
         mariadb.play(site, failovers)
     if "lvm" in trials:
         lvm.play(site)
+    if "daily" in trials:
+        daily.play(site)
     if "claims" in trials:
         claims.play(site)
     if "zfs" in trials:
