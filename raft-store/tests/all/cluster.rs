@@ -5,6 +5,12 @@ use policies::{BootId, Command, LeaderEpoch, Level, LogIndex, MemberId, Millis, 
 use raft_store::{BarrierError, MemberError, ProposeError, Query, StoreEvent};
 use std::time::{Duration, Instant};
 
+/// The clock of the lease.
+fn boot_time() -> Mono {
+    let now = nix::time::clock_gettime(nix::time::ClockId::CLOCK_BOOTTIME).unwrap();
+    Mono(u64::try_from(now.tv_sec() * 1000 + now.tv_nsec() / 1_000_000).unwrap())
+}
+
 fn applied(cluster: &Cluster, id: u64) -> LogIndex {
     cluster.node(id).store.read(|state| state.applied)
 }
@@ -194,15 +200,12 @@ async fn the_lease_follows_the_heartbeats_and_is_over_when_the_quorum_is_lost() 
     for node in cluster.nodes.iter().filter(|node| node.id != leader.id) {
         node.stop().await;
     }
-    let last = leader.store.lease_end().unwrap();
-    until("the lease is over", || {
-        let now = nix::time::clock_gettime(nix::time::ClockId::CLOCK_BOOTTIME).unwrap();
-        let now = u64::try_from(now.tv_sec() * 1000 + now.tv_nsec() / 1_000_000).unwrap();
-        leader.store.lease_end().is_none_or(|end| end.0 < now)
-    })
-    .await;
+
+    // An answer that was sent before the stop may still arrive, but counts from when it was asked for.
+    let latest_end = boot_time() + common::TIMING.election_max;
+    until("the lease is over", || leader.store.lease_end().is_none_or(|end| end < boot_time())).await;
     assert!(
-        leader.store.lease_end().is_none_or(|end| end == last),
+        leader.store.lease_end().is_none_or(|end| end <= latest_end),
         "nobody acknowledges, so nothing is renewed"
     );
     let error = leader.store.barrier().await.unwrap_err();
