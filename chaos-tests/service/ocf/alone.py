@@ -76,11 +76,15 @@ def a_daemon_that_the_agent_has_lost_is_killed(server: Server) -> None:
     require_gone(server, PGSQL)
 
 
-def the_limits_of_the_file_outlast_those_of_the_unit(server: Server) -> None:
+def the_limits_of_the_file_outlast_those_of_systemd(server: Server) -> None:
     slow = Resource("slow", "Delay", {"startdelay": "5", "stopdelay": "5", "mondelay": "0"})
     slow.install(server)
-    server.write(f"/etc/systemd/system/{slow.unit}.d/short.conf", "[Service]\nTimeoutSec=3s\n")
-    server.run(f"systemctl daemon-reload; systemctl start {slow.unit}; systemctl stop {slow.unit}")
+    defaults = "/etc/systemd/system.conf.d/short.conf"
+    server.write(defaults, "[Manager]\nDefaultTimeoutStartSec=3s\nDefaultTimeoutStopSec=3s\n")
+    limit = server.run("systemctl daemon-reload; systemctl show --value --property DefaultTimeoutStartUSec").strip()
+    require(limit == "3s", f"systemd's own limit is {limit}")
+
+    server.run(f"systemctl start {slow.unit}; systemctl stop {slow.unit}")
     require(slow.show(server, "ActiveState") == "inactive", "the stop has failed")
 
     # A stop in the middle of the start.
@@ -88,6 +92,7 @@ def the_limits_of_the_file_outlast_those_of_the_unit(server: Server) -> None:
     until("the agent starts", lambda: server.run("ls /run/resource-agents/Delay_slow"))
     server.run(f"systemctl stop {slow.unit}; test ! -e /run/resource-agents/Delay_slow")
     require(slow.show(server, "ActiveState") == "inactive", "the stop during the start has failed")
+    server.run(f"rm {defaults}; systemctl daemon-reload")
 
 
 def a_stop_that_takes_too_long_has_failed(server: Server) -> None:
@@ -125,7 +130,7 @@ def a_password_is_in_no_log_and_on_no_command_line(server: Server) -> None:
 SCENES = [
     a_killed_unit_stops_its_service_as_it_was_started,
     a_daemon_that_the_agent_has_lost_is_killed,
-    the_limits_of_the_file_outlast_those_of_the_unit,
+    the_limits_of_the_file_outlast_those_of_systemd,
     a_stop_that_takes_too_long_has_failed,
     promotable_agents_are_refused,
     a_password_is_in_no_log_and_on_no_command_line,
