@@ -74,8 +74,9 @@ def forget_and_adopt(site: Site) -> None:
 
     site.move()
     until(f"{spare.name} writes", lambda: spare.run(f"tail -n 1 {TRIAL_PATH}/log").strip() == spare.name, every=1)
-    require(not active.tables(), f"the group is still active on {active.name}")
-    site.tables.check()
+    # A holder ends only the sessions that it has opened, and this one was forgotten.
+    active.run(log_out(NAME))
+    site.expect_only_on(spare, NAME, TABLES)
     print("ok: a running service on LVM is forgotten and adopted without a stop, and then moves")
 
 
