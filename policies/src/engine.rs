@@ -27,6 +27,7 @@ use crate::detect::watch::{WatchChange, WatchLimits};
 use crate::model::proposals::{Proposals, topics};
 use crate::model::{Command, Object, OperationOwner, Phase, Plan, Proposal, Step, Subject, Verdict, Waiting};
 use crate::planner::{PlanContext, PlanOutput, plan};
+use crate::policy::Detection;
 use crate::preflight::fence_readiness::{FenceChecks, FenceReadiness};
 use crate::preflight::readiness::{CheckResult, Checks};
 use crate::rules::judge::{Judgement, without_probe_after};
@@ -247,6 +248,21 @@ pub struct ProbeRequest {
     pub urgent: bool,
 }
 
+impl ProbeRequest {
+    /// A round of probes whose result a failover waits for.
+    fn urgent(node: &Node, rules: &Detection) -> ProbeRequest {
+        ProbeRequest {
+            node: node.name.clone(),
+            probe: Box::new(node.probe.clone()),
+            watchdog: None,
+            silent: Millis(0),
+            count: rules.reprobe_count,
+            interval: rules.reprobe_interval,
+            urgent: true,
+        }
+    }
+}
+
 /// How a node is watched. A new agent key needs a new watch, or the node's heartbeats would be rejected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct WatchSpec {
@@ -377,7 +393,7 @@ impl Engine {
                     self.leader_state.in_flight.remove(&token);
                 }
                 for node in self.observations.due_probes(now) {
-                    self.probe(node, now, outputs);
+                    self.probe(&node, now, outputs);
                 }
             }
             Input::Applied { index, proposal } => self.applied(now, index, &proposal, outputs),
@@ -419,7 +435,7 @@ impl Engine {
                     self.probe_partners(record, outputs);
                 }
                 if self.observations.change(&node, &change, has_probe, now) {
-                    self.probe(node.clone(), now, outputs);
+                    self.probe(&node, now, outputs);
                 }
                 self.update_liveness(&node, now);
                 self.await_holder(&node, &change, now);
@@ -501,19 +517,20 @@ impl Engine {
         }
     }
 
-    fn probe(&self, node: NodeId, now: Mono, outputs: &mut Vec<Output>) {
-        let Some((_, policy)) = self.state.policy_of_node(&node) else { return };
-        let rules = &policy.policy.detection;
-        let (count, interval) = (rules.reprobe_count, rules.reprobe_interval);
-        let silent = self.observations.silent_for(&node, now);
-        let Some(record) = self.state.nodes.get(&node) else { return };
-        let probe = Box::new(record.node.probe.clone());
-        let watchdog = probe.bmc_watchdog.then(|| self.state.fence_level(&record.node, 0));
-        let has_lived = record.verdict != Verdict::Unknown || self.observations.fell_silent(&node);
-        let urgent = has_lived && is_expected_alive(&self.state, record)
-            || record.drilling().is_some()
-            || self.state.plan_of_node(&node).is_some();
-        outputs.push(Output::Probe(ProbeRequest { node, probe, watchdog, silent, count, interval, urgent }));
+    fn probe(&self, node: &NodeId, now: Mono, outputs: &mut Vec<Output>) {
+        let Some(record) = self.state.nodes.get(node) else { return };
+        let Some((_, policy)) = self.state.policy_of_node(node) else { return };
+
+        let has_lived = record.verdict != Verdict::Unknown || self.observations.fell_silent(node);
+        let may_have_failed = has_lived && is_expected_alive(&self.state, record);
+        let is_awaited = record.drilling().is_some() || self.state.plan_of_node(node).is_some();
+
+        outputs.push(Output::Probe(ProbeRequest {
+            watchdog: record.node.probe.bmc_watchdog.then(|| self.state.fence_level(&record.node, 0)),
+            silent: self.observations.silent_for(node, now),
+            urgent: may_have_failed || is_awaited,
+            ..ProbeRequest::urgent(&record.node, &policy.policy.detection)
+        }));
     }
 
     fn read_power(&mut self, node: &NodeId, now: Mono, outputs: &mut Vec<Output>) {

@@ -4,7 +4,7 @@
 //! Nodes that are judged failed are expected to be silent. Silent spares can start an abstention but cannot prolong it, because operators
 //! power spares off. An abstention is prolonged only while most active nodes are silent, until they are back or an operator acts.
 
-use crate::model::{ABSTENTION_SETTLE_TIME, Verdict};
+use crate::model::{RETURN_TIME, Verdict};
 use std::collections::BTreeMap;
 use vocabulary::{Abstention, Mono, NodeId};
 
@@ -107,8 +107,7 @@ impl MassSilence {
         counts.active_alive = counts.active_alive.checked_sub(1)?;
         counts.active_silent += 1;
         self.abstention(counts, now);
-        let Abstention::MostNodesSilent { silent, watched } =
-            self.abstention(counts, now + ABSTENTION_SETTLE_TIME)?
+        let Abstention::MostNodesSilent { silent, watched } = self.abstention(counts, now + RETURN_TIME)?
         else {
             return None;
         };
@@ -125,7 +124,7 @@ impl MassSilence {
         let begins = !self.is_ongoing && self.until.is_none();
         let is_cut_off = alive == 0 || counts.active_silent > counts.active_alive;
         if most && (begins || is_cut_off) {
-            self.until = Some(now + ABSTENTION_SETTLE_TIME);
+            self.until = Some(now + RETURN_TIME);
         }
         self.is_ongoing = most;
         self.until = self.until.filter(|until| silent > 0 && now < *until);

@@ -3,7 +3,6 @@
 use super::{Engine, Output, ProbeRequest};
 use crate::detect::abstention::Liveness;
 use crate::state::{NodeRecord, NodeState};
-use vocabulary::Millis;
 
 impl Engine {
     /// These probes run beside those of the silent node, so they cost a failover no time.
@@ -24,15 +23,7 @@ impl Engine {
                 continue;
             }
 
-            outputs.push(Output::Probe(ProbeRequest {
-                node: spare.name.clone(),
-                probe: Box::new(spare.probe.clone()),
-                watchdog: None,
-                silent: Millis(0),
-                count: rules.reprobe_count,
-                interval: rules.reprobe_interval,
-                urgent: true,
-            }));
+            outputs.push(Output::Probe(ProbeRequest::urgent(spare, rules)));
         }
     }
 }

@@ -7,12 +7,9 @@ use std::fmt;
 use utoipa::ToSchema;
 use vocabulary::*;
 
-/// How long a member keeps abstaining after a mass silence. Nodes return one by one, because a restarted switch brings up its ports
-/// over seconds. Lower: nodes that are about to return are fenced. Higher: a node that really died waits longer.
-pub(crate) const ABSTENTION_SETTLE_TIME: Millis = Millis(30_000);
-/// How long a server of a pair gets to follow its partner back. Lower: a switch port that comes up late costs a healthy server its power.
-/// Higher: a server that died in the same incident is replaced later.
-pub(crate) const PARTNER_WAIT: Millis = Millis(30_000);
+/// How long the last nodes get to return from an outage after the first are back. A restarted switch brings up its ports over seconds.
+/// Lower: a node that is about to return is fenced. Higher: a node that died in the same incident is replaced later.
+pub(crate) const RETURN_TIME: Millis = Millis(30_000);
 
 /// What a reason is about.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -377,7 +374,7 @@ impl fmt::Display for Waiting {
             Waiting::MembersAbstain { abstaining, needed, why } => {
                 write!(
                     f,
-                    "{} abstaining ({why}), {needed} required for a verdict; voting resumes at most {ABSTENTION_SETTLE_TIME} after most active nodes respond again",
+                    "{} abstaining ({why}), {needed} required for a verdict; voting resumes at most {RETURN_TIME} after most active nodes respond again",
                     counted(*abstaining, "member")
                 )
             }
@@ -439,7 +436,7 @@ impl fmt::Display for Waiting {
             Waiting::PartnerReturned { node, partner } => {
                 write!(
                     f,
-                    "{partner} may have just come back from the same outage, so {node} gets {PARTNER_WAIT} to follow"
+                    "{partner} may have just come back from the same outage, so {node} gets {RETURN_TIME} to follow"
                 )
             }
             Waiting::PartnerUnconfirmed { partner } => {

@@ -1,7 +1,7 @@
 //! Holds the failover of a pair back while both of its servers may be in the same outage (`detect/partners.rs`).
 
 use super::PlanContext;
-use crate::model::{Cause, PARTNER_WAIT, Waiting};
+use crate::model::{Cause, RETURN_TIME, Waiting};
 use vocabulary::{NodeId, Observation};
 
 impl PlanContext<'_> {
@@ -26,7 +26,7 @@ impl PlanContext<'_> {
         Ok(())
     }
 
-    /// True if the spare has just come back from a silence that the node still has.
+    /// True if the spare has just come back from a silence that it shared with the node, and the node is not yet known to be back.
     fn has_just_returned(&self, node: &NodeId, spare: &NodeId) -> bool {
         let (leader_state, now) = (self.leader_state, self.now);
         let is_expected_back = leader_state.fresh_reports(now).any(|it| it.expected_back.contains(node));
@@ -41,7 +41,7 @@ impl PlanContext<'_> {
             }
         }
         let is_coming_back = missing > 0 && (1..leader_state.majority()).contains(&hearing);
-        let has_just_failed = leader_state.failed_within(node, PARTNER_WAIT, now);
+        let has_just_failed = leader_state.failed_within(node, RETURN_TIME, now);
 
         is_expected_back || (is_coming_back && has_just_failed)
     }
@@ -54,21 +54,21 @@ impl PlanContext<'_> {
         let (mut new, mut old) = (0, 0);
         for observation in leader_state.fresh_observations(node, now) {
             match observation {
-                Observation::Silent { never: true, lasting, .. } if *lasting < PARTNER_WAIT => new += 1,
+                Observation::Silent { never: true, lasting, .. } if *lasting < RETURN_TIME => new += 1,
                 Observation::Silent { .. } | Observation::ReportedDown(_) => old += 1,
                 Observation::Alive { .. } => {}
             }
         }
         let are_all_new = new > 0 && old == 0;
 
-        are_all_new && leader_state.is_seen(spare, now) && leader_state.failed_within(node, PARTNER_WAIT, now)
+        are_all_new && leader_state.is_seen(spare, now) && leader_state.failed_within(node, RETURN_TIME, now)
     }
 
     /// True if the spare may have fallen silent just after the node, so that nobody suspects it yet. Without an answer to a probe, only time
     /// tells.
     fn may_have_fallen_silent(&self, node: &NodeId, spare: &NodeId) -> bool {
         let is_running = self.leader_state.is_seen(spare, self.now);
-        if !is_running || self.silent_partners.has_partner_answered(node) {
+        if !is_running || self.silent_partners.has_answered(spare, node) {
             return false;
         }
 

@@ -1,6 +1,6 @@
 //! The limits on fencing, and the counts that they apply to. `gates.rs` defines when they are checked.
 
-use crate::model::{Gate, Intent, Phase, Plan, Verdict, Waiting};
+use crate::model::{Gate, Intent, Phase, Plan, RETURN_TIME, Verdict, Waiting};
 use crate::policy::Brakes;
 use crate::rules::leader_state::LeaderState;
 use crate::state::pairs::FailedNodes;
@@ -33,7 +33,7 @@ impl Limits {
         if let Some(hold) = self.hold {
             gates.push(gate("hold", hold?));
             if self.settles {
-                return Err(Waiting::HoldSettles { after: HOLD_SETTLES });
+                return Err(Waiting::HoldSettles { after: RETURN_TIME });
             }
         }
         check_concurrency(self.in_flight, brakes)?;
@@ -135,10 +135,6 @@ impl<'a> FailureCounts<'a> {
     }
 }
 
-/// How long failovers stay blocked after a hold (a suspension of fencing) ends. The nodes come back one by one, and the last ones must not
-/// be fenced just because the others are back. Higher: a node that really died in the incident waits longer.
-pub(crate) const HOLD_SETTLES: Millis = Millis(30_000);
-
 /// Whether a suspension of fencing ended recently. A new leader infers this from the refusals that the old leader committed.
 pub(crate) fn settles(state: &ClusterState, leader_state: &LeaderState, now: Mono) -> bool {
     let held = |record: &NodeRecord| {
@@ -146,7 +142,7 @@ pub(crate) fn settles(state: &ClusterState, leader_state: &LeaderState, now: Mon
     };
     let since =
         leader_state.held.or_else(|| state.nodes.to_reconcile().any(held).then_some(leader_state.took_over));
-    since.is_some_and(|since| now.since(since) < HOLD_SETTLES)
+    since.is_some_and(|since| now.since(since) < RETURN_TIME)
 }
 
 /// Checks the numbers of failed nodes, in the cluster and in each failure domain, against the thresholds above which fencing is suspended.

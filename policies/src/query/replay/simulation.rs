@@ -10,7 +10,7 @@ use crate::detect::abstention::{Liveness, MassSilence};
 use crate::detect::flight::{NodeProfile, NodeRole};
 use crate::detect::observations::LocalObservation;
 use crate::detect::watch::WatchChange;
-use crate::model::{ABSTENTION_SETTLE_TIME, Verdict};
+use crate::model::{RETURN_TIME, Verdict};
 use crate::policy::{Detection, Policy};
 use crate::rules::judge::judge;
 use std::cmp::Reverse;
@@ -501,7 +501,7 @@ impl<'a> Simulation<'a> {
         let ended = before && replay_member.abstention.is_none();
         if replay_member.abstention.is_some() && !std::mem::replace(&mut replay_member.has_settle_timer, true)
         {
-            self.schedule(now + ABSTENTION_SETTLE_TIME, Timer::Settle(member));
+            self.schedule(now + RETURN_TIME, Timer::Settle(member));
         }
         if ended {
             for node in self.troubled.clone() {

@@ -289,7 +289,7 @@ pub struct Report {
     pub reach: Vec<(ReachTarget, Reachability)>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub second_senders: BTreeMap<NodeId, SecondSender>,
-    /// Silent servers of pairs whose partner was silent too, and has just come back.
+    /// Servers of pairs that have time left to follow their partner back from a shared silence.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub expected_back: BTreeSet<NodeId>,
 }

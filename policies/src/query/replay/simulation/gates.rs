@@ -3,11 +3,12 @@
 
 use super::{FENCE_DURATION, RETRY, Simulation, Timer};
 use crate::detect::flight::{NodeProfile, NodeRole};
+use crate::model::RETURN_TIME;
 use crate::model::{Cause, Verdict, Waiting};
 use crate::policy::Policy;
 use crate::query::replay::{BlockedFence, ReplayFence};
 use crate::rules::leader_state::BRAKE_WINDOW;
-use crate::rules::limits::{HOLD_SETTLES, Limits, hold_above};
+use crate::rules::limits::{Limits, hold_above};
 use std::collections::BTreeSet;
 use vocabulary::*;
 
@@ -111,7 +112,7 @@ impl Simulation<'_> {
         }
         let limits = Limits {
             hold: Some(hold_above(self.failing, &self.domains, &policy.brakes, || None)),
-            settles: self.held.is_some_and(|held| self.now.since(held) < HOLD_SETTLES),
+            settles: self.held.is_some_and(|held| self.now.since(held) < RETURN_TIME),
             in_flight: self.in_flight,
             begun: u32::try_from(self.begun.len()).unwrap_or(u32::MAX),
         };
