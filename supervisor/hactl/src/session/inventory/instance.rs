@@ -119,7 +119,10 @@ fn allow_note(before: &[Instance], after: &[Instance]) -> String {
     if options.is_empty() || options == parts::allow_options(before) {
         return String::new();
     }
+
+    // The same options have shorter names there.
+    let options = options.replace("--allow-unit ", "--unit ").replace("--allow-path ", "--path ");
     format!(
-        "note: its node and its spares must have joined with {options}; `hactl status` shows what they lack\n"
+        "note: run `ha-agent allow {options}` on its node and its spares; `hactl status` shows what they lack\n"
     )
 }

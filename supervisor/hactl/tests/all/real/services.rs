@@ -56,7 +56,7 @@ async fn a_service_is_added_changed_and_exported() {
     assert_eq!(apply(&daemon, INVENTORY).0, 0);
     let allow = "--allow-unit postgresql.service --allow-path /srv/orders";
     let (code, _, stderr) = run(ADD);
-    assert!(code == 0 && stderr.contains(allow), "{stderr}");
+    assert!(code == 0 && stderr.contains("allow --unit postgresql.service --path /srv/orders"), "{stderr}");
     let (code, _, stderr) = run(ADD);
     assert!(code == 1 && stderr.contains("already exists"), "{stderr}");
     assert!(run("node join-code n2").1.contains(allow));
@@ -123,7 +123,7 @@ async fn checks_of_units_survive_an_export_and_a_restart_is_announced() {
 
     let more = r"--unit a.service --check a.service=tcp:1,send=a\r\n,expect=b --check postgresql.service=pg-check.service";
     let (code, _, stderr) = run(&format!("{ADD} {more}"));
-    assert!(code == 0 && stderr.contains("--allow-unit pg-check.service"), "{stderr}");
+    assert!(code == 0 && stderr.contains("--unit pg-check.service"), "{stderr}");
     for export in ["export", "export -o yaml"] {
         let (code, stdout, stderr) = apply(&daemon, &run(export).1);
         assert!(code == 0 && stdout.lines().all(|line| line.ends_with(" unchanged")), "{stdout}{stderr}");
