@@ -2,23 +2,16 @@
 
 from service.commands import require, until
 
-from .lvm import WRITING_UNIT, expect_written_by, make_group, service_options
+from .lvm import expect_written_by, install_writing_unit, make_group, run_id, service_options
 from .nas import device, log_in, log_out
-from .server import Node
 from .site import PROVIDER, TRIAL_PATH, TRIAL_UNIT, Site
 
 NAME, TABLES = "daily", {"daily-data"}
 
 
-def run_id(node: Node) -> str:
-    """Of the service, which must be running."""
-    return node.run(f"systemctl is-active {TRIAL_UNIT}; systemctl show --value --property InvocationID {TRIAL_UNIT}")
-
-
 def set_up(site: Site) -> None:
     site.nas.export(NAME, luns=1, mib=64)
-    for node in site.nodes:
-        node.put(f"/etc/systemd/system/{TRIAL_UNIT}", WRITING_UNIT)
+    install_writing_unit(site)
     site.nodes[0].run(f"{log_in(NAME)}; {make_group(NAME, device(NAME, 1), '--setautoactivation n')}; {log_out(NAME)}")
     site.on_both("sync")
     site.add_instance(NAME, service_options(NAME))

@@ -10,6 +10,16 @@ WRITING_UNIT = f"[Service]\nExecStart=/bin/bash -ec 'while true; do echo $$HOSTN
 USE_SYSTEM_ID = """echo 'global { system_id_source = "uname" }' > /etc/lvm/lvmlocal.conf"""
 
 
+def install_writing_unit(site: Site) -> None:
+    for node in site.nodes:
+        node.put(f"/etc/systemd/system/{TRIAL_UNIT}", WRITING_UNIT)
+
+
+def run_id(node: Node) -> str:
+    """Of the service, which must be running."""
+    return node.run(f"systemctl is-active {TRIAL_UNIT}; systemctl show --value --property InvocationID {TRIAL_UNIT}")
+
+
 def make_group(name: str, disk: str, options: str = "") -> str:
     """The commands for a group with a file system on its logical volume `data`."""
     return f"""vgcreate {options} {name} {disk}; lvcreate --name data --size 40M {name}
@@ -55,8 +65,7 @@ def refuse_autoactivation(site: Site) -> None:
 
 def grow(site: Site) -> None:
     active, _ = site.wait_until_healthy()
-    run_id = f"systemctl is-active {TRIAL_UNIT}; systemctl show --value --property InvocationID {TRIAL_UNIT}"
-    before = active.run(run_id)
+    before = run_id(active)
 
     shell(f"ip link set {active.name}-san nomaster")
     site.nas.grow("auto", lun=1, mib=128)
@@ -69,7 +78,7 @@ def grow(site: Site) -> None:
     until("the new volume is linked", lambda: active.run("ls -L /run/ha/volumes/auto2"), every=1)
     # That needs both the grown volume and the new one.
     active.run("vgextend auto $(realpath /run/ha/volumes/auto2); lvextend --resizefs --size 180M auto/data")
-    require(active.run(run_id) == before, "the service was interrupted")
+    require(run_id(active) == before, "the service was interrupted")
 
     new = site.move()
     expect_written_by(active, new)
@@ -138,8 +147,7 @@ def use_multipath(site: Site) -> None:
 
 
 def play(site: Site) -> None:
-    for node in site.nodes:
-        node.put(f"/etc/systemd/system/{TRIAL_UNIT}", WRITING_UNIT)
+    install_writing_unit(site)
 
     refuse_autoactivation(site)
     grow(site)

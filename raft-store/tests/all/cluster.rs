@@ -1,15 +1,9 @@
 //! Three members that elect, replicate, lose each other and come back.
 
-use crate::common::{self, Cluster, note, until};
+use crate::common::{self, Cluster, boot_time, note, until};
 use policies::{BootId, Command, LeaderEpoch, Level, LogIndex, MemberId, Millis, Mono, Proposal, Step};
 use raft_store::{BarrierError, MemberError, ProposeError, Query, StoreEvent};
 use std::time::{Duration, Instant};
-
-/// The clock of the lease.
-fn boot_time() -> Mono {
-    let now = nix::time::clock_gettime(nix::time::ClockId::CLOCK_BOOTTIME).unwrap();
-    Mono(u64::try_from(now.tv_sec() * 1000 + now.tv_nsec() / 1_000_000).unwrap())
-}
 
 fn applied(cluster: &Cluster, id: u64) -> LogIndex {
     cluster.node(id).store.read(|state| state.applied)
@@ -297,8 +291,7 @@ async fn succession(level: Level, election_max: Millis) -> (Mono, Mono) {
     old.stop().await;
     let follows = |node: &common::Node| node.store.leader().is_some_and(|leader| leader.id == old.id);
     until("all campaign", || !cluster.nodes.iter().filter(|node| node.id != old.id).any(follows)).await;
-    let now = Duration::from(nix::time::clock_gettime(nix::time::ClockId::CLOCK_BOOTTIME).unwrap());
-    (lease_end, Mono(now.as_millis().try_into().unwrap()))
+    (lease_end, boot_time())
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -2,7 +2,7 @@
 
 #![allow(dead_code, reason = "the tests inside the crate use a part of it")]
 
-use policies::{Command, LogIndex, MemberId, Millis, Proposal, Wall};
+use policies::{Command, LogIndex, MemberId, Millis, Mono, Proposal, Wall};
 use raft_store::{Config, Member, MemberTls, SnapshotConfig, Store, StoreEvent, Timing};
 use rcgen::{
     BasicConstraints, CertificateParams, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose,
@@ -253,4 +253,10 @@ pub(crate) async fn until(what: &str, condition: impl Fn() -> bool) {
 /// Lets others run before a condition is looked at again.
 async fn look_again() {
     tokio::time::interval_at(tokio::time::Instant::now() + LOOK_EVERY, LOOK_EVERY).tick().await;
+}
+
+/// The clock of the lease.
+pub(crate) fn boot_time() -> Mono {
+    let now = nix::time::clock_gettime(nix::time::ClockId::CLOCK_BOOTTIME).unwrap();
+    Mono(u64::try_from(now.tv_sec() * 1000 + now.tv_nsec() / 1_000_000).unwrap())
 }

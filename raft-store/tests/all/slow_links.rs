@@ -1,6 +1,6 @@
 //! A majority that can talk commits: on a slow link, a long one, and one that drops large packets.
 
-use crate::common::{PATIENCE, TIMING, note, until};
+use crate::common::{PATIENCE, TIMING, boot_time, note, until};
 use crate::wire::{Conditions, Wire};
 use policies::{Command, LeaderEpoch, Level, MemberId, Millis, Mono, Proposal, Step};
 use raft_store::base::environment::{Environment, MemoryBlockStore};
@@ -26,11 +26,6 @@ const VERY_FAR: Conditions = Conditions { round_trip: Duration::from_millis(320)
 const SEND_MAX: Millis = Millis(50);
 /// The shortest limit that is allowed, so that the tests exceed it soon.
 const PROPOSE_LIMIT: Millis = Millis(2 * TIMING.election_max.0);
-
-fn now() -> Mono {
-    let now = Duration::from(nix::time::clock_gettime(nix::time::ClockId::CLOCK_BOOTTIME).unwrap());
-    Mono(now.as_millis().try_into().unwrap())
-}
 
 /// Three voters, of which the first leads.
 struct Members {
@@ -135,7 +130,7 @@ async fn a_distant_majority_elects_commits_reads_and_grants_the_lease() {
     members.stores[0].shutdown().await;
 
     let survivors = &members.stores[1..];
-    let has_lease = |store: &Store| store.lease_end() > Some(now());
+    let has_lease = |store: &Store| store.lease_end() > Some(boot_time());
     until("a survivor has the lease", || survivors.iter().any(has_lease)).await;
     let leader = survivors.iter().find(|store| store.is_leader()).unwrap();
     let (index, _) = leader.propose(note("x".repeat(5_000))).await.unwrap();
@@ -151,7 +146,7 @@ async fn very_distant_voters_grant_a_long_lease_and_are_named_as_too_far_to_vote
     let leader = &members.stores[0];
 
     until("both are too far", || leader.voters_beyond_election().len() == 2).await;
-    until("the leader may act", || leader.lease_end() > Some(now() + SEND_MAX)).await;
+    until("the leader may act", || leader.lease_end() > Some(boot_time() + SEND_MAX)).await;
     assert_eq!(leader.round_trip_beyond_lease(SEND_MAX), None);
     assert!(members.stores[1].voters_beyond_election().is_empty());
 }
@@ -166,7 +161,7 @@ async fn a_leader_that_gets_no_long_lease_knows_that_it_cannot_act() {
 
     members.wire.set(Conditions { is_release_0_3: true, ..VERY_FAR });
     until("the leader knows", || leader.round_trip_beyond_lease(SEND_MAX) > Some(TIMING.election_min)).await;
-    assert!(leader.lease_end() < Some(now()));
+    assert!(leader.lease_end() < Some(boot_time()));
 
     members.wire.set(old);
     until("it is over", || leader.round_trip_beyond_lease(SEND_MAX).is_none()).await;
@@ -185,14 +180,14 @@ async fn a_follower_succeeds_a_dead_leader_only_after_the_long_lease_that_it_gra
     for _ in 0..3 {
         members.commit(1).await;
     }
-    let asked = now();
+    let asked = boot_time();
     members.commit(1).await;
     members.wire.set(SOUND);
     leader.shutdown().await;
 
     let follows = |store: &Store| store.leader().is_some_and(|it| it.id == leader.me());
     until("both have given it up", || !members.stores[1..].iter().any(follows)).await;
-    assert!(now() >= asked + TIMING.election_max);
+    assert!(boot_time() >= asked + TIMING.election_max);
 }
 
 #[tokio::test(flavor = "multi_thread")]
