@@ -7,19 +7,23 @@ pub(crate) mod delays;
 mod dependencies;
 mod finality;
 mod holder_boots;
+mod input;
 mod lead;
 mod learn;
 mod outlets;
+mod output;
 mod partners;
 mod report;
-mod report_pace;
 mod senders;
 mod services;
 pub mod view;
 
 pub use capability::IncapableReason;
-pub use report_pace::ReportPace;
+pub use input::Input;
+pub use output::{Output, ProbeRequest, WatchedBy};
+pub use report::pace::ReportPace;
 
+use crate::apply::committed::CommittedState;
 use crate::detect::abstention::{LivenessTable, MassSilence};
 use crate::detect::observations::Observations;
 use crate::detect::partners::SilentPartners;
@@ -27,15 +31,13 @@ use crate::detect::watch::{WatchChange, WatchLimits};
 use crate::model::proposals::{Proposals, topics};
 use crate::model::{Command, Object, OperationOwner, Phase, Plan, Proposal, Step, Subject, Verdict, Waiting};
 use crate::planner::{PlanContext, PlanOutput, plan};
-use crate::policy::Detection;
 use crate::preflight::fence_readiness::{FenceChecks, FenceReadiness};
 use crate::preflight::readiness::{CheckResult, Checks};
 use crate::rules::judge::{Judgement, without_probe_after};
 use crate::rules::leader_state::{LeaderState, PowerReading};
 use crate::rules::outlet_checks::OutletChecks;
 use crate::rules::quorum::Quorum;
-use crate::state::apply::ledger::Operation;
-use crate::state::execution_target::{ExecutionTarget, FenceLevel};
+use crate::state::ledger::Operation;
 use crate::state::{ClusterState, NodeRecord, NodeState};
 use crate::util::pace::{RateLimit, pause_after};
 use crate::util::schedule::Schedule;
@@ -53,229 +55,11 @@ const POWER_POLL_UNISOLATED: Millis = Millis(5_000);
 /// The delay before retrying a shutdown that could not be sent.
 const SEND_AGAIN: Millis = Millis(1_000);
 
-/// An event that the runtime passes to the engine.
-#[derive(Debug)]
-pub enum Input {
-    /// Time has passed. Sent every few tens of milliseconds; all deadlines are checked on a tick.
-    Tick,
-    /// An entry was committed and applied by the store.
-    Applied {
-        index: LogIndex,
-        proposal: Proposal,
-    },
-    /// The store's state was replaced by a snapshot, or was loaded at startup.
-    Installed(Box<ClusterState>),
-    Leader {
-        leader: Option<MemberId>,
-    },
-    /// When this member's lease ends; `None` if it has none. Deadlines against nodes count only time under the lease. An engine that never
-    /// gets this input counts all time.
-    Lease {
-        until: Option<Mono>,
-    },
-    Voters(Vec<MemberId>),
-    /// The members that are part of no quorum: their data is out of date, or their disk hangs.
-    Unfit(Vec<MemberId>),
-    /// The other voters that report that they could lead.
-    Capable(Vec<MemberId>),
-    /// This leader's heartbeats reach a majority, but its entries do not.
-    CannotCommit,
-    /// The result of an attempt to contact a device. A power reading or a check's finding also implies that the device responded.
-    Contact {
-        target: ReachTarget,
-        contact: Contact,
-    },
-    /// A node's holder process has polled this member, which is not the leader.
-    HolderPolled,
-    /// A second machine, with this boot id, sends heartbeats as the node.
-    SecondSender {
-        node: NodeId,
-        boot: BootId,
-        address: Option<core::net::IpAddr>,
-    },
-    /// The highest cluster level that every member, voter or not, is known to support.
-    Supported(Level),
-    /// A node's entry in the watch table has changed.
-    Changed {
-        node: NodeId,
-        change: WatchChange,
-    },
-    /// A probe of the node's kernel has finished.
-    ProbeDone {
-        node: NodeId,
-        /// True if any probe got a reply. A probe fault is no evidence that the node is dead.
-        answers: Result<bool, vocabulary::ProbeFault>,
-    },
-    /// Whether this member is permitted to ping.
-    MayPing(bool),
-    /// A node's power was read.
-    PowerRead {
-        node: NodeId,
-        /// The reading; `None` if the BMC did not respond.
-        power: Option<Power>,
-        /// Time since the request was sent: the reading may be that old.
-        took: Millis,
-    },
-    /// The result of [`Output::ReadOutlets`], without the outlets that did not respond; `None` if none did.
-    OutletsRead {
-        ticket: u64,
-        outlets: Option<Vec<Power>>,
-        took: Millis,
-    },
-    /// An advance check of a provider has finished.
-    ProviderChecked {
-        check: Check,
-        finding: Finding,
-    },
-    /// An operator has requested a check of a node's fence devices.
-    FenceCheckOrdered {
-        node: NodeId,
-    },
-    /// A node's fence devices were checked, with one result for each fencing level.
-    FenceChecked {
-        node: NodeId,
-        levels: Vec<DeviceCheck>,
-    },
-    /// A node's agent has reported its hardware.
-    HardwareReported {
-        node: NodeId,
-        found: Box<Capabilities>,
-    },
-    /// A node's holder process has sent an authenticated report.
-    Holder {
-        node: NodeId,
-        report: Box<HolderReport>,
-    },
-    /// The result of [`Output::ProbeHttp`]. Not sent if this member could not run the probe.
-    HttpProbed {
-        node: NodeId,
-        answers: bool,
-    },
-    /// Another member's report.
-    Report(Report),
-    /// An effect has ended.
-    Ended {
-        token: LogIndex,
-        outcome: Outcome,
-    },
-    /// A proposal has finished: it was applied, rejected or lost. The log shows which.
-    ProposalDone {
-        ticket: u64,
-        /// Its log index, if it has one. The proposal stays pending until this member has applied that entry.
-        index: Option<LogIndex>,
-    },
-}
-
-impl Input {
-    /// Whether the input advances a failover or an operator's order, and so triggers a decision pass at once. Such inputs are rare: the
-    /// fencing limits (`brakes`) and the number of operators' orders bound their rate.
-    fn is_urgent(&self) -> bool {
-        matches!(self, Input::Applied { proposal, .. } if topics(&proposal.command).next().is_none())
-            || matches!(self, Input::Ended { .. } | Input::Installed(_) | Input::Leader { .. })
-    }
-}
-
-/// A request from the engine to the runtime. Each is self-contained: executing it needs no access to the state.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Output {
-    Propose {
-        /// Returned in [`Input::ProposalDone`].
-        ticket: u64,
-        command: Command,
-    },
-    /// Check the lease and execute this effect within `limit`.
-    Execute {
-        effect: Effect,
-        limit: Millis,
-        /// What to execute the effect against. A refusal becomes the effect's outcome.
-        target: Result<ExecutionTarget, Refusal>,
-    },
-    HandOver(MemberId),
-    /// Stop sending heartbeats, so that the other members elect a leader.
-    Resign,
-    /// `Some`: do not stand for election, for the given reason. `None`: stand for election again.
-    Incapable(Option<IncapableReason>),
-    Probe(ProbeRequest),
-    /// Probe the service of a node that has an agent.
-    ProbeHttp {
-        node: NodeId,
-        url: HttpUrl,
-    },
-    ReadPower(FenceLevel),
-    /// Read each outlet of this fencing level, whose driver is `agent`. The runtime must always reply.
-    ReadOutlets {
-        at: FenceLevel,
-        ticket: u64,
-    },
-    /// Check in advance that a provider has what a failover will need. Changes nothing, and nothing waits for it.
-    Check {
-        check: Check,
-        provider: Box<Provider>,
-        expected: Initiators,
-        /// For a spare's port: what a failover may open it in.
-        networks: Vec<Vlans>,
-    },
-    /// Try the node's fence devices without switching anything.
-    CheckFence {
-        node: NodeId,
-        levels: Vec<FenceLevel>,
-        by_operator: bool,
-    },
-    Broadcast(Report),
-    /// Watch this node with these limits, which replace any earlier limits.
-    Watch {
-        node: NodeId,
-        limits: WatchLimits,
-        by: WatchedBy,
-    },
-    Unwatch {
-        node: NodeId,
-    },
-}
-
-/// A round of probes to a silent node.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ProbeRequest {
-    pub node: NodeId,
-    pub probe: Box<Probe>,
-    /// The BMC whose watchdog is read along with the probes.
-    pub watchdog: Option<FenceLevel>,
-    /// Time since this member last saw the node.
-    pub silent: Millis,
-    pub count: u32,
-    pub interval: Millis,
-    /// False if nothing waits for the result: either the node is fenced, or it has never been seen alive and is not being started.
-    pub urgent: bool,
-}
-
-impl ProbeRequest {
-    /// A round of probes whose result a failover waits for.
-    fn urgent(node: &Node, rules: &Detection) -> ProbeRequest {
-        ProbeRequest {
-            node: node.name.clone(),
-            probe: Box::new(node.probe.clone()),
-            watchdog: None,
-            silent: Millis(0),
-            count: rules.reprobe_count,
-            interval: rules.reprobe_interval,
-            urgent: true,
-        }
-    }
-}
-
 /// How a node is watched. A new agent key needs a new watch, or the node's heartbeats would be rejected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct WatchSpec {
     limits: WatchLimits,
     by: WatchedBy,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum WatchedBy {
-    /// The node sends heartbeats signed with this key. `agent_name` is set if the agent still uses the node's earlier name.
-    Heartbeats { key: Sealed, agent_name: Option<NodeId> },
-    /// The node has no agent.
-    Probes { probe: Box<Probe>, pause: Millis },
 }
 
 /// The decision-making state machine of one member.
@@ -284,7 +68,7 @@ pub struct Engine {
     me: MemberId,
     boot: BootId,
     domain: String,
-    state: ClusterState,
+    state: CommittedState,
     leader: Option<MemberId>,
     /// This member's leadership epoch (R10). It is set from the commit of this member's `TookOver` until this member learns of another
     /// member's `TookOver`.
@@ -320,7 +104,7 @@ impl Engine {
             me,
             boot,
             domain: domain.to_owned(),
-            state: ClusterState::default(),
+            state: CommittedState::default(),
             leader: None,
             leads: None,
             leader_state: LeaderState::default(),
@@ -637,12 +421,12 @@ impl Engine {
         self.leader_state.fences = FenceChecks::default();
     }
 
-    /// Mutable access to the state. Use only on a copy of the engine, for a dry run.
-    pub(crate) fn state_mut(&mut self) -> &mut ClusterState {
-        &mut self.state
+    /// This engine with a state that no log has made, for a dry run.
+    pub(crate) fn assuming(self, state: ClusterState) -> Engine {
+        Engine { state: CommittedState::new(state), ..self }
     }
 
-    /// Mutable access to the members' reports. Use only for a dry run, like `state_mut`.
+    /// Mutable access to the members' reports. Use only on a copy of the engine, for a dry run.
     pub(crate) fn reports_mut(&mut self) -> impl Iterator<Item = &mut Report> {
         self.leader_state.reports.values_mut().map(|(report, _)| report)
     }

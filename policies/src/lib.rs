@@ -8,11 +8,12 @@
 //! sample -> observe -> judge -> [log] -> plan -> [log] -> effects -> execute -> outcome -> [log]
 //! ```
 //!
-//! The runtime calls [`Engine::handle`] with an [`Input`] and executes the returned [`Output`]s. State changes only in
-//! [`ClusterState::apply`].
+//! The runtime calls [`Engine::handle`] with an [`Input`] and executes the returned [`Output`]s. A member's state is a
+//! [`CommittedState`], which only a log entry can change.
 
 #![deny(clippy::wildcard_enum_match_arm)]
 
+mod apply;
 pub mod detect;
 pub mod engine;
 pub mod model;
@@ -24,6 +25,8 @@ mod rules;
 pub mod state;
 pub mod util;
 
+pub use apply::committed::CommittedState;
+pub use apply::policy_versions::{POLICIES_MAX, VERSIONS_RETAINED_MAX};
 pub use engine::delays::Delays;
 pub use engine::view::*;
 pub use engine::{Engine, IncapableReason, Input, Output, ProbeRequest, ReportPace, WatchedBy};
@@ -51,12 +54,11 @@ pub use query::preview::{BeforeAfter, FenceDecision, LossSummary, Preview, previ
 pub use query::spares::{SpareUse, spare_uses};
 pub use rules::gates::GateStatus;
 pub use rules::leader_state::REPORT_AGE_MAX;
-pub use state::apply::issued::free_expiry;
-pub use state::apply::ledger::Operation;
-pub use state::apply::orders::admission::{ADMISSION, AdmissionRow, AdmissionRule, SITUATIONS, Situation};
-pub use state::apply::orders::withdraw::ORDER_WAIT_MAX;
-pub use state::apply::policy_versions::{POLICIES_MAX, VERSIONS_RETAINED_MAX};
 pub use state::execution_target::{ExecutionTarget, FenceLevel};
+pub use state::join_codes::free_expiry;
+pub use state::ledger::Operation;
+pub use state::orders::ORDER_WAIT_MAX;
+pub use state::orders::admission::{ADMISSION, AdmissionRow, AdmissionRule, SITUATIONS, Situation};
 pub use state::select::*;
 pub use state::service_health::{ServiceCondition, ServiceHealth};
 pub use state::*;

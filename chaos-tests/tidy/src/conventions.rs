@@ -3,7 +3,7 @@
 use crate::source::{bare, has_word, lines_with};
 
 /// Longest source file, in lines. Longer ones are two things in one file.
-pub(crate) const LINES_MAX: usize = 800;
+pub(crate) const LINES_MAX: usize = 699;
 
 /// A pause is only right between two looks at a condition, in a function that names its deadline, and in an emulated
 /// device that answers after its `delay`.

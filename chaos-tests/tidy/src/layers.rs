@@ -17,7 +17,7 @@ pub(crate) const LAYERS: [(&str, &[&str]); 7] = [
             "detect",
             "preflight",
             "rules",
-            "state/apply",
+            "apply",
             "planner",
             "engine",
             "query",
@@ -127,6 +127,14 @@ pub(crate) fn crowded<'a>(paths: impl Iterator<Item = &'a str>) -> Vec<String> {
         .collect()
 }
 
+/// The methods of the replicated state's types stand by subject: those that read in `STATE`, those that change in `APPLY`.
+const STATE: &str = "policies/src/state";
+const APPLY: &str = "policies/src/apply";
+
+fn is_of_state(path: &str) -> bool {
+    is_within(module(path), STATE) || is_within(module(path), APPLY)
+}
+
 /// `impl Type` blocks that are neither in the file of `Type` nor in that file's folder. `files`: those of one crate.
 pub(crate) fn stray_methods(files: &[(&str, &str)]) -> Vec<String> {
     let code: Vec<_> = files
@@ -148,7 +156,9 @@ pub(crate) fn stray_methods(files: &[(&str, &str)]) -> Vec<String> {
         for line in code.lines().filter(|line| line.starts_with("impl") && !line.contains(" for ")) {
             let name = line.split([' ', '<']).rfind(|word| homes.contains_key(word)).unwrap_or_default();
             let Some(homes) = homes.get(name).filter(|_| !name.is_empty()) else { continue };
-            if !homes.iter().any(|home| is_within(module(path), home)) {
+            let is_at_home = homes.iter().any(|home| is_within(module(path), home));
+            let is_by_subject = is_of_state(path) && homes.iter().any(|home| is_within(home, STATE));
+            if !is_at_home && !is_by_subject {
                 findings.push(format!("{path}: the methods of {name} belong in {0}.rs or {0}/", homes[0]));
             }
         }

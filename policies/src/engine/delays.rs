@@ -6,7 +6,7 @@ use super::Engine;
 use crate::model::{OperationOwner, Waiting};
 use crate::rules::limits::settles;
 use crate::state::InstanceRecord;
-use crate::state::apply::steps::contradicts;
+use crate::state::steps::contradicts;
 use std::collections::BTreeSet;
 use vocabulary::{Action, InstanceId, LeaderEpoch, LogIndex, NodeId, Now};
 

@@ -1,4 +1,4 @@
-//! Decides which of the boots that report under one node's name gets the node's orders (`state/apply/holders/binding.rs`).
+//! Decides which of the boots that report under one node's name gets the node's orders (`state/holders/binding.rs`).
 //!
 //! | the other boot runs on | it replaces the bound boot |
 //! | --- | --- |

@@ -4,6 +4,7 @@
 //! running. This module never decides or acts: its only outputs change which nodes the runtime watches.
 
 use super::*;
+use crate::apply::committed::CommittedState;
 use crate::model::StartMethod;
 use crate::policy::GAP_MIN;
 use crate::preflight::readiness::blocklist_check;
@@ -19,8 +20,7 @@ impl Engine {
     /// Makes the engine share the store's records in memory. The store applies each entry too, so engine and store would otherwise each hold
     /// a copy of every configured record, at 3 kB per node.
     pub fn share_records(&mut self, stored: &ClusterState) {
-        self.state.nodes.share(&stored.nodes);
-        self.state.instances.share(&stored.instances);
+        self.state.share_records(stored);
     }
 
     pub(super) fn installed(&mut self, now: Mono, state: ClusterState, outputs: &mut Vec<Output>) {
@@ -44,8 +44,7 @@ impl Engine {
             self.stop_leading();
         }
         self.proposals.reached(state.applied);
-        let known = std::mem::replace(&mut self.state, state);
-        self.state.settle();
+        let known = std::mem::replace(&mut self.state, CommittedState::new(state));
         self.forget_deleted_nodes();
         // Drop finished effects whose outcome another leader has recorded, and keep those that still run.
         self.leader_state.in_flight.retain(|token, outcome| outcome.is_none() || self.state.is_open(*token));
@@ -60,8 +59,7 @@ impl Engine {
         proposal: &Proposal,
         outputs: &mut Vec<Output>,
     ) {
-        let result = self.state.apply_unsettled(index, proposal);
-        let touched = self.state.settle();
+        let (result, touched) = self.state.apply_and_list_nodes(index, proposal);
         self.proposals.applied(index, &proposal.command, result.is_err(), now);
         // A rejected entry changed nothing, and the store reports the rejection to the proposer.
         if result.is_err() {

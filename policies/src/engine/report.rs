@@ -3,6 +3,8 @@
 //! Deltas are cumulative until the next full report, so losing a delta does no harm. A member that missed the full report requests a new
 //! one.
 
+pub(super) mod pace;
+
 use super::*;
 use crate::detect::abstention::Liveness;
 use vocabulary::{Reachability, Series, Stamp};

@@ -2,7 +2,7 @@
 //! the `probe.http` results of nodes that have an agent.
 
 use super::holder_boots::{HolderBoots, Listening};
-use super::report_pace::ReportPace;
+use super::report::pace::ReportPace;
 use super::*;
 use crate::model::command::level::status_at_level_3;
 use crate::state::HolderIdentity;
@@ -306,7 +306,7 @@ fn service_url(record: &NodeRecord) -> Option<&HttpUrl> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::state::apply::inventory::services::tests::{SITE, apply, site};
+    use crate::apply::inventory::services::tests::{SITE, apply, site};
 
     #[test]
     fn a_changed_machine_id_takes_a_turn_like_a_changed_status() {

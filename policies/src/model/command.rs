@@ -1,20 +1,20 @@
 //! Entries of the replicated log: the only thing that changes state. Applied in `apply.rs`.
 
 mod chunks;
+mod documents;
 pub(crate) mod level;
 mod rejected;
+mod step;
 
+pub use documents::{Documents, PolicyDocument};
 pub use rejected::Rejected;
+pub use step::{DrillResult, DrillStep, OperationOwner, Step, Topic};
 
 use crate::model::access::AccessChange;
-use crate::model::plan::{Decision, Evidence, Phase, Verdict};
+use crate::model::plan::Phase;
 use crate::model::waiting::Waiting;
 use crate::model::webhook::WebhookChange;
-use crate::policy::addresses::Addresses;
-use crate::policy::applies::Applies;
-use crate::policy::{
-    Acting, Backups, BadPolicy, Brakes, Detection, Fencing, LocalDisks, Policy, Services, Spares, Takeover,
-};
+use crate::policy::{BadPolicy, Policy};
 use crate::util::values::Values;
 use core::net::IpAddr;
 use serde::{Deserialize, Serialize};
@@ -29,124 +29,6 @@ pub struct Proposal {
     /// Who issued the command: `admin`, `token/prometheus`, `member/m1`.
     pub by: String,
     pub command: Command,
-}
-
-/// The documents of one `hactl apply -f`, applied atomically.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub struct Documents {
-    /// `[[provider]]`
-    #[serde(default, rename = "provider", skip_serializing_if = "Vec::is_empty")]
-    pub providers: Vec<Provider>,
-    /// `[[node]]`
-    #[serde(default, rename = "node", skip_serializing_if = "Vec::is_empty")]
-    pub nodes: Vec<Node>,
-    /// `[[instance]]`
-    #[serde(default, rename = "instance", skip_serializing_if = "Vec::is_empty")]
-    pub instances: Vec<Instance>,
-    /// `[[policy]]`
-    #[serde(default, rename = "policy", skip_serializing_if = "Vec::is_empty")]
-    pub policies: Vec<PolicyDocument>,
-}
-
-/// A named policy in a document.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(from = "PolicyTable", into = "PolicyTable")]
-pub struct PolicyDocument {
-    pub name: PolicyId,
-    pub policy: Policy,
-}
-
-schema_as!(PolicyDocument, PolicyTable);
-
-/// The serialized form of a policy: its name next to its sections. (Serde cannot reject unknown keys next to a flattened field.)
-#[derive(Clone, Serialize, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-struct PolicyTable {
-    name: PolicyId,
-    #[serde(default, skip_serializing_if = "Applies::is_empty")]
-    applies: Applies,
-    detection: Detection,
-    fencing: Fencing,
-    takeover: Takeover,
-    brakes: Brakes,
-    #[serde(default)]
-    spares: Spares,
-    #[serde(default)]
-    acting: Acting,
-    #[serde(default, skip_serializing_if = "Backups::is_default")]
-    backups: Backups,
-    #[serde(default, skip_serializing_if = "LocalDisks::is_unset")]
-    disks: LocalDisks,
-    #[serde(default, skip_serializing_if = "Services::is_default")]
-    services: Services,
-    #[serde(default, skip_serializing_if = "Addresses::is_default")]
-    addresses: Addresses,
-}
-
-impl From<PolicyTable> for PolicyDocument {
-    fn from(table: PolicyTable) -> Self {
-        let PolicyTable {
-            name,
-            applies,
-            detection,
-            fencing,
-            takeover,
-            brakes,
-            spares,
-            acting,
-            backups,
-            disks,
-            services,
-            addresses,
-        } = table;
-        let policy = Policy {
-            applies,
-            detection,
-            fencing,
-            takeover,
-            brakes,
-            spares,
-            acting,
-            backups,
-            disks,
-            services,
-            addresses,
-        };
-        PolicyDocument { name, policy }
-    }
-}
-
-impl From<PolicyDocument> for PolicyTable {
-    fn from(PolicyDocument { name, policy }: PolicyDocument) -> Self {
-        let Policy {
-            applies,
-            detection,
-            fencing,
-            takeover,
-            brakes,
-            spares,
-            acting,
-            backups,
-            disks,
-            services,
-            addresses,
-        } = policy;
-        PolicyTable {
-            name,
-            applies,
-            detection,
-            fencing,
-            takeover,
-            brakes,
-            spares,
-            acting,
-            backups,
-            disks,
-            services,
-            addresses,
-        }
-    }
 }
 
 /// A requested change to the cluster state.
@@ -487,193 +369,6 @@ impl std::fmt::Display for Object {
     }
 }
 
-/// An entry that only the leader may propose.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Step {
-    /// Raise the cluster level to one that every member supports. Later entries are applied by the rules of that level.
-    Raise {
-        level: Level,
-    },
-    /// Steps that each have a [`Step::topic`], in one entry. All are applied, or none.
-    Batch(Vec<Step>),
-    /// The verdict on a node has changed.
-    Judge {
-        node: NodeId,
-        verdict: Verdict,
-        evidence: Evidence,
-    },
-    /// Records why no action is taken on a failed node.
-    Withhold {
-        node: NodeId,
-        why: Waiting,
-    },
-    /// Create a plan and reserve its spare atomically (R7).
-    Begin(Box<Decision>),
-    /// Replace a plan whose takeover failed: fence the abandoned spare and continue with another (R4).
-    Replace {
-        /// The abandoned plan.
-        plan: PlanId,
-        /// The new decision; its `from` is the old plan's spare.
-        decision: Box<Decision>,
-    },
-    /// The write-ahead intent (R1): an operation is about to be carried out. The entry's log index is the effect's fencing token.
-    Operate {
-        owner: OperationOwner,
-        action: Action,
-    },
-    /// How an operation ended.
-    Resolve {
-        token: LogIndex,
-        outcome: Outcome,
-    },
-    /// The old node is proven to be fenced: the instance now belongs to the spare, under a new epoch.
-    Place {
-        plan: PlanId,
-        /// How long the power-off has been attempted, on the leader's clock.
-        tried: Millis,
-    },
-    /// The service was seen on the spare.
-    Finish {
-        plan: PlanId,
-        seen: String,
-    },
-    /// The spare has the instance, but the service does not start. Another spare would do no better.
-    Fail {
-        plan: PlanId,
-        why: String,
-    },
-    /// The report of a node's holder process differs from its previous report.
-    Holder {
-        node: NodeId,
-        /// See [`vocabulary::HolderReport::seen`].
-        seen: LogIndex,
-        status: Box<HolderStatus>,
-        /// The boot that made the report. It gets the node's orders from now on. `None` below cluster level 4.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        sender: Option<crate::model::holder_identity::HolderIdentity>,
-    },
-    /// The holder process of a second machine has started or stopped reporting under the node's name.
-    SecondHolder {
-        node: NodeId,
-        is_reporting: bool,
-    },
-    HolderSilent {
-        node: NodeId,
-    },
-    /// These spares test what fails on the node, in the episode with this token.
-    TestDependencies {
-        node: NodeId,
-        token: LogIndex,
-        spares: std::collections::BTreeSet<NodeId>,
-        /// The fault began while the leader was not hearing the node, so the spares may have had it too.
-        is_late: bool,
-    },
-    /// The node has had its time to recover from an outage.
-    EndRecovery {
-        node: NodeId,
-    },
-    /// The `probe.http` of a node with an agent has started or stopped failing.
-    HttpProbed {
-        node: NodeId,
-        answers: bool,
-    },
-    /// The plan needs an operator, or no longer does (`None`).
-    #[serde(rename = "stick")]
-    MarkStuck {
-        plan: PlanId,
-        /// Exactly what is missing.
-        why: Option<String>,
-    },
-    /// A deadline has passed: the end of a disarm (no node), the end of the node's maintenance, or the time limit for the start of the
-    /// node's instance.
-    #[serde(rename = "lapse")]
-    Expire {
-        node: Option<NodeId>,
-    },
-    /// An operator's order that would cut power has waited for too long.
-    #[serde(rename = "expire")]
-    ExpireOrder {
-        request: Request,
-    },
-    /// These operations can no longer take effect.
-    Finalize {
-        tokens: Vec<LogIndex>,
-    },
-    /// A node that was [`Pause::Starting`] is up.
-    Started {
-        node: NodeId,
-    },
-    /// A node that was released from quarantine is a spare again: no older command can affect it, and its cloud, if any, has cleaned it.
-    Cleaned {
-        node: NodeId,
-    },
-    /// Advance a drill. If the step switches power, its log index is the effect's fencing token.
-    Drill {
-        node: NodeId,
-        step: DrillStep,
-    },
-    /// A node's agent found hardware that differs from the record.
-    Discover {
-        node: NodeId,
-        found: Box<Capabilities>,
-    },
-    /// The outlet states read while the node was sending heartbeats. `device` is the configuration of the fencing level that was read.
-    Wired {
-        node: NodeId,
-        level: usize,
-        device: Box<FenceDevice>,
-        wiring: Wiring,
-    },
-    // The encodings of `Operate` at cluster level 1 (`level.rs`).
-    Intend {
-        plan: PlanId,
-        action: Action,
-    },
-    Keep {
-        instance: InstanceId,
-        action: Action,
-    },
-    CutAgain {
-        node: NodeId,
-    },
-    Claim {
-        node: NodeId,
-    },
-    Clean {
-        node: NodeId,
-    },
-}
-
-/// The failover, node or backup that an operation belongs to.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum OperationOwner {
-    Failover(PlanId),
-    Node(NodeId),
-    /// A backup of this instance; the action names the backup.
-    Backup(InstanceId),
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum DrillStep {
-    /// This policy schedules a drill.
-    Schedule(PolicyId),
-    SwitchOn,
-    SwitchOff(DrillResult),
-    End(DrillResult),
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(rename_all = "snake_case")]
-pub enum DrillResult {
-    Passed(String),
-    Failed(String),
-    /// The drill is inconclusive.
-    Aborted(String),
-}
-
 impl Command {
     pub fn unforced(&self) -> &Command {
         if let Command::Forced { order, .. } = self { order } else { self }
@@ -692,43 +387,6 @@ impl Command {
                 | Command::Drain { .. }
                 | Command::Maintain { .. }
         )
-    }
-}
-
-/// What a step records about a node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Topic {
-    Verdict,
-    Refusal,
-    Hardware,
-    Holder,
-    Http,
-    Dependencies,
-}
-
-impl Step {
-    /// `Some` for steps that only record something about a node. Every node may have such a step at the same time, so these steps may share
-    /// a log entry.
-    pub fn topic(&self) -> Option<(Topic, &NodeId)> {
-        #[expect(clippy::wildcard_enum_match_arm, reason = "an entry of its own is right for any step")]
-        match self {
-            Step::Judge { node, .. } => Some((Topic::Verdict, node)),
-            Step::Withhold { node, .. } => Some((Topic::Refusal, node)),
-            Step::Discover { node, .. } => Some((Topic::Hardware, node)),
-            Step::Holder { node, .. } | Step::HolderSilent { node } | Step::SecondHolder { node, .. } => {
-                Some((Topic::Holder, node))
-            }
-            Step::HttpProbed { node, .. } => Some((Topic::Http, node)),
-            Step::TestDependencies { node, .. } | Step::EndRecovery { node } => {
-                Some((Topic::Dependencies, node))
-            }
-            _ => None,
-        }
-    }
-
-    /// The steps of a batch, or this step alone.
-    pub fn each(&self) -> &[Step] {
-        if let Step::Batch(steps) = self { steps } else { std::slice::from_ref(self) }
     }
 }
 
@@ -763,21 +421,5 @@ impl Event {
             super::console_text::hide_console_text(&mut values);
             self.values = values.into();
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_mistyped_section_of_a_policy_is_refused() {
-        let good = format!("[[policy]]\nname = \"mine\"\n{}", include_str!("../../presets/quick.toml"))
-            .replace("\n[", "\n[policy.")
-            .replace("[policy.[policy]]", "[[policy]]");
-        let documents: Documents = toml::from_str(&good).unwrap();
-        assert_eq!(toml::from_str::<Documents>(&toml::to_string(&documents).unwrap()), Ok(documents));
-        assert!(toml::from_str::<Documents>(&good.replace("[policy.brakes]", "[policy.breaks]")).is_err());
-        assert!(toml::from_str::<Documents>(&format!("{good}\n[policy.more]\nx = 1\n")).is_err());
     }
 }

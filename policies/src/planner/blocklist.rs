@@ -8,7 +8,7 @@ use super::quarantine::has_run_another_instance;
 use super::{PlanContext, PlanOutput, backoff};
 use crate::model::{Intent, OperationOwner, Plan, Subject, Waiting};
 use crate::preflight::readiness::blocklist_check;
-use crate::state::apply::steps::contradicts;
+use crate::state::steps::contradicts;
 use crate::state::{ClusterState, NodeRecord};
 use vocabulary::{Action, Finding, InstanceId, ProviderId};
 

@@ -5,7 +5,7 @@
 
 use super::{PlanContext, PlanOutput};
 use crate::state::NodeRecord;
-use crate::state::apply::steps::node_operation::CLAIM;
+use crate::state::steps::node_operation::CLAIM;
 use vocabulary::Millis;
 
 /// Maximum number of concurrent claims. Lower: a new cluster with a thousand spares takes longer to claim them. Higher: more load on a cloud

@@ -10,7 +10,7 @@
 use super::{PlanContext, PlanOutput};
 use crate::model::{Intent, Plan, Subject, Waiting};
 use crate::policy::Policy;
-use crate::state::apply::steps::failover::{CRASH_DUMP, DIAGNOSE, SNAPSHOT};
+use crate::state::steps::failover::{CRASH_DUMP, DIAGNOSE, SNAPSHOT};
 use vocabulary::{Action, Millis, Outcome};
 
 impl PlanContext<'_> {

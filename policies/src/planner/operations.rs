@@ -5,8 +5,8 @@
 use super::{PlanContext, PlanOutput};
 use crate::model::{Intent, OperationOwner, Step, Subject, Waiting};
 use crate::policy::Policy;
-use crate::state::apply::steps::contradicts;
-use crate::state::apply::steps::node_operation::{MAKE_VOLUME, OperationRule};
+use crate::state::steps::contradicts;
+use crate::state::steps::node_operation::{MAKE_VOLUME, OperationRule};
 use crate::state::{InstanceRecord, NodeRecord, NodeState};
 use vocabulary::{
     AccessEffect, Action, Effect, LogIndex, Millis, NodeId, Outcome, Power, Refusal, UnknownReason,

@@ -3,7 +3,7 @@
 
 use super::{PlanContext, PlanOutput};
 use crate::model::{Intent, Verdict};
-use crate::state::apply::steps::node_operation::POWER_ON;
+use crate::state::steps::node_operation::POWER_ON;
 use crate::state::{NodeRecord, NodeState};
 use vocabulary::{AccessEffect, Action, Millis, NodeId, Observation};
 

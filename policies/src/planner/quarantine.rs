@@ -5,7 +5,7 @@
 use super::*;
 use crate::model::Subject;
 use crate::rules::leader_state::{LastPower, POWER_AGE_MAX, Presence};
-use crate::state::apply::steps::node_operation;
+use crate::state::steps::node_operation;
 use vocabulary::Power;
 
 impl PlanContext<'_> {

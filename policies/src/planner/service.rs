@@ -5,8 +5,8 @@
 use super::{PlanContext, PlanOutput};
 use crate::model::{Intent, Plan, Step, Subject, Verdict, Waiting};
 use crate::policy::Policy;
-use crate::state::apply::steps::failover::{PREEMPT, SHUT_DOWN};
 use crate::state::dependencies::Comparison;
+use crate::state::steps::failover::{PREEMPT, SHUT_DOWN};
 use crate::state::{InstanceRecord, NodeRecord, OutageKind};
 use vocabulary::{
     Action, HOLDER_POLL, Millis, Outcome, ReservationResult, ServiceState, UnknownReason, Wall,

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::rules::judge::is_alive_for_enough;
-use crate::state::apply::steps::failover::{BOOT, POWER_ON, RESTART};
+use crate::state::steps::failover::{BOOT, POWER_ON, RESTART};
 use vocabulary::{AccessEffect, Observation, Outcome, ProbeResult, UnknownReason};
 
 /// Deployment attempts on one spare before the next spare, if any, is taken. Lower: a spare is given up just because a cloud service

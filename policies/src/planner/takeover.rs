@@ -6,8 +6,8 @@
 use super::{PlanContext, PlanOutput};
 use crate::model::{Plan, Step, Subject, Verdict, Waiting};
 use crate::policy::Policy;
-use crate::state::apply::steps::failover::{POWER_ON, START_SERVICE};
 use crate::state::dependencies::Comparison;
+use crate::state::steps::failover::{POWER_ON, START_SERVICE};
 use crate::state::{InstanceRecord, NodeRecord};
 use vocabulary::{Holding, Level, Milestone, Obstacle, ServiceState};
 

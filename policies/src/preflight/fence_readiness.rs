@@ -305,7 +305,7 @@ fn shared<'a>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::state::apply::inventory::documents::tests::described;
+    use crate::apply::inventory::documents::tests::described;
 
     fn nodes(count: usize, password: &str) -> ClusterState {
         let device =

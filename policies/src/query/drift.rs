@@ -5,7 +5,7 @@
 //! operator applies them.
 
 use crate::model::Documents;
-use crate::state::apply::inventory::documents::check_node;
+use crate::state::node::document::check_node;
 use crate::state::{ClusterState, InstanceRecord, NodeRecord, NodeState};
 use std::collections::{BTreeMap, BTreeSet};
 use vocabulary::*;

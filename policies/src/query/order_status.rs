@@ -3,9 +3,8 @@
 //! The state alone is not enough, because it may reflect a later order. So the order is tracked through the events that follow it.
 
 use crate::model::{DrillResult, Event, Pause, Request};
-use crate::state::apply::{instance_key, node_key};
 use crate::state::service_health::ServiceCondition;
-use crate::state::{ClusterState, DrillStage, NodeState};
+use crate::state::{ClusterState, DrillStage, NodeState, instance_key, node_key};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use vocabulary::*;
@@ -341,8 +340,8 @@ impl OrderTracker {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::apply::inventory::services::tests::{SITE, apply, site};
     use crate::model::{Cause, Command, Evidence, Proposal, Step, Verdict};
-    use crate::state::apply::inventory::services::tests::{SITE, apply, site};
 
     fn lead(state: &mut ClusterState, step: Step) {
         apply(state, Command::Lead { leader: LeaderEpoch(0), step }).unwrap();

@@ -95,12 +95,10 @@ impl Preview {
 /// [`Rejected::Ambiguous`] if the policy would apply to an instance as specifically as another policy does.
 pub fn preview(engine: &Engine, now: Now, name: &PolicyId, policy: &Policy) -> Result<Preview, Rejected> {
     let before = project(engine.clone(), now);
-    let mut tried = engine.clone();
     let old = engine.state().policies.get(name);
     let version = old.map_or(LogIndex(0), |record| record.version);
     let record = PolicyRecord { policy: policy.clone(), version, order: Order::default() };
-    tried.state_mut().policies.insert(name.clone(), record);
-    tried.state_mut().select_policies()?;
+    let mut tried = engine.clone().assuming(with_policy(engine.state().clone(), name, record)?);
     let protected = changed(&protection(engine.state()), &protection(tried.state()), &PolicyId::default());
     let checks = engine.view(now).checks;
     let known = LintFinding::all(engine.state(), &checks);
@@ -123,16 +121,33 @@ pub fn preview(engine: &Engine, now: Now, name: &PolicyId, policy: &Policy) -> R
     })
 }
 
-/// Judges and plans as a leader would, and commits the verdicts in this copy of the engine.
+fn with_policy(
+    mut state: ClusterState,
+    name: &PolicyId,
+    record: PolicyRecord,
+) -> Result<ClusterState, Rejected> {
+    state.policies.insert(name.clone(), record);
+    for (instance, policy) in state.outdated_selections()? {
+        if let Some(record) = state.instances.get_mut(&instance) {
+            record.policy = policy;
+        }
+    }
+    Ok(state)
+}
+
+/// Judges and plans as a leader would, as if its verdicts were committed.
 fn project(mut engine: Engine, now: Now) -> Projection {
+    let mut judged = engine.state().clone();
     for command in engine.judge_now(now.mono) {
         let Command::Lead { step: Step::Judge { node, verdict, evidence }, .. } = command else {
             continue;
         };
-        let Some(record) = engine.state_mut().nodes.get_mut(&node) else { continue };
+        let Some(record) = judged.nodes.get_mut(&node) else { continue };
         (record.verdict, record.evidence) = (verdict, evidence);
         (record.withheld, record.approved) = (None, None);
     }
+
+    let engine = engine.assuming(judged);
     let output = engine.plan_now(now);
     let mut fences = BTreeMap::new();
     for (subject, reasons) in &output.waiting {

@@ -53,7 +53,7 @@ impl Limits {
 /// Checks the limit on concurrent fences.
 pub(crate) fn check_concurrency(now: u32, brakes: &Brakes) -> Result<(), Waiting> {
     let max = brakes.fences_in_flight_max;
-    if now >= max { Err(Waiting::FencesInFlight { now, max }) } else { Ok(()) }
+    if brakes.allows_fence_beside(now) { Ok(()) } else { Err(Waiting::FencesInFlight { now, max }) }
 }
 
 /// The cluster-wide counts that the limits apply to, computed once for all decisions made at the same time.

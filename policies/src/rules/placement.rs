@@ -9,9 +9,8 @@ use crate::policy::relaxation_levels::RelaxationLevel;
 use crate::preflight::readiness::{TroubleLookup, taken, unusable_ports};
 use crate::preflight::risk::{Risk, safest};
 use crate::rules::leader_state::{LastPower, Presence};
-use crate::state::holder_report::OLD_HOLDER;
-use crate::state::pairs;
-use crate::state::{ClusterState, NodeRecord};
+use crate::state::holders::report::OLD_HOLDER;
+use crate::state::{ClusterState, NodeRecord, pairs};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use vocabulary::*;
@@ -601,8 +600,8 @@ pub(crate) const UNSEEN: Presence = Presence {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::apply::inventory::documents::tests::described;
     use crate::policy::Policy;
-    use crate::state::apply::inventory::documents::tests::described;
     use crate::state::boot_role::tests::DOCUMENTS;
     use vocabulary::Volume;
 
@@ -626,8 +625,8 @@ mod tests {
 
     #[test]
     fn a_spare_that_cannot_check_more_services_is_no_last_resort() {
+        use crate::apply::inventory::services::tests::{SITE, apply, site};
         use crate::model::{Command, Step};
-        use crate::state::apply::inventory::services::tests::{SITE, apply, site};
         let is_unchecked = |others: usize| {
             let mut state = site(SITE).unwrap();
             let other = |n| (format!("a{n}").parse().unwrap(), SpareReadiness::default());

@@ -9,8 +9,7 @@ use crate::rules::placement::{
     PlacementRequest, Preference, SpareCandidate, domain_misfit, misfit, preference,
 };
 use crate::state::dependencies::TESTERS_MAX;
-use crate::state::pairs;
-use crate::state::{ClusterState, InstanceRecord, NodeState};
+use crate::state::{ClusterState, InstanceRecord, NodeState, pairs};
 use std::collections::{BTreeMap, BTreeSet};
 use vocabulary::*;
 
@@ -104,10 +103,10 @@ fn ranks<'a>(request: &TesterRequest, candidates: &[SpareCandidate<'a>]) -> Vec<
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::apply::inventory::services::tests::{SITE, apply, describe, site};
     use crate::model::{Command, Step};
     use crate::rules::leader_state::Presence;
     use crate::rules::placement::{UNSEEN, candidates};
-    use crate::state::apply::inventory::services::tests::{SITE, apply, describe, site};
 
     /// The spares `s1` to `s5` run, and the first `lacking` of them cannot reach the volume of `db`.
     fn with_spares(lacking: usize) -> ClusterState {

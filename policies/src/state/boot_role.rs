@@ -155,9 +155,9 @@ impl ClusterState {
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
+    use crate::apply::inventory::documents::tests::described;
     use crate::model::{Cause, Decision, Evidence, Intent, Phase};
     use crate::state::Order;
-    use crate::state::apply::inventory::documents::tests::described;
     use std::sync::Arc;
 
     pub(crate) const DOCUMENTS: &str = r#"

@@ -153,15 +153,6 @@ impl DependencyRecord {
     pub(crate) fn testers(&self) -> impl Iterator<Item = &NodeId> {
         self.episode.iter().flat_map(|episode| episode.testers.iter().flatten())
     }
-
-    pub(crate) fn rename_node(&mut self, old: &NodeId, new: &NodeId) {
-        for departure in self.left.iter_mut().filter(|it| it.node == *old) {
-            departure.node.clone_from(new);
-        }
-        if let Some(retest) = self.retests.remove(old) {
-            self.retests.insert(new.clone(), retest);
-        }
-    }
 }
 
 impl OutageKind {

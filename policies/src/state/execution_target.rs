@@ -1,7 +1,6 @@
 //! The data that the runtime needs to execute an output, copied from the state when the output is decided.
 
-use crate::state::pairs;
-use crate::state::{ClusterState, InstanceRecord, NodeRecord, NodeState};
+use crate::state::{ClusterState, InstanceRecord, NodeRecord, NodeState, pairs};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use vocabulary::*;
@@ -129,7 +128,7 @@ fn has(record: &NodeRecord, (key, value): (&String, &String)) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use crate::state::apply::inventory::documents::tests::described;
+    use crate::apply::inventory::documents::tests::described;
 
     #[test]
     fn a_spares_port_is_checked_for_the_networks_of_the_instances_that_fit_it() {

@@ -78,28 +78,24 @@ impl<'a> Selector<'a> {
 }
 
 impl ClusterState {
-    /// Writes into each instance's record which policy protects it. On an error the caller drops the half-changed copy.
+    /// The instances whose record names another policy than the one that applies to them, each with the latter.
     ///
     /// # Errors
     /// [`Rejected::Ambiguous`].
-    pub(crate) fn select_policies(&mut self) -> Result<(), Rejected> {
-        let (selector, mut changed) = (Selector::of(self), vec![]);
-        let default = PolicyId::default();
+    pub(crate) fn outdated_selections(&self) -> Result<Vec<(InstanceId, PolicyId)>, Rejected> {
+        let (selector, default) = (Selector::of(self), PolicyId::default());
+
+        let mut outdated = vec![];
         for (name, record) in &self.instances {
             let selected = match &record.instance.policy {
                 Some(named) => named,
                 None => selector.select(&record.instance)?.unwrap_or(&default),
             };
             if record.policy != *selected {
-                changed.push((name.clone(), selected.clone()));
+                outdated.push((name.clone(), selected.clone()));
             }
         }
-        for (name, policy) in changed {
-            if let Some(record) = self.instances.get_mut(&name) {
-                record.policy = policy;
-            }
-        }
-        Ok(())
+        Ok(outdated)
     }
 
     /// Explains which policy protects an instance, and which others match. For display; decisions use the record.

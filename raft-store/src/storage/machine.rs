@@ -5,7 +5,8 @@
 //! What it never does: decide. Only `ClusterState::apply` interprets entries.
 
 use crate::base::event::StoreEvent;
-use crate::base::record::{self, DecodeError};
+use crate::base::record;
+use crate::base::record::DecodeError;
 use crate::base::types::{ApplyReply, Entry, MemberAddress, SnapshotHead, SnapshotMeta, Types};
 use crate::storage::disk::{DiskError, RaftDisk};
 use crate::storage::history::HistoryWriter;
@@ -14,7 +15,7 @@ use openraft::{
     AnyError, EntryPayload, LogId, OptionalSend, RaftSnapshotBuilder, StorageError, StorageIOError,
 };
 use parking_lot::{Mutex, RwLock};
-use policies::{ClusterState, Command, LeaderEpoch, LogIndex, Proposal, causes};
+use policies::{ClusterState, Command, CommittedState, LeaderEpoch, LogIndex, Proposal, causes};
 use std::sync::Arc;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::task::JoinError;
@@ -22,7 +23,7 @@ use tokio::task::JoinError;
 type IoError = StorageIOError<u64>;
 type StoredMembership = openraft::StoredMembership<u64, MemberAddress>;
 
-pub(crate) type SharedState = Arc<RwLock<ClusterState>>;
+pub(crate) type SharedState = Arc<RwLock<CommittedState>>;
 
 /// The epoch of the newest `TookOver` entry applied here, with the term and the id of the leader that appended that entry.
 pub(crate) type LatestLeadership = Arc<Mutex<Option<(LeaderEpoch, u64, u64)>>>;
@@ -85,7 +86,7 @@ impl StateMachine {
 
     fn replace(&self, state: ClusterState) {
         let mut current = self.state.write();
-        *current = state.clone();
+        *current = CommittedState::new(state.clone());
         // Forget the leadership: a snapshot does not record the term of its `TookOver` entry, so a member that installed a snapshot must
         // take over again before it gets a lease.
         self.remember_leadership(None);
@@ -176,7 +177,7 @@ impl RaftStateMachine<Types> for StateMachine {
     async fn get_snapshot_builder(&mut self) -> SnapshotWriter {
         SnapshotWriter {
             disk: Arc::clone(&self.disk),
-            state: Arc::new(self.state.read().clone()),
+            state: Arc::new(ClusterState::clone(&self.state.read())),
             applied: self.applied,
             membership: self.membership.clone(),
         }

@@ -1,8 +1,8 @@
 //! Compares the prediction with what the real holder does on an emulated node.
 
 use super::*;
+use crate::apply::inventory::services::tests::{apply, describe};
 use crate::model::{Command, Step};
-use crate::state::apply::inventory::services::tests::{apply, describe};
 use emulated_node::{EmulatedNode, Heard, UnitState};
 
 const SHOP: &str = r#"

@@ -3,7 +3,7 @@
 use super::{ProblemContext, ProblemSubject};
 use crate::model::{Command, Pause, PowerAction, Request, Verdict, Waiting};
 use crate::preflight::risk::{LastResort, Risk};
-use crate::state::apply::steps::node_operation::admit_order;
+use crate::state::steps::node_operation::admit_order;
 use crate::state::{ClusterState, InstanceRecord, NodeState, Order};
 use std::fmt;
 use vocabulary::{InstanceId, Level, LogIndex, NodeId, PlanId, PolicyId, UnitName, Wall};

@@ -320,7 +320,7 @@ fn no_next_step_destroys_anything_while_there_is_another_way() {
     let conditions = ["only if", "is quarantined"];
 
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
-    let places = ["query/problems", "model/waiting.rs", "state/service_health.rs", "state/holder_report.rs"];
+    let places = ["query/problems", "model/waiting", "state/service_health.rs", "state/holders/report.rs"];
     let files = places.iter().flat_map(|place| sources(&root.join(place)));
     let code = String::from_iter(files.map(|file| std::fs::read_to_string(file).unwrap()));
     let lines = code.lines().filter(|line| !line.trim_start().starts_with("//"));

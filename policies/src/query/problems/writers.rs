@@ -4,8 +4,8 @@
 use super::{Advice, Impact, Problem, ProblemCode, ProblemContext, ProblemSubject, Remedy, Severity};
 use crate::model::{Intent, Waiting};
 use crate::planner::blocklist::blocked_nodes;
-use crate::state::apply::holders::claims::{Claimant, WantedClaim};
-use crate::state::apply::holders::strays::stray_parts;
+use crate::state::holders::claims::{Claimant, WantedClaim};
+use crate::state::holders::strays::stray_parts;
 use crate::state::{InstanceRecord, NodeRecord};
 use vocabulary::{InstanceId, Strays};
 

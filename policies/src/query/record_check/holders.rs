@@ -1,6 +1,6 @@
 //! What `arm` would change on a node: the differences between the order that its holder process would get, and its report.
 
-use crate::state::apply::holders::strays::stray_parts;
+use crate::state::holders::strays::stray_parts;
 use crate::state::{ClusterState, NodeRecord};
 use std::collections::BTreeSet;
 use vocabulary::{HolderOrder, Holding, ServiceAssignment, ServiceMount};

@@ -249,8 +249,8 @@ fn orders() {
 /// Each `{FILE NAME}` is a constant, and `{FILE NAME UNIT}` one in `bytes` or `time`.
 const LIMITS: &str = "\
 - Nodes, instances and providers: {policies/src/state.rs OBJECTS_MAX} each.
-- Policies: {policies/src/state/apply/policy_versions.rs POLICIES_MAX}, \
-    each with its last {policies/src/state/apply/policy_versions.rs VERSIONS_RETAINED_MAX} versions.
+- Policies: {policies/src/apply/policy_versions.rs POLICIES_MAX}, \
+    each with its last {policies/src/apply/policy_versions.rs VERSIONS_RETAINED_MAX} versions.
 - Users and revoked names: {policies/src/model/access.rs USERS_MAX} each. Tokens of one member: \
     {supervisor/src/security/auth.rs TOKENS_MAX}.
 - A list in a node or instance: {policies/vocabulary/src/base/primitives.rs LIST_MAX} items.
@@ -260,9 +260,9 @@ const LIMITS: &str = "\
     {supervisor/src/webhook/endpoint.rs URL_BYTES_MAX bytes}; \
     its token: {supervisor/src/webhook/endpoint.rs TOKEN_BYTES_MAX bytes}.
 - An IPMI user: {fencing/src/ipmi/crypto.rs USER_MAX bytes}; its password: {fencing/src/ipmi/crypto.rs SECRET_MAX bytes}.
-- `ca` or `certificate`: {policies/src/state/apply/inventory/size_limits.rs FILE_BYTES_MAX bytes}. \
-    Any other string: {policies/src/state/apply/inventory/size_limits.rs STRING_BYTES_MAX bytes}; \
-    any other list: {policies/src/state/apply/inventory/size_limits.rs ITEMS_MAX} items.
+- `ca` or `certificate`: {policies/src/apply/inventory/size_limits.rs FILE_BYTES_MAX bytes}. \
+    Any other string: {policies/src/apply/inventory/size_limits.rs STRING_BYTES_MAX bytes}; \
+    any other list: {policies/src/apply/inventory/size_limits.rs ITEMS_MAX} items.
 - A file given to `hactl`: {supervisor/api/src/base/files.rs FILE_BYTES_MAX bytes}. \
     A request body other than that of `apply`: {supervisor/src/api/http/request.rs ORDER_BYTES_MAX bytes}, \
     or {supervisor/src/api/web/forward.rs BODY_BYTES_MAX bytes} at the console.
@@ -271,9 +271,9 @@ const LIMITS: &str = "\
 - Events in one answer: {raft-store/src/storage/history.rs QUERY_EVENTS_MAX}. A search in them: \
     {supervisor/src/api/routes/events.rs SEARCH_BYTES_MAX bytes}.
 - Finished failovers in `hactl failover list`: {policies/src/state.rs PLANS_RETAINED_MAX}; older ones stay in the events.
-- An order expires if it has waited for {policies/src/state/apply/orders/withdraw.rs ORDER_WAIT_MAX time}. \
+- An order expires if it has waited for {policies/src/state/orders.rs ORDER_WAIT_MAX time}. \
     A join code lasts at most {policies/src/model/access.rs JOIN_CODE_TTL_MAX time}.
-- At once: {policies/src/state/apply/orders/backup.rs BACKUPS_IN_FLIGHT_MAX} instance backups; \
+- At once: {policies/src/state/instance/backup.rs BACKUPS_IN_FLIGHT_MAX} instance backups; \
     {policies/src/preflight/fence_readiness.rs IN_FLIGHT_MAX} checks of fence devices.
 - Firing alerts that the cluster records: {policies/src/model/webhook.rs ALERTS_MAX}. \
     Notices in one webhook request: {supervisor/src/webhook/formats.rs BATCH_MAX}.

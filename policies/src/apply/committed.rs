@@ -1,0 +1,57 @@
+//! The state that a member has committed, as the store and the engine keep it.
+
+use crate::model::{Applied, Proposal, Rejected};
+use crate::state::ClusterState;
+use std::collections::BTreeSet;
+use std::ops::Deref;
+use vocabulary::{LogIndex, NodeId};
+
+/// A [`ClusterState`] that can be read, and changed only by a log entry. It gives out no mutable reference, so a member cannot get a state
+/// that the others do not have.
+///
+/// ```compile_fail,E0594
+/// let mut state = policies::CommittedState::default();
+/// state.armed.armed = true;
+/// ```
+#[derive(Clone, Debug, Default)]
+pub struct CommittedState(ClusterState);
+
+impl CommittedState {
+    /// Starts from a snapshot.
+    pub fn new(mut state: ClusterState) -> CommittedState {
+        state.settle();
+        CommittedState(state)
+    }
+
+    /// See [`ClusterState::apply`].
+    ///
+    /// # Errors
+    /// [`Rejected`] if the command does not fit the state.
+    pub fn apply(&mut self, index: LogIndex, proposal: &Proposal) -> Result<Applied, Rejected> {
+        self.0.apply(index, proposal)
+    }
+
+    /// Saves memory: records that are equal in both states are kept once.
+    pub(crate) fn share_records(&mut self, other: &ClusterState) {
+        self.0.nodes.share(&other.nodes);
+        self.0.instances.share(&other.instances);
+    }
+
+    /// Like `apply`. Also returns each node whose own record, instance or plan was written to.
+    pub(crate) fn apply_and_list_nodes(
+        &mut self,
+        index: LogIndex,
+        proposal: &Proposal,
+    ) -> (Result<Applied, Rejected>, BTreeSet<NodeId>) {
+        let result = self.0.apply_unsettled(index, proposal);
+        (result, self.0.settle())
+    }
+}
+
+impl Deref for CommittedState {
+    type Target = ClusterState;
+
+    fn deref(&self) -> &ClusterState {
+        &self.0
+    }
+}

@@ -1,0 +1,105 @@
+//! Verifies that a disk copy in the stage `Whole` really is complete: compares it with the local disk, and tracks mounts that the mirror
+//! does not cover. Part of `apply`, from cluster level 3 on.
+
+use crate::apply::events::Events;
+use crate::apply::{instance_key, node_key, not_found};
+use crate::model::Rejected;
+use crate::model::disk_verification::{PendingVerification, VerificationResult};
+use crate::policy::window::Window;
+use crate::state::{ClusterState, DiskCopy, Order};
+use crate::util::text::printable;
+use serde_json::json;
+use vocabulary::*;
+
+impl DiskCopy {
+    /// Records the disk guard's check results. Orders a comparison if one of `windows` is open and no comparison has finished since it
+    /// opened.
+    pub(super) fn record_checks(
+        &mut self,
+        report: &DiskReport,
+        windows: &[Window],
+        index: LogIndex,
+        at: Wall,
+    ) {
+        let is_in_sync = self.stage == CopyStage::Whole && report.mirror == Mirror::InSync;
+        let is_due = |open_for: Millis| self.verified.is_none_or(|last| at.since(last.at) > open_for);
+        let is_due = is_in_sync && windows.iter().filter_map(|window| window.open_for(at)).any(is_due);
+        let scheduled =
+            PendingVerification { order: VerifyOrder { id: index, repair: false }, percent: None };
+        let checks = report.checks.as_ref();
+        if let Some(mounts) = checks.and_then(|checks| checks.unprotected.as_ref()) {
+            let bounded = |mount: &String| printable(&mount.chars().take(TEXT_MAX).collect::<String>());
+            self.unprotected = mounts.iter().take(MOUNTS_REPORTED_MAX).map(bounded).collect();
+        }
+        let Some(PendingVerification { order, .. }) =
+            self.verifying.take().or_else(|| is_due.then_some(scheduled))
+        else {
+            return;
+        };
+        let result = |differing| Some(VerificationResult { id: order.id, at, differing });
+        match checks.map(|checks| checks.comparison.filter(|(id, _)| *id == order.id).map(|(_, it)| it)) {
+            None if is_in_sync => self.verified = result(None),
+            Some(Some(DiskComparison::Done { differing })) => self.verified = result(Some(differing)),
+            Some(Some(DiskComparison::Running { percent })) => {
+                self.verifying = Some(PendingVerification { order, percent: Some(percent.min(100)) });
+            }
+            None | Some(None) => self.verifying = Some(PendingVerification { order, percent: None }),
+        }
+    }
+
+    /// Pushes the events for the changes made by [`DiskCopy::record_checks`].
+    pub(super) fn push_check_events(
+        &self,
+        before: &DiskCopy,
+        events: &mut Events,
+        name: &InstanceId,
+        node: &NodeId,
+    ) {
+        let about = [instance_key(name), node_key(node)];
+        if let Some(result) = self.verified.filter(|_| self.verified != before.verified) {
+            let fields = json!({ "instance": name, "node": node, "differing": result.differing });
+            events.push(&about, "disk_verified", fields, format!("{name}: {result}"));
+        }
+        if self.unprotected != before.unprotected {
+            let text = match self.unprotected.as_slice() {
+                [] => format!("the mirror copy of {name}'s disk covers all mounts"),
+                mounts => format!("the mirror copy of {name}'s disk does not cover {}", mounts.join(", ")),
+            };
+            let fields = json!({ "instance": name, "node": node, "unprotected": self.unprotected });
+            events.push(&about, "disk_mounts_changed", fields, text);
+        }
+    }
+}
+
+impl ClusterState {
+    pub(super) fn verify_disk(
+        &mut self,
+        events: &mut Events,
+        name: &InstanceId,
+        repair: bool,
+        Order { by, reason, .. }: &Order,
+    ) -> Result<(), Rejected> {
+        let refuse = |why: String| Err(Rejected::BadValue { what: instance_key(name), why });
+        if let Some(plan) = self.plan_of_instance(name) {
+            return refuse(format!("failover {} is moving it; try again afterwards", plan.id));
+        }
+        let record = self.instances.get_mut(name).ok_or_else(|| not_found("instance", name))?;
+        let node = &record.node;
+        let Some(copy) = record.copy.as_deref_mut() else {
+            return refuse("its local disk has no mirror copy; see disks.loss_max".to_owned());
+        };
+        if let Some(running) = copy.verifying {
+            return refuse(format!("a comparison is ordered already ({running})"));
+        }
+        copy.verifying =
+            Some(PendingVerification { order: VerifyOrder { id: events.index, repair }, percent: None });
+        let what = if repair { "a repair" } else { "a comparison" };
+        events.push(
+            &[instance_key(name), node_key(node)],
+            "disk_verify_requested",
+            json!({ "by": by, "instance": name, "node": node, "repair": repair, "reason": reason }),
+            format!("{by} requested {what} of the mirror copy of {name}'s disk: {reason}"),
+        );
+        Ok(())
+    }
+}

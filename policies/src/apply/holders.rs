@@ -1,0 +1,320 @@
+//! Applies the reports of holder processes: to the node's record, to its instance, and to the failover that waits for them.
+
+mod binding;
+mod claims;
+mod dependencies;
+mod leftovers;
+mod reservations;
+mod strays;
+
+use crate::apply::events::{Events, plan_keys};
+use crate::apply::holders::strays::push_stray_events;
+use crate::apply::{instance_key, node_key};
+use crate::model::{Phase, Plan, Rejected};
+use crate::state::{ClusterState, HolderBinding, HolderIdentity, HolderRecord};
+use serde_json::json;
+use vocabulary::*;
+
+/// A service that has run for this long may be moved again if it fails. Lower: a service that fails daily keeps moving between nodes.
+const MOVE_AGAIN: Millis = Millis(24 * 3_600_000);
+
+impl ClusterState {
+    pub(super) fn apply_holder_report(
+        &mut self,
+        events: &mut Events,
+        node: &NodeId,
+        seen: LogIndex,
+        status: &HolderStatus,
+        sender: Option<&HolderIdentity>,
+    ) -> Result<(), Rejected> {
+        status.check().map_err(|why| Rejected::BadValue { what: node_key(node), why })?;
+        let record = self.node_mut(node)?;
+        let old = record.holder.take();
+        let stage = |status: &HolderStatus| {
+            status.holding.as_ref().map(|it| (it.epoch, it.state.name(), it.is_address_taken))
+        };
+        let since =
+            old.as_ref().filter(|old| stage(&old.status) == stage(status)).map_or(events.at, |old| old.since);
+        let in_maintenance = record.maintenance.is_some();
+        let old_binding = old.as_ref().and_then(|old| old.binding.as_ref());
+        let binding = match sender {
+            Some(sender) => Some(HolderBinding::after_report(old_binding, sender, events.index)),
+            None => old_binding.cloned(),
+        };
+        let is_newly_bound = binding.as_ref().is_some_and(|it| it.since == events.index);
+        record.holder = Some(Box::new(HolderRecord {
+            status: status.clone(),
+            since,
+            is_silent: false,
+            in_maintenance,
+            binding,
+            is_outdated: false,
+            had_inspection: false,
+        }));
+        record.leftovers = record.leftovers_after(seen, status);
+        if record.is_unmapped_by(seen, status) {
+            record.note_unmapped();
+        }
+        let was = |expected: &str| {
+            old.as_ref().filter(|old| stage(&old.status).is_some_and(|(_, word, _)| word == expected))
+        };
+        if was("failed").is_some() && !record.has_failed_service() {
+            (record.withheld, record.approved) = (None, None);
+        }
+        if was("running").is_some_and(|old| events.at.since(old.since) >= MOVE_AGAIN)
+            && let Some(holding) = &status.holding
+            && !self.is_foreign_to(node, &holding.instance)
+            && let Some(placed) = self.instances.get_mut(&holding.instance)
+        {
+            placed.was_moved = false;
+        }
+        self.note_foreign_parts(node, events.index);
+        self.note_running(node);
+
+        push_holder_events(self, events, node, old.as_deref(), status, is_newly_bound);
+        let old_status = old.map(|old| old.status).unwrap_or_default();
+        push_stray_events(self, events, node, &old_status.strays, &status.strays);
+        self.push_inspection_events(events, node, &old_status, status);
+
+        self.conclude_restart(events, node);
+        self.note_faults(events, node, &old_status);
+        self.review_faults_at(events, node)?;
+
+        self.grant_claims(events, node);
+        self.apply_reservation_reports(events, node, &status.reservations)?;
+        self.advance_plan(events, node, status)
+    }
+
+    /// Records the milestones of a take-over, and ends the step that waits for this report.
+    fn advance_plan(
+        &mut self,
+        events: &mut Events,
+        node: &NodeId,
+        status: &HolderStatus,
+    ) -> Result<(), Rejected> {
+        let Some(holding) = &status.holding else {
+            let stop = self.plan_of_node(node).and_then(Plan::service_stop);
+            let stop = stop.filter(|it| it.end.is_none() && it.action.node() == node);
+            let Some(token) = status.released.filter(|token| stop.is_some_and(|it| it.token == *token))
+            else {
+                return Ok(());
+            };
+            let seen =
+                Confirmation::ReadBack("units stopped, addresses removed, volumes unmounted".to_owned());
+            return self.resolve(events, token, &Outcome::Done(seen));
+        };
+        let started = Action::StartService {
+            node: node.clone(),
+            instance: holding.instance.clone(),
+            epoch: holding.epoch,
+        };
+        let plan = self.plans.values().find(|plan| plan.epoch == holding.epoch && plan.tried(&started));
+        let is_news = |plan: &&Plan| plan.phase != Phase::Replaced && plan.reached() < holding.reached;
+        let Some(id) = plan.filter(is_news).map(|plan| plan.id) else { return Ok(()) };
+        let plan = self.plan_mut(id)?;
+        let known = plan.reached();
+        for milestone in
+            Milestone::ALL.into_iter().filter(|it| known < Some(*it) && Some(*it) <= holding.reached)
+        {
+            plan.milestones.push((milestone, events.at));
+            let values = json!({ "failover": id, "node": node, "milestone": milestone });
+            events.push(
+                &plan_keys(plan),
+                "milestone_reached",
+                values,
+                format!("failover {id}: {milestone} on {node}"),
+            );
+        }
+        if holding.reached < Some(Milestone::UnitsStarted) {
+            return Ok(());
+        }
+        let seen = Confirmation::ReadBack("volumes mounted, addresses added, units started".to_owned());
+        self.end_service_start(events, id, &Outcome::Done(seen))
+    }
+
+    /// Ends the failover's step that starts the service. Does nothing if that step is not in progress.
+    pub(super) fn end_service_start(
+        &mut self,
+        events: &mut Events,
+        plan: PlanId,
+        outcome: &Outcome,
+    ) -> Result<(), Rejected> {
+        let start = self.plans.get(&plan).and_then(Plan::service_start).filter(|it| it.end.is_none());
+        start.map(|it| it.token).map_or(Ok(()), |token| self.resolve(events, token, outcome))
+    }
+
+    /// Ends the failover's steps that still wait for a holder's report.
+    pub(super) fn end_holder_steps(&mut self, events: &mut Events, id: PlanId) -> Result<(), Rejected> {
+        let for_holders = self
+            .plans
+            .get(&id)
+            .into_iter()
+            .flat_map(|plan| &plan.intents)
+            .filter(|it| it.action.is_for_holder() && it.end.is_none());
+        for (token, at) in Vec::from_iter(for_holders.map(|it| (it.token, it.at))) {
+            self.resolve(
+                events,
+                token,
+                &Outcome::Unknown(UnknownReason::NoAnswer { waited: events.at.since(at) }),
+            )?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn mark_holder_silent(&mut self, events: &mut Events, node: &NodeId) -> Result<(), Rejected> {
+        if let Some(holder) = self.node_mut(node)?.holder.as_mut().filter(|holder| !holder.is_silent) {
+            holder.is_silent = true;
+            let text = format!("the holder of {node} is silent");
+            events.push(&[node_key(node)], "holder_silent", json!({ "node": node }), text);
+        }
+        self.review_faults_at(events, node)
+    }
+
+    pub(super) fn apply_http_probe(
+        &mut self,
+        events: &mut Events,
+        node: &NodeId,
+        answers: bool,
+    ) -> Result<(), Rejected> {
+        let record = self.node_mut(node)?;
+        if answers == record.http_failing.is_none() {
+            return Ok(());
+        }
+        record.http_failing = (!answers).then_some(events.at);
+        let instance = self.instance_on(node).map(|record| &record.instance.name);
+        let about = Vec::from_iter(instance.map(instance_key).into_iter().chain([node_key(node)]));
+        let text = format!("the HTTP probe of {node} {}", if answers { "passes again" } else { "fails" });
+        events.push(
+            &about,
+            "http_probed",
+            json!({ "node": node, "instance": instance, "answers": answers }),
+            text,
+        );
+        Ok(())
+    }
+}
+
+fn push_holder_events(
+    cluster: &ClusterState,
+    events: &mut Events,
+    node: &NodeId,
+    old: Option<&HolderRecord>,
+    new: &HolderStatus,
+    is_newly_bound: bool,
+) {
+    if is_newly_bound || old.is_none_or(|old| old.is_silent) {
+        events.push(
+            &[node_key(node)],
+            "holder_heard",
+            json!({ "node": node }),
+            format!("the holder of {node} reports"),
+        );
+    }
+    let before = old.and_then(|old| old.status.holding.as_ref());
+    let same = |a: &Holding, b: &Holding| (&a.instance, a.epoch) == (&b.instance, b.epoch);
+    let mut push_event = |holding: &Holding, state: Option<&ServiceState>| {
+        let Holding { instance, epoch, .. } = holding;
+        if cluster.is_foreign_to(node, instance) {
+            return;
+        }
+
+        let (word, why) = state.map_or(("stopped", None), |state| (state.name(), state.trouble()));
+        let values = json!({ "instance": instance, "node": node, "epoch": epoch, "state": word, "why": why });
+        let text = format!("{instance} on {node} is {}", state.map_or(word.to_owned(), ToString::to_string));
+        events.push(&[instance_key(instance), node_key(node)], "service_changed", values, text);
+    };
+    if let Some(gone) = before.filter(|before| new.holding.as_ref().is_none_or(|now| !same(before, now))) {
+        push_event(gone, None);
+    }
+    if let Some(now) =
+        new.holding.as_ref().filter(|now| before.is_none_or(|it| !same(it, now) || it.state != now.state))
+    {
+        push_event(now, Some(&now.state));
+    }
+    for (instance, SpareReadiness { lacks }) in &new.prepared {
+        let known = old.and_then(|old| old.status.prepared.get(instance)).map_or(&[][..], |it| &it.lacks);
+        if known != lacks {
+            let text = match lacks.is_empty() {
+                true => format!("spare {node} is ready for {instance}"),
+                false => format!("spare {node} is not ready for {instance}: {}", lacks.join("; ")),
+            };
+            let values = json!({ "node": node, "instance": instance, "lacks": lacks });
+            events.push(&[node_key(node)], "spare_checked", values, text);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::apply::inventory::services::tests::{SITE, apply, describe, site};
+    use crate::model::{Command, Step};
+
+    fn report(state: &mut ClusterState, node: &str, status: &HolderStatus) -> HolderOrder {
+        let (node, seen): (NodeId, _) = (node.parse().unwrap(), state.applied);
+        let step = Step::Holder { node: node.clone(), seen, status: Box::new(status.clone()), sender: None };
+        apply(state, Command::Lead { leader: LeaderEpoch(0), step }).unwrap();
+        state.holder_order(&node, status)
+    }
+
+    fn holds(epoch: u64) -> HolderStatus {
+        let holding = Holding {
+            instance: "db".parse().unwrap(),
+            epoch: Epoch(epoch),
+            volumes: [Volume { provider: "nas".parse().unwrap(), volume: "a".parse().unwrap() }].into(),
+            addresses: ["192.0.2.50".parse().unwrap()].into(),
+            reached: Some(Milestone::UnitsStarted),
+            state: ServiceState::Running,
+            owners: Owners {
+                users: [("postgres".to_owned(), 101), ("x; id".to_owned(), 102)].into(),
+                ..Owners::default()
+            },
+            unreserved: Default::default(),
+            is_address_taken: false,
+            obstacle: None,
+            failed_stops: Default::default(),
+            wwids: Default::default(),
+            warnings: vec![],
+            faults: vec![],
+            parts: vec![],
+            restarted: None,
+        };
+        HolderStatus { holding: Some(holding), ..HolderStatus::default() }
+    }
+
+    #[test]
+    fn a_spare_is_visible_its_own_link_and_the_owners_of_the_active_node() {
+        let mut state = site(SITE).unwrap();
+        assert!(matches!(report(&mut state, "n1", &holds(1)), HolderOrder::Hold(_)));
+        let HolderOrder::Release { handover: None, prepare, .. } =
+            report(&mut state, "n2", &HolderStatus::default())
+        else {
+            panic!("a spare holds nothing");
+        };
+        assert_eq!(prepare[0].addresses[0].link.as_ref().unwrap().as_str(), "bond0");
+        assert_eq!(Vec::from_iter(prepare[0].owners.users.clone()), [("postgres".to_owned(), 101)]);
+    }
+
+    #[test]
+    fn a_placement_that_the_state_has_forgotten_is_neither_stopped_nor_doubled() {
+        let mut state = site(SITE).unwrap();
+        assert!(state.is_behind(&holds(2)));
+        assert!(matches!(report(&mut state, "n2", &holds(2)), HolderOrder::Wait { .. }));
+        assert!(matches!(report(&mut state, "n1", &HolderStatus::default()), HolderOrder::Wait { .. }));
+        // An operator arms the cluster without correcting the outdated state. The other node must then release the instance first.
+        apply(&mut state, Command::MarkUnverified { reason: "old".to_owned() }).unwrap();
+        apply(&mut state, Command::Arm { reason: "checked".to_owned() }).unwrap();
+        assert!(matches!(report(&mut state, "n2", &holds(2)), HolderOrder::Release { .. }));
+        assert!(matches!(report(&mut state, "n1", &HolderStatus::default()), HolderOrder::Wait { .. }));
+        report(&mut state, "n2", &HolderStatus::default());
+        assert!(matches!(report(&mut state, "n1", &HolderStatus::default()), HolderOrder::Hold(_)));
+    }
+
+    #[test]
+    fn a_mounted_volume_cannot_be_pointed_elsewhere() {
+        let (mut state, moved) = (site(SITE).unwrap(), describe(&SITE.replace("nas/a", "nas/other")));
+        apply(&mut state.clone(), moved.clone()).unwrap();
+        report(&mut state, "n1", &holds(1));
+        assert!(apply(&mut state, moved).unwrap_err().contains("n1 has its volume a mounted"));
+    }
+}

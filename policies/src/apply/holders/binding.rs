@@ -1,0 +1,59 @@
+//! Records which boot gets a node's orders (`state/holders/binding.rs`).
+
+use crate::apply::events::Events;
+use crate::apply::node_key;
+use crate::model::Rejected;
+use crate::model::holder_identity::HolderIdentity;
+use crate::state::{ClusterState, HolderBinding, NodeRecord};
+use serde_json::json;
+use vocabulary::{LogIndex, NodeId};
+
+impl HolderBinding {
+    /// The binding after a report of `sender` has been committed at `index`.
+    pub(super) fn after_report(old: Option<&Self>, sender: &HolderIdentity, index: LogIndex) -> Self {
+        let is_same_boot =
+            |old: &&Self| old.identity.boot == sender.boot && !old.identity.is_other_machine(&sender.machine);
+        if let Some(old) = old.filter(is_same_boot) {
+            return HolderBinding { identity: sender.clone(), ..old.clone() };
+        }
+
+        // A reboot of the node does not end its copy.
+        let has_second_holder =
+            old.is_some_and(|old| old.has_second_holder && old.identity.machine.is_same_as(&sender.machine));
+        let replaced = old.map(|old| old.identity.boot);
+        HolderBinding { identity: sender.clone(), since: index, replaced, has_second_holder }
+    }
+}
+
+impl NodeRecord {
+    /// Forgets the bound holder process and all that it had, because its machine is off.
+    pub(in crate::apply) fn forget_bound_holder(&mut self) {
+        self.forget_holding();
+        self.forget_inspection();
+        if let Some(holder) = &mut self.holder {
+            holder.binding = None;
+        }
+    }
+}
+
+impl ClusterState {
+    pub(in crate::apply) fn note_second_holder(
+        &mut self,
+        events: &mut Events,
+        node: &NodeId,
+        is_reporting: bool,
+    ) -> Result<(), Rejected> {
+        let binding = self.node_mut(node)?.holder.as_mut().and_then(|holder| holder.binding.as_mut());
+        let Some(binding) = binding.filter(|it| it.has_second_holder != is_reporting) else { return Ok(()) };
+        binding.has_second_holder = is_reporting;
+
+        let text = if is_reporting {
+            format!("the holder of a second machine reports as {node}, and gets no orders")
+        } else {
+            format!("the second machine no longer reports as {node}")
+        };
+        let values = json!({ "node": node, "is_reporting": is_reporting });
+        events.push(&[node_key(node)], "second_holder", values, text);
+        Ok(())
+    }
+}

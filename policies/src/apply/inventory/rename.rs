@@ -1,0 +1,87 @@
+//! Renames a node in the inventory and in all records that refer to it.
+
+use crate::apply::events::Events;
+use crate::apply::node_key;
+use crate::model::{Documents, Intent, Rejected};
+use crate::state::{ClusterState, DependencyRecord, Destination, Order};
+use serde_json::json;
+use std::sync::Arc;
+use utoipa::ToSchema;
+use vocabulary::*;
+
+impl ClusterState {
+    /// `new` is the node under its new name, with its secrets sealed for that name. On an error the caller drops the changed copy.
+    pub(in crate::apply) fn rename(
+        &mut self,
+        events: &mut Events,
+        old: &NodeId,
+        new: &Node,
+        Order { by, reason, .. }: &Order,
+    ) -> Result<(), Rejected> {
+        let (mut record, name) = (self.node(old)?.clone(), &new.name);
+        if let Some(other) = self.node_of_agent(name).filter(|it| it.node.name != *old || name == old) {
+            let (first, second) = (node_key(&other.node.name), node_key(old));
+            return Err(Rejected::Conflict { what: format!("the name {name}"), first, second });
+        }
+        let rename = |node: &mut NodeId| {
+            if node == old {
+                node.clone_from(name);
+            }
+        };
+        let rename_in = |intent: &mut Intent| rename(intent.action.node_mut());
+        let agent_name = record.agent_name.take().unwrap_or_else(|| old.clone());
+        record.agent_name = Some(agent_name).filter(|it| it != name && new.agent_key.is_some());
+        (record.node, record.withheld) = (Arc::new(new.clone()), None);
+        record.operations.iter_mut().for_each(|operation| rename_in(&mut operation.intent));
+        self.nodes.remove(old);
+        self.nodes.insert(name.clone(), record);
+        for record in self.instances.values_mut() {
+            rename(&mut record.node);
+            record.dependencies.rename_node(old, name);
+            if record.instance.node == *old {
+                rename(&mut Arc::make_mut(&mut record.instance).node);
+            }
+            if let Some(Destination::Spare(spare)) =
+                record.evacuate.as_mut().and_then(|it| it.destination.as_mut())
+            {
+                rename(spare);
+            }
+            let drills = record.reservations.drills.values_mut();
+            drills.filter_map(|drill| drill.running.as_mut()).for_each(|(_, spare)| rename(spare));
+            for backup in &mut record.backups {
+                backup.actions.iter_mut().for_each(|action| rename(action.node_mut()));
+                backup.intents.iter_mut().for_each(rename_in);
+            }
+        }
+        // Rename the node in the plans too: the wait for older commands (R5) finds a node's commands by its name.
+        for plan in self.plans.values_mut() {
+            rename(&mut plan.decision.from);
+            plan.decision.spare.iter_mut().for_each(rename);
+            plan.intents.iter_mut().for_each(rename_in);
+        }
+        self.apply_inventory(
+            events.index,
+            events.at,
+            by,
+            &Documents { nodes: vec![new.clone()], ..Documents::default() },
+        )?;
+        events.push(
+            &[node_key(name), node_key(old)],
+            "renamed",
+            json!({ "by": by, "node": name, "from": old, "reason": reason }),
+            format!("{by} renamed {old} to {name}: {reason}"),
+        );
+        Ok(())
+    }
+}
+
+impl DependencyRecord {
+    pub(in crate::apply) fn rename_node(&mut self, old: &NodeId, new: &NodeId) {
+        for departure in self.left.iter_mut().filter(|it| it.node == *old) {
+            departure.node.clone_from(new);
+        }
+        if let Some(retest) = self.retests.remove(old) {
+            self.retests.insert(new.clone(), retest);
+        }
+    }
+}

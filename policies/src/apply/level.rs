@@ -1,0 +1,118 @@
+//! Raises the cluster level, and converts between the forms in which the levels record a step.
+//!
+//! Members that run two different software releases apply one log and must reach the same state. So nothing enters the log that either
+//! release could not read, and every change to a rule of `apply` is conditional on `state.level` (`docs/upgrading.md`). The cluster level is
+//! never lowered.
+
+use crate::apply::events::Events;
+use crate::apply::policy_versions::POLICIES_MAX;
+use crate::model::Plan;
+use crate::policy::Policy;
+use crate::state::orders::ORDER_WAIT_MAX;
+use crate::state::{ClusterState, NodeRecord, NodeState, Order, PolicyRecord};
+use vocabulary::{InstanceId, Level, LogIndex, NodeId, Wall};
+
+impl ClusterState {
+    /// Raises the cluster level. Adds the preset policy of level 2, unless operators have used its name.
+    pub(super) fn raise(&mut self, events: &mut Events, level: Level) {
+        let has_room = self.level.is_first() && self.policies.len() < POLICIES_MAX;
+        let preset =
+            Policy::quiet().filter(|(name, _)| has_room && self.policy_even_if_deleted(name).is_none());
+        if let Some((name, policy)) = preset {
+            let order = Order::new("preset", "cluster level 2", events.at);
+            self.policies.insert(name, PolicyRecord { policy, version: LogIndex(0), order });
+        }
+        let is_new = self.level < Level::SERVICES && level >= Level::SERVICES;
+        self.level = level;
+        self.revise_watch_lists(events.index);
+        if is_new {
+            self.migrate_to_level_3(events);
+        }
+    }
+
+    /// Migrates state stored by earlier software releases, so that it keeps its meaning at cluster level 3.
+    fn migrate_to_level_3(&mut self, events: &mut Events) {
+        let until = Some(Wall(events.at.0.saturating_add(ORDER_WAIT_MAX.0)));
+        self.keep_proofs_of_nodes_fenced_again();
+        self.allow_unrecorded_join_codes(events.at);
+        self.note_keys_known_so_far();
+        let is_changed =
+            |it: &&NodeRecord| it.maintenance.is_some() || it.fence_order.is_some() || it.proof().is_some();
+        for node in Vec::from_iter(self.nodes.values().filter(is_changed).map(|it| it.node.name.clone())) {
+            let unisolated = self.fenced_by_power_alone(&node);
+            // Before level 3, a later fence replaced the proof of an earlier fence. Collect the earlier proofs, to merge them back in.
+            let earlier = Vec::from_iter(self.fences_since_used(&node).filter_map(|it| it.proof.clone()));
+            let Some(record) = self.nodes.get_mut(&node) else { continue };
+            record.fence_order.iter_mut().for_each(|order| order.until = until);
+            if let NodeState::Quarantined { proof, .. } | NodeState::Fencing { earlier: Some(proof), .. } =
+                &mut record.state
+            {
+                unisolated.iter().for_each(|instance| proof.note_nothing_isolated(instance));
+                earlier.iter().for_each(|earlier| proof.inherit(earlier));
+            }
+            // Keep the earlier fence proof only if it requires the node to stay off. Any other proof may predate the node's release from
+            // quarantine.
+            if let NodeState::Fencing { earlier, .. } = &mut record.state {
+                earlier.take_if(|proof| !proof.holds_only_while_off());
+            }
+            // Move the pause from the node to its instance. A pause that a move has left on a fenced node is dropped.
+            let pause = record.maintenance.take_if(|order| order.pause.is_some());
+            if let NodeState::Active { instance } = &record.state {
+                self.instances.get_mut(instance).into_iter().for_each(|it| it.pause.clone_from(&pause));
+            }
+        }
+        let ordered = self.instances.to_reconcile().filter(|it| it.evacuate.is_some());
+        for name in Vec::from_iter(ordered.map(|it| it.instance.name.clone())) {
+            let waiting = self.instances.get_mut(&name).and_then(|it| it.evacuate.as_mut());
+            waiting.into_iter().for_each(|it| it.order.until = until);
+        }
+        if self.unverified().is_some() {
+            self.end_drills(events, "the cluster's records may be out of date");
+        }
+    }
+
+    /// Restores the fence proofs of nodes that are being fenced again. Earlier software releases drop these proofs.
+    fn keep_proofs_of_nodes_fenced_again(&mut self) {
+        let nodes = self.running().map(|plan| plan.decision.from.clone());
+        for node in Vec::from_iter(nodes.filter(|node| self.instance_on(node).is_none())) {
+            let last = self.fences_since_used(&node).find_map(|plan| plan.proof.clone());
+            if let Some(NodeState::Fencing { earlier, .. }) =
+                self.nodes.get_mut(&node).map(|it| &mut it.state)
+            {
+                *earlier = last;
+            }
+        }
+    }
+
+    /// The failovers that have fenced the node since it was last given an instance, newest first.
+    fn fences_since_used<'a>(&'a self, node: &'a NodeId) -> impl Iterator<Item = &'a Plan> {
+        let fenced = self.plans.values().rev().filter(|it| it.proof.is_some());
+        fenced
+            .take_while(move |it| it.decision.spare.as_ref() != Some(node))
+            .filter(move |it| it.decision.from == *node)
+    }
+
+    /// The instance that a quarantined node had, if the node's fence isolated nothing and relied on the power-off alone.
+    fn fenced_by_power_alone(&self, node: &NodeId) -> Option<InstanceId> {
+        let proof = self.nodes.get(node)?.proof()?;
+        let moved = self.fences_since_used(node).find_map(|plan| plan.decision.instance.clone());
+        moved
+            .or_else(|| Some(self.instance_on(node)?.instance.name.clone()))
+            .filter(|_| proof.isolates_nothing())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_newer_fence_agent_waits_until_all_members_know_it() {
+        for (agent, level) in [("fence_eps", Level::PROOFS), ("fence_epsr2", Level::SERVICES)] {
+            let device = format!("{{ agent = '{agent}', parameters = {{ ip = 'pdu', plug = '1' }} }}");
+            let node =
+                format!("[[node]]\nname = 'n1'\nfencing = [{{ driver = 'agent', devices = [{device}] }}]");
+            assert_eq!(toml::from_str::<crate::Documents>(&node).unwrap().required_level(), level, "{agent}");
+        }
+    }
+}

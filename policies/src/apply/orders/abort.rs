@@ -1,0 +1,136 @@
+//! Operator remedies for a stuck failover: confirm a step, or abort the failover.
+
+use crate::apply::events::{Events, plan_keys};
+use crate::apply::{enter, not_found};
+use crate::model::{FenceProof, Pause, Phase, Plan, Rejected};
+use crate::state::steps::OperationPermit;
+use crate::state::steps::confirmation::confirmed;
+use crate::state::{ClusterState, NodeState, Order};
+use serde_json::json;
+use vocabulary::*;
+
+impl ClusterState {
+    /// Records that an operator has performed the step manually.
+    pub(in crate::apply) fn confirm_step(
+        &mut self,
+        events: &mut Events,
+        (id, token): (PlanId, LogIndex),
+        Order { by, reason, .. }: &Order,
+    ) -> Result<(), Rejected> {
+        let plan = self.running_plan(id)?;
+        let tried =
+            plan.intents.iter().find(|it| it.token == token).ok_or_else(|| not_found("step", &token))?;
+        let action = tried.action.clone();
+        let is_failing = self.confirmable(plan).iter().any(|it| it.action == action);
+        let Some(seen) = confirmed(&action, by).filter(|_| is_failing) else {
+            let error = format!("it is not failing, or cannot be confirmed; see `hactl failover show {id}`");
+            return Err(Rejected::BadValue { what: format!("`{action}`"), why: error });
+        };
+        events.push(
+            &plan_keys(plan),
+            "step_confirmed",
+            json!({ "by": by, "failover": id, "action": action, "reason": reason }),
+            format!("{by} confirmed `{action}` of failover {id}: {reason}"),
+        );
+        // An attempt of this step may still be in flight. It ends on its own, and later steps still wait for it as an older command (R5).
+        let admitted = OperationPermit::Confirmed { plan: id };
+        self.begin(events, &action, admitted)?;
+        self.resolve(events, events.index, &Outcome::Done(seen))
+    }
+
+    /// Ends the failover in its current phase. Nothing is undone (R4): the node that has the instance is quarantined and must stay off, and
+    /// the instance is stopped. Starting the instance again begins a new failover, with a full fence.
+    pub(in crate::apply) fn abort(
+        &mut self,
+        events: &mut Events,
+        id: PlanId,
+        order: &Order,
+    ) -> Result<(), Rejected> {
+        let plan = self.running_plan(id)?;
+        let Order { by, reason, .. } = order;
+        if plan.phase == Phase::Reserved {
+            return self.cancel(events, by, id, reason);
+        }
+        let node = plan.decision.spare.as_ref().filter(|_| plan.phase >= Phase::Moving);
+        let node = node.unwrap_or(&plan.decision.from).clone();
+        let instance = self.carried(plan).map(|record| record.instance.name.clone());
+        let (about, earlier) = (plan_keys(plan), self.node(&node)?.proof().cloned());
+        self.end_unfinished(events, id)?;
+        // While the state is unverified, leave the node and the instance alone, because the state may be wrong about them. `hactl verify`
+        // compares them with the servers.
+        let mut text = format!("{by} aborted failover {id}: {reason}");
+        if self.unverified().is_none() {
+            let proof = earlier.unwrap_or_else(|| FenceProof::aborted(by));
+            self.quarantine(events, &node, id, proof)?;
+            text = format!("{text}; {node} is quarantined");
+            if let Some(record) = instance.as_ref().and_then(|name| self.instances.get_mut(name)) {
+                record.pause = Some(Order { pause: Some(Pause::ShutDown), ..order.clone() });
+                text =
+                    format!("{text}, and {} is stopped until `hactl instance start`", record.instance.name);
+            }
+        }
+        let values =
+            json!({ "by": by, "failover": id, "instance": instance, "node": node, "reason": reason });
+        events.push(&about, "failover_aborted", values, text);
+        Ok(())
+    }
+
+    /// Returns the state to back up, with all failovers and drills ended. Otherwise they would resume after a restore, and act on whatever
+    /// their nodes run by then.
+    pub fn without_running_work(mut self, at: Wall) -> ClusterState {
+        let mut events = Events::new(self.applied, at);
+        for id in Vec::from_iter(self.running().map(|plan| plan.id)) {
+            if let Err(error) = self.end_unfinished(&mut events, id) {
+                unreachable!("a running failover has its nodes: {error}");
+            }
+        }
+        self.end_drills(&mut events, "it was running when the backup was made");
+        self.settle();
+        self
+    }
+
+    fn running_plan(&self, id: PlanId) -> Result<&Plan, Rejected> {
+        let plan = self.plans.get(&id).ok_or_else(|| not_found("failover", &id))?;
+        if plan.phase.is_over() {
+            Err(Rejected::WrongPhase { plan: id, phase: plan.phase })
+        } else {
+            Ok(plan)
+        }
+    }
+
+    /// Frees the failover's nodes and ends the operators' orders that caused the failover. The instance keeps its recorded node.
+    fn end_unfinished(&mut self, events: &mut Events, id: PlanId) -> Result<(), Rejected> {
+        let plan = self.running_plan(id)?;
+        let (from, spare) = (plan.decision.from.clone(), plan.decision.other_node().cloned());
+        let instance = self.carried(plan).map(|record| record.instance.name.clone());
+        let (is_moved, has_left) = (plan.decision.instance.is_some(), plan.proof.is_some());
+        self.end_holder_steps(events, id)?;
+        // Below cluster level 3, use `Cancelled`: earlier software releases must also be able to restore a backup of this state.
+        let phase = if self.level < vocabulary::Level::SERVICES { Phase::Cancelled } else { Phase::Aborted };
+        let plan = self.plan_mut(id)?;
+        enter(plan, phase, events.at);
+        plan.stuck = None;
+        if let Some(record) = spare.and_then(|spare| self.nodes.get_mut(&spare))
+            && record.state == (NodeState::Reserved { plan: id })
+        {
+            record.state = NodeState::Spare;
+        }
+        if let Some(record) = instance.as_ref().filter(|_| is_moved).and_then(|it| self.instances.get_mut(it))
+        {
+            record.evacuate = None;
+        }
+        let record = self.node_mut(&from)?;
+        // If the instance has already left the old node, keep the operator's order to fence that node. After a clean move, the fence needs a
+        // separate failover.
+        record.fence_order.take_if(|_| !has_left);
+        (record.confirmed_off, record.withheld) = (None, None);
+        if let NodeState::Fencing { earlier, .. } = &record.state {
+            record.state = match (earlier.clone(), instance) {
+                (Some(proof), _) => NodeState::Quarantined { plan: id, proof, unclean: None },
+                (None, Some(instance)) => NodeState::Active { instance },
+                (None, None) => NodeState::Spare,
+            };
+        }
+        Ok(())
+    }
+}

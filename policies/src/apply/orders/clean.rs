@@ -1,0 +1,58 @@
+//! Returns a fenced node to service: an operator releases it from quarantine, its cloud cleans it, and it becomes a spare again.
+//!
+//! A failed node still has the disks, firmware settings and credentials of its last user. If a cloud can erase them, it does so before
+//! anyone else uses the node. A node that cannot be cleaned returns to quarantine, with the reason. A node is never cleaned without an
+//! operator's release, or without a fence proof.
+
+use crate::apply::events::Events;
+use crate::apply::node_key;
+use crate::model::{Intent, Rejected};
+use crate::state::{ClusterState, NodeState};
+use serde_json::json;
+use vocabulary::*;
+
+impl ClusterState {
+    /// Handles the end of a cleaning attempt. If the attempt failed in a way that needs an operator, the node returns to quarantine.
+    pub(in crate::apply) fn cleaning_ended(
+        &mut self,
+        events: &mut Events,
+        node: &NodeId,
+    ) -> Result<(), Rejected> {
+        let record = self.node_mut(node)?;
+        let Some(why) = record.cleans().next_back().and_then(needs_operator) else { return Ok(()) };
+        if let NodeState::Cleaning { plan: Some(plan), proof: Some(proof), .. } = &record.state {
+            let (plan, proof) = (*plan, proof.clone());
+            events.push(
+                &[node_key(node)],
+                "cleaning_failed",
+                json!({ "node": node, "why": why }),
+                format!("{node} could not be cleaned and stays quarantined: {why}"),
+            );
+            record.state = NodeState::Quarantined { plan, proof, unclean: Some(why) };
+        }
+        Ok(())
+    }
+}
+
+/// Returns the error if an automatic retry would not help.
+fn needs_operator(intent: &Intent) -> Option<String> {
+    match &intent.end.as_ref()?.0 {
+        Outcome::Done(_) => None,
+        Outcome::Unknown(UnknownReason::Failed { .. }) => intent.trouble(),
+        Outcome::Unknown(
+            UnknownReason::NoAnswer { .. } | UnknownReason::NotSeen { .. } | UnknownReason::LeadershipEnded,
+        ) => None,
+        Outcome::Refused(refusal) => match refusal {
+            Refusal::WrongIdentity { .. }
+            | Refusal::DeviceRefused(_)
+            | Refusal::HeldByOther(_)
+            | Refusal::NotConfigured(_) => intent.trouble(),
+            Refusal::LeaseEnded
+            | Refusal::Withdrawn
+            | Refusal::MemberNeeded(_)
+            | Refusal::NotAdmitted(_)
+            | Refusal::Unreachable(_)
+            | Refusal::TokenTooOld { .. } => None,
+        },
+    }
+}

@@ -1,0 +1,165 @@
+//! Stops and starts instances, by setting and ending their pause (`state/instance/pause.rs`).
+
+use crate::apply::events::Events;
+use crate::apply::{instance_key, node_key, not_found, wrong_state};
+use crate::model::{Pause, PowerAction, Rejected};
+use crate::state::service_health::ServiceCondition;
+use crate::state::{ClusterState, NodeRecord, NodeState, Order};
+use serde_json::json;
+use vocabulary::*;
+
+impl ClusterState {
+    /// Stops an instance. A held instance is stopped by its node's holder process; any other instance is stopped by shutting its node down.
+    pub(in crate::apply) fn stop(
+        &mut self,
+        events: &mut Events,
+        name: &InstanceId,
+        order: &Order,
+    ) -> Result<(), Rejected> {
+        let record = self.instances.get(name).ok_or_else(|| not_found("instance", name))?;
+        let node = self.node(&record.node)?;
+        let shuts_down = !record.instance.is_held() && matches!(node.state, NodeState::Active { .. });
+        self.set_pause(events, name, Pause::ShutDown, order, shuts_down.then_some(PowerAction::ShutDown))
+    }
+
+    /// Starts a stopped instance. If its node is fenced, a failover follows.
+    pub(in crate::apply) fn start(
+        &mut self,
+        events: &mut Events,
+        name: &InstanceId,
+        order: Order,
+    ) -> Result<(), Rejected> {
+        let record = self.instances.get(name).ok_or_else(|| not_found("instance", name))?;
+        if self.pause_of(record).is_none() {
+            let why = format!("it is not stopped; {}", self.restart_advice(&record.instance));
+            return Err(Rejected::InUse { what: instance_key(name), why });
+        }
+        let powers_on = self.start_powers_on(record);
+        let limit = self.policies.get(&record.policy).map_or(0, |it| it.policy.takeover.start_deadline.0);
+        let order = Order { until: Some(Wall(events.at.0.saturating_add(limit))), ..order };
+        self.set_pause(events, name, Pause::Starting, &order, powers_on.then_some(PowerAction::PowerOn))
+    }
+
+    fn set_pause(
+        &mut self,
+        events: &mut Events,
+        name: &InstanceId,
+        pause: Pause,
+        order: &Order,
+        power_action: Option<PowerAction>,
+    ) -> Result<(), Rejected> {
+        let record = self.instances.get_mut(name).ok_or_else(|| not_found("instance", name))?;
+        let node = record.node.clone();
+        let old = record.pause.replace(Order { pause: Some(pause), ..order.clone() });
+        let command = Order { until: None, ..order.clone() };
+        if let Err(error) = power_action
+            .map_or(Ok(()), |power_action| self.manual_power(events, &node, power_action, command))
+        {
+            self.instances.get_mut(name).into_iter().for_each(|record| record.pause.clone_from(&old));
+            return Err(error);
+        }
+        let record = self.node_mut(&node)?;
+        (record.withheld, record.approved) = (None, None);
+        let held = self.instances.get(name).filter(|record| record.instance.is_held());
+        let service = held.and_then(|record| self.service_health(record)).map(|health| health.condition);
+        push_pause_event(events, (name, &node), pause, service, order);
+        if pause == Pause::ShutDown {
+            self.end_restart(events, name, Some("the instance was shut down"));
+        }
+        Ok(())
+    }
+
+    /// Records a pause without sending a power command.
+    pub(in crate::apply) fn pause(
+        &mut self,
+        events: &mut Events,
+        node: &NodeId,
+        pause: Pause,
+        order: Order,
+    ) -> Result<(), Rejected> {
+        let record = self.node(node)?;
+        let NodeState::Active { instance } = record.state.clone() else {
+            return Err(wrong_state(record, "the node of an instance"));
+        };
+        if self.level >= Level::SERVICES {
+            return self.set_pause(events, &instance, pause, &order, None);
+        }
+        push_pause_event(events, (&instance, node), pause, None, &order);
+        self.node_mut(node)?.maintenance = Some(Order { pause: Some(pause), ..order });
+        Ok(())
+    }
+
+    /// Marks the node's instance as stopped if its start order expired while waiting for a failover, so that it does not start later.
+    /// Returns that instance.
+    pub(in crate::apply) fn stop_unstarted(&mut self, node: &NodeId, expired: &Order) -> Option<InstanceId> {
+        let waits = self.level >= Level::SERVICES
+            && expired.is_start()
+            && matches!(self.nodes.get(node)?.state, NodeState::Quarantined { .. })
+            && self.plan_of_node(node).is_none();
+        let name = self.instance_on(node).filter(|_| waits)?.instance.name.clone();
+        let stop = Order::own("its start has expired", expired.until?);
+        self.instances.get_mut(&name)?.pause = Some(Order { pause: Some(Pause::ShutDown), ..stop });
+        Some(name)
+    }
+
+    /// Removes the pause of the node's instance if `is_over` returns true for it.
+    pub(in crate::apply) fn end_pause(
+        &mut self,
+        node: &NodeId,
+        is_over: impl Fn(&Order) -> bool,
+    ) -> Option<Order> {
+        let is_it = |order: &mut Order| order.pause.is_some() && is_over(order);
+        let name = self.instance_on(node).filter(|it| it.pause.is_some()).map(|it| it.instance.name.clone());
+        match name {
+            Some(name) => self.instances.get_mut(&name)?.pause.take_if(is_it),
+            None => self.nodes.get_mut(node)?.maintenance.take_if(is_it),
+        }
+    }
+
+    pub(in crate::apply) fn started(&mut self, events: &mut Events, node: &NodeId) -> Result<(), Rejected> {
+        if self.end_pause(node, |order| order.pause == Some(Pause::Starting)).is_none() {
+            return Err(wrong_state(self.node(node)?, "starting"));
+        }
+        let instance = self.instance_on(node).map(|record| &record.instance.name);
+        let about = Vec::from_iter(instance.map(instance_key).into_iter().chain([node_key(node)]));
+        let values = json!({ "instance": instance, "node": node });
+        events.push(&about, "started", values, format!("{node} is up, and its instance is protected again"));
+        Ok(())
+    }
+
+    /// Clears `is_new` once the node's instance is known to have run there, so that it may fail over.
+    pub(in crate::apply) fn note_running(&mut self, node: &NodeId) {
+        let Some(record) = self.instance_on(node).filter(|record| record.is_new) else { return };
+        let runs = |home: &NodeRecord| match record.instance.is_held() {
+            true => home.holding_of(record).is_some(),
+            false => home.is_seen_running(),
+        };
+        let name = self.nodes.get(node).is_some_and(runs).then(|| record.instance.name.clone());
+        if let Some(record) = name.and_then(|name| self.instances.get_mut(&name)) {
+            record.is_new = false;
+        }
+    }
+}
+
+/// Pushes the event for a stop or start. `service` is the condition of a held instance just after the order.
+fn push_pause_event(
+    events: &mut Events,
+    (instance, node): (&InstanceId, &NodeId),
+    pause: Pause,
+    service: Option<ServiceCondition>,
+    order: &Order,
+) {
+    let Order { by, reason, until, .. } = order;
+    let text = match pause {
+        Pause::ShutDown => {
+            format!("{by} shut down {instance}; it does not fail over until it is started: {reason}")
+        }
+        Pause::Starting => format!("{by} started {instance}; it is protected again once it is up: {reason}"),
+    };
+    events.push(
+        &[instance_key(instance), node_key(node)],
+        "protection_paused",
+        json!({ "by": by, "instance": instance, "node": node, "pause": pause, "service": service, "reason": reason, "until": until }),
+        text,
+    );
+}

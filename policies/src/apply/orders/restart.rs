@@ -1,0 +1,176 @@
+//! `hactl instance restart`: stops a service's units and starts them again, in place.
+//!
+//! The order stays in the instance's record, and so in its holder's assignment, until the holder has reported the result. It never moves
+//! the instance, and never touches the node's power.
+
+use crate::apply::events::Events;
+use crate::apply::{instance_key, node_key, not_found};
+use crate::model::{Rejected, Verdict};
+use crate::state::{ClusterState, InstanceRecord, NodeRecord, NodeState, Order};
+use serde_json::json;
+use vocabulary::*;
+
+impl ClusterState {
+    pub(in crate::apply) fn restart(
+        &mut self,
+        events: &mut Events,
+        name: &InstanceId,
+        unit: Option<&UnitName>,
+        Order { by, reason, .. }: &Order,
+    ) -> Result<(), Rejected> {
+        let record = self.instances.get(name).ok_or_else(|| not_found("instance", name))?;
+        let home = self.node(&record.node)?;
+
+        check_units(&record.instance, unit)?;
+        if let Some(why) = self.restart_blocker(record, home) {
+            return Err(Rejected::InUse { what: instance_key(name), why });
+        }
+        check_replaces_nothing(record, home, unit)?;
+
+        let node = record.node.clone();
+        if let Some(record) = self.instances.get_mut(name) {
+            record.restart = Some(Restart { token: events.index, unit: unit.cloned() });
+        }
+        events.push(
+            &[instance_key(name), node_key(&node)],
+            "restart_requested",
+            json!({ "by": by, "instance": name, "node": node, "unit": unit, "reason": reason }),
+            format!("{by} requested a restart of {} on {node}: {reason}", target(name, unit)),
+        );
+        Ok(())
+    }
+
+    /// Why no holder process would carry out a restart now, with the next step.
+    fn restart_blocker(&self, record: &InstanceRecord, home: &NodeRecord) -> Option<String> {
+        let (name, node) = (&record.instance.name, &record.node);
+        if self.is_stopped(record) {
+            return Some(format!("it is stopped; run `hactl instance start {name}`"));
+        }
+        if !matches!(home.state, NodeState::Active { .. }) || matches!(home.verdict, Verdict::Failed(_)) {
+            return Some(format!("its node {node} is down; see `hactl explain {name}`"));
+        }
+        if let Some(fault) = home.holder_fault() {
+            return Some(format!(
+                "{node} cannot restart it: {fault}; check `systemctl status ha-agent-hold` there"
+            ));
+        }
+        if home.holding_of(record).is_none() {
+            return Some(format!("{node} has not begun to set it up; see `hactl instance show {name}`"));
+        }
+        home.may_have_old_holder().then(|| {
+            format!(
+                "ha-agent on {node} is too old for this; upgrade it, or run `hactl instance reboot {name}`"
+            )
+        })
+    }
+
+    /// Ends the restart of the node's instance if the holder process has begun it, and now reports that the service runs or has failed.
+    pub(in crate::apply) fn conclude_restart(&mut self, events: &mut Events, node: &NodeId) {
+        let Some(record) = self.instance_on(node) else { return };
+        let holding = self.nodes.get(node).and_then(|home| home.holding_of(record));
+        let Some((restart, holding)) = record.restart.as_ref().zip(holding) else { return };
+        if !has_begun(restart, holding) {
+            return;
+        }
+
+        let failure = match &holding.state {
+            ServiceState::Running => None,
+            ServiceState::Failed { why } => Some(format!("the service has failed: {why}")),
+            ServiceState::Starting { .. }
+            | ServiceState::Restarting { .. }
+            | ServiceState::Stopping { .. } => {
+                return;
+            }
+        };
+        let name = record.instance.name.clone();
+        self.end_restart(events, &name, failure.as_deref());
+    }
+
+    /// Ends the instance's restart if a change has removed what it was to restart.
+    pub(in crate::apply) fn drop_obsolete_restart(&mut self, events: &mut Events, instance: &Instance) {
+        let restart = self.instances.get(&instance.name).and_then(|record| record.restart.as_ref());
+        if restart.is_some_and(|it| check_units(instance, it.unit.as_ref()).is_err()) {
+            self.end_restart(events, &instance.name, Some("the unit was removed"));
+        }
+    }
+
+    pub(in crate::apply) fn end_all_restarts(&mut self, events: &mut Events, why: &str) {
+        let restarting = self.instances.values().filter(|it| it.restart.is_some());
+        for name in Vec::from_iter(restarting.map(|it| it.instance.name.clone())) {
+            self.end_restart(events, &name, Some(why));
+        }
+    }
+
+    /// Ends the instance's restart, if it has one. `failure` is `None` if the service runs.
+    pub(in crate::apply) fn end_restart(
+        &mut self,
+        events: &mut Events,
+        name: &InstanceId,
+        failure: Option<&str>,
+    ) {
+        let Some(record) = self.instances.get_mut(name) else { return };
+        let Some(Restart { token, unit }) = record.restart.take() else { return };
+
+        let (node, target) = (&record.node, target(name, unit.as_ref()));
+        let text = match failure {
+            None => format!("the restart of {target} is done"),
+            Some(why) => format!("the restart of {target} has ended: {why}"),
+        };
+        events.push(
+            &[instance_key(name), node_key(node)],
+            "restart_ended",
+            json!({ "instance": name, "node": node, "token": token, "why": failure }),
+            text,
+        );
+    }
+
+    /// The next step for somebody who tries to start an instance that is not stopped.
+    pub(in crate::apply) fn restart_advice(&self, instance: &Instance) -> String {
+        let has_restart = self.level >= Level::INSPECTIONS && !instance.units.is_empty();
+        let verb = if has_restart { "restart" } else { "reboot" };
+        format!("to stop it and start it again, run `hactl instance {verb} {}`", instance.name)
+    }
+}
+
+fn has_begun(restart: &Restart, holding: &Holding) -> bool {
+    holding.restarted >= Some(restart.token)
+}
+
+/// `shop`, or `nginx.service of shop`.
+fn target(name: &InstanceId, unit: Option<&UnitName>) -> String {
+    unit.map_or_else(|| name.to_string(), |unit| format!("{unit} of {name}"))
+}
+
+fn check_units(instance: &Instance, unit: Option<&UnitName>) -> Result<(), Rejected> {
+    let Instance { name, units, .. } = instance;
+    let why = match unit {
+        _ if units.is_empty() => {
+            format!("it has no units; to stop it and start it again, run `hactl instance reboot {name}`")
+        }
+        Some(unit) if !units.contains(unit) => {
+            let known = Vec::from_iter(units.iter().map(UnitName::as_str));
+            format!("{unit} is not among its units; name one of {}", known.join(", "))
+        }
+        Some(_) | None => return Ok(()),
+    };
+    Err(Rejected::BadValue { what: instance_key(name), why })
+}
+
+/// The record has room for one restart. A new one takes the place of one that has not begun only if it restarts those units too.
+fn check_replaces_nothing(
+    record: &InstanceRecord,
+    home: &NodeRecord,
+    unit: Option<&UnitName>,
+) -> Result<(), Rejected> {
+    let Some(earlier) = &record.restart else { return Ok(()) };
+    let is_included = unit.is_none() || unit == earlier.unit.as_ref();
+    if is_included || home.holding_of(record).is_some_and(|holding| has_begun(earlier, holding)) {
+        return Ok(());
+    }
+
+    let action = format!("restart {}", target(&record.instance.name, earlier.unit.as_ref()));
+    Err(Rejected::AlreadyIntended { action, token: earlier.token })
+}
+
+#[cfg(test)]
+mod tests;

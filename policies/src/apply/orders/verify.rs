@@ -1,0 +1,106 @@
+//! A state that may be out of date: restored from a backup, or taken over from one survivor.
+//!
+//! Instances may have moved since that state was written, so acting on the state could start an instance twice or power off its current
+//! node. The cluster therefore only monitors until an operator has compared the state with the servers and armed the cluster.
+
+use crate::apply::events::Events;
+use crate::apply::{instance_key, node_key, not_found, wrong_state};
+use crate::model::{Rejected, Verdict};
+use crate::state::{ClusterState, NodeState, Order, Verification};
+use serde_json::json;
+use vocabulary::*;
+
+/// More placements than any restore loses. Epochs are never used again, so one that a node makes up could leave none for other instances.
+const FORGOTTEN_EPOCHS_MAX: u64 = 1 << 32;
+
+impl ClusterState {
+    /// Marks the state as unverified. Disarms the cluster and drops pending orders and drills, which may have been executed or cancelled
+    /// since the state was written.
+    pub(in crate::apply) fn mark_unverified(
+        &mut self,
+        events: &mut Events,
+        by: &str,
+        reason: &str,
+    ) -> Result<(), Rejected> {
+        self.arm(events, by, false, reason, None);
+        self.verification = Verification::Due(self.armed.order.clone());
+        let order = Order::new(by, "it may be out of date", events.at);
+        for request in Vec::from_iter(self.pending().into_iter().map(|(request, _)| request)) {
+            self.withdraw(events, &request, &order)?;
+        }
+        if self.level >= vocabulary::Level::SERVICES {
+            self.end_drills(events, "the cluster's records may be out of date");
+        }
+        if self.level >= Level::INSPECTIONS {
+            self.end_all_restarts(events, "the cluster's records may be out of date");
+            for holder in self.nodes.values_mut().filter_map(|record| record.holder.as_mut()) {
+                holder.is_outdated = true;
+            }
+        }
+        Ok(())
+    }
+
+    /// Records that the instance runs on another node. Neither node is touched, so the old node is cordoned.
+    pub(in crate::apply) fn adopt(
+        &mut self,
+        events: &mut Events,
+        (name, node, seen): (&InstanceId, &NodeId, Epoch),
+        Order { by, reason, .. }: &Order,
+    ) -> Result<(), Rejected> {
+        let record = self.instances.get(name).ok_or_else(|| not_found("instance", name))?;
+        if self.unverified().is_none() {
+            let why = "it can be corrected only after a restore or recovery; move it with `hactl node drain`";
+            return Err(Rejected::InUse { what: instance_key(name), why: why.to_owned() });
+        }
+        let (old, target) = (record.node.clone(), self.node(node)?);
+        if old == *node || self.instance_on(node).is_some() {
+            return Err(wrong_state(target, "free; adopt its own instance to another node first"));
+        }
+        let networks = &record.instance.networks;
+        let unfit = (target.node.ports.len() < networks.len()).then(|| format!("too few ports for {name}"));
+        if let Some(why) = unfit
+            .or_else(|| crate::rules::placement::port_mismatch(networks, &target.node.ports, &self.providers))
+        {
+            return Err(Rejected::BadValue { what: node_key(node), why });
+        }
+        // Use the epoch that the node's holder process reports: in any other epoch, the holder would stop the service and start it again.
+        let held = target.holding().filter(|holding| holding.instance == *name).map(|holding| holding.epoch);
+        let epoch = Epoch(record.epoch.0.saturating_add(1)).max(seen).max(held.unwrap_or_default());
+        if self.level >= Level::INSPECTIONS && epoch.0.saturating_sub(record.epoch.0) > FORGOTTEN_EPOCHS_MAX {
+            let why = format!("it reports epoch {}, which no leader gave it; restart its agent", epoch.0);
+            return Err(Rejected::BadValue { what: node_key(node), why });
+        }
+
+        let from = self.node_mut(&old)?;
+        if matches!(from.state, NodeState::Active { .. }) {
+            (from.state, from.verdict, from.cordoned) = (NodeState::Spare, Verdict::Unknown, true);
+        }
+        (from.withheld, from.approved) = (None, None);
+        self.node_mut(node)?.state = NodeState::Active { instance: name.clone() };
+        if let Some(record) = self.instances.get_mut(name) {
+            (record.node, record.epoch, record.evacuate) = (node.clone(), epoch, None);
+            (record.pause, record.is_new) = (None, false);
+        }
+        self.note_key_known(name);
+        // If the new node reports holding the instance, that report is newer than whatever is recorded for the old node.
+        match self.node(node)?.holding().is_some_and(|holding| holding.instance == *name) {
+            true => self.node_mut(&old)?.forget_holding(),
+            false => self.note_foreign_parts(&old, events.index),
+        }
+        self.node_mut(node)?.leftovers = None;
+        let about = [instance_key(name), node_key(&old), node_key(node)];
+        events.push(
+            &about,
+            "adopted",
+            json!({ "by": by, "instance": name, "node": node, "epoch": epoch, "reason": reason }),
+            format!("{by} recorded that {name} runs on {node}: {reason}"),
+        );
+        events.push(
+            &about,
+            "node_abandoned",
+            json!({ "node": old, "instance": name }),
+            format!("{old} is out of use; check that it is off and has no access to the volumes of {name}"),
+        );
+        Ok(())
+    }
+}

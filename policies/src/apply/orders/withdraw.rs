@@ -1,0 +1,131 @@
+//! Stores the orders of operators and owners that have to wait, and ends those that are cancelled or expire.
+
+use crate::apply::events::Events;
+use crate::apply::{instance_key, node_key, not_found};
+use crate::model::{Cause, Decision, Rejected, Request};
+use crate::state::orders::ORDER_WAIT_MAX;
+use crate::state::{ClusterState, Evacuation, NodeState, Order};
+use serde_json::json;
+use vocabulary::*;
+
+impl ClusterState {
+    /// Builds the stored form of a pending order. If the new order repeats `same`, the existing order stays and its expiry is extended.
+    pub(in crate::apply) fn pending_order(
+        &self,
+        events: &Events,
+        order: Order,
+        same: Option<&Order>,
+    ) -> Order {
+        if self.level < Level::SERVICES {
+            return order;
+        }
+        let until = Some(Wall(events.at.0.saturating_add(ORDER_WAIT_MAX.0)));
+        // An operator's order replaces an owner's order, because an operator has more rights.
+        let retained = same.filter(|same| order.is_owners() || !same.is_owners());
+        Order {
+            until,
+            id: same.map_or(Some(events.index), |same| same.id),
+            ..retained.cloned().unwrap_or(order)
+        }
+    }
+
+    /// Stores an order to move the instance, and returns its node.
+    pub(in crate::apply) fn queue_move(
+        &mut self,
+        events: &Events,
+        name: &InstanceId,
+        evacuation: Evacuation,
+    ) -> Result<NodeId, Rejected> {
+        let record = self.instances.get(name).ok_or_else(|| not_found("instance", name))?;
+        let (node, same) = (record.node.clone(), record.evacuate.as_ref().map(|it| &it.order));
+        let order = self.pending_order(events, evacuation.order.clone(), same);
+        if let Some(record) = self.instances.get_mut(name) {
+            record.evacuate = Some(Evacuation { order, ..evacuation });
+        }
+        self.node_mut(&node)?.withheld = None;
+        Ok(node)
+    }
+
+    pub(in crate::apply) fn expire(
+        &mut self,
+        events: &mut Events,
+        request: &Request,
+    ) -> Result<(), Rejected> {
+        if !self.withdrawable(request)?.has_expired(events.at) {
+            return Err(Rejected::NothingLapsed);
+        }
+        self.withdraw(
+            events,
+            request,
+            &Order::own(&format!("it could not begin within {ORDER_WAIT_MAX}"), events.at),
+        )
+    }
+
+    /// Cancels only this order, and the failover that was reserved for it.
+    pub(in crate::apply) fn withdraw(
+        &mut self,
+        events: &mut Events,
+        request: &Request,
+        order: &Order,
+    ) -> Result<(), Rejected> {
+        let (Order { by, reason, .. }, given) = (order, self.withdrawable(request)?);
+        self.may_end(by, given)?;
+        let given_by = given.by.clone();
+        let node = match request {
+            Request::Evacuate(name) | Request::Move(name) => {
+                self.instances.get(name).ok_or_else(|| not_found("instance", name))?.node.clone()
+            }
+            Request::Drain(node) | Request::Fence(node) | Request::Release(node) => node.clone(),
+        };
+        let instance = self.instances.on(&node).map(|record| record.instance.name.clone());
+        let about = Vec::from_iter(instance.iter().map(instance_key).chain([node_key(&node)]));
+        events.push(
+            &about,
+            "order_cancelled",
+            json!({ "by": by, "request": request, "reason": reason }),
+            format!("{by} cancelled the order by {given_by} to {request}: {reason}"),
+        );
+        let fence_order = self.node(&node)?.fence_order.clone();
+        if let Some(id) = self.plan_of_request(request).map(|plan| plan.id) {
+            self.cancel_plan(events, id, format!("failover {id} cancelled before any action was taken"))?;
+        }
+        let record = self.node_mut(&node)?;
+        (record.fence_order, record.withheld) = (fence_order, None);
+        match request {
+            Request::Fence(_) => record.fence_order = None,
+            Request::Release(_) => {
+                if let NodeState::Cleaning { plan: Some(plan), proof: Some(proof), .. } = &record.state {
+                    record.state =
+                        NodeState::Quarantined { plan: *plan, proof: proof.clone(), unclean: None };
+                }
+            }
+            Request::Evacuate(_) | Request::Move(_) | Request::Drain(_) => {
+                if matches!(request, Request::Drain(_)) {
+                    let text = format!("{node} stays cordoned until `hactl node uncordon {node}`");
+                    events.push(&about, "still_cordoned", json!({ "node": node }), text);
+                }
+                if let Some(record) = instance.and_then(|name| self.instances.get_mut(&name)) {
+                    record.evacuate = None;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Rejects a failover decision whose order is no longer pending. A leader may have decided to execute the order just as it was
+    /// cancelled.
+    pub(in crate::apply) fn check_still_ordered(&self, decision: &Decision) -> Result<(), Rejected> {
+        if decision.cause != Cause::Ordered || self.level.is_first() {
+            return Ok(());
+        }
+        let from = self.node(&decision.from)?;
+        let is_valid = match decision.instance.as_ref().and_then(|name| self.instances.get(name)) {
+            Some(record) => match &record.evacuate {
+                Some(waiting) => waiting.order.id == decision.order,
+                None => decision.order.is_none() && matches!(from.state, NodeState::Quarantined { .. }),
+            },
+            None => from.fence_order.is_some(),
+        };
+        if is_valid { Ok(()) } else { Err(not_found("order to fence", &decision.from)) }
+    }
+}

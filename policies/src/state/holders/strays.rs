@@ -1,0 +1,138 @@
+//! Strays: parts of an instance that are in use on a node that does not hold it.
+//!
+//! Leftovers are what the cluster has handed out and not got back (`leftovers.rs`). Strays are what the holder processes find, whoever set
+//! it up. Both hold a start back through [`ClusterState::held_elsewhere`]. Neither stops a service that runs.
+
+use crate::model::{Verdict, Waiting};
+use crate::state::{ClusterState, InstanceRecord, NodeRecord};
+use vocabulary::*;
+
+impl NodeRecord {
+    /// The strays that the node's holder process last reported, unless the node is proven off.
+    pub fn strays(&self) -> impl Iterator<Item = (&InstanceId, &Strays)> {
+        self.holder.iter().filter(|_| !self.is_proven_off()).flat_map(|holder| &holder.status.strays)
+    }
+
+    /// Why the instance may not start on any other node, if this one has strays of it.
+    pub(crate) fn strays_of(&self, instance: &InstanceId) -> Option<Waiting> {
+        let (_, strays) = self.strays().find(|(name, _)| *name == instance)?;
+        Some(Waiting::Strays { node: self.node.name.clone(), what: stray_parts(strays) })
+    }
+
+    /// The revision that the holder process has covered, if it can be expected to cover a newer one.
+    fn inspected(&self) -> Option<LogIndex> {
+        let holder = self.holder.as_ref()?;
+        let is_heard = self.verdict == Verdict::Healthy && !holder.is_silent && !self.is_proven_off();
+        holder.status.inspected.filter(|_| is_heard && holder.status.stale.is_none())
+    }
+}
+
+/// `volume data, address 192.0.2.50`
+pub(crate) fn stray_parts(strays: &Strays) -> String {
+    let volumes = strays.volumes.iter().map(|it| format!("volume {}", it.volume));
+    let addresses = strays.addresses.iter().map(|it| format!("address {it}"));
+    let units = strays.units.iter().map(|it| format!("unit {it}"));
+    Vec::from_iter(volumes.chain(addresses).chain(units)).join(", ")
+}
+
+/// True if one of the strays is a volume or an address that the instance has yet to add to `holding`.
+fn adds_any_of(instance: &Instance, holding: &Holding, strays: &Strays) -> bool {
+    let mut volumes = instance.volumes.iter().filter(|it| !holding.volumes.contains(it));
+    let addresses = instance.addresses.iter().map(|it| it.address.ip);
+    let mut addresses = addresses.filter(|it| !holding.addresses.contains(it));
+    volumes.any(|it| strays.volumes.contains(it)) || addresses.any(|it| strays.addresses.contains(&it))
+}
+
+pub(crate) fn has_all_parts(instance: &Instance, holding: &Holding) -> bool {
+    instance.volumes.iter().all(|it| holding.volumes.contains(it))
+        && instance.addresses.iter().all(|it| holding.addresses.contains(&it.address.ip))
+}
+
+impl ClusterState {
+    /// The services that the node's holder process looks for. The list changes only with [`Self::holder_watch_revision`].
+    pub fn holder_watch(&self, node: &NodeId) -> Option<WatchList> {
+        let (revision, record) = (self.holder_watch_revision(node)?, self.nodes.get(node)?);
+        let visible = self.instances_visible_to(record);
+        let services = visible.map(|it| self.described_service(&it.instance, &record.node)).collect();
+        Some(WatchList { revision, services })
+    }
+
+    /// `None` if the node gets no list. In a large cluster, an active node gets none: each change would be sent to thousands of them.
+    pub fn holder_watch_revision(&self, node: &NodeId) -> Option<LogIndex> {
+        let gets_list = self.level >= Level::INSPECTIONS && self.holder_pause(node).is_none();
+        gets_list.then_some(self.watch_revision)
+    }
+
+    /// Adds the known strays to the report of a holder process that has restarted, and has not yet looked for them.
+    pub(crate) fn keep_uninspected_strays(&self, record: &NodeRecord, report: &mut HolderReport) {
+        let is_same_boot = record.binding().is_some_and(|it| it.identity.has_sent(report));
+        let will_inspect = self.holder_watch_revision(&record.node.name).is_some_and(|it| it > LogIndex(0));
+        let has_not_inspected = report.status.inspected == Some(LogIndex(0));
+
+        if is_same_boot && will_inspect && has_not_inspected {
+            for (instance, strays) in record.strays() {
+                report.status.strays.entry(instance.clone()).or_insert_with(|| strays.clone());
+            }
+        }
+    }
+
+    /// True if the node is about to take over what it finds of the instance. Its holder reports it if it cannot.
+    pub(crate) fn will_adopt(&self, node: &NodeId, instance: &InstanceId) -> bool {
+        self.instances.get(instance).is_some_and(|record| record.node == *node && !self.is_stopped(record))
+    }
+
+    /// Why the instance's node may not yet set up what it lacks of the instance.
+    pub(crate) fn start_blocker(&self, record: &InstanceRecord, home: &NodeRecord) -> Option<String> {
+        let in_use = match home.holding_of(record) {
+            // A take-over lists its parts from the start, and may get its volumes much later.
+            Some(holding)
+                if holding.reached.is_none()
+                    && let Some(reason) = self.strays_elsewhere(record) =>
+            {
+                Some(reason)
+            }
+            Some(holding) if has_all_parts(&record.instance, holding) => return None,
+            Some(holding) => self.new_part_in_use(record, holding),
+            None => self.held_elsewhere(record),
+        };
+        if let Some(reason) = in_use {
+            return Some(reason.to_string());
+        }
+
+        let (node, name) = (self.uninspected_node(record)?, &record.instance.name);
+        Some(format!("{node} has not yet checked that it uses no part of {name}"))
+    }
+
+    /// A node's last report can be older than the instance's name or project, so its strays count only while it is trusted.
+    pub(crate) fn strays_elsewhere(&self, record: &InstanceRecord) -> Option<Waiting> {
+        let others = self.nodes.to_reconcile().filter(|it| it.node.name != record.node);
+        others.filter(|it| it.is_trusted_with(record)).find_map(|it| it.strays_of(&record.instance.name))
+    }
+
+    /// The strays that keep a node that already holds the instance from adding a volume or an address.
+    fn new_part_in_use(&self, record: &InstanceRecord, holding: &Holding) -> Option<Waiting> {
+        let (instance, name) = (&record.instance, &record.instance.name);
+        let is_in_the_way = |other: &&NodeRecord| {
+            other.node.name != record.node
+                && other.is_trusted_with(record)
+                && other.strays().any(|(of, strays)| of == name && adds_any_of(instance, holding, strays))
+        };
+        self.nodes.to_reconcile().find(is_in_the_way)?.strays_of(name)
+    }
+
+    /// A node that has yet to look for the instance as it is now. A failover waits for none.
+    fn uninspected_node(&self, record: &InstanceRecord) -> Option<&NodeId> {
+        let needed = record.needs_revision?;
+        if self.plan_of_instance(&record.instance.name).is_some() {
+            return None;
+        }
+
+        let is_behind = |name: &NodeId, other: &NodeRecord| {
+            other.inspected().is_some_and(|covered| covered < needed)
+                && other.is_trusted_with(record)
+                && self.holder_watch_revision(name).is_some()
+        };
+        let mut others = self.nodes.iter().filter(|(name, _)| **name != record.node);
+        others.find(|(name, other)| is_behind(name, other)).map(|(name, _)| name)
+    }
+}

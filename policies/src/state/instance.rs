@@ -1,0 +1,133 @@
+//! An instance's record: where it runs, and what has been ordered for it.
+
+pub(crate) mod backup;
+pub(super) mod disk_copy;
+mod pause;
+pub(super) mod reservation;
+mod stored;
+
+use crate::state::{Backup, DependencyRecord, DiskCopy, Order, Reservations};
+use crate::util::records::Indexed;
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+use utoipa::ToSchema;
+use vocabulary::*;
+
+impl Indexed for InstanceRecord {
+    fn tokens(&self) -> impl Iterator<Item = LogIndex> {
+        self.backups.iter().flat_map(|backup| &backup.intents).map(|intent| intent.token)
+    }
+
+    fn needs_reconcile(&self) -> bool {
+        self.evacuate.is_some()
+            || self.pause.as_ref().is_some_and(Order::is_start)
+            || self.backing_up().is_some()
+            || self.lacks_disk_volume()
+            || self.dependencies.is_open()
+    }
+
+    fn testers(&self) -> impl Iterator<Item = &NodeId> {
+        self.dependencies.testers().chain(self.dependencies.retests.keys())
+    }
+
+    fn home(&self) -> Option<&NodeId> {
+        Some(&self.node)
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(from = "stored::StoredInstance")]
+pub struct InstanceRecord {
+    /// The configured instance. Shared, like [`NodeRecord::node`].
+    pub instance: Arc<Instance>,
+    /// The node that it belongs to now.
+    pub node: NodeId,
+    /// Incremented on each placement.
+    pub epoch: Epoch,
+    /// An operator's order to move it.
+    pub evacuate: Option<Evacuation>,
+    /// The policy that protects it, selected at the last inventory or policy change.
+    pub policy: PolicyId,
+    /// Its most recent backups, oldest first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub backups: Vec<Backup>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub copy: Option<Box<DiskCopy>>,
+    /// The instance was moved because its service had failed. While this is set, another service failure does not move it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub was_moved: bool,
+    /// Set while it is stopped on purpose, or starting again (`desired.rs`).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pause: Option<Order>,
+    /// The instance has not yet been seen running on its node. The inventory may name the wrong node, so the instance does not fail over.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_new: bool,
+    #[serde(skip_serializing_if = "Reservations::is_empty")]
+    pub reservations: Reservations,
+    /// The revision that the other nodes' inspections must cover before the instance takes a volume or an address (`strays.rs`).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub needs_revision: Option<LogIndex>,
+    /// The restart that was ordered in this epoch, until the holder process has reported its result (`restart.rs`).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub restart: Option<Restart>,
+    #[serde(skip_serializing_if = "DependencyRecord::is_empty")]
+    pub dependencies: DependencyRecord,
+}
+
+impl InstanceRecord {
+    /// True while the volume for the copy of the instance's local disk has not been created yet.
+    pub(crate) fn lacks_disk_volume(&self) -> bool {
+        self.copy.is_some() && self.instance.disk.is_none()
+    }
+
+    /// The backup that an operator has ordered to be restored.
+    pub(crate) fn restoring(&self) -> Option<BackupId> {
+        self.evacuate.as_ref()?.restore
+    }
+}
+
+/// An operator's order to move an instance off its node, whatever the node's health.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Evacuation {
+    #[serde(flatten)]
+    pub order: Order,
+    /// How long the node's system has to shut down before the node is fenced; absent: it is fenced at once.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub shutdown: Option<Millis>,
+    /// The backup to restore during the move.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restore: Option<BackupId>,
+    /// With `restore`: the instance starts again on its own node.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub in_place: bool,
+    /// Set by `hactl instance move`, which unlike a drain leaves the node in use.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub destination: Option<Destination>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Destination {
+    AnySpare,
+    Spare(NodeId),
+}
+
+impl Destination {
+    pub fn spare(&self) -> Option<&NodeId> {
+        match self {
+            Destination::AnySpare => None,
+            Destination::Spare(node) => Some(node),
+        }
+    }
+}
+
+impl Evacuation {
+    /// An immediate move to any spare, without a restore.
+    pub fn new(order: Order) -> Self {
+        Evacuation { order, shutdown: None, restore: None, in_place: false, destination: None }
+    }
+
+    pub fn is_drain(&self) -> bool {
+        self.shutdown.is_some() && self.destination.is_none()
+    }
+}

@@ -1,0 +1,194 @@
+//! The copy of an instance's local disk: its stages, and what a failover may start from (`docs/local-disks.md`).
+//!
+//! While a copy is whole, its node acknowledges no write that the volume lacks, so revoking the volume fences the disk too (R3).
+//! The node continues without the copy only after [`CopyStage::Apart`] is committed, which never happens once a failover is decided.
+
+use crate::model::disk_verification::{PendingVerification, VerificationResult};
+use crate::model::{Phase, RecoveryPoint, Rollback, Verdict, Waiting};
+use crate::policy::window::second;
+use crate::state::{ClusterState, InstanceRecord, NodeRecord, NodeState};
+use serde::{Deserialize, Serialize};
+use std::fmt;
+use utoipa::ToSchema;
+use vocabulary::*;
+
+impl ClusterState {
+    /// How much of the local disk a failover may lose, if the policy protects it.
+    pub fn loss_max(&self, record: &InstanceRecord) -> Option<Millis> {
+        self.policies.get(&record.policy)?.policy.disks.loss_max
+    }
+
+    /// True if the policy protects the instance's local disk, or if a copy remains after `disks.loss_max` was removed from the policy.
+    pub(crate) fn protects_disk(&self, record: &InstanceRecord) -> bool {
+        record.copy.is_some() || self.loss_max(record).is_some()
+    }
+
+    /// The `loss_max` of a disk copy that is updated in periodic rounds instead of on every write; otherwise `None`.
+    pub fn rounds(&self, record: &InstanceRecord) -> Option<Millis> {
+        self.loss_max(record).filter(|loss_max| *loss_max > Millis(0))
+    }
+
+    /// The response to a node's disk guard.
+    pub fn disk_response(&self, node: &NodeId) -> DiskResponse {
+        if self.unverified().is_some() {
+            return DiskResponse::Waits(
+                "the cluster's records may be out of date; run `hactl verify`".to_owned(),
+            );
+        }
+        let Some(home) = self.nodes.get(node) else {
+            return DiskResponse::Waits(format!("there is no node {node}"));
+        };
+        let Some(record) = self.served_by(home) else {
+            let halts = || DiskResponse::Halts(format!("{node} is {}", home.state));
+            return home.offered_to().map_or_else(halts, DiskResponse::Offers);
+        };
+        let copy = record.copy.as_deref();
+        DiskResponse::Runs(DiskOrders {
+            instance: record.instance.name.clone(),
+            epoch: record.epoch,
+            version: copy.map_or(LogIndex(0), |copy| copy.version),
+            stage: copy.map_or(CopyStage::Apart, |copy| copy.stage),
+            was_whole: copy.is_some_and(|copy| copy.was_whole),
+            volume: record.instance.disk.as_ref().map(|disk| disk.volume.volume.clone()),
+            verify: copy.and_then(|copy| copy.verifying).map(|verifying| verifying.order),
+        })
+    }
+
+    /// The volume that holds the copy of this node's local disk.
+    pub fn disk_volume(&self, node: &NodeId) -> Option<&Volume> {
+        Some(&self.served_by(self.nodes.get(node)?)?.instance.disk.as_ref()?.volume)
+    }
+
+    pub(crate) fn served_by(&self, home: &NodeRecord) -> Option<&InstanceRecord> {
+        self.instance_on(&home.node.name).filter(|_| matches!(home.state, NodeState::Active { .. }))
+    }
+
+    /// The action that creates the copy's volume, if it has none yet.
+    pub(crate) fn make_volume_action(&self, home: &NodeRecord) -> Option<Action> {
+        let record = self.served_by(home).filter(|record| record.lacks_disk_volume())?;
+        let DiskCopy { volume: Volume { provider, volume }, size, .. } = record.copy.as_deref()?.clone();
+        Some(Action::MakeVolume { node: home.node.name.clone(), provider, volume, size })
+    }
+
+    /// The older state that the instance would restart from if its node failed at `failed`, and whether the policy accepts the loss.
+    ///
+    /// # Errors
+    /// [`Waiting::NoDiskCopy`] if there is nothing to start from.
+    pub(crate) fn fallback(
+        &self,
+        record: &InstanceRecord,
+        failed: Option<Wall>,
+    ) -> Result<Option<(RecoveryPoint, bool)>, Waiting> {
+        let copy = match record.copy.as_deref() {
+            None if self.loss_max(record).is_none() => return Ok(None),
+            Some(copy) if copy.stage == CopyStage::Whole => return Ok(None),
+            copy => copy,
+        };
+        let Some(older) = copy.and_then(|copy| copy.older) else {
+            return Err(Waiting::NoDiskCopy { is_begun: copy.is_some() });
+        };
+        let is_within = |(loss_max, at): (Millis, Wall)| at.since(older.as_of) <= loss_max;
+        Ok(Some((older, self.rounds(record).zip(failed).is_some_and(is_within))))
+    }
+
+    /// Why the instance would not recover automatically if its node failed now.
+    pub fn disk_obstacle(&self, record: &InstanceRecord, now: Wall) -> Option<Waiting> {
+        match self.fallback(record, Some(now)) {
+            Ok(None | Some((_, true))) => unprotected(record),
+            Ok(Some((older, false))) => Some(behind(record, older)),
+            Err(why) => Some(why),
+        }
+    }
+
+    /// The data that would be lost if a move of the instance began now.
+    pub(crate) fn rollback(&self, record: &InstanceRecord) -> Result<Option<Rollback>, Waiting> {
+        let instance = &record.instance;
+        // Keep the rollback of the running failover: if its spare is abandoned, that spare may not have received the restored volumes.
+        if let Some(plan) = self.plan_of_instance(&instance.name).filter(|plan| plan.phase == Phase::Moving) {
+            return Ok(plan.decision.rollback.clone());
+        }
+        if let Some(backup) = record.restoring() {
+            return Ok(Some(Rollback::Backup(backup)));
+        }
+        let from = self.nodes.get(&record.node);
+        let failed = from.filter(|from| matches!(from.verdict, Verdict::Failed(_))).map(|from| from.judged);
+        let fallback = self.fallback(record, failed)?;
+        let loss = match fallback {
+            Some((older, false)) => Some(behind(record, older)),
+            None | Some((_, true)) => unprotected(record),
+        };
+        let unapproved = loss.filter(|_| from.is_none_or(|from| from.approved.is_none()));
+        unapproved.map_or_else(|| Ok(fallback.map(|(older, _)| Rollback::Disk(older))), Err)
+    }
+}
+
+fn behind(record: &InstanceRecord, older: RecoveryPoint) -> Waiting {
+    Waiting::DiskBehind { instance: record.instance.name.clone(), as_of: older.as_of }
+}
+
+fn unprotected(record: &InstanceRecord) -> Option<Waiting> {
+    let mounts = record.copy.as_ref().map(|copy| copy.unprotected.clone()).filter(|it| !it.is_empty())?;
+    Some(Waiting::UnprotectedMounts { instance: record.instance.name.clone(), mounts })
+}
+
+/// The copy of an instance's local disk (`disk_copy.rs`).
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct DiskCopy {
+    pub volume: Volume,
+    /// The size of the disk.
+    pub size: Bytes,
+    /// The epoch in which the instance booted from its own disk. In later epochs it boots the copy's kernel.
+    pub began: Epoch,
+    pub stage: CopyStage,
+    /// The log entry that set the stage. `since` is its time.
+    pub version: LogIndex,
+    pub since: Wall,
+    pub was_whole: bool,
+    /// The older state that a spare could start from while the copy is incomplete.
+    pub older: Option<RecoveryPoint>,
+    /// Sync progress: of the volume while it is being copied to, or of the local disk while the volume is whole.
+    pub percent: Option<u8>,
+    /// A fault, reported by the disk guard, that an operator must fix.
+    pub trouble: Option<String>,
+    /// Mount points whose data a spare would not have.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unprotected: Vec<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub verifying: Option<PendingVerification>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub verified: Option<VerificationResult>,
+}
+
+impl DiskCopy {
+    /// True if the volume's content is a state that the local disk had at some time.
+    pub(crate) fn is_consistent(&self) -> bool {
+        self.stage == CopyStage::Whole || self.older.is_some_and(|older| older.snapshot.is_none())
+    }
+
+    /// The size of the differences found by the last comparison, if there were any.
+    pub(crate) fn differing(&self) -> Option<Bytes> {
+        self.verified?.differing.filter(|size| *size > Bytes(0))
+    }
+}
+
+impl fmt::Display for DiskCopy {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match (self.stage, self.older) {
+            (CopyStage::Whole, _) if self.percent.is_some() => {
+                write!(f, "in sync; the local disk is being filled from it")
+            }
+            (CopyStage::Whole, _) if self.differing().is_some() => {
+                write!(f, "in use, but differs from the disk")
+            }
+            (CopyStage::Whole, _) => write!(f, "in sync"),
+            (CopyStage::Apart, Some(older)) => write!(f, "behind since {}", second(older.as_of)),
+            (CopyStage::Apart, None) => write!(f, "incomplete, and waiting for its volume"),
+            (CopyStage::Copying, Some(older)) => {
+                write!(f, "behind since {}, and catching up", second(older.as_of))
+            }
+            (CopyStage::Copying, None) if self.was_whole => write!(f, "catching up"),
+            (CopyStage::Copying, None) => write!(f, "being created"),
+        }?;
+        self.percent.map_or(Ok(()), |percent| write!(f, ", {percent} %"))
+    }
+}
