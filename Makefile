@@ -61,7 +61,7 @@ WITH_CLUSTER = $(if $(PROGRAMS),$(if $(wildcard $(PROGRAMS)/cluster),,programs),
 
 .PHONY: bench-peers
 bench-peers: $(WITH_CLUSTER) ## Measure beside Pacemaker, IPMI tools, etcd and a bare UDP loop (root; RUNS=10; PART=failover|service|dependencies|power|commit|heartbeats)
-	@NODES=$(NODES) chaos-tests/peers/run "$(or $(PROGRAMS),target/release)" $(RUNS) $(PART)
+	@NODES=$(NODES) chaos-tests/bench/peers/run "$(or $(PROGRAMS),target/release)" $(RUNS) $(PART)
 
 build: ## Build the programs that are shipped, optimised
 	$(call release,$(SHIPPED))
@@ -77,34 +77,34 @@ test: tools fmt-check lint-scripts tidy clippy unit smoke real test-console test
 
 .PHONY: test-console bench-console
 test-console: programs ## The web console in Chromium, with real members; screenshots of failures in target/console (SCENES=1: of each scene)
-	@.ci/timed $@ sh -ec 'for test in chaos-tests/console/*.test.mjs; do node $$test; done'
+	@.ci/timed $@ sh -ec 'for test in chaos-tests/system/console/*.test.mjs; do node $$test; done'
 
 bench-console: $(WITH_CLUSTER) ## Measure the web console's first paint, delay and search (PROGRAMS=DIR: of another build)
-	@PROGRAMS="$(or $(PROGRAMS),target/release)" RUNS=$(RUNS) node chaos-tests/console/bench.mjs
+	@PROGRAMS="$(or $(PROGRAMS),target/release)" RUNS=$(RUNS) node chaos-tests/system/console/bench.mjs
 
 .PHONY: test-service test-recipes soak-service soak-faults bench-holder
 test-service: $(if $(PROGRAMS),,programs) ## Fail PostgreSQL over between containers under systemd (root; otherwise SKIPPED; ONLY="hang drain"; PROGRAMS=DIR; OLD_PROGRAMS=DIR: upgrade from those)
-	@.ci/timed $@ chaos-tests/service/run "$(or $(PROGRAMS),target/debug)" test $(ONLY)
+	@.ci/timed $@ chaos-tests/system/service/run "$(or $(PROGRAMS),target/debug)" test $(ONLY)
 
 test-recipes: $(if $(PROGRAMS),,programs) ## Play recipes as written in those containers, then hang a server under a client (root; ONLY="redis podman"; PROGRAMS=DIR)
-	@.ci/timed $@ chaos-tests/service/run "$(or $(PROGRAMS),target/debug)" recipes $(ONLY)
+	@.ci/timed $@ chaos-tests/system/service/run "$(or $(PROGRAMS),target/debug)" recipes $(ONLY)
 
 .PHONY: test-pacemaker
 test-pacemaker: $(if $(PROGRAMS),,programs) ## Take it over from Pacemaker while it runs, and return it (root; otherwise SKIPPED; ONLY="way_back reboots"; PROGRAMS=DIR)
-	@.ci/timed $@ chaos-tests/service/run "$(or $(PROGRAMS),target/debug)" pacemaker $(ONLY)
+	@.ci/timed $@ chaos-tests/system/service/run "$(or $(PROGRAMS),target/debug)" pacemaker $(ONLY)
 
 soak-service: $(if $(PROGRAMS),,build) ## Fail it over again and again: no committed row lost, never two holders (root; FAILOVERS=30; PROGRAMS=DIR)
-	@chaos-tests/service/run "$(or $(PROGRAMS),target/release)" soak $(FAILOVERS)
+	@chaos-tests/system/service/run "$(or $(PROGRAMS),target/release)" soak $(FAILOVERS)
 
 soak-faults: $(if $(PROGRAMS),,programs) ## Random faults against it, judged by the machines and the client (root; SEED=n; FAULTS=count; ONLY="hang drain"; KEEP_GOING=1; OUTAGE_SECONDS=12; PROGRAMS=DIR)
-	@chaos-tests/service/run "$(or $(PROGRAMS),target/debug)" faults $(ONLY)
+	@chaos-tests/system/service/run "$(or $(PROGRAMS),target/debug)" faults $(ONLY)
 
 .PHONY: test-ocf
 test-ocf: tools $(if $(PROGRAMS),,programs) ## Run real OCF agents in those containers, alone and in a cluster (root; ONLY="pgsql held"; PROGRAMS=DIR)
-	@.ci/timed $@ chaos-tests/service/run "$(or $(PROGRAMS),target/debug)" ocf $(ONLY)
+	@.ci/timed $@ chaos-tests/system/service/run "$(or $(PROGRAMS),target/debug)" ocf $(ONLY)
 
 bench-holder: $(if $(PROGRAMS),,build) ## Measure a holder's processor time at rest, with 1 and with 100 services (root; PROGRAMS=DIR)
-	@chaos-tests/service/run "$(or $(PROGRAMS),target/release)" rest
+	@chaos-tests/system/service/run "$(or $(PROGRAMS),target/release)" rest
 
 test-chaos: rig-field ## Break the real programs (root; otherwise SKIPPED): 31 scenarios; SOAK=1h: by chance, as long (SEED=n)
 	@.ci/chaos-tools
@@ -138,15 +138,15 @@ lab-down: ## End the lab that is up
 	@target/release/lab down
 
 test-openstack: ## OpenStack's real services (root, Debian 12): every call, whole failovers (TRIALS="hang hang-volume", default: all, half an hour)
-	@chaos-tests/openstack/test
+	@chaos-tests/system/openstack/test
 
 .PHONY: test-lvm
 test-lvm: ## Which Cinder call cuts a writer off, with real LVM, tgt and LIO in QEMU (root, Debian 12; not in CI)
-	@ONLY=lvm chaos-tests/openstack/test
+	@ONLY=lvm chaos-tests/system/openstack/test
 
 .PHONY: test-volumes
 test-volumes: ## The holder against iSCSI, NVMe/TCP, NFS, multipath, reservations, RBD and VLANs in one QEMU machine (root, Debian; TESTS=WORD: only those)
-	@chaos-tests/volumes/test "$$($(CARGO) test --locked --package ha-agent --test all --no-run --message-format json-render-diagnostics | \
+	@chaos-tests/system/volumes/test "$$($(CARGO) test --locked --package ha-agent --test all --no-run --message-format json-render-diagnostics | \
 		sed -n 's|.*"executable":"\([^"]*/deps/all-[^"]*\)".*|\1|p')" $(TESTS)
 
 # Debian 13, with Ceph 18. The tests are built here, and run with its programs and libraries.
@@ -155,25 +155,25 @@ CEPH_TESTS = --test all -- --ignored --test-threads 2 ceph_cluster::tests::$(TES
 
 .PHONY: test-ceph bench-ceph
 test-ceph: programs ## The provider `ceph` and a member against real clusters of this machine's Ceph and of Debian 13's (root, Debian; TESTS=START: only names that start so)
-	@chaos-tests/ceph/install
+	@chaos-tests/system/ceph/install
 	@$(CARGO) test $(ALL) $(CEPH_TESTS)
-	@chaos-tests/ceph/install trixie $(CEPH_ROOT)
-	@$(CARGO) test $(ALL) --config "target.'cfg(all())'.runner=['$(CURDIR)/chaos-tests/ceph/within','$(CEPH_ROOT)']" $(CEPH_TESTS)
+	@chaos-tests/system/ceph/install trixie $(CEPH_ROOT)
+	@$(CARGO) test $(ALL) --config "target.'cfg(all())'.runner=['$(CURDIR)/chaos-tests/system/ceph/within','$(CEPH_ROOT)']" $(CEPH_TESTS)
 
 bench-ceph: ## Measure a Ceph fence beside the same fence by Ceph's own commands (root, Debian; RUNS=10)
-	@chaos-tests/ceph/install
+	@chaos-tests/system/ceph/install
 	@RUNS=$(RUNS) $(CARGO) test $(ALL) --test all -- --ignored --nocapture ceph_cluster::bench::
 
 .PHONY: test-proofs
 test-proofs: $(if $(PROGRAMS),,programs) ## Fail PostgreSQL over in QEMU with the BMC dead and the old node still writing (root, Debian; STORAGE=ceph|lio; FAILOVERS=20; PROGRAMS=DIR)
-	@chaos-tests/proofs/run "$(or $(PROGRAMS),target/debug)" "$(STORAGE)" $(if $(filter file,$(origin FAILOVERS)),20,$(FAILOVERS))
+	@chaos-tests/system/proofs/run "$(or $(PROGRAMS),target/debug)" "$(STORAGE)" $(if $(filter file,$(origin FAILOVERS)),20,$(FAILOVERS))
 
 .PHONY: test-sites
 test-sites: $(if $(PROGRAMS),,programs) ## Play the recipes for LVM, NFS and ZFS in QEMU, and fail them over (root, Debian; ONLY="mariadb lvm daily claims nfs", and on request "zfs pacemaker"; FAILOVERS=4; PROGRAMS=DIR)
-	@chaos-tests/sites/run "$(or $(PROGRAMS),target/debug)" $(if $(filter file,$(origin FAILOVERS)),4,$(FAILOVERS)) $(ONLY)
+	@chaos-tests/system/sites/run "$(or $(PROGRAMS),target/debug)" $(if $(filter file,$(origin FAILOVERS)),4,$(FAILOVERS)) $(ONLY)
 
 test-released: programs ## Data, flags, routes and metrics of earlier releases still work (root; RELEASED_PROGRAMS="COMMIT=FILE ...": rolling upgrades too)
-	@chaos-tests/released/check target/debug
+	@chaos-tests/system/released/check target/debug
 
 test-planted: ## Break a copy of the product in known ways, one at a time: the simulator or the operator must find each
 	$(CHAOS) planted
@@ -239,17 +239,17 @@ endif
 	@supervisor/packaging/build "$(or $(PROGRAMS),target/release)" "$(or $(PROGRAMS),target/$(HOST)/release)" target/packages
 
 lint-packages: $(if $(PROGRAMS),,programs) ## Check the packages with lintian, and follow every link inside them (PROGRAMS=DIR)
-	@.ci/timed $@ python3 -B chaos-tests/packages/lint.py "$(or $(PROGRAMS),target/debug)"
+	@.ci/timed $@ python3 -B chaos-tests/system/packages/lint.py "$(or $(PROGRAMS),target/debug)"
 
 test-static: ## Check that the static programs of `make packages` load no name service module (root; PROGRAMS=DIR)
-	@python3 -B chaos-tests/packages/static.py "$(or $(PROGRAMS),target/$(HOST)/release)"
+	@python3 -B chaos-tests/system/packages/static.py "$(or $(PROGRAMS),target/$(HOST)/release)"
 
 test-packages: $(if $(PROGRAMS),,programs) ## Play docs/members.md with the packages under systemd, then alerts, upgrade and removal (root; PROGRAMS=DIR)
-	@chaos-tests/packages/test "$(or $(PROGRAMS),target/debug)"
+	@chaos-tests/system/packages/test "$(or $(PROGRAMS),target/debug)"
 
 test-guide: $(if $(PROGRAMS),,build) ## Play docs/getting-started.md as written in QEMU machines (root; PROGRAMS=DIR; STAGES="rejoin power-cut")
-	@chaos-tests/guide/test "$(or $(PROGRAMS),target/release)"
+	@chaos-tests/system/guide/test "$(or $(PROGRAMS),target/release)"
 
 .PHONY: test-two-servers
 test-two-servers: $(if $(PROGRAMS),,programs) ## Play docs/two-servers.md as written in containers, under a writing client (root; ONLY="both-ways switch power-cut second-pair"; PROGRAMS=DIR)
-	@chaos-tests/two_servers/run "$(or $(PROGRAMS),target/debug)" $(ONLY)
+	@chaos-tests/system/two_servers/run "$(or $(PROGRAMS),target/debug)" $(ONLY)

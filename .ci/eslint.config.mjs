@@ -13,5 +13,5 @@ export default [
   { files: ["supervisor/console/**"], languageOptions: { globals: browser } },
   { ignores: ["supervisor/console/**"], languageOptions: { globals: nodeBuiltin } },
   // These tests also pass functions to the browser.
-  { files: ["chaos-tests/console/**"], languageOptions: { globals: browser } },
+  { files: ["chaos-tests/system/console/**"], languageOptions: { globals: browser } },
 ];

@@ -202,7 +202,7 @@ mod tests {
     #[test]
     fn the_running_service_of_release_0_3_is_kept_untouched() {
         let decision =
-            first_decision(include_str!("../../../chaos-tests/released/234af4f/holder-running.json"));
+            first_decision(include_str!("../../../chaos-tests/system/released/234af4f/holder-running.json"));
         let holding = decision.status.holding.unwrap();
         assert_eq!((holding.epoch, holding.state), (Epoch(1), ServiceState::Running));
         assert_eq!((holding.volumes.len(), holding.addresses.len()), (1, 1));
@@ -212,7 +212,7 @@ mod tests {
     #[test]
     fn a_release_that_release_0_3_has_begun_still_reports_its_volume() {
         let decision =
-            first_decision(include_str!("../../../chaos-tests/released/234af4f/holder-releasing.json"));
+            first_decision(include_str!("../../../chaos-tests/system/released/234af4f/holder-releasing.json"));
         let holding = decision.status.holding.unwrap();
         assert_eq!((holding.state.name(), holding.volumes.len()), ("stopping", 1));
     }

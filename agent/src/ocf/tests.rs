@@ -1,4 +1,4 @@
-//! Runs the fake agent of agent/tests/ocf. Real agents under systemd are tried in chaos-tests/service.
+//! Runs the fake agent of agent/tests/ocf. Real agents under systemd are tried in chaos-tests/system/service.
 
 use super::*;
 use std::fs::{self, Permissions};

@@ -48,7 +48,7 @@ pub(crate) const LAYERS: [(&str, &[&str]); 7] = [
             "cli",
         ],
     ),
-    ("chaos-tests/src", &["rack", "harness", "demo", "bench", "field", "lab", "cloud", "fuzzing", "cli"]),
+    ("chaos-tests/system/rigs/src", &["rack", "harness", "demo", "bench", "field", "lab", "cloud", "fuzzing", "cli"]),
 ];
 
 /// Maximum number of modules in one folder. `a.rs` and `a/` count as one, and tests as none.

@@ -46,7 +46,7 @@ fn no_folder_has_too_many_modules() {
     let paths = repository::ending(".rs").map(|(path, _)| path);
     none(
         layers::crowded(
-            paths.filter(|path| source::is_product(path) || path.starts_with("chaos-tests/src/")),
+            paths.filter(|path| source::is_product(path) || path.starts_with("chaos-tests/system/rigs/src/")),
         )
         .into_iter(),
     );
@@ -87,7 +87,7 @@ fn is_pure(path: &str) -> bool {
 
 #[test]
 fn every_serialized_name_is_pinned() {
-    const FILE: &str = "chaos-tests/released/pinned-names.txt";
+    const FILE: &str = "chaos-tests/system/released/pinned-names.txt";
     let sources = repository::ending(".rs").filter(|(path, _)| source::is_product(path));
     let mut found: Vec<Pin> = sources.flat_map(|(_, text)| pinned::types(text).unwrap()).collect();
     found.extend(pinned::metrics(repository::text("docs/reference/metrics.md")));
@@ -121,10 +121,10 @@ fn every_reason_has_a_scenario() {
 
 #[test]
 fn every_checker_has_a_planted_bug() {
-    let bugs = Vec::from_iter(repository::below("chaos-tests/planted").map(|(_, text)| text));
-    let of_simulator = planted::of_simulator(repository::below("chaos-tests/checkers/src"));
-    let of_operator = planted::of_operator(repository::below("chaos-tests/operator/src/checks"));
-    assert!(!of_simulator.is_empty(), "no checker was found in chaos-tests/checkers/src");
+    let bugs = Vec::from_iter(repository::below("chaos-tests/deterministic/planted").map(|(_, text)| text));
+    let of_simulator = planted::of_simulator(repository::below("chaos-tests/deterministic/checkers/src"));
+    let of_operator = planted::of_operator(repository::below("chaos-tests/deterministic/operator/src/checks"));
+    assert!(!of_simulator.is_empty(), "no checker was found in chaos-tests/deterministic/checkers/src");
     let unproven =
         [planted::unproven(&of_simulator, false, &bugs), planted::unproven(&of_operator, true, &bugs)];
     none(unproven.into_iter().flatten());

@@ -1,4 +1,4 @@
-//! Compares the product's serialized names and metrics with `chaos-tests/released/pinned-names.txt`.
+//! Compares the product's serialized names and metrics with `chaos-tests/system/released/pinned-names.txt`.
 //!
 //! Renaming a Rust field or variant silently renames it in the log, in messages between members and in the API. The golden file
 //! turns that into a test failure.

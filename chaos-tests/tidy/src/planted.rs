@@ -2,13 +2,13 @@
 
 use crate::manifest;
 
-/// The checkers among the files of `chaos-tests/checkers/src`. Each is called as its file.
+/// The checkers among the files of `chaos-tests/deterministic/checkers/src`. Each is called as its file.
 pub(crate) fn of_simulator<'a>(files: impl Iterator<Item = (&'a str, &'a str)>) -> Vec<&'a str> {
     let checkers = files.filter(|(_, text)| text.contains("\nimpl Checker for "));
     checkers.filter_map(|(name, _)| name.strip_suffix(".rs")).collect()
 }
 
-/// The same for `chaos-tests/operator/src/checks`, which holds nothing else.
+/// The same for `chaos-tests/deterministic/operator/src/checks`, which holds nothing else.
 pub(crate) fn of_operator<'a>(files: impl Iterator<Item = (&'a str, &'a str)>) -> Vec<&'a str> {
     files.filter_map(|(name, _)| name.strip_suffix(".rs")).filter(|name| *name != "mod").collect()
 }
@@ -26,6 +26,6 @@ pub(crate) fn unproven(checkers: &[&str], by_operator: bool, bugs: &[&str]) -> V
     let unproven = checkers.iter().filter(|checker| !bugs.iter().any(|bug| finds(checker, bug)));
     let mode = if by_operator { " and `mode = \"operator\"`" } else { "" };
     unproven
-        .map(|name| format!("no bug is planted for {name}: add one to chaos-tests/planted with `finds = [\"{name}\"]`{mode}"))
+        .map(|name| format!("no bug is planted for {name}: add one to chaos-tests/deterministic/planted with `finds = [\"{name}\"]`{mode}"))
         .collect()
 }

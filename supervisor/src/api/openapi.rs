@@ -108,12 +108,12 @@ mod tests {
         found
             .extend(entries(&description["components"]["schemas"]).map(|(name, _)| format!("schema {name}")));
         let golden =
-            include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/../chaos-tests/released/pinned-names.txt"));
+            include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/../chaos-tests/system/released/pinned-names.txt"));
         let is_api = |line: &&str| line.starts_with("route ") || line.starts_with("schema ");
         let pinned: BTreeSet<String> = golden.lines().filter(is_api).map(str::to_owned).collect();
         let (lost, new) =
             (Vec::from_iter(pinned.difference(&found)), Vec::from_iter(found.difference(&pinned)));
         assert!(lost.is_empty(), "these are gone from the API: {lost:#?}");
-        assert!(new.is_empty(), "add these to chaos-tests/released/pinned-names.txt: {new:#?}");
+        assert!(new.is_empty(), "add these to chaos-tests/system/released/pinned-names.txt: {new:#?}");
     }
 }

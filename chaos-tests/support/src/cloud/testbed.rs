@@ -1,4 +1,4 @@
-//! Where the testbed of `chaos-tests/openstack` is: for the live tests of all crates.
+//! Where the testbed of `chaos-tests/system/openstack` is: for the live tests of all crates.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -32,7 +32,7 @@ pub const PASSWORD: &str = "secret";
 
 /// Does something at a BMC, behind Ironic's back, and returns what that says: `bmc ipmi 1 freeze`.
 pub fn bmc(words: &[&str]) -> String {
-    let program = crate::in_repository("chaos-tests/openstack/bmc");
+    let program = crate::in_repository("chaos-tests/system/openstack/bmc");
     let output = Command::new(program).args(words).output().unwrap();
     assert!(output.status.success(), "bmc {words:?}: {}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8(output.stdout).unwrap().trim().to_owned()

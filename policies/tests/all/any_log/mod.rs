@@ -1,5 +1,5 @@
 //! Logs of any entries, sensible or not, and what must hold of the state that they leave.
-//! Why it exists: the properties here and the fuzz target `commands` (`chaos-tests/src/fuzzing`) say the same.
+//! Why it exists: the properties here and the fuzz target `commands` (`chaos-tests/system/rigs/src/fuzzing`) say the same.
 //! What it never does: know why an entry was rejected; only that what is left holds together.
 #![allow(
     clippy::indexing_slicing,

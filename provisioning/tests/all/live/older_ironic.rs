@@ -1,5 +1,5 @@
 //! A spare gets its port and is deployed by Ironic 29.0 (2025.1), which binds late and writes no network data.
-//! `chaos-tests/openstack/older-ironic` records the real service; every test run plays the recording.
+//! `chaos-tests/system/openstack/older-ironic` records the real service; every test run plays the recording.
 
 use crate::live::LiveFixture;
 use crate::{AlwaysPermit, done};
@@ -51,7 +51,7 @@ async fn a_spare_is_deployed_although_its_port_is_not_bound_yet() {
 }
 
 #[tokio::test]
-#[ignore = "needs Ironic 29.0: chaos-tests/openstack/older-ironic"]
+#[ignore = "needs Ironic 29.0: chaos-tests/system/openstack/older-ironic"]
 async fn record() {
     let bed = LiveFixture::new().await;
     let ((node, nic), port) = (bed.fresh("rf2").await, bed.new_port().await);

@@ -1,4 +1,4 @@
-//! Each transport against Linux's own servers, which `chaos-tests/volumes/storage` sets up. One test runs at a time.
+//! Each transport against Linux's own servers, which `chaos-tests/system/volumes/storage` sets up. One test runs at a time.
 
 mod probes;
 mod rbd;

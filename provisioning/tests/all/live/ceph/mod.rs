@@ -17,7 +17,7 @@ use vocabulary::{
     Action, BlockedNode, Check, Effect, Finding, LogIndex, Outcome, ProviderKind, Sealed, Volume,
 };
 
-const SCRIPTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../chaos-tests/ceph");
+const SCRIPTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../chaos-tests/system/ceph");
 const MEMBER: &str = "10.99.0.2";
 const N1: &str = "10.99.0.11";
 const N2: &str = "10.99.0.12";
@@ -65,7 +65,7 @@ struct Site {
 }
 
 impl Site {
-    /// `sizes` are the variables of `chaos-tests/ceph/cluster`. The pool has the image `a`.
+    /// `sizes` are the variables of `chaos-tests/system/ceph/cluster`. The pool has the image `a`.
     fn start(sizes: &str) -> Site {
         let dir = TempDir::new().unwrap();
         let ceph = Process::namespace(&format!("{SCRIPTS}/cluster {} stop", dir.path().display()));
@@ -114,7 +114,7 @@ impl Site {
         self.sh("ceph osd blocklist ls").contains(&format!("{address}:0/0 "))
     }
 
-    /// Starts `chaos-tests/ceph/writer` on a node.
+    /// Starts `chaos-tests/system/ceph/writer` on a node.
     fn writer(&self, node: &str, image: &str) -> Process {
         let script = format!("exec {} timeout 300 {SCRIPTS}/writer . {image}", self.on(node));
         Process::start(Command::new("sh").args(["-c", &script]).current_dir(&self.dir))

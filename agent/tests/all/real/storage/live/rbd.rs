@@ -1,4 +1,4 @@
-//! The kernel's RBD client against the Ceph cluster that `chaos-tests/volumes/test` starts outside the machine.
+//! The kernel's RBD client against the Ceph cluster that `chaos-tests/system/volumes/test` starts outside the machine.
 
 use super::{begin, partition, release, take};
 use crate::real::isolation::{assert_fails, assert_one, sh, wait_until};

@@ -1,4 +1,4 @@
-//! Persistent reservations against LIO, between two initiators that both run the holder's code. `chaos-tests/volumes/lun` is the array.
+//! Persistent reservations against LIO, between two initiators that both run the holder's code. `chaos-tests/system/volumes/lun` is the array.
 
 use super::{NONE, begin, iscsi, sessions, take};
 use crate::real::isolation::{assert_fails, assert_one, sh, wait_until};

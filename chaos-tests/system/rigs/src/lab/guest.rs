@@ -1,0 +1,216 @@
+//! What the emulated servers run: Debian's kernel, a system in memory, and the agent.
+//!
+//! Why it exists: the recipe is `chaos-tests/system/lab/guest/build`; here are the parts that each server has of its own, and the
+//! commands that are the servers. What it never does: install anything.
+
+use super::hardware::fabric::NicRole;
+use super::hardware::storage;
+use super::{Layout, MACHINES, at};
+use crate::harness::error::{HarnessError, system};
+use crate::harness::process::run;
+use crate::rack::description::MachineDescription;
+use axum::Router;
+use axum::body::Bytes;
+use axum::http::{HeaderMap, StatusCode, header};
+use axum::response::IntoResponse;
+use axum::routing::{MethodRouter, get};
+use policies::causes;
+use std::fs;
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::net::SocketAddrV4;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use tokio::net::TcpListener;
+use tokio::task::JoinHandle;
+
+/// Memory of a machine. Less than this and the kernel does not find room for the RAM disks.
+const MEMORY: &str = "384";
+
+/// The built parts that all machines share.
+#[derive(Clone, Debug)]
+pub struct GuestImage {
+    dir: PathBuf,
+}
+
+impl GuestImage {
+    /// Makes them in this directory, unless they are there. Fetches Debian's packages.
+    ///
+    /// # Errors
+    /// [`HarnessError`] with what the recipe said.
+    pub fn build(dir: &Path) -> Result<GuestImage, HarnessError> {
+        let recipe = Path::new(env!("CARGO_MANIFEST_DIR")).join("../lab/guest/build");
+        run(Command::new(recipe).arg(dir), None)?;
+        Ok(GuestImage { dir: dir.to_owned() })
+    }
+
+    /// One of the files: `vmlinuz`, `base.cpio`, `lab.cpio`.
+    pub fn read(&self, file: &str) -> Result<Vec<u8>, HarnessError> {
+        let path = self.dir.join(file);
+        fs::read(&path).map_err(system(format!("read {}", path.display())))
+    }
+
+    /// The program that is most of the system; the lab's DHCP server, too.
+    pub fn busybox(&self) -> PathBuf {
+        self.dir.join("busybox")
+    }
+
+    /// A RAM disk with the agent, the libraries that it is linked with, and files: the path in the guest and the contents. It
+    /// is put together below `tree`.
+    ///
+    /// # Errors
+    /// If a program that it takes fails, or a file cannot be written.
+    pub fn own_disk(
+        &self,
+        tree: &Path,
+        agent: &Path,
+        files: &[(&str, &str)],
+    ) -> Result<Vec<u8>, HarnessError> {
+        install(tree, agent, "ha-agent")?;
+        for (path, text) in files {
+            let to = tree.join(path.trim_start_matches('/'));
+            let parent = to.parent().unwrap_or(tree);
+            let written = fs::create_dir_all(parent).and_then(|()| fs::write(&to, text));
+            written.map_err(system(format!("write {}", to.display())))?;
+        }
+        let packed = tree.with_extension("cpio");
+        let mut pack = Command::new("sh");
+        pack.args(["-c", "find . | \"$0\" cpio -o -H newc > \"$1\""]).arg(self.busybox()).arg(&packed);
+        run(pack.current_dir(tree), None)?;
+        fs::read(&packed).map_err(system(format!("read {}", packed.display())))
+    }
+}
+
+/// Puts a program into `bin` of a tree, with the libraries that it is linked with.
+pub(super) fn install(tree: &Path, program: &Path, name: &str) -> Result<(), HarnessError> {
+    let put = |from: &Path, to: &str| {
+        let to = tree.join(to.trim_start_matches('/'));
+        let parent = to.parent().unwrap_or(tree);
+        let copied = fs::create_dir_all(parent).and_then(|()| fs::copy(from, &to));
+        copied.map(drop).map_err(system(format!("copy {}", from.display())))
+    };
+    put(program, &format!("/bin/{name}"))?;
+    // What debuggers need is most of it, and every byte is fetched and hashed by an emulated processor.
+    run(Command::new("strip").arg(tree.join("bin").join(name)), None)?;
+    for library in libraries(program)? {
+        put(Path::new(&library), &library)?;
+    }
+    Ok(())
+}
+
+fn libraries(program: &Path) -> Result<Vec<String>, HarnessError> {
+    let output = Command::new("ldd").arg(program).output().map_err(system("run ldd"))?;
+    let text = String::from_utf8_lossy(&output.stdout).into_owned();
+    Ok(text.split_whitespace().filter(|word| word.starts_with('/')).map(str::to_owned).collect())
+}
+
+/// The emulator that is the machine of this number.
+pub(super) fn emulator(number: u8) -> Vec<String> {
+    let words = format!(
+        "qemu-system-x86_64 -machine q35,graphics=off -accel tcg -cpu max -m {MEMORY} -nodefaults -display none \
+         -boot n"
+    );
+    // The first card starts the machine; the second has no firmware, which would only ask in vain.
+    let cards =
+        [(NicRole::Infra, at::boot_mac(number), ""), (NicRole::Tenant, at::spare_mac(number), ",romfile=")];
+    let cards = cards.into_iter().flat_map(|(card, mac, more)| {
+        let port = card.port(number);
+        [
+            "-netdev".to_owned(),
+            format!("tap,id={port},ifname={port},script=no,downscript=no,vnet_hdr=off"),
+            "-device".to_owned(),
+            format!("virtio-net-pci,netdev={port},mac={mac}{more}"),
+        ]
+    });
+    words.split_whitespace().map(str::to_owned).chain(cards).collect()
+}
+
+/// Serves a file, with a mark by which a client knows whether it has it already, as any web server does.
+fn file(bytes: Vec<u8>) -> MethodRouter {
+    let mut hasher = DefaultHasher::new();
+    bytes.hash(&mut hasher);
+    let (mark, bytes) = (format!("\"{:016x}\"", hasher.finish()), Bytes::from(bytes));
+    get(async move |headers: HeaderMap| {
+        let has_it =
+            headers.get(header::IF_NONE_MATCH).is_some_and(|known| known.as_bytes() == mark.as_bytes());
+        match has_it {
+            true => StatusCode::NOT_MODIFIED.into_response(),
+            false => ([(header::ETAG, mark)], bytes).into_response(),
+        }
+    })
+}
+
+/// Serves the machines' boot files until it is dropped.
+pub(super) struct BootFileServer {
+    task: JoinHandle<()>,
+}
+
+impl BootFileServer {
+    /// The common parts, each machine's own, the agent, and `more` by name.
+    pub(super) async fn serve(
+        guest: &GuestImage,
+        machines: &[MachineDescription],
+        agent: &Path,
+        dir: &Path,
+        more: Vec<(String, Vec<u8>)>,
+        layout: Layout,
+    ) -> Result<BootFileServer, HarnessError> {
+        let mut router = Router::new();
+        let mut add = |name: &str, bytes: Vec<u8>| {
+            router = std::mem::take(&mut router).route(&format!("/{name}"), file(bytes));
+        };
+        for (name, bytes) in more {
+            add(&name, bytes);
+        }
+        for file in ["vmlinuz", "base.cpio", "lab.cpio"] {
+            add(file, guest.read(file)?);
+        }
+        for (number, machine) in (1..=MACHINES).zip(machines) {
+            let secret = format!("node-{number} {}\n", storage::chap_secret(number));
+            let files =
+                [("/etc/ha-agent.toml", &*agent_config(number, machine, layout)), ("/etc/chap", &*secret)];
+            let disk = guest.own_disk(&dir.join(machine.name.as_str()), agent, &files)?;
+            add(&format!("{}.cpio", machine.name), disk);
+        }
+        let stripped = dir.join("node-1/bin/ha-agent");
+        add("ha-agent", fs::read(&stripped).map_err(system(format!("read {}", stripped.display())))?);
+        let address = SocketAddrV4::new(at::STORAGE, at::FILES);
+        let listener =
+            TcpListener::bind(address).await.map_err(system(format!("serve files at {address}")))?;
+        let task = tokio::spawn(async move {
+            if let Err(error) = axum::serve(listener, router).await {
+                tracing::error!(error = causes(&error), "the file server ended");
+            }
+        });
+        Ok(BootFileServer { task })
+    }
+
+    /// Where a file of that name is.
+    pub(super) fn url(name: &str) -> String {
+        format!("http://{}:{}/{name}", at::STORAGE, at::FILES)
+    }
+}
+
+impl Drop for BootFileServer {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+pub(super) fn agent_config(number: u8, machine: &MachineDescription, layout: Layout) -> String {
+    let members: Vec<String> = (1..=3).map(|number| (layout.heartbeats)(number).to_string()).collect();
+    let disk = layout.local_disks.map(|_| {
+        let (initiator, secret) = (at::initiator(number), storage::chap_secret(number));
+        format!(
+            "[disk]\ninitiator = {initiator:?}\nchap_user = \"node-{number}\"\nchap_secret = {secret:?}\n"
+        )
+    });
+    format!(
+        "node = \"{}\"\nkey = \"{}\"\ninventory = false\n{}\
+         [write_probe]\nfile = \"/run/written\"\nmode = \"age-of-file\"\n\
+         [[paths]]\nname = \"infra\"\nmembers = {members:?}\n{}",
+        machine.name,
+        machine.agent_key.0,
+        (layout.agent_keys)(),
+        disk.unwrap_or_default()
+    )
+}

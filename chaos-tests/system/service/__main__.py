@@ -1,0 +1,98 @@
+"""Plays the scenes, a soak or the benchmark. `run` starts this in new namespaces."""
+
+import os
+import shutil
+import signal
+import sys
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from functools import partial
+from pathlib import Path
+
+from . import scenes, upgrade
+from .cluster import SOAK, TEST, Cluster
+from .commands import require, shell
+from .faults.soak import Options, soak_faults
+from .ocf import suite as ocf_suite
+from .pacemaker import scenes as pacemaker_scenes
+from .recipes.table import play_recipes
+from .rest import measure_rest
+from .site import REPOSITORY, Site, stage_programs
+from .soak import soak
+from .trial import Trial, trial
+
+WORK = Path("/run/service")
+LOGS = REPOSITORY / "target/test-service"
+FOUR_NODES = ["n1", "n2", "n3", "n4"]
+
+
+def test(usr: Path, names: list[str]) -> None:
+    groups = [(4, FOUR_NODES, scenes.ON_FOUR_SERVERS), (3, ["n1", "n2"], scenes.ON_TWO_SERVERS)]
+    known = [scene.__name__ for _, _, group in groups for scene in group] + ["upgrade"]
+    require(set(names) <= set(known), f"the scenes are: {' '.join(known)}")
+    for count, nodes, group in groups:
+        chosen = [scene for scene in group if not names or scene.__name__ in names]
+        if not chosen:
+            continue
+        with Site(count, usr, WORK, LOGS / f"{len(nodes)}-nodes", storage_can_fail=True) as site:
+            scenes.the_watcher_sees_two_holders(site)
+            with trial(site, nodes, TEST) as running:
+                for scene in chosen:
+                    began = time.monotonic()
+                    print(f"{scene.__name__.replace('_', ' ')} ... ", end="")
+                    scene(running)
+                    running.check()
+                    running.cluster.wait_until_protected()
+                    print(f"ok, {time.monotonic() - began:.0f} s")
+
+
+def test_upgrade(programs: Path) -> None:
+    old_programs = os.environ.get("OLD_PROGRAMS")
+    if not old_programs:
+        print("SKIPPED: the upgrade of holders (set OLD_PROGRAMS to the programs of the last release)")
+        return
+
+    usr = stage_programs(programs, WORK / "usr-with-old-agent")
+    shutil.copy(Path(old_programs, "ha-agent"), usr / "bin")
+    print("upgrade ... ", end="")
+    with Site(4, usr, WORK, LOGS / "upgrade") as site, trial(site, FOUR_NODES, TEST) as running:
+        upgrade.play(running, programs / "ha-agent")
+    print("ok")
+
+
+@contextmanager
+def trial_for_faults(usr: Path, name: str) -> Iterator[Trial]:
+    with Site(4, usr, WORK, LOGS / name, storage_can_fail=True) as site, trial(site, FOUR_NODES, TEST) as running:
+        yield running
+
+
+def main(programs: str, mode: str, *more: str) -> None:
+    require(os.getpid() == 1, "this needs its own namespaces; start it with chaos-tests/system/service/run")
+    # The cgroups are the host's, so they must be removed after a signal too.
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    shell(f"ip link set lo up; mount -t tmpfs -o mode=755 none /run; mkdir {WORK}")
+    usr = stage_programs(Path(programs), WORK / "usr")
+    if mode == "test":
+        test(usr, list(more))
+        if not more or "upgrade" in more:
+            test_upgrade(Path(programs))
+    elif mode == "faults":
+        options = Options.from_environment(programs, list(more))
+        findings = soak_faults(options, partial(trial_for_faults, usr))
+        sys.exit(1 if findings else 0)
+    elif mode == "ocf":
+        ocf_suite.play(usr, WORK, LOGS, list(more))
+    elif mode == "recipes":
+        play_recipes(list(more), usr, WORK, LOGS)
+    elif mode == "pacemaker":
+        pacemaker_scenes.play(usr, WORK, LOGS, list(more))
+    elif mode == "rest":
+        with Site(3, usr, WORK, LOGS / "rest") as site:
+            measure_rest(Cluster(site, ["n1", "n2", "n3"], TEST))
+    else:
+        with Site(4, usr, WORK, LOGS / "soak") as site, trial(site, FOUR_NODES, SOAK) as running:
+            soak(running, int(more[0]))
+
+
+main(*sys.argv[1:])

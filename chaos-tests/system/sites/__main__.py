@@ -1,0 +1,59 @@
+"""Plays the trials. `run` starts this in new namespaces, whose end also ends the machines, the members and tgt."""
+
+import os
+import shutil
+import signal
+import sys
+from pathlib import Path
+
+from proofs.machine import WORK
+from service import commands
+from service.commands import Failed, require, shell
+
+from . import claims, daily, lvm, mariadb, nfs, pacemaker, zfs
+from .server import CACHE
+from .site import Site
+
+
+def play(site: Site, trials: list[str], failovers: int) -> None:
+    if "mariadb" in trials:
+        mariadb.play(site, failovers)
+    if "lvm" in trials:
+        lvm.play(site)
+    if "daily" in trials:
+        daily.play(site)
+    if "claims" in trials:
+        claims.play(site)
+    if "zfs" in trials:
+        zfs.play(site)
+
+    # These come last: the client keeps its mount, and Pacemaker takes the nodes over.
+    if "nfs" in trials or "pacemaker" in trials:
+        nfs.set_up(site)
+    if "nfs" in trials:
+        nfs.fail_over(site, failovers)
+    if "pacemaker" in trials:
+        pacemaker.compare(site, failovers)
+
+
+def main(programs: str, failovers: str, trials: str) -> None:
+    require(os.getpid() == 1, "this needs its own namespaces; start it with chaos-tests/system/sites/run")
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    commands.DEADLINE_SECONDS = 600
+    logs = CACHE / "logs"
+    if logs.exists():
+        shutil.rmtree(logs)
+    shell(f"ip link set lo up; mount -t tmpfs -o mode=755 none /run; mkdir {WORK} {logs}")
+
+    site = Site(Path(programs), logs)
+    try:
+        site.set_up()
+        play(site, trials.split(), int(failovers))
+    except Failed:
+        print(site.hactl("status", check=False), site.hactl("events --limit 30", check=False), sep="\n")
+        raise
+    finally:
+        site.save_logs()
+
+
+main(*sys.argv[1:])

@@ -1,0 +1,44 @@
+"""Counts the page's commands, and plays each scene on a new site. `run` starts this in new namespaces."""
+
+import os
+import signal
+import sys
+import time
+from pathlib import Path
+
+from service.commands import Failed, require, shell
+
+from . import page
+from .machines import Site, pack
+from .scenes import SCENES
+
+WORK = Path("/run/two-servers")
+
+
+def main(programs: str, *names: str) -> None:
+    require(os.getpid() == 1, "this needs its own namespaces; start it with chaos-tests/system/two_servers/run")
+    require(set(names) <= SCENES.keys(), f"the scenes are: {' '.join(SCENES)}")
+
+    count = sum(line.count() for line in page.SET_UP + page.REHEARSAL)
+    print(f"from a fresh Debian to a rehearsed failover: {count} commands")
+    require(count <= page.COMMANDS_MAX, f"the limit is {page.COMMANDS_MAX} commands")
+    require(f"in {count} commands" in page.TEXT, "the page states another number")
+
+    # The cgroups are the host's, so they must be removed after a signal too.
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    shell(f"ip link set lo up; mount -t tmpfs -o mode=755 none /run; mkdir {WORK}")
+    home = pack(Path(programs), WORK)
+
+    for name in names or SCENES:
+        began = time.monotonic()
+        print(f"\n=== {name}")
+        with Site(WORK / name, home) as site:
+            try:
+                SCENES[name](site)
+            except Failed:
+                print(site.machines["third"].run("hactl status 2>&1; hactl events 2>&1 | tail -n 20", check=False))
+                raise
+        print(f"{name}: ok, {time.monotonic() - began:.0f} s")
+
+
+main(*sys.argv[1:])
