@@ -211,8 +211,9 @@ mod tests {
 
     #[test]
     fn a_release_that_release_0_3_has_begun_still_reports_its_volume() {
-        let decision =
-            first_decision(include_str!("../../../chaos-tests/system/released/234af4f/holder-releasing.json"));
+        let decision = first_decision(include_str!(
+            "../../../chaos-tests/system/released/234af4f/holder-releasing.json"
+        ));
         let holding = decision.status.holding.unwrap();
         assert_eq!((holding.state.name(), holding.volumes.len()), ("stopping", 1));
     }

@@ -123,7 +123,8 @@ fn every_reason_has_a_scenario() {
 fn every_checker_has_a_planted_bug() {
     let bugs = Vec::from_iter(repository::below("chaos-tests/deterministic/planted").map(|(_, text)| text));
     let of_simulator = planted::of_simulator(repository::below("chaos-tests/deterministic/checkers/src"));
-    let of_operator = planted::of_operator(repository::below("chaos-tests/deterministic/operator/src/checks"));
+    let of_operator =
+        planted::of_operator(repository::below("chaos-tests/deterministic/operator/src/checks"));
     assert!(!of_simulator.is_empty(), "no checker was found in chaos-tests/deterministic/checkers/src");
     let unproven =
         [planted::unproven(&of_simulator, false, &bugs), planted::unproven(&of_operator, true, &bugs)];
