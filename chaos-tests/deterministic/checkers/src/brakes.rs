@@ -60,7 +60,7 @@ impl Checker for BrakesChecker {
 fn is_by_operator(context: &CheckContext, decision: &Decision) -> bool {
     let order =
         decision.instance.as_ref().and_then(|name| context.state.instances.get(name)?.evacuate.as_ref());
-    decision.cause == Cause::Ordered && order.is_none_or(|it| !it.order.is_owners())
+    decision.cause == Cause::Ordered && order.is_none_or(|it| !it.order.by.is_owner())
 }
 
 impl BrakesChecker {

@@ -63,11 +63,11 @@ impl DiskTracker {
                     .or_insert_with(|| TrackedDisk { member: *member, ..TrackedDisk::default() });
             }
             Fact::Asked { what: ClientRequest::Propose(proposal), .. } => {
-                self.asked.insert((proposal.at, proposal.by.clone()), now);
+                self.asked.insert((proposal.at, proposal.by.to_string()), now);
             }
             Fact::Applied { member, proposal, .. } => {
                 if let (Some(snapshot), Some(asked)) =
-                    (self.snapshots.get_mut(member), self.asked.get(&(proposal.at, proposal.by.clone())))
+                    (self.snapshots.get_mut(member), self.asked.get(&(proposal.at, proposal.by.to_string())))
                     && *asked > snapshot.taken
                 {
                     snapshot.outdated.get_or_insert(now);

@@ -5,7 +5,7 @@
 //! ends a drill or keeps a quarantined node off, and an operator's command for a node that is in service.
 
 use super::{CheckContext, Checker, DeviceCommand, Fact};
-use policies::{Command, LogIndex, NodeState, Order, Step};
+use policies::{Actor, Command, LogIndex, NodeState, Step};
 
 #[derive(Debug, Default)]
 pub(super) struct DrainedChecker;
@@ -67,7 +67,7 @@ fn proves_nothing(context: &CheckContext, command: &DeviceCommand) -> bool {
     let is_own_power_off = matches!(command, DeviceCommand::PowerOff { .. })
         && context
             .node_operations(command)
-            .any(|it| it.order.by == Order::CLUSTER && it.intent.end.is_none());
+            .any(|it| it.order.by == Actor::Cluster && it.intent.end.is_none());
 
     let is_power_command = matches!(
         command,

@@ -48,14 +48,14 @@ impl Checker for InsistsChecker {
 mod tests {
     use super::*;
     use crate::CheckerSet;
-    use policies::{LogIndex, MemberId, Proposal, Step, Wall};
+    use policies::{Actor, LogIndex, MemberId, Proposal, Step, Wall};
 
     /// Whether it objects to 40 refusals from 100 s on; `times` gives each its delay and its time on the way, in ms.
     fn objects(times: impl Fn(u64) -> (u64, u64)) -> bool {
         let mut checkers = CheckerSet::new(vec![Box::<InsistsChecker>::default()]);
         for number in 1..=40 {
             let command = Command::Lead { leader: LeaderEpoch(155), step: Step::Expire { node: None } };
-            let proposal = Proposal { at: Wall(number), by: "member/m1".to_owned(), command }.into();
+            let proposal = Proposal { at: Wall(number), by: Actor::Member(MemberId(1)), command }.into();
             let (delay, on_its_way) = times(number);
             checkers.scene.on_its_way = on_its_way * 1000;
             let fact = Fact::Applied { member: MemberId(1), index: LogIndex(number), proposal };

@@ -54,7 +54,7 @@ pub use quorum::QuorumChecker;
 
 use forgotten::HistoryEffect;
 use policies::{
-    ClusterState, Command, LogIndex, MemberId, NodeId, NodeOperation, Order, Phase, Plan, Proposal, Step,
+    Actor, ClusterState, Command, LogIndex, MemberId, NodeId, NodeOperation, Phase, Plan, Proposal, Step,
 };
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -99,12 +99,12 @@ impl CheckContext {
         matches!(command, DeviceCommand::PowerOn { .. })
             && self
                 .node_operations(command)
-                .any(|it| it.order.by == Order::CLUSTER && it.intent.end.is_none())
+                .any(|it| it.order.by == Actor::Cluster && it.intent.end.is_none())
     }
 
     /// True if somebody has ordered this very command, and it has not ended.
     fn is_ordered(&self, command: &DeviceCommand) -> bool {
-        self.node_operations(command).any(|it| it.order.by != Order::CLUSTER && it.intent.end.is_none())
+        self.node_operations(command).any(|it| it.order.by != Actor::Cluster && it.intent.end.is_none())
     }
 
     /// True if the step was under way when its failover was aborted, which does not stop it.

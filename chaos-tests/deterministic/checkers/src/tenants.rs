@@ -33,9 +33,10 @@ impl Checker for TenantsChecker {
             matches!(&entry.command, Command::Lead { step, .. } if is_report_of(step, liar));
 
         for victim in victims.iter().filter_map(|it| state.instances.get(&it.instance.name)) {
-            let (name, key) = (&victim.instance.name, format!("instance/{}", victim.instance.name));
-            let mut events = context.events.iter().filter(|_| is_liars_report);
-            if let Some(event) = events.find(|it| it.about.contains(&key)) {
+            let name = &victim.instance.name;
+            if is_liars_report
+                && let Some(event) = context.events.iter().find(|it| it.is_about_instance(name))
+            {
                 return Err(format!("a report of {liar} has become an event of {name}: {}", event.text));
             }
 

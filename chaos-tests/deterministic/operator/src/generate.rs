@@ -14,7 +14,7 @@ pub struct SiteInventory {
 
 #[derive(Clone, Debug)]
 pub struct GeneratedOrder {
-    pub by: String,
+    pub by: Actor,
     pub command: Command,
 }
 
@@ -46,9 +46,9 @@ pub fn draw(state: &ClusterState, site: &SiteInventory, dice: &mut Dice, now: Wa
     let instance = aim(state, &command);
     let owner = instance.as_ref().and_then(|it| state.instances.get(it)?.instance.tenant.as_ref());
     let by = match owner.filter(|_| kind.is_for_owners() && dice.chance(500)) {
-        Some(tenant) => format!("tenant/{tenant}/user/ann"),
-        None if kind != Kind::Access && dice.chance(500) => "user/olga".to_owned(),
-        None => "admin".to_owned(),
+        Some(tenant) => Actor::Owner { tenant: tenant.to_string(), user: "user/ann".to_owned() },
+        None if kind != Kind::Access && dice.chance(500) => Actor::User(name("olga")),
+        None => Actor::from("admin"),
     };
     GeneratedOrder { by, command }
 }

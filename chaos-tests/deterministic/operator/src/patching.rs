@@ -37,7 +37,7 @@ fn cluster(instances: usize) -> World {
 
 /// Gives the order if the API would take it without `--force`. Returns how many losses the API would warn of.
 fn order(world: &mut World, command: Command) -> usize {
-    let proposal = Proposal { at: world.wall(), by: "admin".to_owned(), command };
+    let proposal = Proposal { at: world.wall(), by: Actor::from("admin"), command };
     let losses = coverage_losses(&world.state, &world.view(), &proposal);
     let kind = LossKind::of(&world.state, &proposal.command);
     assert!(losses.is_empty() || kind == LossKind::Routine, "{proposal:?} needs force: {kind:?}, {losses:?}");

@@ -80,11 +80,11 @@ pub(crate) fn described(rules: &WorldSpec) -> ClusterState {
     }
     let documents: Documents = toml::from_str(&document(rules)).unwrap();
     let orders = (0..rules.instances).map(|number| match rules.held {
-        true => Command::Move { instance: instance(number), to: None, reason: "o".to_owned() },
-        false => Command::Evacuate { instance: instance(number), reason: "o".to_owned() },
+        true => Command::Move { instance: instance(number), to: None, reason: "o".into() },
+        false => Command::Evacuate { instance: instance(number), reason: "o".into() },
     });
     let commands =
-        [Command::ApplyInventory(Box::new(documents)), Command::Arm { reason: "o".to_owned() }].into_iter();
+        [Command::ApplyInventory(Box::new(documents)), Command::Arm { reason: "o".into() }].into_iter();
     let reports = (0..rules.nodes()).filter(|_| rules.held).map(|place| {
         let status = Box::new(Holder::new(place).status());
         let sender = Some(HolderIdentity { boot: BootId(1), machine: MachineId::default() });
@@ -92,7 +92,7 @@ pub(crate) fn described(rules: &WorldSpec) -> ClusterState {
         Command::Lead { leader: LeaderEpoch(0), step }
     });
     for (index, command) in commands.chain(reports).chain(orders).enumerate() {
-        let proposal = Proposal { at: Wall(0), by: "o".to_owned(), command };
+        let proposal = Proposal { at: Wall(0), by: "o".into(), command };
         state.apply(LogIndex(index as u64 + 1), &proposal).unwrap();
     }
     state

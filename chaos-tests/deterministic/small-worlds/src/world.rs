@@ -224,7 +224,7 @@ impl World {
     fn entry(&mut self, member: usize, command: Command) -> NamedEntry {
         self.index += 1;
         let name = self.members[member].name(&command);
-        let proposal = Proposal { at: Wall(0), by: "m".to_owned(), command };
+        let proposal = Proposal { at: Wall(0), by: "m".into(), command };
         NamedEntry { index: LogIndex(self.index), name, ticket: None, proposal }
     }
 

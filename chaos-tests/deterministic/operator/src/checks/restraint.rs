@@ -56,7 +56,7 @@ pub(crate) fn after_entry(world: &mut World, proposal: &Proposal, events: &[Even
         return;
     }
     let in_maintenance = |node: &NodeId| state.nodes.get(node).is_some_and(|it| it.maintenance.is_some());
-    let is_owners = proposal.by.starts_with("tenant/");
+    let is_owners = proposal.by.is_owner();
     let found = match &proposal.command {
         Command::Lead { step: Step::Begin(decision), .. }
             if let Some(record) = decision.instance.as_ref().and_then(|it| state.instances.get(it))
@@ -109,7 +109,7 @@ pub(crate) fn on_command(world: &mut World, Effect { token, plan, action }: &Eff
     let (state, node) = (&world.state, action.node());
     let machine = world.machine(node);
     let is_ordered =
-        state.operation(*token).and_then(|it| it.order).is_some_and(|it| it.by != Order::CLUSTER);
+        state.operation(*token).and_then(|it| it.order).is_some_and(|it| it.by != Actor::Cluster);
     let is_drill = state
         .nodes
         .get(node)

@@ -33,7 +33,7 @@ const TURNS_MAX: u32 = 20_000;
 enum Event {
     /// `ticket` is a member's.
     Commit {
-        by: String,
+        by: Actor,
         command: Command,
         ticket: Option<u64>,
     },
@@ -92,6 +92,12 @@ pub(crate) struct World {
     last_poll: u64,
     /// The key of [`Event::HoldersPoll`] in the queue.
     holders_poll: Option<(u64, u64)>,
+}
+
+/// A failover that cannot go on writes such events for ever, so they do not keep the ticks fine.
+fn repeats_while_stuck(event: &policies::Event) -> bool {
+    use EventCode::{FailoverStuck, FailoverUnstuck, StepBegun, StepConfirmed, StepEnded};
+    matches!(event.code(), Some(StepBegun | StepEnded | StepConfirmed | FailoverStuck | FailoverUnstuck))
 }
 
 impl World {
@@ -265,11 +271,11 @@ impl World {
     }
 
     /// Sends an order to the log, behind what the leader has proposed.
-    pub(crate) fn give(&mut self, by: String, command: Command) {
+    pub(crate) fn give(&mut self, by: Actor, command: Command) {
         self.send(by, command, None);
     }
 
-    fn send(&mut self, by: String, command: Command, ticket: Option<u64>) {
+    fn send(&mut self, by: Actor, command: Command, ticket: Option<u64>) {
         self.last_commit = (self.now + self.commit_delay).max(self.last_commit);
         self.after(self.last_commit - self.now, Event::Commit { by, command, ticket });
     }
@@ -282,7 +288,8 @@ impl World {
         }
     }
 
-    pub(crate) fn commit(&mut self, by: &str, command: Command) -> Result<(), Rejected> {
+    pub(crate) fn commit(&mut self, by: impl Into<Actor>, command: Command) -> Result<(), Rejected> {
+        let by = by.into();
         let is_order = crate::Kind::of(&command).is_some();
         if is_order {
             self.before_order(&command);
@@ -290,7 +297,7 @@ impl World {
         }
         let before = is_order.then(|| self.state.clone());
         let index = LogIndex(self.state.applied.0 + 1);
-        let proposal = Proposal { at: self.wall(), by: by.to_owned(), command };
+        let proposal = Proposal { at: self.wall(), by, command };
         let level = self.state.level;
         let result = self.state.apply(index, &proposal);
         if self.state.level > level {
@@ -300,7 +307,7 @@ impl World {
             Err(why) => self.note(|| format!("refused: {why}")),
             Ok(Applied { events }) => {
                 events.iter().for_each(|event| self.note(|| format!("{index} {}", event.text)));
-                if events.iter().any(|it| !it.code.starts_with("step_") && !it.code.ends_with("stuck")) {
+                if !events.iter().all(repeats_while_stuck) {
                     self.last_change = self.now;
                 }
                 if let Some(before) = &before {
@@ -325,7 +332,7 @@ impl World {
         match event {
             Event::Commit { by, command, ticket } => {
                 // A refusal is an answer like any other: the checkers have seen it.
-                let (Ok(()) | Err(_)) = self.commit(&by, command);
+                let (Ok(()) | Err(_)) = self.commit(by, command);
                 if let Some(ticket) = ticket {
                     self.observe(Input::ProposalDone { ticket, index: Some(self.state.applied) });
                 }
@@ -372,7 +379,7 @@ impl World {
             match output {
                 Output::Propose { ticket, command } => {
                     checks::restraint::on_proposal(self, &command);
-                    self.send(format!("member/{ME}"), command, Some(ticket));
+                    self.send(Actor::Member(ME), command, Some(ticket));
                 }
                 Output::Execute { effect, limit, .. } => self.begin_effect(effect, limit),
                 Output::Watch { node, limits, .. } => self.watch(node, limits),

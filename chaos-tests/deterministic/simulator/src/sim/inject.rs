@@ -10,7 +10,7 @@ use super::world::{ECHO, ExitCause, WorldState};
 use checkers::{ClientRequest, Fact};
 use operator::Dice;
 use policies::{
-    After, Command, MemberId, Millis, NodeId, NodeState, Phase, PlanId, Policy, PolicyId, Proposal,
+    Actor, After, Command, MemberId, Millis, NodeId, NodeState, Phase, PlanId, Policy, PolicyId, Proposal,
 };
 use std::sync::Arc;
 
@@ -419,11 +419,11 @@ impl WorldState {
     }
 
     /// A client asks somebody to put a command into the log.
-    pub fn propose(&mut self, by: &str, command: Command) {
+    pub fn propose(&mut self, by: impl Into<Actor>, command: Command) {
         let Some(member) = self.someone() else { return };
         self.requests += 1;
         let at = self.process(member).time();
-        let proposal = Arc::new(Proposal { at, by: by.to_owned(), command });
+        let proposal = Arc::new(Proposal { at, by: by.into(), command });
         let request = self.requests;
         self.fact(Fact::Asked { request, what: ClientRequest::Propose(Arc::clone(&proposal)) });
         self.call(member, ClientCall::Propose { request, proposal });

@@ -153,7 +153,7 @@ impl WorldState {
         };
         // A late command would undo what is done by hand.
         if !needs_manual_step || !context.truth.commands.keys().any(DeviceCommand::gives) {
-            self.propose(&by, command);
+            self.propose(by, command);
         }
     }
 

@@ -3,25 +3,23 @@
 //! Why it exists: one thread, one queue, one clock; the same script gives the same history, byte for byte.
 //! What it never does: use anything of the machine it runs on.
 
+mod endings;
+mod repair;
+
 use super::colocated::ColocatedMembers;
-use super::fault::{Fault, OperatorAction, ProofFault, ServiceFault};
-use super::half_broken::{REPLACED_WITHIN, STEADY_FOR};
 use super::libc;
-use super::machine::{BmcFaultMode, Machine, SystemState as NodeLife, password};
+use super::machine::{Machine, password};
 use super::member::{ClientCall, Incarnation};
 use super::orders::Operator;
 use super::script::{BEGIN, Mode, Script, node_names};
-use super::service_faults::{PATIENCE, instance_name};
 use super::setup::{SimInventory, SimSetup, inventory};
 use super::trace::Trace;
 use super::upgrade::Upgrade;
 use super::world::{ExitCause, World, WorldState};
-use checkers::{CheckerSet, Fact, ForgottenChecker, QuorumChecker, Violation, all};
+use checkers::{CheckerSet, ForgottenChecker, QuorumChecker, Violation, all};
 use operator::Dice;
-use policies::{
-    ClusterState, Command, Epoch, InstanceId, InstanceRecord, MemberId, Network, NodeId, NodeState,
-};
-use raft_store::{SnapshotConfig, Store, Timing};
+use policies::{Command, Epoch, MemberId, Network};
+use raft_store::{SnapshotConfig, Timing};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use supervisor::security::seal::Seal;
@@ -32,18 +30,6 @@ const QUANTUM: u64 = 5_000;
 const QUANTUM_SMALL: u64 = 10_000;
 /// Between two lives of a member that stopped by itself, in µs: systemd's `RestartSec=1`.
 const RESTART: u64 = 1_000_000;
-/// In liveness mode everything must be back so long after the healing, in ms: 30 s in which the product settles after a
-/// hold, 30 s of doubt after mass silence, and three takeovers in a row that do not start.
-const RECOVERY: u64 = 150_000;
-/// So much longer if a node may get its time to recover from an outage, in ms.
-const OUTAGE_RECOVERY: u64 = 120_000;
-/// After rollbacks the members must be one cluster again, or have said what they have lost, so long after the healing, in ms.
-const SETTLING: u64 = 40_000;
-/// A cluster that has lost changes unnoticed is watched this long, in ms: until it has done a forgotten failover again.
-const FAILS_OVER_AGAIN: u64 = 6_000;
-/// An instance that survives a dead BMC must run again within this, in ms: detection, `isolation_alone`, a slow disk or OSD, and a few
-/// changes of leader.
-const SURVIVES_WITHIN: u64 = 30_000;
 
 #[derive(Debug)]
 pub struct Report {
@@ -406,153 +392,6 @@ impl Simulation {
         });
     }
 
-    /// Heals what is needed, breaks the rest for good, and waits until every instance works again.
-    fn recover(&mut self) {
-        let script = self.script.clone();
-        self.world.with(|inner| heal(inner, &script));
-        let limit = RECOVERY + if script.has_outages { OUTAGE_RECOVERY } else { 0 };
-        let (healed, end) = (self.now, self.now + limit * 1000);
-        let mut next = self.now;
-        while self.now < end {
-            if self.now >= next {
-                next = self.now + 2_000_000;
-                self.world.with(|inner| {
-                    self.inside.revive(inner);
-                    operate(inner, &script);
-                    if script.mode == Mode::Services {
-                        inner.repair_nodes(self.now - healed);
-                    } else if script.mode == Mode::Proofs {
-                        inner.repair_nodes(PATIENCE);
-                        inner.repair_proofs();
-                    }
-                });
-            }
-            self.step();
-            if self.world.with(|inner| !inner.checkers.violations.is_empty() || self.broken(inner).is_empty())
-            {
-                return;
-            }
-        }
-        self.world.with(|inner| {
-            for what in self.broken(inner) {
-                inner.checkers.accuse(inner.now, "recovery", what);
-            }
-        });
-    }
-
-    /// In the repaired site a server is lost with its BMC. Nobody helps, and what coverage has promised must happen.
-    fn lose_server(&mut self) {
-        let dice = &mut Dice::of(self.script.seed, "lost server");
-        if dice.chance(700) {
-            self.world.with(|inner| inner.happen(&Fault::Proof(ProofFault::CheckProviders)));
-        }
-        // Until the drills have ended, and the leader's view shows that.
-        self.run_until(self.now + 2_000_000);
-        let instance = instance_name(dice.between(0, self.script.instances - 1));
-        let is_promised = self.world.with(|inner| {
-            if dice.chance(300) {
-                inner.happen(&Fault::Service(ServiceFault::UnseatLeaders { length: 4_000 }));
-            }
-            inner.lose_server(&instance)
-        });
-        let end = self.now + if is_promised { SURVIVES_WITHIN } else { 5_000 } * 1000;
-        let missing = |simulation: &Simulation| {
-            simulation.world.with(|inner| [sick(inner), simulation.stopped(inner)].concat())
-        };
-        while self.now < end && !missing(self).is_empty() {
-            self.run_until(self.now + 100_000);
-            if self.world.with(|inner| !inner.checkers.violations.is_empty()) {
-                return;
-            }
-        }
-        let missing = missing(self);
-        self.world.with(|inner| match missing.first() {
-            _ if !is_promised => {
-                inner.checkers.scene.sometimes("coverage says that an instance needs its BMC");
-            }
-            None => inner.checkers.scene.sometimes("an instance survives a dead BMC, as coverage said"),
-            Some(what) => {
-                let what = format!("{instance} was said to survive a dead BMC, but {what}");
-                inner.checkers.accuse(inner.now, "coverage", what);
-            }
-        });
-    }
-
-    /// Nothing is healed, and nobody helps.
-    fn get_by(&mut self) {
-        let end = self.now + REPLACED_WITHIN * 1000;
-        self.step();
-        while self.now < end
-            && self.world.with(|inner| inner.checkers.violations.is_empty() && !sick(inner).is_empty())
-        {
-            self.step();
-        }
-        let (sick, leadership) =
-            self.world.with(|inner| (sick(inner), inner.checkers.scene.state.leadership));
-        let accuse =
-            |it: &Simulation, what| it.world.with(|inner| inner.checkers.accuse(inner.now, "recovery", what));
-        sick.into_iter().for_each(|what| accuse(self, what));
-        // The network is late now and then, which may cost an election. The broken member must win none.
-        let (end, broken) = (self.now + STEADY_FOR * 1000, self.world.with(|inner| inner.net.half_broken));
-        while self.now < end && self.world.with(|inner| inner.checkers.violations.is_empty()) {
-            self.step();
-            let now = self.world.with(|inner| inner.checkers.scene.state.leadership);
-            if now != leadership && now.map(|it| it.member) == broken.map(|(member, _)| member) {
-                accuse(self, "the half-broken member leads again".to_owned());
-            }
-        }
-    }
-
-    fn broken(&self, inner: &mut WorldState) -> Vec<String> {
-        let mut broken = sick(inner);
-        broken.extend(self.inside.missing(inner));
-        broken.extend(self.stopped(inner));
-        if self.script.mode == Mode::Proofs {
-            broken.extend(inner.unusable_nodes());
-        }
-        broken
-    }
-
-    /// Held instances that do not run.
-    fn stopped(&self, inner: &WorldState) -> Vec<String> {
-        match self.script.mode.has_holders() {
-            true => inner.missing_services(&self.inventory.documents.instances),
-            false => vec![],
-        }
-    }
-
-    /// Stops the clones, and waits until every member takes part again or a loss is reported.
-    fn settle(&mut self) {
-        let (watched, end) = (self.now + FAILS_OVER_AGAIN * 1000, self.now + SETTLING * 1000);
-        let applied = self.world.with(|inner| {
-            inner.stop_clones();
-            inner.checkers.scene.state.applied
-        });
-        loop {
-            let is_fit = |store: Store| {
-                store.issues().iter().all(|(id, it)| *id != store.me() || !it.excludes_from_quorum())
-                    && store.read(|state| state.applied) > applied
-            };
-            let fit = self.lives.values().filter_map(|life| life.store.borrow().clone()).map(is_fit);
-            let is_whole = fit.filter(|is_fit| *is_fit).count() as u64 == self.script.members;
-            let is_over = |inner: &mut WorldState| match &inner.checkers.forgotten {
-                _ if !inner.checkers.violations.is_empty() => true,
-                Some(it) if it.is_reported() => true,
-                Some(it) if it.unreported().is_some() => inner.now >= end,
-                Some(it) if it.is_forked() => inner.now >= watched,
-                Some(_) | None => is_whole,
-            };
-            if self.world.with(is_over) {
-                return;
-            }
-            if self.now >= end {
-                let what = "not every member takes part again".to_owned();
-                return self.world.with(|inner| inner.checkers.accuse(inner.now, "recovery", what));
-            }
-            self.run_until(self.now + 100_000);
-        }
-    }
-
     fn finish(self) -> Report {
         let stores = self.lives.values().filter_map(|life| life.store.borrow().clone());
         let states: Vec<policies::ClusterState> = stores.map(|store| store.read(Clone::clone)).collect();
@@ -589,164 +428,4 @@ struct MemberStep {
     stepped: u64,
     restarts: bool,
     paused: bool,
-}
-
-/// A core that can work: a majority of members, all providers, spares that boot. Everything else stays as it is.
-fn heal(inner: &mut WorldState, script: &Script) {
-    inner.fact(Fact::Trouble { what: "a core is healed, the rest stays broken".to_owned() });
-    inner.net.usual_loss = 0;
-    inner.calm_network();
-    inner.net.cut.clear();
-    inner.net.slow = Default::default();
-    inner.cut_nodes.clear();
-    inner.array.fault_modes = Default::default();
-    inner.trap = None;
-    let members: Vec<MemberId> = inner.processes.keys().copied().collect();
-    lose_some(inner, script);
-    let now = inner.now;
-    for member in members {
-        let process = inner.process(member);
-        process.platter.pace = 0;
-        process.paused_until = 0;
-        process.down = 0;
-        (process.dies_after_syncs, process.dies_after_sends) = (None, None);
-        process.excused |= process.platter.failing.is_some();
-        process.restart_at = process.restart_at.map(|at| at.min(now));
-    }
-    let policy = script.policy.clone();
-    inner.change_policy(|now| *now = policy);
-    for machine in inner.machines.values_mut() {
-        machine.boots = true;
-        // What is broken now stays broken: a node that hangs goes on hanging.
-        if machine.life == NodeLife::Hangs || machine.life == NodeLife::KernelOnly {
-            machine.starts += u64::from(machine.power);
-        }
-        machine.nic_cut_until = if machine.nic_cut_until > inner.now { u64::MAX } else { 0 };
-        let spare = machine.name.as_str().starts_with('s');
-        machine.fault_mode = if spare { BmcFaultMode::Honest } else { machine.fault_mode };
-        machine.bmc_dies_with_power = false;
-    }
-    if script.mode.has_holders() {
-        inner.heal_services();
-    }
-    if script.mode == Mode::Proofs {
-        inner.lag_switch(0);
-    }
-}
-
-/// Fewer than half of the members never come back; but not while one is being replaced, for then who votes is in flux, and
-/// not those that return with their instances or nodes, nor where a leader is still to be struck.
-fn lose_some(inner: &mut WorldState, script: &Script) {
-    let replaces = |fault: &Fault| matches!(fault, Fault::Order(OperatorAction::Replace { .. }));
-    if matches!(script.mode, Mode::Inside | Mode::Proofs)
-        || script.site.has_members
-        || script.faults.iter().any(|(_, fault)| replaces(fault))
-    {
-        return;
-    }
-    let first = inner.dice.between(1, script.members);
-    let lost = inner.dice.between(0, (script.members - 1) / 2);
-    for number in 0..lost {
-        inner.retire(MemberId((first + number) % script.members + 1));
-    }
-}
-
-/// What operators do while they wait: arm, end maintenance, repair and release what is quarantined.
-fn operate(inner: &mut WorldState, script: &Script) {
-    let state = inner.checkers.scene.state.clone();
-    if !state.armed.armed {
-        inner.propose("operator", Command::Arm { reason: "sim".to_owned() });
-    }
-    let has_warm_spares = script.mode.has_holders();
-    evacuate_manually(inner, &state, has_warm_spares);
-    if !has_warm_spares {
-        restock(inner, &state);
-    }
-    let wanted = script.policy.clone();
-    if state.policies.iter().any(|(name, record)| name.as_str() == "sim" && record.policy != wanted) {
-        inner.change_policy(|now| *now = wanted);
-    }
-    for (name, record) in &state.nodes {
-        if record.maintenance.is_some() {
-            inner.propose("operator", Command::Maintain { node: name.clone(), reason: None, until: None });
-        }
-        if record.cordoned {
-            inner.propose("operator", Command::Cordon { node: name.clone(), on: false, reason: None });
-        }
-        if let NodeState::Quarantined { .. } = record.state {
-            inner.lose_power(name);
-            let machine = inner.machine(name);
-            (machine.fault_mode, machine.boots, machine.nic_cut_until) = (BmcFaultMode::Honest, true, 0);
-            inner.propose("operator", Command::Release { node: name.clone(), reason: "sim".to_owned() });
-        }
-        let needs_order = matches!(
-            record.withheld,
-            Some(policies::Waiting::CalledOff { .. } | policies::Waiting::NotSeenRunning { .. })
-        );
-        if let (true, Some(instance)) = (needs_order, state.instance_on(name)) {
-            let instance: InstanceId = instance.instance.name.clone();
-            inner.propose("operator", Command::Evacuate { instance, reason: "sim".to_owned() });
-        }
-        // A spare that somebody switched on does not fit; they switch it off again.
-        if record.state == NodeState::Spare && !has_warm_spares {
-            inner.lose_power(name);
-        }
-    }
-}
-
-/// A hot spare that was switched off counts as failed. When no other is left, operators send one through quarantine.
-fn restock(inner: &mut WorldState, state: &ClusterState) {
-    let mut spares = state.nodes.values().filter(|record| record.state == NodeState::Spare);
-    let none_left = spares.clone().all(|spare| matches!(spare.verdict, policies::Verdict::Failed(_)));
-    if let Some(spare) = spares.next().filter(|_| none_left) {
-        inner.propose("operator", Command::Fence { node: spare.node.name.clone(), reason: "sim".to_owned() });
-    }
-}
-
-/// When most nodes are silent the program holds, by design, for it is probably its own network. That they are really dead
-/// only a human can tell, who then orders what is to be moved. `needs_majority`: half of them are not enough.
-fn evacuate_manually(inner: &mut WorldState, state: &ClusterState, needs_majority: bool) {
-    let now = inner.now;
-    let dead = |inner: &mut WorldState, node: &NodeId| !inner.machine(node).is_well(now);
-    let records: Vec<&InstanceRecord> = state.instances.values().collect();
-    let sick: Vec<&&InstanceRecord> = records.iter().filter(|record| dead(inner, &record.node)).collect();
-    if sick.len() * 2 < records.len() + usize::from(needs_majority) {
-        return;
-    }
-    for record in sick {
-        let instance = record.instance.name.clone();
-        if record.evacuate.is_none() && state.plan_of_instance(&instance).is_none() {
-            inner.propose("operator", Command::Evacuate { instance, reason: "sim".to_owned() });
-        }
-    }
-}
-
-/// Instances that do not work, each with what is known about it.
-fn sick(inner: &mut WorldState) -> Vec<String> {
-    let records: Vec<_> = inner.checkers.scene.state.instances.values().cloned().collect();
-    let mut sick = vec![];
-    for record in records {
-        let now = inner.now;
-        let machine = inner.machine(&record.node);
-        let works = machine.is_well(now) && machine.epoch == record.epoch;
-        let state = &inner.checkers.scene.state;
-        let plan = state.plan_of_instance(&record.instance.name);
-        let active = state.nodes.get(&record.node).map(|node| &node.state);
-        let carries =
-            matches!(active, Some(NodeState::Active { instance }) if *instance == record.instance.name);
-        if works && carries && plan.is_none() {
-            continue;
-        }
-        let node = state.nodes.get(&record.node);
-        sick.push(format!(
-            "{} on {} ({}) does not work: {}, {:?}, {:?}",
-            record.instance.name,
-            record.node,
-            record.epoch,
-            node.map_or_else(String::new, |node| node.verdict.to_string()),
-            node.and_then(|node| node.withheld.as_ref()),
-            plan.map(|plan| (plan.id, plan.phase, plan.stuck.clone())),
-        ));
-    }
-    sick
 }

@@ -10,7 +10,7 @@ use super::net::Net;
 use super::trace::Trace;
 use checkers::{CheckerSet, Fact};
 use operator::Dice;
-use policies::{MemberId, NodeId, View, Wall};
+use policies::{Actor, MemberId, NodeId, View, Wall};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::Waker;
@@ -252,8 +252,9 @@ impl WorldState {
     /// How long ago a member proposed an entry, in µs, by that member's own clock. 0 if that has been moved since.
     fn on_its_way(&self, fact: &Fact) -> u64 {
         let Fact::Applied { proposal, .. } = fact else { return 0 };
-        let member = proposal.by.strip_prefix("member/").and_then(|member| member.parse().ok());
-        let Some(process) = member.and_then(|member| self.processes.get(&member)) else { return 0 };
+        let Actor::Member(member) = &proposal.by else { return 0 };
+        let Some(process) = self.processes.get(member) else { return 0 };
+
         let age = process.time().since(proposal.at).0;
         if age < CLOCK_MOVED { age * 1000 } else { 0 }
     }
