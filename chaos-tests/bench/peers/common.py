@@ -10,13 +10,17 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from http.client import HTTPConnection
 from pathlib import Path
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
+
+from rig.checks import Failed
+from rig.commands import attempt, checked
+from rig.wait import Wait
 
 HERE = Path(__file__).parent
-T = TypeVar("T")
 Process = subprocess.Popen[bytes]
 # What was measured, its unit, our samples, the peer, its samples.
 Rows = Iterator[tuple[str, str, Sequence[float], str, Sequence[float]]]
+until = Wait(seconds=60, every=0.1, not_yet=(Failed, OSError)).until
 
 
 class Members(Protocol):
@@ -29,15 +33,8 @@ class Members(Protocol):
     def commit(self, connection: HTTPConnection, serial: int, /) -> None: ...
 
 
-class Failed(Exception):
-    """A command, request or check failed."""
-
-
 def run(command: str, *more: str | Path, timeout: float = 120) -> str:
-    done = subprocess.run([*command.split(), *more], capture_output=True, text=True, timeout=timeout)
-    if done.returncode:
-        raise Failed(f"`{command}` exited with {done.returncode}:\n{done.stdout}{done.stderr}")
-    return done.stdout
+    return checked(attempt([*command.split(), *more], seconds=timeout), command).stdout
 
 
 def request(connection: HTTPConnection, method: str, path: str, body: object = None, accept: Sequence[int] = (200,)) -> Any:
@@ -58,21 +55,6 @@ def find(pattern: str, text: str) -> str:
     if match := re.search(pattern, text, re.MULTILINE):
         return match[1]
     raise Failed(f"cannot find {pattern!r} in:\n{text[-3000:]}")
-
-
-def until(what: str, check: Callable[[], T | None], every: float = 0.1) -> T:
-    """Polls for up to a minute, and returns the first true result."""
-    deadline = time.monotonic() + 60
-    last: object = None
-    while time.monotonic() < deadline:
-        try:
-            last = found = check()
-            if found:
-                return found
-        except (Failed, OSError) as error:
-            last = error
-        time.sleep(every)
-    raise Failed(f"timed out waiting for {what}; last result: {last}")
 
 
 def connect(cluster: Members) -> dict[int, HTTPConnection]:

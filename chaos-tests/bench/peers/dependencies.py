@@ -15,9 +15,9 @@ import time
 from collections.abc import Callable
 from functools import partial
 
+from rig.wait import until
 from service.client import Client
 from service.cluster import BENCHMARK, DEFAULTS, Settings
-from service.commands import until
 from service.network import GATEWAY
 from service.server import Server
 from service.site import MOUNT_POINT, Site

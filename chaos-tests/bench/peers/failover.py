@@ -1,7 +1,9 @@
 """A hung node: detection and failover, beside Pacemaker. Default is compared with default, and tuned with tuned."""
 
+from rig.checks import Failed
+
 import pacemaker
-from common import Failed, Rows, Trial, find, run, settle, until
+from common import Rows, Trial, find, run, settle, until
 from ours import HACTL, Cluster
 
 

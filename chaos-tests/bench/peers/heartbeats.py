@@ -6,7 +6,9 @@ import sys
 import time
 from pathlib import Path
 
-from common import HERE, Failed, Rows, Trial, find, run, until
+from rig.checks import Failed
+
+from common import HERE, Rows, Trial, find, run, until
 
 # The same traffic as bench/fleet/heartbeats.rs sends.
 PERIOD, SLOTS, BEAT_BYTES, SEGMENTS_MAX = 0.25, 250, 64, 64

@@ -9,7 +9,9 @@ from http.client import HTTPConnection, HTTPSConnection
 from pathlib import Path
 from typing import Any
 
-from common import Failed, Trial, connect, leader, request, run, until
+from rig.checks import Failed
+
+from common import Trial, connect, leader, request, run, until
 
 MEMBERS = {n: f"127.57.0.{n}" for n in (1, 2, 3)}
 HACTL = "hactl --context m1/hactl.toml"

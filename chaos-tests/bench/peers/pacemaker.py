@@ -7,7 +7,9 @@ from datetime import datetime
 from pathlib import Path
 from typing import Any
 
-from common import HERE, Failed, Trial, find, run, settle, until
+from rig.checks import Failed
+
+from common import HERE, Trial, find, run, settle, until
 from ours import Rack
 
 BRIDGE = "192.0.2.254"

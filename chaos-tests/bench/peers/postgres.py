@@ -12,10 +12,11 @@ from itertools import pairwise
 from pathlib import Path
 from statistics import median
 
-from service.bmc import PASSWORD, USER
+from rig.bmc import PASSWORD, USER
+from rig.checks import Failed
+from rig.wait import until
 from service.client import SERVICE_ADDRESS, Client, query
 from service.cluster import BENCHMARK, MEMBERS, Cluster, Settings
-from service.commands import until
 from service.disk import DEVICE
 from service.network import CLIENTS
 from service.server import Server
@@ -23,7 +24,7 @@ from service.site import MOUNT_POINT, UNIT, Site, stage_programs
 from service.watcher import Watcher
 
 import pacemaker
-from common import Failed, Rows, Trial, find, settle
+from common import Rows, Trial, find, settle
 
 # e2fsck exits with 1 when it has replayed the journal.
 SCRIPT = f"""blockdev --flushbufs {DEVICE}; e2fsck -p {DEVICE} > /dev/null || [ $? = 1 ]; mount {DEVICE} {MOUNT_POINT}

@@ -1,6 +1,8 @@
 """A confirmed power-off, from the start of a command to its exit. All commands take turns on one ipmi_sim."""
 
-from common import Failed, Rows, Trial, run, settle, timed
+from rig.checks import Failed
+
+from common import Rows, Trial, run, settle, timed
 from ours import HACTL, Cluster
 
 

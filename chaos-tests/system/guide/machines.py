@@ -13,12 +13,15 @@ import time
 import uuid
 from pathlib import Path
 
+from rig.bmc import IpmiSim
+from rig.commands import shell
+from rig.qemu import Qemu, VirtualMachine, network_card
+
 WORK = Path(__file__).resolve().parents[3] / "target/test-guide"
 IMAGE, RUN = WORK / "image", WORK / "run"
 SERVERS = [f"node-{number}" for number in range(1, 5)]
 ADDRESSES = {name: f"10.0.0.{name[-1]}" for name in SERVERS} | {"nas": "10.0.0.20"}
 BMCS = {name: f"10.0.0.10{name[-1]}" for name in SERVERS}
-PASSWORD = "bmc-secret"
 # Relative to RUN, because a socket's path is limited to 108 bytes.
 SOCKET = "power.sock"
 
@@ -56,24 +59,18 @@ def clock_arguments(slowdown: int) -> str:
     return f"tsc=reliable tsc_early_khz={round(float(line.split(':')[1]) * 1000 * slowdown)}"
 
 
-class Machine:
+class Machine(VirtualMachine):
     def __init__(self, name: str, slowdown: int) -> None:
-        self.name, self.dir, self.slowdown = name, RUN / name, slowdown
+        super().__init__(name, RUN / name)
+        self.slowdown = slowdown
         self.guid = uuid.uuid5(uuid.NAMESPACE_DNS, name)
-        self.qemu: subprocess.Popen[bytes] | None = None
         self.bmc: subprocess.Popen[bytes] | None = None
         self.dir.mkdir(exist_ok=True)
         if not (self.dir / "disk.qcow2").exists():
-            self.run("qemu-img create -q -f qcow2 -F raw -b ../root.img disk.qcow2")
-        self.run(f"ip tuntap add {name} mode tap; ip link set {name} master lan up")
+            shell(f"cd {self.dir}; qemu-img create -q -f qcow2 -F raw -b ../root.img disk.qcow2")
+        shell(f"ip tuntap add {name} mode tap; ip link set {name} master lan up")
         if name in BMCS:
-            self.run(f"ip address add {BMCS[name]}/24 dev lan")
-
-    def run(self, script: str) -> None:
-        subprocess.run(["sh", "-ec", script], cwd=self.dir, check=True)
-
-    def is_on(self) -> bool:
-        return self.qemu is not None and self.qemu.poll() is None
+            shell(f"ip address add {BMCS[name]}/24 dev lan")
 
     def power_on(self) -> None:
         if self.is_on():
@@ -81,57 +78,43 @@ class Machine:
         note(self.name, "starts")
         address = ADDRESSES[self.name]
         # With random addresses, QEMU would translate each program anew whenever it starts.
-        kernel = (
+        kernel_options = (
             "console=ttyS0 quiet norandmaps mitigations=off init_on_alloc=0 apparmor=0 audit=0 nowatchdog no_timer_check cryptomgr.notests "
             f"net.ifnames=0 {clock_arguments(self.slowdown)} "
             f"systemd.hostname={self.name} systemd.machine_id={self.guid.hex} address={address}/24"
         )
-        options = (
-            f"-accel tcg -machine q35 -cpu qemu64 -m 768 -nodefaults -display none -uuid {self.guid} "
-            "-chardev file,id=console,path=console.log,append=on -serial chardev:console -device virtio-rng-pci "
-            "-drive file=disk.qcow2,if=virtio,cache=unsafe "
-            f"-netdev tap,id=lan,ifname={self.name},script=no,downscript=no "
-            f"-device virtio-net-pci,netdev=lan,romfile=,mac=52:54:00:00:00:{address.split('.')[3].zfill(2)}"
-        )
-        boot = ["-kernel", str(IMAGE / "vmlinux"), "-initrd", str(IMAGE / "initrd"), "-append", kernel]
-        self.qemu = subprocess.Popen(["qemu-system-x86_64", *options.split(), *boot], cwd=self.dir, stdin=subprocess.DEVNULL)
+        hardware = f"-machine q35 -cpu qemu64 -uuid {self.guid} -device virtio-rng-pci -drive file=disk.qcow2,if=virtio,cache=unsafe"
+        card = network_card("lan", tap=self.name, mac=f"52:54:00:00:00:{address.split('.')[3].zfill(2)}")
 
-    def power_off(self) -> None:
-        end(self.qemu)
+        qemu = Qemu(
+            kernel=IMAGE / "vmlinux",
+            initrd=IMAGE / "initrd",
+            kernel_options=kernel_options,
+            memory_mb=768,
+            hardware=[*hardware.split(), *card],
+            console=console(self.name),
+            appends_to_console=True,
+            can_reboot=True,
+        )
+        self.boot(qemu)
 
     def start_bmc(self) -> None:
-        # A BMC sends the GUID's first three fields least significant byte first, as SMBIOS stores them.
-        guid = self.guid.bytes_le.hex()
         (self.dir / "chassis").write_text(f'#!/bin/sh\necho "{self.name} $*" | socat -t 30 - UNIX-CONNECT:../{SOCKET}\n')
         (self.dir / "chassis").chmod(0o700)
-        (self.dir / "bmc.emu").write_text(
-            "mc_setbmc 0x20\nmc_add 0x20 0 no-device-sdrs 0x23 9 8 0x9f 0x1291 0xf02\n"
-            f"mc_set_guid 0x20 {guid}\nsel_enable 0x20 1000 0x0a\nmc_enable 0x20\n"
-        )
-        (self.dir / "lan.conf").write_text(f"""name "{self.name}"
-            set_working_mc 0x20
-            startlan 1
-              addr {BMCS[self.name]} 623
-              priv_limit admin
-              allowed_auths_operator md5
-              guid {guid}
-            endlan
-            chassis_control "./chassis"
-            user 2 true "ha" "{PASSWORD}" operator 15 md5\n""")
-        command = ["ipmi_sim", "-n", "-c", "lan.conf", "-f", "bmc.emu", "-s", "."]
-        self.bmc = subprocess.Popen(command, cwd=self.dir, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL)
 
+        # A BMC sends the GUID's first three fields least significant byte first, as SMBIOS stores them.
+        guid = self.guid.bytes_le.hex()
+        self.bmc = IpmiSim(name=self.name, folder=self.dir, address=BMCS[self.name], guid=guid, chassis="./chassis").start()
 
-def end(process: subprocess.Popen[bytes] | None) -> None:
-    if process is not None:
-        process.kill()
-        process.wait()
+    def stop_bmc(self) -> None:
+        if self.bmc:
+            self.bmc.kill()
+            self.bmc.wait()
 
 
 class Site:
     def __init__(self, slowdown: int) -> None:
-        network = "ip link set lo up; ip link add lan up type bridge; ip address add 10.0.0.254/24 dev lan"
-        subprocess.run(["sh", "-ec", network], check=True)
+        shell("ip link set lo up; ip link add lan up type bridge; ip address add 10.0.0.254/24 dev lan")
         self.machines = {name: Machine(name, slowdown) for name in ADDRESSES}
         for name in SERVERS:
             self.machines[name].start_bmc()
@@ -158,7 +141,7 @@ class Site:
         servers = [self.machines[name] for name in SERVERS]
         were_on = [server for server in servers if server.is_on()]
         for server in servers:
-            end(server.bmc)
+            server.stop_bmc()
             server.power_off()
         for server in servers:
             server.start_bmc()

@@ -13,9 +13,12 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
 
+from rig.bmc import PASSWORD
+from rig.checks import Failed, require
+
 import page
-from machines import ADDRESSES, PASSWORD, RUN, SERVERS, ask, console, is_on
-from terminal import Ended, Failure, attempt, expect, run, ssh, succeeds, type_in, until
+from machines import ADDRESSES, RUN, SERVERS, ask, console, is_on
+from terminal import Ended, attempt, run, ssh, succeeds, type_in, until
 
 SERVICE, ROW = "10.0.0.50", "written before the crash"
 CRASH = "echo c > /proc/sysrq-trigger"
@@ -45,7 +48,7 @@ def pasted(name: str, command: str) -> str:
     if "ha-agent join ..." not in command:
         return command
     printed = re.findall(rf"^\s*(ha-agent join {name} .*)", TRANSCRIPT.read_text(), re.MULTILINE)
-    expect(bool(printed), f"no join command was printed for {name}")
+    require(bool(printed), f"no join command was printed for {name}")
     return command.replace("ha-agent join ...", printed[-1])
 
 
@@ -88,7 +91,7 @@ def play(line: page.Line) -> None:
             print(text, end="")
             with TRANSCRIPT.open("a") as transcript:
                 transcript.write(text)
-            expect(ended.code == 0, f"exit code {ended.code} on {name}")
+            require(ended.code == 0, f"exit code {ended.code} on {name}")
 
 
 def parts_on(name: str) -> list[str]:
@@ -103,12 +106,12 @@ def parts_on(name: str) -> list[str]:
 def expect_holder(holder: str) -> None:
     for name in filter(is_on, SERVERS):
         parts = parts_on(name)
-        expect(parts == (["address", "mount", "postgres"] if name == holder else []), f"{holder} should hold all, and {name} has {parts}")
+        require(parts == (["address", "mount", "postgres"] if name == holder else []), f"{holder} should hold all, and {name} has {parts}")
 
 
 def expect_fenced(names: list[str]) -> None:
     fenced = set(re.findall(r"(\S+) set power 0", (RUN / "power.log").read_text()))
-    expect(fenced == set(names), f"powered off: {sorted(fenced)}; expected: {names}")
+    require(fenced == set(names), f"powered off: {sorted(fenced)}; expected: {names}")
 
 
 def wait_for_row() -> None:
@@ -127,7 +130,7 @@ def check_after(command: str) -> None:
         expect_holder("node-2")
         expect_fenced([])
     elif ROW in command and "# repeat" in command:
-        expect(not is_on("node-2"), "node-2 is still on")
+        require(not is_on("node-2"), "node-2 is still on")
         expect_holder("node-4")
         expect_fenced(["node-2"])
         say("the spare has answered with the row")
@@ -160,18 +163,18 @@ STAGES: dict[str, Callable[[], None]] = {"rejoin": rejoin, "power-cut": power_cu
 
 
 def main(first: int, stages: list[str]) -> None:
-    expect(set(stages) <= set(STAGES), f"STAGES takes: {' '.join(STAGES)}")
+    require(set(stages) <= set(STAGES), f"STAGES takes: {' '.join(STAGES)}")
     lines = page.lines(page.PAGE.read_text())
     count = sum(line.count() for line in lines)
     say(f"the guide has {count} commands in {len(lines)} lines; typed on each machine, the lines are {sum(len(it.typed(SERVERS)) for it in lines)}")
-    expect(count <= page.COMMANDS_MAX, f"the limit is {page.COMMANDS_MAX} commands")
+    require(count <= page.COMMANDS_MAX, f"the limit is {page.COMMANDS_MAX} commands")
     if not is_on("nas"):
         start_site()
     for number, line in enumerate(lines[first - 1 :], first):
         say(f"=== line {number}")
         play(line)
         check_after(line.command)
-    expect(first > 1 or "node-2 set power 0" in (RUN / "power.log").read_text(), "the guide has no failover")
+    require(first > 1 or "node-2 set power 0" in (RUN / "power.log").read_text(), "the guide has no failover")
     for stage in stages:
         say(f"=== {stage}")
         STAGES[stage]()
@@ -188,7 +191,7 @@ if __name__ == "__main__":
         os.execvp("ssh", [*ssh(sys.argv[2]), *sys.argv[3:]])
     try:
         main(int(sys.argv[2]), sys.argv[3].split())
-    except Failure as failure:
+    except Failed as failure:
         print(f"FAILED: {failure}\nConsoles and journals are in {RUN}")
         save_journals()
         sys.exit(1)

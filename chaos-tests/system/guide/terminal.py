@@ -8,37 +8,27 @@ import time
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from machines import ADDRESSES, IMAGE, PASSWORD, RUN, boots
+from rig import commands
+from rig.bmc import PASSWORD
+from rig.checks import require
+from rig.wait import Wait
+
+from machines import ADDRESSES, IMAGE, RUN, boots
 
 # For any one command or condition. Installing PostgreSQL on four emulated machines takes minutes on a busy host.
 SECONDS_MAX = 1800
+# Each try takes processor time from the machines that it waits for.
+until = Wait(seconds=SECONDS_MAX, every=5).until
 # Whoever asks, the reader types the same password.
 PASSWORD_PROMPT = re.compile(r"(password[^\n]*|Enter it again): $", re.IGNORECASE)
 # Before something drastic, hactl asks for the name that its question begins with.
 CONFIRMATION = re.compile(r"^([\w.-]+)[^\n]* Type its name to continue: \Z", re.MULTILINE)
 
 
-class Failure(Exception):
-    pass
-
-
 @dataclass(frozen=True)
 class Ended:
     code: int
     output: str
-
-
-def expect(holds: bool, otherwise: str) -> None:
-    if not holds:
-        raise Failure(otherwise)
-
-
-def until(what: str, holds: Callable[[], bool], seconds: float = SECONDS_MAX) -> None:
-    deadline = time.monotonic() + seconds
-    while not holds():
-        expect(time.monotonic() < deadline, f"not within {seconds} s: {what}")
-        # Each try takes processor time from the machines that it waits for.
-        time.sleep(5)
 
 
 def ssh(name: str, *options: str) -> list[str]:
@@ -52,9 +42,7 @@ def ssh(name: str, *options: str) -> list[str]:
 
 def attempt(name: str, script: str, stdin: str = "") -> Ended:
     """Runs a command of the test's own, without a terminal."""
-    ended = subprocess.run(
-        [*ssh(name), script], input=stdin, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=SECONDS_MAX, check=False
-    )
+    ended = commands.attempt([*ssh(name), script], stdin, seconds=SECONDS_MAX, mixes_output=True)
     return Ended(ended.returncode, ended.stdout)
 
 
@@ -64,7 +52,7 @@ def succeeds(name: str, script: str) -> bool:
 
 def run(name: str, script: str, stdin: str = "") -> str:
     ended = attempt(name, script, stdin)
-    expect(ended.code == 0, f"{name}# {script}\n{ended.output}exit code {ended.code}")
+    require(ended.code == 0, f"{name}# {script}\n{ended.output}exit code {ended.code}")
     return ended.output
 
 
@@ -89,7 +77,7 @@ def type_in(name: str, command: str, is_over: Callable[[], bool] = lambda: False
                 session.stdin.write(f"{answer}\n".encode())
                 answered = len(output)
         session.kill()
-    expect(is_over(), f"{name}# {command}\n{text_of(output)}\nstill runs after {SECONDS_MAX} s")
+    require(is_over(), f"{name}# {command}\n{text_of(output)}\nstill runs after {SECONDS_MAX} s")
     return Ended(0, text_of(output))
 
 

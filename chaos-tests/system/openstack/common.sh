@@ -7,6 +7,7 @@
 # `tgtadm` (its default helper).
 # shellcheck shell=bash disable=SC2034 # the scripts that source this use its variables
 HERE=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
+SUPPORT=$HERE/../../support # has the Python package `rig`
 WORK=${OPENSTACK_WORK:-$HERE/../../../target/openstack}
 WORK=$(mkdir -p "$WORK" && cd "$WORK" && pwd)
 VENV=$WORK/venv LOG=$WORK/log RUN=$WORK/run ETC=$WORK/etc DATA=$WORK/data
@@ -138,7 +139,9 @@ launch() { # SERVICE
         bmcproxy) start bmcproxy "$VENV/bin/python" "$HERE/lib/bmcproxy.py" "$REDFISH_NODES" "$BASE" $P_SUSHY "$DATA/bmc" ;;
         ipmi) for node in $(seq "$IPMI_BMCS"); do
             mkdir -p "$DATA/ipmi/$node"
-            start "ipmi$node" ipmi_sim -n -c "$ETC/ipmi/lan$node.conf" -f "$ETC/ipmi/bmc.emu" -s "$DATA/ipmi/$node"
+            PYTHONPATH=$SUPPORT start "ipmi$node" python3 -B -m rig.bmc --name "bmc$node" --folder "$DATA/ipmi/$node" \
+                --address 127.0.0.1 --port $((P_IPMI + node)) --guid "a123456789abcdefa123456789abcde$node" --hide-guid \
+                --user admin --password secret --privilege admin --chassis "$ETC/ipmi/chassis.sh $node"
         done ;;
         ironic) start ironic "$VENV/bin/ironic" --config-file "$ETC/ironic.conf" ;;
     esac

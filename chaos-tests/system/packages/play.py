@@ -12,7 +12,10 @@ from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
 
-from machines import PASSWORD, RUN, Bmc, sh, site, until
+from rig.bmc import PASSWORD, Bmc
+from rig.commands import attempt, shell
+
+from machines import RUN, site, until
 
 MEMBERS = {"sup-1": "10.0.0.1", "sup-2": "10.0.0.2", "sup-3": "10.0.0.3"}
 SERVERS = {"db-1": "10.0.1.11", "db-2": "10.0.1.12", "spare-1": "10.0.1.13"}
@@ -119,7 +122,7 @@ def the_guide_leads_to_an_armed_cluster() -> None:
     assert said.count("UUID matches") == said.count("3 of 3 members receive") == 3
     warnings = re.findall("warning: .*", said)
     assert all("cooling down: power off spare-1" in it for it in warnings), f"the page expects only the wait after the drill: {warnings}"
-    assert "sent a shutdown notice" in sh(f"journalctl --root {hosts['spare-1'].root}")
+    assert "sent a shutdown notice" in shell(f"journalctl --root {hosts['spare-1'].root}")
     for name in MEMBERS:
         assert [it["voter"] for it in json.loads(hosts[name].run("hactl member list -o json"))["members"]] == [True] * 3
     all_members_are_up()
@@ -161,7 +164,7 @@ def monitoring_is_set_up() -> None:
     (RUN / "ha-token").write_text(re.findall(r"hat_\w+", play(page)[0])[0])
     config = page.split("```yaml\n")[1].split("```")[0].replace("/etc/prometheus", str(RUN))
     (RUN / "prometheus.yml").write_text(config + "global: {scrape_interval: 5s, evaluation_interval: 5s}\n")
-    sh(f"cd {first.root}; cp var/lib/ha/ca.pem {RUN}/ha-ca.pem; cp usr/share/ha-supervisor/alerts.yml {RUN}/ha-alerts.yml")
+    shell(f"cd {first.root}; cp var/lib/ha/ca.pem {RUN}/ha-ca.pem; cp usr/share/ha-supervisor/alerts.yml {RUN}/ha-alerts.yml")
     flags = "--config.file=prometheus.yml --storage.tsdb.path=data --web.listen-address=127.0.0.1:9090 --log.level=warn"
     subprocess.Popen(["prometheus", *flags.split()], cwd=RUN)
     until("Prometheus scrapes all members", lambda: query("sum(up) == 3"))
@@ -169,7 +172,7 @@ def monitoring_is_set_up() -> None:
 
 def query(expression: str) -> str:
     command = ["promtool", "query", "instant", "http://127.0.0.1:9090", expression]
-    return subprocess.run(command, stdout=subprocess.PIPE, text=True).stdout.strip()
+    return attempt(command).stdout.strip()
 
 
 def fires(alert: str) -> str:
@@ -179,7 +182,7 @@ def fires(alert: str) -> str:
 def a_dead_server_is_replaced_and_reported() -> None:
     assert not fires("HaFailoverHappened")
     notices.clear()
-    hosts["db-2"].kill(hang=True)
+    hosts["db-2"].hang()
     until("the webhook hears of the end", lambda: ("HaFailoverDone", "event") in notices)
     assert not hosts["db-2"].is_on() and hosts["spare-1"].is_on()
     assert starts()["spare-1"] == ["orders", "billing"], "the spare must start billing, and not the instance that it had before"
@@ -193,7 +196,7 @@ def a_dead_server_is_replaced_and_reported() -> None:
 
 
 def a_dead_member_and_a_dead_bmc_are_reported() -> None:
-    hosts["sup-3"].kill()
+    hosts["sup-3"].power_off()
     bmcs["db-1"].process.send_signal(signal.SIGSTOP)
     until("the webhook hears of the member", lambda: ("HaMemberDown", "firing") in notices)
     until("the alert fires", lambda: fires("HaMemberDown"))
@@ -205,7 +208,7 @@ def a_dead_member_and_a_dead_bmc_are_reported() -> None:
             is_empty = panel["title"] == "Instances that are down"
             assert bool(query(expression)) != is_empty, f"the dashboard's panel {panel['title']!r} is wrong"
     bmcs["db-1"].process.send_signal(signal.SIGCONT)
-    hosts["sup-3"].start()
+    hosts["sup-3"].power_on()
     until("the webhook hears that it is back", lambda: ("HaMemberDown", "resolved") in notices)
     assert any(hosts[name].succeeds("journalctl -u ha-supervisord -p warning -g 'm3 is down'") for name in MEMBERS)
 

@@ -3,7 +3,9 @@
 import sys
 from pathlib import Path
 
-from machines import sh, site, until
+from rig.commands import shell
+
+from machines import site, until
 
 WORK = Path(sys.argv[1])
 # What `make packages` of earlier releases wrote. A site may have raised the revision.
@@ -13,11 +15,11 @@ NEW_MOUNT = "mkdir /srv/volume; echo /srv/volume /var/lib/ha none bind,nofail >>
 
 def the_packages_upgrade_those_of_earlier_releases() -> None:
     for package in "ha-supervisor", "ha-agent", "ha-storage":
-        deb = sh(f"dpkg-deb --field {WORK}/packages/{package}_*.deb Version").strip()
-        rpm = sh(f"rpm --query --queryformat '%{{EVR}}' --package {WORK}/packages/{package}-*.rpm")
+        deb = shell(f"dpkg-deb --field {WORK}/packages/{package}_*.deb Version").strip()
+        rpm = shell(f"rpm --query --queryformat '%{{EVR}}' --package {WORK}/packages/{package}-*.rpm")
         for released in RELEASED:
-            sh(f"dpkg --compare-versions {deb} gt {released}")
-            assert sh(f"""rpm --eval '%{{lua: print(rpm.vercmp("{rpm}", "{released}"))}}'""") == "1\n", rpm
+            shell(f"dpkg --compare-versions {deb} gt {released}")
+            assert shell(f"""rpm --eval '%{{lua: print(rpm.vercmp("{rpm}", "{released}"))}}'""") == "1\n", rpm
 
 
 def members_start_on_new_mounts() -> None:
@@ -51,15 +53,15 @@ def a_member_does_not_start_without_its_mount() -> None:
 
 
 def a_member_returns_after_a_power_cut_although_its_address_is_late() -> None:
-    second.kill()
-    sh(f"ip address delete {second.address}/32 dev lo")
-    second.start()
+    second.power_off()
+    shell(f"ip address delete {second.address}/32 dev lo")
+    second.power_on()
     restarted = "test $(systemctl show --value -p NRestarts ha-supervisord) -ge 6"
-    until("it has tried more often than the unit's start limit", lambda: second.succeeds(restarted), 300)
-    sh(f"ip address add {second.address}/32 dev lo")
+    until("it has tried more often than the unit's start limit", lambda: second.succeeds(restarted), seconds=300)
+    shell(f"ip address add {second.address}/32 dev lo")
     until("it runs", lambda: second.succeeds("systemctl is-active ha-supervisord"))
     until("the cluster has a quorum", lambda: second.succeeds("hactl disarm --reason back"))
-    assert sh(f"ss -Hltn src {second.address}:7301"), "it does not listen for holders"
+    assert shell(f"ss -Hltn src {second.address}:7301"), "it does not listen for holders"
 
 
 def an_upgrade_restarts_the_holder_and_not_its_service() -> None:

@@ -8,9 +8,10 @@ from contextlib import closing
 from pathlib import Path
 from statistics import median
 
-from service import commands
+from rig import wait
+from rig.checks import Failed, require
+from rig.commands import shell
 from service.client import Client
-from service.commands import Failed, require, shell
 
 from .cluster import Cluster
 from .machine import MOUNT_POINT, UNIT, UNPACKED, WORK, Node, prepare_host
@@ -70,7 +71,7 @@ def save_logs(cluster: Cluster[Node], logs: Path) -> None:
 def main(programs: str, kind: str, count: str) -> None:
     require(os.getpid() == 1, "this needs its own namespaces; start it with chaos-tests/system/proofs/run")
     signal.signal(signal.SIGTERM, signal.default_int_handler)
-    commands.DEADLINE_SECONDS = 600
+    wait.USUAL.seconds = 600
     logs = UNPACKED.parent / kind
     if logs.exists():
         shutil.rmtree(logs)

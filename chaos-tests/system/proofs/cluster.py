@@ -5,13 +5,14 @@ import re
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import Any, Generic, TypeVar, cast
+from typing import Any, Generic, TypeVar
 
-from service.bmc import PASSWORD, USER, Bmc
+from rig.bmc import PASSWORD, USER, Bmc
+from rig.checks import require
+from rig.commands import output_of, shell
+from rig.wait import until
 from service.client import SERVICE_ADDRESS
 from service.cluster import INSTANCE, INSTANT_BMC, NO_BRAKES
-from service.commands import output_of, require, shell, until
-from service.server import Server
 
 from .machine import LAN, MOUNT_POINT, UNIT, WORK, Machine
 
@@ -26,7 +27,7 @@ POLICY = f"{INSTANT_BMC} {NO_BRAKES} detection.suspect_after=5s detection.gray_a
 class Cluster(Generic[Node]):
     def __init__(self, nodes: list[Node], logs: Path) -> None:
         self.nodes = {node.name: node for node in nodes}
-        self.bmcs = {node.name: Bmc(cast(Server, node), f"{LAN}.{100 + node.number}") for node in nodes}
+        self.bmcs = {node.name: Bmc(node, f"{LAN}.{100 + node.number}") for node in nodes}
         self._start_members(logs)
         for policy in ("quick", "cautious"):
             self.hactl(f"policy set {policy} {POLICY} fencing.isolation_alone=1s --reason test")
@@ -99,6 +100,9 @@ class Cluster(Generic[Node]):
         found = until(f"failover number {count} is done", ended, every=1)
         require(len(found) == count, f"{len(found) - count} failovers too many: {found[count - 1 :]}")
         return list(self.read(f"events --about failover/f{found[-1]['id']} --limit 1000")["events"])
+
+    def proof(self, failover: int) -> Any:
+        return self.read(f"failover show {failover}")["plan"]["proof"]
 
     def kill_bmc(self, node: Node) -> None:
         shell(f"ip address delete {self.bmcs[node.name].address}/32 dev lo")

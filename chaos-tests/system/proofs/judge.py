@@ -13,7 +13,8 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 
-from service.commands import Failed, require, until
+from rig.checks import Failed, require
+from rig.wait import until
 
 from .machine import HOST_ON_SAN, MOUNT_POINT, Node
 from .storage import OFFSETS, Storage

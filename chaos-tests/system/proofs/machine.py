@@ -1,16 +1,15 @@
 """QEMU machines with Debian's kernel. Each has one link to the members and clients, and one to the storage."""
 
 import json
-import shlex
 import shutil
-import signal
 import socket
-import subprocess
-import threading
 from pathlib import Path
 
-from service import commands
-from service.commands import Failed, require, shell, until
+from rig import wait
+from rig.checks import Failed, require
+from rig.commands import shell
+from rig.qemu import Qemu, VirtualMachine, network_card
+from rig.wait import until
 from service.server import HOST_FILES, MASKED_UNITS
 from service.site import REPOSITORY, stage_programs
 
@@ -59,7 +58,7 @@ def prepare_host(programs: Path) -> None:
     create_networks()
 
 
-class Machine:
+class Machine(VirtualMachine):
     """It boots from a RAM disk with `init`, the kernel modules that this needs, and `files`."""
 
     init: Path
@@ -68,17 +67,13 @@ class Machine:
     slowdown = 1
 
     def __init__(self, name: str, number: int, logs: Path) -> None:
-        self.name, self.number, self.dir, self.console = name, number, WORK / name, logs / f"{name}-console.log"
+        super().__init__(name, WORK / name)
+        self.number, self.console = number, logs / f"{name}-console.log"
         self.address, self.storage_address = f"{LAN}.{number}", f"{SAN}.{number}"
         self.files = self.dir / "initrd/files"
         self.options: list[str] = []
-        self.power = threading.RLock()
-        self._qemu: subprocess.Popen[bytes] | None = None
         shell(f"""mkdir -p {self.files}/etc {self.dir}/initrd/early
             for net in lan san; do ip tuntap add {name}-$net mode tap; ip link set {name}-$net up master $net; done""")
-
-    def is_on(self) -> bool:
-        return self._qemu is not None and self._qemu.poll() is None
 
     def power_on(self) -> None:
         if self.is_on():
@@ -88,25 +83,21 @@ class Machine:
             modprobe -d {UNPACKED} -S {version} -a --show-depends virtio_pci virtio_net {self.boot_modules} |
                 awk '/^insmod/ && !seen[$2]++ {{ print $2 }}' | while read -r file; do cp $file early; basename $file; done > early/order
             find . | early/busybox cpio -o -H newc > ../initrd.cpio""")
-        options = f"""-accel tcg -smp 1 -m 768 -nodefaults -display none -serial file:{self.console} -no-reboot
-            -kernel {UNPACKED}/boot/vmlinux -initrd {self.dir}/initrd.cpio -append '{KERNEL_OPTIONS} number={self.number}'"""
+
+        cards = []
         for index, net in enumerate(("lan", "san")):
-            options += f""" -netdev tap,id={net},ifname={self.name}-{net},script=no,downscript=no
-                -device virtio-net-pci,netdev={net},mac=02:00:00:00:{index:02x}:{self.number:02x},romfile="""
+            cards += network_card(net, tap=f"{self.name}-{net}", mac=f"02:00:00:00:{index:02x}:{self.number:02x}")
+        qemu = Qemu(
+            kernel=UNPACKED / "boot/vmlinux",
+            initrd=self.dir / "initrd.cpio",
+            kernel_options=f"{KERNEL_OPTIONS} number={self.number}",
+            memory_mb=768,
+            hardware=[*cards, *self.options],
+            console=self.console,
+        )
 
         slow_clock = {"LD_PRELOAD": str(FAKETIME), "FAKETIME": f"+0 x{1 / self.slowdown}"}
-        command = ["/usr/bin/qemu-system-x86_64", *shlex.split(options), *self.options]
-        self._qemu = subprocess.Popen(command, env=slow_clock if self.slowdown > 1 else {}, stdin=subprocess.DEVNULL)
-
-    def power_off(self) -> None:
-        if self._qemu:
-            self._qemu.kill()
-            self._qemu.wait()
-
-    def hang(self) -> None:
-        if self._qemu is None:
-            raise Failed(f"{self.name} was never on")
-        self._qemu.send_signal(signal.SIGSTOP)
+        self.boot(qemu, environment=slow_clock if self.slowdown > 1 else {})
 
     def write(self, path: str, text: str) -> None:
         """For its next boot."""
@@ -130,7 +121,7 @@ class Machine:
 
     def send(self, request: object) -> socket.socket:
         try:
-            connection = socket.create_connection((self.storage_address, GUEST_PORT), commands.DEADLINE_SECONDS)
+            connection = socket.create_connection((self.storage_address, GUEST_PORT), wait.USUAL.seconds)
             connection.sendall(json.dumps(request).encode() + b"\n")
         except OSError as error:
             raise Failed(f"{self.name} takes no request: {error}") from error

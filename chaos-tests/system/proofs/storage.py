@@ -6,7 +6,9 @@ import shutil
 from pathlib import Path
 from typing import Protocol
 
-from service.commands import require, shell, until
+from rig.checks import require
+from rig.commands import shell
+from rig.wait import until
 from service.site import REPOSITORY
 
 from .guest import BLOCK_BYTES

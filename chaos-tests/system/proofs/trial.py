@@ -6,9 +6,10 @@ from contextlib import closing
 from dataclasses import dataclass
 from typing import Any
 
+from rig.checks import Failed, require
+from rig.wait import until
 from service.client import SERVICE_ADDRESS, Client, query
 from service.cluster import INSTANCE
-from service.commands import Failed, require, until
 
 from .cluster import PROVIDER, Cluster
 from .judge import LateWrite, Verdict, Writer
@@ -149,7 +150,8 @@ class Trial:
         events = self.cluster.wait_for_failover(self.failovers)
         steps = [it for it in events if it["code"].startswith("step_") and it["values"]["action"]["do"] == self.storage.action]
         [fenced] = (it for it in events if it["code"] == "node_fenced")
-        require("power-off unconfirmed" in fenced["text"], f"the storage alone has not proven the fence: {fenced['text']}")
+        proof = self.cluster.proof(fenced["values"]["failover"])
+        require("isolation_alone" in proof["accepted"], f"the storage alone has not proven the fence: {fenced['text']}")
         require(steps and steps[-1]["code"] == "step_ended", f"no step has cut {old.name} off: {events}")
         failover = Failover(old, self.cluster.nodes[commit.server], fault, seconds(steps[0]), seconds(steps[-1]), commit.at)
         require(fault < failover.proof <= seconds(fenced) < commit.at, f"the times are out of order: {failover}, {fenced}")

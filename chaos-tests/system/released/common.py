@@ -6,16 +6,21 @@ import os
 import ssl
 import subprocess
 import sys
-import time
 import urllib.error
 import urllib.request
-from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+# `check` is this rig's entry script, so nothing has set PYTHONPATH.
+sys.path.append(str(Path(__file__).resolve().parents[2] / "support"))
+from rig.checks import Failed
+from rig.commands import Ended, attempt, checked
+from rig.wait import Wait
+
 HERE = Path(__file__).resolve().parent
 PATIENCE = 60
+until = Wait(seconds=PATIENCE, every=0.1).until
 # The level that a cluster of this tree's programs reaches.
 LEVEL = 4
 # The level that brought services and stopped instances.
@@ -43,20 +48,9 @@ RELEASES = [
 ]
 
 
-def run(*command: object, check: bool = True, stdin: str = "") -> subprocess.CompletedProcess[str]:
-    done = subprocess.run([str(word) for word in command], input=stdin, capture_output=True, text=True, timeout=PATIENCE)
-    if check and done.returncode:
-        sys.exit(f"{' '.join(done.args)}: exit code {done.returncode}\n{done.stderr}")
-    return done
-
-
-def until(what: str, condition: Callable[[], object]) -> None:
-    deadline = time.monotonic() + PATIENCE
-    while not condition():
-        if time.monotonic() > deadline:
-            logs = "".join(f"\n{log}:\n{log.read_text()[-1500:]}" for log in sorted(Path().glob("*.log")))
-            sys.exit(f"not within {PATIENCE} s: {what}{logs}")
-        time.sleep(0.1)
+def run(*command: object, check: bool = True, stdin: str = "") -> Ended:
+    ended = attempt(command, stdin, seconds=PATIENCE)
+    return checked(ended) if check else ended
 
 
 def ask(programs: Path, *verb: object) -> Any:
@@ -109,7 +103,11 @@ class Site(contextlib.AbstractContextManager["Site"]):
     def member(self, number: int, programs: Path) -> subprocess.Popen[bytes]:
         return self.start(f"m{number}", programs / "ha-supervisord")
 
-    def __exit__(self, *_: object) -> None:
+    def __exit__(self, _kind: object, error: BaseException | None, _traceback: object) -> None:
         for process in self.running.values():
             process.kill()
             process.wait()
+
+        if isinstance(error, Failed):
+            logs = "".join(f"\n{log}:\n{log.read_text()[-1500:]}" for log in sorted(Path().glob("*.log")))
+            sys.exit(f"{error}{logs}")

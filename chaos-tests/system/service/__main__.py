@@ -10,9 +10,11 @@ from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 
+from rig.checks import require
+from rig.commands import shell
+
 from . import scenes, upgrade
 from .cluster import SOAK, TEST, Cluster
-from .commands import require, shell
 from .faults.soak import Options, soak_faults
 from .ocf import suite as ocf_suite
 from .pacemaker import scenes as pacemaker_scenes

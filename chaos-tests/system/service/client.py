@@ -10,7 +10,9 @@ import time
 from contextlib import closing
 from dataclasses import dataclass
 
-from .commands import Failed, require, until
+from rig.checks import Failed, require
+from rig.wait import until
+
 from .network import CLIENTS
 
 SERVICE_ADDRESS = CLIENTS.address(50)

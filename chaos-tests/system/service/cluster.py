@@ -6,9 +6,12 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from typing import Any
 
-from .bmc import PASSWORD, USER
+from rig.bmc import PASSWORD, USER
+from rig.checks import Failed, require
+from rig.commands import output_of
+from rig.wait import until
+
 from .client import SERVICE_ADDRESS
-from .commands import Failed, output_of, require, until
 from .disk import WWID
 from .network import GATEWAY
 from .server import Server

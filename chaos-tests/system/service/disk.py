@@ -7,7 +7,10 @@ import struct
 from contextlib import AbstractContextManager, nullcontext, suppress
 from pathlib import Path
 
-from .commands import require, shell, until
+from rig.checks import require
+from rig.commands import shell
+from rig.wait import until
+
 from .storage_path import StoragePath
 
 WWID = "6001405a1b2c3d4e5f60718293a4b5c6"

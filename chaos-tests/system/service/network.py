@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass
 
-from .commands import shell
+from rig.commands import shell
 
 RIG_HOST = 254
 

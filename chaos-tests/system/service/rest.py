@@ -4,8 +4,9 @@ import os
 import time
 from statistics import median
 
+from rig.wait import until
+
 from .cluster import Cluster
-from .commands import until
 from .network import CLIENTS
 from .server import DBUS_CGROUP, Server
 

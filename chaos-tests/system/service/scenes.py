@@ -3,9 +3,11 @@
 import re
 from collections.abc import Callable
 
+from rig.checks import require
+from rig.wait import throughout, until
+
 from .client import SERVICE_ADDRESS, query
 from .cluster import INSTANCE, MEMBERS
-from .commands import require, throughout, until
 from .disk import DEVICE
 from .faults.soak import short_run
 from .server import Server

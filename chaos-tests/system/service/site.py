@@ -6,8 +6,9 @@ import tempfile
 from contextlib import ExitStack, closing
 from pathlib import Path
 
-from .bmc import Bmc
-from .commands import shell
+from rig.bmc import Bmc
+from rig.commands import shell
+
 from .disk import DEVICE, Disk
 from .network import CLIENTS, HEARTBEATS
 from .server import Server
@@ -93,6 +94,6 @@ class Site(ExitStack):
 
     def _save_logs(self, server: Server) -> None:
         self.logs.mkdir(parents=True, exist_ok=True)
-        files = [server.dir / "console.log", *server.root.glob("var/log/*/*.log")]
+        files = [server.console, *server.root.glob("var/log/*/*.log")]
         text = "".join(f"\n==> {file.name}\n{file.read_text(errors='replace')}" for file in files if file.exists())
         (self.logs / f"{server.name}.log").write_text(server.journal() + text)

@@ -17,7 +17,8 @@ from contextlib import contextmanager, suppress
 from enum import Enum, IntEnum
 from pathlib import Path
 
-from .commands import require, shell
+from rig.checks import require
+from rig.commands import shell
 
 
 class PathState(Enum):

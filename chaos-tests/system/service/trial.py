@@ -5,9 +5,10 @@ from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
 from dataclasses import dataclass
 
+from rig.checks import Failed, require
+
 from .client import Client
 from .cluster import Cluster, Settings
-from .commands import Failed, require
 from .server import Server
 from .site import Site
 from .watcher import Watcher

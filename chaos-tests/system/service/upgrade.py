@@ -4,8 +4,10 @@ import shutil
 from contextlib import closing
 from pathlib import Path
 
+from rig.checks import require
+from rig.wait import until
+
 from .client import Connection
-from .commands import require, until
 from .server import Server
 from .trial import Trial
 

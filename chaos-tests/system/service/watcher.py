@@ -4,10 +4,12 @@ import threading
 from collections.abc import Iterable
 from pathlib import Path
 
+from rig.checks import require
+from rig.container import process_name
+
 from .client import SERVICE_ADDRESS
-from .commands import require
 from .network import CLIENTS
-from .server import Server, process_name
+from .server import Server
 
 PAUSE_SECONDS = 0.05
 # Some faults give the instance further units: one runs a process of this name, and one adds this address by itself.

@@ -7,8 +7,9 @@ import sys
 from pathlib import Path
 
 from proofs.machine import WORK
-from service import commands
-from service.commands import Failed, require, shell
+from rig import wait
+from rig.checks import Failed, require
+from rig.commands import shell
 
 from . import claims, daily, lvm, mariadb, nfs, pacemaker, zfs
 from .server import CACHE
@@ -39,7 +40,7 @@ def play(site: Site, trials: list[str], failovers: int) -> None:
 def main(programs: str, failovers: str, trials: str) -> None:
     require(os.getpid() == 1, "this needs its own namespaces; start it with chaos-tests/system/sites/run")
     signal.signal(signal.SIGTERM, signal.default_int_handler)
-    commands.DEADLINE_SECONDS = 600
+    wait.USUAL.seconds = 600
     logs = CACHE / "logs"
     if logs.exists():
         shutil.rmtree(logs)

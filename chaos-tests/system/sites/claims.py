@@ -1,6 +1,6 @@
 """A volume without a mount is not released while LUKS, MD RAID or a plain process uses it."""
 
-from service.commands import require
+from rig.checks import require
 
 from .site import Site
 

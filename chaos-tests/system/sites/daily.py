@@ -1,6 +1,7 @@
 """A service on LVM in an operator's daily work. None of it may cut a node's power."""
 
-from service.commands import require, until
+from rig.checks import require
+from rig.wait import until
 
 from .lvm import expect_written_by, install_writing_unit, make_group, run_id, service_options
 from .nas import device, log_in, log_out

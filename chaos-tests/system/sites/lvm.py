@@ -1,6 +1,8 @@
 """What docs/lvm.md promises, on small groups. The service is a unit that writes to the mount."""
 
-from service.commands import require, shell, until
+from rig.checks import require
+from rig.commands import shell
+from rig.wait import until
 
 from .nas import PORTALS, device, log_in, log_out, url
 from .server import Node

@@ -5,8 +5,9 @@ from contextlib import closing
 from typing import Any
 
 import pymysql  # type: ignore[import-untyped]
+from rig.checks import Failed, require
+from rig.wait import until
 from service.client import Client, Commit
-from service.commands import Failed, require, until
 
 from . import recipe
 from .site import Site, by_turns

@@ -5,7 +5,8 @@ import subprocess
 from pathlib import Path
 
 from proofs.machine import WORK
-from service.commands import shell, until
+from rig.commands import shell
+from rig.wait import until
 
 PORTALS = ("10.0.1.20", "10.0.1.21")
 # It pings each initiator, and so forgets the sessions of a machine that is off, after 20 s.

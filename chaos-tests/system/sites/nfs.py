@@ -8,9 +8,10 @@ from collections.abc import Callable
 from contextlib import closing
 
 from proofs.machine import HOST_ON_SAN
-from service import commands
+from rig import wait
+from rig.checks import require
+from rig.wait import until
 from service.client import Client, Commit
-from service.commands import require, until
 
 from . import recipe
 from .server import HERE, Node, Server
@@ -24,7 +25,7 @@ SECOND_MOUNT = "/second"
 
 def start_client(machine: Server, role: str, file: str) -> socket.socket:
     with socket.create_server((HOST_ON_SAN, 0)) as listener:
-        listener.settimeout(commands.DEADLINE_SECONDS)
+        listener.settimeout(wait.USUAL.seconds)
         client = f"python3 -IS /nfs_client.py {HOST_ON_SAN} {listener.getsockname()[1]} {role} {file}"
         machine.run(f"setpriv --reuid nobody {client} &> /{role}.log &")
         return listener.accept()[0]
@@ -39,7 +40,7 @@ class Writer(Client):
 
     def close(self) -> None:
         self._connection.shutdown(socket.SHUT_WR)
-        self._thread.join(commands.DEADLINE_SECONDS)
+        self._thread.join(wait.USUAL.seconds)
 
     def lost_rows(self) -> list[int]:
         require(self._thread.is_alive(), f"the writer has ended: {self.last_error}")

@@ -12,8 +12,8 @@ from contextlib import closing
 from dataclasses import dataclass
 from statistics import median
 
-from service.bmc import PASSWORD, USER
-from service.commands import until
+from rig.bmc import PASSWORD, USER
+from rig.wait import until
 
 from .lvm import USE_SYSTEM_ID
 from .nas import target

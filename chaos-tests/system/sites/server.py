@@ -5,7 +5,7 @@ from pathlib import Path
 
 from proofs import machine
 from proofs.machine import GUEST_PORT, HOST_ON_SAN, WORK, Machine
-from service.commands import shell
+from rig.commands import shell
 from service.site import REPOSITORY
 
 HERE = Path(__file__).parent

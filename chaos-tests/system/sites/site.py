@@ -10,8 +10,10 @@ from pathlib import Path
 
 from proofs.cluster import Cluster
 from proofs.machine import WORK, create_networks
+from rig.checks import Failed, require
+from rig.commands import shell
+from rig.wait import throughout, until
 from service.client import Client
-from service.commands import Failed, require, shell, throughout, until
 from service.site import stage_programs
 
 from .nas import Nas, url

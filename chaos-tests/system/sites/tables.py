@@ -4,7 +4,7 @@ import socket
 import threading
 
 from proofs.machine import HOST_ON_SAN
-from service.commands import require
+from rig.checks import require
 
 from .server import TABLES_PORT, Node
 

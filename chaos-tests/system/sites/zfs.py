@@ -1,6 +1,7 @@
 """docs/recipes/zfs-samba.md, a power loss, and a pool that its unit has not exported."""
 
-from service.commands import require, until
+from rig.checks import require
+from rig.wait import until
 
 from . import recipe
 from .server import Node

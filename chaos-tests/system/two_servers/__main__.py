@@ -6,7 +6,8 @@ import sys
 import time
 from pathlib import Path
 
-from service.commands import Failed, require, shell
+from rig.checks import Failed, require
+from rig.commands import shell
 
 from . import page
 from .machines import Site, pack

@@ -4,8 +4,8 @@ import shutil
 from contextlib import ExitStack, closing
 from pathlib import Path
 
-from service.bmc import Bmc
-from service.commands import shell
+from rig.bmc import Bmc
+from rig.commands import shell
 from service.disk import DEVICE, Disk
 from service.network import CLIENTS, HEARTBEATS
 from service.server import MASKED_UNITS, Server
@@ -43,15 +43,9 @@ def pack(programs: Path, work: Path) -> Path:
 class Machine(Server):
     def _install(self, programs: Path) -> None:
         """`programs` becomes root's home."""
-        shell(f"""mkdir -p {self.dir}/{{upper,work,root}}
-            mount -t overlay none -o lowerdir={TARGET}/debian12,upperdir={self.dir}/upper,workdir={self.dir}/work {self.root}
-            cp -r {programs}/. {self.root}/root
-            cd {self.root}/etc
-            echo {self.name} > hostname; echo 127.0.0.1 localhost {self.name} > hosts; : > resolv.conf; systemd-id128 new > machine-id
-            for unit in {MASKED_UNITS}; do ln -s /dev/null systemd/system/$unit; done
-            # A test must not take priority over the other work of its host.
-            mkdir systemd/system/service.d
-            printf '[Service]\\nNice=0\\nOOMScoreAdjust=0\\n' > systemd/system/service.d/test.conf""")
+        self.mount_overlay(TARGET / "debian12", self.root)
+        shell(f"cp -r {programs}/. {self.root}/root; : > {self.root}/etc/resolv.conf")
+        self.configure(MASKED_UNITS)
 
     def _uninstall(self) -> None:
         (TARGET / f"{self.dir.parent.name}-{self.name}.log").write_text(self.journal())

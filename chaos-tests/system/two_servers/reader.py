@@ -12,8 +12,9 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 
 from guide.page import Line
-from service.bmc import PASSWORD
-from service.commands import require, until
+from rig.bmc import PASSWORD
+from rig.checks import require
+from rig.wait import until
 from service.network import CLIENTS, HEARTBEATS
 
 from .machines import Site

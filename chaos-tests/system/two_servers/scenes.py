@@ -5,8 +5,9 @@ from contextlib import closing, contextmanager
 from dataclasses import dataclass
 from http.client import HTTPConnection
 
+from rig.checks import require
+from rig.wait import throughout, until
 from service.client import Client, query
-from service.commands import require, throughout, until
 from service.network import CLIENTS
 from service.watcher import Watcher, has_address
 

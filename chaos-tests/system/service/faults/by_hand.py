@@ -3,9 +3,11 @@
 import shutil
 from contextlib import ExitStack, closing
 
+from rig.checks import require
+from rig.commands import shell
+
 from ..client import SERVICE_ADDRESS
 from ..cluster import ADDRESS_ENTRY, INSTANCE, MEMBERS, Answer
-from ..commands import require, shell
 from ..disk import DEVICE, Disk
 from ..network import CLIENTS, HEARTBEATS
 from ..server import Server

@@ -9,7 +9,9 @@ from contextlib import contextmanager
 from enum import Enum
 from typing import Any
 
-from ..commands import Failed
+from rig.checks import Failed
+from rig.wait import looks
+
 from ..server import Server
 from ..trial import Trial
 
@@ -129,18 +131,14 @@ class Judges:
 
     def check_critical(self, seconds: int, judge: Judge, facts: str) -> None:
         """`hactl status --check` must be critical within that time, because of these facts."""
-        deadline = time.monotonic() + seconds
-        while True:
-            # Only an answer that was asked for after the deadline is too late, so a slow `hactl` is no finding.
-            is_last = time.monotonic() > deadline
+        for _ in looks(seconds, every=0.5):
             answer = self._trial.cluster.ask("status --check")
             if answer.code == CRITICAL:
                 return
-            if is_last:
-                headline = answer.text.partition("\n")[0]
-                raise Finding(judge, f"{facts}, and after {seconds} s status says: {headline}")
             self.check()
-            time.sleep(0.5)
+
+        headline = answer.text.partition("\n")[0]
+        raise Finding(judge, f"{facts}, and after {seconds} s status says: {headline}")
 
     def serving(self) -> str | None:
         """The server on which the client commits at present."""

@@ -3,8 +3,10 @@
 import os
 from contextlib import closing
 
+from rig.checks import require
+from rig.commands import shell
+
 from ..cluster import INSTANCE, MEMBERS, START_MEMBER, instance_document
-from ..commands import require, shell
 from ..disk import DEVICE, WWID, Disk
 from ..server import Server
 from .judges import RETURN_SECONDS, STOPPED_SECONDS

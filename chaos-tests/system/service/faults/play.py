@@ -6,9 +6,11 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from typing import Any
 
+from rig.checks import Failed, require
+from rig.wait import looks
+
 from ..client import Commit
 from ..cluster import INSTANCE, Answer, instance_document
-from ..commands import Failed, require
 from ..server import Server
 from ..trial import Trial
 from .judges import RETURN_SECONDS, RUNNING_SECONDS, Finding, Judge, Judges
@@ -51,18 +53,15 @@ class Play:
 
     def within(self, seconds: float, check: Callable[[], object], every: float = PAUSE_SECONDS) -> bool:
         """Whether it comes true in time. `Failed` counts as not yet, and is kept in `last_error`."""
-        deadline, self.last_error = time.monotonic() + seconds, ""
-        while True:
-            is_last = time.monotonic() > deadline
+        self.last_error = ""
+        for _ in looks(seconds, every):
             self.judges.check()
             try:
                 if check():
                     return True
             except Failed as error:
                 self.last_error = str(error)
-            if is_last:
-                return False
-            time.sleep(every)
+        return False
 
     def until(self, what: str, check: Callable[[], object], every: float = PAUSE_SECONDS) -> None:
         """Waits for something without which the fault cannot be played."""

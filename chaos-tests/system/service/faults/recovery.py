@@ -4,8 +4,9 @@ import re
 import time
 from collections.abc import Callable
 
+from rig.checks import Failed, require
+
 from ..cluster import INSTANCE, MEMBERS
-from ..commands import Failed, require
 from ..trial import ALL_PARTS
 from .judges import PROTECTION_SECONDS, RETURN_SECONDS, Finding, Judge, describe
 from .play import Play

@@ -7,8 +7,10 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
+from rig.container import process_name
+
 from ..cluster import INSTANCE
-from ..server import Server, process_name
+from ..server import Server
 from ..site import UNIT
 from ..watcher import TUNNEL_ADDRESS, WORKER, held_by
 from . import web

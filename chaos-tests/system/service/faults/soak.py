@@ -11,7 +11,8 @@ from contextlib import AbstractContextManager, closing
 from dataclasses import dataclass
 from itertools import islice
 
-from ..commands import Failed
+from rig.checks import Failed
+
 from ..trial import Trial
 from .judges import Finding, Judges
 from .play import OUTAGE_SECONDS, Play

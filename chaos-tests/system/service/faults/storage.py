@@ -3,8 +3,9 @@
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 
+from rig.commands import shell
+
 from ..cluster import INSTANCE
-from ..commands import shell
 from ..server import Server
 from ..site import MOUNT_POINT
 from ..storage_path import PathState

@@ -4,8 +4,9 @@ import os
 import re
 from contextlib import ExitStack, closing
 
+from rig.commands import shell
+
 from ..cluster import ADDRESS_ENTRY, INSTANCE, instance_document
-from ..commands import shell
 from ..disk import DEVICE, WWID, Disk
 from ..network import CLIENTS
 from ..server import Server

@@ -4,8 +4,10 @@ import re
 import shutil
 from pathlib import Path
 
+from rig.checks import require
+from rig.commands import shell
+
 from ..cluster import INSTANCE
-from ..commands import require, shell
 from ..disk import DEVICE
 from ..server import Server
 from ..site import MOUNT_POINT

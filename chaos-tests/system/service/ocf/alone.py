@@ -2,7 +2,9 @@
 
 from dataclasses import replace
 
-from ..commands import require, until
+from rig.checks import require
+from rig.wait import until
+
 from ..server import Server
 from .agents import DUMMY, PGSQL, Agent
 from .resource import Resource, remove_pacemaker

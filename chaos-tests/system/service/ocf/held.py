@@ -1,7 +1,9 @@
 """PostgreSQL by the agent `pgsql` and a link by `symlink`, as an instance of a cluster under the writing client and the watcher."""
 
+from rig.checks import require
+from rig.wait import until
+
 from ..cluster import CHECK_ENTRY, INSTANCE, Cluster, instance_document
-from ..commands import require, until
 from ..scenes import DATA, shows
 from ..server import Server
 from ..site import UNIT

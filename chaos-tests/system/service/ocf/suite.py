@@ -5,8 +5,9 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+from rig.checks import require
+
 from ..cluster import TEST
-from ..commands import require
 from ..site import Site
 from ..trial import trial
 from . import alone, held

@@ -2,9 +2,11 @@
 
 import os
 
-from ..bmc import PASSWORD, USER
+from rig.bmc import PASSWORD, USER
+from rig.checks import require
+from rig.wait import until
+
 from ..client import SERVICE_ADDRESS
-from ..commands import require, until
 from ..disk import DEVICE
 from ..network import CLIENTS
 from ..server import Server

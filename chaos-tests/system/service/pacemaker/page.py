@@ -4,9 +4,11 @@ import re
 from collections.abc import Callable
 from dataclasses import dataclass
 
+from rig.checks import require
+from rig.wait import until
+
 from ..client import SERVICE_ADDRESS
 from ..cluster import Cluster
-from ..commands import require, until
 from ..disk import WWID
 from ..server import Server
 from ..site import MOUNT_POINT, REPOSITORY

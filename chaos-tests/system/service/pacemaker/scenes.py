@@ -7,9 +7,11 @@ from dataclasses import dataclass
 from itertools import pairwise
 from pathlib import Path
 
+from rig.checks import Failed, require
+from rig.wait import throughout, until
+
 from ..client import Client
 from ..cluster import INSTANCE, TEST, Cluster
-from ..commands import Failed, require, throughout, until
 from ..server import Server
 from ..site import UNIT, Site
 from ..trial import ALL_PARTS, Trial

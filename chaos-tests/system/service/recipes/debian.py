@@ -4,7 +4,8 @@ import re
 import shutil
 from pathlib import Path
 
-from ..commands import shell
+from rig.commands import shell
+
 from ..server import Server
 from ..site import REPOSITORY
 from .recipe import Recipe

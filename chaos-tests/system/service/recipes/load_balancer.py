@@ -2,7 +2,8 @@
 
 import threading
 
-from ..commands import shell
+from rig.commands import shell
+
 from ..network import CLIENTS
 from ..site import Site
 from .notes import Notes

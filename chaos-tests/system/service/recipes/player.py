@@ -18,10 +18,11 @@ from contextlib import closing
 from pathlib import Path
 
 from guide.page import Line
+from rig.checks import Failed, require
+from rig.wait import until
 
 from ..client import SERVICE_ADDRESS
 from ..cluster import TEST, Cluster
-from ..commands import Failed, require, until
 from ..disk import DEVICE, WWID
 from ..network import CLIENTS
 from ..server import Server

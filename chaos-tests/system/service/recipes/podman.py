@@ -5,7 +5,8 @@ import json
 import re
 from pathlib import Path
 
-from ..commands import shell
+from rig.commands import shell
+
 from ..site import Site
 from . import notes
 from .web import WebRecipe

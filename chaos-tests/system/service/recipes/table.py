@@ -2,7 +2,8 @@
 
 from pathlib import Path
 
-from ..commands import require
+from rig.checks import require
+
 from .load_balancer import LoadBalancer
 from .ocf_agent import OcfAgent
 from .player import play

@@ -3,7 +3,9 @@
 import itertools
 import threading
 
-from ..commands import Failed, require, until
+from rig.checks import Failed, require
+from rig.wait import until
+
 from .recipe import Recipe
 
 PAUSE_SECONDS = 0.02
