@@ -151,7 +151,7 @@ class Site:
 
 def main() -> None:
     # The kernel ends all machines together with the first process of their namespace.
-    assert os.getpid() == 1, "start this through chaos-tests/system/guide/test"
+    assert os.getpid() == 1, "start this through chaos-tests/system/guide/run"
     signal.signal(signal.SIGTERM, lambda *_: sys.exit())
     os.chdir(RUN)
     site = Site(int(sys.argv[1]))

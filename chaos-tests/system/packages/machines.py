@@ -22,7 +22,7 @@ until = Wait(seconds=150, every=0.5).until
 @contextlib.contextmanager
 def site(work: Path, addresses: dict[str, str]) -> Iterator[dict[str, "Machine"]]:
     """Running machines by name, with root's SSH key on each and the packages in /root."""
-    assert os.getpid() == 1, "start this through chaos-tests/system/packages/test"
+    assert os.getpid() == 1, "start this through chaos-tests/system/packages/run"
     shell(f"""mount -t tmpfs none /run; mkdir {RUN}; ip link set lo up
         nft 'table ip site {{ set dead {{ type ipv4_addr; }}; chain input {{ type filter hook input priority 0; ip daddr @dead drop; }}; }}'
         ssh-keygen -q -t ed25519 -N '' -f {RUN}/id_ed25519""")

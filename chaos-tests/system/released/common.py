@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-# `check` is this rig's entry script, so nothing has set PYTHONPATH.
+# `run` is this rig's entry script, so nothing has set PYTHONPATH.
 sys.path.append(str(Path(__file__).resolve().parents[2] / "support"))
 from rig.checks import Failed
 from rig.commands import Ended, attempt, checked

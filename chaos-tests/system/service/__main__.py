@@ -3,6 +3,7 @@
 import os
 import shutil
 import signal
+import subprocess
 import sys
 import time
 from collections.abc import Iterator
@@ -49,10 +50,12 @@ def test(usr: Path, names: list[str]) -> None:
                     print(f"ok, {time.monotonic() - began:.0f} s")
 
 
-def test_upgrade(programs: Path) -> None:
+def test_upgrade(programs: Path, is_named: bool) -> None:
     old_programs = os.environ.get("OLD_PROGRAMS")
     if not old_programs:
-        print("SKIPPED: the upgrade of holders (set OLD_PROGRAMS to the programs of the last release)")
+        require(not is_named, "the scene `upgrade` needs OLD_PROGRAMS: the directory with the programs of the last release")
+        skip = REPOSITORY / "chaos-tests/support/suites/skip"
+        subprocess.run([skip, "the upgrade of holders", "it needs the programs of the last release", "test-released"], check=True)
         return
 
     usr = stage_programs(programs, WORK / "usr-with-old-agent")
@@ -78,7 +81,7 @@ def main(programs: str, mode: str, *more: str) -> None:
     if mode == "test":
         test(usr, list(more))
         if not more or "upgrade" in more:
-            test_upgrade(Path(programs))
+            test_upgrade(Path(programs), is_named=bool(more))
     elif mode == "faults":
         options = Options.from_environment(programs, list(more))
         findings = soak_faults(options, partial(trial_for_faults, usr))

@@ -2,14 +2,41 @@
 
 use nix::mount::{MsFlags, mount};
 use nix::sched::{CloneFlags, unshare};
+use std::fs::File;
+use std::io::{Write, stderr};
 use std::process::Command;
+use std::thread;
 use std::time::{Duration, Instant};
 
 pub(super) const DEADLINE: Duration = Duration::from_secs(60);
 
-#[expect(clippy::print_stderr, reason = "a skipped test says so")]
+/// Says that the calling test cannot run here. As root, `make test` then fails.
 pub(super) fn skip(why: &str) {
-    eprintln!("SKIPPED: {why}");
+    record_skip(why, "");
+}
+
+/// For what some kernels lack. `make test-volumes` has a kernel of its own, and accepts no skip.
+pub(super) fn leave_to_test_volumes(why: &str) {
+    record_skip(why, "test-volumes");
+}
+
+/// `chaos-tests/support/suites` reads the file that `TEST_SKIPS` names.
+fn record_skip(why: &str, left_to: &str) {
+    let test = test_name();
+
+    // The test runner would hide an `eprintln!` of a test that returns.
+    stderr().write_all(format!("SKIPPED: {test}: {why}\n").as_bytes()).unwrap();
+
+    if let Some(path) = std::env::var_os("TEST_SKIPS") {
+        let mut skips = File::options().append(true).create(true).open(path).unwrap();
+        // One write, because other tests append at the same time.
+        skips.write_all(format!("{test}\t{why}\t{left_to}\n").as_bytes()).unwrap();
+    }
+}
+
+/// The test runner names each thread after its test.
+fn test_name() -> String {
+    thread::current().name().unwrap_or("a test").to_owned()
 }
 
 /// Runs `test` with mounts and a network of its own.
@@ -21,7 +48,10 @@ pub(super) fn isolated(test: impl FnOnce() + Send) {
         mount(None::<&str>, "/", None::<&str>, MsFlags::MS_REC | MsFlags::MS_PRIVATE, None::<&str>).unwrap();
         test();
     };
-    std::thread::scope(|scope| scope.spawn(inside).join()).unwrap_or_else(|it| std::panic::resume_unwind(it));
+
+    let named = thread::Builder::new().name(test_name());
+    let ended = thread::scope(|scope| named.spawn_scoped(scope, inside).unwrap().join());
+    ended.unwrap_or_else(|it| std::panic::resume_unwind(it));
 }
 
 /// The output of a script that must succeed.
@@ -40,7 +70,7 @@ pub(super) fn until<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
             return found;
         }
         assert!(Instant::now() < deadline, "not within {DEADLINE:?}: {what}");
-        std::thread::sleep(Duration::from_millis(10));
+        thread::sleep(Duration::from_millis(10));
     }
 }
 

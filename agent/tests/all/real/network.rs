@@ -4,7 +4,7 @@ mod prefixes;
 mod probes;
 mod routes;
 
-use super::isolation::{DEADLINE, assert_fails, assert_one, isolated, sh, skip, wait_until};
+use super::isolation::{DEADLINE, assert_fails, assert_one, isolated, leave_to_test_volumes, sh, wait_until};
 use ha_agent::hold::network::{
     self, Announcer, Network, NetworkError, PlacedAddress, ProbeError, ensure, remove,
 };
@@ -420,7 +420,7 @@ fn a_vlan_interface_is_made_and_goes_with_its_last_address() {
         let add = "ip link add tagged link eth0 up type vlan id 100";
         if old.sh(&format!("{add} 2>&1 || true")).contains("Unknown device type") {
             assert_one(&new.run(|| lacks(&address(V4, "link = 'eth0'\nvlan = 100"))), "lacks 8021q");
-            return skip("this kernel has no VLANs; `make test-volumes` runs this test");
+            return leave_to_test_volumes("this kernel has no VLANs");
         }
         client.sh(&format!("{add}; ip address add 198.51.100.3/24 dev tagged"));
         let (cidr, vlan) = ("198.51.100.50/24", "link = 'eth0'\nvlan = 100\ngateway = '198.51.100.3'");

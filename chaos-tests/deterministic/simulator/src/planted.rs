@@ -40,7 +40,7 @@ const SEEDS_MAX: u64 = 2_000;
 const CRASH: &str = "crash";
 
 /// What each edited crate gets, so that a bug can ask whether it is switched on.
-const MODULE: &str = r#"//! Added to this copy by `cargo chaos planted`.
+const MODULE: &str = r#"//! Added to this copy by `cargo simulator planted`.
 
 /// Whether this bug is switched on.
 pub(crate) fn planted(name: &str) -> bool {
@@ -132,14 +132,14 @@ impl Detector {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Program {
-    Chaos,
+    Simulator,
     Operator,
 }
 
 impl Program {
     fn name(self) -> &'static str {
         match self {
-            Program::Chaos => "chaos",
+            Program::Simulator => "simulator",
             Program::Operator => "operator",
         }
     }
@@ -147,7 +147,7 @@ impl Program {
 
 impl Bug {
     pub fn program(&self) -> Program {
-        self.mode.of_simulator().map_or(Program::Operator, |_| Program::Chaos)
+        self.mode.of_simulator().map_or(Program::Operator, |_| Program::Simulator)
     }
 }
 
@@ -417,7 +417,7 @@ fn lend(tree: &Path, built: &Path, to: &Path) -> Result<(), PlantError> {
 /// # Errors
 /// It does not.
 pub fn is_the_product(programs: &Path, jobs: usize) -> Result<(), PlantError> {
-    let program = programs.join(Program::Chaos.name());
+    let program = programs.join(Program::Simulator.name());
     let copy = SeedRunner { program, environment: vec![(SWITCH.to_owned(), String::new())] };
     let runs: Vec<RunSpec> = (1..=SAME_SEEDS).map(|seed| RunSpec::whole(seed, Mode::Safety)).collect();
     let product = Mutex::new(BTreeMap::new());

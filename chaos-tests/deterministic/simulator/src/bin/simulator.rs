@@ -1,4 +1,4 @@
-//! `cargo chaos`: runs the whole product in simulations, finds violations, and explains them.
+//! `cargo simulator`: runs the whole product in simulations, finds violations, and explains them.
 //!
 //! Why it exists: anyone can check in two minutes that it never lets two machines write to one volume, and can play a
 //! failing seed again, cut down to the few troubles that matter.
@@ -26,10 +26,10 @@ const ENOUGH: usize = 200;
 /// Plays the whole product in simulated worlds: three or five members, twelve nodes, and everything that can go wrong.
 #[derive(Parser)]
 #[command(
-    name = "cargo chaos",
+    name = "cargo simulator",
     version,
-    after_help = "Example: cargo chaos run --seeds 1..1000\n\
-    A failing seed:  cargo chaos explain 42;  cargo chaos shrink 42;  cargo chaos replay 42 --trace"
+    after_help = "Example: cargo simulator run --seeds 1..1000\n\
+    A failing seed:  cargo simulator explain 42;  cargo simulator shrink 42;  cargo simulator replay 42 --trace"
 )]
 struct Cli {
     #[command(subcommand)]
@@ -39,7 +39,7 @@ struct Cli {
 #[derive(Subcommand)]
 enum Verb {
     /// Play many seeds. Those that ever failed are played first.
-    #[command(after_help = "Example: cargo chaos run --seeds 1..1000 --mode liveness")]
+    #[command(after_help = "Example: cargo simulator run --seeds 1..1000 --mode liveness")]
     Run {
         /// First and last seed.
         #[arg(long, default_value = "1..1000", value_parser = range)]
@@ -58,7 +58,7 @@ enum Verb {
         first: bool,
     },
     /// Play one seed again.
-    #[command(after_help = "Example: cargo chaos replay 42 --trace | less")]
+    #[command(after_help = "Example: cargo simulator replay 42 --trace | less")]
     Replay {
         #[command(flatten)]
         what: RunArgs,
@@ -67,19 +67,19 @@ enum Verb {
         trace: bool,
     },
     /// Cut a failing seed down to the troubles that matter.
-    #[command(after_help = "Example: cargo chaos shrink 42")]
+    #[command(after_help = "Example: cargo simulator shrink 42")]
     Shrink {
         #[command(flatten)]
         what: RunArgs,
     },
     /// Tell the story of a seed in the words of the text scenarios.
-    #[command(after_help = "Example: cargo chaos explain 42 --only 3,7")]
+    #[command(after_help = "Example: cargo simulator explain 42 --only 3,7")]
     Explain {
         #[command(flatten)]
         what: RunArgs,
     },
     /// Break a copy of the product in known ways, one at a time; each must be found.
-    #[command(after_help = "Example: cargo chaos planted spare-not-reserved")]
+    #[command(after_help = "Example: cargo simulator planted spare-not-reserved")]
     Planted {
         /// Only these bugs, by the names of their files in chaos-tests/deterministic/planted/.
         names: Vec<String>,
@@ -149,7 +149,7 @@ fn main() -> Result<ExitCode> {
                     println!("{number:>3}  {:>8.3}  {fault}", *at as f64 / 1e3);
                 }
             }
-            println!("cargo chaos explain {}", best.words().join(" "));
+            println!("cargo simulator explain {}", best.words().join(" "));
             Ok(ExitCode::SUCCESS)
         }
         Verb::Explain { what } => {
@@ -296,7 +296,7 @@ fn summary(campaign_summary: &CampaignSummary, mode: Mode, began: Instant) -> Re
         bail!("interesting things were never reached: these worlds are too kind");
     }
     for seed in campaign_summary.failed.keys().take(3) {
-        println!("look at it:  cargo chaos shrink {seed} --mode={mode}");
+        println!("look at it:  cargo simulator shrink {seed} --mode={mode}");
     }
     if !campaign_summary.failed.is_empty() {
         println!("keep them:   a line in {} each", kept().display());
@@ -332,7 +332,7 @@ fn hunt(names: &[String], remember: bool, jobs: usize) -> Result<ExitCode> {
     let bugs = planted::bugs(workspace, names)?;
     let programs = planted::build(workspace, &all, &bugs)?;
     println!("{} bugs planted and built in {:.0} s", all.len(), began.elapsed().as_secs_f64());
-    if bugs.iter().any(|bug| bug.program() == Program::Chaos) {
+    if bugs.iter().any(|bug| bug.program() == Program::Simulator) {
         planted::is_the_product(&programs, jobs)?;
         println!("with none switched on, the copy plays as the product does");
     }

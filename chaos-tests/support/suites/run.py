@@ -1,0 +1,118 @@
+"""Runs suites, and ends with a table of what ran, what was skipped and why. Start it in the root of the repository.
+
+    run.py test | ci            those suites of table.py, until one fails
+    run.py all                  every suite that has not yet passed on this commit and tree (FRESH=1: every suite)
+    run.py one NAME COMMAND...  the command of one suite; for make targets whose tests can skip
+
+As root, a skip fails the run, unless ALLOW_SKIP=1.
+"""
+
+import os
+import subprocess
+import sys
+import time
+from pathlib import Path
+
+from memory import Memory
+from results import Outcome, Result, Skip, parse_skips, table, why_failed, wrap
+from table import SUITES, Selection, Suite
+
+WORK = Path("target/suites")
+
+
+def run_command(name: str, command: list[str]) -> Result:
+    skips_file = (WORK / f"{name.replace(' ', '-')}.skips").resolve()
+    skips_file.write_text("")
+
+    began = time.monotonic()
+    with subprocess.Popen(command, env={**os.environ, "TEST_SKIPS": str(skips_file)}) as process:
+        try:
+            outcome = Outcome.PASSED if process.wait() == 0 else Outcome.FAILED
+        except KeyboardInterrupt:
+            # The suite has got the signal too, and is removing its machines.
+            process.wait()
+            outcome = Outcome.INTERRUPTED
+
+    skips = parse_skips(skips_file.read_text())
+    if outcome is Outcome.PASSED and any(not skip.left_to for skip in skips):
+        outcome = Outcome.PARTLY_SKIPPED
+    return Result(name, outcome, round(time.monotonic() - began), skips)
+
+
+def run_suite(suite: Suite, selection: Selection, is_root: bool) -> Result:
+    name = f"{suite.name} {suite.in_ci}".strip() if selection is Selection.CI else suite.name
+    if suite.needs_root and not is_root:
+        return Result(name, Outcome.SKIPPED, skips=[Skip("the whole suite", "it needs root")])
+
+    print(f"\n== make {name}", flush=True)
+    return run_command(name, ["make", "--no-print-directory", *name.split()])
+
+
+def run_suites(suites: list[Suite], selection: Selection, is_root: bool, memory: Memory | None = None) -> list[Result]:
+    results = []
+    has_ended = False
+    for suite in suites:
+        if memory and suite.name in memory.passed:
+            results.append(memory.passed[suite.name])
+            continue
+        if has_ended:
+            results.append(Result(suite.name, Outcome.NOT_REACHED))
+            continue
+
+        result = run_suite(suite, selection, is_root)
+        results.append(result)
+        if memory:
+            memory.add(result)
+
+        # A run of hours should report every failure. The shorter ones should report the first one soon.
+        ends_on_failure = selection is not Selection.ALL or suite.is_build
+        has_failed = result.outcome is Outcome.FAILED
+        has_ended = result.outcome is Outcome.INTERRUPTED or (has_failed and ends_on_failure)
+    return results
+
+
+def report(results: list[Result], others: list[Suite], is_root: bool) -> int:
+    """Prints the table, and returns the exit code."""
+    print("", *table(results), sep="\n")
+    if others:
+        targets = ", ".join(dict.fromkeys(suite.target for suite in others))
+        print("", *wrap(f"Not run, left to `make test-all`: {targets}", indent=4), sep="\n")
+
+    allows_skips = not is_root or os.environ.get("ALLOW_SKIP") == "1"
+    failure = why_failed(results, allows_skips)
+    if failure:
+        print("", *wrap(f"error: {failure}", indent=4), sep="\n")
+    return 1 if failure else 0
+
+
+def run_selection(selection: Selection, is_root: bool) -> int:
+    memory = None
+    if selection is Selection.ALL:
+        memory = Memory(WORK / "passed.json")
+        if os.environ.get("FRESH") != "1":
+            memory.load()
+
+    chosen = [suite for suite in SUITES if suite.selection <= selection]
+    others = [suite for suite in SUITES if suite.selection > selection]
+    return report(run_suites(chosen, selection, is_root, memory), others, is_root)
+
+
+def main(arguments: list[str]) -> int:
+    WORK.mkdir(parents=True, exist_ok=True)
+    is_root = os.geteuid() == 0
+
+    match arguments:
+        case ["test" | "ci" | "all" as selection]:
+            return run_selection(Selection[selection.upper()], is_root)
+        case ["one", _, program, *rest] if "TEST_SKIPS" in os.environ:
+            # Part of a larger run, which has the table.
+            os.execvp(program, [program, *rest])
+        case ["one", name, program, *rest]:
+            return report([run_command(name, [program, *rest])], [], is_root)
+        case _:
+            print(__doc__, file=sys.stderr)
+            return 2
+
+
+if __name__ == "__main__":
+    sys.exit(main(sys.argv[1:]))

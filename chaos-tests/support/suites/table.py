@@ -1,0 +1,68 @@
+"""Every suite, in the order in which it runs: the quick ones first."""
+
+from dataclasses import dataclass
+from enum import IntEnum
+
+
+class Selection(IntEnum):
+    """Each includes the ones before it."""
+
+    TEST = 1  # make test
+    CI = 2  # .ci/run
+    ALL = 3  # make test-all
+
+
+@dataclass(frozen=True)
+class Suite:
+    # The arguments of `make` that run it.
+    name: str
+    selection: Selection
+    needs_root: bool = False
+    # Nothing after it can run if it fails.
+    is_build: bool = False
+    # Variables that cut it down to what CI has time for.
+    in_ci: str = ""
+
+    @property
+    def target(self) -> str:
+        return self.name.split()[0]
+
+
+SUITES = [
+    Suite("fmt-check", Selection.TEST),
+    Suite("tidy", Selection.TEST),
+    Suite("test-suites", Selection.TEST),
+    Suite("lint-scripts", Selection.TEST),
+    Suite("clippy", Selection.TEST, is_build=True),
+    Suite("test-unit", Selection.TEST),
+    Suite("test-operator", Selection.TEST),
+    Suite("test-simulator", Selection.TEST),
+    Suite("test-real", Selection.TEST),
+    Suite("test-console", Selection.TEST),
+    Suite("test-service", Selection.TEST, needs_root=True),
+    Suite("test-demo", Selection.CI),
+    Suite("lint-packages", Selection.CI),
+    Suite("test-released", Selection.CI, needs_root=True, in_ci="BUILD_RELEASES=0"),
+    Suite("test-openstack", Selection.CI, needs_root=True, in_ci="TRIALS=hang"),
+    Suite("test-ocf", Selection.ALL, needs_root=True),
+    Suite("test-recipes", Selection.ALL, needs_root=True),
+    Suite("test-pacemaker", Selection.ALL, needs_root=True),
+    Suite("test-two-servers", Selection.ALL, needs_root=True),
+    Suite("test-packages", Selection.ALL, needs_root=True),
+    Suite("test-ceph", Selection.ALL, needs_root=True),
+    Suite("test-lvm", Selection.ALL, needs_root=True),
+    Suite("test-volumes", Selection.ALL, needs_root=True),
+    Suite("test-proofs STORAGE=ceph", Selection.ALL, needs_root=True),
+    Suite("test-proofs STORAGE=lio", Selection.ALL, needs_root=True),
+    Suite("test-sites", Selection.ALL, needs_root=True),
+    Suite("test-sites ONLY=zfs", Selection.ALL, needs_root=True),
+    # The rest needs builds of its own.
+    Suite("test-planted", Selection.ALL),
+    Suite("test-field", Selection.ALL, needs_root=True),
+    Suite("test-lab", Selection.ALL, needs_root=True),
+    Suite("test-lab-inside", Selection.ALL, needs_root=True),
+    Suite("test-lab-disks", Selection.ALL, needs_root=True),
+    Suite("test-guide", Selection.ALL, needs_root=True),
+    Suite("test-static", Selection.ALL, needs_root=True),
+    Suite("test-fuzz", Selection.ALL),
+]

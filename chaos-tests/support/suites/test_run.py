@@ -1,0 +1,145 @@
+"""The runner on a repository of its own, whose suites take no time; and its table against the real Makefile."""
+
+import contextlib
+import io
+import os
+import re
+import subprocess
+import sys
+import tempfile
+import unittest
+from functools import partial
+from pathlib import Path
+from unittest import mock
+
+import run
+from results import WIDTH
+from table import SUITES, Selection, Suite
+
+HERE = Path(__file__).resolve().parent
+REPOSITORY = HERE.parents[2]
+
+MAKEFILE = f"""
+good other: ## Passes ## ONLY=word
+\t@echo $@ >> target/ran
+bad:
+\t@echo $@ >> target/ran; test -e target/mended
+skips:
+\t@echo $@ >> target/ran; {HERE}/skip mounts "no loop device" > /dev/null
+leaves:
+\t@echo $@ >> target/ran; {HERE}/skip vlans "no 8021q" test-volumes > /dev/null
+interrupted:
+\t@kill -INT {os.getpid()}
+"""
+
+
+def suites(*names: str) -> list[Suite]:
+    return [Suite(name, Selection.TEST) for name in names]
+
+
+class Runner(unittest.TestCase):
+    def setUp(self) -> None:
+        self.enterContext(contextlib.chdir(self.enterContext(tempfile.TemporaryDirectory())))
+        # Not the options of the run that this test is part of.
+        self.enterContext(mock.patch.dict(os.environ, {"PATH": os.environ["PATH"]}, clear=True))
+        # make's complaints about the failing suites would read like failures of this test.
+        self.enterContext(mock.patch("subprocess.Popen", partial(subprocess.Popen, stderr=subprocess.DEVNULL)))
+
+        Path("Makefile").write_text(MAKEFILE)
+        Path(".gitignore").write_text("/target\n")
+        subprocess.run("git init -q && git add . && git -c user.name=t -c user.email=t@example.org commit -qm first", shell=True, check=True)
+        run.WORK.mkdir(parents=True)
+
+    def play(self, table: list[Suite], selection: Selection = Selection.TEST, is_root: bool = True) -> int:
+        """Returns the exit code. What was printed is then in `self.printed`, and the targets that ran in `self.ran`."""
+        ran = Path("target/ran")
+        ran.write_text("")
+        with mock.patch.object(run, "SUITES", table), contextlib.redirect_stdout(io.StringIO()) as printed:
+            code = run.run_selection(selection, is_root)
+        self.printed, self.ran = printed.getvalue(), ran.read_text().split()
+        return code
+
+    def test_a_failure_ends_a_short_run_and_the_table_is_still_printed(self) -> None:
+        self.assertEqual(self.play(suites("good", "bad", "other")), 1)
+        self.assertEqual(self.ran, ["good", "bad"])
+        self.assertRegex(self.printed, r"good +passed .*\nbad +FAILED .*\nother +not reached\n")
+
+    def test_a_skip_fails_as_root_unless_it_is_allowed(self) -> None:
+        self.assertEqual(self.play(suites("skips", "good")), 1)
+        self.assertRegex(self.printed, r"skips +PARTLY SKIPPED .*\n    skipped: mounts: no loop device\ngood +passed")
+        self.assertEqual(self.play(suites("skips"), is_root=False), 0)
+
+        os.environ["ALLOW_SKIP"] = "1"
+        self.assertEqual(self.play(suites("skips")), 0)
+        self.assertIn("PARTLY SKIPPED", self.printed)
+
+    def test_what_another_suite_runs_is_shown_and_fails_nothing(self) -> None:
+        self.assertEqual(self.play([*suites("leaves"), Suite("other", Selection.ALL)]), 0)
+        self.assertIn("not run, left to `make test-volumes`: vlans: no 8021q", self.printed)
+        self.assertIn("Not run, left to `make test-all`: other", self.printed)
+
+    def test_a_suite_that_needs_root_is_not_started_without(self) -> None:
+        self.assertEqual(self.play([Suite("good", Selection.TEST, needs_root=True)], is_root=False), 0)
+        self.assertEqual(self.ran, [])
+        self.assertRegex(self.printed, r"good +SKIPPED\n.*it needs root")
+
+    def test_the_table_shows_how_ci_cuts_a_suite_down(self) -> None:
+        self.play([Suite("good", Selection.CI, in_ci="ONLY=hang")], Selection.CI)
+        self.assertRegex(self.printed, r"\ngood ONLY=hang +passed")
+
+    def test_a_full_run_goes_on_after_a_failure_and_resumes_with_what_has_not_passed(self) -> None:
+        table = suites("leaves", "bad", "skips", "good")
+        self.assertEqual(self.play(table, Selection.ALL), 1)
+        self.assertEqual(self.ran, ["leaves", "bad", "skips", "good"])
+
+        Path("target/mended").touch()
+        os.environ["ALLOW_SKIP"] = "1"
+        self.assertEqual(self.play(table, Selection.ALL), 0)
+        self.assertEqual(self.ran, ["bad", "skips"])
+        self.assertRegex(self.printed, r"leaves +passed earlier .*\n    not run, left to")
+
+    def test_a_failed_build_or_an_interrupt_ends_a_full_run(self) -> None:
+        for first in [Suite("bad", Selection.TEST, is_build=True), *suites("interrupted")]:
+            self.assertEqual(self.play([first, *suites("good")], Selection.ALL), 1)
+            self.assertRegex(self.printed, r"good +not reached")
+
+    def test_a_pass_is_forgotten_with_another_tree_commit_or_option(self) -> None:
+        def assert_runs_once() -> None:
+            for expected in [["good"], []]:
+                self.play(suites("good"), Selection.ALL)
+                self.assertEqual(self.ran, expected)
+
+        assert_runs_once()
+        for change in ["echo a > new", "echo b > new", "echo >> Makefile", "git -c user.name=t -c user.email=t@example.org commit -qam next"]:
+            subprocess.run(change, shell=True, check=True)
+            assert_runs_once()
+
+        os.environ["ONLY"] = "hang"
+        assert_runs_once()
+
+        os.environ["FRESH"] = "1"
+        self.play(suites("good"), Selection.ALL)
+        self.assertEqual(self.ran, ["good"])
+
+    def test_one_suite_alone_is_judged_in_the_same_way(self) -> None:
+        command = [sys.executable, "-B", str(HERE / "run.py"), "one", "alone", str(HERE / "skip"), "mounts", "no loop device"]
+        done = subprocess.run(command, capture_output=True, text=True, check=False)
+        self.assertRegex(done.stdout, r"alone +PARTLY SKIPPED")
+        self.assertEqual(done.returncode, 1 if os.geteuid() == 0 else 0)
+
+
+class Help(unittest.TestCase):
+    def setUp(self) -> None:
+        self.help = subprocess.run(["make", "--silent", "help"], cwd=REPOSITORY, stdout=subprocess.PIPE, text=True, check=True).stdout
+
+    def test_it_has_the_suites_of_the_table(self) -> None:
+        in_help = set(re.findall(r"^  make ((?:test|lint)-\S+)", self.help, re.MULTILINE)) - {"test-all"}
+        in_table = {suite.target for suite in SUITES if suite.target.startswith(("test-", "lint-"))}
+        self.assertEqual(in_help, in_table)
+
+    def test_no_line_is_too_long(self) -> None:
+        self.assertEqual([line for line in self.help.splitlines() if len(line) > WIDTH], [])
+
+
+if __name__ == "__main__":
+    unittest.main()
