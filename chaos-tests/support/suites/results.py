@@ -7,7 +7,7 @@ from enum import Enum
 
 WIDTH = 120
 # Of more tests with the same reason, the table gives only the number.
-NAMES_MAX = 3
+NAMES_MAX = 8
 
 
 @dataclass(frozen=True, order=True)
