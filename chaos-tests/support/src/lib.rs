@@ -13,6 +13,7 @@ mod loopback;
 pub mod manual;
 pub mod outage;
 pub mod snmpd;
+pub mod wait;
 
 pub use loopback::own_address;
 

@@ -2,10 +2,11 @@
 //!
 //! Each test has a network namespace of its own, whose firewall begins to drop data when the command's permit is checked.
 
+use crate::wait::comes_true;
 use std::io::Write;
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use vocabulary::{LogIndex, Permit, Refusal};
 
 const INSIDE: &str = "HA_TEST_IN_NAMESPACES";
@@ -104,11 +105,7 @@ fn is_nothing_queued() -> bool {
 }
 
 async fn until(what: &str, is_so: impl Fn() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
-    while !is_so() {
-        assert!(Instant::now() < deadline, "timed out waiting until {what}");
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
+    assert!(comes_true(PATIENCE, async || is_so()).await, "timed out waiting until {what}");
 }
 
 fn run(program: &str, arguments: &[&str]) -> String {

@@ -2,10 +2,11 @@
 //! The OIDs are those that `fence_apc_snmp` and `fence_ifmib` use.
 
 use crate::own_address;
+use crate::wait::comes_true_blocking;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tempfile::TempDir;
 
 pub const READ_WRITE: &str = "rw-s3cret";
@@ -58,11 +59,12 @@ impl Snmpd {
                 .unwrap();
             std::fs::write(snmpd.file(PORT_NAME, number), format!("string\neth{number}\n")).unwrap();
         }
-        let deadline = Instant::now() + Duration::from_secs(60);
-        while !std::fs::read_to_string(&log).is_ok_and(|log| log.contains("NET-SNMP version")) {
-            assert!(Instant::now() < deadline, "{:?}", std::fs::read_to_string(&log));
-            std::thread::sleep(Duration::from_millis(10));
-        }
+        let has_started = || std::fs::read_to_string(&log).is_ok_and(|log| log.contains("NET-SNMP version"));
+        assert!(
+            comes_true_blocking(Duration::from_secs(60), has_started),
+            "{:?}",
+            std::fs::read_to_string(&log)
+        );
         snmpd
     }
 

@@ -1,17 +1,18 @@
 //! A small BMC for the driver's tests: real RMCP+ on loopback, with the moods of the contract table and a few more.
 
-use fencing::contract::{DeviceBehavior, Firmware, GUID};
+use crate::contract::{DeviceBehavior, GUID};
 use fencing::ipmi::codec::{self, Datagram, LanMessage, Payload};
 use fencing::ipmi::crypto::{Handshake, Key, SessionKeys, Suite, UserName};
 use fencing::ipmi::rakp::{
     OpenRequest, OpenResponse, Rakp1, Rakp2, Rakp2Data, Rakp3, Rakp4, RmcpStatus, SessionGrant,
 };
 use fencing::ipmi::window::ReplayWindow;
-use fencing::ipmi::{Bmc, Port, Settings};
+use fencing::ipmi::{Bmc, Firmware, Port, Settings};
 use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
+use test_support::wait::until_every;
 use tokio::net::UdpSocket;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
@@ -153,11 +154,8 @@ impl FakeBmc {
 
     /// Waits until the state is as wished, or fails after ten seconds.
     pub(crate) async fn wait_for(&self, what: &str, mut condition: impl FnMut(&State) -> bool) {
-        let deadline = Instant::now() + Duration::from_secs(10);
-        while !condition(&self.state()) {
-            assert!(Instant::now() < deadline, "waited in vain for: {what}");
-            sleep(Duration::from_millis(1)).await;
-        }
+        let look = async || condition(&self.state()).then_some(()).ok_or(what);
+        until_every(Duration::from_millis(1), Duration::from_secs(10), look).await.expect("waited in vain");
     }
 }
 

@@ -1,7 +1,7 @@
 //! The Ironic driver against the real Ironic, which `make test-openstack` starts with BMCs by `ipmi_sim`.
 
+use crate::contract::CountingPermit;
 use crate::within;
-use fencing::contract::CountingPermit;
 use fencing::ipmi::Port;
 use fencing::ironic::Ironic;
 use fencing::{Bmc, Confidence, PowerDriver, fence, power_on};
@@ -9,7 +9,7 @@ use openstack::{Cloud, Node, NodeFilter, NodeUuid, PowerState, Settings};
 use std::sync::Arc;
 use std::time::Duration;
 use test_support::cloud::testbed;
-use tokio::time::Instant;
+use test_support::wait::until_every;
 use vocabulary::{Confirmation, FenceDevice, Identity, Outcome, Power, Refusal, Sealed};
 
 /// For what takes a moment or a minute; generous, for machines are shared.
@@ -74,15 +74,11 @@ impl TestbedNode {
 
     /// Waits until nobody has the node's lock.
     async fn settled(&self) -> Node {
-        let deadline = within(PATIENCE);
-        loop {
+        let look = async || {
             let node = self.read().await;
-            if node.is_settled() {
-                return node;
-            }
-            assert!(Instant::now() < deadline, "{node:?}");
-            tokio::time::sleep(LOOK_EVERY).await;
-        }
+            if node.is_settled() { Ok(node) } else { Err(node) }
+        };
+        until_every(LOOK_EVERY, PATIENCE, look).await.expect("the node does not settle")
     }
 }
 
@@ -110,11 +106,13 @@ async fn a_node_that_was_switched_off_behind_ironics_back_stays_off_once_it_is_f
     subject.bmc("off");
     let outcome = fenced(&subject.with_bmc(), PATIENCE).await;
     assert!(matches!(outcome, Outcome::Done(Confirmation::OffTwice { .. })), "{outcome:?}");
-    let deadline = within(TWO_ROUNDS);
-    while Instant::now() < deadline {
-        assert_eq!(subject.bmc("state"), "0");
-        tokio::time::sleep(LOOK_EVERY).await;
-    }
+
+    let is_on_again = async || match subject.bmc("state") {
+        state if state == "0" => Err(()),
+        state => Ok(state),
+    };
+    assert_eq!(until_every(LOOK_EVERY, TWO_ROUNDS, is_on_again).await.ok(), None);
+
     let node = subject.read().await;
     assert!(node.maintenance && node.power_state == Some(PowerState::Off), "{node:?}");
 }

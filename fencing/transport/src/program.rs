@@ -213,9 +213,14 @@ mod tests {
     async fn nothing_is_left_running_even_under_timeout() {
         let output = sh("read -r _; exec timeout 60 sh -c 'sleep 600 >/dev/null 2>&1 & echo $!'").await;
         let stat = format!("/proc/{}/stat", String::from_utf8(output.stdout).unwrap().trim());
+        let runs = || std::fs::read_to_string(&stat).is_ok_and(|stat| !stat.contains(") Z "));
+        until("its child has ended", || !runs()).await;
+    }
+
+    async fn until(what: &str, is_so: impl Fn() -> bool) {
         let deadline = Instant::now() + Duration::from_secs(60);
-        while std::fs::read_to_string(&stat).is_ok_and(|stat| !stat.contains(") Z ")) {
-            assert!(Instant::now() < deadline, "its child still runs");
+        while !is_so() {
+            assert!(Instant::now() < deadline, "timed out waiting until {what}");
             sleep(Duration::from_millis(10)).await;
         }
     }

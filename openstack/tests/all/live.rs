@@ -3,181 +3,22 @@
 //! Why it exists: the recorded transcripts say what the services said once; this says what they say now. With `UPDATE_EXPECT=1`
 //! it records them anew.
 
+mod fixture;
+
+use fixture::{LiveFixture, of_user, password, services, settings};
 use openstack::*;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
-use test_support::cloud::recorder::Recorder;
-use test_support::cloud::testbed::{self, bmc};
+use test_support::AlwaysPermit;
+use test_support::cloud::testbed::bmc;
 use test_support::cloud::{PEER, connector, peer, within};
-use test_support::{AlwaysPermit, plain_client};
+use test_support::wait::until_every;
 use vocabulary::{Permit, Refusal};
 use zeroize::Zeroizing;
 
-/// The services of the testbed, and where they are.
-fn services() -> Vec<(&'static str, String)> {
-    let services = [("keystone", testbed::KEYSTONE), ("baremetal", 385), ("network", 696), ("volume", 776)];
-    services.into_iter().map(|(name, offset)| (name, testbed::address(offset))).collect()
-}
-
-/// A client behind a recorder, and raw requests for what the client is not for.
-struct LiveFixture {
-    recorder: Recorder,
-    cloud: Cloud,
-    http: reqwest::Client,
-    token: String,
-}
-
-impl LiveFixture {
-    async fn new() -> LiveFixture {
-        let recorder = Recorder::new(&services()).await;
-        let cloud = Cloud::new(settings(&recorder, password("secret"))).unwrap();
-        let mut bed = LiveFixture {
-            recorder,
-            cloud,
-            http: plain_client(Duration::from_secs(600)),
-            token: String::new(),
-        };
-        bed.token = bed.raw_token().await;
-        // Entering is recorded once, in a test of its own.
-        for service in [Service::Baremetal, Service::BlockStorage] {
-            bed.cloud.version(service, within(60)).await.unwrap();
-        }
-        bed
-    }
-
-    async fn raw_token(&self) -> String {
-        let body = json!({ "auth": {
-            "identity": { "methods": ["password"], "password": { "user": {
-                "name": "failover", "domain": { "id": "default" }, "password": "secret" } } },
-            "scope": { "project": { "name": "service", "domain": { "id": "default" } } } } });
-        let request = self.http.post(format!("http://{}/v3/auth/tokens", services()[0].1));
-        let answer =
-            request.header("content-type", "application/json").body(body.to_string()).send().await.unwrap();
-        answer.headers()["x-subject-token"].to_str().unwrap().to_owned()
-    }
-
-    /// A request of the test's own.
-    async fn raw(&self, method: &str, service: &str, path: &str, body: Value) -> Value {
-        let address = &services().into_iter().find(|it| it.0 == service).unwrap().1;
-        let request = self.http.request(method.parse().unwrap(), format!("http://{address}{path}"));
-        let request = request.header("x-auth-token", &self.token).header("content-type", "application/json");
-        let request = request.header("x-openstack-ironic-api-version", "1.99");
-        let request = request.header("openstack-api-version", "volume 3.71");
-        let request = if body.is_null() { request } else { request.body(body.to_string()) };
-        let answer = request.send().await.unwrap();
-        let (status, text) = (answer.status(), answer.text().await.unwrap());
-        assert!(status.is_success(), "{method} {path}: {status}: {text}");
-        serde_json::from_str(&text).unwrap_or(Value::Null)
-    }
-
-    async fn node(&self, name: &str) -> Node {
-        let uuid = self.raw("GET", "baremetal", &format!("/v1/nodes/{name}"), Value::Null).await;
-        self.cloud
-            .baremetal()
-            .node(&uuid["uuid"].as_str().unwrap().parse().unwrap(), within(60))
-            .await
-            .unwrap()
-    }
-
-    /// Waits until the node is as wished and nobody has its lock.
-    async fn until(&self, node: &NodeUuid, seconds: u64, what: &str, is_so: impl Fn(&Node) -> bool) -> Node {
-        let deadline = within(seconds);
-        loop {
-            let read = self.cloud.baremetal().node(node, deadline).await.unwrap();
-            if read.is_settled() && is_so(&read) {
-                return read;
-            }
-            assert!(tokio::time::Instant::now() < deadline, "{what}: not in {seconds} s: {read:?}");
-            tokio::time::sleep(Duration::from_millis(300)).await;
-        }
-    }
-
-    /// A node without anything, off and available, whatever an earlier run left.
-    async fn fresh(&self, name: &str) -> Node {
-        let node = self.node(name).await;
-        let (baremetal, uuid) = (self.cloud.baremetal(), &node.uuid);
-        if node.provision_state == ProvisionState::Active {
-            baremetal
-                .set_provision(uuid, &ProvisionTarget::Deleted, &AlwaysPermit, within(60))
-                .await
-                .unwrap();
-        }
-        self.until(uuid, 120, "undeployed", |node| node.provision_state == ProvisionState::Available).await;
-        let claims = self.raw("GET", "baremetal", "/v1/allocations", Value::Null).await;
-        for claim in claims["allocations"].as_array().unwrap() {
-            if claim["candidate_nodes"].as_array().unwrap().contains(&json!(uuid)) {
-                baremetal
-                    .delete_allocation(
-                        &claim["name"].as_str().unwrap().parse().unwrap(),
-                        &AlwaysPermit,
-                        within(60),
-                    )
-                    .await
-                    .unwrap();
-            }
-        }
-        for vif in baremetal.vifs(uuid, within(60)).await.unwrap() {
-            baremetal.detach_vif(uuid, &vif, &AlwaysPermit, within(60)).await.unwrap();
-        }
-        baremetal.set_power(uuid, PowerTarget::Off, &AlwaysPermit, within(60)).await.unwrap();
-        self.until(uuid, 60, "off", |node| node.power_state == Some(PowerState::Off)).await;
-        for target in baremetal.volume_targets(Some(uuid), within(60)).await.unwrap() {
-            baremetal.delete_volume_target(&target.uuid, &AlwaysPermit, within(60)).await.unwrap();
-        }
-        baremetal.clear_maintenance(uuid, &AlwaysPermit, within(60)).await.unwrap();
-        self.until(uuid, 60, "fresh", |node| !node.maintenance).await
-    }
-
-    async fn new_port(&self) -> PortId {
-        let networks = self.raw("GET", "network", "/v2.0/networks?name=tenant", Value::Null).await;
-        let body = json!({ "port": { "network_id": networks["networks"][0]["id"], "name": "server-1",
-            "binding:vnic_type": "baremetal", "device_owner": "baremetal:none" } });
-        let port = self.raw("POST", "network", "/v2.0/ports", body).await;
-        port["port"]["id"].as_str().unwrap().parse().unwrap()
-    }
-
-    async fn new_volume(&self, kind: &str) -> VolumeId {
-        let body = json!({ "volume": { "size": 1, "name": "server-1", "volume_type": kind } });
-        let made = self.raw("POST", "volume", "/v3/volumes", body).await;
-        let id: VolumeId = made["volume"]["id"].as_str().unwrap().parse().unwrap();
-        self.volume_until(&id, &VolumeState::Available).await;
-        id
-    }
-
-    async fn volume_until(&self, volume: &VolumeId, state: &VolumeState) {
-        let deadline = within(60);
-        loop {
-            let read = self.cloud.volumes().volume(volume, deadline).await.unwrap();
-            if read.status == *state {
-                return;
-            }
-            assert!(tokio::time::Instant::now() < deadline, "volume {volume} is not {state:?}: {read:?}");
-            tokio::time::sleep(Duration::from_millis(200)).await;
-        }
-    }
-}
-
-fn settings(recorder: &Recorder, credentials: Credentials) -> Settings {
-    Settings {
-        keystone: format!("http://{}/v3", recorder.address("keystone")),
-        ca: None,
-        region: None,
-        interface: vocabulary::CloudInterface::Public,
-        credentials,
-    }
-}
-
-fn password(password: &str) -> Credentials {
-    of_user("failover", "service", password)
-}
-
-fn of_user(user: &str, project: &str, password: &str) -> Credentials {
-    let named =
-        |name: &str| Reference::Name { name: name.to_owned(), domain: Domain::Id("default".to_owned()) };
-    let (user, scope) = (named(user), TokenScope::Project(named(project)));
-    Credentials::Password { user, password: Zeroizing::new(password.to_owned()), scope }
-}
+const LOOK_EVERY: Duration = Duration::from_millis(200);
+const PATIENCE: Duration = Duration::from_secs(60);
 
 fn no(end: Result<impl std::fmt::Debug, CallError>) -> RefusalKind {
     match end.unwrap_err() {
@@ -366,9 +207,8 @@ async fn what_a_node_starts_from_is_set_at_its_bmc() {
     let bed = LiveFixture::new().await;
     let (baremetal, node) = (bed.cloud.baremetal(), bed.fresh("rf3").await.uuid);
     let ids = [("node", node.as_str())];
-    let request = BootDevice { device: Some("pxe".to_owned()), persistent: Some(false) };
-    let set = baremetal.set_boot_device(&node, &request, &AlwaysPermit, within(60));
-    bed.recorder.record("boot_device_set", "A boot device is set.", &ids, set).await.unwrap();
+    let path = format!("/v1/nodes/{node}/management/boot_device");
+    bed.raw("PUT", "baremetal", &path, json!({ "boot_device": "pxe", "persistent": false })).await;
     let read = baremetal.boot_device(&node, within(60));
     let read = bed.recorder.record("boot_device", "A boot device is read.", &ids, read).await.unwrap();
     assert_eq!(read.device.as_deref(), Some("pxe"));
@@ -541,12 +381,11 @@ async fn a_spare_is_claimed_once_gets_a_port_is_deployed_and_undeployed() {
 
 /// Waits until Ironic has decided about a claim.
 async fn settled(bed: &LiveFixture, name: &AllocationName) {
-    let deadline = within(60);
-    while bed.cloud.baremetal().allocation(name, deadline).await.unwrap().state == AllocationState::Allocating
-    {
-        assert!(tokio::time::Instant::now() < deadline, "{name} is not decided");
-        tokio::time::sleep(Duration::from_millis(200)).await;
-    }
+    let look = async || {
+        let state = bed.cloud.baremetal().allocation(name, within(60)).await.unwrap().state;
+        if state == AllocationState::Allocating { Err(name) } else { Ok(()) }
+    };
+    until_every(LOOK_EVERY, PATIENCE, look).await.expect("the allocation is not decided");
 }
 
 #[tokio::test]
@@ -592,21 +431,13 @@ async fn a_node_gets_its_volume_targets() {
 
     let iqn = format!("iqn.2026-01.test:live-{}", std::process::id());
     let noted = [("node", node.as_str()), ("iqn", iqn.as_str())];
-    let made = baremetal.create_volume_connector(&node, &iqn, &AlwaysPermit, within(60));
-    let made =
-        bed.recorder.record("volume_connector_create", "A node's initiator.", &noted, made).await.unwrap();
-    let twice = baremetal.create_volume_connector(&node, &iqn, &AlwaysPermit, within(60));
-    let about = "The same initiator again.";
-    assert_eq!(
-        no(bed.recorder.record("volume_connector_twice", about, &noted, twice).await),
-        RefusalKind::Conflict
-    );
+    let request = json!({ "node_uuid": node, "type": "iqn", "connector_id": iqn });
+    let made = bed.raw("POST", "baremetal", "/v1/volume/connectors", request).await;
+    let made: VolumeConnector = serde_json::from_value(made).unwrap();
     let read = baremetal.volume_connectors(Some(&node), within(60));
     let read = bed.recorder.record("volume_connectors", "A node's initiators.", &noted, read).await.unwrap();
     assert!(read.contains(&made));
-    let noted = [("connector", made.uuid.as_str())];
-    let end = baremetal.delete_volume_connector(&made.uuid, &AlwaysPermit, within(60));
-    bed.recorder.record("volume_connector_delete", "An initiator is forgotten.", &noted, end).await.unwrap();
+    bed.raw("DELETE", "baremetal", &format!("/v1/volume/connectors/{}", made.uuid), Value::Null).await;
     bed.raw("DELETE", "volume", &format!("/v3/volumes/{volume}"), Value::Null).await;
 }
 
@@ -723,22 +554,22 @@ async fn a_volume_moves_from_one_node_to_another() {
 
     let made = volumes.create_snapshot(&volume, "ha-f7", false, &AlwaysPermit, within(60));
     let made = bed.recorder.record("snapshot_create", "A snapshot is made.", &noted, made).await.unwrap();
-    let deadline = within(60);
-    while volumes.snapshots(&volume, deadline).await.unwrap()[0].status != SnapshotState::Available {
-        assert!(tokio::time::Instant::now() < deadline, "no snapshot");
-        tokio::time::sleep(Duration::from_millis(200)).await;
-    }
+    let is_available = async || {
+        let snapshots = volumes.snapshots(&volume, within(60)).await.unwrap();
+        if snapshots[0].status == SnapshotState::Available { Ok(()) } else { Err(snapshots) }
+    };
+    until_every(LOOK_EVERY, PATIENCE, is_available).await.expect("no snapshot");
     let noted = [("volume", volume.as_str()), ("snapshot", made.id.as_str())];
     let list = volumes.snapshots(&volume, within(60));
     let list = bed.recorder.record("snapshots", "A volume's snapshots.", &noted, list).await.unwrap();
     assert_eq!(list[0].name.as_deref(), Some("ha-f7"));
     let deleted = volumes.delete_snapshot(&made.id, &AlwaysPermit, within(60));
     bed.recorder.record("snapshot_delete", "A snapshot is deleted.", &noted, deleted).await.unwrap();
-    let deadline = within(60);
-    while !volumes.snapshots(&volume, deadline).await.unwrap().is_empty() {
-        assert!(tokio::time::Instant::now() < deadline, "the snapshot is still there");
-        tokio::time::sleep(Duration::from_millis(200)).await;
-    }
+    let is_gone = async || {
+        let snapshots = volumes.snapshots(&volume, within(60)).await.unwrap();
+        if snapshots.is_empty() { Ok(()) } else { Err(snapshots) }
+    };
+    until_every(LOOK_EVERY, PATIENCE, is_gone).await.expect("the snapshot is still there");
     bed.raw("DELETE", "volume", &format!("/v3/volumes/{volume}"), Value::Null).await;
 }
 

@@ -14,6 +14,7 @@ use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::time::Duration;
 use test_support::cloud::testbed::{self, address};
+use test_support::wait::until_every;
 use tokio::time::Instant;
 use vocabulary::{
     Action, BackupId, Check, CloudNode, CloudTrust, Confirmation, Deployment, Effect, Epoch, Finding,
@@ -101,13 +102,12 @@ impl LiveFixture {
         let body = json!({ "volume": { "size": 1, "name": "web", "volume_type": kind } });
         let made = self.raw("POST", 776, "/v3/volumes", body).await;
         let id: VolumeId = made["volume"]["id"].as_str().unwrap().parse().unwrap();
-        let deadline = within(PATIENCE);
-        while self.cloud.volumes().volume(&id, deadline).await.unwrap().status
-            != openstack::VolumeState::Available
-        {
-            assert!(Instant::now() < deadline, "{id} is not available");
-            tokio::time::sleep(LOOK_EVERY).await;
-        }
+        let look = async || {
+            let status = self.cloud.volumes().volume(&id, within(PATIENCE)).await.unwrap().status;
+            if status == openstack::VolumeState::Available { Ok(()) } else { Err(status) }
+        };
+        let seen = until_every(LOOK_EVERY, PATIENCE, look).await;
+        seen.unwrap_or_else(|status| panic!("{id} is not available, but {status:?}"));
         id
     }
 
@@ -129,15 +129,11 @@ impl LiveFixture {
     }
 
     pub(crate) async fn until(&self, node: &NodeUuid, what: &str, is_so: impl Fn(&Node) -> bool) -> Node {
-        let deadline = within(PATIENCE);
-        loop {
-            let read = self.cloud.baremetal().node(node, deadline).await.unwrap();
-            if read.is_settled() && is_so(&read) {
-                return read;
-            }
-            assert!(Instant::now() < deadline, "{what}: {read:?}");
-            tokio::time::sleep(LOOK_EVERY).await;
-        }
+        let look = async || {
+            let read = self.cloud.baremetal().node(node, within(PATIENCE)).await.unwrap();
+            if read.is_settled() && is_so(&read) { Ok(read) } else { Err(read) }
+        };
+        until_every(LOOK_EVERY, PATIENCE, look).await.expect(what)
     }
 
     /// A node without anything, off and available, whatever an earlier run left; and its NIC.

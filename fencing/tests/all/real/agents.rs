@@ -1,14 +1,14 @@
 //! The driver `agent` with Debian's fence agents. `fence_ipmilan` is tested in `ipmi_sim.rs`.
 
 use crate::agent::{agent, scripted};
+use crate::contract::CountingPermit;
 use crate::{PATIENCE, within};
 use fence_agents::InstalledAgents;
 use fencing::agent::Outlets;
-use fencing::contract::CountingPermit;
 use fencing::{PowerCommand, PowerDriver, fence, power_on};
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
 use test_support::snmpd::{OUTLET, READ_ONLY, READ_WRITE, Snmpd};
+use test_support::wait::process_ends;
 use vocabulary::{Confirmation, Identity, LogIndex, Outcome, Permit, Power, Refusal, SwitchTarget};
 
 fn outlets(pdu: &Snmpd, plugs: &[u8], community: &str) -> Outlets {
@@ -102,12 +102,8 @@ impl Permit for UntilStarted {
 }
 
 fn await_end(pid: &Path) {
-    let stat = format!("/proc/{}/stat", std::fs::read_to_string(pid).unwrap().trim());
-    let deadline = Instant::now() + PATIENCE;
-    while std::fs::read_to_string(&stat).is_ok_and(|stat| !stat.contains(") Z ")) {
-        assert!(Instant::now() < deadline, "the agent's tool still runs, and could send");
-        std::thread::sleep(Duration::from_millis(10));
-    }
+    let pid = std::fs::read_to_string(pid).unwrap().trim().parse().unwrap();
+    assert!(process_ends(pid, PATIENCE), "the agent's tool still runs, and could send");
 }
 
 #[tokio::test]

@@ -1,8 +1,8 @@
 //! The IPMI driver against a BMC that we did not write: OpenIPMI's `ipmi_sim`, cipher suite 3 (it lacks 17).
 
-use fencing::contract::CountingPermit;
+use crate::contract::CountingPermit;
 use fencing::ipmi::commands::{
-    BootSelector, ChassisControl, GetBootDevice, GetChassisStatus, ReadSensor, SetBootDevice,
+    BootSelector, ChassisControl, GetBootDevice, GetChassisStatus, GetSelRecord, ReadSensor, SetBootDevice,
 };
 use fencing::ipmi::{Bmc, Port, Privilege, Settings};
 use fencing::{Console, DriverError, PowerDriver, fence, interrupt, power_on, shut_down};
@@ -16,9 +16,10 @@ use std::sync::Arc;
 use std::time::Duration;
 use tempfile::TempDir;
 use test_support::own_address;
+use test_support::wait::comes_true;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, timeout_at};
 use vocabulary::{Confirmation, Identity, Outcome, Power, Refusal};
 
 /// The simulator keeps 15 bytes of it and ends them with a zero.
@@ -351,11 +352,8 @@ async fn console_says(console: &Console, condition: impl Fn(&[u8]) -> bool) {
 }
 
 async fn is_listened_to(console: &Console) {
-    let deadline = within(20);
-    while !console.connection_status().starts_with("connected since ") {
-        assert!(Instant::now() < deadline, "{}", console.connection_status());
-        sleep(Duration::from_millis(10)).await;
-    }
+    let is_connected = async || console.connection_status().starts_with("connected since ");
+    assert!(comes_true(Duration::from_secs(20), is_connected).await, "{}", console.connection_status());
 }
 
 /// The machine's serial line is a TCP connection here.
@@ -491,8 +489,9 @@ async fn boot_device_events_and_sensors_are_understood() {
     // The simulator never sets the valid bit, so it reports no override.
     assert_eq!(bmc.query(GetBootDevice, within(10)).await.unwrap(), None);
     let events = bmc.query(GetSelInfo, within(10)).await.unwrap().entries;
-    let log = bmc.event_log(0, 100, within(10)).await.unwrap();
-    assert_eq!((log.len(), usize::from(events)), (1, 1), "{log:?}");
+    let oldest = bmc.query(GetSelRecord { id: 0 }, within(10)).await.unwrap();
+    // The last record has 0xffff as its successor.
+    assert_eq!((events, oldest.next), (1, 0xffff), "{oldest:?}");
     let reading = bmc.query(ReadSensor { number: 1 }, within(10)).await.unwrap();
     assert_eq!(reading.value, Some(45));
 }

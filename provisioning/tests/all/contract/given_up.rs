@@ -3,6 +3,7 @@
 
 use super::*;
 use test_support::outage::{OutagePermit, rows};
+use test_support::wait::process_ends;
 
 fn check_lost(face: DeviceKind) {
     let (_, action) = cases().into_iter().find(|(of, _)| *of == face).unwrap();
@@ -66,11 +67,7 @@ impl Permit for UntilStarted<'_> {
 }
 
 fn await_end(pid: u32) {
-    let deadline = Instant::now() + PATIENCE;
-    while std::fs::read_to_string(format!("/proc/{pid}/stat")).is_ok_and(|stat| !stat.contains(") Z ")) {
-        assert!(Instant::now() < deadline, "the program's child still runs, and could send");
-        std::thread::sleep(Duration::from_millis(10));
-    }
+    assert!(process_ends(pid, PATIENCE), "the program's child still runs, and could send");
 }
 
 #[tokio::test]

@@ -9,19 +9,17 @@ use policies::MemberId;
 use reqwest::Method;
 use serde_json::{Value, json};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use supervisor::base::config::{Config, Home};
 use test_support::snmpd::{OUTLET, READ_WRITE, Snmpd};
+use test_support::wait::until_every;
 
 async fn shows(client: &Client, path: &str, words: &str) -> String {
-    let deadline = Instant::now() + 3 * PATIENCE;
-    loop {
-        match client.get_text(path).await {
-            Ok(text) if text.contains(words) => return text,
-            other => assert!(Instant::now() < deadline, "no {words:?} in {other:?}"),
-        }
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
+    let look = async || match client.get_text(path).await {
+        Ok(text) if text.contains(words) => Ok(text),
+        other => Err(format!("no {words:?} in {other:?}")),
+    };
+    until_every(Duration::from_millis(100), 3 * PATIENCE, look).await.unwrap()
 }
 
 /// Node `nN` answers at `/N` while outlet N is on.

@@ -8,6 +8,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 use supervisor::base::config::{Config, Home};
 use supervisor::detect::probe::{ProbePurpose, Prober, may_ping};
+use test_support::wait::until_every;
 
 /// Set in the process that runs in the member's namespace.
 const INSIDE: &str = "HA_TEST_INSIDE";
@@ -151,15 +152,11 @@ fn a_ping_that_is_not_permitted_is_left_out_until_it_is() {
 }
 
 async fn until_it_says(client: &Client, path: &str, words: &str) {
-    let deadline = Instant::now() + PATIENCE;
-    loop {
-        let said = client.get_text(path).await;
-        if said.as_ref().is_ok_and(|said| said.contains(words)) {
-            return;
-        }
-        assert!(Instant::now() < deadline, "{path} does not say {words:?}: {said:?}");
-        tokio::time::sleep(SILENCE).await;
-    }
+    let look = async || match client.get_text(path).await {
+        Ok(said) if said.contains(words) => Ok(()),
+        said => Err(format!("{path} does not say {words:?}: {said:?}")),
+    };
+    until_every(SILENCE, PATIENCE, look).await.unwrap();
 }
 
 #[test]

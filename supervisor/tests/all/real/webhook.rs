@@ -11,25 +11,22 @@ use policies::{Command, LeaderEpoch, Level, MemberId, Proposal, Step, Wall};
 use reqwest::Method;
 use serde_json::{Value, json};
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use supervisor::base::clock;
 use supervisor::base::config::Home;
 use supervisor::security::seal::Seal;
 use supervisor::setup::backup::Backup;
 use supervisor::setup::init;
+use test_support::wait::until_every;
 use tokio::process::Child;
 
 /// Waits for what a member does every 15 s.
 async fn until<T: PartialEq + std::fmt::Debug>(expected: T, found: impl AsyncFn() -> T) {
-    let deadline = Instant::now() + 3 * PATIENCE;
-    loop {
+    let look = async || {
         let found = found().await;
-        if found == expected {
-            return;
-        }
-        assert!(Instant::now() < deadline, "expected {expected:?}, found {found:?}");
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+        if found == expected { Ok(()) } else { Err(format!("expected {expected:?}, found {found:?}")) }
+    };
+    until_every(Duration::from_millis(50), 3 * PATIENCE, look).await.unwrap();
 }
 
 async fn set(client: &Client, webhook: Value) {

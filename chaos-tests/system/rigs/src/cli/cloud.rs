@@ -4,10 +4,10 @@
 //! `crate::cloud`.
 
 use crate::cloud::{self, Site, Trial};
-use crate::harness::command::{self, say};
-use crate::harness::work_dir::{Bmcs, WorkDir};
 use anyhow::{Context, Result};
 use clap::{Parser, Subcommand, ValueEnum};
+use demo::harness::command::{self, say};
+use demo::harness::work_dir::{Bmcs, WorkDir};
 use std::path::PathBuf;
 use std::process::ExitCode;
 

@@ -1,13 +1,13 @@
 //! `field`: the real programs under real faults.
 //!
-//! Why it exists: `make test-chaos` calls it. What it never does: hold logic; it reads its command line and calls
+//! Why it exists: `make test-field` calls it. What it never does: hold logic; it reads its command line and calls
 //! `crate::field`.
 
 use crate::field::{Scenario, ScenarioRunner};
-use crate::harness::command;
-use crate::harness::work_dir::{Bmcs, WorkDir};
 use anyhow::{Context, Result};
 use clap::{Parser, Subcommand};
+use demo::harness::command;
+use demo::harness::work_dir::{Bmcs, WorkDir};
 use policies::Millis;
 use std::io::Write;
 use std::path::PathBuf;

@@ -1,15 +1,15 @@
 //! `lab`: the real programs against third-party servers.
 //!
-//! Why it exists: `make lab`, `make lab-demo`, `make lab-test` and `make lab-down` call it. What it never does: hold logic; it
+//! Why it exists: `make lab`, `make lab-demo`, `make test-lab` and `make lab-down` call it. What it never does: hold logic; it
 //! reads its command line and calls `crate::lab`.
 
-use crate::harness::command::{self, say};
-use crate::harness::work_dir::{Bmcs, WorkDir};
 use crate::lab::disks::{self, Install, LocalDisks};
-use crate::lab::guest::GuestImage;
 use crate::lab::{self, Lab, Namespace, Trial};
 use anyhow::{Context, Result};
 use clap::{Parser, Subcommand, ValueEnum};
+use demo::harness::command::{self, say};
+use demo::harness::guest::GuestImage;
+use demo::harness::work_dir::{Bmcs, WorkDir};
 use std::path::PathBuf;
 use std::process::ExitCode;
 

@@ -1,11 +1,5 @@
-//! The command lines of the programs in `bin/`.
-//!
-//! Each `main` is neither async nor generic, and starts its own runtime. An async function is compiled in the crate that polls it, so
-//! a program that awaited the rigs would compile them again.
+//! The command lines of the programs in `bin/`. [`demo::cli`] says why each `main` stands here.
 
 pub mod cloud;
-pub mod cluster;
-pub mod demo;
 pub mod field;
 pub mod lab;
-pub mod rack;

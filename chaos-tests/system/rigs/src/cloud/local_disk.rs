@@ -1,14 +1,14 @@
 //! The trial `local-disk`: Cinder holds the copy of a local disk, and Ironic deploys the spare's standby image.
 //!
 //! The servers here have no kernel, so the trial says for them what a guard would, by the guard's own code, and logs in with libiscsi.
-//! `make lab-disks` has the mirror itself.
+//! `make test-lab-disks` has the mirror itself.
 
 use super::site::Site;
 use super::testbed::unexpected;
 use super::{Pool, TestbedNode};
-use crate::harness::error::{HarnessError, system};
-use crate::harness::process::answer;
-use crate::harness::wait::WaitStatus;
+use demo::harness::error::{HarnessError, system};
+use demo::harness::process::answer;
+use demo::harness::wait::WaitStatus;
 use ha_agent::disk::client::LeaderClient;
 use ha_api::types::InstanceDetail;
 use policies::{

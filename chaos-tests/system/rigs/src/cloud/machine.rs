@@ -7,9 +7,9 @@
 use super::testbed::{Testbed, unexpected};
 use super::{InstanceResources, Pool, TestbedNode};
 use crate::field::inject::control;
-use crate::harness::clock::now;
-use crate::harness::error::{HarnessError, system};
-use crate::harness::process::{Process, ProcessEnvironment, ProcessSpawner, answer};
+use demo::harness::clock::now;
+use demo::harness::error::{HarnessError, system};
+use demo::harness::process::{Process, ProcessEnvironment, ProcessSpawner, answer};
 use nix::sys::signal::Signal;
 use parking_lot::Mutex;
 use policies::{Epoch, NodeId, Wall, causes};
@@ -174,7 +174,7 @@ impl Machine {
     fn config(&self, epoch: Epoch) -> String {
         let TestbedNode { name, agent_key, .. } = &self.node;
         // All servers share this computer's kernel, and its boot id.
-        let boot_id = crate::rack::hex(&rand::random::<[u8; 8]>());
+        let boot_id = demo::rack::hex(&rand::random::<[u8; 8]>());
         let mut text = format!(
             "node = \"{name}\"\nkey = \"{agent_key}\"\nboot_id = \"{boot_id}\"\nepoch = {}\ninventory = false\n\
              [[paths]]\nname = \"net\"\nmembers = [",

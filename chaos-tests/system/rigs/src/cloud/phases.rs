@@ -3,8 +3,8 @@
 //! Why it exists: both are promises. All times are the cluster's committed stamps. What it never does: guess; a line of a log that
 //! names no effect of the failover is not counted.
 
-use crate::harness::clock::WallTime;
-use crate::harness::timeline::{Timeline, phases};
+use demo::harness::clock::WallTime;
+use demo::harness::timeline::{Timeline, phases};
 use policies::{Action, LogIndex, Millis, Plan, Wall};
 use std::collections::BTreeSet;
 use std::fmt;

@@ -4,10 +4,10 @@
 //! What it never does: start or stop the testbed.
 
 use super::{InstanceResources, Pool, TestbedNode};
-use crate::harness::error::{HarnessError, system};
-use crate::harness::observed_cluster::PATIENCE;
-use crate::harness::process::answer;
-use crate::harness::wait::{WaitStatus, until_every};
+use crate::trials::observed_cluster::PATIENCE;
+use demo::harness::error::{HarnessError, system};
+use demo::harness::process::answer;
+use demo::harness::wait::{WaitStatus, until_every};
 use openstack::{
     AllocationName, AllocationSpec, BadId, CallError, Cloud, Node, NodeFilter, NodeUuid, Port, PortChange,
     PortId, PowerState, PowerTarget, ProvisionState, ProvisionTarget, Settings, VolumeId,
@@ -158,7 +158,7 @@ impl Testbed {
             let nics =
                 baremetal.ports(Some(&node.uuid), soon()).await.map_err(cloud("list a node's NICs"))?;
             let nic = nics.into_iter().next().ok_or_else(|| unexpected(format!("{name} has no NIC")))?;
-            let agent_key = crate::rack::hex(&rand::random::<[u8; 32]>());
+            let agent_key = demo::rack::hex(&rand::random::<[u8; 32]>());
             let bmc = if pool == Pool::Pxe { number + IPMI_NODES } else { number };
             let name = name.parse().map_err(HarnessError::Name)?;
             let (nic, mac) = (nic.uuid, nic.address);

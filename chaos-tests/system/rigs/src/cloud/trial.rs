@@ -11,11 +11,12 @@ use super::site::Site;
 use super::testbed::{Cleaning, unexpected};
 use super::{Pool, TestbedNode};
 use crate::field::inject::control;
-use crate::harness::clock::now;
-use crate::harness::error::HarnessError;
-use crate::harness::results::TrialResults;
-use crate::harness::wait::WaitStatus;
+use crate::trials::results::TrialResults;
 use clap::ValueEnum;
+use demo::harness::clock::now;
+use demo::harness::error::HarnessError;
+use demo::harness::moment::{Moment, StepKind};
+use demo::harness::wait::WaitStatus;
 use nix::sys::signal::Signal;
 use openstack::{FixedIp, ProvisionState};
 use policies::{Epoch, NodeId, NodeState, Plan, PlanId, ProofMethod, Wall, causes};
@@ -75,12 +76,13 @@ pub enum Trial {
     LocalDisk,
 }
 
-/// What begins with a failover's steps, in their order, as events tell them.
-const STEPS: [&str; 5] = [": power off ", ": revoke ", ": attach ", ": attach VIF ", ": set "];
+/// A failover's steps, in their order.
+const STEPS: [StepKind; 5] =
+    [StepKind::PowerOff, StepKind::Revoke, StepKind::Attach, StepKind::AttachVif, StepKind::SetBoot];
 
 impl fmt::Display for Trial {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(&crate::harness::command::word(self))
+        f.pad(&demo::harness::command::word(self))
     }
 }
 
@@ -182,11 +184,11 @@ impl Trial {
             Trial::KeystoneDies => dies(site, node, "keystone").await,
             Trial::NeutronDies => dies(site, node, "neutron").await,
             Trial::CinderDies => dies(site, node, "cinder-api").await,
-            Trial::KeystoneAway => away(site, node, "keystone", ": close port ").await,
-            Trial::NeutronAway => away(site, node, "neutron", ": close port ").await,
-            Trial::CinderAway => away(site, node, "cinder-api", ": revoke ").await,
-            Trial::LeaderDiesFencing => leader_dies(site, node, ": power off ").await,
-            Trial::LeaderDiesDeploying => leader_dies(site, node, ": set ").await,
+            Trial::KeystoneAway => away(site, node, "keystone", StepKind::ClosePort).await,
+            Trial::NeutronAway => away(site, node, "neutron", StepKind::ClosePort).await,
+            Trial::CinderAway => away(site, node, "cinder-api", StepKind::Revoke).await,
+            Trial::LeaderDiesFencing => leader_dies(site, node, StepKind::PowerOff).await,
+            Trial::LeaderDiesDeploying => leader_dies(site, node, StepKind::SetBoot).await,
             Trial::TokenRevoked => token_revoked(site, node).await,
             Trial::VolumeDetaching => {
                 let volume = &site.belongings(self.pool())?.volume;
@@ -208,7 +210,7 @@ async fn dies(site: &Site, node: &NodeId, service: &str) -> Result<(), HarnessEr
     let events = site.members.events();
     site.machines.hang(node)?;
     for step in STEPS {
-        site.members.wait_for_event(events, step).await?;
+        site.members.wait_for_event(events, &Moment::Begins(step)).await?;
         site.bed.service(service, "kill").await?;
         site.bed.service(service, "start").await?;
     }
@@ -216,30 +218,30 @@ async fn dies(site: &Site, node: &NodeId, service: &str) -> Result<(), HarnessEr
 }
 
 /// Lets a service stand still until the failover waits for it, and has seen that it does.
-async fn away(site: &Site, node: &NodeId, service: &str, step: &str) -> Result<(), HarnessError> {
+async fn away(site: &Site, node: &NodeId, service: &str, step: StepKind) -> Result<(), HarnessError> {
     let events = site.members.events();
     site.bed.service(service, "freeze").await?;
     let struck = async {
         site.machines.hang(node)?;
-        site.members.wait_for_event(events, step).await
+        site.members.wait_for_event(events, &Moment::Begins(step)).await
     };
     let struck = struck.await;
     site.bed.service(service, "thaw").await?;
     struck
 }
 
-/// Kills the leader when an event says this, and starts it again.
-async fn leader_dies(site: &mut Site, node: &NodeId, moment: &str) -> Result<(), HarnessError> {
+/// Kills the leader when such a step begins, and starts it again.
+async fn leader_dies(site: &mut Site, node: &NodeId, step: StepKind) -> Result<(), HarnessError> {
     let (leader, events) = (site.members.leader().await?, site.members.events());
     site.machines.hang(node)?;
-    site.members.leader_dies(leader, events, moment).await
+    site.members.leader_dies(leader, events, &Moment::Begins(step)).await
 }
 
 /// What a leader had begun when it was deposed comes late, after another one has ended the failover, and changes nothing any more.
 async fn leader_deposed(site: &Site, moving: PendingMove) -> Result<String, HarnessError> {
     let (leader, events) = (site.members.leader().await?, site.members.events());
     site.machines.hang(&moving.from)?;
-    site.members.wait_for_event(events, ": attach ").await?;
+    site.members.wait_for_event(events, &Moment::Begins(StepKind::Attach)).await?;
     let pid = site.members.cluster.pid(leader);
     let pid = pid.ok_or_else(|| unexpected(format!("{leader} does not run")))?;
     control::signal(pid, Signal::SIGSTOP)?;
@@ -254,7 +256,7 @@ async fn leader_deposed(site: &Site, moving: PendingMove) -> Result<String, Harn
 async fn token_revoked(site: &Site, node: &NodeId) -> Result<(), HarnessError> {
     let events = site.members.events();
     site.machines.hang(node)?;
-    site.members.wait_for_event(events, ": power off ").await?;
+    site.members.wait_for_event(events, &Moment::Begins(StepKind::PowerOff)).await?;
     site.bed.revoke_tokens().await
 }
 
@@ -262,19 +264,19 @@ async fn token_revoked(site: &Site, node: &NodeId) -> Result<(), HarnessError> {
 async fn spare_fails(site: &Site, node: &NodeId) -> Result<(), HarnessError> {
     let events = site.members.events();
     site.machines.hang(node)?;
-    site.members.wait_for_event(events, ": set ").await?;
+    site.members.wait_for_event(events, &Moment::Begins(StepKind::SetBoot)).await?;
     let lines = site.members.failovers().await?;
     let spare = lines.iter().filter(|line| !line.phase.is_over()).find_map(|line| line.spare.clone());
     let spare = spare.ok_or_else(|| unexpected("no failover is under way".to_owned()))?;
     site.bed.bmc(site.described(&spare)?, "freeze").await?;
-    site.members.wait_for_event(events, &format!("gives up on {spare}:")).await
+    site.members.wait_for_event(events, &Moment::SpareGivenUp(spare)).await
 }
 
 /// Somebody switches a fenced node on: the cluster switches it off again, and has it in maintenance again.
 async fn on_again(site: &Site, node: &NodeId) -> Result<(), HarnessError> {
     let (described, events) = (site.described(node)?, site.members.events());
     site.bed.switch_on(described).await?;
-    site.members.wait_for_event(events, &format!("{node} is quarantined but powered on")).await?;
+    site.members.wait_for_event(events, &Moment::PoweredOffAgain(node.clone())).await?;
     site.bed.fenced(described).await
 }
 

@@ -10,9 +10,9 @@
 //! it. The log's own order, and the rack's, are kept; and what bears a token comes after the entry that is its token.
 
 use super::facts::ScenarioFacts;
-use crate::rack::JournalEvent;
 use checkers::{ClientRequest, ClientResponse, DeviceCommand, Fact};
-use policies::{Command, LogIndex, MemberId, NodeId, Proposal, Step, VolumeId, Wall};
+use demo::rack::JournalEvent;
+use policies::{Actor, Command, LogIndex, MemberId, NodeId, Proposal, Step, VolumeId, Wall};
 use provisioning::rack::{PortChange, PortSetting};
 use provisioning::storage::protocol::VolumeChange;
 use std::collections::{BTreeMap, BTreeSet};
@@ -108,7 +108,7 @@ fn applied(facts: &ScenarioFacts, log: &MergedLog<'_>) -> Vec<TimedFact> {
 fn orders(facts: &ScenarioFacts, log: &MergedLog<'_>) -> Vec<TimedFact> {
     let orders = (1..).zip(&facts.acked).flat_map(|(request, acked)| {
         let found = log.0.get(&acked.index).map(|(_, proposal)| *proposal);
-        let (at, by) = found.map_or((Wall(0), String::new()), |found| (found.at, found.by.clone()));
+        let (at, by) = found.map_or((Wall(0), Actor::default()), |found| (found.at, found.by.clone()));
         let command = as_sent(&acked.order, found.map(|found| &found.command));
         let proposal = Arc::new(Proposal { at, by, command });
         let asked = Fact::Asked { request, what: ClientRequest::Propose(proposal) };

@@ -6,7 +6,7 @@
 //! What it never does: judge.
 
 use super::background_operator::AckedOrder;
-use crate::rack::{Journal, Report};
+use demo::rack::{Journal, Report};
 use policies::util::records::Records;
 use policies::{
     Armed, ClusterState, InstanceId, InstanceRecord, LogIndex, MemberId, NodeId, NodeRecord, Plan, PolicyId,

@@ -5,9 +5,9 @@
 
 use super::background_operator::{self, AckedOrder};
 use super::facts::{AppliedState, CommittedLog, ExitKind, MemberExit, ScenarioFacts};
-use crate::rack::array::WriteRun;
-use crate::rack::world::World;
-use crate::rack::{Description, Journal, JournalEntry, JournalEvent, RackSpec};
+use demo::rack::array::WriteRun;
+use demo::rack::world::World;
+use demo::rack::{Description, Journal, JournalEntry, JournalEvent, RackSpec};
 use policies::*;
 use provisioning::rack::{BootChange, PortChange, PortSetting, RackBootAssignment};
 use provisioning::storage::protocol::{SnapshotChange, VolumeChange};
@@ -49,7 +49,7 @@ impl RunBuilder {
     fn commit(&mut self, command: Command) -> LogIndex {
         self.now += STEP_MS;
         let index = LogIndex(self.state.applied.0 + 1);
-        let proposal = Proposal { at: Wall(STARTED.0 + self.now), by: "member/m1".to_owned(), command };
+        let proposal = Proposal { at: Wall(STARTED.0 + self.now), by: Actor::Member(MemberId(1)), command };
         self.state.apply(index, &proposal).unwrap();
         self.log.entries.insert(index, Arc::new(proposal));
         index

@@ -6,9 +6,9 @@
 use super::facts::{AppliedState, ScenarioFacts};
 use super::logs;
 use super::rig::{ScenarioRig, members};
-use crate::harness::error::HarnessError;
-use crate::harness::wait::{WaitStatus, until};
-use crate::rack::description::MachineDescription;
+use demo::harness::error::HarnessError;
+use demo::harness::wait::{WaitStatus, until};
+use demo::rack::description::MachineDescription;
 use ha_api::types::{
     ClusterStatus, FailoverDetail, FailoverLine, InstanceDetail, InstanceLine, NodeDetail, NodeLine,
     PolicyDetail,

@@ -4,8 +4,8 @@
 //! What it never does: touch a store. A copy in memory is opened, by a member that hears nobody and that nobody hears.
 
 use super::facts::CommittedLog;
-use crate::harness::cluster::CLUSTER_NAME;
-use crate::harness::error::{HarnessError, system};
+use demo::harness::cluster::CLUSTER_NAME;
+use demo::harness::error::{HarnessError, system};
 use policies::{MemberId, causes};
 use raft_store::base::environment::{
     BoxFuture, Dialer, Environment, Incoming, Listener, MemoryBlockStore, PeerStream,
@@ -98,7 +98,7 @@ mod tests {
         store.bootstrap(&member).await.unwrap();
         let note = Proposal {
             at: Wall(7),
-            by: "admin".to_owned(),
+            by: "admin".into(),
             command: Command::Note { text: "remember this".to_owned() },
         };
         let mut committed = None;

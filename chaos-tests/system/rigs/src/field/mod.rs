@@ -14,7 +14,7 @@
 //!                 └─ logs                └─ audit_trail ── sim_checkers (pure)
 //! ```
 //!
-//! It needs root, and `iproute2`, `nftables` and `faketime`, which `.ci/chaos-tools` installs. Disk faults
+//! It needs root, and `iproute2`, `nftables` and `faketime`, which `chaos-tests/system/field/install` installs. Disk faults
 //! need `/dev/fuse`; `all-frozen`, `no-memory`, `no-processor` and `short-of-processor` need cgroup v1.
 //! `/run/lock/vf-field` prevents two runs at once. Instances use the policy `cautious`, because the machine
 //! may be busy. Each function in `scenario/` says what it expects.

@@ -9,17 +9,18 @@ use super::inject::clock::{self, WallClock};
 use super::inject::control::{self, Cgroup};
 use super::inject::faultfs::{FaultyDisk, MountedDisk};
 use super::inject::net::{Host, Network};
-use crate::harness::environment::{MEMBERS, MemberPlacement, RigEnvironment};
-use crate::harness::error::{HarnessError, system, tail};
-use crate::harness::process::ProcessEnvironment;
-use crate::harness::rig::DemoRig;
-use crate::harness::wait::{WaitStatus, until};
-use crate::harness::work_dir::WorkDir;
-use crate::rack::{BehaviorChange, Fault};
+use demo::harness::environment::{MEMBERS, MemberPlacement, RigEnvironment};
+use demo::harness::error::{HarnessError, system, tail};
+use demo::harness::moment::{Moment, StepKind};
+use demo::harness::process::ProcessEnvironment;
+use demo::harness::rig::DemoRig;
+use demo::harness::wait::{WaitStatus, until};
+use demo::harness::work_dir::WorkDir;
+use demo::rack::{BehaviorChange, Fault};
 use ha_api::client::Client;
 use ha_api::types::{ClusterStatus, FailoverLine, MemberList, NodeDetail};
 use nix::sys::signal::Signal;
-use policies::{Action, Event, MemberId, Millis, NodeId, VolumeId, causes};
+use policies::{MemberId, Millis, NodeId, VolumeId, causes};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use std::cell::RefCell;
@@ -275,10 +276,10 @@ impl<'a> ScenarioRig<'a> {
         self.fault(&victim, Fault::BmcBehavior { change }).await?;
         let events = self.stage.history.subscribe();
         self.strike(&victim, Fault::Hang).await?;
-        let intent = Action::PowerOff { node: victim, level: 0 }.to_string();
-        let says_so = |event: &Event| event.text.contains(&intent);
-        self.look_for(&format!("the intent to {intent}"), async || {
-            match events.borrow().iter().any(says_so) {
+
+        let intent = Moment::BeginsOn(StepKind::PowerOff, victim.clone());
+        self.look_for(&format!("the intent to power off {victim}"), async || {
+            match events.borrow().iter().any(|event| intent.is_at(event)) {
                 true => WaitStatus::There(()),
                 false => WaitStatus::NotYet("no such event".to_owned()),
             }

@@ -1,21 +1,22 @@
 //! Runs scenarios in sequence and prints one result line for each.
 //!
-//! Why it exists: `make test-chaos` is this, and its exit code.
+//! Why it exists: `make test-field` is this, and its exit code.
 //! What it never does: go on in silence: a scenario that cannot be run here says SKIPPED and why.
 
 use super::inject::{control, faultfs, net};
 use super::rig::ScenarioRig;
 use super::scenario::Scenario;
 use super::{audit_trail, checks, gather, sim_checkers};
-use crate::harness::error::{HarnessError, system};
-use crate::harness::rig::keep;
-use crate::harness::table::say;
-use crate::harness::work_dir::WorkDir;
+use demo::harness::error::{HarnessError, system};
+use demo::harness::rig::keep;
+use demo::harness::table::say;
+use demo::harness::work_dir::WorkDir;
 use nix::fcntl::{Flock, FlockArg};
 use policies::causes;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use std::fs::File;
+use std::io::Write;
 use std::time::{Duration, Instant};
 
 /// Held while scenarios run: two runs at once would take each other's namespaces away.
@@ -120,7 +121,7 @@ impl ScenarioRunner {
             ScenarioResult::Holds(measured) => {
                 say(&format!("PASS    {name:<22} {took:>5.1} s  {done}: {measured} (seed {seed})"))?;
             }
-            ScenarioResult::Skipped(why) => say(&format!("SKIPPED: {name}: {why}"))?,
+            ScenarioResult::Skipped(why) => report_skip(&name, why)?,
             ScenarioResult::Broken(broken) => {
                 say(&format!("FAIL    {name:<22} {took:>5.1} s  {done} (seed {seed})"))?;
                 for line in broken.iter().flat_map(|sentence| sentence.lines()) {
@@ -180,6 +181,18 @@ fn shorten(line: &str) -> String {
 }
 
 /// Makes sure that this computer allows what scenarios need, removes what an earlier run left, makes the network.
+/// Also records it in the file that `TEST_SKIPS` names, for `chaos-tests/support/suites`.
+fn report_skip(scenario: &str, why: &str) -> Result<(), HarnessError> {
+    say(&format!("SKIPPED: {scenario}: {why}"))?;
+
+    let Some(path) = std::env::var_os("TEST_SKIPS") else { return Ok(()) };
+    let why = why.replace(['\t', '\n'], " ");
+    let skips = File::options().append(true).create(true).open(&path);
+    skips
+        .and_then(|mut skips| writeln!(skips, "{scenario}\t{why}"))
+        .map_err(system(format!("append to {}", path.display())))
+}
+
 fn prepare(lock: Flock<File>) -> Result<FieldResources, String> {
     if let Some(missing) = net::missing() {
         return Err(missing);

@@ -13,7 +13,7 @@ pub(crate) mod slow_links;
 use super::inject::control::Controller;
 use super::inject::{clock, net};
 use super::rig::{ScenarioRig, ScenarioSetup};
-use crate::harness::error::HarnessError;
+use demo::harness::error::HarnessError;
 use std::path::Path;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]
@@ -122,7 +122,7 @@ impl Scenario {
     pub fn describe(self) -> (String, String) {
         use clap::ValueEnum;
         let help = self.to_possible_value().and_then(|value| value.get_help().map(ToString::to_string));
-        (crate::harness::command::word(&self), help.unwrap_or_default())
+        (demo::harness::command::word(&self), help.unwrap_or_default())
     }
 
     /// What it is built on.

@@ -53,9 +53,9 @@ mod tests {
     use crate::field::background_operator::{self, AckedOrder};
     use crate::field::facts::ScenarioFacts;
     use crate::field::fixture::{calm, name};
-    use crate::rack::{JournalEntry, JournalEvent};
+    use demo::rack::{JournalEntry, JournalEvent};
     use policies::{
-        Cause, ClusterState, Command, Evidence, LogIndex, MemberId, Millis, NodeId, PlanId, Proposal,
+        Actor, Cause, ClusterState, Command, Evidence, LogIndex, MemberId, Millis, NodeId, PlanId, Proposal,
         SnapshotName, Step, Verdict, Wall,
     };
     use provisioning::rack::{PortChange, PortSetting};
@@ -276,7 +276,7 @@ mod tests {
         let said = said("log", |facts| {
             let log = facts.logs.get_mut(&MemberId(3)).unwrap();
             let (index, proposal) = log.entries.iter().next_back().unwrap();
-            let other = Proposal { by: "member/m3".to_owned(), ..Proposal::clone(proposal) };
+            let other = Proposal { by: Actor::Member(MemberId(3)), ..Proposal::clone(proposal) };
             let index = *index;
             log.entries.insert(index, Arc::new(other));
         });

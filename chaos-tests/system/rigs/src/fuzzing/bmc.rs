@@ -4,7 +4,7 @@
 //! proves nothing.
 
 use super::script::Script;
-use crate::rack::bmc::{Account, Bmc, BmcContext};
+use demo::rack::bmc::{Account, Bmc, BmcContext};
 use fencing::ipmi::codec::{self, DATAGRAM_MAX, Datagram, LanMessage, Payload};
 use fencing::ipmi::crypto::{Handshake, Key, SessionKeys, Suite, UserName};
 use fencing::ipmi::rakp::{OpenRequest, OpenResponse, Rakp1, Rakp2, Rakp3, Rakp4};
@@ -40,7 +40,7 @@ pub(super) fn run(data: &[u8]) -> bool {
         power: Power::On,
         refuses_power: false,
         sessions_max: 2,
-        firmware: fencing::contract::Firmware::Plain,
+        firmware: fencing::ipmi::Firmware::Plain,
     };
     let (bmc, random) = (Bmc::new(account()), StdRng::seed_from_u64(1));
     let mut bench =

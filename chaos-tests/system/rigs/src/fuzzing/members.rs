@@ -5,8 +5,8 @@
 
 use super::any_log::{self, CommandSpec};
 use policies::{
-    BootId, ClusterState, Command, Engine, Input, LogIndex, MemberId, Mono, Now, Proposal, Report, Stamp,
-    Wall,
+    Actor, BootId, ClusterState, Command, Engine, Input, LogIndex, MemberId, Mono, Now, Proposal, Report,
+    Stamp, Wall,
 };
 use raft_store::parse;
 use serde_json::{Value, json};
@@ -73,7 +73,7 @@ fn think(state: ClusterState, report: Option<Report>) {
     let leader = Some(MemberId(1));
     let took_over = Proposal {
         at: Wall(1),
-        by: "member/m1".to_owned(),
+        by: Actor::Member(MemberId(1)),
         command: Command::TookOver { member: MemberId(1), boot: BootId(1) },
     };
     let index = LogIndex(state.applied.0.saturating_add(1));

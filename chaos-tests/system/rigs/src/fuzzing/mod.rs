@@ -1,6 +1,6 @@
 //! One function for each parser of network or file input: it takes untrusted bytes and checks the parser's invariants.
 //!
-//! What this is: the targets of `make fuzz`, and the same functions for the property tests and the replay of the kept
+//! What this is: the targets of `make test-fuzz`, and the same functions for the property tests and the replay of the kept
 //! corpora (`tests/all/fuzzing.rs`). Why it exists: three ways to find a mistake should not be three descriptions of it.
 //! What it never does: no target keeps anything between two calls, opens a socket or a file, or says the same bytes
 //! differently twice.
@@ -30,7 +30,7 @@ mod texts;
 /// A parser under test.
 #[derive(Clone, Copy, Debug)]
 pub struct Target {
-    /// Its name: that of the corpus, and of the target of `make fuzz`.
+    /// Its name: that of the corpus, and of the target of `make test-fuzz`.
     pub name: &'static str,
     /// Gives it bytes; true if it took them.
     pub run: fn(&[u8]) -> bool,

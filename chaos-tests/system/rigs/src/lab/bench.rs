@@ -6,10 +6,10 @@
 use super::lab::Lab;
 use super::moves::PendingMove;
 use super::phases::{FailoverPhase, Phases, ours_manual_time, seconds};
-use crate::harness::error::HarnessError;
-use crate::harness::table::{spread, table};
-use crate::harness::timeline::millis;
-use crate::rack::Fault;
+use demo::harness::error::HarnessError;
+use demo::harness::table::{spread, table};
+use demo::harness::timeline::millis;
+use demo::rack::Fault;
 use policies::{Millis, StartMethod};
 use std::fmt;
 use std::time::Duration;

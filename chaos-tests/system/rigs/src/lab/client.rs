@@ -4,7 +4,7 @@
 //! What it never does: keep a connection; each question is a new one.
 
 use super::at;
-use crate::harness::clock::now;
+use demo::harness::clock::now;
 use policies::{Epoch, Wall};
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::time::Duration;

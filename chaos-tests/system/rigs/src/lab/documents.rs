@@ -5,7 +5,7 @@
 use super::disks::Install;
 use super::guest::BootFileServer;
 use super::{INSTANCES, Layout, MACHINES, VLAN_PARK, VLAN_TENANT, at, disks};
-use crate::rack::description::MachineDescription;
+use demo::rack::description::MachineDescription;
 use std::fmt::Write;
 
 /// The kernel's check of its timer counts ticks while it spins, and panics on an emulated processor that is kept waiting
@@ -139,7 +139,7 @@ pub(super) fn instance(number: u8, layout: Layout, policy: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::rack::{Description, RackSpec};
+    use demo::rack::{Description, RackSpec};
     use policies::Documents;
 
     #[test]

@@ -6,102 +6,24 @@
 use super::hardware::fabric::NicRole;
 use super::hardware::storage;
 use super::{Layout, MACHINES, at};
-use crate::harness::error::{HarnessError, system};
-use crate::harness::process::run;
-use crate::rack::description::MachineDescription;
 use axum::Router;
 use axum::body::Bytes;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::IntoResponse;
 use axum::routing::{MethodRouter, get};
+use demo::harness::error::{HarnessError, system};
+use demo::harness::guest::GuestImage;
+use demo::rack::description::MachineDescription;
 use policies::causes;
 use std::fs;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::net::SocketAddrV4;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 
 /// Memory of a machine. Less than this and the kernel does not find room for the RAM disks.
 const MEMORY: &str = "384";
-
-/// The built parts that all machines share.
-#[derive(Clone, Debug)]
-pub struct GuestImage {
-    dir: PathBuf,
-}
-
-impl GuestImage {
-    /// Makes them in this directory, unless they are there. Fetches Debian's packages.
-    ///
-    /// # Errors
-    /// [`HarnessError`] with what the recipe said.
-    pub fn build(dir: &Path) -> Result<GuestImage, HarnessError> {
-        let recipe = Path::new(env!("CARGO_MANIFEST_DIR")).join("../lab/guest/build");
-        run(Command::new(recipe).arg(dir), None)?;
-        Ok(GuestImage { dir: dir.to_owned() })
-    }
-
-    /// One of the files: `vmlinuz`, `base.cpio`, `lab.cpio`.
-    pub fn read(&self, file: &str) -> Result<Vec<u8>, HarnessError> {
-        let path = self.dir.join(file);
-        fs::read(&path).map_err(system(format!("read {}", path.display())))
-    }
-
-    /// The program that is most of the system; the lab's DHCP server, too.
-    pub fn busybox(&self) -> PathBuf {
-        self.dir.join("busybox")
-    }
-
-    /// A RAM disk with the agent, the libraries that it is linked with, and files: the path in the guest and the contents. It
-    /// is put together below `tree`.
-    ///
-    /// # Errors
-    /// If a program that it takes fails, or a file cannot be written.
-    pub fn own_disk(
-        &self,
-        tree: &Path,
-        agent: &Path,
-        files: &[(&str, &str)],
-    ) -> Result<Vec<u8>, HarnessError> {
-        install(tree, agent, "ha-agent")?;
-        for (path, text) in files {
-            let to = tree.join(path.trim_start_matches('/'));
-            let parent = to.parent().unwrap_or(tree);
-            let written = fs::create_dir_all(parent).and_then(|()| fs::write(&to, text));
-            written.map_err(system(format!("write {}", to.display())))?;
-        }
-        let packed = tree.with_extension("cpio");
-        let mut pack = Command::new("sh");
-        pack.args(["-c", "find . | \"$0\" cpio -o -H newc > \"$1\""]).arg(self.busybox()).arg(&packed);
-        run(pack.current_dir(tree), None)?;
-        fs::read(&packed).map_err(system(format!("read {}", packed.display())))
-    }
-}
-
-/// Puts a program into `bin` of a tree, with the libraries that it is linked with.
-pub(super) fn install(tree: &Path, program: &Path, name: &str) -> Result<(), HarnessError> {
-    let put = |from: &Path, to: &str| {
-        let to = tree.join(to.trim_start_matches('/'));
-        let parent = to.parent().unwrap_or(tree);
-        let copied = fs::create_dir_all(parent).and_then(|()| fs::copy(from, &to));
-        copied.map(drop).map_err(system(format!("copy {}", from.display())))
-    };
-    put(program, &format!("/bin/{name}"))?;
-    // What debuggers need is most of it, and every byte is fetched and hashed by an emulated processor.
-    run(Command::new("strip").arg(tree.join("bin").join(name)), None)?;
-    for library in libraries(program)? {
-        put(Path::new(&library), &library)?;
-    }
-    Ok(())
-}
-
-fn libraries(program: &Path) -> Result<Vec<String>, HarnessError> {
-    let output = Command::new("ldd").arg(program).output().map_err(system("run ldd"))?;
-    let text = String::from_utf8_lossy(&output.stdout).into_owned();
-    Ok(text.split_whitespace().filter(|word| word.starts_with('/')).map(str::to_owned).collect())
-}
 
 /// The emulator that is the machine of this number.
 pub(super) fn emulator(number: u8) -> Vec<String> {

@@ -5,13 +5,14 @@
 pub(crate) mod fabric;
 pub(crate) mod storage;
 
-use super::guest::{self, BootFileServer, GuestImage};
+use super::guest::{self, BootFileServer};
 use super::{Layout, MACHINES, VLAN_TENANT, at, disks};
-use crate::harness::error::HarnessError;
-use crate::harness::process::ProcessSpawner;
-use crate::harness::work_dir::WorkDir;
-use crate::rack::description::MachineDescription;
-use crate::rack::{Binaries, BmcKind, Description, Fault, Rack, RackSpec};
+use demo::harness::error::HarnessError;
+use demo::harness::guest::GuestImage;
+use demo::harness::process::ProcessSpawner;
+use demo::harness::work_dir::WorkDir;
+use demo::rack::description::MachineDescription;
+use demo::rack::{Binaries, BmcKind, Description, Fault, Rack, RackSpec};
 use fabric::{Fabric, NicRole};
 use policies::causes;
 use std::path::Path;

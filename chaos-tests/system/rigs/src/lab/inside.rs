@@ -1,6 +1,6 @@
 //! Trials with members that run inside the instances, each with its expected result.
 //!
-//! Why it exists: `make lab-inside`. What it never does: help a member; it asks clients, volumes and the API.
+//! Why it exists: `make test-lab-inside`. What it never does: help a member; it asks clients, volumes and the API.
 //!
 //! Member N runs in `web-N`. Each trial ends with three voters, and with no failover but the one that it is about.
 //!
@@ -16,14 +16,14 @@ use super::MACHINES;
 use super::lab::{Lab, node};
 use super::moves::PendingMove;
 use super::phases::seconds;
-use crate::harness::clock::now;
-use crate::harness::error::HarnessError;
-use crate::harness::results::TrialResults;
-use crate::harness::wait::WaitStatus;
-use crate::rack::Fault;
+use crate::trials::results::TrialResults;
 use clap::ValueEnum;
+use demo::harness::clock::now;
+use demo::harness::error::HarnessError;
+use demo::harness::wait::WaitStatus;
+use demo::rack::Fault;
 use ha_api::types::{ClusterStatus, MemberLine};
-use policies::{Event, causes};
+use policies::{Event, EventCode, EventKind, MemberId, causes};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Trial {
@@ -75,13 +75,17 @@ async fn leader_drained(lab: &Lab) -> Result<String, HarnessError> {
     let moved = moving.end(lab).await?;
     whole(lab).await?;
     expect_failovers(lab, failovers + 1).await?;
-    let failover = format!("failover/{}", lab.members.newest_failover(&format!("web-{leader}")).await?.id);
+
+    let failover = lab.members.newest_failover(&format!("web-{leader}")).await?.id;
     let events = lab.members.since(events);
-    let began = events.iter().filter(|event| event.about.contains(&failover)).map(|event| event.index).min();
-    let is_before = |event: &&Event| event.code == "leader_elected" && Some(event.index) < began;
-    let heir = events.iter().filter(is_before).max_by_key(|event| event.index);
-    match heir.and_then(|event| event.values.get("member")?.as_u64()) {
-        Some(heir) if heir != u64::from(leader) => {
+    let began =
+        events.iter().filter(|event| event.failover() == Some(failover)).map(|event| event.index).min();
+    let is_before =
+        |event: &&Event| event.code() == Some(EventCode::LeaderElected) && Some(event.index) < began;
+    let last_election = events.iter().filter(is_before).max_by_key(|event| event.index);
+
+    match last_election.and_then(Event::kind) {
+        Some(EventKind::LeaderElected { member: MemberId(heir), .. }) if heir != u64::from(leader) => {
             Ok(format!("member {leader} handed over to member {heir} first; {moved}"))
         }
         Some(_) | None => {

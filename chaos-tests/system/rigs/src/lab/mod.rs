@@ -4,7 +4,7 @@
 //! initiator), each with OpenIPMI's `ipmi_sim` as its BMC; tgt as their storage, Open vSwitch as their switch; and the real
 //! members, agents and `ha-storage`. Why it exists: an emulation of ours makes the mistakes that we make.
 //! What it never does: leave the network namespace `ha-lab`, use this computer's disks beyond its own directory, or leave
-//! anything running. What is still ours is the power plane (`crate::rack`): it starts and kills the emulators when a BMC
+//! anything running. What is still ours is the power plane (`demo::rack`): it starts and kills the emulators when a BMC
 //! says so, and lets BMCs lie.
 //!
 //! ```text
@@ -28,7 +28,7 @@ mod bench;
 mod client;
 pub mod disks;
 mod documents;
-pub mod guest;
+mod guest;
 mod hardware;
 pub mod inside;
 #[expect(clippy::module_inception, reason = "the thing itself, beside its parts")]

@@ -7,8 +7,8 @@ use super::client::InstanceResponse;
 use super::lab::{COUNTS_AFTER_MIN, Lab};
 use super::ledger;
 use super::phases::seconds;
-use crate::harness::clock::now;
-use crate::harness::error::HarnessError;
+use demo::harness::clock::now;
+use demo::harness::error::HarnessError;
 use policies::{Epoch, Millis, Wall};
 use std::fmt;
 

@@ -3,8 +3,8 @@
 //! Why it exists: what is ours is to be told from what firmware, kernels and patience take. All times are the cluster's committed
 //! stamps and a client's observations, on one computer's clock. What it never does: measure by itself.
 
-use crate::harness::clock::WallTime;
-use crate::harness::timeline::{Timeline, phases};
+use demo::harness::clock::WallTime;
+use demo::harness::timeline::{Timeline, phases};
 use policies::{Action, Millis, Plan, StartMethod, Wall};
 
 /// The phases in order; each begins where the previous one ends.

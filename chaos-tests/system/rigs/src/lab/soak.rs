@@ -6,8 +6,8 @@ use super::lab::Lab;
 use super::moves::PendingMove;
 use super::phases::seconds;
 use super::trial::Trial;
-use crate::harness::clock::now;
-use crate::harness::error::HarnessError;
+use demo::harness::clock::now;
+use demo::harness::error::HarnessError;
 use policies::Epoch;
 use std::collections::BTreeMap;
 

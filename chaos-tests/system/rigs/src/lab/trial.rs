@@ -1,6 +1,6 @@
 //! The lab's trials: one fault each, with its expected result.
 //!
-//! Why it exists: `make lab-test`. What it never does: look into the product; it asks clients, volumes and the API.
+//! Why it exists: `make test-lab`. What it never does: look into the product; it asks clients, volumes and the API.
 //!
 //! After each the instance serves at its address in a newer epoch, its count goes on, and its volume shows that each count was
 //! written once and none by an older epoch after a newer one.
@@ -14,12 +14,13 @@ use super::lab::{COUNTS_AFTER_MIN, Lab, START_DEADLINE, node};
 use super::ledger;
 use super::moves::PendingMove;
 use crate::field::inject::control;
-use crate::harness::error::HarnessError;
-use crate::harness::process::Process;
-use crate::harness::results::TrialResults;
-use crate::harness::wait::WaitStatus;
-use crate::rack::{BehaviorChange, Fault};
+use crate::trials::results::TrialResults;
 use clap::ValueEnum;
+use demo::harness::error::HarnessError;
+use demo::harness::moment::{Moment, StepKind};
+use demo::harness::process::Process;
+use demo::harness::wait::WaitStatus;
+use demo::rack::{BehaviorChange, Fault};
 use nix::sys::signal::Signal;
 use policies::{Action, Confirmation, Intent, Millis, NodeState, Outcome, Phase, Verdict, causes};
 use std::fmt;
@@ -76,7 +77,7 @@ pub enum Trial {
 
 impl fmt::Display for Trial {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(&crate::harness::command::word(self))
+        f.pad(&demo::harness::command::word(self))
     }
 }
 
@@ -174,23 +175,22 @@ impl Trial {
             }
             Trial::SwitchAway => {
                 stop(&lab.fabric.database)?;
-                let waited = waits_for(lab, machine, "close port").await;
+                let waited = waits_for(lab, machine, StepKind::ClosePort).await;
                 go_on(&lab.fabric.database)?;
                 waited
             }
             Trial::StorageAway => {
                 stop(&lab.storage.daemon)?;
-                let waited = waits_for(lab, machine, "revoke").await;
+                let waited = waits_for(lab, machine, StepKind::Revoke).await;
                 go_on(&lab.storage.daemon)?;
                 waited
             }
             Trial::LeaderDiesFencing => {
-                let intent = Action::PowerOff { node: node(machine)?, level: 0 }.to_string();
-                leader_dies(lab, machine, &intent).await
+                leader_dies(lab, machine, &Moment::BeginsOn(StepKind::PowerOff, node(machine)?)).await
             }
-            Trial::LeaderDiesMoving => leader_dies(lab, machine, "is fenced: ").await,
-            Trial::LeaderDiesStarting => leader_dies(lab, machine, ": power on ").await,
-            Trial::HotLeaderDies => leader_dies(lab, machine, ": set ").await,
+            Trial::LeaderDiesMoving => leader_dies(lab, machine, &Moment::NodeFenced).await,
+            Trial::LeaderDiesStarting => leader_dies(lab, machine, &Moment::Begins(StepKind::PowerOn)).await,
+            Trial::HotLeaderDies => leader_dies(lab, machine, &Moment::Begins(StepKind::SetBoot)).await,
             Trial::BmcDies
             | Trial::Thaw
             | Trial::TwoAtOnce
@@ -344,7 +344,7 @@ async fn hot_spare_hangs(lab: &Lab) -> Result<String, HarnessError> {
     let moving = PendingMove::begin(lab, 1).await?;
     let events = lab.members.events();
     lab.fault(moving.from, Fault::Hang).await?;
-    lab.members.wait_for_event(events, &format!(": set node-{spare} to boot ")).await?;
+    lab.members.wait_for_event(events, &Moment::BeginsOn(StepKind::SetBoot, node(spare)?)).await?;
     lab.fault(spare, Fault::Hang).await?;
     let before = lab.console(spare)?.len();
     let moved = moving.end(lab).await?;
@@ -362,14 +362,14 @@ async fn spare_dies(lab: &Lab) -> Result<String, HarnessError> {
     lab.members.set_policy(&["takeover.start_deadline=20s"], "a trial").await?;
     let events = lab.members.events();
     lab.fault(moving.from, Fault::Hang).await?;
-    lab.members.wait_for_event(events, ": power on ").await?;
+    lab.members.wait_for_event(events, &Moment::Begins(StepKind::PowerOn)).await?;
     let running = lab.members.failovers().await?;
     let spare = running.iter().find(|line| line.phase == Phase::Starting).and_then(|line| line.spare.clone());
     let spare = spare.ok_or_else(|| HarnessError::Unexpected("no spare is starting".to_owned()))?;
     // It is on, or the BMC would switch it on later.
-    lab.members.wait_for_event(events, &format!("{} done", Action::PowerOn { node: spare.clone() })).await?;
+    lab.members.wait_for_event(events, &Moment::IsDoneOn(StepKind::PowerOn, spare.clone())).await?;
     lab.rack.fault(&spare, Fault::PowerLoss).await;
-    lab.members.wait_for_event(events, &format!("gives up on {spare}:")).await?;
+    lab.members.wait_for_event(events, &Moment::SpareGivenUp(spare.clone())).await?;
     lab.members.set_policy(&[&format!("takeover.start_deadline={START_DEADLINE}")], "a trial").await?;
     let seen = moving.end(lab).await?;
     let (to, _) = lab.placed(1).await?;
@@ -380,13 +380,12 @@ async fn spare_dies(lab: &Lab) -> Result<String, HarnessError> {
 }
 
 /// Lets the node hang; returns when the failover waits for an answer to such a step.
-async fn waits_for(lab: &Lab, machine: u8, step: &str) -> Result<(), HarnessError> {
+async fn waits_for(lab: &Lab, machine: u8, step: StepKind) -> Result<(), HarnessError> {
     let events = lab.members.events();
     lab.fault(machine, Fault::Hang).await?;
-    lab.members.wait_for_event(events, &format!(": {step}")).await?;
+    lab.members.wait_for_event(events, &Moment::Begins(step)).await?;
     // The proof of power is there, and still nothing goes to the spare.
-    let off = Action::PowerOff { node: node(machine)?, level: 0 }.to_string();
-    lab.members.wait_for_event(events, &format!("{off} done")).await?;
+    lab.members.wait_for_event(events, &Moment::IsDoneOn(StepKind::PowerOff, node(machine)?)).await?;
     match ask(1).await {
         Err(_) => Ok(()),
         Ok(served) => {
@@ -395,8 +394,8 @@ async fn waits_for(lab: &Lab, machine: u8, step: &str) -> Result<(), HarnessErro
     }
 }
 
-/// Lets the node hang, kills the leader when an event says this, and starts it again.
-async fn leader_dies(lab: &mut Lab, machine: u8, moment: &str) -> Result<(), HarnessError> {
+/// Lets the node hang, kills the leader at this moment, and starts it again.
+async fn leader_dies(lab: &mut Lab, machine: u8, moment: &Moment) -> Result<(), HarnessError> {
     let (leader, events) = (lab.members.leader().await?, lab.members.events());
     lab.fault(machine, Fault::Hang).await?;
     lab.members.leader_dies(leader, events, moment).await

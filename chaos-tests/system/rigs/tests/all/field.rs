@@ -1,4 +1,4 @@
-//! The command line of `field`. The scenarios themselves need root and minutes: `make test-chaos`.
+//! The command line of `field`. The scenarios themselves need root and minutes: `make test-field`.
 
 use std::process::Command;
 

@@ -1,7 +1,7 @@
-//! The targets of `make fuzz` on the stable toolchain: changed valid inputs, random bytes, and the kept corpora.
+//! The targets of `make test-fuzz` on the stable toolchain: changed valid inputs, random bytes, and the kept corpora.
 //!
 //! Why it exists: what a long run has found must stay found, in every `cargo test`. What it never does: search deeply;
-//! `make fuzz` does. To see how a target is added read `chaos-tests/fuzz/README.md`.
+//! `make test-fuzz` does. To see how a target is added read `chaos-tests/fuzz/README.md`.
 use chaos_tests::fuzzing::{TARGETS, Target};
 use proptest::collection::vec;
 use proptest::prelude::*;

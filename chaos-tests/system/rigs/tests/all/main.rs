@@ -1,6 +1,4 @@
 //! All tests of this package in one program, so that the product is linked once for them.
-//!
-//! `cargo test -p chaos-tests -- --skip real::` leaves out what needs more than this package and its own programs.
 
 #![allow(
     clippy::unwrap_used,
@@ -15,5 +13,3 @@
 
 mod field;
 mod fuzzing;
-mod rack;
-mod real;

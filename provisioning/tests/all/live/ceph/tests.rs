@@ -5,6 +5,7 @@ use crate::done;
 use provisioning::{ChangeStage, DesiredState, Provider, ProviderError};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::SystemTime;
+use test_support::wait::until_every;
 use vocabulary::{Confirmation, Permit, Refusal};
 
 #[track_caller]
@@ -26,11 +27,8 @@ async fn stage(site: &Site, action: &Action, node: &str) -> ChangeStage {
 }
 
 async fn until(what: &str, condition: impl Fn() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
-    while !condition() {
-        assert!(Instant::now() < deadline, "{what}");
-        tokio::time::sleep(Duration::from_millis(200)).await;
-    }
+    let look = async || condition().then_some(()).ok_or(what);
+    until_every(Duration::from_millis(200), PATIENCE, look).await.unwrap();
 }
 
 /// The number of placement groups that have an object of the barrier, according to the monitor.

@@ -6,6 +6,7 @@ use std::process::Stdio;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 use tempfile::TempDir;
+use test_support::wait::comes_true;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 use tokio::process::{Child, Command};
@@ -57,12 +58,10 @@ impl Netconfd {
             .env("HOME", &path)
             .current_dir(&path);
         let mut server = server.stdout(log).kill_on_drop(true).spawn().unwrap();
-        let deadline = Instant::now() + PATIENCE;
-        while !path.join("socket").exists() {
-            let is_starting = server.try_wait().unwrap().is_none() && Instant::now() < deadline;
-            assert!(is_starting, "{}", fs::read_to_string(path.join("log")).unwrap());
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
+        let listens = || path.join("socket").exists();
+        let has_started =
+            comes_true(PATIENCE, async || listens() || server.try_wait().unwrap().is_some()).await;
+        assert!(has_started && listens(), "{}", fs::read_to_string(path.join("log")).unwrap());
         sshd::configure(
             &path,
             &format!("exec /usr/sbin/netconf-subsystem --ncxserver-sockname={port}@{home}/socket"),
@@ -109,10 +108,9 @@ impl Netconfd {
         input.write_all(hello.as_bytes()).await.unwrap();
         // It would not answer a request that it reads together with the hello.
         let active = format!("for {user}@127.0.0.1 now active");
-        while !fs::read_to_string(self.directory.path().join("log")).unwrap().contains(&active) {
-            assert!(Instant::now() < deadline, "netconfd has not read the hello");
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
+        let is_active =
+            async || fs::read_to_string(self.directory.path().join("log")).unwrap().contains(&active);
+        assert!(comes_true(PATIENCE, is_active).await, "netconfd has not read the hello");
         input
             .write_all(format!("<rpc {base} message-id='1'>{operation}</rpc>]]>]]>").as_bytes())
             .await

@@ -5,7 +5,7 @@
 //! the settings here (measured: a jump of 5 days moved only CLOCK_REALTIME). The MT library, for with the plain one
 //! `clock_nanosleep` fails (EINVAL).
 
-use crate::harness::error::{HarnessError, system};
+use demo::harness::error::{HarnessError, system};
 use std::path::{Path, PathBuf};
 
 /// Where Debian keeps it, by architecture.

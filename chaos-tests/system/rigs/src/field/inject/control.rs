@@ -3,8 +3,8 @@
 //! Why it exists: the faults of real computers that no network and no disk shows.
 //! What it never does: touch a process that this program did not start; every process is named by the pid of a child.
 
-use crate::harness::error::{HarnessError, system};
-use crate::harness::process::run;
+use demo::harness::error::{HarnessError, system};
+use demo::harness::process::run;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use std::fs;

@@ -4,7 +4,7 @@
 //! What it never does: delay anything but the members' own protocol, or limit the rate.
 
 use super::net::Host;
-use crate::harness::error::{HarnessError, system};
+use demo::harness::error::{HarnessError, system};
 use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;

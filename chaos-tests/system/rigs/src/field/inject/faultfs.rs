@@ -5,7 +5,7 @@
 //! What it never does: keep anything on a real disk; what it holds ends with the mount.
 
 use super::disk_model::{DiskFaults, DiskModel, PowerLoss, Stat};
-use crate::harness::error::{HarnessError, system};
+use demo::harness::error::{HarnessError, system};
 use fuser::{
     BackgroundSession, FileAttr, FileType, Filesystem, MountOption, ReplyAttr, ReplyCreate, ReplyData,
     ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyOpen, ReplyStatfs, ReplyWrite, Request, TimeOrNow, consts,

@@ -9,9 +9,9 @@
 //! vf-m3 10.77.0.3 ─┴─ bridge (vf-sw) ─┴─ 10.77.0.100 vf-op    (this program, hactl)
 //! ```
 
-use crate::harness::error::{HarnessError, system};
-use crate::harness::netns::{self, ip};
-use crate::harness::process::run;
+use demo::harness::error::{HarnessError, system};
+use demo::harness::netns::{self, ip};
+use demo::harness::process::run;
 use policies::MemberId;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};

@@ -2,9 +2,9 @@
 
 use crate::field::inject::control::{Cgroup, Controller};
 use crate::field::rig::{LATE_ANSWERS, LATE_OFF, ScenarioRig, members};
-use crate::harness::error::HarnessError;
-use crate::harness::wait::WaitStatus;
-use crate::rack::{Fault, MachineState};
+use demo::harness::error::HarnessError;
+use demo::harness::wait::WaitStatus;
+use demo::rack::{Fault, MachineState};
 use policies::{MemberId, NodeId, causes};
 use std::time::Duration;
 

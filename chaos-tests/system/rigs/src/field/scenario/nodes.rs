@@ -1,8 +1,8 @@
 //! Scenarios in which a node's network works in one direction only.
 
 use crate::field::rig::ScenarioRig;
-use crate::harness::error::HarnessError;
-use crate::rack::{Fault, Path};
+use demo::harness::error::HarnessError;
+use demo::rack::{Fault, Path};
 
 /// Nobody hears a node, and it goes on writing: it must be cut off before the spare writes.
 pub(crate) async fn beats_are_lost(rig: &mut ScenarioRig<'_>) -> Result<String, HarnessError> {

@@ -2,9 +2,9 @@
 
 use crate::field::inject::net::Host;
 use crate::field::rig::ScenarioRig;
-use crate::harness::error::HarnessError;
-use crate::harness::wait::WaitStatus;
-use crate::rack::Fault;
+use demo::harness::error::HarnessError;
+use demo::harness::wait::WaitStatus;
+use demo::rack::Fault;
 use policies::MemberId;
 use std::time::{Duration, Instant};
 

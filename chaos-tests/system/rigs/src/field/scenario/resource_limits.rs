@@ -3,8 +3,8 @@
 use crate::field::facts::ExitKind;
 use crate::field::inject::control::{self, Cgroup, Controller};
 use crate::field::rig::{ScenarioRig, members};
-use crate::harness::error::HarnessError;
-use crate::rack::Fault;
+use demo::harness::error::HarnessError;
+use demo::rack::Fault;
 use std::net::TcpStream;
 use std::time::Duration;
 

@@ -5,7 +5,7 @@ use crate::field::inject::control::{Cgroup, Controller};
 use crate::field::inject::distance::Relay;
 use crate::field::inject::net::Host;
 use crate::field::rig::{MEMBER_PORT, PATIENCE, ScenarioRig, members};
-use crate::harness::error::HarnessError;
+use demo::harness::error::HarnessError;
 use ha_api::client::Client;
 use ha_api::types::{ApplyResponse, TransferLeaderRequest};
 use policies::MemberId;

@@ -1,12 +1,12 @@
 //! What a local disk with a copy costs, beside the same system on a network volume (web-2): writing, and coming back.
 
 use super::ensure;
-use crate::harness::error::HarnessError;
-use crate::harness::table::{spread, table};
-use crate::harness::timeline::millis;
 use crate::lab::bench::{Run, SpareKind, one, ratio};
 use crate::lab::lab::Lab;
 use crate::lab::phases::seconds;
+use demo::harness::error::HarnessError;
+use demo::harness::table::{spread, table};
+use demo::harness::timeline::millis;
 use policies::Millis;
 use std::time::Duration;
 

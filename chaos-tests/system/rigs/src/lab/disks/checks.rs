@@ -2,13 +2,13 @@
 
 use super::ensure;
 use super::setup::{LocalDisks, disk_file, further_file};
-use crate::harness::error::{HarnessError, system};
-use crate::harness::wait::WaitStatus;
 use crate::lab::hardware::fabric::NicRole;
 use crate::lab::lab::{COUNTS_AFTER_MIN, Lab};
 use crate::lab::ledger::{self, CounterRecord};
 use crate::lab::moves::{CompletedMove, PendingMove};
 use crate::lab::trial::{go_on, stop};
+use demo::harness::error::{HarnessError, system};
+use demo::harness::wait::WaitStatus;
 use ha_api::types::InstanceDetail;
 use policies::{CopyStage, DiskCopy, Epoch, InstanceRecord, causes};
 use std::fs::File;

@@ -4,17 +4,18 @@ use super::checks::sent;
 use super::ensure;
 use super::setup::disk_file;
 use crate::field::inject::control;
-use crate::harness::clock::now;
-use crate::harness::error::{HarnessError, system};
-use crate::harness::observed_cluster::PATIENCE;
-use crate::harness::wait::WaitStatus;
 use crate::lab::at;
-use crate::lab::lab::{COUNTS_AFTER_MIN, Lab};
+use crate::lab::lab::{COUNTS_AFTER_MIN, Lab, node};
 use crate::lab::moves::PendingMove;
 use crate::lab::phases::seconds;
-use crate::rack::{BehaviorChange, Fault};
+use crate::trials::observed_cluster::PATIENCE;
+use demo::harness::clock::now;
+use demo::harness::error::{HarnessError, system};
+use demo::harness::wait::WaitStatus;
+use demo::rack::{BehaviorChange, Fault};
+use ha_api::types::NodeDetail;
 use nix::sys::signal::Signal;
-use policies::{CopyStage, Epoch, MemberId};
+use policies::{CopyStage, Epoch, MemberId, Waiting};
 
 /// What catching up may send after 100 MiB were changed.
 const SENT_MAX: u64 = 130 << 20;
@@ -190,11 +191,13 @@ pub(super) async fn behind(lab: &Lab, moving: &PendingMove) -> Result<String, Ha
     };
     lab.without_storage(alone).await?;
     let look = async || {
-        let said = lab.members.cluster.hactl(["explain", "web-1"]).await?;
-        Ok(if said.contains("hactl failover approve web-1") {
-            WaitStatus::There(())
-        } else {
-            WaitStatus::NotYet(said)
+        let path = format!("/v1/nodes/{}", node(moving.from)?);
+        let detail: NodeDetail = lab.members.cluster.get("query the node", &path).await?;
+        Ok(match detail.record.withheld {
+            Some(
+                Waiting::DiskBehind { .. } | Waiting::UnprotectedMounts { .. } | Waiting::Approval { .. },
+            ) => WaitStatus::There(()),
+            other => WaitStatus::NotYet(format!("{other:?}")),
         })
     };
     lab.members.look("the failover to wait for approval", look).await?;

@@ -20,12 +20,12 @@ use super::documents;
 use super::lab::Lab;
 use super::moves::PendingMove;
 use super::phases::seconds;
-use crate::harness::clock::now;
-use crate::harness::error::{HarnessError, system};
-use crate::harness::results::TrialResults;
-use crate::harness::work_dir::WorkDir;
-use crate::rack::Fault;
+use crate::trials::results::TrialResults;
 use clap::ValueEnum;
+use demo::harness::clock::now;
+use demo::harness::error::{HarnessError, system};
+use demo::harness::work_dir::WorkDir;
+use demo::rack::Fault;
 use std::fmt;
 use std::path::Path;
 
@@ -81,7 +81,7 @@ pub enum Trial {
 
 impl fmt::Display for Trial {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(&crate::harness::command::word(self))
+        f.pad(&demo::harness::command::word(self))
     }
 }
 

@@ -1,12 +1,12 @@
 //! The disks and firmware of a lab whose instance is Debian on a local disk.
 
-use crate::harness::error::{HarnessError, system};
-use crate::harness::process::run;
 use crate::lab::guest::agent_config;
 use crate::lab::lab::OUTSIDE;
 use crate::lab::{Layout, MACHINES, at, documents};
-use crate::rack::description::MachineDescription;
 use clap::ValueEnum;
+use demo::harness::error::{HarnessError, system};
+use demo::harness::process::run;
+use demo::rack::description::MachineDescription;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -38,7 +38,7 @@ impl Install {
     /// One of `chaos-tests/system/lab/debian`, with its first two arguments.
     fn script(self, name: &str, lab: &Path) -> Command {
         let mut script = Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("../lab/debian").join(name));
-        script.arg(packages(lab)).arg(crate::harness::command::word(&self));
+        script.arg(packages(lab)).arg(demo::harness::command::word(&self));
         script
     }
 

@@ -3,11 +3,11 @@
 //! Why it exists: cables that can be cut, and VLANs that really separate.
 //! What it never does: touch an interface outside its namespace.
 
-use crate::harness::error::{HarnessError, system};
-use crate::harness::netns::{self, ip};
-use crate::harness::process::{Process, ProcessEnvironment, ProcessSpawner, answer};
-use crate::harness::wait::{WaitStatus, until};
 use crate::lab::{MACHINES, VLAN_INFRA, VLAN_PARK, VLAN_TENANT, at};
+use demo::harness::error::{HarnessError, system};
+use demo::harness::netns::{self, ip};
+use demo::harness::process::{Process, ProcessEnvironment, ProcessSpawner, answer};
+use demo::harness::wait::{WaitStatus, until};
 use nix::fcntl::{Flock, FlockArg};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;

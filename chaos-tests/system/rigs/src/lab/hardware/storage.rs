@@ -3,10 +3,10 @@
 //! Why it exists: a volume that a real initiator writes to, and that can be taken from it.
 //! What it never does: keep the volumes' contents anywhere but in its directory.
 
-use crate::harness::error::{HarnessError, system};
-use crate::harness::process::{Process, ProcessEnvironment, ProcessSpawner, answer};
-use crate::harness::wait::{WaitStatus, until};
 use crate::lab::{Layout, MACHINES, at, ledger};
+use demo::harness::error::{HarnessError, system};
+use demo::harness::process::{Process, ProcessEnvironment, ProcessSpawner, answer};
+use demo::harness::wait::{WaitStatus, until};
 use policies::causes;
 use std::fs;
 use std::io::{Read, Write};
@@ -154,7 +154,7 @@ pub(crate) fn chap_secret(machine: u8) -> String {
 }
 
 fn secret() -> String {
-    crate::rack::hex(&rand::random::<[u8; 16]>())
+    demo::rack::hex(&rand::random::<[u8; 16]>())
 }
 
 fn configuration(dir: &Path, layout: Layout) -> String {

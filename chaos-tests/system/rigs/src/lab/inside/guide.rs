@@ -3,8 +3,8 @@
 //! Why it exists: the lab with members inside is set up by what the guide shows, so the guide cannot be wrong unnoticed.
 //! What it never does: run a command.
 
-use crate::harness::error::{HarnessError, system};
-use crate::rack::description::MachineDescription;
+use demo::harness::error::{HarnessError, system};
+use demo::rack::description::MachineDescription;
 use std::path::Path;
 
 const TITLE: &str = "\n## Members inside instances\n";
@@ -82,7 +82,7 @@ fn numbered(table: &str, number: u8) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::rack::{Description, RackSpec};
+    use demo::rack::{Description, RackSpec};
     use policies::Documents;
 
     #[test]

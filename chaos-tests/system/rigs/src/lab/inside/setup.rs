@@ -1,22 +1,23 @@
 //! A lab whose members run inside its three instances, set up as the guide says.
 //!
-//! Why it exists: `make lab-inside`. Member N runs in `web-N`, at its address, from a file system behind the ledger on its volume
+//! Why it exists: `make test-lab-inside`. Member N runs in `web-N`, at its address, from a file system behind the ledger on its volume
 //! (`chaos-tests/system/lab/guest/lab/inside`). What it never does: run a member on this computer, or ask one what a machine starts.
 
 use super::guide::Guide;
-use crate::harness::cluster::{Cluster, PollTiming};
-use crate::harness::environment::MemberPlacement;
-use crate::harness::error::{HarnessError, system};
-use crate::harness::observed_cluster::{ObservedCluster, PATIENCE};
-use crate::harness::process::run;
-use crate::harness::wait::{WaitStatus, until_every};
-use crate::harness::work_dir::WorkDir;
 use crate::lab::documents::KERNEL_ARGS;
-use crate::lab::guest::{BootFileServer, install};
+use crate::lab::guest::BootFileServer;
 use crate::lab::hardware::Hardware;
 use crate::lab::hardware::storage::write_secret;
 use crate::lab::lab::Lab;
 use crate::lab::{Layout, MACHINES, at, ledger};
+use crate::trials::observed_cluster::{ObservedCluster, PATIENCE};
+use demo::harness::cluster::{Cluster, PollTiming};
+use demo::harness::environment::MemberPlacement;
+use demo::harness::error::{HarnessError, system};
+use demo::harness::guest::install;
+use demo::harness::process::run;
+use demo::harness::wait::{WaitStatus, until_every};
+use demo::harness::work_dir::WorkDir;
 use policies::{MemberId, causes};
 use std::net::SocketAddr;
 use std::path::Path;

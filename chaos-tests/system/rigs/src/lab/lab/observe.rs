@@ -3,11 +3,11 @@
 //! Why it exists: trials, benches and soaks look at the same things. What it never does: change anything.
 
 use super::{Lab, node, number};
-use crate::harness::error::{HarnessError, system, tail};
-use crate::harness::observed_cluster::{PATIENCE, format_nodes};
-use crate::harness::wait::WaitStatus;
 use crate::lab::client::{InstanceResponse, ask_until};
 use crate::lab::ledger::{self, CounterRecord};
+use crate::trials::observed_cluster::{PATIENCE, format_nodes};
+use demo::harness::error::{HarnessError, system, tail};
+use demo::harness::wait::WaitStatus;
 use ha_api::types::{NodeDetail, SpareLine};
 use policies::{Epoch, NodeState, Verdict, causes};
 use tokio::time::timeout;

@@ -1,0 +1,5 @@
+//! The program `cluster`.
+
+fn main() -> std::process::ExitCode {
+    demo::cli::cluster::main()
+}

@@ -1,0 +1,5 @@
+//! The program `demo`.
+
+fn main() -> std::process::ExitCode {
+    demo::cli::demo::main()
+}

@@ -1,0 +1,5 @@
+//! The program `rack`.
+
+fn main() -> anyhow::Result<()> {
+    demo::cli::rack::main()
+}

@@ -1,5 +1,0 @@
-//! The program `demo`.
-
-fn main() -> std::process::ExitCode {
-    chaos_tests::cli::demo::main()
-}

@@ -1,5 +1,0 @@
-//! The program `rack`.
-
-fn main() -> anyhow::Result<()> {
-    chaos_tests::cli::rack::main()
-}
