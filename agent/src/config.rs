@@ -320,6 +320,11 @@ fn check(paths: &[PathConfig], interval: Millis) -> Result<(), String> {
     Ok(())
 }
 
+/// Whether the text is safe to use as a value in open-iscsi's configuration.
+pub(crate) fn is_word(text: &str) -> bool {
+    (1..=223).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_graphic())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -18,33 +18,29 @@ pub(crate) mod spare;
 pub mod start;
 mod udev;
 
+use crate::node::file::failed;
+use crate::node::program::{self, ProgramError};
 use std::fs;
 use std::io::{self, Write};
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Command;
+use std::time::Duration;
 
-/// Returns a function that prefixes an error with the failed operation.
-fn failed(operation: impl std::fmt::Display) -> impl FnOnce(io::Error) -> io::Error {
-    move |error| io::Error::new(error.kind(), format!("cannot {operation}: {error}"))
-}
+/// The limit for a program. The slowest, `udevadm settle`, gives up by itself after 2 min. Lower: a slow boot
+/// fails. Higher: a program that hangs holds the guard up for longer.
+const PROGRAM_MAX: Duration = Duration::from_secs(300);
 
+/// The standard output of a program that has succeeded. An error has its arguments and its whole error output.
 fn run(command: &mut Command) -> io::Result<String> {
     let operation = format!("run {command:?}").replace('"', "");
-    let output = command.stdin(Stdio::null()).output().map_err(failed(&operation))?;
-    match output.status.success() {
-        true => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
-        false => Err(failed(operation)(io::Error::other(String::from_utf8_lossy(&output.stderr).trim()))),
-    }
-}
 
-/// Reads a short text file, such as a sysfs attribute.
-pub(crate) fn text(file: impl AsRef<Path>) -> io::Result<String> {
-    let file = file.as_ref();
-    Ok(fs::read_to_string(file).map_err(failed(format!("read {}", file.display())))?.trim().to_owned())
-}
-
-pub(crate) fn number(file: impl AsRef<Path>) -> io::Result<u64> {
-    text(file)?.parse().map_err(io::Error::other)
+    let error = match program::run_command(command, PROGRAM_MAX) {
+        Ok(output) if output.is_success() => return Ok(output.stdout),
+        Ok(output) => io::Error::other(output.stderr.trim()),
+        Err(ProgramError::Io(error)) => error,
+        Err(late @ ProgramError::TimedOut(_)) => io::Error::new(io::ErrorKind::TimedOut, late),
+    };
+    Err(failed(operation)(error))
 }
 
 /// Writes a file, creating its parent directories.
@@ -52,13 +48,6 @@ fn put(file: impl AsRef<Path>, content: impl AsRef<[u8]>) -> io::Result<()> {
     let file = file.as_ref();
     let written = file.parent().map_or(Ok(()), fs::create_dir_all).and_then(|()| fs::write(file, content));
     written.map_err(failed(format!("write {}", file.display())))
-}
-
-/// The sorted entries of a directory. Empty if it does not exist.
-pub(crate) fn entries(directory: impl AsRef<Path>) -> Vec<std::path::PathBuf> {
-    let mut all = Vec::from_iter(fs::read_dir(directory).into_iter().flatten().flatten().map(|it| it.path()));
-    all.sort();
-    all
 }
 
 /// Writes to the kernel log, because the journal may not run yet or its disk may be stalled. Suppresses repeats.

@@ -13,6 +13,8 @@
 pub mod allow;
 pub mod exchange;
 pub mod install;
+mod staging;
+mod warnings;
 
 use crate::protocol::heartbeat::NodeTag;
 use crate::protocol::key::Key;

@@ -13,6 +13,7 @@ pub mod image_cache;
 use crate::disk::spare::CopyBooter;
 use crate::node::kexec;
 use crate::protocol::http::{self, WAIT};
+use crate::protocol::leader::LeaderSearch;
 use image_cache::{HttpGetError, ImageCache, ImageFetchError, etag};
 use nix::sys::statfs::{FsType, TMPFS_MAGIC, statfs};
 use std::io;
@@ -60,10 +61,9 @@ pub enum StandbyError {
 }
 
 pub struct Standby<T> {
-    services: Vec<HttpUrl>,
+    leader: LeaderSearch,
     node: NodeId,
     http: Agent,
-    service_index: usize,
     /// The ETag of the last response.
     etag: Option<String>,
     loaded: Option<BootAssignment>,
@@ -85,10 +85,9 @@ impl<T: FnMut(StandbyEvent) -> bool + Send + 'static> Standby<T> {
         let spare = CopyBooter::new(config);
         let (http, last_logged, cache) = (http::client(), String::new(), ImageCache::default());
         let mut standby = Standby {
-            services,
+            leader: LeaderSearch::new(services),
             node,
             http,
-            service_index: 0,
             etag: None,
             loaded: None,
             cache,
@@ -119,7 +118,7 @@ impl<T: FnMut(StandbyEvent) -> bool + Send + 'static> Standby<T> {
             }
             Err(error) => {
                 self.etag = None;
-                self.service_index += 1;
+                self.leader.move_on();
                 let is_delivered = self.log(vocabulary::causes(&error));
                 std::thread::sleep(PAUSE);
                 is_delivered
@@ -137,7 +136,7 @@ impl<T: FnMut(StandbyEvent) -> bool + Send + 'static> Standby<T> {
 
     /// Returns the role if it has changed.
     fn poll_role(&mut self) -> Result<Option<BootRole>, StandbyError> {
-        let Some(service) = self.services.get(self.service_index % self.services.len().max(1)) else {
+        let Some(service) = self.leader.candidate() else {
             return Ok(None);
         };
         let url = format!("http://{}/boot/node/{}", service.authority(), self.node);

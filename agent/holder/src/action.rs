@@ -122,10 +122,7 @@ pub enum Outcome<Target> {
     NotStarted,
     AddressLocated(PlacedAddress),
     VolumeLocated(Target),
-    Connected {
-        connection: VolumeConnection,
-        wwid: Option<Wwid>,
-    },
+    Connected(VolumeConnection),
     VolumeDescribed {
         wwid: Option<Wwid>,
         warnings: Vec<String>,

@@ -92,6 +92,7 @@ pub(crate) struct TakenVolume<Target> {
     pub(crate) target: Target,
     /// `None` until it is connected.
     pub(crate) connection: Option<VolumeConnection>,
+    /// What the holder reports. It follows later readings, while the one in `connection` stays as it was found.
     #[serde(default)]
     pub(crate) wwid: Option<Wwid>,
     pub(crate) warnings: Vec<String>,

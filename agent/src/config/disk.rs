@@ -1,5 +1,6 @@
 //! The section `[disk]` of the agent's configuration, and the self-contained configuration for an initial RAM disk.
 
+use super::is_word;
 use crate::config::{Config, read_bounded};
 use serde::Deserialize;
 use std::io;
@@ -26,11 +27,6 @@ impl std::fmt::Debug for DiskConfig {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("DiskConfig").field("initiator", &self.initiator).finish_non_exhaustive()
     }
-}
-
-/// Whether the text is safe to use as a value in open-iscsi's configuration.
-pub(crate) fn is_word(text: &str) -> bool {
-    (1..=223).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_graphic())
 }
 
 impl DiskConfig {

@@ -5,7 +5,7 @@
 
 use super::device::layout::label::{self, framed, unframed};
 use super::device::layout::{Layout, SECTOR};
-use super::{entries, failed, text};
+use crate::node::file::{entries, failed, text};
 use serde::{Deserialize, Serialize};
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};

@@ -3,6 +3,7 @@
 //! A replayed request changes nothing, because it carries an old version.
 
 use crate::protocol::key::Key;
+use crate::protocol::leader::LeaderSearch;
 use crate::protocol::sealed::DISKS;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -26,8 +27,7 @@ pub enum GuardRequest {
 
 /// Sends requests to whichever member is the leader.
 pub struct LeaderClient {
-    /// The member that responded last comes first.
-    services: Vec<HttpUrl>,
+    leader: LeaderSearch,
     node: NodeId,
     key: Key,
     http: ureq::Agent,
@@ -35,7 +35,7 @@ pub struct LeaderClient {
 
 impl LeaderClient {
     pub fn new(services: Vec<HttpUrl>, node: NodeId, key: Key) -> LeaderClient {
-        LeaderClient { services, node, key, http: crate::protocol::http::client() }
+        LeaderClient { leader: LeaderSearch::new(services), node, key, http: crate::protocol::http::client() }
     }
 
     pub(super) fn node(&self) -> &NodeId {
@@ -45,40 +45,19 @@ impl LeaderClient {
     /// # Errors
     /// No leader responded; lists each member's error.
     pub fn request_orders(&mut self, report: Option<&DiskReport>) -> io::Result<DiskResponse> {
-        self.send_to_each(&GuardRequest::Orders(report.cloned()), RESPONSE_MAX)
+        self.send(&GuardRequest::Orders(report.cloned()), RESPONSE_MAX)
     }
 
     /// # Errors
     /// No leader responded, or the storage returned an error.
     pub fn login(&mut self) -> io::Result<VolumeLogin> {
-        self.send_to_each::<Result<_, String>>(&GuardRequest::Login, LOGIN_MAX)?.map_err(io::Error::other)
+        self.send::<Result<_, String>>(&GuardRequest::Login, LOGIN_MAX)?.map_err(io::Error::other)
     }
 
-    /// Tries each member once, until one responds.
-    fn send_to_each<T: DeserializeOwned>(
-        &mut self,
-        request: &GuardRequest,
-        limit: Duration,
-    ) -> io::Result<T> {
-        let mut errors = vec![];
-        for _ in 0..self.services.len() {
-            let Some(service) = self.services.first() else { break };
-            match self.send_to(service, request, limit) {
-                Ok(response) => return Ok(response),
-                Err(reason) => errors.push(format!("{}: {reason}", service.authority())),
-            }
-            self.services.rotate_left(1);
-        }
-        Err(io::Error::other(format!("no leader answers ({})", errors.join("; "))))
-    }
-
-    fn send_to<T: DeserializeOwned>(
-        &self,
-        service: &HttpUrl,
-        request: &GuardRequest,
-        limit: Duration,
-    ) -> Result<T, Box<dyn std::error::Error>> {
-        let url = format!("http://{}/boot/disk/{}", service.authority(), self.node);
-        DISKS.call(&self.http, &url, &self.key, (request, None), limit)
+    fn send<T: DeserializeOwned>(&mut self, request: &GuardRequest, limit: Duration) -> io::Result<T> {
+        self.leader.ask_each(|service| {
+            let url = format!("http://{}/boot/disk/{}", service.authority(), self.node);
+            DISKS.call(&self.http, &url, &self.key, (request, None), limit)
+        })
     }
 }

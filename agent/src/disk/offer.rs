@@ -3,8 +3,8 @@
 use super::client::LeaderClient;
 use super::device::layout::{Disk, SECTOR};
 use super::device::nbd;
-use super::failed;
 use super::rules::DiskContent;
+use crate::node::file::failed;
 use std::fs::File;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, Shutdown, TcpListener, TcpStream};

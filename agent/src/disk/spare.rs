@@ -3,8 +3,9 @@
 use super::boot_files::{self, BootFiles};
 use super::client::LeaderClient;
 use super::device::iscsi::{self, Initiator};
-use super::{entries, offer, put, run, text};
+use super::{offer, put, run};
 use crate::config::disk;
+use crate::node::file::{entries, text};
 use crate::node::kexec;
 use serde::{Deserialize, Serialize};
 use std::fs::File;

@@ -3,10 +3,11 @@
 use super::device::iscsi;
 use super::device::layout::{Disk, Layout};
 use super::spare::SpareIdentity;
-use super::{KernelLog, failed, put, run, spare, text};
+use super::{KernelLog, put, run, spare};
 use crate::config::Config;
 use crate::config::disk::{self, DiskConfig};
 use crate::disk::device::local::read_setup;
+use crate::node::file::{failed, text};
 use nix::mount::{MsFlags, mount};
 use nix::sched::{CloneFlags, unshare};
 use nix::sys::mman::{MlockAllFlags, mlockall};

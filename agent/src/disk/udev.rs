@@ -2,7 +2,8 @@
 
 use super::device::layout::Disk;
 use super::start::program;
-use super::{entries, put, run};
+use super::{put, run};
+use crate::node::file::entries;
 use std::io;
 use std::process::Command;
 

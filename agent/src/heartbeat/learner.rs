@@ -4,9 +4,9 @@
 //! the silence as a failure. A separate thread writes the file, so that a hung disk delays no heartbeat.
 
 use crate::config::Config;
-use crate::node::file::replace;
 use crate::protocol::key::Key;
 use crate::protocol::roster::{ROSTER_BYTES_MAX, Roster};
+use atomic_file::Attributes;
 use std::fs::File;
 use std::io::{self, Read};
 use std::net::SocketAddr;
@@ -67,10 +67,9 @@ impl MemberLearner {
             let (file, roster, bytes) =
                 (self.file.clone(), self.received.clone(), self.received.encode(&self.key));
             let thread = std::thread::Builder::new().name("members".into());
-            Err(thread
-                .spawn(move || replace(&file, &file.with_extension("new"), &bytes, None).map(|()| roster))
-                .map(|it| self.writing = Some(it))
-                .err()?)
+            let write =
+                move || atomic_file::replace(&file, &file.with_extension("new"), &bytes, Attributes::DEFAULT);
+            Err(thread.spawn(move || write().map(|()| roster)).map(|it| self.writing = Some(it)).err()?)
         } else {
             return None;
         };

@@ -5,7 +5,7 @@
 mod process_lock;
 
 use super::storage::StorageTarget;
-use crate::node::file::replace;
+use atomic_file::Attributes;
 use holder::HoldRecord;
 use process_lock::ProcessLock;
 use std::fs::{self, File, Permissions, TryLockError};
@@ -159,7 +159,7 @@ pub(super) fn update(file: &Path, text: &str, mode: u32) -> Result<(), String> {
     // Each file has a temporary name of its own, because several threads write to one directory.
     let temporary = dir.join(format!(".{}.new", file.file_name().unwrap_or_default().display()));
     fs::create_dir_all(dir)
-        .and_then(|()| replace(file, &temporary, text.as_bytes(), Some(mode)))
+        .and_then(|()| atomic_file::replace(file, &temporary, text.as_bytes(), Attributes::with_mode(mode)))
         .map_err(|error| cannot("write", file, &error))
 }
 

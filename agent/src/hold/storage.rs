@@ -26,7 +26,7 @@ pub use holder::MountSource;
 pub(crate) use portal_probe::{PortalError, probe_portal};
 pub use rbd::RbdImage;
 pub(crate) use readiness::test_read;
-pub use readiness::{VolumeSharing, lacks, lacks_with_logical};
+pub use readiness::{VolumeSharing, lacks};
 pub use session::udev;
 pub(crate) use topology::completions::{DeviceCompletions, has_writes_in_flight, nfs_bytes};
 pub(crate) use usage::raw_writers::raw_writers;

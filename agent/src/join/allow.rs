@@ -2,8 +2,9 @@
 //!
 //! It only inserts text, so the file keeps its comments and layout. It starts nothing: the holder notices the change by itself.
 
+use super::{staging, warnings};
 use crate::config::{Allowance, ConfigError, FILE_MAX, HoldConfig, parse_hold, read_bounded, toml_list};
-use crate::node::file::StagedFile;
+use atomic_file::StagedFile;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
@@ -30,6 +31,16 @@ pub enum AllowError {
 /// # Errors
 /// The file cannot be read, is invalid, or cannot be replaced. It is then unchanged.
 pub fn allow(asked: &Allowance, file: &Path) -> Result<String, AllowError> {
+    let mut text = add_missing(asked, file)?;
+
+    for warning in warnings::about_system_entries(&asked.units, &asked.paths, file) {
+        text.push_str(&warning);
+        text.push('\n');
+    }
+    Ok(text)
+}
+
+fn add_missing(asked: &Allowance, file: &Path) -> Result<String, AllowError> {
     let failed = |reason| AllowError::Io { file: file.to_owned(), reason };
     let target = fs::canonicalize(file).map_err(|error| match error.kind() {
         ErrorKind::NotFound => AllowError::NotJoined(file.to_owned()),
@@ -48,7 +59,7 @@ pub fn allow(asked: &Allowance, file: &Path) -> Result<String, AllowError> {
     }
 
     let new = edit(&missing, file, &old, present)?;
-    StagedFile::replacing(&target, &new).and_then(|it| it.put_in_place()).map_err(failed)?;
+    staging::replacement(&target, &new).and_then(StagedFile::put_in_place).map_err(failed)?;
     directory.sync_all().map_err(failed)?;
 
     let guard =

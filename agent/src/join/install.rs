@@ -4,14 +4,17 @@
 //! appended on request.
 
 use super::exchange::{Join, JoinExchange};
+use super::{staging, warnings};
 use crate::config::{Allowance, Config, HoldConfig};
-use crate::node::file::StagedFile;
+use crate::node::program;
 use crate::protocol::key::Key;
+use atomic_file::StagedFile;
 use std::fs::{self, File, Permissions};
 use std::io::{self, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Duration;
 use vocabulary::causes;
 
 /// The configuration directory that the systemd unit uses.
@@ -19,6 +22,8 @@ const SERVICE_DIR: &str = "/etc/ha-agent";
 const AGENT_UNIT: &str = "ha-agent";
 const HOLDER_UNIT: &str = "ha-agent-hold";
 const SMBIOS_UUID: &str = "/sys/class/dmi/id/product_uuid";
+/// Longer than a restart for which systemd waits out its own limits: for the stop, the network and the start.
+const SYSTEMCTL_MAX: Duration = Duration::from_secs(600);
 
 #[derive(Debug, PartialEq, Eq)]
 pub struct Install {
@@ -55,8 +60,13 @@ impl Install {
                  Check the BMC address in `hactl node check {node}` before you arm the cluster."
             ),
         })?;
+
+        let file = dir.join("agent.toml");
+        for warning in warnings::about_system_entries(&self.allowed.units, &self.allowed.paths, &file) {
+            print(warning)?;
+        }
+
         if self.dir.is_some() {
-            let file = dir.join("agent.toml");
             if !self.allowed.allows_nothing() {
                 print(format!("Start the holder, as root: ha-agent hold --config {}", file.display()))?;
             }
@@ -97,23 +107,23 @@ impl Install {
                 .map_err(failed)?;
         }
         let (key_file, file, key) = (dir.join("key"), dir.join("agent.toml"), exchange.key());
-        let mut staged = vec![StagedFile::new(&key_file, &key.to_hex(), 0o600).map_err(failed)?];
+        let mut staged = vec![staging::new_file(&key_file, &key.to_hex(), 0o600).map_err(failed)?];
         let text = if file.exists() {
             let unreadable = |error| format!("cannot read {}: {error}", file.display());
             let mut text = fs::read_to_string(&file).map_err(unreadable)?;
             if self.lacks_hold(&file, self.check(&file, &text, &key_file, &key)?.hold.as_ref())? {
                 text = format!("{text}\n{}", self.allowed.to_toml());
-                staged.push(StagedFile::replacing(&file, &text).map_err(failed)?);
+                staged.push(staging::replacement(&file, &text).map_err(failed)?);
             }
             text
         } else {
             let text = self.configuration(&key_file);
-            staged.push(StagedFile::new(&file, &text, 0o644).map_err(failed)?);
+            staged.push(staging::new_file(&file, &text, 0o644).map_err(failed)?);
             text
         };
         self.check(&file, &text, &key_file, &key)?;
         let verified = exchange.redeem()?;
-        staged.iter().try_for_each(StagedFile::put_in_place).map_err(failed)?;
+        staged.into_iter().try_for_each(StagedFile::put_in_place).map_err(failed)?;
         File::open(&dir).and_then(|dir| dir.sync_all()).map_err(failed)?;
         Ok(verified)
     }
@@ -173,9 +183,9 @@ fn start(unit: &str) -> Result<(), String> {
 }
 
 fn systemctl(verb: &str, unit: &str) -> Result<(), String> {
-    let reason = match Command::new("systemctl").args([verb, unit]).output() {
-        Ok(output) if output.status.success() => return Ok(()),
-        Ok(output) => String::from_utf8_lossy(&output.stderr).into_owned(),
+    let reason = match program::run_command(Command::new("systemctl").args([verb, unit]), SYSTEMCTL_MAX) {
+        Ok(output) if output.is_success() => return Ok(()),
+        Ok(output) => output.stderr,
         Err(error) => error.to_string(),
     };
     Err(format!("`systemctl {verb} {unit}` failed: {}", reason.trim_end_matches(['.', '\n'])))
@@ -188,7 +198,7 @@ mod tests {
 
     fn install(allowed: &str) -> Install {
         let members = vec!["127.0.0.1:7301".parse().unwrap()];
-        let join = Join { node: node(), code: code(1), members, timeout: std::time::Duration::ZERO };
+        let join = Join { node: node(), code: code(1), members, timeout: Duration::ZERO };
         Install { join, dir: None, uuid: None, allowed: toml::from_str(allowed).unwrap() }
     }
 

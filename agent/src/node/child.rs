@@ -9,13 +9,20 @@ use std::sync::mpsc;
 use std::time::Duration;
 use std::{io, thread};
 
+/// The stack of a thread that only waits or reads. The disk guard locks all of its memory, and would lock 2 MiB by default.
+const SMALL_STACK_BYTES: usize = 128 << 10;
+
+pub(super) fn small_thread() -> thread::Builder {
+    thread::Builder::new().stack_size(SMALL_STACK_BYTES)
+}
+
 /// Waits for the child. After `limit`, kills its process group and returns `None` at once, because the child may be stuck in the kernel.
 pub(crate) fn wait(mut child: Child, limit: Duration) -> io::Result<Option<ExitStatus>> {
     let pid = Pid::from_raw(child.id().cast_signed());
     let (ended, has_ended) = mpsc::channel();
     // WNOWAIT keeps the pid reserved, so the signal cannot hit an unrelated process.
     let watch = move || waitid(Id::Pid(pid), WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT);
-    let watcher = thread::Builder::new().spawn(move || {
+    let watcher = small_thread().spawn(move || {
         while watch() == Err(Errno::EINTR) {}
         ended.send(())
     });
@@ -23,6 +30,6 @@ pub(crate) fn wait(mut child: Child, limit: Duration) -> io::Result<Option<ExitS
         return child.wait().map(Some);
     }
     killpg(pid, Signal::SIGKILL)?;
-    thread::Builder::new().spawn(move || child.wait())?;
+    small_thread().spawn(move || child.wait())?;
     watcher.map(|_| None)
 }

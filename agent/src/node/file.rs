@@ -1,59 +1,26 @@
-//! Atomic file replacement.
+//! Reads short files and directories, mostly those of sysfs and procfs.
 
-use std::fs::{self, File, Permissions};
-use std::io::{self, Write};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, chown};
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
-/// Replaces a file so that readers see the old or the new content, also after a power loss. Without a `mode`, the umask decides.
-///
-/// `temporary` is a fixed name in the same directory, so the next call reuses what a crash left behind.
-pub(crate) fn replace(path: &Path, temporary: &Path, content: &[u8], mode: Option<u32>) -> io::Result<()> {
-    let mut file = File::create(temporary)?;
-    mode.map_or(Ok(()), |mode| file.set_permissions(Permissions::from_mode(mode)))?;
-    file.write_all(content)?;
-    file.sync_all()?;
-    fs::rename(temporary, path)?;
-    File::open(path.with_file_name("."))?.sync_all()
+/// Returns a function that prefixes an error with the failed operation.
+pub(crate) fn failed(operation: impl std::fmt::Display) -> impl FnOnce(io::Error) -> io::Error {
+    move |error| io::Error::new(error.kind(), format!("cannot {operation}: {error}"))
 }
 
-/// A complete file next to its target. It is deleted unless it has been put in place.
-pub(crate) struct StagedFile {
-    temporary: PathBuf,
-    target: PathBuf,
+/// Reads a short text file, such as a sysfs attribute.
+pub(crate) fn text(file: impl AsRef<Path>) -> io::Result<String> {
+    let file = file.as_ref();
+    Ok(fs::read_to_string(file).map_err(failed(format!("read {}", file.display())))?.trim().to_owned())
 }
 
-impl StagedFile {
-    pub(crate) fn new(target: &Path, text: &str, mode: u32) -> io::Result<StagedFile> {
-        let temporary = target.with_extension(format!("new-{}", std::process::id()));
-        let mut file = File::options().write(true).create_new(true).mode(mode).open(&temporary)?;
-        let staged = StagedFile { temporary, target: target.to_owned() };
-
-        file.set_permissions(Permissions::from_mode(mode))?;
-        file.write_all(text.as_bytes())?;
-        file.sync_all()?;
-        Ok(staged)
-    }
-
-    /// With the mode and the owner of the existing file. A symbolic link stays, and the file that it leads to is replaced.
-    pub(crate) fn replacing(existing: &Path, text: &str) -> io::Result<StagedFile> {
-        let target = fs::canonicalize(existing)?;
-        let old = fs::metadata(&target)?;
-
-        let staged = StagedFile::new(&target, text, old.mode() & 0o777)?;
-        chown(&staged.temporary, Some(old.uid()), Some(old.gid()))?;
-        Ok(staged)
-    }
-
-    /// The change outlasts a power loss once the caller has synced the directory.
-    pub(crate) fn put_in_place(&self) -> io::Result<()> {
-        fs::rename(&self.temporary, &self.target)
-    }
+pub(crate) fn number(file: impl AsRef<Path>) -> io::Result<u64> {
+    text(file)?.parse().map_err(io::Error::other)
 }
 
-impl Drop for StagedFile {
-    fn drop(&mut self) {
-        // Ignore errors: after the rename there is nothing to delete, and nothing reads a leftover file.
-        fs::remove_file(&self.temporary).ok();
-    }
+/// The sorted entries of a directory. Empty if it does not exist.
+pub(crate) fn entries(directory: impl AsRef<Path>) -> Vec<PathBuf> {
+    let mut all = Vec::from_iter(fs::read_dir(directory).into_iter().flatten().flatten().map(|it| it.path()));
+    all.sort();
+    all
 }

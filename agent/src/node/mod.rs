@@ -3,5 +3,8 @@
 pub(crate) mod child;
 pub(crate) mod file;
 pub mod hardware;
+pub(crate) mod iscsi;
 pub mod kexec;
+pub(crate) mod mountinfo;
+pub(crate) mod program;
 pub mod watched;

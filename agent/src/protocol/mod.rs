@@ -8,6 +8,7 @@ pub mod heartbeat;
 pub(crate) mod http;
 pub mod inventory;
 pub mod key;
+pub(crate) mod leader;
 pub mod reply;
 pub mod roster;
 pub mod sealed;

@@ -4,6 +4,7 @@
 //! survive restarts of tgt and of this daemon.
 //! What it never does: cache records in memory, or treat an unreadable record as "no holder, no token".
 
+use atomic_file::Attributes;
 use serde::{Deserialize, Serialize};
 use std::fs::{self, File};
 use std::io::{Error, ErrorKind, Read};
@@ -115,7 +116,9 @@ impl RecordStore {
     /// Writes the record so that it survives a power loss.
     pub(super) fn write(&self, volume: &VolumeId, record: &VolumeRecord) -> Result<(), RecordError> {
         let path = self.path(volume);
-        let keep = || transport::file::replace(&path, &serde_json::to_vec(record)?);
+        let temporary = path.with_extension("new");
+        let keep =
+            || atomic_file::replace(&path, &temporary, &serde_json::to_vec(record)?, Attributes::DEFAULT);
         keep().map_err(|source| RecordError { doing: "write", path: path.clone(), source })
     }
 

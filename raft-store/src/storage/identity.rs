@@ -7,6 +7,7 @@
 
 use crate::base::environment::BlockStore;
 use crate::storage::disk::{DiskError, RaftDisk};
+use atomic_file::Attributes;
 use policies::{MemberId, causes};
 use serde::{Deserialize, Serialize};
 use std::fs::{File, OpenOptions, TryLockError};
@@ -148,7 +149,8 @@ pub(crate) fn open(dir: &Path, member: MemberId, cluster: &str) -> Result<StoreD
     // The marker is written after the store and before the first vote, so it never refers to a store that did not exist.
     if !exists(&marker)? {
         let text = format!("member {} of cluster {:?}, store {:016x}\n", member, cluster, identity.store);
-        transport::file::replace(&marker, text.as_bytes()).map_err(files("write", &marker))?;
+        atomic_file::replace(&marker, &marker.with_extension("new"), text.as_bytes(), Attributes::DEFAULT)
+            .map_err(files("write", &marker))?;
     }
     let fresh = disk.is_fresh().map_err(damaged)?;
     Ok(StoreDir { disk, identity, fresh, created_at: created_at(dir), lock: Some(lock) })

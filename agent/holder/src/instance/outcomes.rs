@@ -92,13 +92,14 @@ impl<Target: Clone> HeldInstance<Target> {
                     }
                 }
             }
-            (Action::Connect { path, .. }, Outcome::Connected { connection, wwid }) => {
+            (Action::Connect { path, .. }, Outcome::Connected(connection)) => {
                 self.reach(&path, VolumeStage::Connected);
                 if let Some(taken) = self.record.volume_at(&path) {
-                    (taken.connection, taken.wwid) = (Some(connection), wwid);
+                    taken.wwid.clone_from(&connection.wwid);
+                    taken.connection = Some(connection);
                 }
             }
-            (Action::Activate(wanted), Outcome::Connected { connection, .. }) => {
+            (Action::Activate(wanted), Outcome::Connected(connection)) => {
                 self.note_activated(wanted, connection);
             }
             (Action::Reserve { path, .. }, Outcome::Volume(reading)) => {

@@ -71,7 +71,7 @@ impl<Target: Clone> HeldInstance<Target> {
                 None
             }
             // The record keeps the old connection, which identifies the mount until that is gone.
-            Ok(Outcome::Connected { connection, .. }) => {
+            Ok(Outcome::Connected(connection)) => {
                 // A share has no device that could change. If its server answers and the mount still fails, the mount is stale.
                 let is_of_use = !connection.source.is_block || taken.connection.as_ref() != Some(&connection);
                 if is_of_use && is_holding {

@@ -2,11 +2,13 @@
 //! together with the system disk.
 
 use super::layout::Disk;
-use crate::config::disk::{DiskConfig, is_word};
-use crate::disk::{entries, failed, put, run, text};
+use crate::config::disk::DiskConfig;
+use crate::config::is_word;
+use crate::disk::{put, run};
+use crate::node::file::{failed, text};
+use crate::node::iscsi::{IscsiSession, sessions};
 use std::io;
 use std::os::unix::process::CommandExt;
-use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use vocabulary::{Chap, VolumeLogin, VolumeUrl};
 
@@ -43,27 +45,19 @@ pub(crate) fn udev_path(address: &str) -> io::Result<String> {
     Ok(format!("ip-{}-iscsi-{target}-lun-{lun}", portal.replace(['[', ']'], "")))
 }
 
-fn session(target: &str) -> Option<PathBuf> {
-    let is_it = |session: &PathBuf| text(session.join("targetname")).is_ok_and(|name| name == target);
-    entries("/sys/class/iscsi_session").into_iter().find(is_it)
+fn session(target: &str) -> Option<IscsiSession> {
+    sessions().find(|session| session.target == target)
 }
 
 /// Returns the volume's device if the session is up. Never blocks.
 pub(crate) fn device(address: &str) -> Option<Disk> {
     let (_, target, lun) = parts(address).ok()?;
-    let session =
-        session(&target).filter(|it| text(it.join("state")).is_ok_and(|state| state == "LOGGED_IN"))?;
-    let is_named = |path: &PathBuf, is: &dyn Fn(&str) -> bool| {
-        path.file_name().and_then(|it| it.to_str()).is_some_and(is)
-    };
-    let target = entries(session.join("device"))
-        .into_iter()
-        .find(|it| is_named(it, &|name| name.starts_with("target")))?;
-    let unit =
-        entries(target).into_iter().find(|it| is_named(it, &|name| name.ends_with(&format!(":{lun}"))))?;
-    let disk = Disk(entries(unit.join("block")).pop()?);
-    (text(unit.join("state")).ok()? == "running" && disk.node().exists() && disk.sectors().ok()? > 0)
-        .then_some(disk)
+    let session = session(&target).filter(IscsiSession::is_logged_in)?;
+    let found = session.disks().find(|disk| disk.lun == lun)?;
+
+    let is_running = text(found.scsi_device.join("state")).ok()? == "running";
+    let disk = Disk(found.block_device);
+    (is_running && disk.node().exists() && disk.sectors().ok()? > 0).then_some(disk)
 }
 
 /// Returns the content of `iscsid.conf`.

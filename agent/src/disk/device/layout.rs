@@ -11,7 +11,7 @@
 
 pub(crate) mod label;
 
-use crate::disk::{entries, number, text};
+use crate::node::file::{entries, number, text};
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::path::{Path, PathBuf};

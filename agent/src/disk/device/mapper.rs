@@ -2,7 +2,7 @@
 //!
 //! It does not use `dmsetup`: starting a process needs memory, and none may be reclaimable while writes wait for the volume.
 
-use crate::disk::failed;
+use crate::node::file::failed;
 use nix::errno::Errno;
 use nix::sys::stat::{major, minor};
 use std::fs::File;

@@ -1,7 +1,8 @@
 //! Follows a mount down through LVM, LUKS and software RAID to the local disks that hold its data.
 
 use super::layout::Disk;
-use crate::disk::{entries, text};
+use crate::node::file::{entries, text};
+use crate::node::mountinfo::{self, MountLine};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
@@ -19,21 +20,14 @@ impl SystemMount {
     }
 }
 
-/// Unescapes a path from fstab(5) or mountinfo.
-pub(crate) fn unescaped(path: &str) -> PathBuf {
-    let escapes = [("\\040", " "), ("\\011", "\t"), ("\\012", "\n"), ("\\134", "\\")];
-    escapes.into_iter().fold(path.to_owned(), |path, (escape, plain)| path.replace(escape, plain)).into()
-}
-
-/// Parses `mountinfo` (proc_pid_mountinfo(5)). sysfs is read below `root`.
-pub(crate) fn mounts(root: &Path, mountinfo: &str) -> Vec<SystemMount> {
-    let mount = |line: &str| {
-        let mut words = line.split(' ');
-        let (id, point) = (words.nth(2)?, unescaped(words.nth(1)?));
-        let kind = words.skip_while(|word| *word != "-").nth(1)?.to_owned();
-        Some(SystemMount { point, kind, device: root.join("sys/dev/block").join(id).canonicalize().ok() })
+/// The mounts in `table`, the text of a `mountinfo` file. sysfs is read below `root`.
+pub(crate) fn mounts(root: &Path, table: &str) -> Vec<SystemMount> {
+    let mount = |line: MountLine<'_>| SystemMount {
+        point: mountinfo::unescaped(line.point),
+        kind: line.file_system.to_owned(),
+        device: root.join("sys/dev/block").join(line.device).canonicalize().ok(),
     };
-    mountinfo.lines().filter_map(mount).collect()
+    mountinfo::parse(table).map(mount).collect()
 }
 
 /// The local disks below `device` that a spare would lack. `has` says which devices the spare already has.

@@ -10,8 +10,9 @@
 
 use super::layout::{DATA, Disk, Layout, METADATA, Partition, label};
 use super::mapper::{self, DmTarget, UsedBy};
+use crate::disk::run;
 use crate::disk::start::program;
-use crate::disk::{run, text};
+use crate::node::file::text;
 use std::io;
 use std::path::Path;
 use std::process::Command;
@@ -95,7 +96,7 @@ fn read_table(node: &Path, is_system: bool) -> io::Result<Vec<Partition>> {
     // Test that the disk is readable first: partx fails in the same way for an unreadable disk and for a disk without a partition table.
     label::read(node, 0..METADATA)?;
     let columns = ["--show", "--noheadings", "--output", "NR,START,SECTORS,TYPE"];
-    let listed = match run(Command::new("partx").args(columns).arg(node).env("LC_ALL", "C")) {
+    let listed = match run(Command::new("partx").args(columns).arg(node)) {
         Err(error) if !is_system && error.to_string().contains("failed to read partition table") => {
             String::new()
         }

@@ -4,7 +4,8 @@ use crate::config::disk::DiskConfig;
 use crate::disk::device::layout::{DATA, DISKS_MAX, Disk};
 use crate::disk::device::stack::{self, SystemMount};
 use crate::disk::device::view;
-use crate::disk::entries;
+use crate::node::file::entries;
+use crate::node::mountinfo;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
@@ -196,7 +197,7 @@ impl SystemInspector<'_> {
     fn check_fstab(&self, selection: &mut DiskSelection, expendable: &[PathBuf]) -> Result<(), String> {
         for [source, point, kind, options] in self.table("etc/fstab") {
             let (point, has_option) =
-                (stack::unescaped(&point), |name| options.split(',').any(|it| it == name));
+                (mountinfo::unescaped(&point), |name| options.split(',').any(|it| it == name));
             let is_optional = has_option("nofail") || has_option("noauto");
             let lacking = self.device(&source).map(|it| selection.lacking(&it)).unwrap_or_default();
             if stack::is_expendable(&point, expendable) {

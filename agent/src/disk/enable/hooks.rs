@@ -1,7 +1,8 @@
 //! The files that `ha-agent disk enable` installs, and the programs that make initial RAM disks.
 
 use crate::disk::start::{below, program};
-use crate::disk::{entries, failed, put, run};
+use crate::disk::{put, run};
+use crate::node::file::{entries, failed};
 use std::fs::{self, Permissions};
 use std::io::{self, Write};
 use std::os::unix::fs::PermissionsExt;
@@ -110,6 +111,7 @@ impl InitrdGenerator {
         Ok(all.chain(lvm_file()?).collect())
     }
 
+    /// Has no time limit: it takes minutes for each kernel, and the operator watches its output.
     pub(crate) fn regenerate(&self, out: &mut impl Write) -> io::Result<()> {
         writeln!(out, "Running {} ...", self.command.join(" "))?;
         let [name, arguments @ ..] = self.command else { return Ok(()) };

@@ -3,11 +3,12 @@
 //!
 //! It saves only while the volume is in the mirror. Otherwise a spare could get a kernel whose modules are missing from the disk's copy.
 
+use crate::disk::boot_files;
 use crate::disk::device::iscsi;
 use crate::disk::device::layout::{Disk, Layout, label};
 use crate::disk::enable::hooks;
 use crate::disk::start::SYSTEM;
-use crate::disk::{boot_files, text};
+use crate::node::file::text;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};

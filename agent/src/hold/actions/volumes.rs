@@ -53,14 +53,14 @@ pub(super) fn connect(target: &StorageTarget) -> Performed {
     let wwid = storage::wwid(&source);
     // That fails only if the device has gone again.
     let connection = mounts::connection(source).map_err(ActionError::Unreachable)?;
-    Ok(Outcome::Connected { connection: VolumeConnection { wwid: wwid.clone(), ..connection }, wwid })
+    Ok(Outcome::Connected(VolumeConnection { wwid, ..connection }))
 }
 
 pub(super) fn activate(mount: &Mount) -> Performed {
     let volume =
         mount.lv.as_ref().ok_or_else(|| node_fault(format!("{} has no logical volume", mount.path)))?;
     let source = storage::activate(volume, &volume_links::devices().map_err(node_fault)?)?;
-    Ok(Outcome::Connected { connection: mounts::connection(source).map_err(node_fault)?, wwid: None })
+    Ok(Outcome::Connected(mounts::connection(source).map_err(node_fault)?))
 }
 
 pub(super) fn check(mount: &Mount, connection: &VolumeConnection) -> Performed {

@@ -9,7 +9,7 @@ use super::gateway::GatewayTables;
 use super::interface::{self, Interface, InterfaceAddress};
 use super::route::{self, Route};
 use super::{NetworkError, PlacedAddress, sysctl, vlan};
-use crate::hold::system::program;
+use crate::node::program;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::{Mutex, OnceLock, PoisonError};

@@ -1,7 +1,7 @@
 //! The kernel's numeric settings below `/proc/sys/net`.
 
 use super::NetworkError;
-use crate::disk::text;
+use crate::node::file::text;
 
 /// `None` if the kernel has no such setting.
 pub(super) fn get(name: &str) -> Option<i64> {

@@ -113,7 +113,7 @@ impl ReadinessCheck {
         let may_be_refused = sharing == VolumeSharing::Exclusive && admission::is_installed("iscsiadm");
 
         match self.node.locations.recent(wanted, may_be_refused) {
-            Ok(target) => storage::lacks_with_logical(&target, &wanted.mount, sharing, &logical),
+            Ok(target) => storage::lacks(&target, &wanted.mount, sharing, &logical),
             Err(_) if may_be_refused => vec![],
             Err(reason) => vec![format!(
                 "{reason}; if it is an iSCSI volume: iscsiadm is not installed; install open-iscsi"

@@ -7,9 +7,9 @@ pub(super) mod partitions;
 pub(super) mod writers;
 
 use super::StorageError;
-use crate::disk::{entries, number, text};
 use crate::hold::system::mounts::device_of;
-use crate::hold::system::program;
+use crate::node::file::{entries, number, text};
+use crate::node::program;
 use nix::libc::O_NONBLOCK;
 use nix::sys::stat::{major, minor};
 use std::fs::{self, File};

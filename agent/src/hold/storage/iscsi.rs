@@ -6,10 +6,10 @@ use super::StorageError;
 use super::block::{BlockDevice, file_name};
 use super::cache::Cache;
 use super::session::{LOGIN_MAX, RemoteVolume, StorageSession, Transport};
-use crate::disk::{entries, text};
-use crate::hold::system::program::{self, ProcessOutput};
+use crate::node::file::text;
+use crate::node::iscsi::{self, IscsiSession};
+use crate::node::program::{self, ProcessOutput};
 use record::RecordOwner;
-use std::path::{Path, PathBuf};
 use std::time::Duration;
 use vocabulary::Chap;
 
@@ -25,34 +25,25 @@ const SOCKETS_KEPT_FOR: Duration = Duration::from_secs(2);
 
 /// The sessions with the target `wanted`, or with any target.
 pub(super) fn sessions(wanted: Option<&str>) -> Vec<StorageSession> {
-    let session = |sysfs: PathBuf| {
-        let name = text(sysfs.join("targetname")).ok().filter(|name| wanted.is_none_or(|it| it == name))?;
-        let connection = format!("/sys/class/iscsi_connection/connection{}:0", id(&sysfs));
-        // Unlike `address`, the `persistent_` attributes do not change when the target redirects the login.
-        let portal = |part| text(format!("{connection}/persistent_{part}")).unwrap_or_default();
-
-        let targets = entries(sysfs.join("device")).into_iter();
-        let units = targets.filter(|it| file_name(it).starts_with("target")).flat_map(entries);
-        let disk = |unit: PathBuf| {
-            let lun = file_name(&unit).rsplit_once(':')?.1.parse().ok()?;
-            Some((lun, BlockDevice::named(file_name(&entries(unit.join("block")).pop()?))))
-        };
-
-        Some(StorageSession {
-            transport: Transport::Iscsi,
-            name,
-            host: portal("address"),
-            port: portal("port"),
-            is_up: text(sysfs.join("state")).is_ok_and(|it| it == "LOGGED_IN"),
-            disks: units.filter_map(disk).collect(),
-            sysfs,
-        })
-    };
-    entries("/sys/class/iscsi_session").into_iter().filter_map(session).collect()
+    let is_wanted = |session: &IscsiSession| wanted.is_none_or(|target| target == session.target);
+    iscsi::sessions().filter(is_wanted).map(describe).collect()
 }
 
-fn id(session: &Path) -> &str {
-    file_name(session).trim_start_matches("session")
+fn describe(session: IscsiSession) -> StorageSession {
+    let (host, port) = session.portal();
+    let is_up = session.is_logged_in();
+    let disks =
+        session.disks().map(|disk| (disk.lun, BlockDevice::named(file_name(&disk.block_device)))).collect();
+
+    StorageSession {
+        transport: Transport::Iscsi,
+        sysfs: session.sysfs,
+        name: session.target,
+        host,
+        port,
+        is_up,
+        disks,
+    }
 }
 
 fn node(remote: &RemoteVolume, more: &[&str]) -> Result<ProcessOutput, String> {
@@ -120,7 +111,8 @@ pub(super) fn log_out(session: &StorageSession) -> Result<(), String> {
 }
 
 fn on_session(session: &StorageSession, action: &str) -> Result<(), String> {
-    program::run("iscsiadm", ["--mode", "session", "--sid", id(&session.sysfs), action], LOGIN_MAX).map(drop)
+    let id = iscsi::session_id(&session.sysfs);
+    program::run("iscsiadm", ["--mode", "session", "--sid", id, action], LOGIN_MAX).map(drop)
 }
 
 pub(super) fn lacks() -> Vec<String> {

@@ -4,7 +4,7 @@ use super::cache::Cache;
 use super::portal::Portal;
 use super::{DeviceUse, MountSource, StorageError};
 use crate::hold::system::mounts::{self, MountTable};
-use crate::hold::system::program;
+use crate::node::program;
 use nix::sys::stat::makedev;
 use std::fs;
 use std::io::ErrorKind;

@@ -3,8 +3,8 @@
 use super::StorageError;
 use super::block::{BlockDevice, file_name};
 use super::session::{LOGIN_MAX, RemoteVolume, StorageSession, Transport};
-use crate::disk::{entries, text};
-use crate::hold::system::program;
+use crate::node::file::{entries, text};
+use crate::node::program;
 use std::path::PathBuf;
 
 /// The controllers of the subsystem `wanted`, or of any subsystem.

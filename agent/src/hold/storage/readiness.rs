@@ -8,7 +8,7 @@ use super::cache::Cache;
 use super::session::{RemoteVolume, Transport};
 use super::topology::Topology;
 use super::{StorageError, StorageTarget, VolumeAccess, file_system, iscsi, nfs, nvme, reservation};
-use crate::hold::system::program;
+use crate::node::program;
 use std::time::Duration;
 use vocabulary::{LogicalVolume, Mount, Wwid};
 
@@ -35,13 +35,8 @@ pub enum VolumeSharing {
 
 static TRIALS: Cache<(StorageTarget, VolumeSharing, Vec<LogicalVolume>), Result<(), String>> = Cache::new();
 
-/// The reasons why this node could not mount the volume.
-pub fn lacks(target: &StorageTarget, mount: &Mount, sharing: VolumeSharing) -> Vec<String> {
-    lacks_with_logical(target, mount, sharing, &[])
-}
-
-/// The same for a volume and the `logical` mounts that name it. One trial login serves them all.
-pub fn lacks_with_logical(
+/// The reasons why this node could not mount the volume, or the `logical` mounts that name it. One trial login serves them all.
+pub fn lacks(
     target: &StorageTarget,
     mount: &Mount,
     sharing: VolumeSharing,

@@ -13,7 +13,7 @@ pub use drill::drill;
 use super::block::BlockDevice;
 use super::topology::Topology;
 use super::{StorageTarget, VolumeAccess, VolumeLocation, wait_for};
-use crate::hold::system::program;
+use crate::node::program;
 use decision::{
     Acquisition, MULTIPATH, NOT_PERSISTENT, PreemptObservation, Reservation, ReservationKey,
     ReservationRefusal, ReservationStep, UNSUPPORTED, judge_preempt, next_step,

@@ -6,7 +6,7 @@ pub mod udev;
 use super::block::BlockDevice;
 use super::portal::Portal;
 use super::{StorageError, iscsi, nvme, usage, wait_for};
-use crate::hold::system::program;
+use crate::node::program;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;

@@ -3,7 +3,7 @@
 //! `iscsiadm` and `mount.nfs` resolve a volume's host with all sources of `nsswitch.conf`, and the holder must find the same addresses.
 //! A static program has only `/etc/hosts` and DNS, so it asks `getent`.
 
-use super::program;
+use crate::node::program;
 use std::net::{IpAddr, ToSocketAddrs};
 use std::time::Duration;
 

@@ -1,8 +1,9 @@
 //! Reads the kernel's mount table, and what `/etc/fstab` would mount.
 
-use crate::disk::entries;
+use crate::node::file::entries;
+use crate::node::mountinfo::{self, MountLine};
 use holder::{MountReading, MountSource, VolumeConnection};
-use nix::sys::stat::{major, makedev};
+use nix::sys::stat::major;
 use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
@@ -22,7 +23,7 @@ struct MountEntry {
     device: u64,
     /// The device that `source` names, for a file system that reports a device number of its own, as btrfs does.
     source_device: Option<u64>,
-    /// With the kernel's escapes, like `source`.
+    /// With the kernel's escapes, like `source`. A [`MountPath`] has no character that the kernel escapes.
     path: String,
     source: String,
     is_nfs: bool,
@@ -44,29 +45,9 @@ impl MountTable {
         Ok(MountTable::parse(&String::from_utf8_lossy(&bytes), read_at))
     }
 
-    /// proc_pid_mountinfo(5). A [`MountPath`] has no character that the kernel escapes.
     fn parse(text: &str, read_at: Instant) -> MountTable {
-        let entry = |line: &str| {
-            let (left, right) = line.split_once(" - ")?;
-            let mut fields = left.split(' ');
-            let id = fields.next()?.parse().ok()?;
-            let (numbers, path) = (fields.nth(1)?.split_once(':')?, fields.nth(1)?.to_owned());
-            let device = makedev(numbers.0.parse().ok()?, numbers.1.parse().ok()?);
-
-            let mut fields = right.split(' ');
-            let (kind, source) = (fields.next()?, fields.next()?.to_owned());
-            let has_own_number = major(device) == 0 && source.starts_with("/dev/");
-            let source_device = has_own_number.then(|| device_of(&source)).flatten();
-            Some(MountEntry {
-                id,
-                device,
-                source_device,
-                path,
-                source,
-                is_nfs: ["nfs", "nfs4"].contains(&kind),
-            })
-        };
-        MountTable { entries: text.lines().filter_map(entry).collect(), read_at }
+        let entries = mountinfo::parse(text).filter_map(|line| MountEntry::of(&line)).collect();
+        MountTable { entries, read_at }
     }
 
     pub(crate) fn read_at(&self) -> Instant {
@@ -105,6 +86,20 @@ impl MountTable {
 }
 
 impl MountEntry {
+    fn of(line: &MountLine<'_>) -> Option<MountEntry> {
+        let device = line.device_number()?;
+        let has_own_number = major(device) == 0 && line.source.starts_with("/dev/");
+
+        Some(MountEntry {
+            id: line.id,
+            device,
+            source_device: if has_own_number { device_of(line.source) } else { None },
+            path: line.point.to_owned(),
+            source: line.source.to_owned(),
+            is_nfs: ["nfs", "nfs4"].contains(&line.file_system),
+        })
+    }
+
     fn is_of(&self, what: &str, device: Option<u64>) -> bool {
         match device {
             Some(device) => self.is_on(device),
@@ -188,6 +183,7 @@ fn is_in_fstab(fstab: &str, path: &MountPath) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use nix::sys::stat::makedev;
 
     fn path(text: &str) -> MountPath {
         text.parse().unwrap()

@@ -1,7 +1,8 @@
 //! The users and groups of a service. Files on a volume keep their numeric ids, so these must be the same on every node.
 
-use super::{program, systemd};
+use super::systemd;
 use crate::hold::log_line;
+use crate::node::program;
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
 use std::sync::{Arc, Mutex, PoisonError};

@@ -20,7 +20,7 @@ mod wire;
 
 pub(crate) use bus::generation;
 pub(crate) use description::{Condition, Description, describe};
-pub(crate) use group::{Group, LeftOut, group};
+pub(crate) use group::{Group, LeftOut, group, is_node_unit_name};
 pub(crate) use jobs::{MountProgress, run_once, start, start_mount, stop, stop_mount};
 pub(crate) use reading::{read, read_failure};
 pub(crate) use results::{JobResult, UnitResult};

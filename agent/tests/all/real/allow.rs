@@ -59,6 +59,28 @@ fn entries_are_added_once_and_the_rest_of_the_file_stays() {
 }
 
 #[test]
+fn a_part_of_the_nodes_own_system_is_allowed_with_a_warning() {
+    for (option, entry, is_of_system) in [
+        ("--unit", "ssh.service", true),
+        ("--unit", "ha-agent.service", true),
+        ("--unit", "ha-agent-hold.service", true),
+        ("--path", "/etc", true),
+        ("--path", "/usr/lib", true),
+        ("--unit", "ssh-portal.service", false),
+        ("--unit", "ha-ocf@db.service", false),
+        ("--path", "/etc/shop", false),
+        ("--path", "/var/lib/mysql", false),
+    ] {
+        let node = Node::with("[hold]\n");
+
+        let said = node.allow(&format!("{option} {entry}")).unwrap();
+
+        assert!(node.section().contains(entry), "{}", node.section());
+        assert_eq!(said.contains(&format!("warning: {entry} ")), is_of_system, "{said}");
+    }
+}
+
+#[test]
 fn the_file_keeps_its_mode_and_its_link() {
     let node = Node::with("[hold]\n");
     let real = node.0.path().join("real.toml");

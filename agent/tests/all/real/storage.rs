@@ -7,9 +7,9 @@ mod probes;
 mod usage;
 
 use super::isolation::{assert_fails, assert_one, isolated, sh, wait_until};
-use ha_agent::hold::storage::VolumeSharing::{Exclusive, Open};
+use ha_agent::hold::storage::VolumeSharing::{self, Exclusive, Open};
 use ha_agent::hold::storage::{
-    MountSource, StorageFault, StorageTarget, check, connect, disconnect, lacks, warnings, wwid,
+    MountSource, StorageFault, StorageTarget, check, connect, disconnect, warnings, wwid,
 };
 use std::fs::{self, File};
 use std::io::Read;
@@ -24,6 +24,11 @@ fn target(volume: &str) -> StorageTarget {
 
 fn mount(more: &str) -> Mount {
     toml::from_str(&format!("volume = 'data'\npath = '/srv/data'\n{more}")).unwrap()
+}
+
+/// What the node lacks for a volume without logical volumes.
+fn lacks(target: &StorageTarget, mount: &Mount, sharing: VolumeSharing) -> Vec<String> {
+    ha_agent::hold::storage::lacks(target, mount, sharing, &[])
 }
 
 struct Loop(String);

@@ -419,9 +419,9 @@ impl Machine {
         let connection = VolumeConnection {
             source: MountSource { what: device_of(volume), is_block: true },
             device: Some(self.device_number),
-            wwid: None,
+            wwid: self.wwids.get(volume).cloned(),
         };
-        Ok(Outcome::Connected { connection, wwid: self.wwids.get(volume).cloned() })
+        Ok(Outcome::Connected(connection))
     }
 
     fn activate(&mut self, volume: &Volume) -> ActionResult<Volume> {

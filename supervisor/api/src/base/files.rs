@@ -3,9 +3,10 @@
 //! Keys must never be readable by others, not even between creation and `chmod`. A file that a power cut left half written must not stop a
 //! member. No file is overwritten silently, and every read has a size limit.
 
-use std::fs::{self, File, OpenOptions};
-use std::io::{self, Read, Write};
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, chown, fchown};
+use atomic_file::{Attributes, Mode, Owner, StagedFile, remove_if_exists, sync_directory_of};
+use std::fs::{self, File};
+use std::io::{self, Read};
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -20,11 +21,13 @@ pub enum Access {
 }
 
 impl Access {
-    fn mode(self) -> u32 {
-        match self {
-            Access::Private | Access::Member => 0o600,
-            Access::Public => 0o644,
-        }
+    fn attributes(self) -> Attributes {
+        let (mode, owner) = match self {
+            Access::Private => (0o600, Owner::Writer),
+            Access::Member => (0o600, Owner::Directory),
+            Access::Public => (0o644, Owner::Directory),
+        };
+        Attributes { mode: Mode::AtMost(mode), owner }
     }
 }
 
@@ -66,16 +69,14 @@ pub fn exists(path: &Path) -> Result<bool, FileError> {
 /// # Errors
 /// [`FileError::Io`], with `AlreadyExists` if the file exists.
 pub fn create(path: &Path, content: &[u8], access: Access) -> Result<(), FileError> {
-    write_new(path, content, access).map_err(|source| io_error("create", path, source))
+    let created =
+        atomic_file::write_new(path, content, access.attributes()).and_then(|()| sync_directory_of(path));
+    created.map_err(|source| io_error("create", path, source))
 }
 
 /// Replaces a file in one step: readers see the old or the new content, also after a power cut.
 pub fn replace(path: &Path, content: &[u8], access: Access) -> Result<(), FileError> {
-    let temp = temp_path(path);
-    let replaced = remove_if_exists(&temp)
-        .and_then(|()| write_new(&temp, content, access))
-        .and_then(|()| fs::rename(&temp, path))
-        .and_then(|()| sync_parent(path));
+    let replaced = replace_with(path, content, access.attributes());
     replaced.map_err(|source| io_error("replace", path, source))
 }
 
@@ -85,41 +86,29 @@ pub fn replace(path: &Path, content: &[u8], access: Access) -> Result<(), FileEr
 /// [`FileError::Io`]; the file is then unchanged.
 pub fn rewrite(path: &Path, content: &[u8]) -> Result<(), FileError> {
     let target = fs::canonicalize(path).map_err(|source| io_error("find", path, source))?;
-    let temp = temp_path(&target);
-    let rewritten = remove_if_exists(&temp)
-        .and_then(|()| write_new(&temp, content, Access::Private))
-        .and_then(|()| keep_access(&target, &temp))
-        .and_then(|()| fs::rename(&temp, &target))
-        .and_then(|()| sync_parent(&target));
+    let rewritten =
+        fs::metadata(&target).and_then(|old| replace_with(&target, content, Attributes::of(&old)));
     rewritten.map_err(|source| io_error("replace", path, source))
 }
 
-/// Gives a new file the owner and the permissions of the one that it replaces.
-fn keep_access(old: &Path, new: &Path) -> io::Result<()> {
-    let (was, is) = (fs::metadata(old)?, fs::metadata(new)?);
-    // Only root may change the owner, so skip the call if it is not needed.
-    if (was.uid(), was.gid()) != (is.uid(), is.gid()) {
-        chown(new, Some(was.uid()), Some(was.gid()))?;
-    }
-    fs::set_permissions(new, was.permissions())?;
-    File::open(new)?.sync_all()
-}
+fn replace_with(path: &Path, content: &[u8], attributes: Attributes) -> io::Result<()> {
+    let staged = StagedFile::new(path, &path.with_added_extension("new"), content, attributes)?;
+    // If the directory cannot be synced, fail while the file is unchanged.
+    sync_directory_of(path)?;
 
-fn temp_path(path: &Path) -> PathBuf {
-    let mut temp = path.as_os_str().to_owned();
-    temp.push(".new");
-    PathBuf::from(temp)
+    staged.put_in_place()?;
+    sync_directory_of(path)
 }
 
 /// Moves a file durably, within its directory.
 pub fn rename(from: &Path, to: &Path) -> Result<(), FileError> {
-    let renamed = fs::rename(from, to).and_then(|()| sync_parent(to));
+    let renamed = fs::rename(from, to).and_then(|()| sync_directory_of(to));
     renamed.map_err(|source| io_error("replace", to, source))
 }
 
 /// Removes a file durably. A missing file is not an error.
 pub fn remove(path: &Path) -> Result<(), FileError> {
-    let removed = remove_if_exists(path).and_then(|()| sync_parent(path));
+    let removed = remove_if_exists(path).and_then(|()| sync_directory_of(path));
     removed.map_err(|source| io_error("remove", path, source))
 }
 
@@ -147,35 +136,6 @@ pub fn read_of(path: &Path, bytes_max: u64) -> Result<Vec<u8>, FileError> {
         return Err(FileError::TooLarge { path: path.to_owned(), bytes_max });
     }
     Ok(content)
-}
-
-fn write_new(path: &Path, content: &[u8], access: Access) -> io::Result<()> {
-    let mut file = OpenOptions::new().write(true).create_new(true).mode(access.mode()).open(path)?;
-    if access != Access::Private && file.metadata()?.uid() == 0 {
-        let dir = fs::metadata(parent(path))?;
-        if dir.uid() != 0 {
-            fchown(&file, Some(dir.uid()), Some(dir.gid()))?;
-        }
-    }
-    file.write_all(content)?;
-    file.sync_all()?;
-    sync_parent(path)
-}
-
-fn remove_if_exists(path: &Path) -> io::Result<()> {
-    match fs::remove_file(path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        done => done,
-    }
-}
-
-/// Creating or removing a file is durable only once its directory is synced.
-fn sync_parent(path: &Path) -> io::Result<()> {
-    File::open(parent(path))?.sync_all()
-}
-
-fn parent(path: &Path) -> &Path {
-    path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
 fn io_error(doing: &'static str, path: &Path, source: io::Error) -> FileError {

@@ -1,8 +1,9 @@
 //! Reads and writes the sectors of a disk that hold the disk guard's own data.
 
 use super::{DATA, Disk, LABEL, METADATA, SECTOR, SETUP};
+use crate::disk::put;
 use crate::disk::rules::{DiskContent, DiskLabel};
-use crate::disk::{failed, put};
+use crate::node::file::failed;
 use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 use serde::Serialize;
 use serde::de::DeserializeOwned;

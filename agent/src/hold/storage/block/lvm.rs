@@ -4,9 +4,9 @@
 //! group keeps another node out: the holder activates only after the fence, as it mounts.
 
 use super::{BlockDevice, direct_read};
-use crate::disk::text;
 use crate::hold::storage::{DeviceUse, StorageError};
-use crate::hold::system::program::{self, ProcessOutput};
+use crate::node::file::text;
+use crate::node::program::{self, ProcessOutput};
 use std::path::Path;
 use std::time::Duration;
 use vocabulary::LogicalVolume;

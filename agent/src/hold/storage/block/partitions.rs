@@ -5,9 +5,9 @@
 
 use super::BlockDevice;
 use super::direct_read::READ_MAX;
-use crate::disk::{number, text};
 use crate::hold::storage::{StorageError, file_system};
-use crate::hold::system::program;
+use crate::node::file::{number, text};
+use crate::node::program;
 use std::collections::BTreeMap;
 
 /// The DOS types of an extended partition. The kernel shows only its first sectors.

@@ -1,8 +1,8 @@
 //! Finds a program that writes to a device without having claimed it, which an exclusive open does not show.
 
 use super::file_name;
-use crate::disk::entries;
 use crate::hold::storage::DeviceUse;
+use crate::node::file::entries;
 use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};

@@ -3,7 +3,7 @@
 //! XFS and Btrfs need no check: they replay their logs when they are mounted.
 
 use crate::hold::storage::StorageError;
-use crate::hold::system::program;
+use crate::node::program;
 use std::path::Path;
 use std::time::Duration;
 use vocabulary::VolumeId;

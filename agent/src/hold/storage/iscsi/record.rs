@@ -5,10 +5,10 @@
 //! record, so one that the administrator has changed becomes theirs.
 
 use super::{NOT_FOUND, node};
-use crate::config::disk::is_word;
-use crate::disk::entries;
+use crate::config::is_word;
 use crate::hold::storage::session::{LOGIN_MAX, RemoteVolume};
-use crate::hold::system::program;
+use crate::node::file::entries;
+use crate::node::program;
 use std::fs::{self, Permissions};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::PermissionsExt;

@@ -4,7 +4,7 @@
 use super::decision::{Reservation, ReservationKey, parse_reservation};
 use super::sg_io::{self, ReservationReading};
 use crate::hold::storage::block::BlockDevice;
-use crate::hold::system::program;
+use crate::node::program;
 use nix::sys::memfd::{MFdFlags, memfd_create};
 use std::fs::{self, File};
 use std::os::fd::AsRawFd;

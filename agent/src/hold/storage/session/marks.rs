@@ -5,10 +5,10 @@
 
 use super::{RemoteVolume, StorageSession};
 use crate::config::HoldConfig;
-use crate::disk::entries;
 use crate::hold::storage::StorageError;
 use crate::hold::storage::block::file_name;
 use crate::hold::storage::portal::Portal;
+use crate::node::file::entries;
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};

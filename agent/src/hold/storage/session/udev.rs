@@ -7,7 +7,7 @@ use super::marks;
 use crate::hold::run_dir;
 use crate::hold::storage::block::BlockDevice;
 use crate::hold::storage::topology::Topology;
-use crate::hold::system::program;
+use crate::node::program;
 use std::path::Path;
 
 /// After blkid's rules (60), and before those of mdadm (64) and LVM (69).

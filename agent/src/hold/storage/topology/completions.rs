@@ -2,9 +2,9 @@
 //!
 //! Reading them never waits for the storage.
 
-use crate::disk::{entries, text};
 use crate::hold::storage::block::{BlockDevice, file_name};
 use crate::hold::storage::nvme;
+use crate::node::file::{entries, text};
 use nix::sys::stat::{major, minor};
 use std::fs;
 use std::path::Path;

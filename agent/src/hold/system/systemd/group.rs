@@ -187,14 +187,17 @@ fn is_followed(parent: &Description, child: &Description) -> bool {
 }
 
 fn is_node_unit(unit: &Description) -> bool {
-    let is_listed = |name: &String| {
-        let prefix = name.split_once('@').or_else(|| name.rsplit_once('.')).map_or("", |(prefix, _)| prefix);
-        let is_of_family = NODE_UNIT_FAMILIES.iter().any(|it| prefix.starts_with(it)) && prefix != CONTAINER;
-        // Only `default.target` and the like are systemd's; a service may have such a name.
-        let is_plain_word = ["basic", "default", "graphical"].contains(&prefix) && !name.ends_with(".target");
-        is_of_family || (NODE_UNITS.contains(&prefix) && !is_plain_word)
-    };
-    unit.is_special || unit.names.iter().any(is_listed)
+    unit.is_special || unit.names.iter().any(|name| is_node_unit_name(name))
+}
+
+/// Whether the name alone shows that the unit belongs to the node.
+pub(crate) fn is_node_unit_name(name: &str) -> bool {
+    let prefix = name.split_once('@').or_else(|| name.rsplit_once('.')).map_or("", |(prefix, _)| prefix);
+    let is_of_family = NODE_UNIT_FAMILIES.iter().any(|it| prefix.starts_with(it)) && prefix != CONTAINER;
+    // Only `default.target` and the like are systemd's; a service may have such a name.
+    let is_plain_word = ["basic", "default", "graphical"].contains(&prefix) && !name.ends_with(".target");
+
+    is_of_family || (NODE_UNITS.contains(&prefix) && !is_plain_word)
 }
 
 /// The first member that a unit outside the group starts too, unless it is stopped with the group anyway.

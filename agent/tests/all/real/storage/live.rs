@@ -5,12 +5,11 @@ mod rbd;
 mod reservations;
 
 use super::super::isolation::{assert_fails, assert_one, sh, wait_until};
-use super::{OtherNamespace, mount, target};
+use super::{OtherNamespace, lacks, mount, target};
 use ha_agent::hold::storage::VolumeSharing::{Exclusive, Open};
 use ha_agent::hold::storage::reservation::{ReservationState, acquire};
 use ha_agent::hold::storage::{
-    MountSource, StorageTarget, VolumeLocation, check, connect, disconnect, lacks, peers, start, usage,
-    warnings,
+    MountSource, StorageTarget, VolumeLocation, check, connect, disconnect, peers, start, usage, warnings,
 };
 use ha_agent::hold::system::mounts::MountTable;
 use std::fs::{self, File};

@@ -1,9 +1,9 @@
 //! A node that stays connected to a volume follows the changes that another node makes to its partition table.
 
-use super::{Loop, mount, with_image};
+use super::{Loop, lacks, mount, with_image};
 use crate::real::isolation::{sh, wait_until};
 use ha_agent::hold::storage::VolumeSharing::Open;
-use ha_agent::hold::storage::{StorageTarget, connect, lacks, prepare_link};
+use ha_agent::hold::storage::{StorageTarget, connect, prepare_link};
 use std::fs::File;
 use std::io::Read;
 use std::os::unix::fs::FileExt;

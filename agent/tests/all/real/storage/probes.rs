@@ -1,10 +1,10 @@
 //! The probes of volumes and portals, on the active node and on a spare. Each test has WWIDs of its own.
 
-use super::{Loop, mount, target, with_image};
-use crate::real::isolation::{sh, skip, until, wait_until};
+use super::{Loop, lacks, mount, target, with_image};
+use crate::real::isolation::{leave_to_test_volumes, sh, until, wait_until};
 use ha_agent::hold::probes::{DependencyTester, ProbeContext, Probed, Prober};
 use ha_agent::hold::storage::VolumeSharing::Open;
-use ha_agent::hold::storage::{MountSource, StorageTarget, VolumeLocation, lacks};
+use ha_agent::hold::storage::{MountSource, StorageTarget, VolumeLocation};
 use ha_agent::hold::system::mounts::MountTable;
 use holder::{DependencyReading, Observation, Presence, Probes, VolumeConnection, VolumeProbe};
 use std::fs;
@@ -248,7 +248,7 @@ fn ext4_is_sound_when_full_and_fails_when_frozen_read_only_or_aborted() {
 fn xfs_is_sound_when_full_and_fails_when_frozen_read_only_or_shut_down() {
     with_image(|| {
         if sh("modprobe xfs 2> /dev/null || true; grep -w xfs /proc/filesystems || true").is_empty() {
-            return skip("this kernel has no XFS; `make test-volumes` runs this test");
+            return leave_to_test_volumes("this kernel has no XFS");
         }
         let make = "truncate -s 300M image; mkfs.xfs -q image";
         each_failure_is_found("6000000000000b02", make, "xfs_io -x -c shutdown m");
@@ -413,7 +413,7 @@ fn writes_that_hang_are_noticed_although_every_probe_is_answered() {
                 .is_ok_and(|it| it.contains("io"));
             has_io || fs::exists(format!("{root}/blkio.reset_stats")).unwrap()
         }) else {
-            return skip("no control group has the I/O controller");
+            return leave_to_test_volumes("no control group has the I/O controller");
         };
 
         let _outer = mounted("mkfs.ext4 -q image");

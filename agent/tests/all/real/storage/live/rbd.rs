@@ -1,10 +1,10 @@
-//! The kernel's RBD client against the Ceph cluster that `chaos-tests/system/volumes/test` starts outside the machine.
+//! The kernel's RBD client against the Ceph cluster that `chaos-tests/system/volumes/run` starts outside the machine.
 
 use super::{begin, partition, release, take};
 use crate::real::isolation::{assert_fails, assert_one, sh, wait_until};
-use crate::real::storage::mount;
+use crate::real::storage::{lacks, mount};
 use ha_agent::hold::storage::VolumeSharing::Exclusive;
-use ha_agent::hold::storage::{RbdImage, StorageTarget, VolumeLocation, connect, disconnect, lacks};
+use ha_agent::hold::storage::{RbdImage, StorageTarget, VolumeLocation, connect, disconnect};
 use std::fs;
 use vocabulary::RbdLogin;
 

@@ -2,11 +2,11 @@
 
 use super::{NONE, begin, iscsi, sessions, take};
 use crate::real::isolation::{assert_fails, assert_one, sh, wait_until};
-use crate::real::storage::{mount, target};
+use crate::real::storage::{lacks, mount, target};
 use ha_agent::hold::storage::VolumeSharing::{Open, Reserved};
 use ha_agent::hold::storage::reservation::decision::{Acquisition, ReservationKey, ReservationRefusal};
 use ha_agent::hold::storage::reservation::{ReservationState, acquire, drill, is_held, preempt};
-use ha_agent::hold::storage::{StorageTarget, VolumeLocation, connect, disconnect, lacks};
+use ha_agent::hold::storage::{StorageTarget, VolumeLocation, connect, disconnect};
 use std::fs;
 use std::process::{Child, Command};
 use vocabulary::{LogIndex, ReservationResult, ReservationTask};

@@ -1,6 +1,6 @@
 //! Runs the system's programs with a time limit. Messages never repeat the arguments, which may hold secrets.
 
-use crate::node::child::wait;
+use super::child::{small_thread, wait};
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::io::{self, Read};
@@ -11,11 +11,11 @@ use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Command, ExitStatus, Stdio};
 use std::sync::{Mutex, PoisonError};
-use std::thread::{self, JoinHandle};
+use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 /// The limit for a program that only talks to the kernel. It is reached only on a node that is in trouble.
-pub const LOCAL_MAX: Duration = Duration::from_secs(10);
+pub(crate) const LOCAL_MAX: Duration = Duration::from_secs(10);
 /// Bytes kept of each output.
 const OUTPUT_MAX: u64 = 8 << 20;
 /// Maximum characters of a program's error output in a message, which must fit into a report together with the advice.
@@ -25,7 +25,7 @@ const MODULE_LOADED_FOR: Duration = Duration::from_secs(3600);
 const MODULE_MISSING_FOR: Duration = Duration::from_secs(30);
 
 /// The standard output of a program that has succeeded within `limit`.
-pub fn run(
+pub(crate) fn run(
     program: &str,
     args: impl IntoIterator<Item = impl AsRef<OsStr>>,
     limit: Duration,
@@ -34,25 +34,29 @@ pub fn run(
 }
 
 #[derive(Debug)]
-pub struct ProcessOutput {
+pub(crate) struct ProcessOutput {
     program: String,
     status: ExitStatus,
-    pub stdout: String,
-    pub stderr: String,
+    pub(crate) stdout: String,
+    pub(crate) stderr: String,
 }
 
 impl ProcessOutput {
+    pub(crate) fn is_success(&self) -> bool {
+        self.status.success()
+    }
+
     /// `None` if a signal ended it.
-    pub fn code(&self) -> Option<i32> {
+    pub(crate) fn code(&self) -> Option<i32> {
         self.status.code()
     }
 
     /// The standard output, or the program's error message on one line.
-    pub fn success(self) -> Result<String, String> {
-        if self.status.success() { Ok(self.stdout) } else { Err(self.error_message()) }
+    pub(crate) fn success(self) -> Result<String, String> {
+        if self.is_success() { Ok(self.stdout) } else { Err(self.error_message()) }
     }
 
-    pub fn error_message(&self) -> String {
+    pub(crate) fn error_message(&self) -> String {
         let text = if self.stderr.trim().is_empty() { &self.stdout } else { &self.stderr };
         let words = text.split(|it: char| it.is_whitespace() || it.is_control()).filter(|it| !it.is_empty());
         let line = String::from_iter(Vec::from_iter(words).join(" ").chars().take(ERROR_TEXT_MAX));
@@ -62,25 +66,37 @@ impl ProcessOutput {
 }
 
 /// Like [`run`], for callers that interpret the exit status themselves.
-pub fn output(
+pub(crate) fn output(
     program: &str,
     args: impl IntoIterator<Item = impl AsRef<OsStr>>,
     limit: Duration,
 ) -> Result<ProcessOutput, String> {
-    let cannot = |error: io::Error| match error.kind() {
-        io::ErrorKind::NotFound => not_installed(program),
-        _ => format!("cannot run {program}: {error}"),
-    };
-    let (stdout, to_stdout) = Capture::start().map_err(cannot)?;
-    let (stderr, to_stderr) = Capture::start().map_err(cannot)?;
-    let mut command = Command::new(program);
-    command.args(args).env("LC_ALL", "C").process_group(0);
-    let child = command.stdin(Stdio::null()).stdout(to_stdout).stderr(to_stderr).spawn().map_err(cannot)?;
-    let Some(status) = wait(child, limit).map_err(cannot)? else {
-        return Err(format!("{program} did not finish in {limit:?} and was killed; see `journalctl -k`"));
-    };
-    let (stdout, stderr) = (stdout.finish().map_err(cannot)?, stderr.finish().map_err(cannot)?);
-    Ok(ProcessOutput { program: program.to_owned(), status, stdout, stderr })
+    run_command(Command::new(program).args(args), limit).map_err(|error| match error {
+        ProgramError::Io(error) if error.kind() == io::ErrorKind::NotFound => not_installed(program),
+        ProgramError::Io(error) => format!("cannot run {program}: {error}"),
+        ProgramError::TimedOut(_) => format!("{program} {error}"),
+    })
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ProgramError {
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    #[error("did not finish in {0:?} and was killed; see `journalctl -k`")]
+    TimedOut(Duration),
+}
+
+/// Like [`output`], for callers that set up the command and word the errors themselves.
+pub(crate) fn run_command(command: &mut Command, limit: Duration) -> Result<ProcessOutput, ProgramError> {
+    let (stdout, to_stdout) = Capture::start()?;
+    let (stderr, to_stderr) = Capture::start()?;
+    command.env("LC_ALL", "C").process_group(0);
+    command.stdin(Stdio::null()).stdout(to_stdout).stderr(to_stderr);
+
+    let status = wait(command.spawn()?, limit)?.ok_or(ProgramError::TimedOut(limit))?;
+
+    let program = command.get_program().display().to_string();
+    Ok(ProcessOutput { program, status, stdout: stdout.finish()?, stderr: stderr.finish()? })
 }
 
 /// Captures one output stream of a child. Unlike a pipe, a socket can be shut down while a daemon that the child started keeps it open.
@@ -93,7 +109,7 @@ impl Capture {
     fn start() -> io::Result<(Capture, OwnedFd)> {
         let (socket, other_end) = UnixStream::pair()?;
         let mut source = socket.try_clone()?;
-        let reader = thread::Builder::new().spawn(move || {
+        let reader = small_thread().spawn(move || {
             let mut bytes = Vec::new();
             source.by_ref().take(OUTPUT_MAX).read_to_end(&mut bytes)?;
             match io::copy(&mut source, &mut io::sink())? {
@@ -119,7 +135,7 @@ impl Drop for Capture {
 }
 
 /// Returns installation advice if `program` is not on the `PATH`.
-pub fn missing(program: &str) -> Option<String> {
+pub(crate) fn missing(program: &str) -> Option<String> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let is_there = std::env::split_paths(&path).any(|directory| directory.join(program).is_file());
     (!is_there).then(|| not_installed(program))
