@@ -10,7 +10,6 @@ pub mod agent;
 mod backoff;
 pub mod check;
 pub mod console;
-pub mod contract;
 mod fence;
 pub mod ipmi;
 pub mod ironic;

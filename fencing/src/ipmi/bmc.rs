@@ -216,26 +216,6 @@ impl Bmc {
         reply.read::<C>(&self.0.settings.address)
     }
 
-    /// Records of the system event log from `first` (0: the oldest) on, at most `records_max`.
-    ///
-    /// # Errors
-    /// [`DriverError`]; at the latest at the deadline.
-    pub async fn event_log(
-        &self,
-        first: u16,
-        records_max: usize,
-        deadline: Instant,
-    ) -> Result<Vec<SelRecord>, DriverError> {
-        let mut records = Vec::new();
-        let mut id = first;
-        while id != SEL_END && records.len() < records_max {
-            let record = self.query(GetSelRecord { id }, deadline).await?;
-            id = record.next;
-            records.push(record);
-        }
-        Ok(records)
-    }
-
     /// Chassis status, the newest records of the event log, and the sensors.
     async fn read_diagnosis(&self, lines: &mut DiagnosisLines, deadline: Instant) -> Result<(), DriverError> {
         match require_response(self.query(GetChassisStatus, deadline).await)? {

@@ -9,6 +9,7 @@ pub mod codec;
 pub mod commands;
 pub mod crypto;
 pub mod diagnosis;
+mod firmware;
 mod listen;
 mod live;
 mod open;
@@ -20,6 +21,7 @@ pub mod sol;
 pub mod window;
 
 pub use bmc::{BadSettings, Bmc, Privilege, Settings};
+pub use firmware::Firmware;
 pub use port::Port;
 
 /// Only for the fuzz harness (`chaos_tests::fuzzing`): the code that matches datagrams to requests.

@@ -1,9 +1,9 @@
 //! The driver `agent` against a script that stands in for a fence agent.
 
+use crate::contract::{self, CountingPermit, DeviceBehavior, Rig};
 use crate::{PATIENCE, within};
 use fence_agents::{Agent, InstalledAgents};
 use fencing::agent::Outlets;
-use fencing::contract::{self, CountingPermit, DeviceBehavior, Rig};
 use fencing::{PowerCommand, PowerDriver, carry_out};
 use std::time::Duration;
 use tempfile::TempDir;

@@ -1,10 +1,10 @@
 //! Fence checks against a Redfish BMC with accounts, and against an IPMI BMC.
 
+use crate::contract::DeviceBehavior;
 use crate::ipmi_bmc::{FakeBmc, USER, driver};
 use crate::{PATIENCE, within};
 use axum::http::{Method, StatusCode, Uri};
 use axum::{Json, Router};
-use fencing::contract::DeviceBehavior;
 use fencing::ipmi;
 use fencing::redfish::{Redfish, Settings};
 use fencing::{PowerDriver, Urgency};

@@ -1,6 +1,9 @@
 //! The fencing algorithm itself against the contract table: a scripted device, virtual time.
 
-use fencing::contract::{self, CountingPermit, DeviceBehavior, GUID, Rig};
+mod table;
+
+pub(crate) use table::{CountingPermit, DeviceBehavior, GUID, Rig, check};
+
 use fencing::{Confidence, DriverError, PowerCommand, PowerDriver, PowerStatus, fence, power_on, shut_down};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
@@ -105,7 +108,7 @@ fn soon() -> Instant {
 
 #[tokio::test(start_paused = true)]
 async fn the_algorithm_keeps_the_contract() {
-    contract::check(&ScriptedRig).await.unwrap();
+    check(&ScriptedRig).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,8 +1,8 @@
 //! What a BMC tells about the past, in lines for people: as the specification's tables give it, from logs with gaps, and
 //! from BMCs that answer nonsense or nothing.
 
+use crate::contract::DeviceBehavior;
 use crate::ipmi_bmc::{FakeBmc, driver, within};
-use fencing::contract::DeviceBehavior;
 use fencing::ipmi::commands::{GetChassisStatus, GetSelRecord};
 use fencing::ipmi::diagnosis::{LINE_BYTES_MAX, LINES_MAX, RECORDS_MAX, chassis_before, chassis_now, event};
 use fencing::{DriverError, PowerDriver};

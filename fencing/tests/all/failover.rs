@@ -1,9 +1,10 @@
 //! The power steps of a failover with every emulated firmware: they succeed, or a check tells beforehand why they would not.
 
+use crate::contract::{CountingPermit, DeviceBehavior, GUID};
 use crate::ipmi_bmc::{self, FakeBmc};
 use crate::redfish_bmc::{self, Shared};
 use crate::{PATIENCE, within};
-use fencing::contract::{CountingPermit, DeviceBehavior, Firmware, GUID};
+use fencing::ipmi::Firmware;
 use fencing::redfish::Redfish;
 use fencing::{PowerCommand, PowerDriver, ipmi};
 use futures::future::join_all;

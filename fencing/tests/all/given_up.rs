@@ -1,7 +1,8 @@
 //! A power-off that was given up never arrives later (R5). For fence agents, `real/agents.rs` tests that.
 
+use crate::contract::{CountingPermit, DeviceBehavior, Rig};
 use crate::{PATIENCE, ipmi, ironic, redfish_bmc, within};
-use fencing::contract::{CountingPermit, DeviceBehavior, Firmware, Rig};
+use fencing::ipmi::Firmware;
 use fencing::ipmi::crypto::Suite;
 use fencing::{PowerCommand, PowerDriver};
 use test_support::outage::{OutagePermit, rows};

@@ -1,10 +1,10 @@
 //! The IPMI driver over real datagrams, against a BMC that obeys, lies, hangs, forges and forgets.
 
+use crate::contract::{self, CountingPermit, DeviceBehavior, GUID, Rig};
 use crate::ipmi_bmc::{FakeBmc, PASSWORD, USER, driver, settings, within};
-use fencing::contract::{self, CountingPermit, DeviceBehavior, Firmware, GUID, Rig};
 use fencing::ipmi::commands::{ChassisControl, GetSystemGuid};
 use fencing::ipmi::crypto::{Key, Suite};
-use fencing::ipmi::{Bmc, Port, Settings};
+use fencing::ipmi::{Bmc, Firmware, Port, Settings};
 use fencing::{DriverError, PowerCommand, PowerDriver, fence};
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,11 +1,11 @@
 //! The IPMI driver against the habits of real firmware, and BMCs that are short of sessions.
 
+use crate::contract::{self, CountingPermit, DeviceBehavior};
 use crate::ipmi::IpmiRig;
 use crate::ipmi_bmc::{FakeBmc, driver, settings, within};
-use fencing::contract::{self, CountingPermit, DeviceBehavior, Firmware};
 use fencing::ipmi::codec::Payload;
 use fencing::ipmi::crypto::Suite;
-use fencing::ipmi::{Bmc, Port};
+use fencing::ipmi::{Bmc, Firmware, Port};
 use fencing::{PowerCommand, PowerDriver};
 use futures::future::join_all;
 use vocabulary::BootDevice;

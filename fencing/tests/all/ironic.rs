@@ -1,6 +1,7 @@
 //! The Ironic driver: the contract table with an Ironic that owns the power of a BMC with moods, and what is made of Ironic's own
 //! words where no BMC is known. `live.rs` asks the real one.
 
+use crate::contract::{self, CountingPermit, DeviceBehavior, Rig};
 use crate::redfish_bmc::{self, Shared, never, serve, settings};
 use crate::{PATIENCE, within};
 use axum::Router;
@@ -8,7 +9,6 @@ use axum::body::Bytes;
 use axum::extract::State;
 use axum::http::{Method, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
-use fencing::contract::{self, CountingPermit, DeviceBehavior, Rig};
 use fencing::ironic::Ironic;
 use fencing::redfish::Redfish;
 use fencing::{Bmc, PowerCommand, PowerDriver, fence, power_on, shut_down};

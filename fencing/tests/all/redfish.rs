@@ -1,8 +1,8 @@
 //! The Redfish driver: boot device, diagnosis and passwords.
 
+use crate::contract::{CountingPermit, DeviceBehavior};
 use crate::redfish_bmc::{Bmc, USER, serve, settings};
 use crate::{PATIENCE, within};
-use fencing::contract::{CountingPermit, DeviceBehavior};
 use fencing::redfish::{Redfish, Settings};
 use fencing::{DriverError, PowerCommand, PowerDriver};
 use serde_json::{Value, json};

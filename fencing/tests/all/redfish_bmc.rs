@@ -1,5 +1,6 @@
 //! A BMC that speaks Redfish, with the moods of the contract table and the habits of real firmware.
 
+use crate::contract::{DeviceBehavior, GUID};
 use axum::Json;
 use axum::Router;
 use axum::body::Bytes;
@@ -11,7 +12,6 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{get, patch, post};
 use axum::serve::IncomingStream;
 use fencing::PowerCommand;
-use fencing::contract::{DeviceBehavior, GUID};
 use fencing::redfish::Settings;
 use serde_json::{Value, json};
 use std::net::SocketAddr;

@@ -1,8 +1,8 @@
 //! The Redfish driver against the habits of real firmware.
 
+use crate::contract::{self, CountingPermit, DeviceBehavior, Rig};
 use crate::redfish_bmc::{Bmc, Firmware, Shared, serve, settings};
 use crate::{PATIENCE, within};
-use fencing::contract::{self, CountingPermit, DeviceBehavior, Rig};
 use fencing::redfish::Redfish;
 use fencing::{Driver, PowerCommand, PowerDriver};
 use futures::future::join_all;

@@ -1,7 +1,6 @@
 //! What a node is told when it starts: by the service, and by our own look at it.
 
 use crate::daemon::*;
-use fencing::contract::CountingPermit;
 use ha_api::types::ApplyRequest;
 use policies::{
     Action, Boot, BootRole, Check, Confirmation, Documents, Effect, Epoch, Finding, LogIndex, MemberId,
@@ -155,7 +154,7 @@ async fn our_own_look_sees_what_the_node_will_be_told() {
     let nobody = "http://127.0.0.1:1".to_owned();
     let soon = || Instant::now() + PATIENCE;
     let run = async |urls: &[String], epoch| {
-        carry_out(&backend(urls), &set_boot(epoch), None, &CountingPermit::endless(), soon()).await
+        carry_out(&backend(urls), &set_boot(epoch), None, &test_support::AlwaysPermit, soon()).await
     };
 
     let both = [nobody.clone(), own.clone()];

@@ -1,8 +1,8 @@
 //! The Redfish driver against a BMC that we did not write: `sushy-emulator` (sushy-tools).
 
+use crate::contract::{CountingPermit, GUID};
 use crate::redfish_bmc::{PASSWORD, USER};
 use crate::{PATIENCE, within};
-use fencing::contract::{CountingPermit, GUID};
 use fencing::redfish::{Redfish, Settings};
 use fencing::{DriverError, PowerDriver};
 use std::net::SocketAddr;

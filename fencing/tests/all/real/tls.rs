@@ -1,8 +1,8 @@
 //! The Redfish driver against the certificates and ciphers of old firmware, made and served by OpenSSL.
 
+use crate::contract::DeviceBehavior;
 use crate::redfish_bmc::{Bmc, PASSWORD, USER, serve};
 use crate::{PATIENCE, within};
-use fencing::contract::DeviceBehavior;
 use fencing::redfish::{Redfish, Settings};
 use fencing::{DriverError, PowerCommand, PowerDriver};
 use rustls::pki_types::pem::PemObject;

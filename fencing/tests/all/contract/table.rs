@@ -1,15 +1,10 @@
 //! The contract test that every driver passes: a table of devices that work, misreport, hang or refuse, and the outcome that
-//! [`fence`](crate::fence), [`shut_down`](crate::shut_down) and [`interrupt`](crate::interrupt) must return for each.
+//! `fence`, `shut_down` and `interrupt` must return for each.
 //!
 //! Why it exists: a driver is correct if its outcome is correct for any device behaviour. Each driver's tests supply a [`Rig`] that
-//! simulates these behaviours; the table is shared. What it never does: run in production.
+//! simulates these behaviours; the table is shared.
 
-mod firmware;
-
-pub use firmware::Firmware;
-
-use crate::fence::carry_out;
-use crate::power::{PowerCommand, PowerDriver};
+use fencing::{PowerCommand, PowerDriver, carry_out};
 use std::future::{Future, poll_fn};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::task::Poll;
@@ -18,11 +13,11 @@ use tokio::time::Instant;
 use vocabulary::{Confirmation, Identity, Outcome, Permit, Refusal, UnknownReason};
 
 /// The default identity that the devices of a [`Rig`] report: 32 hexadecimal digits.
-pub const GUID: &str = "000102030405060708090a0b0c0d0e0f";
+pub(crate) const GUID: &str = "000102030405060708090a0b0c0d0e0f";
 
 /// How a device behaves. It is on before the command unless stated otherwise.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum DeviceBehavior {
+pub(crate) enum DeviceBehavior {
     AlreadyOff,
     /// Switches off at once.
     Obeys,
@@ -50,7 +45,7 @@ pub enum DeviceBehavior {
     NoIdentity,
 }
 
-pub trait Rig {
+pub(crate) trait Rig {
     /// Creates a device with this behaviour that reports [`GUID`]. Returns a driver for it and a function that lists the commands
     /// received so far, including repetitions.
     fn device(
@@ -76,16 +71,16 @@ pub trait Rig {
 
 /// A permit that passes a fixed number of checks and then reports that the lease ended.
 #[derive(Debug)]
-pub struct CountingPermit {
+pub(crate) struct CountingPermit {
     left: AtomicU32,
 }
 
 impl CountingPermit {
-    pub fn of(checks: u32) -> CountingPermit {
+    pub(crate) fn of(checks: u32) -> CountingPermit {
         CountingPermit { left: AtomicU32::new(checks) }
     }
 
-    pub fn endless() -> CountingPermit {
+    pub(crate) fn endless() -> CountingPermit {
         CountingPermit::of(u32::MAX)
     }
 }
@@ -202,7 +197,7 @@ const TABLE: [ContractCase; 44] = [
 ///
 /// # Errors
 /// One line for each row that failed.
-pub async fn check(rig: &impl Rig) -> Result<(), String> {
+pub(crate) async fn check(rig: &impl Rig) -> Result<(), String> {
     let mut rows: Vec<_> = TABLE.into_iter().map(|case| Box::pin(run_case(rig, case))).collect();
     let mut failures: Vec<String> = Vec::new();
     poll_fn(|context| {

@@ -3,7 +3,7 @@
 //! Why it exists: the driver's test BMC and the emulated rack simulate the same list, and the contract table runs against every entry.
 //! The quirks are taken from the cited reports, not measured on hardware.
 
-use crate::ipmi::codec::{self, Datagram, LanMessage, Payload};
+use super::codec::{self, Datagram, LanMessage, Payload};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
