@@ -179,24 +179,6 @@ impl<'a> Baremetal<'a> {
         self.0.read(get(&path, format!("read boot device of node {node}")), deadline).await
     }
 
-    /// Sets a node's boot device. Waits for the BMC.
-    ///
-    /// # Errors
-    /// [`CallError`].
-    pub async fn set_boot_device(
-        &self,
-        node: &NodeUuid,
-        device: &BootDevice,
-        permit: &dyn Permit,
-        deadline: Instant,
-    ) -> Result<(), CallError> {
-        let doing = format!("set boot device of node {node}");
-        let path = ["nodes", node.as_str(), "management", "boot_device"];
-        let call = new_call(Method::PUT, &path, doing);
-        let body = json!({ "boot_device": device.device, "persistent": device.persistent });
-        self.0.change(call.body(body), permit, deadline).await
-    }
-
     // ---- networks
 
     /// Reads the physical NICs of a node, or of all nodes.
@@ -366,38 +348,6 @@ impl<'a> Baremetal<'a> {
                 .query("detail", true)
         };
         self.all("connectors", call, deadline).await
-    }
-
-    /// Registers an iSCSI initiator name of a node. The node must be off.
-    ///
-    /// # Errors
-    /// [`CallError`]; [`crate::RefusalKind::Conflict`] if the name is already registered for any node.
-    pub async fn create_volume_connector(
-        &self,
-        node: &NodeUuid,
-        iqn: &str,
-        permit: &dyn Permit,
-        deadline: Instant,
-    ) -> Result<VolumeConnector, CallError> {
-        let doing = format!("register initiator {iqn} for node {node}");
-        let call = new_call(Method::POST, &["volume", "connectors"], doing);
-        let body = json!({ "node_uuid": node, "type": "iqn", "connector_id": iqn });
-        self.0.change_for(call.body(body), permit, deadline).await
-    }
-
-    /// Deletes a volume connector. Its node must be off.
-    ///
-    /// # Errors
-    /// [`CallError`].
-    pub async fn delete_volume_connector(
-        &self,
-        connector: &ConnectorUuid,
-        permit: &dyn Permit,
-        deadline: Instant,
-    ) -> Result<(), CallError> {
-        let doing = format!("delete volume connector {connector}");
-        let path = ["volume", "connectors", connector.as_str()];
-        self.0.change(new_call(Method::DELETE, &path, doing), permit, deadline).await
     }
 
     // ---- allocations

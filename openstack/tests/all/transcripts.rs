@@ -218,14 +218,6 @@ async fn what_belongs_to_a_node_is_read() {
 
 #[tokio::test]
 async fn a_node_is_changed() {
-    let pxe = BootDevice { device: Some("pxe".to_owned()), persistent: Some(false) };
-    plays!("boot_device_set", |player, cloud| cloud.baremetal().set_boot_device(
-        &player.id("node"),
-        &pxe,
-        &AlwaysPermit,
-        within(5)
-    ))
-    .unwrap();
     let reason = "ha-failover 7: token 4711";
     plays!("maintenance_set", |player, cloud| cloud.baremetal().set_maintenance(
         &player.id("node"),
@@ -390,30 +382,12 @@ async fn a_node_gets_its_volume_targets() {
     ))
     .unwrap();
 
-    let player = Player::of("volume_connector_create").await;
-    let (node, iqn): (NodeUuid, String) = (player.id("node"), player.id("iqn"));
-    let made = player
-        .cloud()
-        .baremetal()
-        .create_volume_connector(&node, &iqn, &AlwaysPermit, within(5))
-        .await
-        .unwrap();
-    assert_eq!((made.kind.as_str(), &made.connector_id), ("iqn", &iqn));
-    player.done();
-    let player = Player::of("volume_connector_twice").await;
-    let end = player.cloud().baremetal().create_volume_connector(&node, &iqn, &AlwaysPermit, within(5)).await;
-    assert_eq!(no(end).0, RefusalKind::Conflict);
-    player.done();
     let player = Player::of("volume_connectors").await;
+    let (node, iqn): (NodeUuid, String) = (player.id("node"), player.id("iqn"));
     let read = player.cloud().baremetal().volume_connectors(Some(&node), within(5)).await.unwrap();
-    assert!(read.contains(&made));
+    let connector = read.iter().find(|it| it.connector_id == iqn).unwrap();
+    assert_eq!((connector.kind.as_str(), &connector.node_uuid), ("iqn", &node));
     player.done();
-    plays!("volume_connector_delete", |player, cloud| cloud.baremetal().delete_volume_connector(
-        &player.id("connector"),
-        &AlwaysPermit,
-        within(5)
-    ))
-    .unwrap();
 }
 
 #[tokio::test]
