@@ -29,8 +29,8 @@ class IpmiSim:
     port: int = IPMI_PORT
     # 32 hexadecimal digits, in the order in which they are sent.
     guid: str
-    # Otherwise it refuses Get System GUID, and uses the GUID only to open sessions.
-    reports_guid: bool = True
+    # Otherwise it refuses Get Device GUID. It always answers Get System GUID.
+    has_device_guid: bool = True
     # The command that reads and switches the power.
     chassis: str
     user: str = USER
@@ -43,7 +43,7 @@ class IpmiSim:
 
     def write_files(self) -> None:
         emulation = ["mc_setbmc 0x20", "mc_add 0x20 0 no-device-sdrs 0x23 9 8 0x9f 0x1291 0xf02"]
-        if self.reports_guid:
+        if self.has_device_guid:
             emulation.append(f"mc_set_guid 0x20 {self.guid}")
         emulation += ["sel_enable 0x20 1000 0x0a", "mc_enable 0x20"]
         (self.folder / "bmc.emu").write_text("\n".join(emulation) + "\n")
@@ -138,7 +138,7 @@ def main() -> None:
     parser.add_argument("--address", required=True)
     parser.add_argument("--port", type=int)
     parser.add_argument("--guid", required=True, help="32 hexadecimal digits")
-    parser.add_argument("--hide-guid", dest="reports_guid", action="store_false", help="refuse Get System GUID")
+    parser.add_argument("--no-device-guid", dest="has_device_guid", action="store_false", help="refuse Get Device GUID")
     parser.add_argument("--chassis", required=True, help="the command that reads and switches the power")
     parser.add_argument("--user")
     parser.add_argument("--password")

@@ -140,7 +140,7 @@ launch() { # SERVICE
         ipmi) for node in $(seq "$IPMI_BMCS"); do
             mkdir -p "$DATA/ipmi/$node"
             PYTHONPATH=$SUPPORT start "ipmi$node" python3 -B -m rig.bmc --name "bmc$node" --folder "$DATA/ipmi/$node" \
-                --address 127.0.0.1 --port $((P_IPMI + node)) --guid "a123456789abcdefa123456789abcde$node" --hide-guid \
+                --address 127.0.0.1 --port $((P_IPMI + node)) --guid "a123456789abcdefa123456789abcde$node" --no-device-guid \
                 --user admin --password secret --privilege admin --chassis "$ETC/ipmi/chassis.sh $node"
         done ;;
         ironic) start ironic "$VENV/bin/ironic" --config-file "$ETC/ironic.conf" ;;
