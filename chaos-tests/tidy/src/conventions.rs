@@ -5,19 +5,6 @@ use crate::source::{bare, has_word, lines_with};
 /// Longest source file, in lines. Longer ones are two things in one file.
 pub(crate) const LINES_MAX: usize = 699;
 
-/// A pause is only right between two looks at a condition, in a function that names its deadline, and in an emulated
-/// device that answers after its `delay`.
-pub(crate) fn sleeps(path: &str, tests: &str) -> Vec<String> {
-    let mut findings = vec![];
-    for function in tests.split("fn ").map(|function| function.replace("sleep(delay)", "")) {
-        if has_word(&function, "sleep(") && !function.contains("deadline") {
-            let name = function.split(['(', '<']).next().unwrap_or_default();
-            findings.push(format!("{path}: {name} sleeps; wait for a condition with a deadline"));
-        }
-    }
-    findings
-}
-
 /// What tokio has for tests only: `.ci/run` builds with the simulator, whose features hide that it is missing elsewhere.
 pub(crate) fn stopped_clocks(path: &str, code: &str) -> Vec<String> {
     let words = ["start_paused", "time::pause", "time::resume", "time::advance"];
@@ -25,6 +12,11 @@ pub(crate) fn stopped_clocks(path: &str, code: &str) -> Vec<String> {
 }
 
 pub(crate) fn unfinished(path: &str, text: &str) -> Vec<String> {
+    // Few files have any of these, and lexing is slow.
+    if !["todo!", "unimplemented!", "[ignore", "[allow(", "[expect("].iter().any(|it| text.contains(it)) {
+        return vec![];
+    }
+
     let code = bare(text);
     let mut findings = lines_with(path, &code, &["todo!", "unimplemented!"], "is left for later");
     for (at, _) in code.match_indices("#[ignore") {

@@ -1,27 +1,29 @@
 //! Which crate may depend on which.
 
-use crate::manifest::{self, Value};
 use std::collections::BTreeSet;
+use toml::{Table, Value};
 
 /// Which of our crates each of them may use, in its library and in its tests.
-const ALLOWED: [(&str, &[&str]); 23] = [
+const ALLOWED: &[(&str, &[&str])] = &[
     ("tidy", &[]),
     ("vocabulary", &[]),
     ("static-glibc", &[]),
+    ("atomic-file", &[]),
     ("holder", &["vocabulary"]),
     ("emulated-node", &["vocabulary", "holder"]),
-    // Only its scenarios use the holder.
-    ("policies", &["vocabulary", "holder", "emulated-node"]),
+    ("engine-world", &["vocabulary"]),
+    // Only its scenarios use more than `vocabulary`.
+    ("policies", &["vocabulary", "holder", "emulated-node", "engine-world"]),
     ("transport", &["vocabulary"]),
-    ("raft-store", &["vocabulary", "policies", "transport"]),
+    ("raft-store", &["vocabulary", "atomic-file", "policies", "transport"]),
     // Shared by `fencing` and `provisioning`, which do not depend on each other.
     ("openstack", &["vocabulary", "transport"]),
     ("fence-agents", &["vocabulary", "transport"]),
     ("fencing", &["vocabulary", "transport", "openstack", "fence-agents"]),
     // Only its tests use `policies`: what is imported from a cloud must pass `apply`.
-    ("provisioning", &["vocabulary", "policies", "transport", "openstack", "fence-agents"]),
-    ("ha-agent", &["vocabulary", "holder", "static-glibc"]),
-    ("ha-api", &["vocabulary", "policies", "transport", "openstack"]),
+    ("provisioning", &["vocabulary", "atomic-file", "policies", "transport", "openstack", "fence-agents"]),
+    ("ha-agent", &["vocabulary", "atomic-file", "holder", "static-glibc"]),
+    ("ha-api", &["vocabulary", "atomic-file", "policies", "transport", "openstack"]),
     (
         "supervisor",
         &[
@@ -54,9 +56,12 @@ const ALLOWED: [(&str, &[&str]); 23] = [
             "static-glibc",
         ],
     ),
+    // Only its tests use `supervisor`.
+    ("demo", &["policies", "transport", "fencing", "provisioning", "ha-agent", "ha-api", "supervisor"]),
     (
         "chaos-tests",
         &[
+            "demo",
             "vocabulary",
             "policies",
             "raft-store",
@@ -88,67 +93,80 @@ const ALLOWED: [(&str, &[&str]); 23] = [
         ],
     ),
     (TEST_SUPPORT, &["vocabulary", "openstack"]),
-    ("operator", &["policies", "holder", "emulated-node"]),
+    ("operator", &["policies", "holder", "emulated-node", "engine-world"]),
     ("small-worlds", &["policies"]),
     ("chaos-tests-fuzz", &["vocabulary", "chaos-tests"]),
 ];
 
 /// Allowed only as a dev-dependency, and only for [`TEST_SUPPORT_USERS`].
 const TEST_SUPPORT: &str = "test-support";
-const TEST_SUPPORT_USERS: [&str; 6] =
-    ["openstack", "fencing", "provisioning", "supervisor", "hactl", "chaos-tests"];
+const TEST_SUPPORT_USERS: [&str; 6] = ["openstack", "fencing", "provisioning", "supervisor", "hactl", "demo"];
 
 /// Only `raft-store` may use these.
 const ENGINES: [&str; 3] = ["openraft", "redb", "sled"];
 
 const KINDS: [&str; 3] = ["dependencies", "dev-dependencies", "build-dependencies"];
 
+struct Dependency<'a> {
+    /// One of [`KINDS`].
+    kind: &'a str,
+    /// The name by which the manifest uses it.
+    key: &'a str,
+    /// Its real name, if that is another.
+    package: Option<&'a str>,
+}
+
 pub(crate) fn forbidden(path: &str, text: &str) -> Vec<String> {
-    match manifest::read(text) {
-        Ok(values) => [not_allowed(path, &values), hidden(path, &values)].concat(),
+    match text.parse::<Table>() {
+        Ok(manifest) => {
+            let manifest = Value::Table(manifest);
+            [not_allowed(path, &manifest), hidden(path, &manifest)].concat()
+        }
         Err(error) => vec![format!("{path}: {error}")],
     }
 }
 
-fn not_allowed(path: &str, values: &[Value]) -> Vec<String> {
-    let is_name = |value: &&Value| value.keys == ["package", "name"];
-    let Some(name) = values.iter().find(is_name).map(|value| value.text.as_str()) else { return vec![] };
+fn not_allowed(path: &str, manifest: &Value) -> Vec<String> {
+    let Some(name) = manifest.get("package").and_then(|it| it.get("name")?.as_str()) else { return vec![] };
     let Some((_, allowed)) = ALLOWED.iter().find(|(ours, _)| *ours == name) else {
         return vec![format!("{path}: {name} is unknown: list what it may use in dependencies.rs")];
     };
-    let wrong = |used: &&str| {
-        is_ours(used) && !allowed.contains(used) || ENGINES.contains(used) && name != "raft-store"
+
+    let is_test_support = |used: &Dependency| {
+        let is_for_tests =
+            used.kind == "dev-dependencies" && used.key == TEST_SUPPORT && used.package.is_none();
+        is_for_tests && TEST_SUPPORT_USERS.contains(&name)
     };
-    let is_test_support = |value: &Value| {
-        TEST_SUPPORT_USERS.contains(&name)
-            && matches!(&value.keys[..], [kind, used, key] if kind == "dev-dependencies" && used == TEST_SUPPORT && key != "package")
+    let is_wrong = |used: &&str| {
+        if ENGINES.contains(used) { name != "raft-store" } else { is_ours(used) && !allowed.contains(used) }
     };
-    let used: BTreeSet<&str> =
-        values.iter().filter(|value| !is_test_support(value)).flat_map(dependency).filter(wrong).collect();
-    used.iter().map(|used| format!("{path}: {name} must not depend on {used}")).collect()
+
+    let targets = manifest.get("target").and_then(Value::as_table).into_iter().flat_map(Table::values);
+    let used = targets.chain([manifest]).flat_map(dependencies).filter(|used| !is_test_support(used));
+    let names = used.flat_map(|used| used.package.into_iter().chain([used.key]));
+    let wrong: BTreeSet<&str> = names.filter(is_wrong).collect();
+    wrong.iter().map(|used| format!("{path}: {name} must not depend on {used}")).collect()
 }
 
 fn is_ours(name: &str) -> bool {
     ALLOWED.iter().any(|(ours, _)| *ours == name)
 }
 
-/// The names that a dependency goes by, if the value belongs to one: its key, and what `package` says.
-fn dependency(value: &Value) -> Vec<&str> {
-    let keys: Vec<&str> = value.keys.iter().map(String::as_str).collect();
-    let keys = if let ["target", _, keys @ ..] = &keys[..] { keys } else { &keys[..] };
-    match keys {
-        [kind, name, "package"] if KINDS.contains(kind) => vec![*name, &value.text],
-        [kind, name, ..] if KINDS.contains(kind) => vec![*name],
-        _ => vec![],
+/// Those of a manifest, or of its table for a target or the workspace.
+fn dependencies(table: &Value) -> Vec<Dependency<'_>> {
+    let mut found = vec![];
+    for kind in KINDS {
+        for (key, source) in table.get(kind).and_then(Value::as_table).into_iter().flatten() {
+            found.push(Dependency { kind, key, package: source.get("package").and_then(Value::as_str) });
+        }
     }
+    found
 }
 
 /// Crates to which the workspace gives another name: a manifest that uses one by that name would not show it.
-fn hidden(path: &str, values: &[Value]) -> Vec<String> {
-    let renamed = values.iter().filter_map(|value| {
-        let [workspace, _, name, package] = &value.keys[..] else { return None };
-        let counts = is_ours(&value.text) || ENGINES.contains(&value.text.as_str());
-        (workspace == "workspace" && package == "package" && counts).then_some((name, &value.text))
-    });
-    renamed.map(|(name, hidden)| format!("{path}: {name} hides {hidden}")).collect()
+fn hidden(path: &str, manifest: &Value) -> Vec<String> {
+    let shared = manifest.get("workspace").into_iter().flat_map(dependencies);
+    let renamed = shared.filter_map(|it| Some((it.key, it.package?)));
+    let hiding = renamed.filter(|(_, package)| is_ours(package) || ENGINES.contains(package));
+    hiding.map(|(name, package)| format!("{path}: {name} hides {package}")).collect()
 }

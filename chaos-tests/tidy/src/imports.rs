@@ -1,7 +1,8 @@
 //! Finds which module of a crate imports which other one. A method call needs no import, so it is not seen.
 
-use crate::source::{code_of, is_part, is_test_file};
-use std::collections::BTreeMap;
+use crate::source::{before_tests, is, is_test_file, tokens, visit_levels};
+use proc_macro2::{Delimiter, TokenTree};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// One import. Modules are named by their file, without the extension: `detect/watch`.
 pub(crate) struct Edge<'a> {
@@ -16,23 +17,20 @@ pub(crate) fn edges<'a>(folder: &str, files: &[(&'a str, &str)]) -> Vec<Edge<'a>
     let files = files.iter().filter(|(path, _)| path.ends_with(".rs") && !is_test_file(path));
     let (root, files): (Vec<_>, Vec<_>) = files
         .filter(|(path, _)| !path.starts_with("bin/"))
-        .map(|(path, text)| (*path, code_of(text).0))
+        .map(|(path, text)| (*path, tokens(before_tests(text))))
         .partition(|(path, _)| ["lib.rs", "main.rs"].contains(path));
     let library = Crate {
-        modules: files.iter().map(|(path, code)| (module(path), code.as_str())).collect(),
-        exports: root.iter().flat_map(|(_, code)| code.split("use ").skip(1)).flat_map(tree).collect(),
+        modules: files.iter().map(|(path, code)| (module(path), public_names(code))).collect(),
+        exports: root.iter().flat_map(|(_, code)| exports(code)).collect(),
     };
+
     let mut edges = vec![];
     for (path, code) in &files {
         let from = module(path);
-        let starts = code.match_indices("crate::").chain(code.match_indices("super::")).map(|(at, _)| at);
-        for at in starts.filter(|at| !code[..*at].ends_with(|c| is_part(c) || c == ':')) {
-            let line = code[..at].matches('\n').count() + 1;
-            for import in tree(&code[at..]) {
-                let place = format!("{folder}/{path}:{line} imports {}", import.path);
-                let origins = library.origins(&absolute(from, &import.path));
-                edges.extend(origins.into_iter().map(|to| Edge { from, to, place: place.clone() }));
-            }
+        for (line, import) in own_imports(code) {
+            let place = format!("{folder}/{path}:{line} imports {}", import.path);
+            let origins = library.origins(&absolute(from, &import.path));
+            edges.extend(origins.into_iter().map(|to| Edge { from, to, place: place.clone() }));
         }
     }
     edges
@@ -60,13 +58,14 @@ fn absolute(from: &str, path: &str) -> String {
     parts.join("/")
 }
 
-struct Crate<'a, 'code> {
-    modules: BTreeMap<&'a str, &'code str>,
+struct Crate<'a> {
+    /// With the public names that each declares.
+    modules: BTreeMap<&'a str, BTreeSet<String>>,
     /// What the root re-exports from its modules.
     exports: Vec<Import>,
 }
 
-impl<'a> Crate<'a, '_> {
+impl<'a> Crate<'a> {
     /// The innermost module on a path.
     fn containing(&self, path: &str) -> Option<&'a str> {
         self.modules.keys().rfind(|module| is_within(path, module)).copied()
@@ -81,23 +80,33 @@ impl<'a> Crate<'a, '_> {
         let origin = |export: &Import| {
             let module = self.containing(&export.path.replace("::", "/"))?;
             let is_defined =
-                || self.modules.iter().any(|(it, code)| is_within(it, module) && defines(code, name));
+                || self.modules.iter().any(|(it, names)| is_within(it, module) && names.contains(name));
             (name == "*" || export.name == name || export.name == "*" && is_defined()).then_some(module)
         };
         self.exports.iter().filter_map(origin).collect()
     }
 }
 
-/// True if the code declares a public item of this name, or gives the name to a macro, which then does.
-fn defines(code: &str, name: &str) -> bool {
-    let keywords = ["", "pub", "crate", "const", "static", "fn", "struct", "enum", "type", "trait"];
-    code.match_indices(name).any(|(at, _)| {
-        let line = code[..at].trim_end().rsplit('\n').next().unwrap_or_default();
-        let mut before = line.split(|c| !is_part(c));
-        let declared = line.starts_with("pub") && before.all(|word| keywords.contains(&word));
-        let given = line.strip_suffix("!(").is_some_and(|line| line.chars().all(is_part));
-        (declared || given) && !code[at + name.len()..].starts_with(is_part)
-    })
+/// The names that a file declares as public, or gives to a macro, which then does.
+fn public_names(code: &[TokenTree]) -> BTreeSet<String> {
+    const KEYWORDS: [&str; 7] = ["const", "static", "fn", "struct", "enum", "type", "trait"];
+    let is_keyword = |token: &TokenTree| KEYWORDS.iter().any(|keyword| is(token, keyword));
+    let is_name = |token: &&TokenTree| matches!(token, TokenTree::Ident(_)) && !is_keyword(token);
+
+    let mut names = BTreeSet::new();
+    for at in 1..code.len() {
+        match (&code[at - 1], &code[at]) {
+            (before, _) if is(before, "pub") => {
+                names.extend(code[at..].iter().find(is_name).map(ToString::to_string));
+            }
+            (before, TokenTree::Group(arguments)) if is(before, "!") => {
+                let arguments = Vec::from_iter(arguments.stream());
+                names.extend(arguments.iter().find(is_name).map(ToString::to_string));
+            }
+            (_, _) => {}
+        }
+    }
+    names
 }
 
 /// One leaf of a `use` tree: `a::{b as c, d::*}` has `a::b`, whose name is `c`, and `a::d::*`.
@@ -106,36 +115,47 @@ struct Import {
     name: String,
 }
 
-/// The leaves of the tree, or the path, with which a text begins.
-fn tree(text: &str) -> Vec<Import> {
-    let (mut found, mut leaf, mut branches) = (vec![], String::new(), vec![]);
-    for c in text.chars() {
-        // Behind a whole name a brace opens a block of code, and a blank may lead to an alias.
-        let is_open = leaf.is_empty() || leaf.ends_with(':');
-        match c {
-            '{' if is_open => branches.push(leaf.clone()),
-            _ if is_open && c.is_whitespace() => {}
-            _ if is_part(c) || c == ':' || c == '*' || c.is_whitespace() => leaf.push(c),
-            _ => {
-                found.extend(import(&leaf));
-                let ended = if c == '}' { branches.pop() } else { None };
-                match branches.last() {
-                    // Nothing stands between the end of a branch and the next comma.
-                    Some(_) if ended.is_some() => leaf.clear(),
-                    Some(branch) => leaf.clone_from(branch),
-                    None => return found,
-                }
+fn exports(root: &[TokenTree]) -> Vec<Import> {
+    let uses = (0..root.len()).filter(|at| is(&root[*at], "use"));
+    uses.flat_map(|at| leaves("", &root[at + 1..])).collect()
+}
+
+/// The paths that begin with `crate` or `super`, with their lines. They are found among tokens, so that those in macro calls count too.
+fn own_imports(code: &[TokenTree]) -> Vec<(usize, Import)> {
+    let mut found = vec![];
+    visit_levels(code, &mut |tokens| {
+        for (at, token) in tokens.iter().enumerate() {
+            let is_root = is(token, "crate") || is(token, "super");
+            let is_inside_path = at >= 2 && after_separator(&tokens[at - 2..]).is_some();
+            if is_root && !is_inside_path && after_separator(&tokens[at + 1..]).is_some() {
+                let line = token.span().start().line;
+                found.extend(leaves("", &tokens[at..]).into_iter().map(|import| (line, import)));
             }
         }
-    }
-    found.extend(import(&leaf));
+    });
     found
 }
 
-fn import(leaf: &str) -> Option<Import> {
-    let mut words = leaf.split_whitespace();
-    let path = words.next().filter(|path| !path.ends_with(':'))?.to_owned();
-    let alias = words.next().filter(|word| *word == "as").and_then(|_| words.next());
-    let name = alias.or(path.rsplit("::").next())?.to_owned();
-    Some(Import { path, name })
+/// What follows if the tokens begin with `::`.
+fn after_separator(tokens: &[TokenTree]) -> Option<&[TokenTree]> {
+    let [first, second, rest @ ..] = tokens else { return None };
+    (is(first, ":") && is(second, ":")).then_some(rest)
+}
+
+/// The leaves of the tree, or the path, with which the tokens begin.
+fn leaves(prefix: &str, tokens: &[TokenTree]) -> Vec<Import> {
+    let Some((first, rest)) = tokens.split_first() else { return vec![] };
+    if let TokenTree::Group(branches) = first
+        && branches.delimiter() == Delimiter::Brace
+    {
+        let branches = Vec::from_iter(branches.stream());
+        return branches.split(|token| is(token, ",")).flat_map(|branch| leaves(prefix, branch)).collect();
+    }
+
+    let path = format!("{prefix}{first}");
+    match (after_separator(rest), rest) {
+        (Some(below @ [next, ..]), _) if !is(next, "<") => leaves(&format!("{path}::"), below),
+        (_, [keyword, alias, ..]) if is(keyword, "as") => vec![Import { path, name: alias.to_string() }],
+        (_, _) => vec![Import { path, name: first.to_string() }],
+    }
 }

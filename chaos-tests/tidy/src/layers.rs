@@ -1,11 +1,12 @@
 //! The shape of the source folders: their layers, their size, and where a type's methods stand.
 
 use crate::imports::{Edge, is_within, module};
-use crate::source::{code_of, is_part, is_test_file};
+use crate::source::{is_test_file, parse};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use syn::{Item, Type};
 
 /// The layers of each source folder, lowest first. A layer imports only from those before it. `docs/development/architecture.md` describes them.
-pub(crate) const LAYERS: [(&str, &[&str]); 7] = [
+pub(crate) const LAYERS: &[(&str, &[&str])] = &[
     ("policies/vocabulary/src", &["base", "control", "inventory", "message"]),
     (
         "policies/src",
@@ -14,6 +15,7 @@ pub(crate) const LAYERS: [(&str, &[&str]); 7] = [
             "policy",
             "model",
             "state",
+            "event",
             "detect",
             "preflight",
             "rules",
@@ -48,7 +50,8 @@ pub(crate) const LAYERS: [(&str, &[&str]); 7] = [
             "cli",
         ],
     ),
-    ("chaos-tests/system/rigs/src", &["rack", "harness", "demo", "bench", "field", "lab", "cloud", "fuzzing", "cli"]),
+    ("chaos-tests/demo/src", &["rack", "harness", "demo", "bench", "cli"]),
+    ("chaos-tests/system/rigs/src", &["trials", "field", "lab", "cloud", "fuzzing", "cli"]),
 ];
 
 /// Maximum number of modules in one folder. `a.rs` and `a/` count as one, and tests as none.
@@ -128,8 +131,8 @@ pub(crate) fn crowded<'a>(paths: impl Iterator<Item = &'a str>) -> Vec<String> {
 }
 
 /// The methods of the replicated state's types stand by subject: those that read in `STATE`, those that change in `APPLY`.
-const STATE: &str = "policies/src/state";
-const APPLY: &str = "policies/src/apply";
+pub(crate) const STATE: &str = "policies/src/state";
+pub(crate) const APPLY: &str = "policies/src/apply";
 
 fn is_of_state(path: &str) -> bool {
     is_within(module(path), STATE) || is_within(module(path), APPLY)
@@ -137,31 +140,35 @@ fn is_of_state(path: &str) -> bool {
 
 /// `impl Type` blocks that are neither in the file of `Type` nor in that file's folder. `files`: those of one crate.
 pub(crate) fn stray_methods(files: &[(&str, &str)]) -> Vec<String> {
-    let code: Vec<_> = files
-        .iter()
-        .filter(|(path, _)| !is_test_file(path))
-        .map(|(path, text)| (*path, code_of(text).0))
-        .collect();
-    let mut homes: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
-    for (path, code) in &code {
-        for rest in code.split("struct ").skip(1).chain(code.split("enum ").skip(1)) {
-            homes
-                .entry(rest.split(|c| !is_part(c)).next().unwrap_or_default())
-                .or_default()
-                .push(module(path));
+    let files = files.iter().filter(|(path, _)| !is_test_file(path));
+    let items = Vec::from_iter(
+        files.flat_map(|(path, text)| parse(path, text).items.into_iter().map(|item| (*path, item))),
+    );
+
+    let mut homes: BTreeMap<String, Vec<&str>> = BTreeMap::new();
+    for (path, item) in &items {
+        if let Item::Struct(syn::ItemStruct { ident, .. }) | Item::Enum(syn::ItemEnum { ident, .. }) = item {
+            homes.entry(ident.to_string()).or_default().push(module(path));
         }
     }
+
     let mut findings = vec![];
-    for (path, code) in &code {
-        for line in code.lines().filter(|line| line.starts_with("impl") && !line.contains(" for ")) {
-            let name = line.split([' ', '<']).rfind(|word| homes.contains_key(word)).unwrap_or_default();
-            let Some(homes) = homes.get(name).filter(|_| !name.is_empty()) else { continue };
-            let is_at_home = homes.iter().any(|home| is_within(module(path), home));
-            let is_by_subject = is_of_state(path) && homes.iter().any(|home| is_within(home, STATE));
-            if !is_at_home && !is_by_subject {
-                findings.push(format!("{path}: the methods of {name} belong in {0}.rs or {0}/", homes[0]));
-            }
+    for (path, item) in &items {
+        let Some((name, homes)) = owner_of_methods(item).and_then(|name| homes.get_key_value(&name)) else {
+            continue;
+        };
+        let is_at_home = homes.iter().any(|home| is_within(module(path), home));
+        let is_by_subject = is_of_state(path) && homes.iter().any(|home| is_within(home, STATE));
+        if !is_at_home && !is_by_subject {
+            findings.push(format!("{path}: the methods of {name} belong in {0}.rs or {0}/", homes[0]));
         }
     }
     findings
+}
+
+/// `Type` for the item `impl Type`.
+pub(crate) fn owner_of_methods(item: &Item) -> Option<String> {
+    let Item::Impl(syn::ItemImpl { trait_: None, self_ty, .. }) = item else { return None };
+    let Type::Path(owner) = &**self_ty else { return None };
+    owner.path.segments.last().map(|last| last.ident.to_string())
 }

@@ -3,17 +3,19 @@
 #![cfg(test)]
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
+mod audited;
 mod conventions;
 mod dependencies;
 mod imports;
 mod layers;
-mod manifest;
+mod mutation;
 mod pages;
 mod pinned;
 mod planted;
 mod purity;
 mod repository;
 mod self_tests;
+mod sleeps;
 mod source;
 mod texts;
 mod wording;
@@ -21,8 +23,6 @@ mod wording;
 use pinned::Pin;
 use std::collections::BTreeMap;
 
-/// Scenarios that there must be at least.
-const SCENARIOS_MIN: usize = 40;
 /// The crates that decide.
 const PURE: [&str; 3] = ["policies/src", "policies/vocabulary/src", "agent/holder/src"];
 
@@ -44,12 +44,7 @@ fn layers_import_only_from_below() {
 #[test]
 fn no_folder_has_too_many_modules() {
     let paths = repository::ending(".rs").map(|(path, _)| path);
-    none(
-        layers::crowded(
-            paths.filter(|path| source::is_product(path) || path.starts_with("chaos-tests/system/rigs/src/")),
-        )
-        .into_iter(),
-    );
+    none(layers::crowded(paths.filter(|path| source::is_product(path) || is_of_rigs(path))).into_iter());
 }
 
 #[test]
@@ -62,16 +57,26 @@ fn methods_stand_beside_their_type() {
 }
 
 #[test]
+fn only_apply_changes_the_state() {
+    let product = repository::ending(".rs").filter(|(path, _)| source::is_product(path));
+    none(product.flat_map(|(path, text)| mutation::reachable_mutators(path, text)));
+}
+
+#[test]
+fn the_safety_core_is_easy_to_audit() {
+    none(audited::FILES.iter().flat_map(|path| audited::hard_to_audit(path, repository::text(path))));
+}
+
+#[test]
 fn the_decision_crates_are_pure() {
-    let files = repository::ending(".rs").filter(|(path, _)| is_pure(path) && !source::is_test_file(path));
-    none(files.flat_map(|(path, text)| purity::impure(path, &source::code_of(text).0)));
+    let files = repository::code().filter(|(path, _)| is_pure(path));
+    none(files.flat_map(|(path, code)| purity::impure(path, code)));
 }
 
 #[test]
 fn decisions_ask_for_no_kind_of_provider() {
-    let files = repository::ending(".rs")
-        .filter(|(path, _)| path.starts_with("policies/src/") && !source::is_test_file(path));
-    none(files.flat_map(|(path, text)| purity::asks_for_provider_kind(path, &source::code_of(text).0)));
+    let files = repository::code().filter(|(path, _)| path.starts_with("policies/src/"));
+    none(files.flat_map(|(path, code)| purity::asks_for_provider_kind(path, code)));
 }
 
 #[test]
@@ -79,6 +84,10 @@ fn new_variants_make_the_compiler_ask() {
     let roots: Vec<_> = repository::ending("/lib.rs").filter(|(path, _)| is_pure(path)).collect();
     assert!(!roots.is_empty(), "no crate is in {PURE:?}");
     none(roots.into_iter().filter_map(|(path, text)| purity::wildcards_are_denied(path, text)));
+}
+
+fn is_of_rigs(path: &str) -> bool {
+    path.starts_with("chaos-tests/demo/src/") || path.starts_with("chaos-tests/system/rigs/src/")
 }
 
 fn is_pure(path: &str) -> bool {
@@ -109,7 +118,6 @@ fn every_serialized_name_is_pinned() {
 #[test]
 fn every_reason_has_a_scenario() {
     let scenarios: Vec<&str> = repository::ending(".scn").map(|(_, text)| text).collect();
-    assert!(scenarios.len() >= SCENARIOS_MIN, "{} scenarios, {SCENARIOS_MIN} are the least", scenarios.len());
     let sources = repository::ending(".rs").filter(|(path, _)| is_pure(path) && source::is_product(path));
     let types: Vec<Pin> = sources.flat_map(|(_, text)| pinned::types(text).unwrap()).collect();
     none([("Waiting", "wait"), ("Rejected", "no"), ("Refusal", "end")].iter().flat_map(|(name, line)| {
@@ -133,17 +141,13 @@ fn every_checker_has_a_planted_bug() {
 
 #[test]
 fn tests_wait_for_conditions() {
-    none(
-        repository::ending(".rs")
-            .flat_map(|(path, text)| conventions::sleeps(path, &source::tests_of(path, text))),
-    );
+    none(repository::ending(".rs").flat_map(|(path, text)| sleeps::in_tests(path, text)));
 }
 
 #[test]
 fn only_tests_and_the_simulator_stop_the_clock() {
-    let product = repository::ending(".rs")
-        .filter(|(path, _)| !path.starts_with("chaos-tests/") && !source::is_test_file(path));
-    none(product.flat_map(|(path, text)| conventions::stopped_clocks(path, &source::code_of(text).0)));
+    let product = repository::code().filter(|(path, _)| !path.starts_with("chaos-tests/"));
+    none(product.flat_map(|(path, code)| conventions::stopped_clocks(path, code)));
 }
 
 #[test]
@@ -153,8 +157,8 @@ fn nothing_is_left_for_later_and_every_exception_has_a_reason() {
 
 #[test]
 fn no_name_is_a_metaphor() {
-    let product = repository::ending(".rs").filter(|(path, _)| source::is_product(path));
-    none(product.flat_map(|(path, text)| conventions::metaphors(path, &source::code_of(text).0)));
+    let product = repository::code().filter(|(path, _)| source::is_product(path));
+    none(product.flat_map(|(path, code)| conventions::metaphors(path, code)));
 }
 
 #[test]

@@ -3,6 +3,7 @@
 //! Renaming a Rust field or variant silently renames it in the log, in messages between members and in the API. The golden file
 //! turns that into a test failure.
 
+use crate::source::is_for_tests;
 use syn::punctuated::Punctuated;
 use syn::visit::Visit;
 use syn::{Attribute, Expr, ExprLit, Fields, Lit, Meta, Token};
@@ -102,7 +103,7 @@ impl Types {
 
 impl Visit<'_> for Types {
     fn visit_item_mod(&mut self, module: &syn::ItemMod) {
-        if !options(&module.attrs, "cfg").iter().any(|meta| meta.path().is_ident("test")) {
+        if !is_for_tests(&module.attrs) {
             syn::visit::visit_item_mod(self, module);
         }
     }

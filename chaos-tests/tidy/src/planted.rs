@@ -1,6 +1,6 @@
 //! A checker that never fires proves nothing, so each needs a planted bug.
 
-use crate::manifest;
+use toml::{Table, Value};
 
 /// The checkers among the files of `chaos-tests/deterministic/checkers/src`. Each is called as its file.
 pub(crate) fn of_simulator<'a>(files: impl Iterator<Item = (&'a str, &'a str)>) -> Vec<&'a str> {
@@ -15,15 +15,13 @@ pub(crate) fn of_operator<'a>(files: impl Iterator<Item = (&'a str, &'a str)>) -
 
 /// `bugs`: the texts of their files. One counts only for the program that is to find it.
 pub(crate) fn unproven(checkers: &[&str], by_operator: bool, bugs: &[&str]) -> Vec<String> {
-    let finds = |checker: &str, bug: &str| {
-        // The edits are Rust.
-        let head = manifest::read(bug.split("[[edit]]").next().unwrap_or_default()).unwrap_or_default();
-        let has = |key: &str, text: &str| {
-            head.iter().any(|it| it.keys == [key] && it.text.replace([' ', '-'], "_") == text)
-        };
-        has("finds", checker) && has("mode", "operator") == by_operator
-    };
-    let unproven = checkers.iter().filter(|checker| !bugs.iter().any(|bug| finds(checker, bug)));
+    let bugs = Vec::from_iter(bugs.iter().map(|text| text.parse::<Table>().unwrap()));
+    let is_for_operator = |bug: &Table| bug.get("mode").and_then(Value::as_str) == Some("operator");
+    let bugs = bugs.iter().filter(|bug| is_for_operator(bug) == by_operator);
+    let finders = bugs.filter_map(|bug| bug.get("finds")?.as_array()).flatten().filter_map(Value::as_str);
+    let proven = Vec::from_iter(finders.map(|name| name.replace([' ', '-'], "_")));
+
+    let unproven = checkers.iter().filter(|checker| !proven.iter().any(|name| name == *checker));
     let mode = if by_operator { " and `mode = \"operator\"`" } else { "" };
     unproven
         .map(|name| format!("no bug is planted for {name}: add one to chaos-tests/deterministic/planted with `finds = [\"{name}\"]`{mode}"))

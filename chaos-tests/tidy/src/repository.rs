@@ -1,5 +1,6 @@
 //! The files of this repository.
 
+use crate::source;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
@@ -11,6 +12,12 @@ static FILES: LazyLock<BTreeMap<String, String>> = LazyLock::new(|| {
     let mut found = BTreeMap::new();
     read(&root, &root, &mut found).unwrap_or_else(|error| panic!("read {}: {error}", root.display()));
     found
+});
+
+/// [`source::code_of`] each Rust file that is not all tests. Several checks read it.
+static CODE: LazyLock<BTreeMap<&str, String>> = LazyLock::new(|| {
+    let files = ending(".rs").filter(|(path, _)| !source::is_test_file(path));
+    files.map(|(path, text)| (path, source::code_of(text))).collect()
 });
 
 pub(crate) fn root() -> PathBuf {
@@ -41,6 +48,10 @@ fn read(root: &Path, folder: &Path, found: &mut BTreeMap<String, String>) -> io:
 
 pub(crate) fn all() -> impl Iterator<Item = (&'static str, &'static str)> {
     FILES.iter().map(|(path, text)| (path.as_str(), text.as_str()))
+}
+
+pub(crate) fn code() -> impl Iterator<Item = (&'static str, &'static str)> {
+    CODE.iter().map(|(path, code)| (*path, code.as_str()))
 }
 
 /// The files whose name ends so.

@@ -1,14 +1,17 @@
 //! Each check reports what it should, and nothing else.
 
-use crate::conventions::{LINES_MAX, metaphors, sleeps, stopped_clocks, too_long, unfinished};
+use crate::audited::{FUNCTION_LINES_MAX, hard_to_audit};
+use crate::conventions::{LINES_MAX, metaphors, stopped_clocks, too_long, unfinished};
 use crate::dependencies::forbidden;
 use crate::imports::edges;
 use crate::layers::{crowded, cycles, stray_methods, upward};
+use crate::mutation::reachable_mutators;
 use crate::pages::{commit_ids, issue_numbers, misnamed};
 use crate::pinned::{self, Pin};
 use crate::planted::{of_operator, of_simulator, unproven};
 use crate::purity::{asks_for_provider_kind, impure, unshown, wildcards_are_denied};
-use crate::source::{bare, code_of, tests_of};
+use crate::sleeps;
+use crate::source::{bare, before_tests, code_of};
 use crate::texts::{foreign_notes, registries};
 
 #[test]
@@ -29,6 +32,7 @@ fn on_a_crate_that_knows_too_much() {
         ("fencing", "[dependencies]\ntest-support = { workspace = true }"),
         ("fencing", "[build-dependencies]\ntest-support = { workspace = true }"),
         ("policies", "[dev-dependencies]\ntest-support = { workspace = true }"),
+        ("demo", "[dependencies]\ncheckers = { workspace = true }"),
         ("stranger", ""),
         ("policies", "[workspace.dependencies]\nlog = { package = \"sled\", version = \"1\" }"),
         ("policies", "dependencies"),
@@ -103,10 +107,10 @@ fn on_impure_code() {
         "tracing::info!();",
         "let x: u64 = rand::random();",
     ] {
-        assert!(!impure("x", &code_of(bad).0).is_empty(), "{bad}");
+        assert!(!impure("x", &code_of(bad)).is_empty(), "{bad}");
     }
     let good = "// no async, no clock\nlet brand = \"tokio\"; /// std::fs\n#[cfg(test)]\nmod tests {\n use std::fs;\n}";
-    assert_eq!(impure("x", &code_of(good).0), Vec::<String>::new());
+    assert_eq!(impure("x", &code_of(good)), Vec::<String>::new());
 }
 
 #[test]
@@ -146,19 +150,63 @@ fn on_a_checker_without_a_planted_bug() {
 
 #[test]
 fn on_a_sleep_in_a_test() {
-    let bad = "#[cfg(test)]\nmod tests {\n#[test]\nfn a() { thread::sleep(x); }\n}";
-    let good = "fn body() { sleep(x); }\n#[cfg(test)]\nmod tests {\n// sleep(\nfn wait() { while now < deadline { sleep(x); } }\nfn late() { sleep(delay) }\n}";
-    assert_eq!(sleeps("src/a.rs", &tests_of("src/a.rs", bad)).len(), 1);
-    assert_eq!(sleeps("src/a.rs", &tests_of("src/a.rs", good)), Vec::<String>::new());
-    assert_eq!(sleeps("a/tests/b.rs", &tests_of("a/tests/b.rs", "fn a() { sleep(x) }")).len(), 1);
+    let in_module =
+        |tests: &str| format!("fn product() {{ sleep(x); }}\n#[cfg(test)]\nmod tests {{\n{tests}\n}}");
+    for bad in [
+        "#[test]\nfn a() { thread::sleep(x); }",
+        "fn a() { while now < deadline { sleep(x); } }",
+        "fn a() { select! { () = sleep_until(now + x) => {} } }",
+        "fn until() { sleep(x) }",
+    ] {
+        assert_eq!(sleeps::in_tests("src/a.rs", &in_module(bad)).len(), 1, "{bad}");
+    }
+    let good = "// sleep(x)\nuse tokio::time::sleep;\nfn late() { sleep(delay) }";
+    assert_eq!(sleeps::in_tests("src/a.rs", &in_module(good)), Vec::<String>::new());
+
+    let with_helper = "fn until() { loop { sleep(x) } }\nfn a() { sleep(x) }";
+    let found = sleeps::in_tests("agent/tests/all/real/isolation.rs", with_helper);
+    assert!(matches!(&found[..], [only] if only.contains(": a sleeps")), "{found:?}");
+}
+
+#[test]
+fn on_a_way_to_change_the_state_outside_apply() {
+    let cases = [
+        ("state/node.rs", "impl NodeRecord { fn cordon(&mut self) {} }", 1),
+        ("state.rs", "impl ClusterState { pub(crate) fn settle(&mut self) {} pub fn get(&self) {} }", 0),
+        ("state/pairs.rs", "impl<'a> Tally<'a> { pub(crate) fn add(&mut self) {} }", 0),
+        ("apply/nodes.rs", "impl ClusterState { pub(crate) fn a(&mut self) {} pub fn b(&mut self) {} }", 2),
+        ("apply/nodes.rs", "impl ClusterState { pub(super) fn a(&mut self) {} fn b(&mut self) {} }", 0),
+        ("apply/a/b.rs", "impl ClusterState { pub(in crate::apply) fn a(&mut self) {} }", 0),
+        ("apply.rs", "impl ClusterState { pub(super) fn a(&mut self) {} pub fn apply(&mut self) {} }", 1),
+        ("apply/committed.rs", "impl CommittedState { pub fn replace(&mut self) {} }", 0),
+        ("engine.rs", "impl Engine { pub fn handle(&mut self) {} }", 0),
+    ];
+    for (file, text, count) in cases {
+        assert_eq!(reachable_mutators(&format!("policies/src/{file}"), text).len(), count, "{text}");
+    }
+}
+
+#[test]
+fn on_a_long_function_and_a_packed_condition() {
+    let count = |body: &str| hard_to_audit("x", &format!("impl A {{ fn f() {{ {body} }} }}")).len();
+
+    assert_eq!(count(&"a();\n".repeat(FUNCTION_LINES_MAX - 1)), 0);
+    assert_eq!(count(&"a();\n".repeat(FUNCTION_LINES_MAX)), 1);
+    let rows = "A => { a() }\n".repeat(FUNCTION_LINES_MAX);
+    assert_eq!(count(&format!("match x {{ {rows} }}")), 0);
+    assert_eq!(count(&format!("match x {{ {rows} B => if b {{ c() }} }}")), 1);
+
+    assert_eq!(count("if a && b && (c || d) {}"), 0);
+    assert_eq!(count("if a && b && !(c || d || e) {}"), 1);
+    assert_eq!(count("let found = all.any(|it| a && b && c && d && e);"), 1);
 }
 
 #[test]
 fn on_a_clock_that_is_stopped() {
     let bad = "fn a() { tokio::time::pause(); }\n#[cfg(test)]\nmod tests {}";
-    assert_eq!(stopped_clocks("x", &code_of(bad).0).len(), 1);
+    assert_eq!(stopped_clocks("x", &code_of(bad)).len(), 1);
     let good = "fn a() {}\n#[cfg(test)]\nmod tests { fn b() { tokio::time::pause(); } }";
-    assert_eq!(stopped_clocks("x", &code_of(good).0), Vec::<String>::new());
+    assert_eq!(stopped_clocks("x", &code_of(good)), Vec::<String>::new());
 }
 
 #[test]
@@ -225,17 +273,19 @@ fn on_an_issue_number_in_a_page() {
 #[test]
 fn and_tests_are_found_however_their_module_is_declared() {
     for tests in ["#[cfg(test)]\nmod tests { b }", "#[cfg(test)]\n#[allow(c)]\npub(crate) mod tests { b }"] {
-        assert_eq!(code_of(&format!("a;\n{tests}")), ("a;\n".to_owned(), tests.to_owned()));
+        assert_eq!(before_tests(&format!("a;\n{tests}")), "a;\n");
     }
     for code in ["#[cfg(test)]\nmod tests;\nfn a() {}", "#[cfg(test)]\nfn mode() {}"] {
-        assert_eq!(code_of(code).1, "", "{code}");
+        assert_eq!(before_tests(code), code);
     }
 }
 
 #[test]
 fn and_strings_and_comments_are_no_code() {
     let text = "a \"b \\\" c\" d // e\nf r#\"g \" h\"# i '\"' j /* k\n */ l 'm";
-    assert_eq!(bare(text), "a  d \nf  i  j \n l 'm");
+    let words = |line: &str| Vec::from_iter(line.split_whitespace()).join(" ");
+    assert_eq!(Vec::from_iter(bare(text).lines().map(words)), ["a d", "f i j", "l 'm"]);
+    assert_eq!(bare("/// µ\nfn a() {}").trim_start(), "fn a() {}");
 }
 
 #[test]

@@ -1,6 +1,8 @@
 //! One language: the words that must not appear in text for people, and where such text is.
 
-use crate::source::{is_part, is_product, string_end};
+use crate::source::{before_tests, is, is_part, is_product, tokens, visit_levels};
+use proc_macro2::TokenTree;
+use syn::Lit;
 
 /// A banned word, and what to write instead. `#` stands for a digit.
 const BANNED: &[(&str, &str)] = &[
@@ -63,7 +65,7 @@ pub(crate) fn for_people(path: &str, text: &str) -> Vec<String> {
         )
     };
     if path.ends_with(".rs") && is_product(path) {
-        let code = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
+        let code = before_tests(text);
         // clap makes the help from doc comments.
         let has_help = ["Parser", "Subcommand", "Args"].iter().any(|it| derives(code, it));
         let help = code.lines().filter(|line| has_help && line.trim_start().starts_with("///"));
@@ -97,23 +99,23 @@ fn is_prose(string: &str) -> bool {
     string.contains(' ') || string.starts_with(char::is_uppercase)
 }
 
-/// The string literals of Rust code, with continued lines joined.
+/// The values of the string literals of Rust code.
 fn rust_strings(code: &str) -> Vec<String> {
-    let (mut strings, mut rest) = (vec![], code);
-    while let Some(next) = rest.chars().next() {
-        let length = if rest.starts_with("//") {
-            rest.find('\n').unwrap_or(rest.len())
-        } else if let Some(quote) = ["'\"'", "'\\\"'"].iter().find(|it| rest.starts_with(**it)) {
-            quote.len()
-        } else if next == '"' {
-            let end = string_end(rest);
-            strings.push(rest[..end].trim_matches('"').split("\\\n").map(str::trim_start).collect());
-            end
-        } else {
-            next.len_utf8()
-        };
-        rest = &rest[length..];
-    }
+    let mut strings = vec![];
+    visit_levels(&tokens(code), &mut |tokens| {
+        // The lexer turns a doc comment into the attribute `doc = "..."`.
+        if matches!(tokens, [key, equals, _] if is(key, "doc") && is(equals, "=")) {
+            return;
+        }
+
+        for token in tokens {
+            if let TokenTree::Literal(literal) = token
+                && let Lit::Str(string) = Lit::new(literal.clone())
+            {
+                strings.push(string.value());
+            }
+        }
+    });
     strings
 }
 
