@@ -3,6 +3,7 @@
 use super::ScriptedOutcome;
 use super::holder::Holder;
 use super::script::CLOUD;
+use engine_world::{goes_to_bmc, wrong_password};
 use policies::*;
 
 /// From power-on to the first heartbeat.
@@ -155,32 +156,9 @@ impl Machine {
 
     /// How an effect on this machine usually ends.
     pub(super) fn ending(&self, effect: &Effect, described: &Node) -> ScriptedOutcome {
-        let by_power = match effect.action {
-            Action::ShutDown { .. }
-            | Action::Diagnose { .. }
-            | Action::PowerOff { .. }
-            | Action::PowerOn { .. }
-            | Action::Interrupt { .. } => true,
-            Action::Revoke { .. }
-            | Action::StopService { .. }
-            | Action::StartService { .. }
-            | Action::ClosePort { .. }
-            | Action::Snapshot { .. }
-            | Action::Attach { .. }
-            | Action::OpenPort { .. }
-            | Action::AttachVif { .. }
-            | Action::Claim { .. }
-            | Action::Clean { .. }
-            | Action::Preempt { .. }
-            | Action::Block { .. }
-            | Action::Unblock { .. }
-            | Action::MakeVolume { .. }
-            | Action::Restore { .. }
-            | Action::SetBoot { .. } => false,
-        };
         let is_wrong = |device: &FenceDevice| matches!(device, FenceDevice::Ipmi { password, .. } if self.password.as_ref().is_some_and(|it| it != password));
         let needs_all_outlets = !matches!(effect.action, Action::PowerOn { .. });
-        match (by_power, self.bmc) {
+        match (goes_to_bmc(&effect.action), self.bmc) {
             (true, _) if needs_all_outlets && !self.dark_outlets.is_empty() => {
                 let what = format!("{} does not answer", self.dark_outlets.join(", "));
                 ScriptedOutcome {
@@ -189,8 +167,7 @@ impl Machine {
                 }
             }
             (true, BmcFaultMode::Lies | BmcFaultMode::Honest) if described.fencing.iter().any(is_wrong) => {
-                let refusal = Refusal::NotAdmitted("wrong password".to_owned());
-                ScriptedOutcome { after: Some(50), outcome: Some(Outcome::Refused(refusal)) }
+                ScriptedOutcome { after: Some(50), outcome: Some(Outcome::Refused(wrong_password())) }
             }
             (true, BmcFaultMode::Dead) => {
                 let what = format!("the BMC of {} does not answer", effect.action.node());

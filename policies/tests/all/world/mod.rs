@@ -6,6 +6,7 @@ mod holder;
 mod machine;
 mod script;
 
+use engine_world::EventQueue;
 use machine::Machine;
 use policies::detect::watch::{Watch, WatchChange, WatchSlot};
 use policies::*;
@@ -18,6 +19,8 @@ const SETTLED: u64 = 5_000;
 const ELECTION: u64 = 1_000;
 const BEAT: u64 = 250;
 const MESSAGE: u64 = 1;
+/// From a proposal to its commit, unless the script says otherwise.
+const COMMIT: u64 = 2;
 /// Time between two ticks: fine while something happens, coarse when nothing does.
 const TICK: u64 = 10;
 const TICK_QUIET: u64 = 100;
@@ -39,7 +42,7 @@ enum Event {
         from: MemberId,
         ticket: u64,
         command: Command,
-        by: String,
+        by: Actor,
     },
     Answered {
         to: MemberId,
@@ -109,8 +112,7 @@ struct World {
     now: u64,
     /// By how much all wall clocks have been advanced.
     wall_ahead: u64,
-    queue: BTreeMap<(u64, u64), Event>,
-    queued: u64,
+    queue: EventQueue<Event>,
     /// The committed state, applied once more beside the engines to learn what each entry did.
     truth: ClusterState,
     backup: Option<ClusterState>,
@@ -124,12 +126,10 @@ struct World {
     findings: Vec<(String, Finding)>,
     /// Questions to providers, which are answered at the next tick.
     checks: Vec<(MemberId, Check)>,
-    commit_delay: u64,
     /// What members propose is lost.
     log_loses: bool,
     /// While the leader has no quorum: the entries that wait for one.
     uncommitted: Option<Vec<Event>>,
-    last_commit: u64,
     busy_until: u64,
     reasons: BTreeMap<Subject, BTreeSet<String>>,
     /// What `reasons` was made from.
@@ -142,8 +142,7 @@ impl World {
         let mut world = World {
             now: 0,
             wall_ahead: 0,
-            queue: BTreeMap::new(),
-            queued: 0,
+            queue: EventQueue::new(COMMIT),
             truth: ClusterState { level: Level::NEWEST, ..ClusterState::default() },
             backup: None,
             leader: None,
@@ -153,10 +152,8 @@ impl World {
             endings: vec![],
             findings: vec![],
             checks: vec![],
-            commit_delay: 2,
             log_loses: false,
             uncommitted: None,
-            last_commit: 0,
             busy_until: QUIET_AFTER,
             reasons: BTreeMap::new(),
             waiting: BTreeMap::new(),
@@ -178,8 +175,7 @@ impl World {
     }
 
     fn at(&mut self, time: u64, event: Event) {
-        self.queued += 1;
-        self.queue.insert((time.max(self.now), self.queued), event);
+        self.queue.add(time.max(self.now), event);
     }
 
     fn after(&mut self, delay: u64, event: Event) {
@@ -201,15 +197,13 @@ impl World {
     fn run(&mut self, end: u64) -> Result<(), String> {
         let mut tick = 0;
         while self.now < end {
-            match self.queue.first_key_value().map(|((time, _), _)| *time) {
-                Some(time) if time <= tick => {
+            match self.queue.pop_until(tick) {
+                Some((time, event)) => {
                     self.move_on(time);
-                    if let Some((_, event)) = self.queue.pop_first() {
-                        self.happen(event)?;
-                        self.follow_nodes()?;
-                    }
+                    self.happen(event)?;
+                    self.follow_nodes()?;
                 }
-                Some(_) | None => {
+                None => {
                     self.move_on(tick);
                     self.tick();
                     tick += if self.now < self.busy_until { TICK } else { TICK_QUIET };
@@ -330,7 +324,7 @@ impl World {
     fn carry_out(&mut self, id: MemberId, output: Output) {
         match output {
             Output::Propose { ticket, command } => {
-                let by = format!("member/{id}");
+                let by = Actor::Member(id);
                 self.commit_in_turn(Event::Commit { from: id, ticket, command, by });
             }
             Output::Execute { effect, limit, .. } => self.execute(id, effect, limit),
@@ -373,10 +367,8 @@ impl World {
         }
     }
 
-    /// The log keeps the order in which its leader proposed.
     fn commit_in_turn(&mut self, commit: Event) {
-        self.last_commit = (self.now + self.commit_delay).max(self.last_commit);
-        self.at(self.last_commit, commit);
+        self.queue.add_commit(self.now, commit);
     }
 
     fn happen(&mut self, event: Event) -> Result<(), String> {
@@ -437,8 +429,8 @@ impl World {
     }
 
     /// An entry reaches the log, unless its proposer has lost the right to propose.
-    fn commit(&mut self, from: MemberId, ticket: u64, command: Command, by: String) {
-        let by_member = by.starts_with("member/");
+    fn commit(&mut self, from: MemberId, ticket: u64, command: Command, by: Actor) {
+        let by_member = matches!(by, Actor::Member(_));
         if by_member && self.members.get(&from).is_none_or(|member| !member.up) {
             return;
         }

@@ -4,17 +4,13 @@ use super::holder::HolderProcess;
 use super::{Event, SECOND, System, World};
 use crate::checks;
 use crate::site::{SCRATCH, SiteKind, number_of};
+use engine_world::{goes_to_bmc, wrong_password};
 use policies::detect::watch::WatchChange;
 use policies::*;
 
 const BOOT: u64 = 40 * SECOND;
 const SHUTDOWN: u64 = 8 * SECOND;
 const NO_PROOF: &str = "it lists no sessions";
-
-fn goes_to_bmc(action: &Action) -> bool {
-    use Action::*;
-    matches!(action, ShutDown { .. } | Diagnose { .. } | PowerOff { .. } | PowerOn { .. } | Interrupt { .. })
-}
 
 impl World {
     pub(super) fn begin_effect(&mut self, effect: Effect, limit: Millis) {
@@ -43,7 +39,7 @@ impl World {
         let is_lost = |volume: &VolumeId| self.lost_scratch && volume.as_str() == SCRATCH;
         match (&effect.action, fault) {
             (_, Some(FenceFault::Unreachable)) => Some(Refusal::Unreachable("the BMC".to_owned())),
-            (_, Some(_)) => Some(Refusal::NotAdmitted("wrong password".to_owned())),
+            (_, Some(_)) => Some(wrong_password()),
             (
                 Action::Revoke { volume, .. }
                 | Action::Attach { volume, .. }

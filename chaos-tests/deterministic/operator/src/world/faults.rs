@@ -144,13 +144,13 @@ impl World {
     /// The member stands in for its successor, which has heard the same.
     pub(crate) fn change_leader(&mut self) {
         self.note(|| "the leader is lost".to_owned());
-        self.queue.retain(|_, event| !matches!(event, Event::Commit { ticket: Some(_), .. }));
+        self.queue.retain(|event| !matches!(event, Event::Commit { ticket: Some(_), .. }));
         self.feed(Input::Leader { leader: None });
         self.elect();
     }
 
     fn elect(&mut self) {
-        self.queue.retain(|_, event| !matches!(event, Event::Elected));
+        self.queue.retain(|event| !matches!(event, Event::Elected));
         let delay = self.dice.between(100, 2 * SECOND);
         self.after(delay, Event::Elected);
     }
@@ -159,7 +159,7 @@ impl World {
     pub(super) fn restart(&mut self) {
         self.note(|| "the member restarts".to_owned());
         self.queue
-            .retain(|_, event| matches!(event, Event::Booted(..) | Event::ShutDown(..) | Event::HoldersPoll));
+            .retain(|event| matches!(event, Event::Booted(..) | Event::ShutDown(..) | Event::HoldersPoll));
         self.boots += 1;
         self.engine = Engine::new(ME, BootId(self.boots), "room");
         self.watched.clear();

@@ -15,6 +15,7 @@ pub(crate) use machine::{Machine, System};
 use crate::checks::{self, Violation};
 use crate::site::{HOT_SPARE, NODES, SiteKind, number_of};
 use crate::{Dice, SiteInventory, name};
+use engine_world::{EventKey, EventQueue};
 use policies::*;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -83,15 +84,12 @@ pub(crate) struct World {
     release: Level,
     boots: u64,
     watched: BTreeMap<NodeId, watch::WatchModel>,
-    queue: BTreeMap<(u64, u64), Event>,
-    queued: u64,
-    commit_delay: u64,
-    last_commit: u64,
+    queue: EventQueue<Event>,
     last_change: u64,
     last_tick: u64,
     last_poll: u64,
     /// The key of [`Event::HoldersPoll`] in the queue.
-    holders_poll: Option<(u64, u64)>,
+    holders_poll: Option<EventKey>,
 }
 
 /// A failover that cannot go on writes such events for ever, so they do not keep the ticks fine.
@@ -132,10 +130,7 @@ impl World {
             release,
             boots: 0,
             watched: BTreeMap::new(),
-            queue: BTreeMap::new(),
-            queued: 0,
-            commit_delay: *dice.one_of(&[2, 20, 300]),
-            last_commit: 0,
+            queue: EventQueue::new(*dice.one_of(&[2, 20, 300])),
             last_change: 0,
             last_tick: 0,
             last_poll: 0,
@@ -225,9 +220,8 @@ impl World {
             let is_raced = self.machines.iter().any(|it| it.started_itself && it.system == System::Booting);
             let pause = (2 * self.last_tick.saturating_sub(self.last_change)).max(TICK_MIN);
             let tick = self.last_tick + if is_raced { pause.min(TICK_BOOTING) } else { pause };
-            let next = self.queue.first_entry().filter(|it| it.key().0 <= tick.min(end));
-            match next.map(|it| it.remove_entry()) {
-                Some(((at, _), event)) => {
+            match self.queue.pop_until(tick.min(end)) {
+                Some((at, event)) => {
                     self.advance(at);
                     self.happen(event);
                 }
@@ -258,12 +252,12 @@ impl World {
     /// Until the member leads, and nothing is on its way into the log.
     pub(crate) fn await_log(&mut self) -> bool {
         let is_commit = |event: &Event| matches!(event, Event::Commit { .. });
-        self.run_until(MINUTE, |it| it.engine.leads().is_some() && !it.queue.values().any(is_commit))
+        self.run_until(MINUTE, |it| it.engine.leads().is_some() && !it.queue.iter().any(is_commit))
     }
 
     /// The failover that is on its way into the log, if there is one.
     pub(crate) fn beginning(&self) -> Option<PlanId> {
-        let mut commits = self.queue.values().filter(|it| matches!(it, Event::Commit { .. }));
+        let mut commits = self.queue.iter().filter(|it| matches!(it, Event::Commit { .. }));
         let ahead = commits.position(|it| {
             matches!(it, Event::Commit { command: Command::Lead { step: Step::Begin(_), .. }, .. })
         })?;
@@ -276,8 +270,7 @@ impl World {
     }
 
     fn send(&mut self, by: Actor, command: Command, ticket: Option<u64>) {
-        self.last_commit = (self.now + self.commit_delay).max(self.last_commit);
-        self.after(self.last_commit - self.now, Event::Commit { by, command, ticket });
+        self.queue.add_commit(self.now, Event::Commit { by, command, ticket });
     }
 
     /// An order that the documentation tells an operator to give.
@@ -324,8 +317,7 @@ impl World {
     }
 
     fn after(&mut self, delay: u64, event: Event) {
-        self.queued += 1;
-        self.queue.insert((self.now + delay, self.queued), event);
+        self.queue.add(self.now + delay, event);
     }
 
     fn happen(&mut self, event: Event) {

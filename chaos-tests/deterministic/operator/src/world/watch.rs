@@ -79,15 +79,14 @@ impl World {
     /// Makes sure that the holders poll at about this time, or earlier.
     fn poll_holders_by(&mut self, time: u64) {
         let time = time.max(self.now + POLL_DELAY);
-        if self.holders_poll.is_some_and(|(due, _)| due <= time) {
+        if self.holders_poll.is_some_and(|poll| poll.time <= time) {
             return;
         }
 
         if let Some(later) = self.holders_poll {
-            self.queue.remove(&later);
+            self.queue.cancel(later);
         }
-        self.after(time - self.now, Event::HoldersPoll);
-        self.holders_poll = Some((time, self.queued));
+        self.holders_poll = Some(self.queue.add(time, Event::HoldersPoll));
     }
 
     /// Each holder follows its order. It reports if `is_due`, or if the leader needs that; true if one has.
@@ -117,8 +116,8 @@ impl World {
     }
 
     fn holder_report(&mut self, number: usize) -> HolderReport {
-        self.queued += 1;
-        let (sequence, seen, machine) = (self.queued, self.state.applied, self.machine_mut(number));
+        let (sequence, seen, machine) =
+            (self.queue.next_number(), self.state.applied, self.machine_mut(number));
         HolderReport {
             boot: BootId(machine.starts),
             machine: MachineId(u32::try_from(number).into_iter().collect()),

@@ -19,7 +19,7 @@ fn forced(world: &World, order: Command) -> Result<Command, String> {
     let leader = world.leader.and_then(|leader| Some((leader, world.members.get(&leader)?)));
     let (leader, member) = leader.ok_or("nobody leads who could tell what is covered")?;
     let view = member.engine.view(world.clock(leader));
-    let proposal = Proposal { at: world.wall(), by: "admin".to_owned(), command: order.clone() };
+    let proposal = Proposal { at: world.wall(), by: "admin".into(), command: order.clone() };
     let gaps: Vec<String> =
         coverage_losses(&world.truth, &view, &proposal).iter().map(ToString::to_string).collect();
     Ok(if gaps.is_empty() { order } else { Command::Forced { order: Box::new(order), gaps } })

@@ -1,0 +1,141 @@
+//! What a script lets happen to a member or a machine.
+
+use super::*;
+
+pub(in crate::world) fn member(world: &mut World, id: MemberId, what: &[&str]) -> Result<(), String> {
+    let (now, truth) = (world.now, world.truth.clone());
+    let all = world.machines.keys().cloned().collect();
+    let Some(member) = world.members.get_mut(&id) else { return Err(String::new()) };
+    match what {
+        ["dies"] => {
+            member.up = false;
+            if world.leader == Some(id) {
+                world.elected(None);
+                if let Some(next) = world.up().first() {
+                    world.after(ELECTION, Event::Elected(*next));
+                }
+            }
+        }
+        ["restarts"] => {
+            let domain = format!("rack {id}");
+            let _replaced = std::mem::replace(member, Member::new(id, member.life + 1, now, &domain));
+            let voters: Vec<MemberId> = world.members.keys().copied().collect();
+            world.feed(id, Input::Installed(Box::new(truth)));
+            world.feed(id, Input::Voters(voters));
+            if world.leader == Some(id) {
+                world.elected(None);
+                world.after(ELECTION, Event::Elected(id));
+            } else {
+                world.feed(id, Input::Leader { leader: world.leader });
+            }
+        }
+        ["is", "an", "old", "copy"] => {
+            world.up().into_iter().for_each(|to| world.feed(to, Input::Unfit(vec![id])));
+        }
+        ["votes", "again"] => world.up().into_iter().for_each(|to| world.feed(to, Input::Unfit(vec![]))),
+        ["lags"] => member.lags = true,
+        ["catches", "up"] => {
+            member.lags = false;
+            world.feed(id, Input::Installed(Box::new(truth)));
+        }
+        ["reports", "are", "held", "up"] => member.held_up = Some(vec![]),
+        ["reports", "arrive"] => {
+            for report in member.held_up.take().unwrap_or_default() {
+                world.broadcast(id, report);
+            }
+        }
+        ["is", "cut", "off"] => member.cut_off = all,
+        ["is", "cut", "off", "from", node] => {
+            member.cut_off.insert(parse(node)?);
+        }
+        ["cannot", "ask", node] => {
+            member.cannot_ask.insert(parse(node)?, ProbeFault::NoRoute);
+        }
+        ["may", "not", "ping", node] => {
+            member.cannot_ask.insert(parse(node)?, ProbeFault::PingNotPermitted);
+        }
+        ["recovers"] => {
+            member.cut_off.clear();
+            member.cannot_ask.clear();
+        }
+        _ => return Err(String::new()),
+    }
+    Ok(())
+}
+
+/// Another member leads from now on. `late`: entries that the old leader proposed reach the log after the take-over.
+pub(super) fn move_leadership(world: &mut World, to: MemberId, late: bool) {
+    let is_open = |event: &Event| matches!(event, Event::Commit { by: Actor::Member(_), .. });
+    let open: Vec<Event> = world.queue.take(is_open);
+    world.queue.restart_commits(world.now);
+    world.elected(Some(to));
+    for event in open {
+        match event {
+            event if late => world.commit_in_turn(event),
+            Event::Commit { from, ticket, .. } => world.after(0, Event::Answered { to: from, ticket }),
+            _ => {}
+        }
+    }
+}
+
+pub(super) fn machine(world: &mut World, node: &NodeId, what: &[&str]) -> Result<(), String> {
+    let now = world.now;
+    let Some(machine) = world.machines.get_mut(node) else { return Err(String::new()) };
+    let mut gasp = None;
+    match what {
+        ["hangs"] => machine.life = SystemState::Mute,
+        ["agent" | "service", "dies"] => machine.life = SystemState::Kernel,
+        ["panics"] => gasp = Some(DownReport::Panic),
+        ["shuts", "down"] => gasp = Some(DownReport::Shutdown),
+        ["loses", "power"] => machine.lose_power(),
+        ["loses", "power", "with", "its", "bmc"] => {
+            machine.lose_power();
+            machine.bmc = BmcFaultMode::Dead;
+        }
+        ["returns"] => {
+            (machine.power, machine.life, machine.gasp) = (true, SystemState::Beats, None);
+            let carried = world.truth.instances.values().find(|record| record.node == *node);
+            machine.epoch = carried.map_or(machine.epoch, |record| record.epoch);
+        }
+        ["disk", "stalls"] => machine.disk_stalled = Some(now),
+        ["disk", "recovers"] => machine.disk_stalled = None,
+        ["second", "path", "is", "cut"] => machine.paths = vec![0],
+        ["second", "path", "works"] => machine.paths = vec![0, 1],
+        ["outlet", plug, "is", "dark"] => machine.dark_outlets.push(format!("pdu/{plug}")),
+        ["bmc", "dies"] => machine.bmc = BmcFaultMode::Dead,
+        ["bmc", "recovers"] => machine.bmc = BmcFaultMode::Honest,
+        ["bmc", "reads", "off"] => (machine.bmc, machine.claims_off) = (BmcFaultMode::Lies, true),
+        ["bmc", "check", "passes"] => machine.check = DeviceCheck::default(),
+        ["bmc", "check", "finds", fault] => {
+            let fault = serde_json::from_value((*fault).into()).map_err(|e| e.to_string())?;
+            let blocks = fault != FenceFault::BootOverride;
+            machine.check.findings =
+                vec![FenceFinding { blocks, ..FenceFinding::blocking(fault, "scripted") }];
+        }
+        ["bmc", "lists", "no", "boot", "targets"] => machine.check.boot_unlisted = true,
+        ["bmc", "resolves", "to", peer] => machine.check.peer = Some((*peer).to_owned()),
+        ["is", "checked"] => {
+            world.feed(world.leader.ok_or("no leader")?, Input::FenceCheckOrdered { node: node.clone() });
+        }
+        ["holder", rest @ ..] => machine.holder.as_mut().ok_or("no holder")?.script(rest, Millis(now))?,
+        ["http", result @ ("fails" | "works")] => machine.http_fails = *result == "fails",
+        ["reboots"] => {
+            (machine.power, machine.life, machine.starts) = (true, SystemState::Beats, machine.starts + 1);
+        }
+        ["bmc", "wants", password] => machine.password = Some(Sealed((*password).to_owned())),
+        ["bmc", "lies"] => machine.bmc = BmcFaultMode::Lies,
+        ["will", "not", "boot"] => machine.boots = false,
+        ["will", "boot"] => machine.boots = true,
+        ["will", "not", "kexec"] => machine.kexecs = false,
+        _ => return Err(what.join(" ")),
+    }
+    if let Some(machine) = world.machines.get_mut(node).filter(|_| gasp.is_some()) {
+        machine.gasp = gasp;
+        let beat = machine.heartbeat(now);
+        world.beat(node, &beat);
+        if let Some(machine) = world.machines.get_mut(node) {
+            machine.life = SystemState::Mute;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,73 @@
+//! Prints the leader's answers to an operator's questions.
+
+use super::*;
+
+fn leaders_view(world: &World) -> Result<View, String> {
+    let leader = world.leader.ok_or("no leader")?;
+    Ok(world.members.get(&leader).ok_or("no leader")?.engine.view(world.clock(leader)))
+}
+
+/// Prints the leader's answer to `hactl verify`.
+pub(super) fn verify(world: &mut World) -> Result<(), String> {
+    let differences = policies::query::record_check::differences(&world.truth, &leaders_view(world)?);
+    if differences.is_empty() {
+        world.say("stat", "no difference");
+    }
+    for difference in differences {
+        world.say("stat", &format!("{} {} -> {}", difference.about, difference.what, difference.next));
+    }
+    Ok(())
+}
+
+/// Prints the condition of each service, and the problems that concern an instance or a copied server.
+pub(super) fn status(world: &mut World) -> Result<(), String> {
+    use policies::query::problems::{MemberFacts, ProblemCode, problems};
+
+    let view = leaders_view(world)?;
+    let state = world.truth.clone();
+    for (name, record) in &state.instances {
+        if let Some(health) = state.service_health(record) {
+            world.say("stat", &format!("{name} is {}", health.condition));
+        }
+    }
+
+    let all = problems(&state, &view, &Coverage::of(&state, &view), &MemberFacts::default());
+    for problem in all.iter().filter(|it| it.instance.is_some() || it.code == ProblemCode::SecondHolder) {
+        let next = problem.next.as_ref().map(|next| format!(". Next: {next}")).unwrap_or_default();
+        let (severity, code) = (variant(&problem.severity), variant(&problem.code));
+        world.say("stat", &format!("{severity} [{code}] {}{next}", problem.text));
+    }
+    Ok(())
+}
+
+/// Prints the leader's answer to `hactl coverage`.
+pub(super) fn coverage(world: &mut World, with_dead_bmc: bool) -> Result<(), String> {
+    let view = leaders_view(world)?;
+    let coverage = Coverage::of(&world.truth, &view);
+    for (name, cover) in &coverage.instances {
+        let text = match (cover, coverage.last_resorts.get(name)) {
+            (_, Some(it)) => format!("{it}; {}", policies::query::problems::last_resort_advice(it)),
+            (Cover::Spare(spare) | Cover::Lesser { spare, .. }, None) => spare.to_string(),
+            (Cover::Moving(plan), None) => plan.to_string(),
+            (Cover::Uncovered(why), None) => format!("[{}] {why}", variant(why)),
+        };
+        let kind = if matches!(cover, Cover::Uncovered(_)) { "wait" } else { "cov" };
+        world.say(kind, &format!("{name}: {text}"));
+    }
+    for name in coverage.instances.keys().filter(|_| with_dead_bmc) {
+        let needs = coverage.needs_power_off.get(name).into_iter().flatten();
+        needs.for_each(|need| world.say("cov", &format!("{name}: {need}")));
+        if coverage.survives_dead_bmc(name) {
+            world.say("cov", &format!("{name} survives a dead BMC"));
+        }
+    }
+    for name in &coverage.stopped {
+        world.say("cov", &format!("{name}: stopped"));
+    }
+    for (domain, held) in
+        coverage.losses.iter().filter_map(|(domain, loss)| Some((domain, loss.held.as_ref()?)))
+    {
+        world.say("cov", &format!("{domain}: {held}"));
+    }
+    Ok(())
+}
