@@ -17,9 +17,12 @@ use demo::harness::clock::now;
 use demo::harness::error::HarnessError;
 use demo::harness::moment::{Moment, StepKind};
 use demo::harness::wait::WaitStatus;
+use ha_api::types::NodeDetail;
 use nix::sys::signal::Signal;
 use openstack::{FixedIp, ProvisionState};
-use policies::{Epoch, NodeId, NodeState, Plan, PlanId, ProofMethod, Wall, causes};
+use policies::{
+    Check, CheckResult, Epoch, Finding, NodeId, NodeState, Plan, PlanId, ProofMethod, Wall, causes,
+};
 use std::collections::BTreeSet;
 use std::fmt;
 use std::path::Path;
@@ -318,11 +321,13 @@ async fn spare_claimed(site: &Site, moving: PendingMove) -> Result<String, Harne
     let moved = async {
         site.members
             .look(&format!("{next} to be known as claimed"), async || {
-                let said = cluster.hactl(["node", "show", next.as_str()]).await?;
-                Ok(if said.contains("it is claimed") {
-                    WaitStatus::There(())
-                } else {
-                    WaitStatus::NotYet(said)
+                let detail: NodeDetail = cluster.get("query the spare", &format!("/v1/nodes/{next}")).await?;
+                let is_taken = |it: &CheckResult| {
+                    matches!((&*it.check, &it.finding), (Check::Free(_), Finding::Faulty(_)))
+                };
+                Ok(match detail.checks.iter().any(is_taken) {
+                    true => WaitStatus::There(()),
+                    false => WaitStatus::NotYet(format!("{:?}", detail.checks)),
                 })
             })
             .await?;
