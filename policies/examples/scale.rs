@@ -58,7 +58,8 @@ fn healthy(nodes: usize) -> ClusterState {
     for first in (0..nodes).step_by(OBJECTS_MAX) {
         let command = Command::ApplyInventory(Box::new(documents(first..nodes.min(first + OBJECTS_MAX))));
         let mut part = ClusterState::default();
-        part.apply(LogIndex(0), &Proposal { at: Wall(0), by: String::new(), command }).expect("an inventory");
+        part.apply(LogIndex(0), &Proposal { at: Wall(0), by: Actor::default(), command })
+            .expect("an inventory");
         state.nodes.extend(part.nodes.iter().map(|(name, it)| (name.clone(), it.clone())));
         state.instances.extend(part.instances.iter().map(|(name, it)| (name.clone(), it.clone())));
         state.providers = part.providers;
@@ -124,7 +125,7 @@ impl Member {
 
     fn commit(&mut self, command: Command) {
         self.index += 1;
-        let proposal = Proposal { at: Wall(self.now), by: "bench".to_owned(), command };
+        let proposal = Proposal { at: Wall(self.now), by: "bench".into(), command };
         self.input(Input::Applied { index: LogIndex(self.index), proposal });
     }
 }

@@ -18,11 +18,12 @@ pub(crate) mod policy_versions;
 mod users;
 mod webhook;
 
-use crate::apply::events::{ABOUT_MAX, Events};
+use crate::apply::events::Events;
+use crate::event::{Applied, EventKind};
 use crate::model::*;
 use crate::state::*;
-use serde_json::json;
-use std::collections::BTreeSet;
+use crate::util::invariant::invariant;
+use std::sync::Arc;
 use vocabulary::*;
 
 impl ClusterState {
@@ -47,160 +48,173 @@ impl ClusterState {
             return Err(Rejected::BadValue { what: "the command".to_owned(), why });
         }
         let mut events = Events::new(index, proposal.at);
-        self.apply_command(&mut events, proposal.by.as_str(), &proposal.command)?;
+        self.apply_command(&mut events, &proposal.by, &proposal.command)?;
         Ok(Applied { events: events.list })
     }
 
-    fn apply_command(&mut self, events: &mut Events, by: &str, command: &Command) -> Result<(), Rejected> {
-        self.admit_command(&Order::new(by, "", events.at), command)?;
+    /// A table: each command has its function.
+    fn apply_command(&mut self, events: &mut Events, by: &Actor, command: &Command) -> Result<(), Rejected> {
+        let at = events.at;
+        let order = |reason: &str| Order::new(by, reason, at);
+        self.admit_command(&order(""), command)?;
+
         match command {
-            Command::Note { text } => {
-                events.push(&[], "note", json!({ "by": by, "text": text }), format!("{by}: {text}"));
-            }
-            Command::ApplyInventory(documents) => {
-                let mut next = self.clone();
-                events.list = next.apply_inventory(events.index, events.at, by, documents)?;
-                events.push_protection_changes(self, &next);
-                for instance in &documents.instances {
-                    next.drop_obsolete_restart(events, instance);
-                }
-                *self = next;
-            }
-            Command::Chunk { after, documents, last } => {
-                let mut staged = self.staged_with(*after, (events.index, documents.clone()))?;
-                if *last {
-                    let mut all = Documents::default();
-                    staged.drain(..).for_each(|(_, chunk)| all.append(Documents::clone(&chunk)));
-                    self.apply_command(events, by, &Command::ApplyInventory(Box::new(all)))?;
-                }
-                self.staged = staged;
-            }
-            Command::Delete { what, reason } => {
-                self.delete(events, what, Order::new(by, reason, events.at))?;
-            }
-            Command::Forced { order, gaps } => {
-                if !order.can_be_forced() {
-                    let what = "forced command".to_owned();
-                    let why = "only a command that can reduce coverage can be forced".to_owned();
-                    return Err(Rejected::BadValue { what, why });
-                }
-                self.apply_command(events, by, order)?;
-                let about: BTreeSet<String> =
-                    events.list.iter().flat_map(|event| &event.about).cloned().collect();
-                let about: Vec<String> = about.into_iter().take(ABOUT_MAX).collect();
-                events.push(
-                    &about,
-                    "forced",
-                    json!({ "by": by, "gaps": gaps }),
-                    format!("{by} forced this change, although it reduces coverage: {}", gaps.join("; ")),
-                );
-            }
-            Command::SetPolicy { name, policy, check, reason } => {
-                self.check_version(name, *check)?;
-                let order = Order::new(by, reason, events.at);
-                let mut next = self.clone();
-                let changes = next.revise(name, policy, events.index, order)?;
-                next.select_policies()?;
-                next.check_disks()?;
-                events.push(
-                    &[format!("policy/{name}")],
-                    "policy_set",
-                    json!({ "by": by, "policy": name, "changes": changes, "reason": reason }),
-                    format!("{by} set policy {name} ({changes}): {reason}"),
-                );
-                events.push_protection_changes(self, &next);
-                *self = next;
-            }
-            Command::DeletePolicy { name, check, reason } => {
-                self.check_version(name, *check)?;
-                let order = Order::new(by, reason, events.at);
-                self.delete_policy(name, events.index, order)?;
-                events.push(
-                    &[format!("policy/{name}")],
-                    "policy_deleted",
-                    json!({ "by": by, "policy": name, "reason": reason }),
-                    format!("{by} deleted policy {name}: {reason}"),
-                );
-            }
-            Command::Arm { reason } => self.arm(events, by, true, reason, None),
-            Command::Disarm { reason, until } => self.arm(events, by, false, reason, *until),
-            Command::TookOver { member, boot } => {
-                self.staged.clear();
-                let epoch = LeaderEpoch(events.index.0);
-                self.leadership = Some(Leadership { epoch, member: *member, boot: *boot });
-                events.push(
-                    &[format!("member/{member}")],
-                    "leader_elected",
-                    json!({ "member": member, "epoch": epoch }),
-                    format!("{member} became leader ({epoch})"),
-                );
-            }
-            Command::Cancel { plan, reason } => self.cancel(events, by, *plan, reason)?,
-            Command::Abort { plan, reason } => {
-                self.abort(events, *plan, &Order::new(by, reason, events.at))?;
-            }
-            Command::ConfirmStep { plan, token, reason } => {
-                self.confirm_step(events, (*plan, *token), &Order::new(by, reason, events.at))?;
-            }
-            Command::Stop { instance, reason } => {
-                self.stop(events, instance, &Order::new(by, reason, events.at))?;
-            }
-            Command::Start { instance, reason } => {
-                self.start(events, instance, Order::new(by, reason, events.at))?;
-                self.require_inspection(instance, events.index);
-            }
-            Command::Restart { instance, unit, reason } => {
-                self.restart(events, instance, unit.as_ref(), &Order::new(by, reason, events.at))?;
-            }
-            Command::Rename { node, to, reason } => {
-                let mut next = self.clone();
-                next.rename(events, node, to, &Order::new(by, reason, events.at))?;
-                *self = next;
-            }
-            Command::Withdraw { request, reason } => {
-                self.withdraw(events, request, &Order::new(by, reason, events.at))?;
+            // The cluster
+            Command::Note { text } => push_note(events, by, text),
+            Command::Arm { reason } => self.arm(events, order(reason)),
+            Command::Disarm { reason, until } => {
+                self.disarm(events, Order { until: *until, ..order(reason) })
             }
             Command::MarkUnverified { reason } => self.mark_unverified(events, by, reason)?,
-            Command::Adopt { instance, node, epoch, reason } => {
-                self.adopt(events, (instance, node, *epoch), &Order::new(by, reason, events.at))?;
-            }
-            Command::Restore { instance, backup, in_place, reason } => {
-                self.restore(events, instance, *backup, *in_place, Order::new(by, reason, events.at))?;
-            }
-            Command::OfferDisk { node, to, reason } => {
-                self.offer_disk(events, node, *to, Order::new(by, reason, events.at))?;
-            }
-            Command::VerifyDisk { instance, repair, reason } => {
-                self.verify_disk(events, instance, *repair, &Order::new(by, reason, events.at))?;
-            }
-            Command::CheckProvider { provider, reason } => {
-                self.check_provider(events, provider, &Order::new(by, reason, events.at))?;
-            }
             Command::Webhook(change) => self.change_webhook(events, by, change)?,
-            Command::Disk { node, report } => self.apply_disk_report(events, node, report)?,
             Command::Access(change) => self.change_access(events, by, change)?,
             Command::Retire { member } => self.retire(events, by, *member),
-            Command::Cordon { .. }
-            | Command::Maintain { .. }
-            | Command::Pause { .. }
-            | Command::Evacuate { .. }
-            | Command::Move { .. }
-            | Command::Drain { .. }
-            | Command::Fence { .. }
-            | Command::ConfirmOff { .. }
-            | Command::Approve { .. }
-            | Command::Release { .. }
-            | Command::ManualPower { .. }
-            | Command::Drill { .. }
-            | Command::Backup { .. } => self.apply_order(events, by, command)?,
-            Command::Lead { leader, step } => {
-                let newest = self.leadership.map_or(LeaderEpoch(0), |l| l.epoch);
-                if *leader != newest {
-                    return Err(Rejected::OldLeadership { given: *leader, newest });
-                }
-                self.apply_step(events, step)?;
+            Command::TookOver { member, boot } => self.begin_leadership(events, *member, *boot),
+            Command::Lead { leader, step } => self.apply_lead(events, *leader, step)?,
+            Command::Forced { order, gaps } => self.apply_forced(events, by, order, gaps)?,
+
+            // The inventory and policies
+            Command::ApplyInventory(documents) => self.apply_documents(events, by, documents)?,
+            Command::Chunk { after, documents, last } => {
+                self.apply_chunk(events, by, *after, documents, *last)?
+            }
+            Command::Delete { what, reason } => self.delete(events, what, order(reason))?,
+            Command::Rename { node, to, reason } => {
+                self.on_copy(|next| next.rename(events, node, to, &order(reason)))?
+            }
+            Command::SetPolicy { name, policy, check, reason } => {
+                self.set_policy(events, name, policy, *check, order(reason))?
+            }
+            Command::DeletePolicy { name, check, reason } => {
+                self.remove_policy(events, name, *check, order(reason))?
+            }
+            Command::CheckProvider { provider, reason } => {
+                self.check_provider(events, provider, &order(reason))?
+            }
+
+            // A node
+            Command::Cordon { node, on, reason } => self.cordon(events, by, node, *on, reason.as_ref())?,
+            Command::Maintain { node, reason: Some(reason), until } => {
+                self.begin_maintenance(events, node, Order { until: *until, ..order(reason) })?;
+            }
+            Command::Maintain { node, reason: None, until } => {
+                self.end_maintenance(events, by, node, *until)?
+            }
+            Command::Pause { node, pause, reason, until } => {
+                self.pause(events, node, *pause, Order { until: *until, ..order(reason) })?;
+            }
+            Command::Drain { node, reason, shutdown } => {
+                self.order_drain(events, node, *shutdown, order(reason))?
+            }
+            Command::Fence { node, reason } => self.order_fence(events, node, order(reason))?,
+            Command::ConfirmOff { node, reason } => self.confirm_off(events, node, order(reason))?,
+            Command::Release { node, reason } => self.release(events, node, order(reason))?,
+            Command::ManualPower { node, action, reason } => {
+                self.manual_power(events, node, *action, order(reason))?
+            }
+            Command::Drill { node, reason } => self.order_drill(events, node, order(reason), None)?,
+            Command::OfferDisk { node, to, reason } => self.offer_disk(events, node, *to, order(reason))?,
+            Command::Disk { node, report } => self.apply_disk_report(events, node, report)?,
+
+            // An instance
+            Command::Stop { instance, reason } => self.stop(events, instance, &order(reason))?,
+            Command::Start { instance, reason } => self.start(events, instance, order(reason))?,
+            Command::Restart { instance, unit, reason } => {
+                self.restart(events, instance, unit.as_ref(), &order(reason))?
+            }
+            Command::Evacuate { instance, reason } => {
+                self.order_evacuation(events, instance, order(reason))?
+            }
+            Command::Move { instance, to, reason } => {
+                self.order_move(events, instance, to.as_ref(), order(reason))?
+            }
+            Command::Approve { instance, reason } => self.approve(events, instance, order(reason))?,
+            Command::Backup { instance, reason } => self.back_up(events, by, instance, reason)?,
+            Command::Restore { instance, backup, in_place, reason } => {
+                self.restore(events, instance, *backup, *in_place, order(reason))?;
+            }
+            Command::Adopt { instance, node, epoch, reason } => {
+                self.adopt(events, (instance, node, *epoch), &order(reason))?
+            }
+            Command::VerifyDisk { instance, repair, reason } => {
+                self.verify_disk(events, instance, *repair, &order(reason))?
+            }
+
+            // An order or a failover
+            Command::Withdraw { request, reason } => self.withdraw(events, request, &order(reason))?,
+            Command::Cancel { plan, reason } => self.cancel(events, by, *plan, reason)?,
+            Command::Abort { plan, reason } => self.abort(events, *plan, &order(reason))?,
+            Command::ConfirmStep { plan, token, reason } => {
+                self.confirm_step(events, (*plan, *token), &order(reason))?
             }
         }
+        Ok(())
+    }
+
+    fn apply_forced(
+        &mut self,
+        events: &mut Events,
+        by: &Actor,
+        command: &Command,
+        gaps: &[String],
+    ) -> Result<(), Rejected> {
+        if !command.can_be_forced() {
+            let what = "forced command".to_owned();
+            let why = "only a command that can reduce coverage can be forced".to_owned();
+            return Err(Rejected::BadValue { what, why });
+        }
+
+        self.apply_command(events, by, command)?;
+        events.push_forced(by, gaps);
+        Ok(())
+    }
+
+    fn apply_documents(
+        &mut self,
+        events: &mut Events,
+        by: &Actor,
+        documents: &Documents,
+    ) -> Result<(), Rejected> {
+        let mut next = self.clone();
+        events.list = next.apply_inventory(events.index, events.at, by, documents)?;
+        events.push_protection_changes(self, &next);
+        for instance in &documents.instances {
+            next.drop_obsolete_restart(events, instance);
+        }
+
+        *self = next;
+        Ok(())
+    }
+
+    fn apply_chunk(
+        &mut self,
+        events: &mut Events,
+        by: &Actor,
+        after: Option<LogIndex>,
+        documents: &Arc<Documents>,
+        is_last: bool,
+    ) -> Result<(), Rejected> {
+        let mut staged = self.staged_with(after, (events.index, documents.clone()))?;
+        if is_last {
+            let mut all = Documents::default();
+            for (_, chunk) in staged.drain(..) {
+                all.append(Documents::clone(&chunk));
+            }
+            self.apply_documents(events, by, &all)?;
+        }
+
+        self.staged = staged;
+        Ok(())
+    }
+
+    /// Makes a change that can be rejected halfway. A rejected entry must change nothing.
+    fn on_copy(
+        &mut self,
+        change: impl FnOnce(&mut ClusterState) -> Result<(), Rejected>,
+    ) -> Result<(), Rejected> {
+        let mut next = self.clone();
+        change(&mut next)?;
+        *self = next;
         Ok(())
     }
 
@@ -208,9 +222,22 @@ impl ClusterState {
         self.nodes.get_mut(node).ok_or_else(|| not_found("node", node))
     }
 
+    /// The record of an instance that this entry has already looked up.
+    #[track_caller]
+    fn known_instance_mut(&mut self, name: &InstanceId) -> Option<&mut InstanceRecord> {
+        invariant(
+            self.instances.get_mut(name),
+            "an instance stays in the inventory while an entry is applied",
+        )
+    }
+
     fn plan_mut(&mut self, plan: PlanId) -> Result<&mut Plan, Rejected> {
         self.plans.get_mut(&plan).ok_or_else(|| not_found("failover", &plan))
     }
+}
+
+fn push_note(events: &mut Events, by: &Actor, text: &str) {
+    events.push(&[], EventKind::Note { by: by.clone(), text: text.to_owned() }, format!("{by}: {text}"));
 }
 
 fn enter(plan: &mut Plan, phase: Phase, at: Wall) {

@@ -234,7 +234,7 @@ impl Engine {
             }
             Input::ProbeDone { node, answers } => {
                 let without_after = answers.err().and_then(|fault| {
-                    let (_, policy) = self.state.policy_of_node(&node)?;
+                    let (_, policy) = self.state.policy_for(&node)?;
                     without_probe_after(self.state.nodes.get(&node)?, &policy.policy.detection, fault)
                 });
                 self.observations.record_probe(&node, answers, without_after, now);
@@ -303,7 +303,7 @@ impl Engine {
 
     fn probe(&self, node: &NodeId, now: Mono, outputs: &mut Vec<Output>) {
         let Some(record) = self.state.nodes.get(node) else { return };
-        let Some((_, policy)) = self.state.policy_of_node(node) else { return };
+        let Some((_, policy)) = self.state.policy_for(node) else { return };
 
         let has_lived = record.verdict != Verdict::Unknown || self.observations.fell_silent(node);
         let may_have_failed = has_lived && is_expected_alive(&self.state, record);
@@ -498,7 +498,7 @@ mod tests {
         let text = format!("[[node]]\nname = \"n1\"\n{key}probe = {{ tcp = \"127.0.0.1:22\" }}\n");
         let documents: Documents = toml::from_str(&text).unwrap();
         let command = Command::ApplyInventory(Box::new(documents));
-        let proposal = Proposal { at: Wall(0), by: "test".to_owned(), command };
+        let proposal = Proposal { at: Wall(0), by: "test".into(), command };
         let outputs = engine.handle(Now::default(), Input::Applied { index: LogIndex(index), proposal });
         let watched = |output| if let Output::Watch { node, .. } = output { Some(node) } else { None };
         outputs.into_iter().filter_map(watched).collect()
@@ -541,7 +541,7 @@ mod tests {
         engine.handle(Now::default(), read(Power::On));
         assert!(engine.leader_state.powers.contains_key(&n1));
         let command = Command::Delete { what: Object::Node(n1.clone()), reason: "scrapped".to_owned() };
-        let proposal = Proposal { at: Wall(0), by: "test".to_owned(), command };
+        let proposal = Proposal { at: Wall(0), by: "test".into(), command };
         let outputs = engine.handle(Now::default(), Input::Applied { index: LogIndex(2), proposal });
         assert!(outputs.contains(&Output::Unwatch { node: n1.clone() }), "{outputs:?}");
         // A late reading for a deleted node is ignored.

@@ -11,6 +11,7 @@ pub(crate) mod ledger;
 pub(crate) mod node;
 pub(crate) mod orders;
 pub(crate) mod pairs;
+mod references;
 pub mod select;
 pub(crate) mod service_health;
 pub(crate) mod steps;
@@ -145,8 +146,8 @@ pub struct PolicyRecord {
 impl Default for ClusterState {
     /// The state of a new cluster: disarmed, with the presets.
     fn default() -> Self {
-        let order = Order::new("init", "a new cluster", Wall(0));
-        let preset = Order::new("preset", "a new cluster", Wall(0));
+        let order = Order::new(&"init".into(), "a new cluster", Wall(0));
+        let preset = Order::new(&"preset".into(), "a new cluster", Wall(0));
         let record = |policy| PolicyRecord { policy, version: LogIndex(0), order: preset.clone() };
         ClusterState {
             applied: LogIndex(0),

@@ -39,6 +39,7 @@ use policies::{ClusterState, LeaderEpoch, Level, LogIndex, MemberId, Mono, cause
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -155,6 +156,9 @@ struct StoreParts {
     dir: PathBuf,
 }
 
+/// The store with the receiver of its events, or why it cannot be opened.
+type Opened = Result<(Store, mpsc::UnboundedReceiver<StoreEvent>), OpenError>;
+
 impl Store {
     /// Opens the store in `config.dir`, or creates an empty one if there never was one, and starts serving other members.
     ///
@@ -163,7 +167,7 @@ impl Store {
     ///
     /// # Errors
     /// [`OpenError`], which says what to do. A store that is missing or damaged is never replaced by an empty one.
-    pub async fn open(config: Config) -> Result<(Store, mpsc::UnboundedReceiver<StoreEvent>), OpenError> {
+    pub async fn open(config: Config) -> Opened {
         config.validate()?;
         let started = boottime();
         let (dir, me, cluster) = (config.dir.clone(), config.me, config.cluster.clone());
@@ -186,10 +190,7 @@ impl Store {
     ///
     /// # Errors
     /// As [`Store::open`].
-    pub async fn open_on(
-        environment: Environment,
-        settings: StoreSettings,
-    ) -> Result<(Store, mpsc::UnboundedReceiver<StoreEvent>), OpenError> {
+    pub async fn open_on(environment: Environment, settings: StoreSettings) -> Opened {
         settings.validate()?;
         let started = boottime();
         let store_dir = identity::open_on(&environment.block_store, settings.me, &settings.cluster)?;
@@ -209,10 +210,14 @@ impl Store {
         .await
     }
 
-    async fn assemble(
-        settings: StoreSettings,
-        base: StoreParts,
-    ) -> Result<(Store, mpsc::UnboundedReceiver<StoreEvent>), OpenError> {
+    /// The body of an `async fn` is compiled in each crate that awaits it. This one has all of openraft and the formats of the log, so it is
+    /// boxed, and compiled once, here.
+    #[inline(never)]
+    fn assemble(settings: StoreSettings, parts: StoreParts) -> Pin<Box<dyn Future<Output = Opened> + Send>> {
+        Box::pin(Self::start(settings, parts))
+    }
+
+    async fn start(settings: StoreSettings, base: StoreParts) -> Opened {
         let StoreParts { started, store_dir, dialer, listener, history: (history, recorder), local, dir } =
             base;
         let (me, timing) = (settings.me, settings.timing);

@@ -295,7 +295,7 @@ fn discover() -> LogEntry {
     let found = Box::new(serde_json::from_str(found).unwrap());
     let step = policies::Step::Discover { node: "n1".parse().unwrap(), found };
     let command = policies::Command::Lead { leader: policies::LeaderEpoch(40), step };
-    let proposal = Proposal { at: policies::Wall(1_790_000_000_000), by: "member/m3".to_owned(), command };
+    let proposal = Proposal { at: policies::Wall(1_790_000_000_000), by: "member/m3".into(), command };
     LogEntry { id: id(7, 45), content: EntryContent::Proposal(proposal) }
 }
 
@@ -304,14 +304,14 @@ fn forced_deletion() -> LogEntry {
     let order = Box::new(policies::Command::Delete { what, reason: "scrapped".to_owned() });
     let command =
         policies::Command::Forced { order, gaps: vec!["instance/web: there is no spare".to_owned()] };
-    let proposal = Proposal { at: policies::Wall(1_790_000_000_000), by: "ann".to_owned(), command };
+    let proposal = Proposal { at: policies::Wall(1_790_000_000_000), by: "ann".into(), command };
     LogEntry { id: id(7, 46), content: EntryContent::Proposal(proposal) }
 }
 
 fn manual_power() -> LogEntry {
     let (node, reason) = ("n1".parse().unwrap(), "it hangs".to_owned());
     let command = policies::Command::ManualPower { node, action: policies::PowerAction::Interrupt, reason };
-    let proposal = Proposal { at: policies::Wall(1_790_000_000_000), by: "ann".to_owned(), command };
+    let proposal = Proposal { at: policies::Wall(1_790_000_000_000), by: "ann".into(), command };
     LogEntry { id: id(7, 47), content: EntryContent::Proposal(proposal) }
 }
 
@@ -319,7 +319,7 @@ fn manual_power() -> LogEntry {
 fn backup() -> LogEntry {
     let (instance, reason) = ("web".parse().unwrap(), "before the upgrade".to_owned());
     let command = policies::Command::Backup { instance, reason };
-    let proposal = Proposal { at: policies::Wall(1_790_000_000_000), by: "ann".to_owned(), command };
+    let proposal = Proposal { at: policies::Wall(1_790_000_000_000), by: "ann".into(), command };
     LogEntry { id: id(7, 48), content: EntryContent::Proposal(proposal) }
 }
 
@@ -334,7 +334,7 @@ fn snapshot_intent() -> LogEntry {
     };
     let step = policies::Step::Keep { instance: "web".parse().unwrap(), action };
     let command = policies::Command::Lead { leader: policies::LeaderEpoch(40), step };
-    let proposal = Proposal { at: policies::Wall(1_790_000_000_000), by: "member/m3".to_owned(), command };
+    let proposal = Proposal { at: policies::Wall(1_790_000_000_000), by: "member/m3".into(), command };
     LogEntry { id: id(7, 49), content: EntryContent::Proposal(proposal) }
 }
 
@@ -342,7 +342,7 @@ fn drill() -> LogEntry {
     let step = policies::DrillStep::SwitchOff(policies::DrillResult::Passed("answered".to_owned()));
     let step = policies::Step::Drill { node: "s1".parse().unwrap(), step };
     let command = policies::Command::Lead { leader: policies::LeaderEpoch(40), step };
-    let proposal = Proposal { at: policies::Wall(1_790_000_000_000), by: "member/m3".to_owned(), command };
+    let proposal = Proposal { at: policies::Wall(1_790_000_000_000), by: "member/m3".into(), command };
     LogEntry { id: id(7, 50), content: EntryContent::Proposal(proposal) }
 }
 

@@ -97,7 +97,7 @@ pub(crate) fn mid_failover() -> ClusterFixture {
         cause: Cause::Silent,
         evidence: evidence(),
         policy: (name("quick"), LogIndex(0)),
-        gates: vec![Gate { name: "fences in flight".into(), found: "0 of 2".into() }],
+        gates: vec![Gate::new(GateLabel::FencesInFlight, "0 of 2")],
         runners_up: vec![(name("n3"), "cordoned".into())],
         shutdown: None,
         start: StartMethod::PowerOn,

@@ -21,8 +21,8 @@ use fencing::{Console, PowerStatus};
 use ha_agent::protocol::key::Key;
 use policies::detect::watch::{WatchChange, WatchLimits};
 use policies::{
-    BackupId, BootId, Command, Engine, Finding, Initiators, Input, Level, LogIndex, MemberId, Millis, Mono,
-    NodeId, Output, ProbeRequest, Proposal, ProviderId, Refusal, Report, StorageLogin, View, Volume,
+    Actor, BackupId, BootId, Command, Engine, Finding, Initiators, Input, Level, LogIndex, MemberId, Millis,
+    Mono, NodeId, Output, ProbeRequest, Proposal, ProviderId, Refusal, Report, StorageLogin, View, Volume,
 };
 use provisioning::inventory::CloudInventory;
 use raft_store::{FlightWriter, Store, StoreEvent};
@@ -467,7 +467,7 @@ impl<O: Drivers> Loop<O> {
 
     /// Writes an informational event to the history. No decision depends on it.
     fn note(&mut self, text: String) {
-        let (store, by) = (self.store.clone(), format!("member/{}", self.me));
+        let (store, by) = (self.store.clone(), Actor::Member(self.me));
         let proposal = Proposal { at: clock::wall(), by, command: Command::Note { text: text.clone() } };
         self.spawn_store_task(async move {
             if let Err(error) = store.propose(proposal).await {

@@ -1,6 +1,7 @@
 //! The state that a member has committed, as the store and the engine keep it.
 
-use crate::model::{Applied, Proposal, Rejected};
+use crate::event::Applied;
+use crate::model::{Proposal, Rejected};
 use crate::state::ClusterState;
 use std::collections::BTreeSet;
 use std::ops::Deref;

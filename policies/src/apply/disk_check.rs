@@ -1,14 +1,14 @@
 //! Verifies that a disk copy in the stage `Whole` really is complete: compares it with the local disk, and tracks mounts that the mirror
 //! does not cover. Part of `apply`, from cluster level 3 on.
 
-use crate::apply::events::Events;
-use crate::apply::{instance_key, node_key, not_found};
+use crate::apply::events::{Events, about_instance, about_node};
+use crate::apply::{instance_key, not_found};
+use crate::event::EventKind;
 use crate::model::Rejected;
 use crate::model::disk_verification::{PendingVerification, VerificationResult};
 use crate::policy::window::Window;
 use crate::state::{ClusterState, DiskCopy, Order};
 use crate::util::text::printable;
-use serde_json::json;
 use vocabulary::*;
 
 impl DiskCopy {
@@ -55,18 +55,26 @@ impl DiskCopy {
         name: &InstanceId,
         node: &NodeId,
     ) {
-        let about = [instance_key(name), node_key(node)];
+        let about = [about_instance(name), about_node(node)];
         if let Some(result) = self.verified.filter(|_| self.verified != before.verified) {
-            let fields = json!({ "instance": name, "node": node, "differing": result.differing });
-            events.push(&about, "disk_verified", fields, format!("{name}: {result}"));
+            let kind = EventKind::DiskVerified {
+                instance: name.clone(),
+                node: node.clone(),
+                differing: result.differing,
+            };
+            events.push(&about, kind, format!("{name}: {result}"));
         }
         if self.unprotected != before.unprotected {
             let text = match self.unprotected.as_slice() {
                 [] => format!("the mirror copy of {name}'s disk covers all mounts"),
                 mounts => format!("the mirror copy of {name}'s disk does not cover {}", mounts.join(", ")),
             };
-            let fields = json!({ "instance": name, "node": node, "unprotected": self.unprotected });
-            events.push(&about, "disk_mounts_changed", fields, text);
+            let kind = EventKind::DiskMountsChanged {
+                instance: name.clone(),
+                node: node.clone(),
+                unprotected: self.unprotected.clone(),
+            };
+            events.push(&about, kind, text);
         }
     }
 }
@@ -94,12 +102,16 @@ impl ClusterState {
         copy.verifying =
             Some(PendingVerification { order: VerifyOrder { id: events.index, repair }, percent: None });
         let what = if repair { "a repair" } else { "a comparison" };
-        events.push(
-            &[instance_key(name), node_key(node)],
-            "disk_verify_requested",
-            json!({ "by": by, "instance": name, "node": node, "repair": repair, "reason": reason }),
-            format!("{by} requested {what} of the mirror copy of {name}'s disk: {reason}"),
-        );
+
+        let text = format!("{by} requested {what} of the mirror copy of {name}'s disk: {reason}");
+        let kind = EventKind::DiskVerifyRequested {
+            by: by.clone(),
+            instance: name.clone(),
+            node: node.clone(),
+            repair,
+            reason: reason.to_owned(),
+        };
+        events.push(&[about_instance(name), about_node(node)], kind, text);
         Ok(())
     }
 }

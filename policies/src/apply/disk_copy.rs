@@ -1,13 +1,12 @@
 //! Applies the reports of disk guards, and refuses what would leave a local disk unprotected.
 
-use crate::apply::events::Events;
-use crate::apply::{instance_key, node_key, not_found};
-use crate::model::{Decision, RecoveryPoint, Rejected};
-use crate::state::{ClusterState, DiskCopy, InstanceRecord, Order};
+use crate::apply::events::{Events, about_instance, about_node};
+use crate::apply::{instance_key, not_found};
+use crate::event::EventKind;
+use crate::model::{Actor, Decision, RecoveryPoint, Rejected};
+use crate::state::{ClusterState, DiskCopy, InstanceRecord};
 use crate::util::text::printable;
-use serde_json::json;
 use std::sync::Arc;
-use utoipa::ToSchema;
 use vocabulary::*;
 
 /// How many characters of the instance's name go into the volume's name, which is limited to 36.
@@ -27,7 +26,7 @@ impl ClusterState {
             self.instance_on(node).ok_or_else(|| not_found("instance on", node))?.instance.name.clone();
         let copy = match change {
             CopyChange::BackUp => {
-                return self.back_up(events, Order::CLUSTER, &name, "before a round of copying");
+                return self.back_up(events, &Actor::Cluster, &name, "before a round of copying");
             }
             CopyChange::Copy(copy) => copy,
         };
@@ -44,12 +43,10 @@ impl ClusterState {
         });
         if is_staged {
             let stage = record.copy.as_ref().map(|copy| copy.stage);
-            events.push(
-                &[instance_key(&name), node_key(node)],
-                "disk_copy_changed",
-                json!({ "instance": name, "node": node, "stage": stage }),
-                format!("the mirror copy of {name}'s disk is {description}"),
-            );
+
+            let text = format!("the mirror copy of {name}'s disk is {description}");
+            let kind = EventKind::DiskCopyChanged { instance: name.clone(), node: node.clone(), stage };
+            events.push(&[about_instance(&name), about_node(node)], kind, text);
         }
         if is_staged || is_other_loss {
             // Drop the operator's approval, which was given for a different data loss.
@@ -63,7 +60,7 @@ impl ClusterState {
         let home = self.nodes.get(action.node());
         let home = home.filter(|home| self.make_volume_action(home).as_ref() == Some(action));
         let name = home.and_then(|home| self.served_by(home)).map(|record| record.instance.name.clone());
-        if let Some(record) = name.and_then(|name| self.instances.get_mut(&name))
+        if let Some(record) = name.and_then(|name| self.known_instance_mut(&name))
             && let (Some(copy), Ok(id)) = (&mut record.copy, id.parse())
         {
             copy.volume.volume = id;

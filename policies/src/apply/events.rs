@@ -1,16 +1,13 @@
 //! Collects the events of one log entry.
 
-use crate::model::*;
-use crate::state::*;
-use serde_json::{Value, json};
-use vocabulary::*;
+use crate::event::{Event, EventKind, EventSubject};
+use crate::model::{Actor, Plan};
+use crate::state::ClusterState;
+use vocabulary::{InstanceId, LogIndex, NodeId, Wall};
 
-/// Maximum number of objects named in the event of a forced order; a whole inventory may be forced at once.
-pub(super) const ABOUT_MAX: usize = 20;
-/// Maximum number of instances named in one `protection_changed` event.
-const PROTECTION_LISTED_MAX: usize = 20;
+/// Maximum number of objects named in one event; a whole inventory may change at once.
+const ABOUT_MAX: usize = 20;
 
-/// Collects the events of one log entry.
 pub(super) struct Events {
     pub(super) index: LogIndex,
     pub(super) at: Wall,
@@ -22,42 +19,57 @@ impl Events {
         Events { index, at, list: vec![] }
     }
 
-    pub(super) fn push(&mut self, about: &[String], code: &str, values: Value, mut text: String) {
-        if text.contains(crate::util::text::is_unsafe_char) {
-            text = crate::util::text::printable(&text);
-        }
-        let (about, code) = (about.to_vec(), code.to_owned());
-        self.list.push(Event { index: self.index, at: self.at, about, text, code, values: values.into() });
+    #[expect(clippy::needless_pass_by_value, reason = "each caller builds the kind for this call")]
+    pub(super) fn push(&mut self, about: &[EventSubject], kind: EventKind, text: String) {
+        self.list.push(Event::new(self.index, self.at, about.to_vec(), &kind, text));
+    }
+
+    /// Pushes the event that marks the entry's other events as forced.
+    pub(super) fn push_forced(&mut self, by: &Actor, gaps: &[String]) {
+        let mut about = Vec::from_iter(self.list.iter().flat_map(|event| &event.about).cloned());
+        about.sort_by_cached_key(EventSubject::to_string);
+        about.dedup();
+        about.truncate(ABOUT_MAX);
+
+        let text = format!("{by} forced this change, although it reduces coverage: {}", gaps.join("; "));
+        self.push(&about, EventKind::Forced { by: by.clone(), gaps: Some(gaps.to_vec()) }, text);
     }
 
     /// Pushes an event for the instances whose policy has changed, naming the first few.
     pub(super) fn push_protection_changes(&mut self, old: &ClusterState, new: &ClusterState) {
-        let before = |name: &InstanceId| old.instances.get(name).map(|record| &record.policy);
-        let changed = |(name, record): (&InstanceId, &InstanceRecord)| {
-            let before = before(name).filter(|before| **before != record.policy)?;
-            Some((instance_key(name), format!("{name} ({before} -> {})", record.policy)))
-        };
-        let (about, mut changes): (Vec<String>, Vec<String>) =
-            new.instances.iter().filter_map(changed).unzip();
-        let shown = about.get(..PROTECTION_LISTED_MAX).unwrap_or(&about);
-        if shown.is_empty() {
+        let (mut about, mut changes, mut count) = (vec![], vec![], 0);
+        for (name, record) in &new.instances {
+            let Some(before) = old.instances.get(name).filter(|it| it.policy != record.policy) else {
+                continue;
+            };
+            count += 1;
+            if count <= ABOUT_MAX {
+                about.push(about_instance(name));
+                changes.push(format!("{name} ({} -> {})", before.policy, record.policy));
+            }
+        }
+        if count == 0 {
             return;
         }
-        let more = changes.len() - shown.len();
-        changes.truncate(shown.len());
-        let more = if more > 0 { format!(" and {more} more") } else { String::new() };
-        self.push(
-            shown,
-            "protection_changed",
-            json!({ "count": about.len() }),
-            format!("policy changed for: {}{more}", changes.join(", ")),
-        );
+
+        let more = if count > ABOUT_MAX { format!(" and {} more", count - ABOUT_MAX) } else { String::new() };
+        let text = format!("policy changed for: {}{more}", changes.join(", "));
+        self.push(&about, EventKind::ProtectionChanged { count }, text);
     }
 }
 
-pub(super) fn plan_keys(plan: &Plan) -> Vec<String> {
-    let mut keys = vec![format!("failover/{}", plan.id), node_key(&plan.decision.from)];
-    keys.extend(plan.decision.instance.as_ref().map(instance_key));
-    keys.extend(plan.decision.other_node().map(node_key));
-    keys
+pub(super) fn about_node(node: &NodeId) -> EventSubject {
+    EventSubject::Node(node.clone())
+}
+
+pub(super) fn about_instance(instance: &InstanceId) -> EventSubject {
+    EventSubject::Instance(instance.clone())
+}
+
+/// The failover, its old node, its instance and its spare.
+pub(super) fn about_plan(plan: &Plan) -> Vec<EventSubject> {
+    let mut about = vec![EventSubject::Failover(plan.id), about_node(&plan.decision.from)];
+    about.extend(plan.decision.instance.as_ref().map(about_instance));
+    about.extend(plan.decision.other_node().map(about_node));
+    about
 }

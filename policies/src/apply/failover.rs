@@ -1,18 +1,62 @@
-//! The entries that begin a failover, place its instance and end it.
+//! The entries that begin a failover and end it.
 
-use super::*;
-use crate::apply::events::{Events, plan_keys};
-use crate::policy::STRIKES_RETAINED_MAX;
+mod cancellation;
+mod placement;
+
+use crate::apply::enter;
+use crate::apply::events::{Events, about_plan};
+use crate::event::EventKind;
+use crate::model::{Cause, Decision, Phase, Plan, Rejected, StartMethod, Verdict};
 use crate::rules::gates::Trigger;
-use vocabulary::Level;
+use crate::state::{ClusterState, LastTakeover, NodeState, PLANS_RETAINED_MAX, not_found, wrong_state};
+use vocabulary::*;
 
 impl ClusterState {
     /// Checks the fencing limits that apply to every new fence, whichever leader decided it.
-    pub(super) fn check_brakes(&self, decision: &Decision) -> Result<(), Rejected> {
+    fn check_brakes(&self, decision: &Decision) -> Result<(), Rejected> {
         if decision.cause != Cause::Ordered && !self.armed.armed {
             return Err(Rejected::NotArmed);
         }
         self.check_in_flight(decision)
+    }
+
+    pub(super) fn begin_failover(
+        &mut self,
+        events: &mut Events,
+        decision: &Decision,
+    ) -> Result<(), Rejected> {
+        self.check_rollback(decision)?;
+        self.create_plan(events, decision)
+    }
+
+    pub(super) fn mark_stuck(
+        &mut self,
+        events: &mut Events,
+        id: PlanId,
+        why: Option<&String>,
+    ) -> Result<(), Rejected> {
+        let reports_once = self.level.has(LevelRule::StuckOnce);
+        let plan = self.plan_mut(id)?;
+        let stays_stuck = plan.stuck.is_some() && why.is_some();
+        plan.stuck = why.cloned();
+
+        // Each retry changes the reason, and has events of its own.
+        if stays_stuck && reports_once {
+            return Ok(());
+        }
+
+        let (kind, text) = match why {
+            Some(why) => (
+                EventKind::FailoverStuck { failover: id, why: Some(why.clone()) },
+                format!("failover {id} is stuck: {why}"),
+            ),
+            None => (
+                EventKind::FailoverUnstuck { failover: id, why: None },
+                format!("failover {id} is no longer stuck"),
+            ),
+        };
+        events.push(&about_plan(plan), kind, text);
+        Ok(())
     }
 
     pub(super) fn replace(
@@ -21,6 +65,7 @@ impl ClusterState {
         old: PlanId,
         decision: &Decision,
     ) -> Result<(), Rejected> {
+        self.check_rollback(decision)?;
         let plan = self.plans.get(&old).ok_or_else(|| not_found("failover", &old))?;
         match plan.phase {
             Phase::Moving | Phase::Starting => {}
@@ -42,7 +87,7 @@ impl ClusterState {
         }
         let mut next = self.clone();
         let waited = plan.service_start().map_or(Millis(0), |start| events.at.since(start.at));
-        let gives_back = self.level >= Level::INSPECTIONS && decision.is_giveback();
+        let gives_back = self.level.has(LevelRule::Giveback) && decision.is_giveback();
         let trouble = self.node(&decision.from)?.holding().and_then(|it| it.state.trouble());
         let unknown_reason = match trouble.filter(|_| gives_back) {
             Some(last) => UnknownReason::Failed { waited, last: last.to_owned() },
@@ -53,12 +98,12 @@ impl ClusterState {
             enter(plan, Phase::Replaced, events.at);
             plan.stuck = None;
             let text = format!("failover {old} gives up on {}: {}", decision.from, decision.cause_text());
-            events.push(
-                &plan_keys(plan),
-                "failover_replaced",
-                json!({ "failover": old, "spare": decision.from, "cause": decision.cause }),
-                text,
-            );
+            let kind = EventKind::FailoverReplaced {
+                failover: old,
+                spare: decision.from.clone(),
+                cause: decision.cause.clone(),
+            };
+            events.push(&about_plan(plan), kind, text);
         }
         // The earlier verdict of a spare that is to be fenced no longer applies.
         if !gives_back {
@@ -70,7 +115,7 @@ impl ClusterState {
     }
 
     /// Creates the plan and reserves its spare in one atomic change (R7).
-    pub(super) fn create_plan(&mut self, events: &mut Events, decision: &Decision) -> Result<(), Rejected> {
+    fn create_plan(&mut self, events: &mut Events, decision: &Decision) -> Result<(), Rejected> {
         self.check_brakes(decision)?;
         let from = self.node(&decision.from)?;
         for node in std::iter::once(&decision.from).chain(&decision.spare) {
@@ -110,7 +155,7 @@ impl ClusterState {
             self.node_mut(spare)?.state = NodeState::Reserved { plan: id };
         }
         let moved = decision.instance.as_ref().and_then(|name| self.instances.get(name));
-        let tenant = if self.level >= Level::SERVICES {
+        let tenant = if self.level.has(LevelRule::PlanDetails) {
             moved.and_then(|it| it.instance.tenant.clone())
         } else {
             None
@@ -141,7 +186,15 @@ impl ClusterState {
             }
             (_, _) => format!("failover {id}: fencing {} ({})", decision.from, decision.cause),
         };
-        events.push(&plan_keys(&plan), "failover_begun", json!({ "failover": id, "instance": decision.instance, "node": decision.from, "spare": decision.spare, "cause": decision.cause }), text);
+
+        let kind = EventKind::FailoverBegun {
+            failover: id,
+            instance: decision.instance.clone(),
+            node: decision.from.clone(),
+            spare: decision.spare.clone(),
+            cause: decision.cause.clone(),
+        };
+        events.push(&about_plan(&plan), kind, text);
         self.plans.insert(id, plan);
         self.forget_old_plans();
         Ok(())
@@ -149,7 +202,7 @@ impl ClusterState {
 
     /// Rejects a decision that raced with the node entering maintenance, or with a stop or start of the instance.
     fn check_still_valid(&self, decision: &Decision) -> Result<(), Rejected> {
-        if self.level < Level::SERVICES {
+        if !self.level.has(LevelRule::MaintenanceStopsFailover) {
             return Ok(());
         }
 
@@ -169,7 +222,7 @@ impl ClusterState {
 
     /// Rejects a decision that raced with an order that takes its spare out of use.
     fn check_spare_still_free(&self, decision: &Decision) -> Result<(), Rejected> {
-        if self.level < Level::INSPECTIONS {
+        if !self.level.has(LevelRule::SpareStaysFree) {
             return Ok(());
         }
 
@@ -189,126 +242,6 @@ impl ClusterState {
         }
     }
 
-    pub(super) fn place(&mut self, events: &mut Events, id: PlanId, tried: Millis) -> Result<(), Rejected> {
-        let plan = self.plans.get(&id).ok_or_else(|| not_found("failover", &id))?;
-        // Accept any phase before the fence proof. A node without a fence device can be proven off only by an operator's confirmation, which
-        // no intent precedes.
-        if !plan.phase.is_before_proof() {
-            return Err(Rejected::WrongPhase { plan: id, phase: plan.phase });
-        }
-        let from = self.node(&plan.decision.from)?;
-        let instance = plan.decision.instance.as_ref().and_then(|name| self.instances.get(name));
-        let policy = self.policy(&plan.decision.policy.0)?;
-        let vouched = from.confirmed_off.as_ref().map(|order| (order.by.as_str(), order.reason.as_str()));
-        let carried = self.carried(plan).or(instance).map(|record| &*record.instance);
-        let mut proof = prove(&self.providers, plan, &from.node, carried, &policy.policy, tried, vouched)
-            .map_err(|missing| Rejected::NotProven { plan: id, missing })?;
-        if self.level >= Level::SERVICES {
-            if let Some(instance) = carried.filter(|_| proof.isolates_nothing()) {
-                proof.note_nothing_isolated(&instance.name);
-            }
-            // Inherit the node's earlier fence proof. Skip an aborted failover's proof if this failover carries the instance, because this
-            // failover has redone what the aborted one left open.
-            if let Some(earlier) = from.proof().filter(|earlier| carried.is_none() || !earlier.is_aborted()) {
-                proof.inherit(earlier);
-            }
-        }
-        let is_in_place = plan.decision.is_in_place();
-        let old_disk = instance.and_then(|record| OldDisk::of(record, plan.decision.rollback.as_ref()));
-        let (from, spare) = (plan.decision.from.clone(), plan.decision.spare.clone());
-        let (instance, epoch) = (plan.decision.instance.clone(), plan.epoch);
-        let (cause, is_released) = (plan.decision.cause.clone(), plan.is_released());
-        let decision = plan.decision.clone();
-        let has_service_failed = cause == Cause::ServiceFailed && decision.fault.is_none();
-        let strike = (cause != Cause::Ordered && !is_released).then_some(events.at);
-        // With the power seen off, the fence does not wait for a preemption. The spare takes the reservation before it mounts.
-        self.end_holder_steps(events, id)?;
-        let plan = self.plan_mut(id)?;
-        plan.proof = Some(proof.clone());
-        plan.stuck = None;
-        enter(plan, if instance.is_some() { Phase::Moving } else { Phase::Done }, events.at);
-        let keys = plan_keys(plan);
-        let (code, what) = if is_released { ("node_vacated", "a spare") } else { ("node_fenced", "fenced") };
-        events.push(
-            &keys,
-            code,
-            json!({ "failover": id, "node": from }),
-            format!("failover {id}: {from} is {what}: {proof}"),
-        );
-        let record = self.node_mut(&from)?;
-        record.http_failing = None;
-        if proof.leaves_nothing_held() {
-            record.forget_holding();
-            record.note_unmapped();
-            if !is_released {
-                record.forget_inspection();
-            }
-        }
-        if is_released {
-            record.state = NodeState::Spare;
-        } else if is_in_place {
-            // Below cluster level 3, the node's maintenance stores the pause of a shut-down instance. Drop it, because the instance is about
-            // to run.
-            record.maintenance.take_if(|order| order.pause.is_some());
-        } else {
-            record.old_disk = old_disk.or(record.old_disk.take());
-            self.quarantine(events, &from, id, proof)?;
-        }
-        let record = self.node_mut(&from)?;
-        record.fence_order.take_if(|_| !is_released);
-        record.confirmed_off = None;
-        record.withheld = None;
-        record.strikes.extend(strike);
-        record.strikes.drain(..record.strikes.len().saturating_sub(STRIKES_RETAINED_MAX));
-        if let (Some(instance), Some(spare)) = (instance, spare) {
-            self.end_restart(events, &instance, Some("the instance is started anew"));
-            self.node_mut(&spare)?.state = NodeState::Active { instance: instance.clone() };
-            if let Some(record) = self.instances.get_mut(&instance) {
-                record.node = spare.clone();
-                record.epoch = epoch;
-                record.renew_reservation_key(events.index);
-                (record.evacuate, record.is_new) = (None, false);
-                // Drop the pause unless the decision keeps the instance stopped. A failover that began below cluster level 3 starts a
-                // stopped instance.
-                record.pause.take_if(|_| !decision.stays_stopped);
-                record.was_moved = has_service_failed || (record.was_moved && cause != Cause::Ordered);
-                record.copy.iter_mut().for_each(|copy| copy.reset_after_move(events));
-            }
-            self.note_key_known(&instance);
-            self.note_departure(events, &decision, is_released);
-            events.push(
-                &keys,
-                "instance_assigned",
-                json!({ "failover": id, "instance": instance, "node": spare, "epoch": epoch }),
-                format!("failover {id}: {instance} is now assigned to {spare}"),
-            );
-        }
-        Ok(())
-    }
-
-    /// Quarantines the node. If only the power-off keeps the node from writing, this ends the node's maintenance, so that the cluster can
-    /// keep the node off and prevent two writers. A maintenance that begins afterwards stays in force.
-    pub(super) fn quarantine(
-        &mut self,
-        events: &mut Events,
-        node: &NodeId,
-        plan: PlanId,
-        proof: FenceProof,
-    ) -> Result<(), Rejected> {
-        let ends_maintenance = self.level >= Level::SERVICES && proof.holds_only_while_off();
-        let record = self.node_mut(node)?;
-        record.state = NodeState::Quarantined { plan, proof, unclean: None };
-        if record.maintenance.take_if(|_| ends_maintenance).is_some() {
-            events.push(
-                &[node_key(node)],
-                "maintenance_ended",
-                json!({ "by": Order::CLUSTER, "node": node, "reason": null, "until": null }),
-                format!("the maintenance of {node} has ended, so that the cluster can keep it powered off"),
-            );
-        }
-        Ok(())
-    }
-
     pub(super) fn finish(&mut self, events: &mut Events, id: PlanId, seen: &str) -> Result<(), Rejected> {
         let plan = self.plan_mut(id)?;
         let (stays_stopped, is_warm) =
@@ -324,15 +257,16 @@ impl ClusterState {
         plan.stuck = None;
         let took = events.at.since(plan.at);
         let text = format!("failover {id} is done {} after the decision: {seen}", took.rounded());
-        events.push(
-            &plan_keys(plan),
-            "failover_done",
-            json!({ "failover": id, "instance": plan.decision.instance, "took_ms": took.0, "seen": seen }),
-            text,
-        );
+        let kind = EventKind::FailoverDone {
+            failover: id,
+            instance: plan.decision.instance.clone(),
+            took_ms: took.0,
+            seen: seen.to_owned(),
+        };
+        events.push(&about_plan(plan), kind, text);
         let takeover = LastTakeover::of(plan);
         let spare = plan.decision.spare.clone();
-        let drops_evidence = self.level >= Level::SERVICES && !is_warm;
+        let drops_evidence = self.level.has(LevelRule::DropsSpareEvidence) && !is_warm;
         if let Some(record) = spare.and_then(|spare| self.nodes.get_mut(&spare)) {
             // Drop the evidence, which dates from the node's time as a spare.
             if drops_evidence {
@@ -365,13 +299,17 @@ impl ClusterState {
         let plan = self.plan_mut(id)?;
         enter(plan, Phase::Failed, events.at);
         plan.stuck = None;
-        let values = json!({ "failover": id, "instance": plan.decision.instance, "why": why });
+        let kind = EventKind::FailoverFailed {
+            failover: id,
+            instance: plan.decision.instance.clone(),
+            why: why.to_owned(),
+        };
         let situation = match plan.reached() >= Some(vocabulary::Milestone::AddressesAdded) {
             true => "the spare has the volumes and addresses, but the service does not start",
             false => "the spare keeps the instance and goes on trying",
         };
         let text = format!("failover {id} has failed: {situation}: {why}");
-        events.push(&plan_keys(plan), "failover_failed", values, text);
+        events.push(&about_plan(plan), kind, text);
         Ok(())
     }
 }

@@ -7,12 +7,13 @@ mod leftovers;
 mod reservations;
 mod strays;
 
-use crate::apply::events::{Events, plan_keys};
+use crate::apply::events::{Events, about_instance, about_node, about_plan};
 use crate::apply::holders::strays::push_stray_events;
-use crate::apply::{instance_key, node_key};
+use crate::apply::node_key;
+use crate::event::EventKind;
 use crate::model::{Phase, Plan, Rejected};
+use crate::state::service_health::ServiceCondition;
 use crate::state::{ClusterState, HolderBinding, HolderIdentity, HolderRecord};
-use serde_json::json;
 use vocabulary::*;
 
 /// A service that has run for this long may be moved again if it fails. Lower: a service that fails daily keeps moving between nodes.
@@ -31,7 +32,7 @@ impl ClusterState {
         let record = self.node_mut(node)?;
         let old = record.holder.take();
         let stage = |status: &HolderStatus| {
-            status.holding.as_ref().map(|it| (it.epoch, it.state.name(), it.is_address_taken))
+            status.holding.as_ref().map(|it| (it.epoch, ServiceCondition::of(&it.state), it.is_address_taken))
         };
         let since =
             old.as_ref().filter(|old| stage(&old.status) == stage(status)).map_or(events.at, |old| old.since);
@@ -55,13 +56,14 @@ impl ClusterState {
         if record.is_unmapped_by(seen, status) {
             record.note_unmapped();
         }
-        let was = |expected: &str| {
-            old.as_ref().filter(|old| stage(&old.status).is_some_and(|(_, word, _)| word == expected))
+        let was = |expected: ServiceCondition| {
+            old.as_ref()
+                .filter(|old| stage(&old.status).is_some_and(|(_, condition, _)| condition == expected))
         };
-        if was("failed").is_some() && !record.has_failed_service() {
+        if was(ServiceCondition::Failed).is_some() && !record.has_failed_service() {
             (record.withheld, record.approved) = (None, None);
         }
-        if was("running").is_some_and(|old| events.at.since(old.since) >= MOVE_AGAIN)
+        if was(ServiceCondition::Running).is_some_and(|old| events.at.since(old.since) >= MOVE_AGAIN)
             && let Some(holding) = &status.holding
             && !self.is_foreign_to(node, &holding.instance)
             && let Some(placed) = self.instances.get_mut(&holding.instance)
@@ -117,13 +119,8 @@ impl ClusterState {
             Milestone::ALL.into_iter().filter(|it| known < Some(*it) && Some(*it) <= holding.reached)
         {
             plan.milestones.push((milestone, events.at));
-            let values = json!({ "failover": id, "node": node, "milestone": milestone });
-            events.push(
-                &plan_keys(plan),
-                "milestone_reached",
-                values,
-                format!("failover {id}: {milestone} on {node}"),
-            );
+            let kind = EventKind::MilestoneReached { failover: id, node: node.clone(), milestone };
+            events.push(&about_plan(plan), kind, format!("failover {id}: {milestone} on {node}"));
         }
         if holding.reached < Some(Milestone::UnitsStarted) {
             return Ok(());
@@ -165,7 +162,7 @@ impl ClusterState {
         if let Some(holder) = self.node_mut(node)?.holder.as_mut().filter(|holder| !holder.is_silent) {
             holder.is_silent = true;
             let text = format!("the holder of {node} is silent");
-            events.push(&[node_key(node)], "holder_silent", json!({ "node": node }), text);
+            events.push(&[about_node(node)], EventKind::HolderSilent { node: node.clone() }, text);
         }
         self.review_faults_at(events, node)
     }
@@ -182,14 +179,10 @@ impl ClusterState {
         }
         record.http_failing = (!answers).then_some(events.at);
         let instance = self.instance_on(node).map(|record| &record.instance.name);
-        let about = Vec::from_iter(instance.map(instance_key).into_iter().chain([node_key(node)]));
+        let about = Vec::from_iter(instance.map(about_instance).into_iter().chain([about_node(node)]));
         let text = format!("the HTTP probe of {node} {}", if answers { "passes again" } else { "fails" });
-        events.push(
-            &about,
-            "http_probed",
-            json!({ "node": node, "instance": instance, "answers": answers }),
-            text,
-        );
+        let kind = EventKind::HttpProbed { node: node.clone(), instance: instance.cloned(), answers };
+        events.push(&about, kind, text);
         Ok(())
     }
 }
@@ -203,12 +196,9 @@ fn push_holder_events(
     is_newly_bound: bool,
 ) {
     if is_newly_bound || old.is_none_or(|old| old.is_silent) {
-        events.push(
-            &[node_key(node)],
-            "holder_heard",
-            json!({ "node": node }),
-            format!("the holder of {node} reports"),
-        );
+        let text = format!("the holder of {node} reports");
+        let kind = EventKind::HolderHeard { node: node.clone() };
+        events.push(&[about_node(node)], kind, text);
     }
     let before = old.and_then(|old| old.status.holding.as_ref());
     let same = |a: &Holding, b: &Holding| (&a.instance, a.epoch) == (&b.instance, b.epoch);
@@ -218,10 +208,16 @@ fn push_holder_events(
             return;
         }
 
-        let (word, why) = state.map_or(("stopped", None), |state| (state.name(), state.trouble()));
-        let values = json!({ "instance": instance, "node": node, "epoch": epoch, "state": word, "why": why });
-        let text = format!("{instance} on {node} is {}", state.map_or(word.to_owned(), ToString::to_string));
-        events.push(&[instance_key(instance), node_key(node)], "service_changed", values, text);
+        let kind = EventKind::ServiceChanged {
+            instance: instance.clone(),
+            node: node.clone(),
+            epoch: *epoch,
+            state: state.map_or(ServiceCondition::Stopped, ServiceCondition::of),
+            why: state.and_then(ServiceState::trouble).map(str::to_owned),
+        };
+        let text =
+            format!("{instance} on {node} is {}", state.map_or("stopped".to_owned(), ToString::to_string));
+        events.push(&[about_instance(instance), about_node(node)], kind, text);
     };
     if let Some(gone) = before.filter(|before| new.holding.as_ref().is_none_or(|now| !same(before, now))) {
         push_event(gone, None);
@@ -238,8 +234,12 @@ fn push_holder_events(
                 true => format!("spare {node} is ready for {instance}"),
                 false => format!("spare {node} is not ready for {instance}: {}", lacks.join("; ")),
             };
-            let values = json!({ "node": node, "instance": instance, "lacks": lacks });
-            events.push(&[node_key(node)], "spare_checked", values, text);
+            let kind = EventKind::SpareChecked {
+                node: node.clone(),
+                instance: instance.clone(),
+                lacks: lacks.clone(),
+            };
+            events.push(&[about_node(node)], kind, text);
         }
     }
 }

@@ -4,14 +4,14 @@
 
 use crate::apply::events::Events;
 use crate::apply::users::has_room;
-use crate::model::Rejected;
+use crate::event::{EventKind, EventSubject};
 use crate::model::access::{Access, AccessChange, Invitation, JOIN_CODE_TTL_MAX, JoinCode};
+use crate::model::{Actor, Rejected};
 use crate::policy::window::utc;
 use crate::state::join_codes::free_expiry;
 use crate::state::{ClusterState, OBJECTS_MAX};
-use serde_json::json;
 use std::sync::Arc;
-use vocabulary::{Level, MemberId, Wall};
+use vocabulary::{LevelRule, MemberId, Wall};
 
 /// Maximum number of open invitations. A cluster has at most seven voters.
 const INVITATIONS_MAX: usize = 100;
@@ -20,18 +20,18 @@ impl ClusterState {
     pub(super) fn change_access(
         &mut self,
         events: &mut Events,
-        by: &str,
+        by: &Actor,
         change: &AccessChange,
     ) -> Result<(), Rejected> {
         let loses_rights = match change {
-            AccessChange::Remove { name } => Some(format!("user/{name}")),
+            AccessChange::Remove { name } => Some(Actor::User(name.clone())),
             AccessChange::Set { name, role, .. } => {
-                self.access.users.get(name).filter(|old| *role < old.role).map(|_| format!("user/{name}"))
+                self.access.users.get(name).filter(|old| *role < old.role).map(|_| Actor::User(name.clone()))
             }
-            AccessChange::Revoke { name } => Some(name.clone()),
+            AccessChange::Revoke { name } => Some(Actor::from(name.as_str())),
             AccessChange::Add { .. } | AccessChange::EndSessions { .. } => None,
             AccessChange::Invite { member, address, until } => {
-                let invitation = Invitation { address: address.clone(), by: by.to_owned(), until: *until };
+                let invitation = Invitation { address: address.clone(), by: by.clone(), until: *until };
                 return self.invite(events, *member, invitation);
             }
             AccessChange::Joined { member } => {
@@ -43,12 +43,8 @@ impl ClusterState {
                 return Ok(());
             }
             AccessChange::JoinCode { node, expires } => {
-                let code = JoinCode {
-                    node: node.clone(),
-                    expires: *expires,
-                    by: by.to_owned(),
-                    is_withdrawn: false,
-                };
+                let code =
+                    JoinCode { node: node.clone(), expires: *expires, by: by.clone(), is_withdrawn: false };
                 return record(Arc::make_mut(&mut self.access), code, events.at);
             }
         };
@@ -59,13 +55,13 @@ impl ClusterState {
         Ok(())
     }
 
-    pub(super) fn retire(&mut self, events: &mut Events, by: &str, member: MemberId) {
+    pub(super) fn retire(&mut self, events: &mut Events, by: &Actor, member: MemberId) {
         self.retired.insert(member);
         Arc::make_mut(&mut self.access).invitations.remove(&member);
-        self.withdraw_issued_by(events, by, &format!("member-{}", member.0));
+        self.withdraw_issued_by(events, by, &Actor::Named(format!("member-{}", member.0)));
 
         // The member's sealing key and its copy of these records are enough to compute every open join code.
-        if self.level >= Level::INSPECTIONS {
+        if self.level.has(LevelRule::RetireEndsJoinCodes) {
             Arc::make_mut(&mut self.access).join_codes.iter_mut().for_each(|it| it.is_withdrawn = true);
         }
     }
@@ -91,36 +87,32 @@ impl ClusterState {
         let others = self.access.invitations.keys().filter(|id| **id != member).count();
         has_room("open invitations", others, INVITATIONS_MAX)?;
         let Invitation { address, by, until } = &invitation;
-        events.push(
-            &[format!("member/{member}")],
-            "invited",
-            json!({ "by": by, "member": member, "until": until }),
-            format!("{by} invited {member} at {address}, until {}", utc(*until)),
-        );
+
+        let text = format!("{by} invited {member} at {address}, until {}", utc(*until));
+        let kind = EventKind::Invited { by: by.clone(), member, until: *until };
+        events.push(&[EventSubject::Member(member)], kind, text);
         Arc::make_mut(&mut self.access).invitations.insert(member, invitation);
         Ok(())
     }
 
     /// Withdraws an invitation and retires its member id, because members identify each other's certificates only by name.
-    fn withdraw_invitation(&mut self, events: &mut Events, by: &str, member: MemberId, reason: &str) {
+    fn withdraw_invitation(&mut self, events: &mut Events, by: &Actor, member: MemberId, reason: &str) {
         let access = Arc::make_mut(&mut self.access);
         access.invitations.remove(&member);
         access.withdrawn.insert(member);
         self.retired.insert(member);
-        events.push(
-            &[format!("member/{member}")],
-            "invitation_withdrawn",
-            json!({ "by": by, "member": member, "reason": reason }),
-            format!("{by} withdrew the invitation of {member}: {reason}"),
-        );
+
+        let text = format!("{by} withdrew the invitation of {member}: {reason}");
+        let kind = EventKind::InvitationWithdrawn { by: by.clone(), member, reason: reason.to_owned() };
+        events.push(&[EventSubject::Member(member)], kind, text);
     }
 
-    fn withdraw_issued_by(&mut self, events: &mut Events, by: &str, issuer: &str) {
+    fn withdraw_issued_by(&mut self, events: &mut Events, by: &Actor, issuer: &Actor) {
         let access = Arc::make_mut(&mut self.access);
         // Stop accepting unrecorded join codes, because any of them may be this issuer's.
         access.unrecorded_codes_until = None;
-        access.join_codes.iter_mut().filter(|it| it.by == issuer).for_each(|it| it.is_withdrawn = true);
-        let invited = access.invitations.iter().filter(|(_, it)| it.by == issuer).map(|(id, _)| *id);
+        access.join_codes.iter_mut().filter(|it| it.by == *issuer).for_each(|it| it.is_withdrawn = true);
+        let invited = access.invitations.iter().filter(|(_, it)| it.by == *issuer).map(|(id, _)| *id);
         for member in Vec::from_iter(invited) {
             self.withdraw_invitation(events, by, member, &format!("{issuer} has lost its rights"));
         }
@@ -148,12 +140,12 @@ mod tests {
     use crate::apply::inventory::documents::tests::described;
     use crate::model::access::{Credential, Role};
     use crate::model::{Command, Proposal, Step};
-    use vocabulary::{LeaderEpoch, LogIndex, NodeId};
+    use vocabulary::{LeaderEpoch, Level, LogIndex, NodeId};
 
     const EXPIRES: Wall = Wall(60_000);
 
     fn apply(state: &mut ClusterState, by: &str, command: Command) -> Result<(), Rejected> {
-        let proposal = Proposal { at: Wall(1), by: by.to_owned(), command };
+        let proposal = Proposal { at: Wall(1), by: by.into(), command };
         state.apply(LogIndex(state.applied.0 + 1), &proposal).map(drop)
     }
 
@@ -192,7 +184,7 @@ mod tests {
             apply(&mut state, issuer, code(EXPIRES)).unwrap();
             apply(&mut state, issuer, invite(4)).unwrap();
             assert!(apply(&mut state, "admin", code(EXPIRES)).is_err());
-            let other = free_expiry(&state.access, &n1, "admin", EXPIRES);
+            let other = free_expiry(&state.access, &n1, &"admin".into(), EXPIRES);
             apply(&mut state, "admin", code(other)).unwrap();
             apply(&mut state, "admin", invite(5)).unwrap();
             assert!(state.accepts_join_code(&n1, EXPIRES, Wall(2)));

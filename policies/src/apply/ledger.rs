@@ -2,13 +2,13 @@
 //!
 //! Each action is recorded before it is executed (R1). `state/steps.rs` decides what may begin.
 
-use crate::apply::events::{Events, plan_keys};
-use crate::apply::{enter, instance_key, node_key, not_found};
+use crate::apply::events::{Events, about_instance, about_node, about_plan};
+use crate::apply::{enter, not_found};
+use crate::event::EventKind;
 use crate::model::{Intent, OperationOwner, Phase, Plan, Rejected};
 use crate::state::ledger::Operation;
 use crate::state::steps::OperationPermit;
 use crate::state::{Backup, ClusterState, NodeOperation, NodeState};
-use serde_json::json;
 use vocabulary::*;
 
 /// Maximum number of attempts of one step that a plan retains; the other attempts are only in the history. Bounds the snapshot.
@@ -28,15 +28,7 @@ impl ClusterState {
         let (token, at) = (events.index, events.at);
         let leader = self.leadership.map(|leadership| leadership.epoch).unwrap_or_default();
         let intent = Intent { token, leader, at, action: action.clone(), end: None, is_final: false };
-        let values = match &admitted {
-            OperationPermit::Failover { plan, .. } | OperationPermit::Confirmed { plan } => {
-                json!({ "action": action, "failover": plan })
-            }
-            OperationPermit::Node { order, .. } => {
-                json!({ "action": action, "by": order.by, "reason": order.reason })
-            }
-            OperationPermit::Backup { id, .. } => json!({ "action": action, "backup": id }),
-        };
+        let kind = begun_event(action, &admitted);
         let begun = intent.clone();
         let (about, event) = match admitted {
             OperationPermit::Failover { plan: id, enters } => {
@@ -45,9 +37,9 @@ impl ClusterState {
                 forget_tries(plan, action);
                 plan.intents.push(intent);
                 enter(plan, enters, at);
-                let about = plan_keys(plan);
+                let about = about_plan(plan);
                 if enters == Phase::Fencing {
-                    let keeps_proof = self.level >= Level::SERVICES;
+                    let keeps_proof = self.level.has(LevelRule::InheritsProof);
                     let record = self.node_mut(action.node())?;
                     record.state = NodeState::Fencing {
                         plan: id,
@@ -59,7 +51,7 @@ impl ClusterState {
             OperationPermit::Confirmed { plan: id } => {
                 let plan = self.plan_mut(id)?;
                 plan.intents.push(Intent { is_final: true, ..intent });
-                (plan_keys(plan), format!("failover {id}: {action}, done by an operator"))
+                (about_plan(plan), format!("failover {id}: {action}, done by an operator"))
             }
             OperationPermit::Node { order, event } => {
                 let record = self.node(action.node())?;
@@ -71,13 +63,13 @@ impl ClusterState {
                 let record = self.node_mut(action.node())?;
                 record.operations.push(NodeOperation { order, intent });
                 record.operations.drain(..record.operations.len().saturating_sub(NODE_OPERATIONS_MAX));
-                (vec![node_key(action.node())], event)
+                (vec![about_node(action.node())], event)
             }
             OperationPermit::Backup { instance, id } => {
                 let backup = self.backup_mut(&instance, |backup| backup.id == id)?;
                 check_no_earlier(backup.intents.iter().find(|it| it.action == *action))?;
                 backup.intents.push(intent);
-                (vec![instance_key(&instance)], format!("backup {id}: {action}"))
+                (vec![about_instance(&instance)], format!("backup {id}: {action}"))
             }
         };
         if let Action::PowerOff { node, .. } = action
@@ -86,7 +78,7 @@ impl ClusterState {
             self.node_mut(node)?.end_offer();
         }
         self.track_blocklist(&begun);
-        events.push(&about, "step_begun", values, format!("{event} ({token})"));
+        events.push(&about, kind, format!("{event} ({token})"));
         Ok(())
     }
 
@@ -105,7 +97,7 @@ impl ClusterState {
         let done = if ended.is_unproven() { "requested, but cannot be verified" } else { "done" };
         let how = ended.trouble().map_or_else(|| done.to_owned(), |trouble| format!("failed: {trouble}"));
         let event = format!("{} {how} ({token}, {})", ended.action, events.at.since(ended.at).rounded());
-        let values = json!({ "action": ended.action, "token": token, "outcome": outcome });
+        let kind = EventKind::StepEnded { action: ended.action.clone(), token, outcome: outcome.clone() };
         let end = |intent: &mut Intent| {
             if intent.token == token {
                 intent.clone_from(&ended);
@@ -115,25 +107,28 @@ impl ClusterState {
             OperationOwner::Failover(id) => {
                 let plan = self.plan_mut(id)?;
                 plan.intents.iter_mut().for_each(end);
-                events.push(&plan_keys(plan), "step_ended", values, format!("failover {id}: {event}"));
+                events.push(&about_plan(plan), kind, format!("failover {id}: {event}"));
             }
             OperationOwner::Node(node) => {
                 self.node_mut(&node)?.operations.iter_mut().for_each(|operation| end(&mut operation.intent));
-                events.push(&[node_key(&node)], "step_ended", values, event);
+                events.push(&[about_node(&node)], kind, event);
             }
             OperationOwner::Backup(name) => {
                 let backup = self.backup_mut(&name, |backup| backup.actions.contains(&ended.action))?;
                 backup.intents.iter_mut().for_each(end);
-                let (id, about) = (backup.id, [instance_key(&name)]);
-                events.push(&about, "step_ended", values, format!("backup {id}: {event}"));
+                let (id, about) = (backup.id, [about_instance(&name)]);
+                events.push(&about, kind, format!("backup {id}: {event}"));
                 if backup.is_over() {
                     let (saved, of) = (backup.completed(), counted(backup.actions.len(), "volume"));
-                    events.push(
-                        &about,
-                        "backup_finished",
-                        json!({ "backup": id, "instance": name, "kept": saved, "of": backup.actions.len() }),
-                        format!("backup {id} of {name} finished: {saved} of {of} saved"),
-                    );
+
+                    let text = format!("backup {id} of {name} finished: {saved} of {of} saved");
+                    let kind = EventKind::BackupFinished {
+                        backup: id,
+                        instance: name.clone(),
+                        kept: saved,
+                        of: backup.actions.len(),
+                    };
+                    events.push(&about, kind, text);
                 }
             }
         }
@@ -188,6 +183,19 @@ impl ClusterState {
             self.instances.get_mut(of).and_then(|record| record.backups.iter_mut().find(|it| is_it(it)));
         backup.ok_or_else(|| not_found("such backup of", of))
     }
+}
+
+fn begun_event(action: &Action, admitted: &OperationPermit) -> EventKind {
+    let (failover, backup, order) = match admitted {
+        OperationPermit::Failover { plan, .. } | OperationPermit::Confirmed { plan } => {
+            (Some(*plan), None, None)
+        }
+        OperationPermit::Backup { id, .. } => (None, Some(*id), None),
+        OperationPermit::Node { order, .. } => (None, None, Some(order)),
+    };
+
+    let (by, reason) = order.map(|it| (it.by.clone(), it.reason.clone())).unzip();
+    EventKind::StepBegun { action: action.clone(), failover, backup, by, reason }
 }
 
 fn check_no_earlier(earlier: Option<&Intent>) -> Result<(), Rejected> {

@@ -1,33 +1,40 @@
-//! Raises the cluster level, and converts between the forms in which the levels record a step.
+//! Raises the cluster level, and migrates the state.
 //!
 //! Members that run two different software releases apply one log and must reach the same state. So nothing enters the log that either
-//! release could not read, and every change to a rule of `apply` is conditional on `state.level` (`docs/upgrading.md`). The cluster level is
-//! never lowered.
+//! release could not read, and every change to a rule of `apply` is a [`LevelRule`] (`docs/upgrading.md`). The level is never lowered.
 
 use crate::apply::events::Events;
 use crate::apply::policy_versions::POLICIES_MAX;
+use crate::event::EventKind;
 use crate::model::Plan;
 use crate::policy::Policy;
 use crate::state::orders::ORDER_WAIT_MAX;
 use crate::state::{ClusterState, NodeRecord, NodeState, Order, PolicyRecord};
-use vocabulary::{InstanceId, Level, LogIndex, NodeId, Wall};
+use vocabulary::{InstanceId, Level, LevelRule, LogIndex, NodeId, Wall};
 
 impl ClusterState {
     /// Raises the cluster level. Adds the preset policy of level 2, unless operators have used its name.
     pub(super) fn raise(&mut self, events: &mut Events, level: Level) {
-        let has_room = self.level.is_first() && self.policies.len() < POLICIES_MAX;
+        if level <= self.level {
+            return;
+        }
+
+        let has_room = !self.level.has(LevelRule::QuietPreset) && self.policies.len() < POLICIES_MAX;
         let preset =
             Policy::quiet().filter(|(name, _)| has_room && self.policy_even_if_deleted(name).is_none());
         if let Some((name, policy)) = preset {
-            let order = Order::new("preset", "cluster level 2", events.at);
+            let order = Order::new(&"preset".into(), "cluster level 2", events.at);
             self.policies.insert(name, PolicyRecord { policy, version: LogIndex(0), order });
         }
-        let is_new = self.level < Level::SERVICES && level >= Level::SERVICES;
+        let reaches_level_3 = self.level < Level::SERVICES && level >= Level::SERVICES;
         self.level = level;
         self.revise_watch_lists(events.index);
-        if is_new {
+        if reaches_level_3 {
             self.migrate_to_level_3(events);
         }
+
+        let text = format!("cluster level raised to {level}: every member supports it");
+        events.push(&[], EventKind::LevelRaised { level }, text);
     }
 
     /// Migrates state stored by earlier software releases, so that it keeps its meaning at cluster level 3.

@@ -3,10 +3,11 @@
 mod agent_key;
 mod blocklist;
 
-use crate::apply::events::Events;
+use crate::apply::events::{Events, about_node};
+use crate::event::EventKind;
 use crate::model::{Rejected, *};
+use crate::rules::gates::refusal::gate_statuses;
 use crate::state::{ClusterState, NodeRecord, *};
-use serde_json::json;
 use vocabulary::*;
 
 impl ClusterState {
@@ -23,12 +24,9 @@ impl ClusterState {
             None => format!("{node} reported its hardware: nothing declared is missing"),
             Some(mismatch) => format!("{node} reported hardware that is not as declared: {mismatch}"),
         };
-        events.push(
-            &[node_key(node)],
-            "hardware_reported",
-            json!({ "node": node, "mismatch": record.mismatch() }),
-            text,
-        );
+
+        let kind = EventKind::HardwareReported { node: node.clone(), mismatch: record.mismatch() };
+        events.push(&[about_node(node)], kind, text);
         Ok(())
     }
 
@@ -39,54 +37,91 @@ impl ClusterState {
         verdict: &Verdict,
         evidence: &Evidence,
     ) -> Result<(), Rejected> {
-        let has_started = self.level >= vocabulary::Level::SERVICES && *verdict == Verdict::Healthy;
+        let is_healthy = *verdict == Verdict::Healthy;
+        let ends_power_on = is_healthy && self.level.has(LevelRule::PowerOnEndsWait);
         let record = self.node_mut(node)?;
+
         // A power-on suppresses failover only until the node is up.
-        record
-            .operations
-            .iter_mut()
-            .filter(|_| has_started)
-            .for_each(|operation| operation.order.until = None);
-        let changed = record.verdict != *verdict;
+        if ends_power_on {
+            for operation in &mut record.operations {
+                operation.order.until = None;
+            }
+        }
+
+        let has_changed = record.verdict != *verdict;
         record.verdict = verdict.clone();
-        record.awaits_power_on = false;
         record.evidence = evidence.clone();
         record.judged = events.at;
-        if changed {
+        record.awaits_power_on = false;
+        if has_changed {
             record.withheld = None;
             record.approved = None;
-            events.push(
-                &[node_key(node)],
-                "node_judged",
-                json!({ "node": node, "verdict": verdict, "evidence": evidence }),
-                format!("{node} is judged {verdict} ({evidence})"),
-            );
+
+            let kind = EventKind::NodeJudged {
+                node: node.clone(),
+                verdict: verdict.clone(),
+                evidence: evidence.clone(),
+            };
+            events.push(&[about_node(node)], kind, format!("{node} is judged {verdict} ({evidence})"));
         }
+
         self.note_running(node);
-        // Cancel a failover whose cause is gone, as long as it has taken no action and so is before its point of no return (R6).
-        let by_health = |plan: &&Plan| match plan.decision.cause {
+        if is_healthy { self.cancel_for_recovery(events, node) } else { Ok(()) }
+    }
+
+    /// Cancels a failover whose cause is gone, as long as it has taken no action and so is before its point of no return (R6).
+    fn cancel_for_recovery(&mut self, events: &mut Events, node: &NodeId) -> Result<(), Rejected> {
+        let Some(plan) = self.plan_of_node(node) else { return Ok(()) };
+
+        let has_not_acted = plan.phase == Phase::Reserved && plan.decision.from == *node;
+        let is_for_verdict = match plan.decision.cause {
             Cause::Silent | Cause::PowerOff | Cause::ReportedDown | Cause::DegradedTooLong => true,
             Cause::Ordered | Cause::DidNotStart | Cause::ServiceFailed => false,
         };
-        let plan = self.plan_of_node(node).filter(|plan| plan.phase == Phase::Reserved).filter(by_health);
-        match plan.map(|plan| (plan.id, plan.decision.from == *node)) {
-            Some((id, true)) if *verdict == Verdict::Healthy => {
-                let text = format!("failover {id} cancelled: {node} recovered before any action was taken");
-                self.cancel_plan(events, id, text)
-            }
-            Some(_) | None => Ok(()),
+        if !has_not_acted || !is_for_verdict {
+            return Ok(());
         }
+
+        let id = plan.id;
+        self.cancel_plan(
+            events,
+            id,
+            format!("failover {id} cancelled: {node} recovered before any action was taken"),
+        )
     }
 
-    /// Records the leader's wiring result. Returns the line for the history; `None` if a confirmation was only renewed.
+    pub(super) fn withhold(
+        &mut self,
+        events: &mut Events,
+        node: &NodeId,
+        why: &Waiting,
+    ) -> Result<(), Rejected> {
+        self.node_mut(node)?.withheld = Some(why.clone());
+
+        let record = self.node(node)?;
+        let kind = EventKind::ActionWithheld {
+            node: node.clone(),
+            instance: self.instance_on(node).map(|it| it.instance.name.clone()),
+            why: Box::new(why.clone()),
+            judged: record.judged,
+            verdict: record.verdict.clone(),
+            evidence: record.evidence.clone(),
+            gates: gate_statuses(self, record, why, events.at),
+        };
+        events.push(&[about_node(node)], kind, format!("no action taken on {node}: {why}"));
+        Ok(())
+    }
+
+    /// Records the leader's wiring result. A confirmation that was only renewed has no event.
     pub(super) fn record_wiring(
         &mut self,
+        events: &mut Events,
         node: &NodeId,
         level: usize,
         device: &FenceDevice,
         wiring: Wiring,
-        at: Wall,
-    ) -> Result<Option<String>, Rejected> {
+    ) -> Result<(), Rejected> {
+        let at = events.at;
         let is_same =
             |record: &&mut NodeRecord| device.is_agent() && record.node.fencing.get(level) == Some(device);
         let Some(record) = self.nodes.get_mut(node).filter(is_same) else {
@@ -100,7 +135,10 @@ impl ClusterState {
         }
         let confirmed =
             |_| format!("{} reports on while {node} is running, so its \"off\" is trusted", device.place());
-        let message = record.untrusted_reason(level, at).or(before.map(confirmed));
-        Ok(message.map(|message| format!("fencing level {} of {node}: {message}", level + 1)))
+        if let Some(message) = record.untrusted_reason(level, at).or(before.map(confirmed)) {
+            let text = format!("fencing level {} of {node}: {message}", level + 1);
+            events.push(&[about_node(node)], EventKind::OutletsRead { node: node.clone(), wiring }, text);
+        }
+        Ok(())
     }
 }

@@ -1,10 +1,11 @@
 //! Policy versioning: each version records its author and reason, past versions are retained, and nothing in use is deleted. Part of
 //! `apply`: total, deterministic, no clock.
 
+use crate::apply::events::Events;
+use crate::event::{EventKind, EventSubject};
 use crate::model::Rejected;
 use crate::policy::Policy;
 use crate::state::{ClusterState, Order, PolicyRecord};
-use utoipa::ToSchema;
 use vocabulary::*;
 
 /// Maximum number of past versions per policy. Bounds the snapshot (about 1 kB each); older ones are only in the history.
@@ -13,6 +14,49 @@ pub const VERSIONS_RETAINED_MAX: usize = 20;
 pub const POLICIES_MAX: usize = 1_000;
 
 impl ClusterState {
+    /// `expected` is the version that the caller has edited.
+    pub(super) fn set_policy(
+        &mut self,
+        events: &mut Events,
+        name: &PolicyId,
+        policy: &Policy,
+        expected: Option<LogIndex>,
+        order: Order,
+    ) -> Result<(), Rejected> {
+        self.check_version(name, expected)?;
+        let (by, reason) = (order.by.clone(), order.reason.clone());
+
+        let mut next = self.clone();
+        let changes = next.revise(name, policy, events.index, order)?;
+        next.select_policies()?;
+        next.check_disks()?;
+
+        let text = format!("{by} set policy {name} ({changes}): {reason}");
+        let kind = EventKind::PolicySet { by, policy: name.clone(), changes, reason };
+        events.push(&[EventSubject::Policy(name.clone())], kind, text);
+        events.push_protection_changes(self, &next);
+
+        *self = next;
+        Ok(())
+    }
+
+    pub(super) fn remove_policy(
+        &mut self,
+        events: &mut Events,
+        name: &PolicyId,
+        expected: Option<LogIndex>,
+        order: Order,
+    ) -> Result<(), Rejected> {
+        self.check_version(name, expected)?;
+        let (by, reason) = (order.by.clone(), order.reason.clone());
+        self.delete_policy(name, events.index, order)?;
+
+        let text = format!("{by} deleted policy {name}: {reason}");
+        let kind = EventKind::PolicyDeleted { by, policy: name.clone(), reason };
+        events.push(&[EventSubject::Policy(name.clone())], kind, text);
+        Ok(())
+    }
+
     /// Stores a new version of a policy. Returns a description of the changes.
     pub(super) fn revise(
         &mut self,
@@ -108,7 +152,7 @@ impl ClusterState {
     /// Writes into each instance's record which policy protects it.
     pub(super) fn select_policies(&mut self) -> Result<(), Rejected> {
         for (name, policy) in self.outdated_selections()? {
-            if let Some(record) = self.instances.get_mut(&name) {
+            if let Some(record) = self.known_instance_mut(&name) {
                 record.policy = policy;
             }
         }
@@ -143,7 +187,7 @@ mod tests {
             None => Command::DeletePolicy { name, check: None, reason },
         };
         let applied =
-            state.apply(LogIndex(index), &Proposal { at: Wall(index), by: "ann".to_owned(), command })?;
+            state.apply(LogIndex(index), &Proposal { at: Wall(index), by: "ann".into(), command })?;
         Ok(applied.events.into_iter().map(|event| event.text).collect())
     }
 
@@ -157,9 +201,9 @@ mod tests {
         );
         assert_eq!(change(&mut state, 3, "mine", None).unwrap(), "ann deleted policy mine: change 3");
         let past = &state.policies_past[&name("mine")];
-        let lines: Vec<_> =
-            past.iter().map(|r| (r.version.0, r.order.by.as_str(), r.order.reason.as_str())).collect();
-        assert_eq!(lines, [(1, "ann", "change 1"), (2, "ann", "change 2"), (3, "ann", "change 3")]);
+        let lines: Vec<_> = past.iter().map(|r| (r.version.0, r.order.reason.as_str())).collect();
+        assert!(past.iter().all(|record| record.order.by == "ann".into()));
+        assert_eq!(lines, [(1, "change 1"), (2, "change 2"), (3, "change 3")]);
         assert!(state.policy_even_if_deleted(&name("mine")).is_some());
         for index in 4..100 {
             change(&mut state, index, "mine", Some(if index % 2 == 0 { "1s" } else { "2s" })).unwrap();

@@ -1,39 +1,51 @@
 //! Adds, changes and removes users.
 
 use crate::apply::events::Events;
-use crate::model::Rejected;
+use crate::event::{EventKind, EventSubject};
 use crate::model::access::{Access, AccessChange, Role, USERS_MAX, User};
-use serde_json::json;
+use crate::model::{Actor, Rejected};
 use vocabulary::UserId;
 
 pub(super) fn change_users(
     access: &mut Access,
     events: &mut Events,
-    by: &str,
+    by: &Actor,
     change: &AccessChange,
 ) -> Result<(), Rejected> {
     let at = events.at;
-    let (name, code, text) = match change {
+    let (name, kind, text) = match change {
         AccessChange::Add { name, role, project, credential, until } => {
             let (project, credential) = (project.clone(), credential.clone());
-            let user = User { role: *role, project, credential, by: by.to_owned(), at, until: *until };
+            let user = User { role: *role, project, credential, by: by.to_string(), at, until: *until };
             has_room_for(access, name, &user)?;
-            (name, "user_added", format!("added user {name} {}", put(access, name, user)?))
+            (
+                name,
+                EventKind::UserAdded { by: by.clone(), user: name.clone() },
+                format!("added user {name} {}", put(access, name, user)?),
+            )
         }
         AccessChange::Set { name, role, until } => {
             let old = access.users.get(name).ok_or_else(|| not_there(name))?;
-            let user = User { role: *role, by: by.to_owned(), at, until: *until, ..old.clone() };
-            (name, "user_changed", format!("changed user {name} {}", put(access, name, user)?))
+            let user = User { role: *role, by: by.to_string(), at, until: *until, ..old.clone() };
+            (
+                name,
+                EventKind::UserChanged { by: by.clone(), user: name.clone() },
+                format!("changed user {name} {}", put(access, name, user)?),
+            )
         }
         AccessChange::Remove { name } => {
             access.users.remove(name).ok_or_else(|| not_there(name))?;
-            (name, "user_removed", format!("removed user {name}"))
+            (
+                name,
+                EventKind::UserRemoved { by: by.clone(), user: name.clone() },
+                format!("removed user {name}"),
+            )
         }
         AccessChange::Revoke { name } => {
             has_room("revoked names", access.revoked.len(), USERS_MAX)?;
             access.revoked.insert(name.clone());
             let text = format!("{by} revoked all credentials named {name}");
-            events.push(&[], "revoked", json!({ "by": by, "name": name }), text);
+            events.push(&[], EventKind::Revoked { by: by.clone(), name: name.to_owned() }, text);
             return Ok(());
         }
         AccessChange::EndSessions { salt } => {
@@ -45,7 +57,7 @@ pub(super) fn change_users(
         | AccessChange::Withdraw { .. }
         | AccessChange::JoinCode { .. } => return Ok(()),
     };
-    events.push(&[format!("user/{name}")], code, json!({ "by": by, "user": name }), format!("{by} {text}"));
+    events.push(&[EventSubject::User(name.clone())], kind, format!("{by} {text}"));
     Ok(())
 }
 

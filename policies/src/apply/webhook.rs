@@ -1,17 +1,17 @@
 //! Applies changes to the cluster's webhook, and finds members that have no webhook.
 
 use crate::apply::events::Events;
-use crate::model::Rejected;
+use crate::event::EventKind;
 use crate::model::webhook::{ALERTS_MAX, Webhook, WebhookChange};
+use crate::model::{Actor, Rejected};
 use crate::state::ClusterState;
-use serde_json::json;
 use std::sync::Arc;
 
 impl ClusterState {
     pub(super) fn change_webhook(
         &mut self,
         events: &mut Events,
-        by: &str,
+        by: &Actor,
         change: &WebhookChange,
     ) -> Result<(), Rejected> {
         let not_set = || Rejected::NotThere { what: "webhook".to_owned() };
@@ -19,14 +19,17 @@ impl ClusterState {
             WebhookChange::Set(endpoint) => {
                 let firing = self.webhook.take().map(|old| old.firing.clone()).unwrap_or_default();
                 let webhook =
-                    Webhook { endpoint: endpoint.clone(), by: by.to_owned(), at: events.at, firing };
+                    Webhook { endpoint: endpoint.clone(), by: by.to_string(), at: events.at, firing };
                 self.webhook = Some(Arc::new(webhook));
                 let text = format!("{by} set the webhook (format {})", endpoint.format);
-                events.push(&[], "webhook_set", json!({ "by": by, "format": endpoint.format }), text);
+                events.push(&[], EventKind::WebhookSet { by: by.clone(), format: endpoint.format }, text);
             }
             WebhookChange::Remove => {
                 self.webhook.take().ok_or_else(not_set)?;
-                events.push(&[], "webhook_removed", json!({ "by": by }), format!("{by} removed the webhook"));
+
+                let text = format!("{by} removed the webhook");
+                let kind = EventKind::WebhookRemoved { by: by.clone() };
+                events.push(&[], kind, text);
             }
             WebhookChange::Alerts { firing, resolved } => {
                 let recorded = &mut Arc::make_mut(self.webhook.as_mut().ok_or_else(not_set)?).firing;
@@ -51,7 +54,7 @@ mod tests {
     use vocabulary::{Level, LogIndex, MemberId, Sealed, Wall};
 
     fn apply(state: &mut ClusterState, change: WebhookChange) -> Result<(), Rejected> {
-        let proposal = Proposal { at: Wall(1), by: "test".to_owned(), command: Command::Webhook(change) };
+        let proposal = Proposal { at: Wall(1), by: "test".into(), command: Command::Webhook(change) };
         state.apply(LogIndex(state.applied.0 + 1), &proposal).map(drop)
     }
 

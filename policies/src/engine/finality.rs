@@ -10,7 +10,7 @@ const TOKENS_MAX: usize = 1_000;
 
 impl Engine {
     pub(super) fn finalize(&mut self, leader: LeaderEpoch, now: Mono, outputs: &mut Vec<Output>) {
-        if self.state.level < Level::SERVICES || now < self.leader_state.finalize_at {
+        if !self.state.level.has(LevelRule::FinalOperations) || now < self.leader_state.finalize_at {
             return;
         }
         self.leader_state.finalize_at = now + FINALIZE_EVERY;

@@ -249,7 +249,9 @@ impl Engine {
     }
 
     fn propose_all(&mut self, commands: Vec<Command>, leader: LeaderEpoch, outputs: &mut Vec<Output>) {
-        for command in self.proposals.gather(commands, leader, !self.state.level.is_first()) {
+        for command in
+            self.proposals.gather(commands, leader, self.state.level.has(LevelRule::CompactEntries))
+        {
             self.propose(command, outputs);
         }
     }

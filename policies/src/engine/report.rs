@@ -85,14 +85,14 @@ impl Engine {
         }
 
         // Members at cluster level 1 would mistake a delta for a full report.
-        let is_first_level = self.state.level.is_first();
-        let size = if is_first_level { own.observations.len() } else { self.sent.changed.len() };
+        let needs_full_report = !self.state.level.has(LevelRule::CompactEntries);
+        let size = if needs_full_report { own.observations.len() } else { self.sent.changed.len() };
         let size = size + self.observations.probe_faults.nodes.len();
         let pause = if self.sent.has_changes { pause_after(size).min(REPORT_EVERY) } else { REPORT_EVERY };
         if now.since(*at) < pause {
             return;
         }
-        let partial = !is_first_level
+        let partial = !needs_full_report
             && self.sent.changed.len() * 2 < own.observations.len()
             && self.sent.last_full.is_some_and(|at| now.since(at) < FULL_EVERY);
         let number = own.series.number + u64::from(!partial);

@@ -120,7 +120,7 @@ impl Engine {
         let lease = &self.leader_state.lease;
         let (heard, now) = (lease.is_running(now).then_some(now), lease.read(now));
         let silent_at = silent_at(&self.state, &node, now);
-        if self.state.level >= Level::INSPECTIONS {
+        if self.state.level.has(LevelRule::BoundHolders) {
             let reading = self.leader_state.powers.get(&node);
             let listening = Listening {
                 now,
@@ -222,7 +222,7 @@ impl Engine {
         outputs: &mut Vec<Output>,
     ) -> Vec<Command> {
         let (state, services) = (&self.state, &mut self.services);
-        if state.level < Level::SERVICES {
+        if !state.level.has(LevelRule::Holders) {
             return vec![];
         }
         for node in services.probe_at.take_due(now) {
@@ -272,7 +272,7 @@ impl Engine {
             node: node.clone(),
             seen: report.seen,
             status: Box::new(report.status.clone()),
-            sender: (state.level >= Level::INSPECTIONS).then(|| HolderIdentity::of(report)),
+            sender: (state.level.has(LevelRule::BoundHolders)).then(|| HolderIdentity::of(report)),
         });
         let silent = services.silent.iter().filter(|_| self.leader_state.lease.has_lease(now));
         let silent = silent.map(|node| Step::HolderSilent { node: node.clone() });

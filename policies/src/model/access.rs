@@ -2,6 +2,7 @@
 //!
 //! This state holds no secrets: tokens and certificates are stored as hashes.
 
+use crate::model::actor::Actor;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -76,7 +77,7 @@ impl User {
 pub struct Invitation {
     /// `host:port` for traffic between members.
     pub address: String,
-    pub by: String,
+    pub by: Actor,
     pub until: Wall,
 }
 
@@ -85,7 +86,7 @@ pub struct Invitation {
 pub struct JoinCode {
     pub node: NodeId,
     pub expires: Wall,
-    pub by: String,
+    pub by: Actor,
     pub is_withdrawn: bool,
 }
 

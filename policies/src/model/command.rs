@@ -11,11 +11,11 @@ pub use rejected::Rejected;
 pub use step::{DrillResult, DrillStep, OperationOwner, Step, Topic};
 
 use crate::model::access::AccessChange;
+use crate::model::actor::Actor;
 use crate::model::plan::Phase;
 use crate::model::waiting::Waiting;
 use crate::model::webhook::WebhookChange;
 use crate::policy::{BadPolicy, Policy};
-use crate::util::values::Values;
 use core::net::IpAddr;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -26,8 +26,7 @@ use vocabulary::*;
 pub struct Proposal {
     /// Set by the proposer; `apply` never reads the clock.
     pub at: Wall,
-    /// Who issued the command: `admin`, `token/prometheus`, `member/m1`.
-    pub by: String,
+    pub by: Actor,
     pub command: Command,
 }
 
@@ -387,39 +386,5 @@ impl Command {
                 | Command::Drain { .. }
                 | Command::Maintain { .. }
         )
-    }
-}
-
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Applied {
-    /// The events for the history, oldest first.
-    pub events: Vec<Event>,
-}
-
-/// One line of history.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Event {
-    /// The entry that caused it.
-    pub index: LogIndex,
-    /// The entry's timestamp.
-    pub at: Wall,
-    /// Nodes, instances and failovers that it is about, as `node/n1`, `instance/web`, `failover/f12`.
-    pub about: Vec<String>,
-    pub text: String,
-    /// What happened, as a machine-readable code (`docs/reference/events.md`). Empty if software release f055d52 recorded the event.
-    #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub code: String,
-    /// Structured data for `code`. It shows a tenant only what the text shows, plus that tenant's own instances and failovers.
-    #[serde(default, skip_serializing_if = "Values::is_empty")]
-    pub values: Values,
-}
-
-impl Event {
-    pub fn hide_console_text(&mut self) {
-        if self.code == "step_ended" {
-            let mut values = serde_json::Value::from(std::mem::take(&mut self.values));
-            super::console_text::hide_console_text(&mut values);
-            self.values = values.into();
-        }
     }
 }

@@ -1,9 +1,13 @@
 //! A failover plan: its decision, its steps so far, and its fence proof. A plan never changes its choices; it is replaced instead.
 
 mod console_text;
-mod proof;
+mod gate;
+pub(crate) mod proof;
+mod requirements;
 
+pub use gate::*;
 pub use proof::*;
+pub use requirements::*;
 
 use crate::policy::window::second;
 use serde::{Deserialize, Serialize};
@@ -109,14 +113,6 @@ impl fmt::Display for Evidence {
             None => Ok(()),
         }
     }
-}
-
-/// A condition that was checked before a plan was made.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct Gate {
-    /// What was checked.
-    pub name: String,
-    pub found: String,
 }
 
 /// The choice that a plan carries out, and the grounds for that choice.
@@ -326,14 +322,16 @@ impl Plan {
         self.decision.from == *node && self.phase.is_before_proof() && !self.is_released()
     }
 
-    /// The actions by which the spare takes the old node's reservations. A node that has released its volumes needs none.
+    /// The action by which the spare takes the old node's reservation of the volume.
+    pub(crate) fn preemption(&self, volume: &Volume) -> Action {
+        let Volume { provider, volume } = volume.clone();
+        Action::Preempt { node: self.decision.from.clone(), provider, volume }
+    }
+
+    /// The preemptions that the plan has decided on. A node that has released its volumes needs none.
     pub(crate) fn preemptions(&self) -> impl Iterator<Item = Action> {
-        let volumes = self.decision.preempts.iter().filter(|_| !self.is_released()).cloned();
-        volumes.map(|Volume { provider, volume }| Action::Preempt {
-            node: self.decision.from.clone(),
-            provider,
-            volume,
-        })
+        let volumes: &[Volume] = if self.is_released() { &[] } else { &self.decision.preempts };
+        volumes.iter().map(|volume| self.preemption(volume))
     }
 
     pub fn reached(&self) -> Option<Milestone> {
@@ -375,9 +373,18 @@ impl Plan {
         self.intents.iter().rev().find(|intent| is_off(&intent.action) && intent.is_done())
     }
 
-    /// Whether this action's result was confirmed.
+    /// The newest attempt of this action whose result was confirmed.
+    pub(crate) fn done(&self, action: &Action) -> Option<&Intent> {
+        self.intents.iter().rfind(|intent| intent.action == *action && intent.is_done())
+    }
+
+    /// Like `done`, but only if the result was also read back.
+    pub(crate) fn proven(&self, action: &Action) -> Option<&Intent> {
+        self.done(action).filter(|intent| !intent.is_unproven())
+    }
+
     pub(crate) fn did(&self, action: &Action) -> bool {
-        self.intents.iter().any(|intent| intent.action == *action && intent.is_done())
+        self.done(action).is_some()
     }
 
     /// True if this action was begun.

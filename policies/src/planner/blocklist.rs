@@ -5,8 +5,9 @@
 //! removes an entry.
 
 use super::quarantine::has_run_another_instance;
-use super::{PlanContext, PlanOutput, backoff};
+use super::{PlanContext, PlanOutput};
 use crate::model::{Intent, OperationOwner, Plan, Subject, Waiting};
+use crate::planner::steps::backoff;
 use crate::preflight::readiness::blocklist_check;
 use crate::state::steps::contradicts;
 use crate::state::{ClusterState, NodeRecord};
@@ -35,7 +36,7 @@ impl PlanContext<'_> {
     /// Makes the plan wait until a reading shows each entry that its fence rests on. The revocation's own reading is as old as the wait for
     /// the rest of the proof, which has no limit, and entries are watched only from the proof on.
     pub(super) fn unread_entry(&self, plan: &Plan) -> Option<Waiting> {
-        let record = self.state.nodes.get(&plan.decision.from)?;
+        let record = self.state.old_node_of(plan)?;
         let is_unread = |provider: &&ProviderId| {
             let check = blocklist_check(self.state, record, provider);
             check.is_some_and(|it| !self.leader_state.checks.has_passed(&it))
@@ -86,7 +87,7 @@ impl PlanContext<'_> {
     /// The pause after the last attempt, while it lasts. It grows with the attempts that have failed in a row.
     fn pause_before_block(&self, record: &NodeRecord, provider: &ProviderId) -> Option<Waiting> {
         let last = record.blocks(provider).next()?;
-        let (_, policy) = self.state.policy_of_node(&record.node.name)?;
+        let (_, policy) = self.state.policy_for(&record.node.name)?;
         let failures = record.blocks(provider).take_while(|it| !it.is_done()).count();
         let pause = backoff(policy.policy.fencing.retry_after, failures.max(1) as u64);
 
@@ -100,7 +101,7 @@ impl PlanContext<'_> {
 /// The fenced nodes that only a blocklist stops, each with the instance that has left it.
 pub(crate) fn blocked_nodes(state: &ClusterState) -> impl Iterator<Item = (&InstanceId, &NodeRecord)> {
     state.plans.values().filter(|plan| plan.proof.is_some()).filter_map(move |plan| {
-        let record = state.nodes.get(&plan.decision.from)?;
+        let record = state.old_node_of(plan)?;
         let is_watched = state.watched_blocklists(record).next().is_some();
         let instance = plan.decision.instance.as_ref()?;
         (is_watched && !has_run_another_instance(state, plan)).then_some((instance, record))

@@ -4,11 +4,12 @@
 //! the limits on fencing leave room.
 
 use super::{PlanContext, PlanOutput};
-use crate::model::{Command, Gate, Plan, Step, Waiting};
+use crate::model::{Command, Plan, Step, Waiting};
 use crate::policy::{Mode, Policy};
-use crate::rules::gates::{self, GateInput, Trigger};
+use crate::rules::gates;
+use crate::rules::gates::{GateInput, Trigger};
 use crate::state::NodeRecord;
-use crate::state::dependencies::{Comparison, WorkingSpares};
+use crate::state::dependencies::Comparison;
 use vocabulary::*;
 
 /// How long a holder gets to release a volume that returns errors. Lower: a node that could stop cleanly loses its power. Higher: a longer
@@ -17,7 +18,7 @@ const STOP_WITH_ERRORS_MAX: Millis = Millis::secs(5);
 
 impl PlanContext<'_> {
     /// Checks that the node and one of the spares have just repeated to this leader what the log says.
-    fn check_reports_fresh<'n>(
+    pub(super) fn check_reports_fresh<'n>(
         &self,
         node: &NodeId,
         spares: impl IntoIterator<Item = &'n NodeId>,
@@ -30,23 +31,6 @@ impl PlanContext<'_> {
             Some(spare) => Err(Waiting::HolderReport { node: spare.clone() }),
             None => Err(Waiting::HolderReport { node: node.clone() }),
         }
-    }
-
-    /// Returns the fault that the move is for, and adds what was seen on both nodes to the decision's gates.
-    pub(super) fn pass_fault_gates(
-        &self,
-        working: &WorkingSpares,
-        (from, spare): (&NodeId, &NodeId),
-        gates: &mut Vec<Gate>,
-    ) -> Result<Option<DependencyFault>, Waiting> {
-        self.check_reports_fresh(from, [spare])?;
-
-        let Some(fault @ DependencyFault { dependency, why, .. }) = working.get(spare).copied() else {
-            return Ok(None);
-        };
-        gates.push(Gate { name: "fault".to_owned(), found: format!("{dependency} fails on {from}: {why}") });
-        gates.push(Gate { name: "spare's test".to_owned(), found: format!("{dependency} works on {spare}") });
-        Ok(Some(fault.clone()))
     }
 
     /// Checks the first step of a move for a fault, which an earlier leader may have decided.

@@ -3,8 +3,8 @@
 //! A drill only powers off a spare that it powered on itself, and yields to a failover that needs a spare.
 
 use super::{PlanContext, PlanOutput};
-use crate::model::DrillResult::{self, Aborted, Failed, Passed};
-use crate::model::{DrillStep, Intent, Step, Verdict, Waiting};
+use crate::model::DrillResult::{Aborted, Failed, Passed};
+use crate::model::{DrillResult, DrillStep, Intent, Step, Verdict, Waiting};
 use crate::rules::leader_state::{LastPower, POWER_AGE_MAX};
 use crate::state::{Drill, DrillStage, NodeRecord, NodeState};
 use vocabulary::*;
@@ -106,7 +106,7 @@ impl PlanContext<'_> {
     /// Ends the drill only once no member sees the spare alive; otherwise the spare would be judged healthy and then failed.
     fn end_drill(&self, record: &NodeRecord, off: &Intent, result: &DrillResult) -> Option<DrillStep> {
         let node = &record.node.name;
-        let policy = &self.state.policy_of_node(node)?.1.policy;
+        let policy = &self.state.policy_for(node)?.1.policy;
         let since = self.leader_state.ended_ago(off.token, self.now);
         let failed = |reason| DrillStep::End(Failed(reason));
         match off.trouble() {

@@ -1,7 +1,7 @@
 //! Checks that precede stopping a node on which a member runs.
 
 use super::{PlanContext, PlanOutput};
-use crate::model::{Gate, Waiting};
+use crate::model::{Gate, GateLabel, Waiting};
 use crate::rules::quorum::Quorum;
 use vocabulary::*;
 
@@ -18,7 +18,7 @@ impl PlanContext<'_> {
             return Err(Waiting::HandsOver { node: node.clone(), member, heirs: left });
         }
         let found = format!("{} of {} voters remain", left.len(), leader_state.voters.len());
-        Ok(Some(Gate { name: "quorum".to_owned(), found }))
+        Ok(Some(Gate::new(GateLabel::Quorum, found)))
     }
 }
 

@@ -2,7 +2,7 @@
 
 use super::{PlanContext, PlanOutput};
 use crate::model::{Command, Subject, Verdict, Waiting};
-use crate::rules::gates;
+use crate::preflight::failing_step::failing_step;
 use crate::state::{InstanceRecord, NodeRecord, NodeState, Order};
 use std::borrow::Cow;
 use vocabulary::*;
@@ -42,7 +42,7 @@ impl PlanContext<'_> {
         }
         let checks_max = CHECKS_MAX.max(Millis(self.state.nodes.len() as u64 * CHECKS_PER_NODE_MAX.0));
         let levels = needs_fence.then(|| self.fence_levels(from));
-        match (gates::failing_step(self.state, record, from, levels.as_deref(), &trouble), &from.withheld) {
+        match (failing_step(self.state, record, from, levels.as_deref(), &trouble), &from.withheld) {
             (Some(reason), _) => Err(Waiting::CannotFinish { why: Box::new(reason) }),
             (None, Some(reason @ Waiting::CannotFinish { .. }))
                 if self.now.since(self.leader_state.took_over) < checks_max =>
@@ -129,7 +129,7 @@ impl PlanContext<'_> {
         let is_never_seen =
             |observation: &Observation| matches!(observation, Observation::Silent { never: true, .. });
         let was_verified = self.state.verified_at().is_some_and(|at| at.0 > self.leader.0);
-        if self.state.level.is_first()
+        if !self.state.level.has(LevelRule::Verification)
             || was_verified
             || !self.leader_state.fresh_observations(&record.node, self.now).all(is_never_seen)
         {
@@ -149,9 +149,11 @@ impl PlanContext<'_> {
                 Observation::Alive { epoch: Epoch::STANDBY, .. }
                 | Observation::Silent { .. }
                 | Observation::ReportedDown(_) => false,
-                // A holder process always reports the epoch. So if the instance uses a holder process, a spare that reports no epoch is not
-                // running it.
-                Observation::Alive { epoch: Epoch(0), .. } => woke && !record.instance.is_held(),
+                Observation::Alive { epoch: Epoch(0), .. } => match record.instance.kind() {
+                    // A holder process always reports the epoch.
+                    InstanceKind::Service => false,
+                    InstanceKind::System => woke,
+                },
                 Observation::Alive { epoch, .. } => *epoch > record.epoch,
             })
         };

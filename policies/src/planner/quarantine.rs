@@ -4,6 +4,7 @@
 
 use super::*;
 use crate::model::Subject;
+use crate::planner::steps::backoff;
 use crate::rules::leader_state::{LastPower, POWER_AGE_MAX, Presence};
 use crate::state::steps::node_operation;
 use vocabulary::Power;
@@ -35,7 +36,7 @@ impl PlanContext<'_> {
 
     /// How long a node may still be reported alive after its power-off.
     fn settle_time(&self, node: &NodeId) -> Millis {
-        let policy = self.state.policy_of_node(node);
+        let policy = self.state.policy_for(node);
         let silence = policy.map_or(Millis(0), |(_, record)| record.policy.detection.suspect_after);
         Millis(silence.0.saturating_mul(2))
     }
@@ -105,7 +106,7 @@ impl PlanContext<'_> {
         step: &node_operation::OperationRule,
         output: &mut PlanOutput,
     ) {
-        let Some((_, policy)) = self.state.policy_of_node(&record.node.name) else { return };
+        let Some((_, policy)) = self.state.policy_for(&record.node.name) else { return };
         let pause = backoff(policy.policy.fencing.retry_after, tries as u64);
         self.retry_after(pause, record, last, step, output);
     }
@@ -181,7 +182,7 @@ pub(crate) fn unisolated_and_running(
     let unisolated =
         state.plans.values().filter(|it| it.proof.as_ref().is_some_and(FenceProof::holds_only_while_off));
     unisolated.filter_map(move |plan| {
-        let record = state.nodes.get(&plan.decision.from).filter(|it| it.must_stay_off())?;
+        let record = state.old_node_of(plan).filter(|it| it.must_stay_off())?;
         let may_run = presence(&record.node.name).may_be_on() || has_unconfirmed_power_off(record);
         (may_run && !has_run_another_instance(state, plan)).then_some((plan, record))
     })

@@ -12,6 +12,40 @@ use vocabulary::{
     Action, HOLDER_POLL, Millis, Outcome, ReservationResult, ServiceState, UnknownReason, Wall,
 };
 
+/// How far the old node has come with stopping the service.
+struct StopProgress {
+    waited: Millis,
+    max: Millis,
+    /// The node has failed, or its volume keeps it from stopping.
+    is_hopeless: bool,
+    has_blocking_fault: bool,
+    /// Nobody has ordered a giveback, so it does not hurry a node that is heard.
+    is_patient: bool,
+    /// Why the stop has failed for good.
+    failure: Option<String>,
+    /// What the holder process is still retrying.
+    trouble: Option<String>,
+}
+
+impl StopProgress {
+    fn is_over(&self, from: &NodeRecord) -> bool {
+        // A holder that has just restarted reports nothing until it has the order again, and then says what is left.
+        let awaits_report = self.is_patient && from.holding().is_none();
+        let has_timed_out = self.waited >= self.max && !awaits_report;
+
+        has_timed_out || self.is_hopeless || self.failure.is_some()
+    }
+
+    fn into_reason(self) -> UnknownReason {
+        let waited = self.waited;
+        match (self.failure, self.trouble) {
+            (Some(last), _) => UnknownReason::Failed { waited, last },
+            (None, Some(last)) => UnknownReason::NotSeen { waited, last },
+            (None, None) => UnknownReason::NoAnswer { waited },
+        }
+    }
+}
+
 impl PlanContext<'_> {
     /// The first step of a planned move, until it has ended.
     pub(super) fn pending_stop(&self, plan: &Plan) -> Option<Action> {
@@ -33,14 +67,15 @@ impl PlanContext<'_> {
         action: &Action,
         output: &mut PlanOutput,
     ) {
-        let (Some(stop), Some(from)) = (plan.service_stop(), self.state.nodes.get(action.node())) else {
+        let Some(from) = self.state.old_node_of(plan) else { return };
+        let Some(stop) = plan.service_stop() else {
             return match self.check_first_step(plan) {
                 Ok(()) => self.run_step(plan, policy, action, output),
                 Err(reason) => output.wait(Subject::Plan(plan.id), reason),
             };
         };
 
-        match self.give_up_stop(plan, policy, (stop, from), output) {
+        match self.give_up_stop(plan, policy, stop, from, output) {
             Ok(reason) => {
                 output.propose(
                     self.leader,
@@ -56,65 +91,71 @@ impl PlanContext<'_> {
         &self,
         plan: &Plan,
         policy: &Policy,
-        (stop, from): (&Intent, &NodeRecord),
+        stop: &Intent,
+        from: &NodeRecord,
         output: &PlanOutput,
     ) -> Result<UnknownReason, Waiting> {
         // No outage excuses a node that is down.
-        let record = if from.is_down() { None } else { self.state.carried(plan) };
-        if let Some(record) = record {
+        let excusable = if from.is_down() { None } else { self.state.carried(plan) };
+        if let Some(record) = excusable {
             self.check_outage_not_shared(plan, record, from)?;
         }
 
-        let node = &from.node.name;
-        let waited = self.since_orders(self.leader_state.age_under_lease(stop.token, self.now));
-        let late = self.stop_delay(stop, from);
-        let fault = self.fault_that_blocks_stop(plan, policy, from, Millis(waited.0.saturating_sub(late.0)));
-        let is_hopeless = matches!(from.verdict, Verdict::Failed(_)) || fault.is_some();
-        if from.is_checking_file_system() && !is_hopeless {
-            return Err(Waiting::FileSystemCheck { node: node.clone() });
-        }
+        let progress = self.stop_progress(plan, policy, stop, from);
+        check_nobody_at_work(&progress, stop, from)?;
 
-        // Nobody has ordered a giveback, so it does not cut the power of a machine on which someone is at work.
-        let may_wait = plan.decision.is_giveback() && from.has_current_report() && !is_hopeless;
-        if may_wait && let Some(user) = from.other_user() {
-            return Err(Waiting::Retrying { step: stop.action.to_string(), last: user.to_owned() });
-        }
-
-        let max = Millis((SHUT_DOWN.limit)(plan, policy).0.saturating_add(late.0));
-        let trouble = from.holding().and_then(|holding| {
-            let ServiceState::Stopping { trouble } = &holding.state else { return None };
-            trouble.clone()
-        });
-        let failure = from.failed_stop().or(fault.map(|it| format!("{} fails: {}", it.dependency, it.why)));
-
-        // A holder that has just restarted reports nothing until it has the order again, and then says what is left.
-        let awaits_report = may_wait && from.holding().is_none();
-        let is_over = (waited >= max && !awaits_report) || is_hopeless || failure.is_some();
-        let is_limited = (plan.decision.fault.is_some() || fault.is_some()) && !from.is_down();
+        // A fence for a fault counts against the limits, which see only one stop at a time turn into a fence.
+        let is_for_fault = plan.decision.fault.is_some() || progress.has_blocking_fault;
+        let is_limited = is_for_fault && !from.is_down();
         let must_queue = is_limited && self.is_another_stop_ending(output);
-        if !is_over || must_queue || !self.leader_state.lease.has_lease(self.now) {
+
+        let may_give_up = self.leader_state.lease.has_lease(self.now) && !must_queue;
+        if !progress.is_over(from) || !may_give_up {
+            let trouble = from.holder_fault().or(progress.trouble);
             return Err(Waiting::ServiceStopping {
-                node: node.clone(),
-                max,
-                trouble: from.holder_fault().or(trouble),
+                node: from.node.name.clone(),
+                max: progress.max,
+                trouble,
             });
         }
 
         // While a fence is not possible, keep waiting for a late report.
-        if let Some(recovery) = record.and_then(|it| it.recovering_from(OutageKind::Storage)) {
+        if let Some(recovery) = excusable.and_then(|it| it.recovering_from(OutageKind::Storage)) {
             return Err(recovery);
         }
         if is_limited {
             self.pass_gates_of_fence(plan, policy, from)?;
         }
-        self.may_stop(node)?;
+        self.may_stop(&from.node.name)?;
         self.check_storage_allows_fence(plan)?;
 
-        Ok(match (failure, trouble) {
-            (Some(last), _) => UnknownReason::Failed { waited, last },
-            (None, Some(last)) => UnknownReason::NotSeen { waited, last },
-            (None, None) => UnknownReason::NoAnswer { waited },
-        })
+        Ok(progress.into_reason())
+    }
+
+    fn stop_progress(&self, plan: &Plan, policy: &Policy, stop: &Intent, from: &NodeRecord) -> StopProgress {
+        let waited = self.since_orders(self.leader_state.age_under_lease(stop.token, self.now));
+        let delay = self.stop_delay(stop, from);
+        let max = Millis((SHUT_DOWN.limit)(plan, policy).0.saturating_add(delay.0));
+
+        let fault = self.fault_that_blocks_stop(plan, policy, from, Millis(waited.0.saturating_sub(delay.0)));
+        let is_hopeless = matches!(from.verdict, Verdict::Failed(_)) || fault.is_some();
+        let failure = from.failed_stop().or(fault.map(|it| format!("{} fails: {}", it.dependency, it.why)));
+
+        let trouble = from.holding().and_then(|holding| {
+            let ServiceState::Stopping { trouble } = &holding.state else { return None };
+            trouble.clone()
+        });
+        let is_patient = plan.decision.is_giveback() && from.has_current_report() && !is_hopeless;
+
+        StopProgress {
+            waited,
+            max,
+            is_hopeless,
+            has_blocking_fault: fault.is_some(),
+            is_patient,
+            failure,
+            trouble,
+        }
     }
 
     /// Fails while a fault that other nodes have too may be what keeps the old node from stopping.
@@ -155,32 +196,13 @@ impl PlanContext<'_> {
 
     /// Has the spare's holder process take the old node's reservations, and reports what keeps it from that.
     pub(super) fn preempt(&self, plan: &Plan, policy: &Policy, output: &mut PlanOutput) {
-        let Some(spare) = plan.decision.spare.as_ref().and_then(|name| self.state.nodes.get(name)) else {
-            return;
-        };
+        let Some(spare) = self.state.spare_of(plan) else { return };
+
         for action in PREEMPT.ready(self.state, plan).into_iter().filter(|action| !plan.ended(action)) {
-            let Some(intent) = plan.intents.iter().find(|intent| intent.action == action) else {
-                self.run_step(plan, policy, &action, output);
-                continue;
-            };
-            let mut reports = spare.holder.iter().flat_map(|holder| &holder.status.reservations);
-            let (step, name) = (action.to_string(), &spare.node.name);
-            let reason = match reports.find(|report| report.token == intent.token).map(|it| &it.result) {
-                _ if spare.has_silent_holder() || matches!(spare.verdict, Verdict::Failed(_)) => {
-                    let old = action.node();
-                    let last = format!(
-                        "the holder of {name} is silent; to continue without it, check that {old} is off and run `hactl confirm-off {old}`"
-                    );
-                    Waiting::Retrying { step, last }
-                }
-                Some(ReservationResult::Retrying(error)) => {
-                    Waiting::Retrying { step, last: format!("{name}: {error}") }
-                }
-                Some(ReservationResult::Proven(_) | ReservationResult::Unproven(_)) | None => {
-                    Waiting::InFlight { steps: vec![step] }
-                }
-            };
-            output.wait(Subject::Plan(plan.id), reason);
+            match plan.intents.iter().find(|intent| intent.action == action) {
+                None => self.run_step(plan, policy, &action, output),
+                Some(intent) => output.wait(Subject::Plan(plan.id), preemption_progress(intent, spare)),
+            }
         }
     }
 
@@ -193,13 +215,51 @@ impl PlanContext<'_> {
     /// True if the service has failed for good and the policy moves it. A service is moved only once: a corrupt database would fail on every
     /// node.
     pub(super) fn moves_failed_service(&self, record: &InstanceRecord, from: &NodeRecord) -> bool {
-        let is_allowed = self.state.policies.get(&record.policy).is_some_and(|it| it.policy.services.moves);
-        is_allowed
-            && !record.was_moved
-            && record.instance.is_held()
-            && from.holding_of(record).is_some()
-            && from.has_failed_service()
-            && from.holder.as_ref().is_some_and(|holder| !holder.is_silent && !holder.in_maintenance)
-            && from.maintenance.is_none()
+        let is_allowed = self.state.policy_of(record).is_some_and(|it| it.policy.services.moves);
+        let may_move = is_allowed && record.instance.is_held() && !record.was_moved;
+
+        let has_failed = from.holding_of(record).is_some() && from.has_failed_service();
+
+        // In maintenance the holder process restarts nothing, so a failure that it reported then says little.
+        let is_supervised = from.holder.as_ref().is_some_and(|it| !it.is_silent && !it.in_maintenance);
+        let is_report_valid = is_supervised && from.maintenance.is_none();
+
+        may_move && has_failed && is_report_valid
+    }
+}
+
+/// Fails while cutting the power would interrupt a file system check, or a person who uses the volume.
+fn check_nobody_at_work(progress: &StopProgress, stop: &Intent, from: &NodeRecord) -> Result<(), Waiting> {
+    if from.is_checking_file_system() && !progress.is_hopeless {
+        return Err(Waiting::FileSystemCheck { node: from.node.name.clone() });
+    }
+
+    match from.other_user() {
+        Some(user) if progress.is_patient => {
+            Err(Waiting::Retrying { step: stop.action.to_string(), last: user.to_owned() })
+        }
+        Some(_) | None => Ok(()),
+    }
+}
+
+fn preemption_progress(intent: &Intent, spare: &NodeRecord) -> Waiting {
+    let (step, name) = (intent.action.to_string(), &spare.node.name);
+
+    if spare.has_silent_holder() || matches!(spare.verdict, Verdict::Failed(_)) {
+        let old = intent.action.node();
+        let last = format!(
+            "the holder of {name} is silent; to continue without it, check that {old} is off and run `hactl confirm-off {old}`"
+        );
+        return Waiting::Retrying { step, last };
+    }
+
+    let mut reports = spare.holder.iter().flat_map(|holder| &holder.status.reservations);
+    match reports.find(|report| report.token == intent.token).map(|it| &it.result) {
+        Some(ReservationResult::Retrying(error)) => {
+            Waiting::Retrying { step, last: format!("{name}: {error}") }
+        }
+        Some(ReservationResult::Proven(_) | ReservationResult::Unproven(_)) | None => {
+            Waiting::InFlight { steps: vec![step] }
+        }
     }
 }

@@ -9,7 +9,7 @@ use crate::policy::Policy;
 use crate::state::dependencies::Comparison;
 use crate::state::steps::failover::{POWER_ON, START_SERVICE};
 use crate::state::{InstanceRecord, NodeRecord};
-use vocabulary::{Holding, Level, Milestone, Obstacle, ServiceState};
+use vocabulary::{Holding, LevelRule, Milestone, Obstacle, ServiceState};
 
 /// What follows for a take-over whose units are not started yet.
 enum NextStep {
@@ -31,7 +31,7 @@ impl PlanContext<'_> {
         spare: &NodeRecord,
         output: &mut PlanOutput,
     ) {
-        let Some(record) = self.state.carried(plan) else { return };
+        let Some(record) = self.state.moved_by(plan) else { return };
         let start = plan.service_start();
         if start.is_some_and(|start| start.is_done()) {
             let seen = format!("its units are started on {}", spare.node.name);
@@ -114,7 +114,7 @@ impl PlanContext<'_> {
         match holding.obstacle {
             Some(Obstacle::FileSystemCheck | Obstacle::InUse) => NextStep::Wait,
             Some(Obstacle::Volume) => fail(),
-            Some(Obstacle::Node) if self.state.level >= Level::INSPECTIONS => NextStep::GiveUp,
+            Some(Obstacle::Node) if self.state.level.has(LevelRule::Giveback) => NextStep::GiveUp,
             None if names_obstacles => NextStep::Wait,
             Some(Obstacle::Node) | None => fail_if_late(),
         }
@@ -133,7 +133,7 @@ impl PlanContext<'_> {
     /// True if a spare that is given up can release the instance as in a planned move, and so keeps its power.
     pub(super) fn can_give_back(&self, record: &InstanceRecord, spare: &NodeRecord) -> bool {
         let plan = self.state.plan_of_node(&spare.node.name);
-        self.state.level >= Level::INSPECTIONS
+        self.state.level.has(LevelRule::Giveback)
             && record.instance.is_held()
             && plan.is_some_and(|plan| self.is_heard(plan, spare))
     }

@@ -91,7 +91,7 @@ mod tests {
         let documents: Documents = toml::from_str(&text).unwrap();
         let mut state = ClusterState::default();
         let command = Command::ApplyInventory(Box::new(documents));
-        state.apply(LogIndex(1), &Proposal { at: Wall(0), by: "test".to_owned(), command }).unwrap();
+        state.apply(LogIndex(1), &Proposal { at: Wall(0), by: "test".into(), command }).unwrap();
         state
     }
 

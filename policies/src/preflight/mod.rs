@@ -1,5 +1,6 @@
 //! Checks that find out in advance whether a failover would work.
 
+pub(crate) mod failing_step;
 pub(crate) mod fence_readiness;
 pub(crate) mod lint;
 pub(crate) mod power_need;

@@ -1,12 +1,10 @@
 //! Forecasts whether an instance fails over when its server dies together with its BMC, and what is missing if not.
 //!
-//! These are the conditions of `prove` for isolation alone, judged before the failure.
+//! It goes through the [`FenceRequirements`] that `prove` would tick off, with what the checks and drills have found so far.
 
-use crate::model::{is_shared, unisolated_addresses};
-use crate::policy::After;
-use crate::policy::addresses::UnprovenAddress;
-use crate::preflight::readiness::{TroubleLookup, isolated};
-use crate::state::{ClusterState, InstanceRecord};
+use crate::model::{Fence, FenceRequirements, PowerReason, Requirement};
+use crate::preflight::readiness::TroubleLookup;
+use crate::state::{ClusterState, DiskCopy, InstanceRecord};
 use core::net::IpAddr;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -97,6 +95,23 @@ impl fmt::Display for PowerNeed {
     }
 }
 
+/// What a fence of the instance's node would require if it began now. `None` in a tenant's part of the state that lacks the records.
+pub(crate) fn expected_requirements(
+    state: &ClusterState,
+    record: &InstanceRecord,
+) -> Option<FenceRequirements> {
+    let is_behind = |copy: &DiskCopy| copy.stage != CopyStage::Whole && copy.older.is_some();
+
+    Some(FenceRequirements::of(&Fence {
+        providers: &state.providers,
+        policy: &state.policies.get(&record.policy)?.policy,
+        node: &state.nodes.get(&record.node)?.node,
+        instance: Some(&record.instance),
+        is_released: false,
+        goes_back: record.copy.as_deref().is_some_and(is_behind),
+    }))
+}
+
 /// Why a fence of the instance's node would need the power seen off; empty if isolation alone would complete it.
 pub(crate) fn power_needs(
     state: &ClusterState,
@@ -104,42 +119,65 @@ pub(crate) fn power_needs(
     trouble: TroubleLookup,
     has_warm_spare: impl FnOnce() -> bool,
 ) -> Vec<PowerNeed> {
-    let (Some(from), Some(policy)) = (state.nodes.get(&record.node), state.policies.get(&record.policy))
-    else {
-        return vec![];
-    };
-    let (instance, policy, mut needs) = (&record.instance, &policy.policy, vec![]);
-    for volume in instance.volumes.iter().filter(|it| is_shared(&state.providers, it)).cloned() {
-        let is_reserved = instance.is_held() && state.reserved_volume(&volume).is_some();
-        needs.extend(match state.reservation_drill(record, &volume).and_then(|it| it.result.clone()) {
-            _ if !is_reserved => Some(PowerNeed::SharedVolume { volume }),
-            None => Some(PowerNeed::NotDrilled { volume }),
-            Some((ReservationResult::Proven(_), _)) => {
-                let is_lost =
-                    from.holding_of(record).is_some_and(|it| it.unreserved.contains(&volume.volume));
-                is_lost.then_some(PowerNeed::NotReserved { volume })
-            }
-            Some((failed, _)) => Some(PowerNeed::DrillFailed { volume, reason: failed.text().to_owned() }),
-        });
+    let Some(requirements) = expected_requirements(state, record) else { return vec![] };
+
+    let (mut needs, mut other_needs) = (vec![], vec![]);
+    for requirement in requirements.without_power {
+        match requirement {
+            Requirement::Preemption(volume) => needs.extend(preemption_need(state, record, volume)),
+            Requirement::Verification(step) => other_needs.extend(verification_need(step, trouble)),
+            Requirement::PowerOff(reason) => other_needs.push(power_off_need(reason, record)),
+        }
     }
-    needs.extend(
-        (!state.preemptable(record).is_empty() && !has_warm_spare()).then_some(PowerNeed::NoWarmSpare),
-    );
-    needs.extend(isolated(instance, &from.node).filter_map(|check| {
-        let Finding::Unprovable(reason) = trouble(&check)?.finding else { return None };
-        Some(PowerNeed::Unprovable { check, reason })
-    }));
-    if policy.addresses.unproven == UnprovenAddress::Wait {
-        needs.extend(unisolated_addresses(instance).map(|address| PowerNeed::Address { address }));
+
+    // All preemptions share this need, so it is named once.
+    if !state.preemptable(record).is_empty() && !has_warm_spare() {
+        needs.push(PowerNeed::NoWarmSpare);
     }
-    if isolated(instance, &from.node).next().is_none() && instance.addresses.is_empty() {
-        needs.push(PowerNeed::NothingToIsolate);
-    }
-    if record.copy.as_ref().is_some_and(|copy| copy.stage != CopyStage::Whole && copy.older.is_some()) {
-        needs.push(PowerNeed::OlderDisk);
-    }
-    if policy.fencing.isolation_alone == After::Never {
-        needs.push(PowerNeed::Policy { policy: record.policy.clone() });
-    }
+
+    needs.append(&mut other_needs);
     needs
 }
+
+/// Why taking the volume's reservation would prove nothing.
+fn preemption_need(state: &ClusterState, record: &InstanceRecord, volume: Volume) -> Option<PowerNeed> {
+    let is_reserved = record.instance.is_held() && state.reserved_volume(&volume).is_some();
+    if !is_reserved {
+        return Some(PowerNeed::SharedVolume { volume });
+    }
+
+    match state.reservation_drill(record, &volume).and_then(|it| it.result.as_ref()) {
+        None => Some(PowerNeed::NotDrilled { volume }),
+        Some((ReservationResult::Proven(_), _)) => {
+            let holding = state.nodes.get(&record.node)?.holding_of(record)?;
+            holding.unreserved.contains(&volume.volume).then_some(PowerNeed::NotReserved { volume })
+        }
+        Some((failed, _)) => Some(PowerNeed::DrillFailed { volume, reason: failed.text().to_owned() }),
+    }
+}
+
+/// Why the step could not be read back.
+fn verification_need(step: Action, trouble: TroubleLookup) -> Option<PowerNeed> {
+    let check = if let Action::Revoke { provider, volume, .. } = step {
+        Check::Volume(Volume { provider, volume })
+    } else if let Action::ClosePort { provider, port, .. } = step {
+        Check::Port(SwitchPort { provider, port })
+    } else {
+        return None;
+    };
+
+    let Finding::Unprovable(reason) = trouble(&check)?.finding else { return None };
+    Some(PowerNeed::Unprovable { check, reason })
+}
+
+fn power_off_need(reason: PowerReason, record: &InstanceRecord) -> PowerNeed {
+    match reason {
+        PowerReason::Address(address) => PowerNeed::Address { address },
+        PowerReason::NothingToIsolate => PowerNeed::NothingToIsolate,
+        PowerReason::OlderState => PowerNeed::OlderDisk,
+        PowerReason::Policy => PowerNeed::Policy { policy: record.policy.clone() },
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -491,7 +491,7 @@ mod tests {
     fn apply_inventory(state: &mut ClusterState, text: &str) {
         let documents: Documents = toml::from_str(text).unwrap();
         let command = Command::ApplyInventory(Box::new(documents));
-        let proposal = Proposal { at: Wall(0), by: "test".to_owned(), command };
+        let proposal = Proposal { at: Wall(0), by: "test".into(), command };
         state.apply(LogIndex(state.applied.0 + 1), &proposal).unwrap();
     }
 

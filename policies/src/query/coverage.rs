@@ -11,11 +11,13 @@ use crate::planner::quarantine::unisolated_and_running;
 use crate::policy::relaxation::Relaxation;
 use crate::policy::relaxation_levels::RelaxationLevel;
 use crate::policy::{Mode, Spares};
+use crate::preflight::failing_step::failing_step;
 use crate::preflight::fence_readiness::{FenceReadiness, start_blocker};
 use crate::preflight::power_need::{PowerNeed, power_needs};
 use crate::preflight::readiness::CheckResult;
 use crate::preflight::risk::{LastResort, Risk, safest};
-use crate::rules::gates::{self, GateInput, Trigger};
+use crate::rules::gates;
+use crate::rules::gates::{GateInput, Trigger};
 use crate::rules::leader_state::{BRAKE_WINDOW, LastPower, Presence};
 use crate::rules::limits::FailureCounts;
 use crate::rules::placement::{
@@ -339,7 +341,7 @@ impl<'a> CoverageBuilder<'a> {
                 limit => {
                     let obstacle = (self.state.disk_obstacle(record, self.now))
                         .or_else(|| blocked.get(&record.node).cloned())
-                        .or_else(|| gates::failing_step(self.state, record, from, Some(levels), &trouble));
+                        .or_else(|| failing_step(self.state, record, from, Some(levels), &trouble));
                     let last_resorts = &mut coverage.last_resorts;
                     // A fencing limit clears by itself, so an obstacle that needs an operator is reported first.
                     match (

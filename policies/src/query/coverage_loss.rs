@@ -177,7 +177,7 @@ mod tests {
     use vocabulary::{Millis, Wall};
 
     fn proposal(command: Command) -> Proposal {
-        Proposal { at: Wall(0), by: "test".to_owned(), command }
+        Proposal { at: Wall(0), by: "test".into(), command }
     }
 
     fn described(parts: &[String]) -> Command {
@@ -330,7 +330,7 @@ mod tests {
             messages,
             ["test cordoned s1", "test forced this change, although it reduces coverage: web: x"]
         );
-        assert!(applied.events.iter().all(|event| event.about == ["node/s1"]));
+        assert!(applied.events.iter().all(|event| event.about == ["node/s1".into()]));
     }
 
     #[test]

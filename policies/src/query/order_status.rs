@@ -2,11 +2,10 @@
 //!
 //! The state alone is not enough, because it may reflect a later order. So the order is tracked through the events that follow it.
 
-use crate::model::{DrillResult, Event, Pause, Request};
+use crate::event::{Event, EventCode, EventKind};
+use crate::model::{DrillResult, Pause, Request, Verdict};
 use crate::state::service_health::ServiceCondition;
-use crate::state::{ClusterState, DrillStage, NodeState, instance_key, node_key};
-use serde::de::DeserializeOwned;
-use serde_json::Value;
+use crate::state::{ClusterState, DrillStage, InstanceRecord, NodeRecord, NodeState, Order};
 use vocabulary::*;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -38,10 +37,12 @@ pub struct OrderTracker {
 pub enum Goal {
     /// The order took effect when its log entry was applied.
     Immediate,
-    /// Evacuate, move, drain or restore. `details` distinguishes a repeat from a different order.
+    /// Evacuate, move, drain or restore. The details distinguish a repeat from a different order.
     Move {
         request: Request,
-        details: [Option<Value>; 3],
+        to: Option<NodeId>,
+        /// The backup, and whether it is restored in place.
+        restore: Option<(BackupId, bool)>,
     },
     Approve,
     Fence,
@@ -52,39 +53,64 @@ pub enum Goal {
     Drill,
     Stop,
     Restart,
-    /// Start an instance. If a holder process runs it, the start is complete when its service runs; otherwise, when its node has power.
-    Start {
-        is_held: bool,
-    },
+    /// Start an instance. A service has started when it runs, and a system when its node has power.
+    Start(InstanceKind),
 }
 
-fn value<T: DeserializeOwned>(event: &Event, key: &str) -> Option<T> {
-    serde_json::from_value(event.values.get(key)?).ok()
+/// How an event ends an order.
+#[derive(Clone, Copy)]
+enum End {
+    Done,
+    Unfinished,
 }
 
-/// The goal of the order that this event records, if any.
-fn goal_of(event: &Event) -> Option<Goal> {
-    let to_move = |request: Option<Request>| {
-        let details = ["backup", "in_place", "to"].map(|key| event.values.get(key));
-        Some(Goal::Move { request: request?, details })
+impl End {
+    fn done_if(is_done: bool) -> End {
+        if is_done { End::Done } else { End::Unfinished }
+    }
+}
+
+/// The order that the event records, if any: its goal, and the instance that it is for.
+#[expect(clippy::wildcard_enum_match_arm, reason = "the other events record no order that takes time")]
+fn order_of(kind: &EventKind) -> Option<(Goal, Option<InstanceId>)> {
+    let to_move = |request| Goal::Move { request, to: None, restore: None };
+
+    let (goal, instance) = match kind.clone() {
+        EventKind::EvacuationRequested { instance, .. } => {
+            (to_move(Request::Evacuate(instance.clone())), instance)
+        }
+        EventKind::DrainRequested { instance, node, .. } => (to_move(Request::Drain(node)), instance?),
+        EventKind::MoveRequested { instance, to, .. } => {
+            (Goal::Move { request: Request::Move(instance.clone()), to, restore: None }, instance)
+        }
+        EventKind::RestoreRequested { instance, backup, in_place, .. } => {
+            let request = Request::Evacuate(instance.clone());
+            (Goal::Move { request, to: None, restore: Some((backup, in_place)) }, instance)
+        }
+        EventKind::Approved { instance, .. } => (Goal::Approve, instance),
+        EventKind::BackupRequested { instance, .. } => (Goal::Backup, instance),
+        EventKind::RestartRequested { instance, .. } => (Goal::Restart, instance),
+        EventKind::ProtectionPaused { instance, pause: Pause::ShutDown, .. } => (Goal::Stop, instance),
+        EventKind::ProtectionPaused { instance, pause: Pause::Starting, service, .. } => {
+            let kind = if service.is_some() { InstanceKind::Service } else { InstanceKind::System };
+            (Goal::Start(kind), instance)
+        }
+
+        EventKind::FenceRequested { .. } => return Some((Goal::Fence, None)),
+        EventKind::Released { .. } => return Some((Goal::Release, None)),
+        EventKind::DrillRequested { .. } => return Some((Goal::Drill, None)),
+        EventKind::StepBegun { by: Some(_), .. } => return Some((Goal::Power, None)),
+        _ => return None,
     };
-    let instance = || value::<InstanceId>(event, "instance");
-    match event.code.as_str() {
-        "evacuation_requested" | "restore_requested" => to_move(instance().map(Request::Evacuate)),
-        "move_requested" => to_move(instance().map(Request::Move)),
-        "drain_requested" => to_move(instance().and(value(event, "node")).map(Request::Drain)),
-        "approved" => Some(Goal::Approve),
-        "fence_requested" => Some(Goal::Fence),
-        "released" => Some(Goal::Release),
-        "step_begun" => event.values.get("by").map(|_| Goal::Power),
-        "backup_requested" => Some(Goal::Backup),
-        "drill_requested" => Some(Goal::Drill),
-        "restart_requested" => Some(Goal::Restart),
-        "protection_paused" => Some(match value(event, "pause")? {
-            Pause::ShutDown => Goal::Stop,
-            Pause::Starting => Goal::Start { is_held: value::<ServiceCondition>(event, "service").is_some() },
-        }),
-        _ => None,
+    Some((goal, Some(instance)))
+}
+
+/// True for a stop or start of an instance that is in that condition already.
+fn has_nothing_to_do(kind: &EventKind) -> bool {
+    let EventKind::ProtectionPaused { pause, service, .. } = kind else { return false };
+    match pause {
+        Pause::ShutDown => service.is_none_or(|it| it == ServiceCondition::Stopped),
+        Pause::Starting => *service == Some(ServiceCondition::Running),
     }
 }
 
@@ -100,20 +126,19 @@ impl OrderTracker {
             end: Some(OrderStatus::Done),
             other_withdrawn: None,
         };
+        let switches_power = events.iter().any(|it| it.code() == Some(EventCode::StepBegun));
+
         // Use the last event that has a goal: the event of a stop or start comes after the event of its power command.
-        let Some((event, goal)) = events.iter().rev().find_map(|it| Some((it, goal_of(it)?))) else {
-            return tracker;
-        };
-        let switches = events.iter().any(|it| it.code == "step_begun");
-        let service = value::<ServiceCondition>(event, "service");
-        let is_done =
-            goal == Goal::Stop && !switches && service.is_none_or(|it| it == ServiceCondition::Stopped)
-                || goal == Goal::Start { is_held: true }
-                    && !switches
-                    && service == Some(ServiceCondition::Running);
-        tracker.end = is_done.then_some(OrderStatus::Done);
-        tracker.node = event.about.iter().find_map(|it| it.strip_prefix("node/")?.parse().ok());
-        (tracker.goal, tracker.instance) = (goal, value(event, "instance"));
+        for event in events.iter().rev() {
+            let Some(kind) = event.kind() else { continue };
+            let Some((goal, instance)) = order_of(&kind) else { continue };
+
+            tracker.goal = goal;
+            tracker.instance = instance;
+            tracker.node = event.node().cloned();
+            tracker.end = (!switches_power && has_nothing_to_do(&kind)).then_some(OrderStatus::Done);
+            break;
+        }
         tracker
     }
 
@@ -140,8 +165,11 @@ impl OrderTracker {
 
     /// False for an event that [`OrderTracker::observe`] would ignore.
     pub fn concerns(&self, event: &Event) -> bool {
-        let keys = self.instance.iter().map(instance_key).chain(self.node.iter().map(node_key));
-        self.end.is_none() && event.index > self.index && keys.into_iter().any(|it| event.about.contains(&it))
+        let is_about_instance = self.instance.as_ref().is_some_and(|it| event.is_about_instance(it));
+        let is_about_node = self.node.as_ref().is_some_and(|it| event.is_about_node(it));
+        let is_open = self.end.is_none() && event.index > self.index;
+
+        is_open && (is_about_instance || is_about_node)
     }
 
     /// Processes one of the events that follow the order. Pass the events oldest first.
@@ -149,25 +177,35 @@ impl OrderTracker {
         if !self.concerns(event) {
             return;
         }
-        match event.code.as_str() {
-            "renamed" if value(event, "from") == self.node => self.node = value(event, "node"),
-            "failover_begun" if self.is_carried_out_by(event) => {
-                self.failovers.extend(value::<PlanId>(event, "failover"));
-            }
-            _ => {
-                let is_done = self.end_by_failover(event).or_else(|| self.end_by(event));
-                self.end = is_done
-                    .map(|it| if it { OrderStatus::Done } else { OrderStatus::Ended(event.text.clone()) });
-            }
+        let Some(kind) = event.kind() else { return };
+
+        if let EventKind::Renamed { from, node, .. } = &kind
+            && self.is_own_node(from)
+        {
+            self.node = Some(node.clone());
+            return;
         }
+        if let Some(failover) = self.failover_begun_for_it(&kind) {
+            return self.failovers.push(failover);
+        }
+
+        let end = self.end_by_failover(event, &kind).or_else(|| self.end_by(event, &kind));
+        self.end = end.map(|end| match end {
+            End::Done => OrderStatus::Done,
+            End::Unfinished => OrderStatus::Ended(event.text.clone()),
+        });
     }
 
-    fn is_carried_out_by(&self, begun: &Event) -> bool {
-        match self.goal {
-            Goal::Move { .. } | Goal::Approve | Goal::Start { .. } => {
-                value(begun, "instance") == self.instance
-            }
-            Goal::Fence => value(begun, "node") == self.node,
+    fn is_own_node(&self, node: &NodeId) -> bool {
+        self.node.as_ref() == Some(node)
+    }
+
+    fn failover_begun_for_it(&self, kind: &EventKind) -> Option<PlanId> {
+        let EventKind::FailoverBegun { failover, instance, node, .. } = kind else { return None };
+
+        let carries_it_out = match self.goal {
+            Goal::Move { .. } | Goal::Approve | Goal::Start(_) => *instance == self.instance,
+            Goal::Fence => self.is_own_node(node),
             Goal::Immediate
             | Goal::Release
             | Goal::Power
@@ -175,86 +213,132 @@ impl OrderTracker {
             | Goal::Drill
             | Goal::Stop
             | Goal::Restart => false,
-        }
+        };
+        carries_it_out.then_some(*failover)
     }
 
-    /// `Some(true)` if the event completes the order, `Some(false)` if the event ends the order unfinished.
-    fn end_by_failover(&mut self, event: &Event) -> Option<bool> {
-        self.failovers.last().filter(|id| value(event, "failover") == Some(**id))?;
+    /// How an event of the order's own failover ends the order, if it does.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the other events end no failover")]
+    fn end_by_failover(&mut self, event: &Event, kind: &EventKind) -> Option<End> {
+        if event.failover()? != *self.failovers.last()? {
+            return None;
+        }
+
+        // An order to fence goes back to waiting if a clean move has left the node on, or if the failover was cancelled because another
+        // order was withdrawn.
         let is_fence = self.goal == Goal::Fence;
-        // An operator's order to fence goes back to waiting if a clean move has left the node on, or if the failover was cancelled because
-        // another order was withdrawn.
-        let fence_waits_again = event.code == "node_vacated"
-            || event.code == "failover_cancelled" && self.other_withdrawn == Some(event.index);
-        if is_fence && fence_waits_again {
+        let has_left_node_on = match kind {
+            EventKind::NodeVacated { .. } => true,
+            EventKind::FailoverCancelled { .. } => self.other_withdrawn == Some(event.index),
+            _ => false,
+        };
+        if is_fence && has_left_node_on {
             self.failovers.clear();
             return None;
         }
-        match event.code.as_str() {
-            "node_fenced" if is_fence => Some(true),
-            "failover_done" => Some(true),
-            "failover_cancelled" | "failover_aborted" | "failover_failed" => Some(false),
+
+        match kind {
+            EventKind::NodeFenced { .. } if is_fence => Some(End::Done),
+            EventKind::FailoverDone { .. } => Some(End::Done),
+            EventKind::FailoverCancelled { .. }
+            | EventKind::FailoverAborted { .. }
+            | EventKind::FailoverFailed { .. } => Some(End::Unfinished),
             _ => None,
         }
     }
 
-    /// Like `end_by_failover`, for events that are not about the order's failover.
-    fn end_by(&mut self, event: &Event) -> Option<bool> {
-        let (code, is_waiting) = (event.code.as_str(), self.failovers.is_empty());
-        let is_here = || value(event, "node") == self.node;
-        let service = || value::<String>(event, "state").filter(|_| code == "service_changed" && is_here());
-        if code == "order_cancelled" {
-            let is_own = value(event, "request") == self.request();
+    /// How any other event ends the order, if it does.
+    fn end_by(&mut self, event: &Event, kind: &EventKind) -> Option<End> {
+        if let EventKind::OrderCancelled { request, .. } = kind {
+            let is_own = self.request().as_ref() == Some(request);
             self.other_withdrawn = (!is_own).then_some(event.index);
-            return is_own.then_some(false);
+            return is_own.then_some(End::Unfinished);
         }
-        let is_gone = matches!(code, "deleted" | "adopted")
-            && self.instance.as_ref().is_some_and(|it| event.about.contains(&instance_key(it)));
-        match (&self.goal, code) {
-            (Goal::Backup, "backup_finished") if value(event, "backup") == Some(self.index) => {
-                Some(event.values.get("kept") == event.values.get("of"))
+        if let EventKind::StepEnded { action, token, outcome } = kind
+            && *token == self.index
+        {
+            return self.end_by_own_command(action, outcome);
+        }
+
+        let removes_instance = matches!(kind, EventKind::Deleted { .. } | EventKind::Adopted { .. });
+        let is_gone =
+            removes_instance && self.instance.as_ref().is_some_and(|it| event.is_about_instance(it));
+        let has_failover = !self.failovers.is_empty();
+
+        match self.goal {
+            Goal::Backup => self.end_of_backup(kind),
+            Goal::Immediate | Goal::Power | Goal::Fence => None,
+            Goal::Move { .. } | Goal::Approve | Goal::Start(_) | Goal::Stop | Goal::Restart if is_gone => {
+                Some(End::Unfinished)
             }
-            (Goal::Power | Goal::Stop | Goal::Start { .. }, "step_ended")
-                if value(event, "token") == Some(self.index) =>
-            {
-                let (action, outcome): (Action, _) = (value(event, "action")?, value(event, "outcome")?);
-                let is_done = matches!(outcome, Outcome::Done(seen) if action.is_confirmed_by(&seen));
-                (!is_done || self.goal != Goal::Start { is_held: true }).then_some(is_done)
-            }
-            (Goal::Immediate | Goal::Backup | Goal::Power, _) => None,
-            _ if is_gone => Some(false),
-            // One order replaces another only below cluster level 3.
-            (Goal::Move { .. }, _) => goal_of(event)
-                .filter(|other| matches!(other, Goal::Move { .. }) && *other != self.goal && is_waiting)
-                .filter(|_| value(event, "instance") == self.instance)
-                .map(|_| false),
-            (Goal::Approve, _) if !is_waiting => None,
-            (Goal::Approve, "node_judged" | "protection_paused" | "failover_begun") => Some(false),
-            (Goal::Approve, _) => service().filter(|it| it != "failed").map(|_| false),
-            (Goal::Fence, _) => None,
-            (Goal::Release, "node_cleaned") => Some(true),
-            (Goal::Release, "cleaning_failed" | "node_fenced" | "failover_aborted" | "adopted") => {
-                Some(false)
-            }
-            (Goal::Release, _) => None,
-            (Goal::Drill, _) => match value(event, "stage").filter(|_| code == "drill_advanced")? {
-                DrillStage::Ended { result, .. } => Some(matches!(result, DrillResult::Passed(_))),
-                DrillStage::Ordered | DrillStage::Starting | DrillStage::Stopping(_) => None,
-            },
-            // A later restart takes this one's place, and ends for both.
-            (Goal::Restart, "restart_ended") => Some(value::<String>(event, "why").is_none()),
-            (Goal::Restart, "failover_begun") => Some(false),
-            (Goal::Restart, _) => None,
-            (Goal::Stop, "protection_paused") => (goal_of(event)? != Goal::Stop).then_some(false),
-            (Goal::Stop, "node_fenced" | "node_vacated") => Some(true),
-            (Goal::Stop, _) => service().filter(|it| it == "stopped").map(|_| true),
-            (Goal::Start { .. }, _) if !is_waiting => None,
-            (Goal::Start { .. }, "protection_paused") => (goal_of(event)? == Goal::Stop).then_some(false),
-            (Goal::Start { .. }, "maintenance_expired") => value::<Pause>(event, "pause").map(|_| false),
-            (Goal::Start { is_held }, "started") => (!is_held).then_some(true),
-            (Goal::Start { .. }, _) => match service()?.as_str() {
-                "running" => Some(true),
-                "failed" => Some(false),
+            Goal::Move { .. } | Goal::Approve | Goal::Start(_) if has_failover => None,
+            Goal::Move { .. } => self.end_of_waiting_move(kind),
+            Goal::Approve => self.end_of_approval(kind),
+            Goal::Start(instance_kind) => self.end_of_start(kind, instance_kind),
+            Goal::Stop => self.end_of_stop(kind),
+            Goal::Release => end_of_release(kind),
+            Goal::Drill => end_of_drill(kind),
+            Goal::Restart => end_of_restart(kind),
+        }
+    }
+
+    /// The power command that the order's own entry has begun.
+    fn end_by_own_command(&self, action: &Action, outcome: &Outcome) -> Option<End> {
+        let is_done = matches!(outcome, Outcome::Done(seen) if action.is_confirmed_by(seen));
+        let awaits_service = is_done && self.goal == Goal::Start(InstanceKind::Service);
+
+        (!awaits_service).then_some(End::done_if(is_done))
+    }
+
+    /// The new condition of the service on the order's node, if the event reports one.
+    fn service_change(&self, kind: &EventKind) -> Option<ServiceCondition> {
+        let EventKind::ServiceChanged { node, state, .. } = kind else { return None };
+        self.is_own_node(node).then_some(*state)
+    }
+
+    fn end_of_backup(&self, kind: &EventKind) -> Option<End> {
+        let EventKind::BackupFinished { backup, kept, of, .. } = kind else { return None };
+        (backup.0 == self.index.0).then_some(End::done_if(kept == of))
+    }
+
+    /// One order replaces another only below cluster level 3.
+    fn end_of_waiting_move(&self, kind: &EventKind) -> Option<End> {
+        let (goal, instance) = order_of(kind)?;
+        let is_other_move = matches!(goal, Goal::Move { .. }) && goal != self.goal;
+
+        (is_other_move && instance == self.instance).then_some(End::Unfinished)
+    }
+
+    fn end_of_approval(&self, kind: &EventKind) -> Option<End> {
+        let clears_approval = matches!(
+            kind,
+            EventKind::NodeJudged { .. }
+                | EventKind::ProtectionPaused { .. }
+                | EventKind::FailoverBegun { .. }
+        );
+        let has_recovered = self.service_change(kind).is_some_and(|it| it != ServiceCondition::Failed);
+
+        (clears_approval || has_recovered).then_some(End::Unfinished)
+    }
+
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the other events leave the order open")]
+    fn end_of_stop(&self, kind: &EventKind) -> Option<End> {
+        match kind {
+            EventKind::ProtectionPaused { pause: Pause::Starting, .. } => Some(End::Unfinished),
+            EventKind::NodeFenced { .. } | EventKind::NodeVacated { .. } => Some(End::Done),
+            _ => (self.service_change(kind)? == ServiceCondition::Stopped).then_some(End::Done),
+        }
+    }
+
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the other events leave the order open")]
+    fn end_of_start(&self, kind: &EventKind, instance_kind: InstanceKind) -> Option<End> {
+        match kind {
+            EventKind::ProtectionPaused { pause: Pause::ShutDown, .. }
+            | EventKind::MaintenanceExpired { pause: Some(_), .. } => Some(End::Unfinished),
+            EventKind::Started { .. } => (instance_kind == InstanceKind::System).then_some(End::Done),
+            _ => match self.service_change(kind)? {
+                ServiceCondition::Running => Some(End::Done),
+                ServiceCondition::Failed => Some(End::Unfinished),
                 _ => None,
             },
         }
@@ -273,67 +357,99 @@ impl OrderTracker {
             | Goal::Drill
             | Goal::Stop
             | Goal::Restart
-            | Goal::Start { .. } => None,
+            | Goal::Start(_) => None,
         }
     }
 
     /// The order's status. `state` must be the state as of the last observed event.
     pub fn status(&self, state: &ClusterState) -> OrderStatus {
-        use OrderStatus::{Done, Lost, Running, Waiting};
         if let Some(end) = &self.end {
             return end.clone();
         }
         if let Some(id) = self.failovers.last() {
-            return if state.plans.get(id).is_some_and(|it| !it.phase.is_over()) { Running } else { Lost };
+            let is_running = state.plans.get(id).is_some_and(|it| !it.phase.is_over());
+            return if is_running { OrderStatus::Running } else { OrderStatus::Lost };
         }
+
+        self.status_in(state).unwrap_or(OrderStatus::Lost)
+    }
+
+    /// The status of an order that has no failover; `None` if the state has no trace of it.
+    fn status_in(&self, state: &ClusterState) -> Option<OrderStatus> {
+        use OrderStatus::{Done, Running, Waiting};
         let instance = self.instance.as_ref().and_then(|name| state.instances.get(name));
         let node = self.node.as_ref().and_then(|name| state.nodes.get(name));
-        let open = |is_open: Option<bool>, status| if is_open == Some(true) { status } else { Lost };
-        let is_own = |id: Option<LogIndex>| id.is_none_or(|id| id <= self.index);
+        let is_own = |order: &Order| order.id.is_none_or(|id| id <= self.index);
+
         match self.goal {
-            Goal::Immediate => Done,
-            Goal::Move { .. } => {
-                open(instance.and_then(|it| it.evacuate.as_ref()).map(|it| is_own(it.order.id)), Waiting)
-            }
-            Goal::Approve => open(node.map(|it| it.approved.is_some()), Waiting),
-            Goal::Fence => open(node.and_then(|it| it.fence_order.as_ref()).map(|it| is_own(it.id)), Waiting),
-            Goal::Release => open(
-                node.map(|it| matches!(it.state, NodeState::Cleaning { .. } | NodeState::Fencing { .. })),
-                Running,
-            ),
-            Goal::Power => open(Some(state.is_open(self.index)), Running),
-            Goal::Backup => {
-                open(instance.and_then(|it| it.backing_up()).map(|it| it.id.0 == self.index.0), Running)
-            }
-            Goal::Drill => open(node.and_then(|it| it.drilling()).map(|it| it.id == self.index), Running),
-            Goal::Restart => open(instance.map(|it| it.restart.is_some()), Running),
-            // The holder process of a node that was powered off reports no stop.
-            Goal::Stop if !state.is_open(self.index) => {
-                match instance.and_then(|it| state.service_health(it)).map(|it| it.condition) {
-                    Some(ServiceCondition::Stopped) if instance.is_some_and(|it| it.instance.is_held()) => {
-                        Done
-                    }
-                    condition => {
-                        let may_run =
-                            |it| matches!(it, ServiceCondition::Stopping | ServiceCondition::Unknown);
-                        open(condition.map(may_run), Running)
-                    }
-                }
-            }
-            // A node that was healthy before the power-on command ended has not rebooted, so do not wait for a new report from its holder
-            // process.
-            Goal::Start { is_held: true }
-                if let Some((_, ended)) =
-                    state.operation(self.index).and_then(|it| it.intent.end.as_ref())
-                    && node
-                        .is_some_and(|it| it.verdict == crate::Verdict::Healthy && it.judged <= *ended)
-                    && let Some(health) = instance.and_then(|it| state.service_health(it))
-                    && health.condition == ServiceCondition::Running =>
-            {
-                Done
-            }
-            Goal::Stop | Goal::Start { .. } => open(instance.map(|_| true), Running),
+            Goal::Immediate => Some(Done),
+            Goal::Move { .. } => is_own(&instance?.evacuate.as_ref()?.order).then_some(Waiting),
+            Goal::Approve => node?.approved.is_some().then_some(Waiting),
+            Goal::Fence => is_own(node?.fence_order.as_ref()?).then_some(Waiting),
+            Goal::Release => matches!(node?.state, NodeState::Cleaning { .. } | NodeState::Fencing { .. })
+                .then_some(Running),
+            Goal::Power => state.is_open(self.index).then_some(Running),
+            Goal::Backup => (instance?.backing_up()?.id.0 == self.index.0).then_some(Running),
+            Goal::Drill => (node?.drilling()?.id == self.index).then_some(Running),
+            Goal::Restart => instance?.restart.is_some().then_some(Running),
+            Goal::Stop if !state.is_open(self.index) => status_of_stop(state, instance?),
+            Goal::Start(InstanceKind::Service) if self.has_kept_running(state, instance?, node) => Some(Done),
+            Goal::Stop | Goal::Start(_) => instance.map(|_| Running),
         }
+    }
+
+    /// A node that was healthy before the power-on command ended has not rebooted, so its holder process sends no new report.
+    fn has_kept_running(
+        &self,
+        state: &ClusterState,
+        record: &InstanceRecord,
+        node: Option<&NodeRecord>,
+    ) -> bool {
+        let Some((_, ended)) = state.operation(self.index).and_then(|it| it.intent.end.as_ref()) else {
+            return false;
+        };
+
+        let was_up = node.is_some_and(|it| it.verdict == Verdict::Healthy && it.judged <= *ended);
+        was_up && state.service_health(record).is_some_and(|it| it.condition == ServiceCondition::Running)
+    }
+}
+
+/// The holder process of a node that was powered off reports no stop, so the state decides.
+fn status_of_stop(state: &ClusterState, record: &InstanceRecord) -> Option<OrderStatus> {
+    match state.service_health(record)?.condition {
+        ServiceCondition::Stopped => record.instance.is_held().then_some(OrderStatus::Done),
+        ServiceCondition::Stopping | ServiceCondition::Unknown => Some(OrderStatus::Running),
+        ServiceCondition::Starting
+        | ServiceCondition::Running
+        | ServiceCondition::Restarting
+        | ServiceCondition::Failed => None,
+    }
+}
+
+#[expect(clippy::wildcard_enum_match_arm, reason = "the other events leave the order open")]
+fn end_of_release(kind: &EventKind) -> Option<End> {
+    match kind {
+        EventKind::NodeCleaned { .. } => Some(End::Done),
+        EventKind::CleaningFailed { .. }
+        | EventKind::NodeFenced { .. }
+        | EventKind::FailoverAborted { .. }
+        | EventKind::Adopted { .. } => Some(End::Unfinished),
+        _ => None,
+    }
+}
+
+fn end_of_drill(kind: &EventKind) -> Option<End> {
+    let EventKind::DrillAdvanced { stage: DrillStage::Ended { result, .. }, .. } = kind else { return None };
+    Some(End::done_if(matches!(result, DrillResult::Passed(_))))
+}
+
+/// A later restart takes this one's place, and ends for both.
+#[expect(clippy::wildcard_enum_match_arm, reason = "the other events leave the order open")]
+fn end_of_restart(kind: &EventKind) -> Option<End> {
+    match kind {
+        EventKind::RestartEnded { failure, .. } => Some(End::done_if(failure.is_none())),
+        EventKind::FailoverBegun { .. } => Some(End::Unfinished),
+        _ => None,
     }
 }
 
@@ -355,7 +471,7 @@ mod tests {
 
         let index = LogIndex(state.applied.0 + 1);
         let command = Command::Stop { instance: "db".parse().unwrap(), reason: "resize".to_owned() };
-        let applied = state.apply(index, &Proposal { at: Wall(0), by: "test".to_owned(), command }).unwrap();
+        let applied = state.apply(index, &Proposal { at: Wall(0), by: "test".into(), command }).unwrap();
         let tracker = OrderTracker::new(index, &applied.events);
         assert_eq!(tracker.status(&state), OrderStatus::Running);
 

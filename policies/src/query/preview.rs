@@ -240,7 +240,7 @@ fn changed<K: Ord + Clone, T: Clone + PartialEq>(
 pub(crate) mod tests {
     use super::*;
     use crate::engine::Input;
-    use crate::model::{Cause, Decision, Documents, Proposal};
+    use crate::model::{Cause, Decision, Documents, Gate, GateLabel, Proposal};
     use crate::query::coverage::tests::{PROVIDER, instance, node};
     use vocabulary::{ProbeResult, Report, Stamp};
 
@@ -250,7 +250,7 @@ pub(crate) mod tests {
 
     pub(crate) fn commit(engine: &mut Engine, command: Command) {
         let index = LogIndex(engine.state().applied.0 + 1);
-        let proposal = Proposal { at: Wall(0), by: "test".to_owned(), command };
+        let proposal = Proposal { at: Wall(0), by: "test".into(), command };
         engine.handle(NOW, Input::Applied { index, proposal });
     }
 
@@ -308,12 +308,15 @@ pub(crate) mod tests {
 
     /// The decision's gates other than the fencing limits, or why nothing is decided.
     pub(crate) fn gates(engine: &Engine, now: Now) -> Vec<String> {
-        let of_the_policy =
-            |gate: &crate::model::Gate| ["wishes", "window", "approval"].contains(&&*gate.name);
+        let of_the_policy = |gate: &Gate| {
+            matches!(gate.name, GateLabel::Preferences | GateLabel::Window | GateLabel::Approval)
+        };
         match decided(engine, now) {
             Some(decision) => {
                 let gates = decision.gates.into_iter().filter(of_the_policy);
-                gates.map(|gate| format!("{}: {}", gate.name, gate.found)).collect()
+                gates
+                    .map(|gate| format!("{}: {}", serde_json::json!(gate.name).as_str().unwrap(), gate.found))
+                    .collect()
             }
             None => engine
                 .plan_now(now)

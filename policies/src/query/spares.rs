@@ -108,7 +108,7 @@ mod tests {
         let (mut state, mut index) = (ClusterState::default(), 0);
         let mut apply = |command| {
             index += 1;
-            let proposal = Proposal { at: Wall(0), by: "test".to_owned(), command };
+            let proposal = Proposal { at: Wall(0), by: "test".into(), command };
             state.apply(LogIndex(index), &proposal).unwrap();
         };
         apply(Command::ApplyInventory(Box::new(documents)));

@@ -15,7 +15,7 @@ pub(super) fn cluster() -> ClusterState {
 /// Applies a command at time 0, and returns its log index.
 pub(super) fn apply(state: &mut ClusterState, command: Command) -> LogIndex {
     let index = LogIndex(state.applied.0 + 1);
-    state.apply(index, &Proposal { at: Wall(0), by: "ann".to_owned(), command }).unwrap();
+    state.apply(index, &Proposal { at: Wall(0), by: "ann".into(), command }).unwrap();
     index
 }
 

@@ -1,6 +1,6 @@
 //! The limits on fencing, and the counts that they apply to. `gates.rs` defines when they are checked.
 
-use crate::model::{Gate, Intent, Phase, Plan, RETURN_TIME, Verdict, Waiting};
+use crate::model::{Gate, GateLabel, Intent, Phase, Plan, RETURN_TIME, Verdict, Waiting};
 use crate::policy::Brakes;
 use crate::rules::leader_state::LeaderState;
 use crate::state::pairs::FailedNodes;
@@ -16,9 +16,9 @@ type IsRecent<'a> = &'a dyn Fn(&Intent) -> bool;
 
 /// The counts that the planner, the coverage forecast and the replay all check against the fencing limits.
 pub(crate) struct Limits {
-    /// The result of [`hold_above`]. `None` if the failover is exempt from the hold, which suspends fencing when too many nodes fail.
-    pub(crate) hold: Option<Result<String, Waiting>>,
-    /// Whether a hold has just ended.
+    /// The result of [`hold_above`].
+    pub(crate) failed_nodes: Result<String, Waiting>,
+    /// Whether a suspension of fencing has just ended.
     pub(crate) settles: bool,
     pub(crate) in_flight: u32,
     /// Fences begun in the last ten minutes.
@@ -26,27 +26,27 @@ pub(crate) struct Limits {
 }
 
 impl Limits {
-    /// Returns each limit's finding, or the reason of the first limit that is reached.
-    pub(crate) fn pass(self, brakes: &Brakes) -> Result<Vec<Gate>, Waiting> {
-        let gate = |name: &str, found| Gate { name: name.to_owned(), found };
-        let mut gates = vec![];
-        if let Some(hold) = self.hold {
-            gates.push(gate("hold", hold?));
-            if self.settles {
-                return Err(Waiting::HoldSettles { after: RETURN_TIME });
-            }
+    pub(super) fn check_failed_nodes(&self, _: &Brakes) -> Result<Vec<Gate>, Waiting> {
+        let found = self.failed_nodes.clone()?;
+        if self.settles {
+            return Err(Waiting::HoldSettles { after: RETURN_TIME });
         }
+        Ok(vec![Gate::new(GateLabel::Hold, found)])
+    }
+
+    pub(super) fn check_in_flight(&self, brakes: &Brakes) -> Result<Vec<Gate>, Waiting> {
         check_concurrency(self.in_flight, brakes)?;
-        gates.push(gate(
-            "fences in flight",
-            format!("{} (limit {})", self.in_flight, brakes.fences_in_flight_max),
-        ));
+
+        let found = format!("{} (limit {})", self.in_flight, brakes.fences_in_flight_max);
+        Ok(vec![Gate::new(GateLabel::FencesInFlight, found)])
+    }
+
+    pub(super) fn check_begun(&self, brakes: &Brakes) -> Result<Vec<Gate>, Waiting> {
         let (now, max) = (self.begun, brakes.fences_per_10min_max);
         if now >= max {
             return Err(Waiting::FencesPer10Min { now, max });
         }
-        gates.push(gate("fences in ten minutes", format!("{now} (limit {max})")));
-        Ok(gates)
+        Ok(vec![Gate::new(GateLabel::FencesPer10Min, format!("{now} (limit {max})"))])
     }
 }
 

@@ -207,9 +207,11 @@ fn fenceable(_: &Instance, _: &Spares, spare: &SpareCandidate) -> Option<String>
 /// volumes attached. Exceptions: a hot spare is ordered to start the instance, and a cloud can deploy to a node that is on.
 fn is_off(instance: &Instance, _: &Spares, spare: &SpareCandidate) -> Option<String> {
     let Presence { power, waits_hot, is_seen, .. } = spare.presence;
-    let (is_ready, reason) = match instance.is_held() {
-        true => (is_seen, "powered on, but silent; wait for it to boot, or look at its console"),
-        false => {
+    let (is_ready, reason) = match instance.kind() {
+        InstanceKind::Service => {
+            (is_seen, "powered on, but silent; wait for it to boot, or look at its console")
+        }
+        InstanceKind::System => {
             (waits_hot || deploys(instance, spare), "already powered on, so it would not boot the instance")
         }
     };
@@ -565,15 +567,22 @@ impl Preference<'_> {
     }
 }
 
-pub(crate) fn preference<'a>(request: &PlacementRequest, spare: &SpareCandidate<'a>) -> Preference<'a> {
-    let (from, node) = (&request.from.node, &spare.record.node);
-    let shared = from.domains.iter().filter(|(kind, name)| node.domains.get(*kind) == Some(*name));
-    let start = match (spare.presence.waits_hot, request.kexecs) {
-        _ if request.instance.is_held() && spare.is_warm() => StartMethod::Warm,
+/// How the spare boots the system that runs the instance.
+fn boot_method(request: &PlacementRequest, spare: &SpareCandidate) -> StartMethod {
+    match (spare.presence.waits_hot, request.kexecs) {
         _ if deploys(request.instance, spare) => StartMethod::Deploy,
         (true, true) => StartMethod::Kexec,
         (true, false) => StartMethod::PowerCycle,
         (false, _) => StartMethod::PowerOn,
+    }
+}
+
+pub(crate) fn preference<'a>(request: &PlacementRequest, spare: &SpareCandidate<'a>) -> Preference<'a> {
+    let (from, node) = (&request.from.node, &spare.record.node);
+    let shared = from.domains.iter().filter(|(kind, name)| node.domains.get(*kind) == Some(*name));
+    let start = match request.instance.kind() {
+        InstanceKind::Service if spare.is_warm() => StartMethod::Warm,
+        InstanceKind::Service | InstanceKind::System => boot_method(request, spare),
     };
     let unchecked = spare.has_yet_to_check(request.instance).then_some(Risk::Unchecked);
     let risk = Risk::of(spare.record, spare.presence.boot_risk, start).max(unchecked);

@@ -178,7 +178,7 @@ pub(crate) mod tests {
         assert_eq!(state.node_with_mac("52-54-00-00-00-02".parse().unwrap()), Some(&s1));
         assert_eq!(role(&state, "n1"), "boots web in epoch 1 from disk");
         assert_eq!(role(&state, "s1"), "must not run: s1 is spare");
-        let order = Order::new("alice", "moved", Wall(2));
+        let order = Order::new(&"alice".into(), "moved", Wall(2));
         for cut in [
             NodeState::Fencing { plan: PlanId(7), earlier: None },
             NodeState::Cleaning { plan: None, order, proof: None },

@@ -96,7 +96,7 @@ impl ClusterState {
     pub fn holder_order_without_list(&self, node: &NodeId, status: &HolderStatus) -> HolderOrder {
         let wait = |why: &str| HolderOrder::Wait { why: why.to_owned() };
         let Some(record) = self.nodes.get(node) else { return wait("the node is not in the inventory") };
-        if self.level < Level::SERVICES {
+        if !self.level.has(LevelRule::Holders) {
             return wait("not all members are upgraded");
         }
         if self.unverified().is_some() || self.is_behind(status) {
@@ -237,7 +237,7 @@ impl ClusterState {
         }
 
         // Until all members are upgraded, the leader that made the placement may have been one that does not sign.
-        if self.level >= Level::INSPECTIONS {
+        if self.level.has(LevelRule::SignedAssignments) {
             return false;
         }
         status.holding.as_ref().is_some_and(|it| is_unknown(&it.instance, it.epoch))
@@ -255,7 +255,7 @@ impl ClusterState {
             let is_bound = record
                 .binding()
                 .is_some_and(|it| it.identity.boot == report.boot && it.identity.machine == report.machine);
-            let changes_binding = self.level >= Level::INSPECTIONS && !is_bound;
+            let changes_binding = self.level.has(LevelRule::BoundHolders) && !is_bound;
 
             !record.holder.as_deref().is_some_and(is_known)
                 || changes_binding

@@ -6,7 +6,7 @@ mod pause;
 pub(super) mod reservation;
 mod stored;
 
-use crate::state::{Backup, DependencyRecord, DiskCopy, Order, Reservations};
+use crate::state::{Backup, DependencyRecord, DiskCopy, NodeRecord, Order, Reservations};
 use crate::util::records::Indexed;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -75,6 +75,16 @@ pub struct InstanceRecord {
 }
 
 impl InstanceRecord {
+    /// True while its node `home` reports that a link or a volume of it fails.
+    pub(crate) fn has_faults_on(&self, home: &NodeRecord) -> bool {
+        self.dependencies.episode.is_some() && !home.faults_of(self).is_empty()
+    }
+
+    /// True if it is ordered to move, and its node is to stop it cleanly first.
+    pub(crate) fn has_planned_move(&self) -> bool {
+        self.evacuate.as_ref().is_some_and(|order| order.shutdown.is_some())
+    }
+
     /// True while the volume for the copy of the instance's local disk has not been created yet.
     pub(crate) fn lacks_disk_volume(&self) -> bool {
         self.copy.is_some() && self.instance.disk.is_none()

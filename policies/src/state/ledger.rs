@@ -67,7 +67,7 @@ impl ClusterState {
     /// The node operation that a new operation must wait for. A power-off that keeps a fenced node off does not wait for a shutdown, which
     /// can take minutes. No power-off waits for a blocklist, whose storage may be down.
     pub(crate) fn blocking<'a>(&self, record: &'a NodeRecord, is_power_off: bool) -> Option<&'a Intent> {
-        let is_urgent = is_power_off && self.level >= Level::SERVICES && record.must_stay_off();
+        let is_urgent = is_power_off && self.level.has(LevelRule::KeepsOff) && record.must_stay_off();
         let blocks = |it: &&Intent| {
             let passes_shutdown = is_urgent && matches!(it.action, Action::ShutDown { .. });
             let passes_block = is_power_off && matches!(it.action, Action::Block { .. });

@@ -4,7 +4,7 @@
 
 pub(crate) mod admission;
 
-use crate::model::{Cause, Pause, Phase, Plan, Rejected, Request};
+use crate::model::{Actor, Cause, Pause, Phase, Plan, Rejected, Request};
 use crate::state::{ClusterState, Evacuation, InstanceRecord, NodeState, not_found};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -17,7 +17,8 @@ pub const ORDER_WAIT_MAX: Millis = Millis(3_600_000);
 /// An operator's order.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Order {
-    pub by: String,
+    #[schema(value_type = String)]
+    pub by: Actor,
     pub reason: String,
     pub at: Wall,
     /// When it expires; absent: never.
@@ -32,25 +33,18 @@ pub struct Order {
 }
 
 impl Order {
-    /// The [`Order::by`] of the cluster's own actions.
-    pub const CLUSTER: &str = "the cluster";
+    /// An order without an expiry.
+    pub fn new(by: &Actor, reason: &str, at: Wall) -> Self {
+        Order { by: by.clone(), reason: reason.to_owned(), at, until: None, pause: None, id: None }
+    }
 
+    /// An order that the cluster gives itself.
     pub(crate) fn own(reason: &str, at: Wall) -> Self {
-        Order::new(Order::CLUSTER, reason, at)
+        Order::new(&Actor::Cluster, reason, at)
     }
 
     pub(crate) fn is_own(&self) -> bool {
-        self.by == Order::CLUSTER
-    }
-
-    /// True if the order was given by the owner of an instance, and not by an operator of the cluster.
-    pub fn is_owners(&self) -> bool {
-        self.by.starts_with("tenant/")
-    }
-
-    /// An order without an expiry.
-    pub fn new(by: &str, reason: &str, at: Wall) -> Self {
-        Order { by: by.to_owned(), reason: reason.to_owned(), at, until: None, pause: None, id: None }
+        self.by == Actor::Cluster
     }
 
     pub(crate) fn is_start(&self) -> bool {
@@ -153,10 +147,12 @@ impl ClusterState {
     }
 
     /// Checks that `by` may cancel the order. An instance's owner cannot cancel an operator's order.
-    pub(crate) fn may_end(&self, by: &str, given: &Order) -> Result<(), Rejected> {
-        if self.level < Level::SERVICES || given.is_owners() || !Order::new(by, "", given.at).is_owners() {
+    pub(crate) fn may_end(&self, by: &Actor, given: &Order) -> Result<(), Rejected> {
+        let overrules_operator = by.is_owner() && !given.by.is_owner();
+        if !overrules_operator || !self.level.has(LevelRule::OwnersRights) {
             return Ok(());
         }
+
         let what = format!("the order by {}", given.by);
         Err(Rejected::InUse { what, why: "only an operator can cancel it; ask one".to_owned() })
     }

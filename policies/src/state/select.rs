@@ -127,7 +127,7 @@ mod tests {
     use std::collections::BTreeMap;
 
     fn apply(state: &mut ClusterState, command: Command) -> Result<Vec<String>, Rejected> {
-        let proposal = Proposal { at: Wall(0), by: "ann".to_owned(), command };
+        let proposal = Proposal { at: Wall(0), by: "ann".into(), command };
         let applied = state.apply(LogIndex(state.applied.0 + 1), &proposal)?;
         Ok(applied.events.into_iter().map(|event| event.text).collect())
     }

@@ -7,7 +7,9 @@ use crate::state::{ClusterState, InstanceRecord, NodeRecord, NodeState, Order};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use utoipa::ToSchema;
-use vocabulary::{Action, DependencyFault, Epoch, Holding, Milestone, Obstacle, ServiceState, Wall};
+use vocabulary::{
+    Action, DependencyFault, Epoch, Holding, InstanceKind, Milestone, Obstacle, ServiceState, Wall,
+};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
@@ -33,6 +35,17 @@ impl ServiceCondition {
         ServiceCondition::Stopped,
         ServiceCondition::Unknown,
     ];
+
+    /// What a holder process has reported, without its details.
+    pub(crate) fn of(state: &ServiceState) -> ServiceCondition {
+        match state {
+            ServiceState::Starting { .. } => ServiceCondition::Starting,
+            ServiceState::Running => ServiceCondition::Running,
+            ServiceState::Restarting { .. } => ServiceCondition::Restarting,
+            ServiceState::Failed { .. } => ServiceCondition::Failed,
+            ServiceState::Stopping { .. } => ServiceCondition::Stopping,
+        }
+    }
 }
 
 impl fmt::Display for ServiceCondition {
@@ -179,9 +192,9 @@ impl ClusterState {
     pub fn service_health(&self, record: &InstanceRecord) -> Option<ServiceHealth> {
         let home = self.nodes.get(&record.node)?;
         if let Some(order) = self.pause_of(record).filter(|order| !order.is_start()) {
-            let health = match record.instance.is_held() {
-                true => held_stop_health(record, home, order),
-                false => shutdown_health(home, order),
+            let health = match record.instance.kind() {
+                InstanceKind::Service => held_stop_health(record, home, order),
+                InstanceKind::System => shutdown_health(home, order),
             };
             return Some(ServiceHealth { since: Some(order.at), ..health });
         }
@@ -226,11 +239,11 @@ impl ClusterState {
 
         let condition = match holding.state {
             ServiceState::Starting { .. } if self.needs_repair(holding) => ServiceCondition::Failed,
-            ServiceState::Starting { .. } => ServiceCondition::Starting,
-            ServiceState::Running => ServiceCondition::Running,
-            ServiceState::Restarting { .. } => ServiceCondition::Restarting,
-            ServiceState::Failed { .. } => ServiceCondition::Failed,
-            ServiceState::Stopping { .. } => ServiceCondition::Stopping,
+            ServiceState::Starting { .. }
+            | ServiceState::Running
+            | ServiceState::Restarting { .. }
+            | ServiceState::Failed { .. }
+            | ServiceState::Stopping { .. } => ServiceCondition::of(&holding.state),
         };
         let trouble = holding.state.trouble().map(str::to_owned);
         ServiceHealth { condition, since: home.holder.as_ref().map(|it| it.since), trouble, warnings }

@@ -6,6 +6,7 @@
 mod actions;
 pub(crate) mod confirmation;
 pub(crate) mod failover;
+mod fence;
 mod levels;
 pub(crate) mod node_operation;
 

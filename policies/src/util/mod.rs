@@ -1,6 +1,7 @@
 //! Containers and helpers that know nothing about failover.
 
 pub mod flatten;
+pub(crate) mod invariant;
 pub(crate) mod pace;
 pub mod records;
 pub mod schedule;

@@ -12,8 +12,8 @@ impl Values {
         self.0.is_empty()
     }
 
-    pub fn get(&self, key: &str) -> Option<Value> {
-        Value::from(self.clone()).get_mut(key).map(Value::take)
+    pub(crate) fn as_json(&self) -> &str {
+        &self.0
     }
 }
 

@@ -28,7 +28,7 @@ fn documents() -> Documents {
 }
 
 fn proposal(command: Command) -> Proposal {
-    Proposal { at: Wall(0), by: "test".to_owned(), command }
+    Proposal { at: Wall(0), by: "test".into(), command }
 }
 
 /// The first member leads. Reports and entries take one tick.

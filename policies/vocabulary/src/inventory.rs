@@ -228,10 +228,24 @@ fn one_member<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Option<Member
     Option::deserialize(from).map_err(|error| serde::de::Error::custom(format!("{hint} ({error})")))
 }
 
+/// What an instance is to its node. This decides how it is started, stopped and seen running.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum InstanceKind {
+    /// Addresses, mounts and units on the node's own system. The node's holder process sets them up.
+    Service,
+    /// The node's whole operating system, from a volume, a boot source or a local disk. It starts and stops with the node.
+    System,
+}
+
 impl Instance {
-    /// True if the instance runs on its node's own system, where the node's holder process sets it up.
+    pub fn kind(&self) -> InstanceKind {
+        let has_no_parts = self.addresses.is_empty() && self.mounts.is_empty() && self.units.is_empty();
+        if has_no_parts { InstanceKind::System } else { InstanceKind::Service }
+    }
+
+    /// True for an [`InstanceKind::Service`], where the other kind has nothing to say.
     pub fn is_held(&self) -> bool {
-        !(self.addresses.is_empty() && self.mounts.is_empty() && self.units.is_empty())
+        self.kind() == InstanceKind::Service
     }
 
     /// True if its holder connects volumes.
@@ -318,7 +332,7 @@ impl Instance {
             a.all_volumes().all(|own| b.all_volumes().any(|it| it.provider == own.provider))
         };
         let size = |disk: &Option<DiskVolume>| disk.as_ref().map(|disk| disk.size);
-        self.is_held() == other.is_held()
+        self.kind() == other.kind()
             && self.needs_newer_holder() == other.needs_newer_holder()
             && networks
                 .iter()

@@ -24,7 +24,7 @@ use crate::storage::identity::StoreIdentity;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest};
 use openraft::{Raft, Snapshot, TokioInstant};
 use parking_lot::Mutex;
-use policies::{MemberId, Millis, causes};
+use policies::{LevelRule, MemberId, Millis, causes};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -192,7 +192,7 @@ async fn connection(service: &PeerService, incoming: Incoming, slot: &Slot) -> i
     let mut session = PeerSession { service, peer: hello.member, led: None, receiving: Vec::new() };
     let ended = serve(&mut session, stream, &hello).await;
     if let (Purpose::Heartbeat, Some(leader), Some(lease)) = (hello.purpose, session.led, hello.lease_ms)
-        && !service.registry.cluster_level().is_first()
+        && service.registry.cluster_level().has(LevelRule::Succession)
         && let Err(why) = session.succeed(leader, Millis(lease)).await
     {
         tracing::debug!(%why, "no early election after a leader's connection closed");

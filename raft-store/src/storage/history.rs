@@ -12,7 +12,7 @@
 use crate::storage::daily_db::{DailyDb, DailyDbError, day_of};
 use jiff::civil::Date;
 use parking_lot::Mutex;
-use policies::{Event, LogIndex, Millis, Wall};
+use policies::{Event, EventSubject, LogIndex, Millis, Wall};
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -33,8 +33,8 @@ pub struct Query {
     pub since: Option<Wall>,
     /// Only events at or before this time.
     pub until: Option<Wall>,
-    /// Only events about this object, such as `node/n1`.
-    pub about: Option<String>,
+    /// Only events about this object.
+    pub about: Option<EventSubject>,
     /// Return only this many of the newest events, at most [`QUERY_EVENTS_MAX`]. `None` means 100.
     pub limit: Option<usize>,
 }
@@ -45,7 +45,7 @@ impl Query {
     }
 
     fn matches(&self, event: &Event) -> bool {
-        let about = |wanted: &String| event.about.iter().any(|about| about == wanted);
+        let about = |wanted: &EventSubject| event.about.contains(wanted);
         self.since.is_none_or(|since| event.at >= since)
             && self.until.is_none_or(|until| event.at <= until)
             && self.about.as_ref().is_none_or(about)
@@ -273,13 +273,7 @@ mod tests {
     const DAY: u64 = 86_400_000;
 
     fn event(index: u64, at: u64, about: &str) -> Event {
-        Event {
-            index: LogIndex(index),
-            at: Wall(at),
-            about: vec![about.into()],
-            text: format!("event {index}"),
-            ..Event::default()
-        }
+        Event::without_code(LogIndex(index), Wall(at), vec![about.into()], format!("event {index}"))
     }
 
     fn days(dir: &Path, keep: u64) -> DailyDb {

@@ -77,7 +77,7 @@ impl Survivor {
     ) -> Result<Vec<Event>, OpenError> {
         let known = self.last.map_or(0, |last| last.index).max(self.state.applied.0);
         let index = known.saturating_add(SKIP_MIN).max(at.since(YEAR_2026).0 / 100);
-        let proposal = |command| Proposal { at, by: by.to_owned(), command };
+        let proposal = |command| Proposal { at, by: by.into(), command };
         let mark_unverified = proposal(Command::MarkUnverified { reason: reason.to_owned() });
         let leader = self.state.leadership.map(|it| it.epoch).unwrap_or_default();
         let raise = proposal(Command::Lead { leader, step: Step::Raise { level: Level::NEWEST } });

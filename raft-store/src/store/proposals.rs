@@ -10,11 +10,12 @@ use crate::store::{PROPOSAL_BYTES_MAX, ProposeError, Store};
 use openraft::error::ClientWriteError;
 use openraft::raft::ClientWriteResult;
 use parking_lot::Mutex;
-use policies::{Applied, Command, LogIndex, Millis, Proposal, Rejected, causes};
+use policies::{Actor, Applied, Command, LogIndex, Millis, Proposal, Rejected, causes};
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use tokio::sync::oneshot::{self, error::TryRecvError};
+use tokio::sync::oneshot::error::TryRecvError;
+use tokio::sync::oneshot::{self};
 use tokio::time::timeout;
 
 /// While entries keep arriving at a voter, a proposal is awaited for up to this many times `propose_limit`.
@@ -37,7 +38,7 @@ impl Appended {
 
 /// Each author's last proposal, if nobody awaits it any more.
 #[derive(Default)]
-pub(crate) struct Abandoned(Mutex<BTreeMap<String, Appended>>);
+pub(crate) struct Abandoned(Mutex<BTreeMap<Actor, Appended>>);
 
 impl Abandoned {
     /// Whether `proposal` repeats its author's last one, which may still commit. After any other proposal of that author, the same command
@@ -56,7 +57,7 @@ impl Abandoned {
 /// A proposal that is awaited. If it is dropped before its outcome is known, it counts as abandoned.
 struct Awaited<'a> {
     store: &'a Store,
-    by: String,
+    by: Actor,
     appended: Option<Appended>,
 }
 

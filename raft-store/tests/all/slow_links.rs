@@ -2,7 +2,7 @@
 
 use crate::common::{PATIENCE, TIMING, boot_time, note, until};
 use crate::wire::{Conditions, Wire};
-use policies::{Command, LeaderEpoch, Level, MemberId, Millis, Mono, Proposal, Step};
+use policies::{Command, LeaderEpoch, Level, MemberId, Millis, Proposal, Step};
 use raft_store::base::environment::{Environment, MemoryBlockStore};
 use raft_store::{Member, ProposeError, SnapshotConfig, Store, StoreEvent, StoreSettings, Timing};
 use serde_json::json;

@@ -105,7 +105,7 @@ mod tests {
         let documents: Documents = toml::from_str(&(node("n1", true) + &node("n2", false))).unwrap();
         let command = Command::ApplyInventory(Box::new(documents));
         let mut state = ClusterState::default();
-        state.apply(LogIndex(1), &Proposal { at: Wall(1), by: "test".to_owned(), command }).unwrap();
+        state.apply(LogIndex(1), &Proposal { at: Wall(1), by: "test".into(), command }).unwrap();
         let (one, other) = (Arc::new(FakeConsoleDriver::default()), Arc::new(FakeConsoleDriver::default()));
         let listens = |ear: &FakeConsoleDriver| ear.0.load(Ordering::SeqCst);
         let mut consoles = Consoles::default();

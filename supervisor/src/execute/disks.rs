@@ -1,7 +1,7 @@
 //! The leader's side of local disks: replies to the disk guards on the nodes (`docs/local-disks.md`).
 
 use crate::base::clock;
-use policies::{Command, DiskReport, DiskResponse, Level, NodeId, Proposal, causes};
+use policies::{Actor, Command, DiskReport, DiskResponse, LevelRule, NodeId, Proposal, causes};
 use raft_store::Store;
 use std::time::Duration;
 
@@ -21,14 +21,14 @@ pub async fn handle_report(
 ) -> Result<DiskResponse, String> {
     store.barrier().await.map_err(|error| causes(&error))?;
     let at = clock::wall();
-    let has_checks = store.read(|state| state.level >= Level::SERVICES);
+    let has_checks = store.read(|state| state.level.has(LevelRule::DiskChecks));
     let report = report.map(|report| DiskReport { checks: report.checks.filter(|_| has_checks), ..report });
     if let Some(report) =
         report.filter(|report| store.read(|state| state.is_disk_report_new(node, report, at)))
     {
         log_turn.await;
         let command = Command::Disk { node: node.clone(), report };
-        let proposal = Proposal { at, by: format!("node/{node}"), command };
+        let proposal = Proposal { at, by: Actor::Node(node.clone()), command };
         if let (_, Err(reason)) = store.propose(proposal).await.map_err(|error| causes(&error))? {
             tracing::info!(%node, why = %reason, "a report about a local disk has to wait");
         }

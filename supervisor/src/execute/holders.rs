@@ -157,7 +157,7 @@ mod tests {
     use policies::{BootId, Command, HolderStatus, LogIndex, Proposal, Step, Wall};
 
     fn apply(state: &mut ClusterState, command: Command) {
-        let proposal = Proposal { at: Wall(0), by: "test".to_owned(), command };
+        let proposal = Proposal { at: Wall(0), by: "test".into(), command };
         state.apply(LogIndex(state.applied.0 + 1), &proposal).unwrap();
     }
 

@@ -2,7 +2,7 @@
 
 use super::{MetricsError, add};
 use ha_api::base::variant::variant_name;
-use policies::View;
+use policies::{BrokenInvariants, View};
 use prometheus::{IntCounter, IntGaugeVec, Opts, Registry};
 
 #[derive(Clone, Debug)]
@@ -10,6 +10,7 @@ pub(crate) struct DetectionMetrics {
     probe_faults: IntGaugeVec,
     unjudged: IntGaugeVec,
     differences: IntCounter,
+    broken_invariants: IntCounter,
 }
 
 impl DetectionMetrics {
@@ -23,6 +24,13 @@ impl DetectionMetrics {
                     "Nodes and failovers that the periodic full check found overlooked. Anything but 0 is a bug: please report it.",
                 ),
             )?,
+            broken_invariants: add(
+                registry,
+                IntCounter::new(
+                    "ha_broken_invariants_total",
+                    "Times that a record was missing which must exist. Anything but 0 is a bug: please report it with this member's log.",
+                ),
+            )?,
             probe_faults: gauges(
                 "ha_node_probe_fault",
                 "1 if this member cannot run one of the node's probes.",
@@ -34,8 +42,18 @@ impl DetectionMetrics {
         })
     }
 
+    fn count_broken_invariants(&self) {
+        let Some(BrokenInvariants { count, first }) = BrokenInvariants::so_far() else { return };
+        let known = self.broken_invariants.get();
+        if known == 0 {
+            tracing::error!(invariant = first, "an invariant does not hold; this is a bug, please report it");
+        }
+        self.broken_invariants.inc_by(count.saturating_sub(known));
+    }
+
     pub(crate) fn update(&self, view: &View) {
         self.differences.inc_by(view.differences.saturating_sub(self.differences.get()));
+        self.count_broken_invariants();
         self.probe_faults.reset();
         self.unjudged.reset();
         for (name, node) in &view.nodes {

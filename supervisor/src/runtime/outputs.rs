@@ -2,7 +2,8 @@
 
 use super::*;
 use policies::{
-    Contact, Effect, ExecutionTarget, FenceLevel, Outcome, Probe, ReachTarget, Step, UnknownReason, WatchedBy,
+    Actor, Contact, Effect, ExecutionTarget, FenceLevel, Outcome, Probe, ReachTarget, Step, UnknownReason,
+    WatchedBy,
 };
 use std::pin::Pin;
 
@@ -144,7 +145,7 @@ impl<O: Drivers> Loop<O> {
                 Some(TaskResult::Input(Input::ProposalDone { ticket, index: None }))
             });
         }
-        let by = format!("member/{}", self.me);
+        let by = Actor::Member(self.me);
         let proposal = Proposal { at: clock::wall(), by, command };
         let (store, metrics) = (self.store.clone(), self.metrics.clone());
         self.spawn_store_task(async move {

@@ -13,7 +13,7 @@ use ha_api::security::secrets::hex;
 use parking_lot::Mutex;
 pub use policies::model::access::Role;
 use policies::model::access::{Credential, User};
-use policies::{MemberId, TenantId, UserId, Wall};
+use policies::{Actor, MemberId, TenantId, UserId, Wall};
 use rand::TryRngCore;
 use rustls::pki_types::CertificateDer;
 use serde::{Deserialize, Serialize};
@@ -66,6 +66,11 @@ impl Caller {
     /// Whether the caller may read the consoles in its scope. A console can show anything, including secrets.
     pub(crate) fn reads_consoles(&self) -> bool {
         self.role >= Role::Operator
+    }
+
+    /// The caller, as its orders record it.
+    pub(crate) fn actor(&self) -> Actor {
+        Actor::from(self.name.as_str())
     }
 
     /// Rewrites a text for this caller. An owner reads `ann`, where operators read `tenant/shop/user/ann`.

@@ -3,7 +3,7 @@
 //! A backup neither grants nor revokes access, so it is proposed outside the loop, like an operator's order.
 
 use crate::base::clock;
-use policies::{Command, Proposal};
+use policies::{Actor, Command, Proposal};
 use raft_store::Store;
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ pub(crate) async fn run(store: Store) {
         }
         for (instance, policy) in due() {
             let command = Command::Backup { instance: instance.clone(), reason: "scheduled".to_owned() };
-            let proposal = Proposal { at: clock::wall(), by: format!("policy/{policy}"), command };
+            let proposal = Proposal { at: clock::wall(), by: Actor::Policy(policy.clone()), command };
             match store.propose(proposal).await {
                 Ok((_, Ok(_))) => {}
                 Ok((_, Err(reason))) => {

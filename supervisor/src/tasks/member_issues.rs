@@ -2,7 +2,7 @@
 
 use crate::api::views::member_issues::describe;
 use crate::base::clock;
-use policies::{Command, MemberId, Proposal};
+use policies::{Actor, Command, LevelRule, MemberId, Proposal};
 use raft_store::{MemberIssue, Store};
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::{Discriminant, discriminant};
@@ -98,9 +98,9 @@ impl OldCopies {
 /// Returns the command that marks the state as unverified. At cluster level 1 that is a plain disarm, because the first software release
 /// supports nothing else.
 fn mark_unverified(store: &Store, reason: String) -> Command {
-    match store.read(|state| state.level.is_first()) {
-        true => Command::Disarm { reason, until: None },
-        false => Command::MarkUnverified { reason },
+    match store.read(|state| state.level.has(LevelRule::Verification)) {
+        true => Command::MarkUnverified { reason },
+        false => Command::Disarm { reason, until: None },
     }
 }
 
@@ -112,7 +112,7 @@ async fn disarm_copy(store: &Store) -> bool {
 }
 
 async fn propose(store: &Store, command: Command) -> bool {
-    let proposal = Proposal { at: clock::wall(), by: format!("member/{}", store.me()), command };
+    let proposal = Proposal { at: clock::wall(), by: Actor::Member(store.me()), command };
     let result = store.propose(proposal).await;
     result.inspect_err(|error| tracing::info!(%error, "cannot record a member's problem yet")).is_ok()
 }

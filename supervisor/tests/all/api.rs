@@ -56,9 +56,9 @@ async fn who_asks_decides_what_is_allowed() {
     let (token, _) = create_token(&daemon.home.tokens(), "deploy", Role::Operator, clock::wall()).unwrap();
     let operator = Client::open(&token_context(&daemon, &token), PATIENCE).unwrap();
     operator.order::<Committed>(Method::POST, "/v1/arm", &reason()).await.unwrap();
-    assert_eq!(daemon.store.read(|state| state.armed.order.by.clone()), "token/deploy");
+    assert_eq!(daemon.store.read(|state| state.armed.order.by.to_string()), "token/deploy");
     daemon.client().order::<Committed>(Method::POST, "/v1/disarm", &reason()).await.unwrap();
-    assert_eq!(daemon.store.read(|state| state.armed.order.by.clone()), "admin");
+    assert_eq!(daemon.store.read(|state| state.armed.order.by.to_string()), "admin");
     daemon.end().await;
 }
 
@@ -149,7 +149,9 @@ async fn an_order_is_found_by_its_index_at_once() {
     client.order::<serde_json::Value>(Method::POST, "/v1/apply", &node(NODE)).await.unwrap();
     let Committed { index, events, .. } =
         client.order(Method::POST, "/v1/nodes/n1/fence", &reason()).await.unwrap();
-    assert_eq!((&*events[0].code, events[0].values.get("node")), ("fence_requested", Some("n1".into())));
+    let is_fence =
+        |kind| matches!(kind, policies::EventKind::FenceRequested { node, .. } if node.as_str() == "n1");
+    assert!(events[0].kind().is_some_and(is_fence), "{events:?}");
     let state: serde_json::Value = client.get(&format!("/v1/orders/{}", index.0)).await.unwrap();
     assert_eq!(
         (&state["stage"], &state["order"]["values"]["reason"]),

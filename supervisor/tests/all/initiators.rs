@@ -12,8 +12,7 @@ use supervisor::security::seal::Seal;
 /// What a new leader with this state asks first.
 fn first_check(state: ClusterState) -> (Check, Box<Provider>, Initiators) {
     let (member, boot, index) = (MemberId(1), BootId(1), LogIndex(state.applied.0 + 1));
-    let proposal =
-        Proposal { at: Wall(0), by: "test".to_owned(), command: Command::TookOver { member, boot } };
+    let proposal = Proposal { at: Wall(0), by: "test".into(), command: Command::TookOver { member, boot } };
     let inputs = [
         Input::Voters(vec![member]),
         Input::Installed(Box::new(state)),

@@ -38,7 +38,7 @@ struct Site {
 
 impl Site {
     async fn commit(&self, command: Command) -> LogIndex {
-        let proposal = Proposal { at: clock::wall(), by: "admin".to_owned(), command };
+        let proposal = Proposal { at: clock::wall(), by: "admin".into(), command };
         let (index, applied) = self.daemon.store.propose(proposal.clone()).await.unwrap();
         applied.unwrap_or_else(|why| panic!("{proposal:?}: {why}"));
         index

@@ -1,11 +1,10 @@
 //! Records which boot gets a node's orders (`state/holders/binding.rs`).
 
-use crate::apply::events::Events;
-use crate::apply::node_key;
+use crate::apply::events::{Events, about_node};
+use crate::event::EventKind;
 use crate::model::Rejected;
 use crate::model::holder_identity::HolderIdentity;
 use crate::state::{ClusterState, HolderBinding, NodeRecord};
-use serde_json::json;
 use vocabulary::{LogIndex, NodeId};
 
 impl HolderBinding {
@@ -52,8 +51,8 @@ impl ClusterState {
         } else {
             format!("the second machine no longer reports as {node}")
         };
-        let values = json!({ "node": node, "is_reporting": is_reporting });
-        events.push(&[node_key(node)], "second_holder", values, text);
+        let kind = EventKind::SecondHolder { node: node.clone(), is_reporting };
+        events.push(&[about_node(node)], kind, text);
         Ok(())
     }
 }

@@ -1,9 +1,8 @@
 //! Grants and ends the claims of volumes (`state/holders/claims.rs`).
 
-use crate::apply::events::Events;
-use crate::apply::{instance_key, node_key};
+use crate::apply::events::{Events, about_instance, about_node};
+use crate::event::EventKind;
 use crate::state::{ClusterState, FoundWwids};
-use serde_json::json;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use vocabulary::*;
@@ -12,12 +11,14 @@ impl ClusterState {
     /// Grants the claims one by one, because two volumes of one instance may be one disk.
     pub(super) fn grant_claims(&mut self, events: &mut Events, node: &NodeId) {
         while let Some((instance, Volume { provider, volume }, wwid)) = self.grantable_claim(node) {
-            events.push(
-                &[instance_key(&instance), node_key(node)],
-                "volume_claimed",
-                json!({ "instance": instance, "node": node, "volume": volume, "wwid": wwid }),
-                format!("volume {volume} of {instance} is the disk with WWID {wwid}"),
-            );
+            let text = format!("volume {volume} of {instance} is the disk with WWID {wwid}");
+            let kind = EventKind::VolumeClaimed {
+                instance: instance.clone(),
+                node: node.clone(),
+                volume: volume.clone(),
+                wwid: Some(wwid.clone()),
+            };
+            events.push(&[about_instance(&instance), about_node(node)], kind, text);
             Arc::make_mut(&mut self.found_wwids).entry(provider).or_default().insert(volume, wwid);
         }
     }

@@ -4,12 +4,12 @@
 //!
 //! [`DependencyRecord`]: crate::state::DependencyRecord
 
-use crate::apply::events::Events;
-use crate::apply::{instance_key, node_key, wrong_state};
+use crate::apply::events::{Events, about_instance, about_node};
+use crate::apply::wrong_state;
+use crate::event::{EventKind, EventSubject};
 use crate::model::{Cause, Decision, Phase, Plan, Rejected, Verdict};
 use crate::state::dependencies::{Comparison, TESTERS_MAX};
 use crate::state::{ClusterState, Departure, FaultEpisode, InstanceRecord, OutageKind, Retest};
-use serde_json::json;
 use std::collections::BTreeSet;
 use vocabulary::*;
 /// The first result is late if it takes this much longer than its test may: one poll for the order, and one for the report.
@@ -34,7 +34,7 @@ impl ClusterState {
     }
 
     fn open_episode(&mut self, events: &Events, name: &InstanceId) {
-        if let Some(record) = self.instances.get_mut(name) {
+        if let Some(record) = self.known_instance_mut(name) {
             let episode =
                 FaultEpisode { token: events.index, since: events.at, testers: None, has_result: false };
             record.dependencies.episode = Some(Box::new(episode));
@@ -56,7 +56,7 @@ impl ClusterState {
             self.allow_recovery(name, kind);
         }
 
-        if let Some(record) = self.instances.get_mut(name) {
+        if let Some(record) = self.known_instance_mut(name) {
             record.dependencies.episode = None;
         }
         if let Some(home) = self.nodes.get_mut(&node).filter(|it| !matches!(it.verdict, Verdict::Failed(_))) {
@@ -77,13 +77,17 @@ impl ClusterState {
 
         if !new.is_empty() {
             let texts = Vec::from_iter(new.iter().map(|it| format!("{} ({})", it.dependency, it.why)));
-            let values = json!({ "instance": instance, "node": node, "faults": new });
+            let kind = EventKind::DependencyFailed {
+                instance: instance.clone(),
+                node: node.clone(),
+                faults: new.into_iter().cloned().collect(),
+            };
             let text = format!("{instance} on {node} has lost {}", texts.join(", "));
-            events.push(&about(record), "dependency_failed", values, text);
+            events.push(&about(record), kind, text);
         } else if has_recovered {
-            let values = json!({ "instance": instance, "node": node });
+            let kind = EventKind::DependenciesRecovered { instance: instance.clone(), node: node.clone() };
             let text = format!("{instance} on {node} has all its links and volumes again");
-            events.push(&about(record), "dependencies_recovered", values, text);
+            events.push(&about(record), kind, text);
         }
     }
 
@@ -134,7 +138,7 @@ impl ClusterState {
 
     fn allow_recovery(&mut self, name: &InstanceId, kind: OutageKind) {
         let is_news = self.instances.get(name).is_some_and(|it| it.dependencies.recovery < Some(kind));
-        if is_news && let Some(record) = self.instances.get_mut(name) {
+        if is_news && let Some(record) = self.known_instance_mut(name) {
             record.dependencies.recovery = Some(kind);
         }
     }
@@ -147,7 +151,7 @@ impl ClusterState {
         });
 
         if matches!(result, Some(DependencyResult::Works | DependencyResult::Unknown(_)))
-            && let Some(record) = self.instances.get_mut(name)
+            && let Some(record) = self.known_instance_mut(name)
         {
             record.dependencies.retests.remove(spare);
         }
@@ -190,11 +194,16 @@ impl ClusterState {
         let spares = BTreeSet::from_iter(spares.iter().take(TESTERS_MAX).cloned());
         let has_new_tester = spares.iter().any(|spare| !record.dependencies.testers().any(|it| it == spare));
         if has_new_tester {
-            let about = [instance_key(&name), node_key(node)].into_iter().chain(spares.iter().map(node_key));
-            let values = json!({ "instance": name, "node": node, "spares": spares });
+            let about =
+                [about_instance(&name), about_node(node)].into_iter().chain(spares.iter().map(about_node));
+            let kind = EventKind::DependencyTestsOrdered {
+                instance: name.clone(),
+                node: node.clone(),
+                spares: spares.clone(),
+            };
             let testers = Vec::from_iter(spares.iter().map(NodeId::as_str)).join(", ");
             let text = format!("what {name} has lost on {node} is tested on {testers}");
-            events.push(&Vec::from_iter(about), "dependency_tests_ordered", values, text);
+            events.push(&Vec::from_iter(about), kind, text);
         }
 
         if let Some(episode) = self.instances.get_mut(&name).and_then(|it| it.dependencies.episode.as_mut()) {
@@ -213,7 +222,7 @@ impl ClusterState {
         node: &NodeId,
     ) -> Result<(), Rejected> {
         let Some(name) = self.instances.on(node).map(|it| it.instance.name.clone()) else { return Ok(()) };
-        if let Some(record) = self.instances.get_mut(&name) {
+        if let Some(record) = self.known_instance_mut(&name) {
             record.dependencies.recovery = None;
         }
         self.review_faults(events, &name)
@@ -269,7 +278,7 @@ impl ClusterState {
     }
 }
 
-fn about(record: &InstanceRecord) -> Vec<String> {
+fn about(record: &InstanceRecord) -> Vec<EventSubject> {
     let nodes = std::iter::once(&record.node).chain(record.dependencies.testers());
-    std::iter::once(instance_key(&record.instance.name)).chain(nodes.map(node_key)).collect()
+    std::iter::once(about_instance(&record.instance.name)).chain(nodes.map(about_node)).collect()
 }

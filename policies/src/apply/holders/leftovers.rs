@@ -6,7 +6,6 @@ use crate::state::holders::leftovers::held_by;
 use crate::state::{ClusterState, NodeRecord, NodeState};
 use core::net::IpAddr;
 use std::collections::BTreeSet;
-use utoipa::ToSchema;
 use vocabulary::{Holding, Instance, LogIndex, NodeId, Volume};
 
 type Parts = (BTreeSet<Volume>, BTreeSet<IpAddr>);

@@ -1,11 +1,10 @@
 //! Applies the results of reservation tasks: preemptions in a fence, and the drills of `hactl provider check`.
 
-use crate::apply::events::Events;
-use crate::apply::{instance_key, not_found};
+use crate::apply::events::{Events, about_instance};
+use crate::apply::not_found;
+use crate::event::{EventKind, EventSubject};
 use crate::model::Rejected;
 use crate::state::{ClusterState, InstanceRecord, Order, ReservationDrill};
-use serde_json::json;
-use utoipa::ToSchema;
 use vocabulary::*;
 
 impl ClusterState {
@@ -53,16 +52,19 @@ impl ClusterState {
         let Some(drill) = drill else { return };
         (drill.running, drill.result) = (None, Some((result.clone(), events.at)));
         let (passed, text) = (drill.has_passed(), result.text());
-        events.push(
-            &[instance_key(&name), format!("provider/{}", volume.provider)],
-            "reservation_drilled",
-            json!({ "instance": name, "volume": volume, "passed": passed, "why": text }),
-            format!(
-                "volume {} has {} its reservation drill: {text}",
-                volume.volume,
-                if passed { "passed" } else { "failed" }
-            ),
+
+        let text = format!(
+            "volume {} has {} its reservation drill: {text}",
+            volume.volume,
+            if passed { "passed" } else { "failed" }
         );
+        let kind = EventKind::ReservationDrilled {
+            instance: name.clone(),
+            volume: volume.clone(),
+            passed,
+            why: text.to_owned(),
+        };
+        events.push(&[about_instance(&name), EventSubject::Provider(volume.provider.clone())], kind, text);
     }
 
     /// Orders a drill of each reserved volume at the provider. The leader also repeats its checks of the provider's objects.
@@ -73,13 +75,14 @@ impl ClusterState {
         Order { by, reason, .. }: &Order,
     ) -> Result<(), Rejected> {
         self.providers.get(provider).ok_or_else(|| not_found("provider", provider))?;
-        let about = format!("provider/{provider}");
-        events.push(
-            std::slice::from_ref(&about),
-            "provider_check_ordered",
-            json!({ "by": by, "provider": provider, "reason": reason }),
-            format!("{by} asked to check provider {provider}: {reason}"),
-        );
+        let about = EventSubject::Provider(provider.clone());
+        let text = format!("{by} asked to check provider {provider}: {reason}");
+        let kind = EventKind::ProviderCheckOrdered {
+            by: by.clone(),
+            provider: provider.clone(),
+            reason: reason.to_owned(),
+        };
+        events.push(std::slice::from_ref(&about), kind, text);
         let mut drills = vec![];
         for record in self.instances.values() {
             for volume in record.instance.volumes.iter().filter(|it| it.provider == *provider) {
@@ -89,12 +92,13 @@ impl ClusterState {
                 let running = match self.drill_spare(record) {
                     Ok(spare) => Some((events.index, spare)),
                     Err(why) => {
-                        events.push(
-                            &[instance_key(&name), about.clone()],
-                            "reservation_drill_skipped",
-                            json!({ "instance": name, "volume": volume, "why": why }),
-                            format!("volume {volume} is not drilled: {why}"),
-                        );
+                        let text = format!("volume {volume} is not drilled: {why}");
+                        let kind = EventKind::ReservationDrillSkipped {
+                            instance: name.clone(),
+                            volume: volume.clone(),
+                            why: why.to_owned(),
+                        };
+                        events.push(&[about_instance(&name), about.clone()], kind, text);
                         None
                     }
                 };

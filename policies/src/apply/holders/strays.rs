@@ -1,11 +1,10 @@
 //! Asks the holder processes to look for strays, and reports what they find (`state/holders/strays.rs`).
 
-use crate::apply::events::Events;
-use crate::apply::{instance_key, node_key};
+use crate::apply::events::{Events, about_instance, about_node};
+use crate::event::EventKind;
 use crate::model::Documents;
 use crate::state::holders::strays::{has_all_parts, stray_parts};
 use crate::state::{ClusterState, InstanceRecord, NodeRecord};
-use serde_json::json;
 use std::collections::BTreeMap;
 use vocabulary::*;
 
@@ -36,7 +35,7 @@ impl ClusterState {
 
     /// Has every holder process get its list again, and inspect its node.
     pub(in crate::apply) fn revise_watch_lists(&mut self, index: LogIndex) {
-        if self.level >= Level::INSPECTIONS {
+        if self.level.has(LevelRule::Strays) {
             self.watch_revision = index;
         }
     }
@@ -44,11 +43,11 @@ impl ClusterState {
     /// Makes a held instance wait for a new inspection of the other nodes before it takes a volume or an address.
     pub(in crate::apply) fn require_inspection(&mut self, name: &InstanceId, index: LogIndex) {
         let is_held = self.instances.get(name).is_some_and(|it| it.instance.is_held());
-        if !is_held || self.level < Level::INSPECTIONS {
+        if !is_held || !self.level.has(LevelRule::Strays) {
             return;
         }
         self.revise_watch_lists(index);
-        if let Some(record) = self.instances.get_mut(name) {
+        if let Some(record) = self.known_instance_mut(name) {
             record.needs_revision = Some(index);
         }
     }
@@ -77,12 +76,10 @@ impl ClusterState {
                 continue;
             }
             let (instance, node) = (&record.instance.name, &record.node);
-            events.push(
-                &[instance_key(instance), node_key(node)],
-                "nodes_inspected",
-                json!({ "instance": instance, "node": node }),
-                format!("no other node reports a part of {instance}"),
-            );
+
+            let text = format!("no other node reports a part of {instance}");
+            let kind = EventKind::NodesInspected { instance: instance.clone(), node: node.clone() };
+            events.push(&[about_instance(instance), about_node(node)], kind, text);
         }
     }
 }
@@ -99,8 +96,9 @@ pub(super) fn push_stray_events(
         if state.will_adopt(node, instance) {
             return;
         }
-        let values = json!({ "instance": instance, "node": node, "parts": parts });
-        events.push(&[instance_key(instance), node_key(node)], "strays_changed", values, text);
+        let kind =
+            EventKind::StraysChanged { instance: instance.clone(), node: node.clone(), parts: parts.clone() };
+        events.push(&[about_instance(instance), about_node(node)], kind, text);
     };
     for (instance, strays) in new {
         let parts = stray_parts(strays);

@@ -185,7 +185,7 @@ mod tests {
             "[[node]]\nname = '{name}'\nfencing = [{{ driver = {device}{pin}, user = 'u', password = 'p' }}]\n{more}"
         );
         let command = Command::ApplyInventory(Box::new(toml::from_str(&text).unwrap()));
-        let proposal = Proposal { at: Wall(1), by: "test".to_owned(), command };
+        let proposal = Proposal { at: Wall(1), by: "test".into(), command };
         state.apply(LogIndex(state.applied.0 + 1), &proposal).map(drop).map_err(|why| why.to_string())
     }
 

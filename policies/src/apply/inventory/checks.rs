@@ -4,7 +4,7 @@ use crate::apply::instance_key;
 use crate::model::Rejected;
 use crate::state::ClusterState;
 use core::net::IpAddr;
-use vocabulary::{CheckMethod, Instance, Level, ServiceCheck, UnitName};
+use vocabulary::{CheckMethod, Instance, LevelRule, ServiceCheck, UnitName};
 
 /// Maximum size of one instance's checks, as JSON. A spare gets the services of 200 instances twice, in one message of at most 1 MiB.
 const CHECKS_BYTES_MAX: usize = 2 << 10;
@@ -41,7 +41,7 @@ pub(super) fn validate_checks(instance: &Instance) -> Result<(), String> {
 impl ClusterState {
     /// Refuses to remove an address that a check's URL still names. That check would restart a healthy service for ever.
     pub(super) fn check_urls_keep_addresses(&self, new: &Instance) -> Result<(), Rejected> {
-        if self.level < Level::INSPECTIONS {
+        if !self.level.has(LevelRule::InventoryConflicts) {
             return Ok(());
         }
 

@@ -24,7 +24,7 @@ impl From<Conflict> for Rejected {
 
 impl ClusterState {
     pub(super) fn conflicts(&self) -> BTreeSet<Conflict> {
-        if self.level < Level::INSPECTIONS {
+        if !self.level.has(LevelRule::InventoryConflicts) {
             return BTreeSet::new();
         }
         [self.target_conflicts(), self.wwid_conflicts(), self.address_conflicts(), self.unit_conflicts()]
@@ -48,7 +48,7 @@ impl ClusterState {
         documents: &Documents,
         owners: &[(String, String)],
     ) -> Result<(), Rejected> {
-        for instance in documents.instances.iter().filter(|_| self.level >= Level::INSPECTIONS) {
+        for instance in documents.instances.iter().filter(|_| self.level.has(LevelRule::InventoryConflicts)) {
             let stored = self.instances.get(&instance.name).map_or(&[][..], |it| &it.instance.addresses);
             let addresses = instance.addresses.iter().map(|it| it.address.ip);
             for ip in addresses.filter(|ip| stored.iter().all(|it| it.address.ip != *ip)) {

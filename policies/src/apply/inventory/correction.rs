@@ -5,7 +5,7 @@
 
 use crate::model::{Phase, Plan};
 use crate::state::ClusterState;
-use vocabulary::{Action, FenceDevice, Instance, Level, Node};
+use vocabulary::{Action, FenceDevice, Instance, LevelRule, Node};
 
 impl ClusterState {
     /// The reason that the node's configuration cannot change like this now, if any.
@@ -76,14 +76,14 @@ impl ClusterState {
                 old.networks.len() != new.networks.len() || old.networks != new.networks && is_cut_off,
             ),
             ("boot source", provider(old) != provider(new) || old.boot != new.boot && is_boot_set),
-            ("kind", old.is_held() != new.is_held()),
+            ("kind", old.kind() != new.kind()),
             ("member", old.member != new.member),
         ];
         self.first_fixed(plan, &fixed)
     }
 
     fn first_fixed(&self, Plan { id, .. }: &Plan, fixed: &[(&str, bool)]) -> Option<String> {
-        if self.level < Level::SERVICES {
+        if !self.level.has(LevelRule::CorrectionInFailover) {
             return Some(format!("it is part of failover {id}; wait for it to finish"));
         }
         let (what, _) = fixed.iter().find(|(_, is_fixed)| *is_fixed)?;

@@ -4,11 +4,11 @@
 //! deleted, and a node becomes a spare only after every older command against it has drained (R5). Deleting never touches devices: whatever
 //! runs keeps its volumes and ports. Only a held instance is stopped, by the node's holder process.
 
-use crate::apply::events::Events;
+use crate::apply::events::{Events, about_instance, about_node};
 use crate::apply::{instance_key, node_key, not_found};
+use crate::event::EventKind;
 use crate::model::{Object, Rejected, Verdict};
 use crate::state::{ClusterState, NodeState, Order};
-use serde_json::json;
 use vocabulary::*;
 
 /// Maximum number of a provider's users named in a rejection.
@@ -24,22 +24,22 @@ impl ClusterState {
     ) -> Result<(), Rejected> {
         let Order { by, reason, .. } = &order;
         let text = format!("{by} deleted {what}: {reason}");
-        let values = json!({ "by": by, "object": what.to_string(), "reason": reason });
+        let kind = EventKind::Deleted { by: by.clone(), object: what.clone().into(), reason: reason.clone() };
         match what {
             Object::Node(node) => {
                 self.delete_node(node)?;
-                events.push(&[node_key(node)], "deleted", values, text);
+                events.push(&[about_node(node)], kind, text);
             }
             Object::Instance(instance) => {
                 let (node, freed) = self.delete_instance(instance, order, events.index)?;
                 self.revise_watch_lists(events.index);
-                let about = [instance_key(instance), node_key(&node)];
-                events.push(&about, "deleted", values, text);
-                events.push(&about, "node_freed", json!({ "node": node }), freed);
+                let about = [about_instance(instance), about_node(&node)];
+                events.push(&about, kind, text);
+                events.push(&about, EventKind::NodeFreed { node: node.clone() }, freed);
             }
             Object::Provider(provider) => {
                 self.delete_provider(provider)?;
-                events.push(&[what.to_string()], "deleted", values, text);
+                events.push(&[what.clone().into()], kind, text);
             }
         }
         Ok(())

@@ -1,16 +1,15 @@
 //! `hactl apply`: applies documents to the state, all or nothing. Checks whatever can be checked without contacting devices.
 
-use crate::apply::events::Events;
+use crate::apply::events::{Events, about_instance, about_node};
 use crate::apply::not_found;
-use crate::model::{Documents, Event, Rejected, Verdict};
+use crate::event::{Event, EventKind, EventSubject};
+use crate::model::{Actor, Documents, Rejected, Verdict};
 use crate::rules::placement::port_mismatch;
 use crate::state::node::document::check_node;
 use crate::state::*;
 use crate::util::flatten::{differing, flatten};
-use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use utoipa::ToSchema;
 use vocabulary::*;
 /// Maximum number of changed keys in an event's text, and in its values. A provider can have thousands.
 const KEYS_IN_TEXT_MAX: usize = 10;
@@ -22,7 +21,7 @@ impl ClusterState {
         &mut self,
         index: LogIndex,
         at: Wall,
-        by: &str,
+        by: &Actor,
         documents: &Documents,
     ) -> Result<Vec<Event>, Rejected> {
         self.check_sizes(documents)?;
@@ -33,30 +32,33 @@ impl ClusterState {
             self.revise_watch_lists(index);
         }
 
-        let (mut events, has_keys) = (Events::new(index, at), self.level >= vocabulary::Level::SERVICES);
-        let mut push_event = |about: String, keys: Option<Vec<String>>| {
-            push_object_event(&mut events, by, &about, keys.map(|keys| if has_keys { keys } else { vec![] }));
+        let (mut events, has_keys) = (Events::new(index, at), self.level.has(LevelRule::ChangedKeys));
+        let mut push_event = |object: EventSubject, keys: Option<Vec<String>>| {
+            push_object_event(&mut events, by, object, keys.map(|keys| if has_keys { keys } else { vec![] }));
         };
         for document in &documents.policies {
             let keys =
                 self.policies.get(&document.name).map(|old| changed_keys(&old.policy, &document.policy));
             let order = Order::new(by, "applied with other documents", at);
             self.revise(&document.name, &document.policy, index, order)?;
-            push_event(format!("policy/{}", document.name), keys);
+            push_event(EventSubject::Policy(document.name.clone()), keys);
         }
         for provider in &documents.providers {
             let what = || format!("provider/{}", provider.name);
             provider.kind.check().map_err(|why| Rejected::BadValue { what: what(), why })?;
             self.check_volumes_stay(provider, &documents.instances)?;
             let old = self.providers.insert(provider.name.clone(), provider.clone());
-            push_event(what(), old.map(|old| changed_keys(&old, provider)));
+            push_event(
+                EventSubject::Provider(provider.name.clone()),
+                old.map(|old| changed_keys(&old, provider)),
+            );
         }
         let changed_bmcs = self.with_changed_bmcs(&documents.nodes);
         let checked_later = self.checked_against_new_nodes(documents);
         for node in &documents.nodes {
             let keys = self.nodes.get(&node.name).map(|old| changed_keys(&*old.node, node));
             self.apply_node(node, &checked_later)?;
-            push_event(format!("node/{}", node.name), keys);
+            push_event(about_node(&node.name), keys);
         }
         for instance in &documents.instances {
             // A document changes neither `node` nor `disk` of an existing instance.
@@ -72,7 +74,7 @@ impl ClusterState {
             self.apply_instance(instance, index)?;
             self.require_inspection(&instance.name, index);
             self.note_key_known(&instance.name);
-            push_event(format!("instance/{}", instance.name), keys);
+            push_event(about_instance(&instance.name), keys);
         }
         // Record who knows the nodes' keys only after the instances are applied, because the same documents may give an instance to another
         // project.
@@ -89,7 +91,7 @@ impl ClusterState {
         self.check_no_new_conflict(&known_conflicts)?;
         self.check_storage_addresses()?;
         self.check_leftovers(&documents.instances)?;
-        if self.level >= vocabulary::Level::PROOFS {
+        if self.level.has(LevelRule::UniqueBmcs) {
             self.check_bmcs(&changed_bmcs)?;
         }
         self.select_policies()?;
@@ -108,7 +110,7 @@ impl ClusterState {
     /// The instances whose stored networks need not fit their node's new ports. Only the result counts: `apply_instance` replaces those
     /// networks, and compares the new ones with the new ports.
     fn checked_against_new_nodes<'a>(&self, documents: &'a Documents) -> BTreeSet<&'a InstanceId> {
-        if self.level < vocabulary::Level::INSPECTIONS {
+        if !self.level.has(LevelRule::InventoryConflicts) {
             return BTreeSet::new();
         }
         documents.instances.iter().map(|it| &it.name).collect()
@@ -175,7 +177,7 @@ impl ClusterState {
         let why = match (provider.kind.deployments(), served) {
             (None, None) => format!("standby: provider {name} must be of kind `boot` or `openstack`"),
             // Members that run the first software release refuse a standby image from a cloud.
-            (Some(_), _) if self.level.is_first() => {
+            (Some(_), _) if !self.level.has(LevelRule::CloudStandby) => {
                 format!("standby: provider {name} must be of kind `boot` until all members are upgraded")
             }
             (Some(deployments), _) if !deployments.contains_key(image) => {
@@ -292,7 +294,8 @@ impl ClusterState {
         }
         // Refuse a new instance on a node with a pending fence order: the fence would fail the instance over, although it may be running
         // elsewhere.
-        if known.is_none() && node.fence_order.is_some() && self.level >= vocabulary::Level::SERVICES {
+        if known.is_none() && node.fence_order.is_some() && self.level.has(LevelRule::NoInstanceOnFenceOrder)
+        {
             let fence = crate::model::Request::Fence(instance.node.clone());
             let why = format!(
                 "an order to {fence} is waiting; take another node, or run `hactl order cancel {fence}`"
@@ -327,7 +330,7 @@ impl ClusterState {
             copy: None,
             was_moved: false,
             pause: None,
-            is_new: self.level >= vocabulary::Level::SERVICES,
+            is_new: self.level.has(LevelRule::NewInstanceWaits),
             reservations: Reservations::default(),
             needs_revision: None,
             restart: None,
@@ -397,7 +400,7 @@ impl ClusterState {
     /// The first error found.
     pub fn check_documents(&self, documents: &Documents) -> Result<(), Rejected> {
         self.clone()
-            .apply_inventory(LogIndex(self.applied.0.saturating_add(1)), Wall(0), "check", documents)
+            .apply_inventory(LogIndex(self.applied.0.saturating_add(1)), Wall(0), &Actor::Cluster, documents)
             .map(|_| ())
     }
 }
@@ -410,16 +413,19 @@ fn changed_keys<T: serde::Serialize>(old: &T, new: &T) -> Vec<String> {
 
 /// Pushes the event for an added or changed object. `keys` lists the changed keys, and is `None` for a new object. The event omits the
 /// values, which may be secrets.
-fn push_object_event(events: &mut Events, by: &str, about: &str, keys: Option<Vec<String>>) {
-    let word = if keys.is_none() { "created" } else { "changed" };
-    let (values, named) = match keys.filter(|keys| !keys.is_empty()) {
-        None => (json!({ "by": by, "object": about }), String::new()),
-        Some(keys) => (
-            json!({ "by": by, "object": about, "keys": keys.get(..KEYS_IN_VALUES_MAX).unwrap_or(&keys) }),
-            format!(": {}", first_of(keys, KEYS_IN_TEXT_MAX).join(", ")),
-        ),
+fn push_object_event(events: &mut Events, by: &Actor, object: EventSubject, keys: Option<Vec<String>>) {
+    let about = [object.clone()];
+    let Some(mut keys) = keys else {
+        let text = format!("{by} created {object}");
+        return events.push(&about, EventKind::Created { by: by.clone(), object, keys: vec![] }, text);
     };
-    events.push(&[about.to_owned()], word, values, format!("{by} {word} {about}{named}"));
+
+    let mut text = format!("{by} changed {object}");
+    if !keys.is_empty() {
+        text = format!("{text}: {}", first_of(keys.clone(), KEYS_IN_TEXT_MAX).join(", "));
+    }
+    keys.truncate(KEYS_IN_VALUES_MAX);
+    events.push(&about, EventKind::Changed { by: by.clone(), object, keys }, text);
 }
 
 #[cfg(test)]
@@ -432,7 +438,7 @@ pub(crate) mod tests {
         let documents: Documents = toml::from_str(text).map_err(|error| error.to_string())?;
         let command = Command::ApplyInventory(Box::new(documents));
         let mut state = ClusterState::default();
-        let proposal = Proposal { at: Wall(1), by: "test".to_owned(), command };
+        let proposal = Proposal { at: Wall(1), by: "test".into(), command };
         state.apply(LogIndex(1), &proposal).map_err(|rejected| rejected.to_string())?;
         Ok(state)
     }

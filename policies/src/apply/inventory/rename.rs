@@ -1,12 +1,11 @@
 //! Renames a node in the inventory and in all records that refer to it.
 
-use crate::apply::events::Events;
+use crate::apply::events::{Events, about_node};
 use crate::apply::node_key;
+use crate::event::EventKind;
 use crate::model::{Documents, Intent, Rejected};
 use crate::state::{ClusterState, DependencyRecord, Destination, Order};
-use serde_json::json;
 use std::sync::Arc;
-use utoipa::ToSchema;
 use vocabulary::*;
 
 impl ClusterState {
@@ -65,12 +64,15 @@ impl ClusterState {
             by,
             &Documents { nodes: vec![new.clone()], ..Documents::default() },
         )?;
-        events.push(
-            &[node_key(name), node_key(old)],
-            "renamed",
-            json!({ "by": by, "node": name, "from": old, "reason": reason }),
-            format!("{by} renamed {old} to {name}: {reason}"),
-        );
+
+        let text = format!("{by} renamed {old} to {name}: {reason}");
+        let kind = EventKind::Renamed {
+            by: by.clone(),
+            node: name.clone(),
+            from: old.clone(),
+            reason: reason.to_owned(),
+        };
+        events.push(&[about_node(name), about_node(old)], kind, text);
         Ok(())
     }
 }

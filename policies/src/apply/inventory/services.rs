@@ -7,7 +7,7 @@ use crate::state::{ClusterState, NodeRecord};
 use core::net::{IpAddr, SocketAddr};
 use std::collections::BTreeMap;
 use vocabulary::{
-    Instance, LIST_MAX, Level, Milestone, Mount, Node, Provider, ProviderCapability, ProviderId,
+    Instance, LIST_MAX, LevelRule, Milestone, Mount, Node, Provider, ProviderCapability, ProviderId,
     ProviderKind, SharedVolume, Volume, VolumeUrl, check_service,
 };
 
@@ -127,7 +127,7 @@ impl ClusterState {
                 ));
             }
             // A log of an earlier level must be applied as its release did.
-            if self.level < Level::INSPECTIONS {
+            if !self.level.has(LevelRule::LinkedVolumes) {
                 return Err(format!("volume {name} has no entry in `mounts`; add one, or remove the volume"));
             }
             if instance.volumes.iter().any(|it| it.volume == *name && is_export(it)) {
@@ -221,7 +221,7 @@ pub(crate) mod tests {
     "#;
 
     pub(crate) fn apply(state: &mut ClusterState, command: Command) -> Result<(), String> {
-        let proposal = Proposal { at: Wall(0), by: "test".to_owned(), command };
+        let proposal = Proposal { at: Wall(0), by: "test".into(), command };
         state.apply(LogIndex(state.applied.0 + 1), &proposal).map(drop).map_err(|why| why.to_string())
     }
 

@@ -9,7 +9,7 @@ use crate::util::text::{HINT_BYTES_MAX, shortened};
 use serde::Serialize;
 use serde_json::Value;
 use std::collections::BTreeSet;
-use vocabulary::Level;
+use vocabulary::LevelRule;
 
 /// The general limit for strings. It is above every key-specific limit, except that of [`FILE_KEYS`].
 const STRING_BYTES_MAX: usize = 4096;
@@ -23,7 +23,7 @@ impl ClusterState {
     /// # Errors
     /// [`Rejected::BadValue`] with the first key that is over its limit.
     pub fn check_sizes(&self, documents: &Documents) -> Result<(), Rejected> {
-        if self.level < Level::SERVICES {
+        if !self.level.has(LevelRule::SizeLimits) {
             return Ok(());
         }
         for new in &documents.providers {
@@ -94,11 +94,11 @@ fn walk(path: &str, value: &Value, found: &mut BTreeSet<String>) {
 mod tests {
     use super::*;
     use crate::model::{Command, Proposal};
-    use vocabulary::{LogIndex, Wall};
+    use vocabulary::{Level, LogIndex, Wall};
 
     fn apply(state: &mut ClusterState, text: &str) -> Result<(), String> {
         let command = Command::ApplyInventory(Box::new(toml::from_str(text).unwrap()));
-        let proposal = Proposal { at: Wall(1), by: "test".to_owned(), command };
+        let proposal = Proposal { at: Wall(1), by: "test".into(), command };
         state.apply(LogIndex(state.applied.0 + 1), &proposal).map(drop).map_err(|why| why.to_string())
     }
 

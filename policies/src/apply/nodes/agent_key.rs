@@ -1,7 +1,7 @@
 //! Records which projects know a node's agent key (`state/node/agent_key.rs`).
 
 use crate::state::{ClusterState, NodeRecord, NodeState};
-use vocabulary::{InstanceId, Level, NodeId, TenantId};
+use vocabulary::{InstanceId, LevelRule, NodeId, TenantId};
 
 /// Maximum number of projects recorded per key. Two are enough, because at least one of two projects differs from any instance's project.
 const PROJECTS_MAX: usize = 2;
@@ -29,7 +29,8 @@ impl ClusterState {
     /// Records that the instance's project knows the agent key of the instance's node. Call this when the instance gets a node or a project,
     /// and when its node gets a key.
     pub(in crate::apply) fn note_key_known(&mut self, instance: &InstanceId) {
-        let Some(record) = self.instances.get(instance).filter(|_| self.level >= Level::SERVICES) else {
+        let Some(record) = self.instances.get(instance).filter(|_| self.level.has(LevelRule::KnownKeys))
+        else {
             return;
         };
         if let Some(project) = record.instance.tenant.clone() {

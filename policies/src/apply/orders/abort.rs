@@ -1,12 +1,12 @@
 //! Operator remedies for a stuck failover: confirm a step, or abort the failover.
 
-use crate::apply::events::{Events, plan_keys};
+use crate::apply::events::{Events, about_plan};
 use crate::apply::{enter, not_found};
+use crate::event::EventKind;
 use crate::model::{FenceProof, Pause, Phase, Plan, Rejected};
 use crate::state::steps::OperationPermit;
 use crate::state::steps::confirmation::confirmed;
 use crate::state::{ClusterState, NodeState, Order};
-use serde_json::json;
 use vocabulary::*;
 
 impl ClusterState {
@@ -26,12 +26,15 @@ impl ClusterState {
             let error = format!("it is not failing, or cannot be confirmed; see `hactl failover show {id}`");
             return Err(Rejected::BadValue { what: format!("`{action}`"), why: error });
         };
-        events.push(
-            &plan_keys(plan),
-            "step_confirmed",
-            json!({ "by": by, "failover": id, "action": action, "reason": reason }),
-            format!("{by} confirmed `{action}` of failover {id}: {reason}"),
-        );
+
+        let text = format!("{by} confirmed `{action}` of failover {id}: {reason}");
+        let kind = EventKind::StepConfirmed {
+            by: by.clone(),
+            failover: id,
+            action: action.clone(),
+            reason: reason.to_owned(),
+        };
+        events.push(&about_plan(plan), kind, text);
         // An attempt of this step may still be in flight. It ends on its own, and later steps still wait for it as an older command (R5).
         let admitted = OperationPermit::Confirmed { plan: id };
         self.begin(events, &action, admitted)?;
@@ -54,7 +57,7 @@ impl ClusterState {
         let node = plan.decision.spare.as_ref().filter(|_| plan.phase >= Phase::Moving);
         let node = node.unwrap_or(&plan.decision.from).clone();
         let instance = self.carried(plan).map(|record| record.instance.name.clone());
-        let (about, earlier) = (plan_keys(plan), self.node(&node)?.proof().cloned());
+        let (about, earlier) = (about_plan(plan), self.node(&node)?.proof().cloned());
         self.end_unfinished(events, id)?;
         // While the state is unverified, leave the node and the instance alone, because the state may be wrong about them. `hactl verify`
         // compares them with the servers.
@@ -63,15 +66,20 @@ impl ClusterState {
             let proof = earlier.unwrap_or_else(|| FenceProof::aborted(by));
             self.quarantine(events, &node, id, proof)?;
             text = format!("{text}; {node} is quarantined");
-            if let Some(record) = instance.as_ref().and_then(|name| self.instances.get_mut(name)) {
+            if let Some(record) = instance.as_ref().and_then(|name| self.known_instance_mut(name)) {
                 record.pause = Some(Order { pause: Some(Pause::ShutDown), ..order.clone() });
                 text =
                     format!("{text}, and {} is stopped until `hactl instance start`", record.instance.name);
             }
         }
-        let values =
-            json!({ "by": by, "failover": id, "instance": instance, "node": node, "reason": reason });
-        events.push(&about, "failover_aborted", values, text);
+        let kind = EventKind::FailoverAborted {
+            by: by.clone(),
+            failover: id,
+            instance: instance.clone(),
+            node: node.clone(),
+            reason: reason.to_owned(),
+        };
+        events.push(&about, kind, text);
         Ok(())
     }
 
@@ -106,7 +114,7 @@ impl ClusterState {
         let (is_moved, has_left) = (plan.decision.instance.is_some(), plan.proof.is_some());
         self.end_holder_steps(events, id)?;
         // Below cluster level 3, use `Cancelled`: earlier software releases must also be able to restore a backup of this state.
-        let phase = if self.level < vocabulary::Level::SERVICES { Phase::Cancelled } else { Phase::Aborted };
+        let phase = if !self.level.has(LevelRule::Abort) { Phase::Cancelled } else { Phase::Aborted };
         let plan = self.plan_mut(id)?;
         enter(plan, phase, events.at);
         plan.stuck = None;
@@ -115,7 +123,8 @@ impl ClusterState {
         {
             record.state = NodeState::Spare;
         }
-        if let Some(record) = instance.as_ref().filter(|_| is_moved).and_then(|it| self.instances.get_mut(it))
+        if let Some(record) =
+            instance.as_ref().filter(|_| is_moved).and_then(|it| self.known_instance_mut(it))
         {
             record.evacuate = None;
         }

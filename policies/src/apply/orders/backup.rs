@@ -8,12 +8,12 @@
 //! refused, not queued: it would capture a later state than the operator meant. Backups are off by default
 //! because they fill the storage and delete older ones.
 
-use crate::apply::events::Events;
-use crate::apply::{instance_key, node_key, not_found};
-use crate::model::Rejected;
+use crate::apply::events::{Events, about_instance, about_node};
+use crate::apply::{instance_key, not_found};
+use crate::event::EventKind;
+use crate::model::{Actor, Rejected};
 use crate::state::instance::backup::BACKUPS_IN_FLIGHT_MAX;
 use crate::state::{Backup, ClusterState, Evacuation, Order};
-use serde_json::json;
 use vocabulary::*;
 
 /// Maximum number of backups in an instance's record. Lower: the results of recent backups are only in the history. Higher: a larger
@@ -25,7 +25,7 @@ impl ClusterState {
     pub(in crate::apply) fn back_up(
         &mut self,
         events: &mut Events,
-        by: &str,
+        by: &Actor,
         name: &InstanceId,
         reason: &str,
     ) -> Result<(), Rejected> {
@@ -69,12 +69,15 @@ impl ClusterState {
             keep,
         };
         let actions: Vec<Action> = record.instance.all_volumes().map(action).collect();
-        events.push(
-            &[what],
-            "backup_requested",
-            json!({ "by": by, "backup": id, "instance": name, "reason": reason }),
-            format!("{by} requested backup {id} of {name}: {reason}"),
-        );
+
+        let text = format!("{by} requested backup {id} of {name}: {reason}");
+        let kind = EventKind::BackupRequested {
+            by: by.clone(),
+            backup: id,
+            instance: name.clone(),
+            reason: reason.to_owned(),
+        };
+        events.push(&[about_instance(name)], kind, text);
         let record = self.instances.get_mut(name).ok_or_else(|| not_found("instance", name))?;
         record.backups.push(Backup {
             id,
@@ -118,12 +121,17 @@ impl ClusterState {
             return Err(Rejected::BadValue { what, why });
         }
         let Order { by, reason, .. } = &order;
-        events.push(
-            &[what, node_key(&node)],
-            "restore_requested",
-            json!({ "by": by, "instance": name, "node": node, "backup": backup, "in_place": in_place, "reason": reason }),
-            format!("{by} requested a restore of {name} from backup {backup}: {reason}"),
-        );
+
+        let text = format!("{by} requested a restore of {name} from backup {backup}: {reason}");
+        let kind = EventKind::RestoreRequested {
+            by: by.clone(),
+            instance: name.clone(),
+            node: node.clone(),
+            backup,
+            in_place,
+            reason: reason.to_owned(),
+        };
+        events.push(&[about_instance(name), about_node(&node)], kind, text);
         self.queue_move(
             events,
             name,

@@ -1,11 +1,11 @@
 //! Stops and starts instances, by setting and ending their pause (`state/instance/pause.rs`).
 
-use crate::apply::events::Events;
-use crate::apply::{instance_key, node_key, not_found, wrong_state};
+use crate::apply::events::{Events, about_instance, about_node};
+use crate::apply::{instance_key, not_found, wrong_state};
+use crate::event::{EventKind, RestartFailure};
 use crate::model::{Pause, PowerAction, Rejected};
 use crate::state::service_health::ServiceCondition;
 use crate::state::{ClusterState, NodeRecord, NodeState, Order};
-use serde_json::json;
 use vocabulary::*;
 
 impl ClusterState {
@@ -18,7 +18,10 @@ impl ClusterState {
     ) -> Result<(), Rejected> {
         let record = self.instances.get(name).ok_or_else(|| not_found("instance", name))?;
         let node = self.node(&record.node)?;
-        let shuts_down = !record.instance.is_held() && matches!(node.state, NodeState::Active { .. });
+        let shuts_down = match record.instance.kind() {
+            InstanceKind::Service => false,
+            InstanceKind::System => matches!(node.state, NodeState::Active { .. }),
+        };
         self.set_pause(events, name, Pause::ShutDown, order, shuts_down.then_some(PowerAction::ShutDown))
     }
 
@@ -37,7 +40,10 @@ impl ClusterState {
         let powers_on = self.start_powers_on(record);
         let limit = self.policies.get(&record.policy).map_or(0, |it| it.policy.takeover.start_deadline.0);
         let order = Order { until: Some(Wall(events.at.0.saturating_add(limit))), ..order };
-        self.set_pause(events, name, Pause::Starting, &order, powers_on.then_some(PowerAction::PowerOn))
+        self.set_pause(events, name, Pause::Starting, &order, powers_on.then_some(PowerAction::PowerOn))?;
+
+        self.require_inspection(name, events.index);
+        Ok(())
     }
 
     fn set_pause(
@@ -64,7 +70,7 @@ impl ClusterState {
         let service = held.and_then(|record| self.service_health(record)).map(|health| health.condition);
         push_pause_event(events, (name, &node), pause, service, order);
         if pause == Pause::ShutDown {
-            self.end_restart(events, name, Some("the instance was shut down"));
+            self.end_restart(events, name, RestartFailure::ShutDown);
         }
         Ok(())
     }
@@ -81,7 +87,7 @@ impl ClusterState {
         let NodeState::Active { instance } = record.state.clone() else {
             return Err(wrong_state(record, "the node of an instance"));
         };
-        if self.level >= Level::SERVICES {
+        if self.level.has(LevelRule::InstancePause) {
             return self.set_pause(events, &instance, pause, &order, None);
         }
         push_pause_event(events, (&instance, node), pause, None, &order);
@@ -92,7 +98,7 @@ impl ClusterState {
     /// Marks the node's instance as stopped if its start order expired while waiting for a failover, so that it does not start later.
     /// Returns that instance.
     pub(in crate::apply) fn stop_unstarted(&mut self, node: &NodeId, expired: &Order) -> Option<InstanceId> {
-        let waits = self.level >= Level::SERVICES
+        let waits = self.level.has(LevelRule::InstancePause)
             && expired.is_start()
             && matches!(self.nodes.get(node)?.state, NodeState::Quarantined { .. })
             && self.plan_of_node(node).is_none();
@@ -121,21 +127,21 @@ impl ClusterState {
             return Err(wrong_state(self.node(node)?, "starting"));
         }
         let instance = self.instance_on(node).map(|record| &record.instance.name);
-        let about = Vec::from_iter(instance.map(instance_key).into_iter().chain([node_key(node)]));
-        let values = json!({ "instance": instance, "node": node });
-        events.push(&about, "started", values, format!("{node} is up, and its instance is protected again"));
+        let about = Vec::from_iter(instance.map(about_instance).into_iter().chain([about_node(node)]));
+        let kind = EventKind::Started { instance: instance.cloned(), node: node.clone() };
+        events.push(&about, kind, format!("{node} is up, and its instance is protected again"));
         Ok(())
     }
 
     /// Clears `is_new` once the node's instance is known to have run there, so that it may fail over.
     pub(in crate::apply) fn note_running(&mut self, node: &NodeId) {
         let Some(record) = self.instance_on(node).filter(|record| record.is_new) else { return };
-        let runs = |home: &NodeRecord| match record.instance.is_held() {
-            true => home.holding_of(record).is_some(),
-            false => home.is_seen_running(),
+        let runs = |home: &NodeRecord| match record.instance.kind() {
+            InstanceKind::Service => home.holding_of(record).is_some(),
+            InstanceKind::System => home.is_seen_running(),
         };
         let name = self.nodes.get(node).is_some_and(runs).then(|| record.instance.name.clone());
-        if let Some(record) = name.and_then(|name| self.instances.get_mut(&name)) {
+        if let Some(record) = name.and_then(|name| self.known_instance_mut(&name)) {
             record.is_new = false;
         }
     }
@@ -156,10 +162,15 @@ fn push_pause_event(
         }
         Pause::Starting => format!("{by} started {instance}; it is protected again once it is up: {reason}"),
     };
-    events.push(
-        &[instance_key(instance), node_key(node)],
-        "protection_paused",
-        json!({ "by": by, "instance": instance, "node": node, "pause": pause, "service": service, "reason": reason, "until": until }),
-        text,
-    );
+
+    let kind = EventKind::ProtectionPaused {
+        by: by.clone(),
+        instance: instance.clone(),
+        node: node.clone(),
+        pause,
+        service,
+        reason: reason.to_owned(),
+        until: *until,
+    };
+    events.push(&[about_instance(instance), about_node(node)], kind, text);
 }

@@ -4,12 +4,12 @@
 //! spare (R5): nothing can take a spare while its drill runs, and a failover that takes the spare afterwards waits until the drill's
 //! power-off has drained.
 
-use crate::apply::events::Events;
+use crate::apply::events::{Events, about_node};
 use crate::apply::{node_key, not_found, wrong_state};
+use crate::event::EventKind;
 use crate::model::{DrillResult, DrillStep, PowerAction, Rejected, Verdict};
 use crate::state::steps::OperationPermit;
 use crate::state::*;
-use serde_json::json;
 use vocabulary::*;
 
 impl ClusterState {
@@ -33,12 +33,14 @@ impl ClusterState {
                 why: format!("cannot be drilled: {why}"),
             });
         }
-        events.push(
-            &[node_key(node)],
-            "drill_requested",
-            json!({ "by": order.by, "node": node, "reason": order.reason }),
-            format!("{} requested a drill of {node}: {}", order.by, order.reason),
-        );
+
+        let text = format!("{} requested a drill of {node}: {}", order.by, order.reason);
+        let kind = EventKind::DrillRequested {
+            by: order.by.clone(),
+            node: node.clone(),
+            reason: order.reason.to_owned(),
+        };
+        events.push(&[about_node(node)], kind, text);
         record.drill =
             Some(Box::new(Drill { id: events.index, order, start_max, stage: DrillStage::Ordered }));
         Ok(())
@@ -106,6 +108,6 @@ impl ClusterState {
 }
 
 fn push_stage_event(events: &mut Events, node: &NodeId, stage: &DrillStage) {
-    let values = json!({ "node": node, "stage": stage });
-    events.push(&[node_key(node)], "drill_advanced", values, format!("drill of {node} {stage}"));
+    let kind = EventKind::DrillAdvanced { node: node.clone(), stage: stage.clone() };
+    events.push(&[about_node(node)], kind, format!("drill of {node} {stage}"));
 }

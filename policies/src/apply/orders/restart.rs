@@ -3,11 +3,11 @@
 //! The order stays in the instance's record, and so in its holder's assignment, until the holder has reported the result. It never moves
 //! the instance, and never touches the node's power.
 
-use crate::apply::events::Events;
-use crate::apply::{instance_key, node_key, not_found};
+use crate::apply::events::{Events, about_instance, about_node};
+use crate::apply::{instance_key, not_found};
+use crate::event::{EventKind, RestartFailure};
 use crate::model::{Rejected, Verdict};
 use crate::state::{ClusterState, InstanceRecord, NodeRecord, NodeState, Order};
-use serde_json::json;
 use vocabulary::*;
 
 impl ClusterState {
@@ -28,15 +28,19 @@ impl ClusterState {
         check_replaces_nothing(record, home, unit)?;
 
         let node = record.node.clone();
-        if let Some(record) = self.instances.get_mut(name) {
+        if let Some(record) = self.known_instance_mut(name) {
             record.restart = Some(Restart { token: events.index, unit: unit.cloned() });
         }
-        events.push(
-            &[instance_key(name), node_key(&node)],
-            "restart_requested",
-            json!({ "by": by, "instance": name, "node": node, "unit": unit, "reason": reason }),
-            format!("{by} requested a restart of {} on {node}: {reason}", target(name, unit)),
-        );
+
+        let text = format!("{by} requested a restart of {} on {node}: {reason}", target(name, unit));
+        let kind = EventKind::RestartRequested {
+            by: by.clone(),
+            instance: name.clone(),
+            node: node.clone(),
+            unit: unit.cloned(),
+            reason: reason.to_owned(),
+        };
+        events.push(&[about_instance(name), about_node(&node)], kind, text);
         Ok(())
     }
 
@@ -75,7 +79,7 @@ impl ClusterState {
 
         let failure = match &holding.state {
             ServiceState::Running => None,
-            ServiceState::Failed { why } => Some(format!("the service has failed: {why}")),
+            ServiceState::Failed { why } => Some((RestartFailure::ServiceFailed, Some(why.clone()))),
             ServiceState::Starting { .. }
             | ServiceState::Restarting { .. }
             | ServiceState::Stopping { .. } => {
@@ -83,50 +87,64 @@ impl ClusterState {
             }
         };
         let name = record.instance.name.clone();
-        self.end_restart(events, &name, failure.as_deref());
+        self.end_restart_with(events, &name, failure);
     }
 
     /// Ends the instance's restart if a change has removed what it was to restart.
     pub(in crate::apply) fn drop_obsolete_restart(&mut self, events: &mut Events, instance: &Instance) {
         let restart = self.instances.get(&instance.name).and_then(|record| record.restart.as_ref());
         if restart.is_some_and(|it| check_units(instance, it.unit.as_ref()).is_err()) {
-            self.end_restart(events, &instance.name, Some("the unit was removed"));
+            self.end_restart(events, &instance.name, RestartFailure::UnitRemoved);
         }
     }
 
-    pub(in crate::apply) fn end_all_restarts(&mut self, events: &mut Events, why: &str) {
+    pub(in crate::apply) fn end_all_restarts(&mut self, events: &mut Events, failure: RestartFailure) {
         let restarting = self.instances.values().filter(|it| it.restart.is_some());
         for name in Vec::from_iter(restarting.map(|it| it.instance.name.clone())) {
-            self.end_restart(events, &name, Some(why));
+            self.end_restart(events, &name, failure);
         }
     }
 
-    /// Ends the instance's restart, if it has one. `failure` is `None` if the service runs.
+    /// Ends the instance's restart unfinished, if it has one.
     pub(in crate::apply) fn end_restart(
         &mut self,
         events: &mut Events,
         name: &InstanceId,
-        failure: Option<&str>,
+        failure: RestartFailure,
     ) {
-        let Some(record) = self.instances.get_mut(name) else { return };
+        self.end_restart_with(events, name, Some((failure, None)));
+    }
+
+    /// `failure` is `None` if the service runs. Otherwise it may come with the holder's words.
+    fn end_restart_with(
+        &mut self,
+        events: &mut Events,
+        name: &InstanceId,
+        failure: Option<(RestartFailure, Option<String>)>,
+    ) {
+        let Some(record) = self.known_instance_mut(name) else { return };
         let Some(Restart { token, unit }) = record.restart.take() else { return };
 
-        let (node, target) = (&record.node, target(name, unit.as_ref()));
-        let text = match failure {
+        let why = failure.as_ref().map(|(failure, details)| match details {
+            Some(details) => format!("{}: {details}", failure.text()),
+            None => failure.text().to_owned(),
+        });
+        let (node, target) = (record.node.clone(), target(name, unit.as_ref()));
+        let text = match &why {
             None => format!("the restart of {target} is done"),
             Some(why) => format!("the restart of {target} has ended: {why}"),
         };
-        events.push(
-            &[instance_key(name), node_key(node)],
-            "restart_ended",
-            json!({ "instance": name, "node": node, "token": token, "why": failure }),
-            text,
-        );
+
+        let about = [about_instance(name), about_node(&node)];
+        let failure = failure.map(|(failure, _)| failure);
+
+        let kind = EventKind::RestartEnded { instance: name.clone(), node, token, failure, why };
+        events.push(&about, kind, text);
     }
 
     /// The next step for somebody who tries to start an instance that is not stopped.
     pub(in crate::apply) fn restart_advice(&self, instance: &Instance) -> String {
-        let has_restart = self.level >= Level::INSPECTIONS && !instance.units.is_empty();
+        let has_restart = self.level.has(LevelRule::Restarts) && !instance.units.is_empty();
         let verb = if has_restart { "restart" } else { "reboot" };
         format!("to stop it and start it again, run `hactl instance {verb} {}`", instance.name)
     }

@@ -3,11 +3,11 @@
 //! Instances may have moved since that state was written, so acting on the state could start an instance twice or power off its current
 //! node. The cluster therefore only monitors until an operator has compared the state with the servers and armed the cluster.
 
-use crate::apply::events::Events;
+use crate::apply::events::{Events, about_instance, about_node};
 use crate::apply::{instance_key, node_key, not_found, wrong_state};
-use crate::model::{Rejected, Verdict};
+use crate::event::{EventKind, RestartFailure};
+use crate::model::{Actor, Rejected, Verdict};
 use crate::state::{ClusterState, NodeState, Order, Verification};
-use serde_json::json;
 use vocabulary::*;
 
 /// More placements than any restore loses. Epochs are never used again, so one that a node makes up could leave none for other instances.
@@ -19,20 +19,20 @@ impl ClusterState {
     pub(in crate::apply) fn mark_unverified(
         &mut self,
         events: &mut Events,
-        by: &str,
+        by: &Actor,
         reason: &str,
     ) -> Result<(), Rejected> {
-        self.arm(events, by, false, reason, None);
+        self.disarm(events, Order::new(by, reason, events.at));
         self.verification = Verification::Due(self.armed.order.clone());
         let order = Order::new(by, "it may be out of date", events.at);
         for request in Vec::from_iter(self.pending().into_iter().map(|(request, _)| request)) {
             self.withdraw(events, &request, &order)?;
         }
-        if self.level >= vocabulary::Level::SERVICES {
+        if self.level.has(LevelRule::UnverifiedEndsDrills) {
             self.end_drills(events, "the cluster's records may be out of date");
         }
-        if self.level >= Level::INSPECTIONS {
-            self.end_all_restarts(events, "the cluster's records may be out of date");
+        if self.level.has(LevelRule::OutdatedReports) {
+            self.end_all_restarts(events, RestartFailure::Unverified);
             for holder in self.nodes.values_mut().filter_map(|record| record.holder.as_mut()) {
                 holder.is_outdated = true;
             }
@@ -66,7 +66,9 @@ impl ClusterState {
         // Use the epoch that the node's holder process reports: in any other epoch, the holder would stop the service and start it again.
         let held = target.holding().filter(|holding| holding.instance == *name).map(|holding| holding.epoch);
         let epoch = Epoch(record.epoch.0.saturating_add(1)).max(seen).max(held.unwrap_or_default());
-        if self.level >= Level::INSPECTIONS && epoch.0.saturating_sub(record.epoch.0) > FORGOTTEN_EPOCHS_MAX {
+        if self.level.has(LevelRule::SignedAssignments)
+            && epoch.0.saturating_sub(record.epoch.0) > FORGOTTEN_EPOCHS_MAX
+        {
             let why = format!("it reports epoch {}, which no leader gave it; restart its agent", epoch.0);
             return Err(Rejected::BadValue { what: node_key(node), why });
         }
@@ -77,7 +79,7 @@ impl ClusterState {
         }
         (from.withheld, from.approved) = (None, None);
         self.node_mut(node)?.state = NodeState::Active { instance: name.clone() };
-        if let Some(record) = self.instances.get_mut(name) {
+        if let Some(record) = self.known_instance_mut(name) {
             (record.node, record.epoch, record.evacuate) = (node.clone(), epoch, None);
             (record.pause, record.is_new) = (None, false);
         }
@@ -88,19 +90,21 @@ impl ClusterState {
             false => self.note_foreign_parts(&old, events.index),
         }
         self.node_mut(node)?.leftovers = None;
-        let about = [instance_key(name), node_key(&old), node_key(node)];
-        events.push(
-            &about,
-            "adopted",
-            json!({ "by": by, "instance": name, "node": node, "epoch": epoch, "reason": reason }),
-            format!("{by} recorded that {name} runs on {node}: {reason}"),
-        );
-        events.push(
-            &about,
-            "node_abandoned",
-            json!({ "node": old, "instance": name }),
-            format!("{old} is out of use; check that it is off and has no access to the volumes of {name}"),
-        );
+        let about = [about_instance(name), about_node(&old), about_node(node)];
+        let text = format!("{by} recorded that {name} runs on {node}: {reason}");
+        let kind = EventKind::Adopted {
+            by: by.clone(),
+            instance: name.clone(),
+            node: node.clone(),
+            epoch,
+            reason: reason.to_owned(),
+        };
+        events.push(&about, kind, text);
+
+        let text =
+            format!("{old} is out of use; check that it is off and has no access to the volumes of {name}");
+        let kind = EventKind::NodeAbandoned { node: old.clone(), instance: name.clone() };
+        events.push(&about, kind, text);
         Ok(())
     }
 }

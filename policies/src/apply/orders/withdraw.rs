@@ -1,11 +1,11 @@
 //! Stores the orders of operators and owners that have to wait, and ends those that are cancelled or expire.
 
-use crate::apply::events::Events;
-use crate::apply::{instance_key, node_key, not_found};
+use crate::apply::events::{Events, about_instance, about_node};
+use crate::apply::not_found;
+use crate::event::EventKind;
 use crate::model::{Cause, Decision, Rejected, Request};
 use crate::state::orders::ORDER_WAIT_MAX;
 use crate::state::{ClusterState, Evacuation, NodeState, Order};
-use serde_json::json;
 use vocabulary::*;
 
 impl ClusterState {
@@ -16,12 +16,12 @@ impl ClusterState {
         order: Order,
         same: Option<&Order>,
     ) -> Order {
-        if self.level < Level::SERVICES {
+        if !self.level.has(LevelRule::OrdersExpire) {
             return order;
         }
         let until = Some(Wall(events.at.0.saturating_add(ORDER_WAIT_MAX.0)));
         // An operator's order replaces an owner's order, because an operator has more rights.
-        let retained = same.filter(|same| order.is_owners() || !same.is_owners());
+        let retained = same.filter(|same| order.by.is_owner() || !same.by.is_owner());
         Order {
             until,
             id: same.map_or(Some(events.index), |same| same.id),
@@ -39,7 +39,7 @@ impl ClusterState {
         let record = self.instances.get(name).ok_or_else(|| not_found("instance", name))?;
         let (node, same) = (record.node.clone(), record.evacuate.as_ref().map(|it| &it.order));
         let order = self.pending_order(events, evacuation.order.clone(), same);
-        if let Some(record) = self.instances.get_mut(name) {
+        if let Some(record) = self.known_instance_mut(name) {
             record.evacuate = Some(Evacuation { order, ..evacuation });
         }
         self.node_mut(&node)?.withheld = None;
@@ -78,13 +78,14 @@ impl ClusterState {
             Request::Drain(node) | Request::Fence(node) | Request::Release(node) => node.clone(),
         };
         let instance = self.instances.on(&node).map(|record| record.instance.name.clone());
-        let about = Vec::from_iter(instance.iter().map(instance_key).chain([node_key(&node)]));
-        events.push(
-            &about,
-            "order_cancelled",
-            json!({ "by": by, "request": request, "reason": reason }),
-            format!("{by} cancelled the order by {given_by} to {request}: {reason}"),
-        );
+        let about = Vec::from_iter(instance.iter().map(about_instance).chain([about_node(&node)]));
+        let text = format!("{by} cancelled the order by {given_by} to {request}: {reason}");
+        let kind = EventKind::OrderCancelled {
+            by: Some(by.clone()),
+            request: request.clone(),
+            reason: Some(reason.clone()),
+        };
+        events.push(&about, kind, text);
         let fence_order = self.node(&node)?.fence_order.clone();
         if let Some(id) = self.plan_of_request(request).map(|plan| plan.id) {
             self.cancel_plan(events, id, format!("failover {id} cancelled before any action was taken"))?;
@@ -102,9 +103,9 @@ impl ClusterState {
             Request::Evacuate(_) | Request::Move(_) | Request::Drain(_) => {
                 if matches!(request, Request::Drain(_)) {
                     let text = format!("{node} stays cordoned until `hactl node uncordon {node}`");
-                    events.push(&about, "still_cordoned", json!({ "node": node }), text);
+                    events.push(&about, EventKind::StillCordoned { node: node.clone() }, text);
                 }
-                if let Some(record) = instance.and_then(|name| self.instances.get_mut(&name)) {
+                if let Some(record) = instance.and_then(|name| self.known_instance_mut(&name)) {
                     record.evacuate = None;
                 }
             }
@@ -115,7 +116,7 @@ impl ClusterState {
     /// Rejects a failover decision whose order is no longer pending. A leader may have decided to execute the order just as it was
     /// cancelled.
     pub(in crate::apply) fn check_still_ordered(&self, decision: &Decision) -> Result<(), Rejected> {
-        if decision.cause != Cause::Ordered || self.level.is_first() {
+        if decision.cause != Cause::Ordered || !self.level.has(LevelRule::WithdrawnOrders) {
             return Ok(());
         }
         let from = self.node(&decision.from)?;

@@ -1,12 +1,11 @@
-//! The proof that a failover's old node is fenced: which steps it needs, and when their outcomes suffice (R2, R3).
+//! The proof that a failover's old node is fenced: the outcomes of its steps, ticked off against its requirements (R2, R3).
 
-use super::{Intent, Plan};
+use super::{Fence, FenceRequirements, Intent, Plan, Requirement};
+use crate::model::actor::Actor;
 use crate::model::waiting::Waiting;
-use crate::policy::addresses::UnprovenAddress;
-use crate::policy::{After, Policy};
+use crate::policy::After;
 use core::net::IpAddr;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
 use std::fmt;
 use utoipa::ToSchema;
 use vocabulary::*;
@@ -33,7 +32,7 @@ pub enum ProofMethod {
     Aborted { by: String },
 }
 
-/// The record that the old node can touch neither network nor volumes. Only [`prove`] creates a proof that lets an instance move.
+/// The record that the old node can touch neither network nor volumes. Only `prove` creates a proof that lets an instance move.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct FenceProof {
     accepted: ProofMethod,
@@ -52,8 +51,8 @@ pub struct FenceProof {
 }
 
 impl FenceProof {
-    pub(crate) fn aborted(by: &str) -> FenceProof {
-        FenceProof::empty(ProofMethod::Aborted { by: by.to_owned() })
+    pub(crate) fn aborted(by: &Actor) -> FenceProof {
+        FenceProof::empty(ProofMethod::Aborted { by: by.to_string() })
     }
     fn empty(accepted: ProofMethod) -> FenceProof {
         FenceProof {
@@ -147,136 +146,131 @@ impl fmt::Display for FenceProof {
     }
 }
 
-pub type Providers = BTreeMap<ProviderId, Provider>;
-
-/// True if every node can reach the volume, so that it is neither revoked nor attached.
-pub(crate) fn is_shared(providers: &Providers, volume: &Volume) -> bool {
-    providers.get(&volume.provider).is_some_and(|provider| provider.kind.shared_volumes().is_some())
+/// What is known of the node's power besides the plan's own steps.
+#[derive(Clone, Copy)]
+pub(crate) struct PowerOffAttempt<'a> {
+    /// How long the power-off has been tried.
+    pub(crate) tried: Millis,
+    /// The operator who has confirmed that the node is off, and the reason.
+    pub(crate) confirmation: Option<(&'a Actor, &'a str)>,
 }
 
-/// The instance's addresses that no port of its networks carries, so that closing ports does not take them away.
-pub(crate) fn unisolated_addresses(instance: &Instance) -> impl Iterator<Item = IpAddr> {
-    let is_behind_port = |vlan: Option<u16>| match vlan {
-        Some(vlan) => instance.networks.iter().filter_map(Network::vlans).any(|it| it.tagged.contains(&vlan)),
-        None => !instance.networks.is_empty(),
-    };
-    instance.addresses.iter().filter(move |it| !is_behind_port(it.vlan)).map(|it| it.address.ip)
+/// How far a [`Requirement`] is met; the best first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Progress {
+    Met,
+    Pending,
+    /// It will not be met in this fence.
+    Unmet,
 }
 
-/// True if revoking a volume at this provider blocks the node from the whole storage.
-pub(crate) fn has_blocklist(providers: &Providers, name: &ProviderId) -> bool {
-    providers.get(name).is_some_and(|it| it.kind.has(ProviderCapability::Blocklist))
-}
-
-/// The actions by which the members cut the plan's old node off from everything that `instance` owns, other than a power-off. A node that has
-/// released the instance is a spare at once, so it is put on no blocklist.
-pub fn isolation(
-    providers: &Providers,
-    plan: &Plan,
-    node: &Node,
-    instance: Option<&Instance>,
-) -> Vec<Action> {
-    let volumes = instance.into_iter().flat_map(Instance::all_volumes);
-    let volumes =
-        volumes.filter(|volume| !(plan.is_released() && has_blocklist(providers, &volume.provider)));
-    let volumes = volumes.filter(|volume| !is_shared(providers, volume)).map(|volume| Action::Revoke {
-        node: node.name.clone(),
-        provider: volume.provider.clone(),
-        volume: volume.volume.clone(),
-    });
-    let ports = node.ports.iter().map(|port| Action::ClosePort {
-        node: node.name.clone(),
-        provider: port.provider.clone(),
-        port: port.port.clone(),
-    });
-    volumes.chain(ports).collect()
-}
-
-/// Judges whether the outcomes so far prove that the old node is cut off (R2, R3).
-///
-/// `tried` is how long the power-off has been attempted. `vouched` is the operator who confirmed that the node is off, and the reason.
+/// Judges whether the plan's outcomes so far prove that the old node is cut off.
 ///
 /// # Errors
 /// What is missing.
-pub fn prove(
-    providers: &Providers,
-    plan: &Plan,
-    node: &Node,
-    instance: Option<&Instance>,
-    policy: &Policy,
-    tried: Millis,
-    vouched: Option<(&str, &str)>,
-) -> Result<FenceProof, Waiting> {
-    let done = |action: &Action| plan.intents.iter().rev().find(|i| i.action == *action && i.is_done());
-    let power = plan.powered_off().map(|intent| intent.token);
-    let required = isolation(providers, plan, node, instance);
-    let missing: Vec<String> = required.iter().filter(|a| done(a).is_none()).map(Action::to_string).collect();
+pub(crate) fn prove(fence: &Fence, plan: &Plan, attempt: PowerOffAttempt) -> Result<FenceProof, Waiting> {
+    let requirements = FenceRequirements::of(fence);
+
+    // Every step must be done, whatever the power reads.
+    let open_steps = requirements.steps.iter().filter(|step| !plan.did(step));
+    let missing = Vec::from_iter(open_steps.map(Action::to_string));
     if !missing.is_empty() {
         return Err(Waiting::IsolationMissing { missing });
     }
-    let ends = || required.iter().filter_map(done);
-    let mut isolation: Vec<LogIndex> = ends().filter(|i| !i.is_unproven()).map(|i| i.token).collect();
-    let unproven: Vec<LogIndex> = ends().filter(|i| i.is_unproven()).map(|i| i.token).collect();
-    if plan.is_released() {
-        return Ok(FenceProof { power, isolation, unproven, ..FenceProof::empty(ProofMethod::Released) });
+
+    let mut proof = FenceProof::empty(ProofMethod::Released);
+    proof.power = plan.powered_off().map(|intent| intent.token);
+    for intent in requirements.steps.iter().filter_map(|step| plan.done(step)) {
+        let tokens = if intent.is_unproven() { &mut proof.unproven } else { &mut proof.isolation };
+        tokens.push(intent.token);
     }
-    let (mut unrevoked, mut preempting) = (vec![], 0);
-    for shared in instance.into_iter().flat_map(|it| &it.volumes).filter(|it| is_shared(providers, it)) {
-        let Volume { provider, volume } = shared.clone();
-        let preempt = Action::Preempt { node: node.name.clone(), provider, volume };
-        match done(&preempt).filter(|intent| !intent.is_unproven()) {
-            Some(intent) => isolation.push(intent.token),
-            None => unrevoked.push(format!("volume {}", shared.volume)),
-        }
-        preempting += usize::from(plan.decision.preempts.contains(shared) && !plan.ended(&preempt));
+    if fence.is_released {
+        return Ok(proof);
     }
-    let mut addresses = Vec::from_iter(instance.into_iter().flat_map(unisolated_addresses));
-    // A power-off alone is also accepted for an instance with shared volumes or a holder process: configuring either implies consent.
-    let isolated = !required.is_empty()
-        || !unrevoked.is_empty()
-        || policy.fencing.power_alone
-        || instance.is_none_or(Instance::is_held);
-    // Isolation alone is never a proof if nothing is isolated, or if any part of the isolation cannot be verified.
-    let is_whole = (!isolation.is_empty() || !addresses.is_empty() || preempting > 0)
-        && unproven.is_empty()
-        && unrevoked.len() == preempting
-        && (addresses.is_empty() || policy.addresses.unproven == UnprovenAddress::Accept)
-        && plan.decision.rollback.is_none();
-    let isolation_alone = if is_whole { policy.fencing.isolation_alone } else { After::Never };
-    let accepted = match (power, vouched, isolation_alone) {
-        (Some(_), _, _) | (None, Some(_), _) if !isolated => {
-            return Err(Waiting::NothingToIsolate { node: node.name.clone() });
+
+    for volume in &requirements.shared_volumes {
+        match plan.proven(&plan.preemption(volume)) {
+            Some(intent) => proof.isolation.push(intent.token),
+            None => proof.unrevoked.push(format!("volume {}", volume.volume)),
         }
-        (Some(_), _, _) if !isolation.is_empty() => ProofMethod::PowerAndIsolation,
-        (Some(_), _, _) => ProofMethod::PowerAlone,
-        (None, Some((by, reason)), _) => {
-            ProofMethod::OperatorAndIsolation { by: by.to_owned(), reason: reason.to_owned() }
-        }
-        (None, None, After::Time(after)) if tried >= after && unrevoked.is_empty() => {
-            ProofMethod::IsolationAlone { tried }
-        }
-        (None, None, After::Time(after)) if tried >= after => {
-            let open = plan.preemptions().filter(|action| !plan.ended(action));
-            return Err(Waiting::IsolationMissing {
-                missing: open.map(|action| action.to_string()).collect(),
-            });
-        }
-        (None, None, After::Time(_) | After::Never) => {
-            return Err(Waiting::PowerProofMissing {
-                node: node.name.clone(),
-                last: plan
-                    .intents
-                    .iter()
-                    .rev()
-                    .filter(|i| matches!(i.action, Action::PowerOff { .. }))
-                    .find_map(Intent::trouble)
-                    .or_else(|| node.fencing.is_empty().then(|| "it has no fence device".to_owned())),
-                isolation_alone,
-            });
-        }
-    };
-    if !matches!(accepted, ProofMethod::IsolationAlone { .. }) {
-        unrevoked.extend(addresses.drain(..).map(|address| format!("address {address}")));
     }
-    Ok(FenceProof { accepted, power, isolation, unproven, unrevoked, unproven_addresses: addresses })
+
+    match known_off(&proof, attempt) {
+        Some(_) if !requirements.is_power_enough => {
+            Err(Waiting::NothingToIsolate { node: fence.node.name.clone() })
+        }
+        Some(accepted) => {
+            // The node would have its addresses again as soon as it had power.
+            proof.unrevoked.extend(requirements.addresses.iter().map(|it| format!("address {it}")));
+            Ok(FenceProof { accepted, ..proof })
+        }
+        None => {
+            check_isolation_alone(fence, &requirements, plan, attempt.tried)?;
+            let accepted = ProofMethod::IsolationAlone { tried: attempt.tried };
+            Ok(FenceProof { accepted, unproven_addresses: requirements.addresses, ..proof })
+        }
+    }
 }
+
+/// How the node is known to be off, if it is. A reading takes precedence over an operator's word.
+fn known_off(proof: &FenceProof, attempt: PowerOffAttempt) -> Option<ProofMethod> {
+    match (proof.power, attempt.confirmation) {
+        (Some(_), _) if proof.isolation.is_empty() => Some(ProofMethod::PowerAlone),
+        (Some(_), _) => Some(ProofMethod::PowerAndIsolation),
+        (None, Some((by, reason))) => {
+            Some(ProofMethod::OperatorAndIsolation { by: by.to_string(), reason: reason.to_owned() })
+        }
+        (None, None) => None,
+    }
+}
+
+/// Checks that the fence is complete although the node may still run.
+fn check_isolation_alone(
+    fence: &Fence,
+    requirements: &FenceRequirements,
+    plan: &Plan,
+    tried: Millis,
+) -> Result<(), Waiting> {
+    let worst = requirements.without_power.iter().map(|it| progress(it, plan)).max().unwrap_or(Progress::Met);
+    let isolation_alone = fence.policy.fencing.isolation_alone;
+    let has_tried_enough = matches!(isolation_alone, After::Time(after) if tried >= after);
+
+    match worst {
+        Progress::Unmet => Err(power_proof_missing(fence.node, plan, After::Never)),
+        Progress::Pending | Progress::Met if !has_tried_enough => {
+            Err(power_proof_missing(fence.node, plan, isolation_alone))
+        }
+        Progress::Pending => {
+            let open = plan.preemptions().filter(|action| !plan.ended(action));
+            Err(Waiting::IsolationMissing { missing: open.map(|action| action.to_string()).collect() })
+        }
+        Progress::Met => Ok(()),
+    }
+}
+
+fn progress(requirement: &Requirement, plan: &Plan) -> Progress {
+    match requirement {
+        Requirement::Verification(step) if plan.proven(step).is_some() => Progress::Met,
+        Requirement::Verification(_) | Requirement::PowerOff(_) => Progress::Unmet,
+        Requirement::Preemption(volume) => {
+            let step = plan.preemption(volume);
+            if plan.proven(&step).is_some() {
+                return Progress::Met;
+            }
+
+            let is_to_come = plan.decision.preempts.contains(volume) && !plan.ended(&step);
+            if is_to_come { Progress::Pending } else { Progress::Unmet }
+        }
+    }
+}
+
+fn power_proof_missing(node: &Node, plan: &Plan, isolation_alone: After) -> Waiting {
+    let power_offs = plan.intents.iter().filter(|it| matches!(it.action, Action::PowerOff { .. }));
+    let last_error = power_offs.rev().find_map(Intent::trouble);
+    let no_device = node.fencing.is_empty().then(|| "it has no fence device".to_owned());
+
+    Waiting::PowerProofMissing { node: node.name.clone(), last: last_error.or(no_device), isolation_alone }
+}
+
+#[cfg(test)]
+pub(crate) mod tests;

@@ -20,7 +20,7 @@ fn cluster(documents: &str) -> ClusterState {
 }
 
 fn apply(state: &mut ClusterState, command: Command) {
-    let proposal = Proposal { at: Wall(0), by: "test".to_owned(), command };
+    let proposal = Proposal { at: Wall(0), by: "test".into(), command };
     state.apply(LogIndex(state.applied.0 + 1), &proposal).unwrap();
 }
 

@@ -6,7 +6,7 @@ use crate::preflight::risk::{LastResort, Risk};
 use crate::state::steps::node_operation::admit_order;
 use crate::state::{ClusterState, InstanceRecord, NodeState, Order};
 use std::fmt;
-use vocabulary::{InstanceId, Level, LogIndex, NodeId, PlanId, PolicyId, UnitName, Wall};
+use vocabulary::{InstanceId, LevelRule, LogIndex, NodeId, PlanId, PolicyId, UnitName, Wall};
 
 /// Placeholder for the operator's reason.
 const REASON: &str = "TEXT";
@@ -94,7 +94,7 @@ impl Advice {
             Remedy::Manual(_) => return None,
             Remedy::Arm => Command::Arm { reason },
             // Below cluster level 3, a start is this pause, followed by a power-on in a second log entry.
-            Remedy::Start(instance) if state.level < Level::SERVICES => {
+            Remedy::Start(instance) if !state.level.has(LevelRule::InstancePause) => {
                 let node = state.instances.get(&instance)?.node.clone();
                 Command::Pause { node, pause: Pause::Starting, reason, until: None }
             }
@@ -123,12 +123,12 @@ impl Advice {
     /// True if conflicting work or the cluster level would make the cluster reject the command.
     pub(super) fn is_refused(&self, state: &ClusterState) -> bool {
         let Some(command) = self.command(state) else { return false };
-        let order = Order::new("operator", REASON, Wall(0));
+        let order = Order::new(&"operator".into(), REASON, Wall(0));
         let cannot_power_on =
             |node| admit_order(state, &PowerAction::PowerOn.action(node), order.clone()).is_err();
         let is_impossible = if let Remedy::Start(name) = &self.remedy {
             // Below cluster level 3, starting an instance always powers its node on.
-            let powers_on = |it| state.level < Level::SERVICES || state.start_powers_on(it);
+            let powers_on = |it| !state.level.has(LevelRule::InstancePause) || state.start_powers_on(it);
             let is_fenced = |node| state.nodes.get(node).is_some_and(|it| it.proof().is_some());
             let record = state.instances.get(name).filter(|it| powers_on(it));
             record.is_some_and(|it| is_fenced(&it.node) || cannot_power_on(&it.node))

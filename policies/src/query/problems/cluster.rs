@@ -5,7 +5,7 @@ use crate::model::{Verdict, Waiting};
 use crate::policy::window::utc;
 use crate::state::ClusterState;
 use std::collections::{BTreeMap, BTreeSet};
-use vocabulary::{Level, MemberId, Millis, NodeId, ReachTarget};
+use vocabulary::{LevelRule, MemberId, Millis, NodeId, ReachTarget};
 
 /// Member data that only the daemon has. The default treats every member with a report in the view as a healthy voter.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -203,7 +203,7 @@ pub fn webhook_faults(state: &ClusterState, has_own: &BTreeMap<MemberId, bool>) 
         id,
         code: ProblemCode::WebhookMissing,
         text: format!("has no webhook, unlike {other}; failovers are not announced while it leads"),
-        next: match state.level >= Level::SERVICES {
+        next: match state.level.has(LevelRule::ClusterWebhook) {
             true => "set one for the whole cluster: hactl webhook set".to_owned(),
             false => format!("on {id}: ha-supervisord webhook set"),
         },

@@ -35,7 +35,7 @@ impl ClusterState {
         cause: &Cause,
         now: Wall,
     ) -> Result<Option<WorkingSpares<'a>>, Waiting> {
-        let is_planned = record.evacuate.as_ref().is_some_and(|order| order.shutdown.is_some());
+        let is_planned = record.has_planned_move();
         let spares = match cause {
             Cause::ServiceFailed => self.check_failed_service(record, now)?,
             Cause::DidNotStart if self.can_release_untested(record) => return Ok(None),

@@ -8,7 +8,7 @@ use crate::model::holder_identity::HolderIdentity;
 use crate::state::{ClusterState, NodeRecord, NodeState};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
-use vocabulary::{BootId, HolderReport, Level, LogIndex, NodeId};
+use vocabulary::{BootId, HolderReport, LevelRule, LogIndex, NodeId};
 
 /// The holder process that gets a node's orders.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -49,7 +49,7 @@ impl ClusterState {
     /// # Errors
     /// Why the sender has to wait.
     pub fn check_holder_bound(&self, node: &NodeId, report: &HolderReport) -> Result<(), String> {
-        if self.level < Level::INSPECTIONS {
+        if !self.level.has(LevelRule::BoundHolders) {
             return Ok(());
         }
 

@@ -35,7 +35,7 @@ impl ClusterState {
     /// The value of [`ServiceAssignment::claims`].
     pub(crate) fn claims_of(&self, instance: &Instance) -> Option<BTreeMap<VolumeId, Wwid>> {
         let claim = |volume: &Volume| Some((volume.volume.clone(), self.claimed_wwid(volume)?.clone()));
-        (self.level >= Level::INSPECTIONS).then(|| instance.volumes.iter().filter_map(claim).collect())
+        (self.level.has(LevelRule::VolumeClaims)).then(|| instance.volumes.iter().filter_map(claim).collect())
     }
 
     /// The claims that the instance's node waits for. The holder process itself refuses a disk that differs from a configured `wwid`.

@@ -48,7 +48,7 @@ impl ClusterState {
     /// Why the instance could not start on a spare. Strays on its own node count in a planned move: the holder process could not confirm
     /// the release, and the node would be powered off.
     pub(crate) fn move_blocker(&self, record: &InstanceRecord, from: &NodeRecord) -> Option<Waiting> {
-        let is_planned = record.evacuate.as_ref().is_some_and(|order| order.shutdown.is_some());
+        let is_planned = record.has_planned_move();
         let stays_on = is_planned && !matches!(from.verdict, Verdict::Failed(_));
         self.held_elsewhere(record).or_else(|| from.strays_of(&record.instance.name).filter(|_| stays_on))
     }

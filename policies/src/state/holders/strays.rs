@@ -59,7 +59,7 @@ impl ClusterState {
 
     /// `None` if the node gets no list. In a large cluster, an active node gets none: each change would be sent to thousands of them.
     pub fn holder_watch_revision(&self, node: &NodeId) -> Option<LogIndex> {
-        let gets_list = self.level >= Level::INSPECTIONS && self.holder_pause(node).is_none();
+        let gets_list = self.level.has(LevelRule::Strays) && self.holder_pause(node).is_none();
         gets_list.then_some(self.watch_revision)
     }
 

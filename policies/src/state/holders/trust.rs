@@ -94,7 +94,7 @@ impl ClusterState {
         let (Some(node), Some(record)) = (self.nodes.get(node), self.instances.get(name)) else {
             return false;
         };
-        self.level >= Level::INSPECTIONS && !node.is_trusted_with(record)
+        self.level.has(LevelRule::SignedAssignments) && !node.is_trusted_with(record)
     }
 
     fn believes_holding(

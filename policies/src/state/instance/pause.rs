@@ -29,7 +29,7 @@ impl ClusterState {
     /// The order that has stopped the instance or is starting it.
     pub fn pause_of<'a>(&'a self, record: &'a InstanceRecord) -> Option<&'a Order> {
         let of_node = || self.nodes.get(&record.node)?.maintenance.as_ref().filter(|it| it.pause.is_some());
-        record.pause.as_ref().or_else(|| of_node().filter(|_| self.level < Level::SERVICES))
+        record.pause.as_ref().or_else(|| of_node().filter(|_| !self.level.has(LevelRule::InstancePause)))
     }
 
     /// Like `pause_of`, for the node's instance.
@@ -54,7 +54,10 @@ impl ClusterState {
 
     pub(crate) fn start_powers_on(&self, record: &InstanceRecord) -> bool {
         self.nodes.get(&record.node).is_some_and(|node| {
-            let is_up = record.instance.is_held() && node.verdict == Verdict::Healthy;
+            let is_up = match record.instance.kind() {
+                InstanceKind::Service => node.verdict == Verdict::Healthy,
+                InstanceKind::System => false,
+            };
             matches!(node.state, NodeState::Active { .. }) && !is_up
         })
     }

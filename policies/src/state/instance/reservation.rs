@@ -64,7 +64,7 @@ impl ClusterState {
     /// A running spare whose holder process has reported that it can reach the instance's volumes. Prefers one that is not cordoned.
     pub(crate) fn warm_spare_for(&self, record: &InstanceRecord) -> Option<&NodeRecord> {
         // `apply` calls this too, and older members know no pairs.
-        let home = self.nodes.get(&record.node).filter(|_| self.level >= Level::INSPECTIONS);
+        let home = self.nodes.get(&record.node).filter(|_| self.level.has(LevelRule::Pairs));
         let is_ready = |spare: &&NodeRecord| {
             let holder = spare.holder.as_ref().filter(|holder| !holder.is_silent);
             let prepared = holder.and_then(|holder| holder.status.prepared.get(&record.instance.name));

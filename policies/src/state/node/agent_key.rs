@@ -29,7 +29,7 @@ impl NodeRecord {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+
     use crate::model::{Command, Object, Proposal};
     use crate::query::problems::{MemberFacts, ProblemCode, problems};
     use crate::state::{ClusterState, NodeState};
@@ -37,7 +37,7 @@ mod tests {
     use vocabulary::{Level, LogIndex, Wall};
 
     fn apply(state: &mut ClusterState, command: Command) -> Result<(), String> {
-        let proposal = Proposal { at: Wall(1), by: "test".to_owned(), command };
+        let proposal = Proposal { at: Wall(1), by: "test".into(), command };
         state.apply(LogIndex(state.applied.0 + 1), &proposal).map(drop).map_err(|why| why.to_string())
     }
 

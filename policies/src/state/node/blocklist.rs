@@ -60,7 +60,8 @@ impl ClusterState {
         record: &'a NodeRecord,
     ) -> impl Iterator<Item = &'a ProviderId> + use<'a> {
         let is_fenced = record.proof().is_some_and(|proof| !proof.is_aborted());
-        let is_watched = self.level >= Level::INSPECTIONS && is_fenced && record.may_write_if_unblocked();
+        let is_watched =
+            self.level.has(LevelRule::WatchedBlocklists) && is_fenced && record.may_write_if_unblocked();
         record.blocklisted.iter().filter(move |_| is_watched).flat_map(|it| &it.providers)
     }
 

@@ -1,7 +1,6 @@
 //! What a node's document must satisfy by itself, whatever else is in the inventory.
 
 use crate::model::Rejected;
-use utoipa::ToSchema;
 use vocabulary::*;
 
 /// Longest serial number. SMBIOS strings have at most 64 bytes in most firmware; printed ones are shorter.

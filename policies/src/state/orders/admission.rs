@@ -8,7 +8,7 @@ use crate::state::{ClusterState, Evacuation, InstanceRecord, NodeRecord, Order, 
 use AdmissionRule::{
     Accept as A, Refuse as R, RefuseForSpare as S, RefuseFromLevel3 as N, RefuseOwners as O, Wait as W,
 };
-use vocabulary::{Action, Level, NodeId};
+use vocabulary::{Action, LevelRule, NodeId};
 
 /// A cell of the admission table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -93,8 +93,8 @@ impl ClusterState {
         let refuses = |rule: &AdmissionRule| match rule {
             AdmissionRule::Accept | AdmissionRule::Wait | AdmissionRule::RefuseForSpare => false,
             AdmissionRule::Refuse => true,
-            AdmissionRule::RefuseFromLevel3 => self.level >= Level::SERVICES,
-            AdmissionRule::RefuseOwners => self.level >= Level::SERVICES && order.is_owners(),
+            AdmissionRule::RefuseFromLevel3 => self.level.has(LevelRule::OrdersExpire),
+            AdmissionRule::RefuseOwners => self.level.has(LevelRule::OwnersRights) && order.by.is_owner(),
         };
         for node in nodes.into_iter().flatten().filter_map(|node| self.nodes.get(node)) {
             if row.rules.contains(&AdmissionRule::RefuseForSpare) {
@@ -113,7 +113,7 @@ impl ClusterState {
 
     /// A failover cannot change its spare at will. It would still attach, boot and power on a node that somebody believes to be left alone.
     fn check_no_failover_needs(&self, node: &NodeId) -> Result<(), Rejected> {
-        if self.level < Level::INSPECTIONS {
+        if !self.level.has(LevelRule::SpareStaysFree) {
             return Ok(());
         }
 

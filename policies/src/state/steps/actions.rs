@@ -1,9 +1,9 @@
 //! The concrete actions of a failover's steps: which node, volumes and ports. `failover.rs` defines their sequence.
 
-use crate::model::{Cause, Plan, Rollback, StartMethod, is_shared, isolation};
+use crate::model::{Cause, Plan, Rollback, StartMethod, is_shared, isolation_steps};
 use crate::state::{ClusterState, InstanceRecord};
 use vocabulary::{
-    Action, Level, Millis, Network, NodeId, ProviderCapability, ProviderId, SnapshotName, Vlans, Volume,
+    Action, LevelRule, Millis, Network, NodeId, ProviderCapability, ProviderId, SnapshotName, Vlans, Volume,
     VolumeId,
 };
 
@@ -73,7 +73,7 @@ pub(super) fn isolate(state: &ClusterState, plan: &Plan) -> Vec<Action> {
     state
         .nodes
         .get(&plan.decision.from)
-        .map_or(vec![], |from| isolation(&state.providers, plan, &from.node, instance))
+        .map_or(vec![], |from| isolation_steps(&state.providers, &from.node, instance, plan.is_released()))
 }
 
 pub(super) fn restore(state: &ClusterState, plan: &Plan) -> Vec<Action> {
@@ -112,7 +112,7 @@ impl ClusterState {
             return false;
         }
 
-        let inspects = self.level >= Level::INSPECTIONS && !home.may_have_old_holder();
+        let inspects = self.level.has(LevelRule::Strays) && !home.may_have_old_holder();
         inspects || home.holding_of(record).is_some() || self.is_stopped(record)
     }
 

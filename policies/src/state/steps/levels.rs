@@ -3,18 +3,22 @@
 use crate::model::{OperationOwner, Rejected, Step};
 use crate::state::ClusterState;
 use crate::state::steps::node_operation::{CLAIM, CLEAN, OperationRule, POWER_OFF};
-use vocabulary::{Action, Confirmation, Level, LogIndex, Millis, NodeId, Outcome, UnknownReason, Wall};
+use vocabulary::{Action, Confirmation, LevelRule, LogIndex, Millis, NodeId, Outcome, UnknownReason, Wall};
 
 impl ClusterState {
     /// Builds the step that begins an operation, in a form that every member can read. Cluster level 1 has one step per kind of operation.
     pub(crate) fn operation_step(&self, owner: OperationOwner, action: Action) -> Step {
-        match (self.level.is_first(), owner, action) {
-            (true, OperationOwner::Failover(plan), action) => Step::Intend { plan, action },
-            (true, OperationOwner::Backup(instance), action) => Step::Keep { instance, action },
-            (true, OperationOwner::Node(node), Action::PowerOff { .. }) => Step::CutAgain { node },
-            (true, OperationOwner::Node(node), Action::Claim { .. }) => Step::Claim { node },
-            (true, OperationOwner::Node(node), Action::Clean { .. }) => Step::Clean { node },
-            (_, owner, action) => Step::Operate { owner, action },
+        if self.level.has(LevelRule::CompactEntries) {
+            return Step::Operate { owner, action };
+        }
+
+        match (owner, action) {
+            (OperationOwner::Failover(plan), action) => Step::Intend { plan, action },
+            (OperationOwner::Backup(instance), action) => Step::Keep { instance, action },
+            (OperationOwner::Node(node), Action::PowerOff { .. }) => Step::CutAgain { node },
+            (OperationOwner::Node(node), Action::Claim { .. }) => Step::Claim { node },
+            (OperationOwner::Node(node), Action::Clean { .. }) => Step::Clean { node },
+            (owner, action) => Step::Operate { owner, action },
         }
     }
 
@@ -38,9 +42,11 @@ impl ClusterState {
     /// The outcome in a form that every member can read. Cluster level 1 cannot express an unproven isolation, and would accept the
     /// isolation without a power-off. So at level 1 such an isolation counts as done only once the node is off, and is retried until then.
     pub(crate) fn recordable(&self, token: LogIndex, outcome: Outcome) -> Outcome {
-        let (Outcome::Done(Confirmation::Asked(message)), Level::FIRST) = (&outcome, self.level) else {
+        let Outcome::Done(Confirmation::Asked(message)) = &outcome else { return outcome };
+        if self.level.has(LevelRule::UnprovenIsolation) {
             return outcome;
-        };
+        }
+
         let is_off = self.plans.owner_of(token).is_some_and(|plan| {
             let from = self.nodes.get(&plan.decision.from);
             plan.powered_off().is_some() || from.is_some_and(|from| from.confirmed_off.is_some())

@@ -278,8 +278,8 @@ pub(crate) fn admit_order(
 ) -> Result<OperationPermit, Rejected> {
     let record = state.node(action.node())?;
     // Start an instance's node only if the instance is certain to be placed there still.
-    let may_start =
-        !state.level.is_first() && state.unverified().is_none() || is_out_of_service(state, record);
+    let may_start = state.level.has(LevelRule::ManualStart) && state.unverified().is_none()
+        || is_out_of_service(state, record);
     if !allows(state, record, action) || matches!(action, Action::PowerOn { .. }) && !may_start {
         let wanted = match record.state {
             NodeState::Active { .. } => {
@@ -297,7 +297,7 @@ pub(crate) fn admit_order(
         let reason = "it has no fence device; add one under `fencing`".to_owned();
         return Err(Rejected::BadValue { what: node_key(action.node()), why: reason });
     }
-    let is_up = state.level >= Level::SERVICES && record.verdict == Verdict::Healthy;
+    let is_up = state.level.has(LevelRule::PowerOnEndsWait) && record.verdict == Verdict::Healthy;
     if matches!(action, Action::PowerOn { .. }) && !is_out_of_service(state, record) && !is_up {
         // No failover of this node begins until `order.until` (`LeaderState::awaits_start`).
         let policy = state.policy_of_node(action.node());

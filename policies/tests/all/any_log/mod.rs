@@ -223,7 +223,7 @@ fn apply_to_both(
     command: Command,
 ) -> Result<Result<Applied, Rejected>, String> {
     // Far enough apart for orders to expire.
-    let proposal = Proposal { at: Wall(index.saturating_mul(100_000)), by: "test".to_owned(), command };
+    let proposal = Proposal { at: Wall(index.saturating_mul(100_000)), by: "test".into(), command };
     let result = state.apply(LogIndex(index), &proposal);
     let same = result == copy.apply(LogIndex(index), &proposal);
     holds!(same && state == copy, "two copies of the state disagree");

@@ -1,5 +1,9 @@
 //! The cluster level: the version of the rules for applying the log (`docs/upgrading.md`).
 
+mod rule;
+
+pub use rule::LevelRule;
+
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use utoipa::ToSchema;
@@ -26,6 +30,10 @@ impl Level {
     /// The highest level that both this program and a peer that announced `theirs` support.
     pub fn shared_with(theirs: u32) -> Level {
         Level(theirs).clamp(Level::FIRST, Level::NEWEST)
+    }
+
+    pub fn has(self, rule: LevelRule) -> bool {
+        self >= rule.since()
     }
 
     pub fn is_first(&self) -> bool {

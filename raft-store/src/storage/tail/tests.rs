@@ -10,7 +10,8 @@ use openraft::{CommittedLeaderId, EntryPayload, LogId, RaftLogReader, Vote};
 use policies::{Command, MemberId, Proposal, Wall};
 use std::io;
 use std::pin::{Pin, pin};
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
+use std::sync::atomic::Ordering::SeqCst;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::sync::{Arc, Condvar, Mutex};
 use std::task::{Context, Waker};
 use std::time::Duration;
@@ -77,7 +78,7 @@ fn id(index: u64) -> LogId<u64> {
 
 fn entry(index: u64, bytes: usize) -> Entry {
     let command = Command::Note { text: "x".repeat(bytes) };
-    let proposal = Proposal { at: Wall(1), by: "ann".to_owned(), command };
+    let proposal = Proposal { at: Wall(1), by: "ann".into(), command };
     Entry { log_id: id(index), payload: EntryPayload::Normal(proposal) }
 }
 

@@ -2,7 +2,7 @@
 
 use crate::types::EventSchema;
 use policies::{
-    BackupId, Cause, ClusterState, Event, InstanceId, Intent, LogIndex, Operation, OperationOwner, Order,
+    Actor, BackupId, Cause, ClusterState, Event, InstanceId, Intent, LogIndex, Operation, OperationOwner,
     UnitName, Wall,
 };
 use serde::{Deserialize, Serialize};
@@ -127,9 +127,9 @@ impl OperationLine {
     fn of(state: &ClusterState, Operation { owner, order, intent }: Operation) -> OperationLine {
         let decision = state.plans.owner_of(intent.token).map(|plan| &plan.decision);
         let decider = match decision.filter(|it| it.cause == Cause::Ordered) {
-            Some(ordered) if ordered.by_owner => "its owner",
-            Some(_) => "an operator",
-            None => Order::CLUSTER,
+            Some(ordered) if ordered.by_owner => "its owner".to_owned(),
+            Some(_) => "an operator".to_owned(),
+            None => Actor::Cluster.to_string(),
         };
         OperationLine {
             owner: match owner {
@@ -137,7 +137,7 @@ impl OperationLine {
                 OperationOwner::Node(name) => format!("node/{name}"),
                 OperationOwner::Backup(name) => format!("instance/{name}"),
             },
-            by: order.map_or(decider, |order| &order.by).to_owned(),
+            by: order.map_or(decider, |order| order.by.to_string()),
             reason: order
                 .map(|order| order.reason.clone())
                 .or(decision.map(policies::Decision::cause_text))

@@ -550,8 +550,8 @@ pub(crate) fn explanation(explanation: &Explanation, screen: &Screen) -> String 
 /// `hactl events`: shows each event with its main subject, or with all subjects under `-o wide`.
 pub(crate) fn events(events: &[Event], screen: &Screen) -> String {
     let about = |event: &Event| match screen.wide {
-        true => event.about.join(" "),
-        false => or_dash(event.about.first().cloned()),
+        true => Vec::from_iter(event.about.iter().map(ToString::to_string)).join(" "),
+        false => or_dash(event.about.first().map(ToString::to_string)),
     };
     let width = events.iter().map(|event| about(event).len()).fold(SUBJECT_WIDTH_MIN, usize::max);
     let line = |event: &Event| {

@@ -186,7 +186,7 @@ pub(crate) fn policies(policies: &[PolicyDetail], screen: &Screen) -> String {
         let first = vec![
             policy.name.to_string(),
             policy.version.to_string(),
-            policy.order.by.clone(),
+            policy.order.by.to_string(),
             policy.instances.to_string(),
             policy.policy.detection.suspect_after.to_string(),
         ];

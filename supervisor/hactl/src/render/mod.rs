@@ -37,7 +37,7 @@ pub(crate) use status::{check, stale_notice, status};
 use ha_api::base::time;
 use jiff::tz::TimeZone;
 use layout::table;
-use policies::{CheckResult, Finding, Wall, counted};
+use policies::{Actor, CheckResult, Finding, Wall, counted};
 
 #[derive(Clone, Debug)]
 pub(crate) struct Screen {
@@ -100,11 +100,9 @@ pub(crate) fn or_dash(text: Option<String>) -> String {
 }
 
 /// Who gave an order: `ann (shop)` for `tenant/shop/user/ann` and `tenant/shop/ann`. Other names stay as they are.
-pub(crate) fn user_name(by: &str) -> String {
-    match by.strip_prefix("tenant/").and_then(|rest| rest.split_once('/')) {
-        Some((tenant, user)) => format!("{} ({tenant})", user.strip_prefix("user/").unwrap_or(user)),
-        None => by.to_owned(),
-    }
+pub(crate) fn user_name(by: &Actor) -> String {
+    let Actor::Owner { tenant, user } = by else { return by.to_string() };
+    format!("{} ({tenant})", user.strip_prefix("user/").unwrap_or(user))
 }
 
 #[cfg(test)]

@@ -73,7 +73,8 @@ pub(crate) fn golden(name: &str, found: &str) {
 
 #[test]
 fn an_owner_is_shown_by_name_and_tenant() {
-    let names = ["tenant/shop/user/ann", "tenant/shop/ann", "user/ann"].map(super::user_name);
+    let names =
+        ["tenant/shop/user/ann", "tenant/shop/ann", "user/ann"].map(|name| super::user_name(&name.into()));
     assert_eq!(names, ["ann (shop)", "ann (shop)", "user/ann"]);
 }
 
@@ -148,7 +149,7 @@ fn what_is_done_by_hand() {
     fixture.apply(94, "admin", order(PowerAction::PowerOn, "DIMMs are in"));
     golden("operations", &operations(&OperationLine::newest(&fixture.state, 4), &screen()));
     let mut drilled = fixture.facts().node(&name("n3")).unwrap();
-    drilled.record.operations.iter_mut().for_each(|operation| operation.order.by = Order::CLUSTER.to_owned());
+    drilled.record.operations.iter_mut().for_each(|operation| operation.order.by = policies::Actor::Cluster);
     let shown = node(&drilled, &screen());
     assert!(shown.contains("Automatic") && !shown.contains("Manual"), "{shown}");
     golden("node_show_by_hand", &node(&fixture.facts().node(&name("n3")).unwrap(), &screen()));

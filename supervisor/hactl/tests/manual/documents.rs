@@ -173,7 +173,7 @@ fn read_inventory(table: &Table) -> Result<Documents, String> {
 
 fn check_inventory(table: &Table, known: &Known) -> Result<(), String> {
     let mut documents = read_inventory(table)?;
-    let proposal = |command| Proposal { at: Wall(0), by: "admin".to_owned(), command };
+    let proposal = |command| Proposal { at: Wall(0), by: "admin".into(), command };
     let mut state = ClusterState::default();
     let raise = Command::Lead { leader: LeaderEpoch(0), step: Step::Raise { level: Level::NEWEST } };
     state.apply(LogIndex(1), &proposal(raise)).unwrap();

@@ -210,7 +210,7 @@ fn alerts() {
 #[test]
 fn event_codes() {
     let mut by_keys: Vec<(Vec<String>, Vec<String>)> = vec![];
-    for (code, keys) in source::events(&source::items_below("policies/src/state")) {
+    for (code, keys) in source::events(&source::items("policies/src/event/kind.rs")) {
         match by_keys.iter_mut().find(|(_, known)| *known == keys) {
             Some((codes, _)) => codes.push(code),
             None => by_keys.push((vec![code], keys)),

@@ -165,17 +165,9 @@ fn mentions_of_missing_pages_are_found() {
 
 #[test]
 fn events_are_read_from_the_source() {
-    let code = r#"fn f() {
-        let (code, text) = if a { ("on", "text") } else { ("off", "text") };
-        let values = json!({ "by": "x", "step": { "inner": 1 }, "node": node });
-        events.push(&[], code, values, text);
-        events.push(&[], "on", json!({ "why": why }), text);
-    }"#;
+    let code = "enum EventKind { SwitchedOn { node: NodeId, by: Actor }, Off {} }";
     let events = source::events(&syn::parse_file(code).unwrap().items);
-    assert_eq!(
-        format!("{events:?}"),
-        r#"{"off": ["by", "node", "step"], "on": ["by", "node", "step", "why"]}"#
-    );
+    assert_eq!(format!("{events:?}"), r#"{"off": [], "switched_on": ["by", "node"]}"#);
 }
 
 #[test]

@@ -2,8 +2,8 @@
 
 use super::{FILES, file};
 use std::collections::BTreeMap;
-use syn::visit::{self, Visit};
-use syn::{Attribute, BinOp, Expr, Item, Lit, Meta, Pat};
+use syn::visit::Visit;
+use syn::{Attribute, BinOp, Expr, Item, Lit, Meta};
 
 pub(super) fn items(path: &str) -> Vec<Item> {
     syn::parse_file(file(path)).unwrap_or_else(|error| panic!("{path}: {error}")).items
@@ -118,101 +118,30 @@ pub(super) fn number(expression: &Expr) -> Option<u64> {
     }
 }
 
-/// The code of each event with the keys of its values, from the calls `events.push(about, code, values, text)`.
+/// The code of each event with the keys of its values.
 pub(super) fn events(items: &[Item]) -> BTreeMap<String, Vec<String>> {
-    let mut visitor = EventVisitor::default();
-    items.iter().for_each(|item| visitor.visit_item(item));
-    visitor.events
+    let kinds = items.iter().find_map(|item| match item {
+        Item::Enum(it) if it.ident == "EventKind" => Some(&it.variants),
+        _ => None,
+    });
+
+    let mut events = BTreeMap::new();
+    for kind in kinds.unwrap() {
+        let mut keys =
+            Vec::from_iter(kind.fields.iter().filter_map(|it| Some(it.ident.as_ref()?.to_string())));
+        keys.sort();
+        events.insert(snake_case(&kind.ident.to_string()), keys);
+    }
+    events
 }
 
-#[derive(Default)]
-struct EventVisitor<'a> {
-    /// The `let` statements so far in this function.
-    locals: Vec<&'a syn::Local>,
-    events: BTreeMap<String, Vec<String>>,
-}
-
-impl<'a> EventVisitor<'a> {
-    /// The expressions that an argument can be: itself, or what its variable was given.
-    fn origins(&self, argument: &'a Expr) -> Vec<&'a Expr> {
-        let Expr::Path(variable) = argument else { return vec![argument] };
-        let is_it = |pattern: &Pat| matches!(pattern, Pat::Ident(it) if variable.path.is_ident(&it.ident));
-        let origins = self.locals.iter().rev().find_map(|local| {
-            let value = &*local.init.as_ref()?.expr;
-            match &local.pat {
-                Pat::Tuple(tuple) => {
-                    let mut elements =
-                        TupleElements { at: tuple.elems.iter().position(is_it)?, found: vec![] };
-                    elements.visit_expr(value);
-                    Some(elements.found)
-                }
-                pattern => is_it(pattern).then(|| vec![value]),
-            }
-        });
-        origins.unwrap_or_default()
-    }
-}
-
-impl<'a> Visit<'a> for EventVisitor<'a> {
-    /// Inline modules are tests.
-    fn visit_item_mod(&mut self, _: &'a syn::ItemMod) {}
-
-    fn visit_signature(&mut self, _: &'a syn::Signature) {
-        self.locals.clear();
-    }
-
-    fn visit_local(&mut self, local: &'a syn::Local) {
-        visit::visit_local(self, local);
-        self.locals.push(local);
-    }
-
-    fn visit_expr_method_call(&mut self, call: &'a syn::ExprMethodCall) {
-        visit::visit_expr_method_call(self, call);
-        if call.method != "push" || call.args.len() != 4 {
-            return;
+fn snake_case(name: &str) -> String {
+    let mut snake = String::new();
+    for letter in name.chars() {
+        if letter.is_uppercase() && !snake.is_empty() {
+            snake.push('_');
         }
-        let codes = Vec::from_iter(self.origins(&call.args[1]).into_iter().flat_map(strings));
-        let mut keys = JsonKeys(vec![]);
-        self.origins(&call.args[2]).into_iter().for_each(|values| keys.visit_expr(values));
-        assert!(
-            !codes.is_empty() && !keys.0.is_empty(),
-            "an event's code and `json!` values must be written in the function that pushes it: {codes:?} {:?}",
-            keys.0
-        );
-        for code in codes {
-            let known = self.events.entry(code).or_default();
-            known.extend(keys.0.iter().cloned());
-            known.sort();
-            known.dedup();
-        }
+        snake.push(letter.to_ascii_lowercase());
     }
-}
-
-/// One element of each outermost tuple in an expression.
-struct TupleElements<'a> {
-    at: usize,
-    found: Vec<&'a Expr>,
-}
-
-impl<'a> Visit<'a> for TupleElements<'a> {
-    fn visit_expr_tuple(&mut self, tuple: &'a syn::ExprTuple) {
-        self.found.extend(tuple.elems.iter().nth(self.at));
-    }
-}
-
-/// The top-level keys of each `json!` in an expression.
-struct JsonKeys(Vec<String>);
-
-impl Visit<'_> for JsonKeys {
-    fn visit_macro(&mut self, call: &syn::Macro) {
-        let text = if call.path.is_ident("json") { call.tokens.to_string() } else { String::new() };
-        let mut depth = 0;
-        // Code and strings alternate.
-        for window in Vec::from_iter(text.split('"')).windows(3).step_by(2) {
-            depth = depth + window[0].matches('{').count() - window[0].matches('}').count();
-            if depth == 1 && window[2].trim_start().starts_with(':') {
-                self.0.push(window[1].to_owned());
-            }
-        }
-    }
+    snake
 }

@@ -12,7 +12,7 @@ use crate::security::seal::Secret;
 use ha_agent::join::{JoinMessageKind, JoinOutcome, JoinReply};
 use ha_api::base::{guid, time};
 use ha_api::{ErrorCode, Problem};
-use policies::{Command, Documents, Level, Node, NodeRecord, NodeState, Observation, Verdict};
+use policies::{Command, Documents, LevelRule, Node, NodeRecord, NodeState, Observation, Verdict};
 use std::time::Duration;
 
 /// Replies to join requests until the heartbeat listener, which receives them, stops.
@@ -48,7 +48,7 @@ fn joined(state: &ApiState, joining: &PendingJoin) -> Option<JoinOutcome> {
         let record = state.nodes.get(&request.node)?;
         Some((
             record.node.clone(),
-            state.level >= Level::SERVICES && (record.holder.is_none() || record.has_silent_holder()),
+            state.level.has(LevelRule::Holders) && (record.holder.is_none() || record.has_silent_holder()),
         ))
     })?;
     let key = state.seal.open(Secret::AgentKey(&node.name), node.agent_key.as_ref()?).ok()?;

@@ -8,7 +8,8 @@ use policies::{Event, NodeId};
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::broadcast::{self, error::RecvError};
+use tokio::sync::broadcast::error::RecvError;
+use tokio::sync::broadcast::{self};
 use tokio::time::{Instant, sleep_until};
 
 /// Up to this many polls are all woken by each event.
@@ -69,7 +70,7 @@ impl Wakeups {
 
     fn wake_named(&self, event: &Event) {
         let polls = self.0.lock();
-        for sender in event.about.iter().filter_map(|key| polls.by_node.get(key.strip_prefix("node/")?)) {
+        for sender in event.about.iter().filter_map(|subject| polls.by_node.get(subject.node()?.as_str())) {
             // It fails if the poll has ended.
             sender.send(()).ok();
         }
@@ -91,7 +92,9 @@ mod tests {
         for poll in &mut polls {
             poll.recv().await.unwrap();
         }
-        events.send(Event { about: vec!["node/n7".to_owned()], ..Event::default() }).unwrap();
+        let mut event = Event::default();
+        event.about.push("node/n7".into());
+        events.send(event).unwrap();
         polls[7].recv().await.unwrap();
         assert_eq!(began.elapsed(), Duration::ZERO);
         polls[8].recv().await.unwrap();

@@ -39,7 +39,7 @@ pub(crate) async fn commit(
     command: Command,
 ) -> Result<Json<Committed>, Problem> {
     let is_withdrawal = matches!(command, Command::Withdraw { .. });
-    let proposal = Proposal { at: clock::wall(), by: caller.name.clone(), command };
+    let proposal = Proposal { at: clock::wall(), by: caller.actor(), command };
     let began = Instant::now();
     let by_owner = match &caller.scope {
         Scope::Cluster => None,

@@ -94,7 +94,7 @@ async fn coverage_losses(
     caller: &Caller,
     command: &Command,
 ) -> Result<Vec<CoverageLoss>, Problem> {
-    let proposal = Proposal { at: clock::wall(), by: caller.name.clone(), command: command.clone() };
+    let proposal = Proposal { at: clock::wall(), by: caller.actor(), command: command.clone() };
     let view = state.view.borrow().clone();
     // Work on a copy, so that the state lock is not held during the computation.
     let committed = state.store.read(Clone::clone);

@@ -15,7 +15,7 @@ use crate::base::clock;
 use crate::security::auth::{Caller, Scope};
 use crate::security::tenants::TenantAuthError;
 use ha_api::{ErrorCode, Problem};
-use policies::{ClusterState, Command, Event, InstanceId, InstanceRecord, Level, Request};
+use policies::{ClusterState, Command, Event, EventSubject, InstanceId, InstanceRecord, LevelRule, Request};
 
 pub(super) fn not_for_tenants(caller: &Caller) -> Problem {
     let error = format!("{} may not do this: only cluster operators can", caller.short_name());
@@ -30,10 +30,10 @@ pub(super) fn not_for_tenants(caller: &Caller) -> Problem {
 pub(crate) fn may_order(state: &ClusterState, caller: &Caller, order: &Command) -> Result<(), Problem> {
     let Scope::Tenant { tenant, .. } = &caller.scope else { return Ok(()) };
     match order {
-        // Below `Level::SERVICES`, refuse to move an instance whose node is in maintenance. The node would stay in maintenance after the
+        // Before `apply` does so itself, refuse to move an instance whose node is in maintenance. The node would stay in maintenance after the
         // fence, so nothing would power it off again if it came back on (R3).
         Command::Evacuate { instance: name, .. } | Command::Restore { instance: name, .. }
-            if state.level < Level::SERVICES =>
+            if !state.level.has(LevelRule::OwnersRights) =>
         {
             let home = state.nodes.get(&instance(state, caller, name)?.node);
             let error = format!("{name} is shut down, starting or in maintenance; nothing was changed");
@@ -41,7 +41,7 @@ pub(crate) fn may_order(state: &ClusterState, caller: &Caller, order: &Command) 
             if home.is_some_and(|it| it.maintenance.is_some()) { Err(refusal) } else { Ok(()) }
         }
         Command::Withdraw { request: Request::Evacuate(name) | Request::Move(name), .. }
-            if state.level >= Level::SERVICES =>
+            if state.level.has(LevelRule::OwnersRights) =>
         {
             instance(state, caller, name).map(drop)
         }
@@ -112,22 +112,24 @@ pub(crate) fn instance<'a>(
 /// instances.
 pub(crate) fn may_see(state: &ClusterState, caller: &Caller, event: &Event) -> bool {
     let Scope::Tenant { tenant, .. } = &caller.scope else { return true };
-    let is_own = |name: &str| {
-        let record = name.parse::<InstanceId>().ok().and_then(|name| state.instances.get(&name));
-        record.is_some_and(|record| owns(tenant, record))
-    };
-    let mut about_own = false;
-    for object in &event.about {
-        match object.split_once('/') {
-            Some(("instance", name)) if is_own(name) => about_own = true,
+
+    let mut is_about_own = false;
+    for subject in &event.about {
+        match subject {
+            EventSubject::Instance(name) if state.instances.get(name).is_some_and(|it| owns(tenant, it)) => {
+                is_about_own = true;
+            }
             // An event about a failover also names the instance that it moves.
-            Some(("node" | "failover", _)) => {}
-            _ => return false,
+            EventSubject::Node(_) | EventSubject::Failover(_) => {}
+            EventSubject::Instance(_)
+            | EventSubject::Policy(_)
+            | EventSubject::Provider(_)
+            | EventSubject::Member(_)
+            | EventSubject::User(_)
+            | EventSubject::Other(_) => return false,
         }
     }
-    // Check the event's text too: the instances that a forced order leaves unprotected are named only there.
-    let mut named = event.text.split_whitespace().filter_map(|word| word.strip_prefix("instance/"));
-    about_own && named.all(|name| is_own(name.trim_end_matches([':', ';', ',', '.'])))
+    is_about_own
 }
 
 /// Returns an event as the caller reads it; `None` if its kind is not for this caller.
@@ -187,7 +189,7 @@ mod tests {
     use crate::api::views::owner::tests::two_tenants;
     use crate::fixture::name;
     use crate::security::auth::Role;
-    use policies::{InstanceId, LogIndex, PlanId, Wall};
+    use policies::{Confirmation, EventKind, InstanceId, LogIndex, Outcome, PlanId, Wall};
     use tokio::time::Instant;
 
     fn caller(tenant: &str) -> Caller {
@@ -199,8 +201,9 @@ mod tests {
     fn only_operators_read_a_consoles_lines_in_an_event() {
         let lines = ["chassis: power on", "console, connected since noon, last lines:", "root password"];
         let action = policies::Action::Diagnose { node: name("n1") };
-        let values = serde_json::json!({ "action": action, "token": 1, "outcome": { "done": { "diagnosed": lines } } });
-        let event = Event { code: "step_ended".to_owned(), values: values.into(), ..Event::default() };
+        let outcome = Outcome::Done(Confirmation::Diagnosed(lines.map(str::to_owned).into()));
+        let kind = EventKind::StepEnded { action, token: LogIndex(1), outcome };
+        let event = Event::new(LogIndex(2), Wall(1), vec![], &kind, String::new());
 
         let of_cluster = |role| Caller { name: "ann".to_owned(), role, scope: Scope::Cluster };
         for (caller, expected) in [
@@ -216,7 +219,11 @@ mod tests {
     #[test]
     fn only_an_owner_reads_the_users_of_its_tenant_by_their_short_names() {
         let text = "tenant/shop/user/ann cancelled the order by tenant/shop/eve";
-        let event = Event { text: text.to_owned(), code: "order_cancelled".to_owned(), ..Event::default() };
+        let event = {
+            let kind =
+                EventKind::OrderCancelled { by: None, request: Request::Move(name("web")), reason: None };
+            Event::new(LogIndex(2), Wall(1), vec![], &kind, text.to_owned())
+        };
         let read_by = |caller: Caller| event_for(&caller, event.clone()).unwrap().text;
         assert_eq!(read_by(caller("shop")), "ann cancelled the order by eve");
         assert_eq!(read_by(caller("sho")), text);
@@ -258,22 +265,27 @@ mod tests {
     #[test]
     fn an_event_is_seen_if_it_is_about_one_s_own_and_about_nobody_else_s() {
         let (state, _) = two_tenants();
-        let of = |about: &[&str], text: &str| {
-            let about = about.iter().map(|&object| object.to_owned()).collect();
-            let event =
-                Event { index: LogIndex(1), at: Wall(1), about, text: text.to_owned(), ..Event::default() };
-            assert!(may_see(&state, &Caller { scope: Scope::Cluster, ..caller("shop") }, &event));
-            may_see(&state, &caller("shop"), &event)
+        let forced = |about: &[&str]| {
+            let about = about.iter().copied().map(EventSubject::from).collect();
+            let gaps = vec!["instance/db: no spare".to_owned()];
+            let kind = EventKind::Forced { by: "admin".into(), gaps: Some(gaps.clone()) };
+            Event::new(LogIndex(1), Wall(1), about, &kind, gaps.concat())
         };
-        assert!(of(&["instance/web"], "x"));
-        assert!(of(&["failover/f9", "node/n1", "instance/web", "node/n2"], "x"));
-        assert!(of(&["node/n1", "instance/web"], "forced: instance/web: no spare"));
+        let is_seen = |about: &[&str]| {
+            assert!(may_see(&state, &Caller { scope: Scope::Cluster, ..caller("shop") }, &forced(about)));
+            may_see(&state, &caller("shop"), &forced(about))
+        };
+
+        assert!(is_seen(&["instance/web"]));
+        assert!(is_seen(&["failover/f9", "node/n1", "instance/web", "node/n2"]));
         for about in [&[][..], &["node/n1"], &["instance/db"], &["instance/web", "instance/db"]] {
-            assert!(!of(about, "x"), "{about:?}");
+            assert!(!is_seen(about), "{about:?}");
         }
         for about in ["policy/quick", "provider/rack", "member/m1", "something"] {
-            assert!(!of(&["instance/web", about], "x"), "{about}");
+            assert!(!is_seen(&["instance/web", about]), "{about}");
         }
-        assert!(!of(&["node/n1", "instance/web"], "forced: instance/web: no spare; instance/db: no spare"));
+
+        let shown = event_for(&caller("shop"), forced(&["instance/web"])).unwrap();
+        assert!(!format!("{shown:?}").contains("db"), "the gaps name other tenants' instances: {shown:?}");
     }
 }

@@ -15,7 +15,7 @@ use axum::response::{IntoResponse, Response};
 use futures::stream::{self, StreamExt};
 use ha_api::Problem;
 use ha_api::types::EventList;
-use policies::{Event, LogIndex, Wall};
+use policies::{Event, EventSubject, LogIndex, Wall};
 use serde::Deserialize;
 use std::convert::Infallible;
 use std::time::Duration;
@@ -38,7 +38,7 @@ pub(crate) struct EventsQuery {
     /// Latest time, in milliseconds since 1970.
     until: Option<u64>,
     /// Only events about this object: `node/n1`, `instance/web`, `failover/f12`.
-    about: Option<String>,
+    about: Option<EventSubject>,
     /// Maximum number of events; the newest are returned.
     limit: Option<usize>,
     /// Only events with a higher log index; used to resume a stream.
@@ -62,7 +62,7 @@ impl EventsQuery {
     }
 
     fn matches(&self, event: &Event) -> bool {
-        let about = |filter: &String| event.about.contains(filter);
+        let about = |filter: &EventSubject| event.about.contains(filter);
         let contains_terms = |terms: &String| {
             let text = event.text.to_lowercase();
             terms.split_whitespace().all(|word| text.contains(&word.to_lowercase()))

@@ -47,7 +47,7 @@ fn progress_of(facts: Facts<'_>, order: &OrderTracker, status: &OrderStatus) -> 
         Goal::Drill => progress::drill(index, &node()?),
         Goal::Stop => progress::stop_or_start("shutdown", status, &instance()?, &plans),
         Goal::Restart => progress::restart(status, &instance()?),
-        Goal::Start { .. } => progress::stop_or_start("start", status, &instance()?, &plans),
+        Goal::Start(_) => progress::stop_or_start("start", status, &instance()?, &plans),
         Goal::Immediate | Goal::Move { .. } | Goal::Approve | Goal::Fence | Goal::Release => return None,
     })
 }
@@ -96,10 +96,9 @@ fn how_to_withdraw(facts: Facts<'_>, order: &OrderTracker) -> Option<String> {
 }
 
 fn is_order_for(caller: &Caller, event: &Event) -> bool {
-    let by = event.values.get("by");
-    by.as_ref().and_then(|by| by.as_str()).is_some_and(|by| match &caller.scope {
+    event.by().is_some_and(|by| match &caller.scope {
         Scope::Cluster => true,
-        Scope::Tenant { tenant, .. } => by.starts_with(&format!("tenant/{tenant}/")),
+        Scope::Tenant { tenant, .. } => by.is_owner_in(tenant),
     })
 }
 

@@ -30,7 +30,7 @@ fn lines(facts: Facts<'_>) -> Vec<OrderLine> {
         OrderLine {
             kind: kind.to_owned(),
             name: name.to_owned(),
-            by: order.by.clone(),
+            by: order.by.to_string(),
             reason: order.reason.clone(),
             at: order.at,
             until: order.until,

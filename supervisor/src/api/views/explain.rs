@@ -4,6 +4,7 @@
 //! functions of the committed state and the leader's view. They only format what was recorded and never re-evaluate it.
 
 use crate::api::views::facts::Facts;
+use ha_api::base::variant::variant_name;
 use ha_api::progress::{self, outcome_text};
 use ha_api::types::{Explanation, ExplanationLine, ExplanationSection};
 use policies::query::problems::{holder_fault, service_advice};
@@ -300,11 +301,9 @@ fn decided(plan: &Plan, stops_service: bool) -> Vec<ExplanationLine> {
     });
     lines.extend(evidence(plan.at, decision_evidence));
     lines.push(ExplanationLine::at(plan.at, format!("policy {policy} at version {version}")));
-    lines.extend(
-        gates
-            .iter()
-            .map(|gate| ExplanationLine::at(plan.at, format!("checked {}: {}", gate.name, gate.found))),
-    );
+    lines.extend(gates.iter().map(|gate| {
+        ExplanationLine::at(plan.at, format!("checked {}: {}", variant_name(&gate.name), gate.found))
+    }));
     lines.extend(
         runners_up
             .iter()

@@ -201,7 +201,7 @@ impl Facts<'_> {
     pub fn failover(&self, id: PlanId) -> Option<FailoverDetail> {
         let plan = self.state.plans.get(&id)?.clone();
         // A tenant's part of the state has cluster level 1, so `can_abort` is always false for a tenant.
-        let can_abort = self.state.level >= Level::SERVICES && !plan.phase.is_over();
+        let can_abort = self.state.level.has(LevelRule::Abort) && !plan.phase.is_over();
         let failing = if can_abort { self.state.confirmable(&plan) } else { vec![] };
         let confirmable = failing.into_iter().map(failing_step).collect();
         Some(FailoverDetail { plan, waiting: self.plan_waiting(id), confirmable, can_abort, now: self.now })

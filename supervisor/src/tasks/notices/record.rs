@@ -4,7 +4,7 @@ use super::Alerts;
 use crate::base::clock;
 use crate::webhook::{Notice, NoticeStatus};
 use policies::model::webhook::Alert;
-use policies::{Command, Proposal};
+use policies::{Actor, Command, Proposal};
 use raft_store::Store;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -22,7 +22,7 @@ pub(super) async fn run(store: &Store, mut alerts: watch::Receiver<Alerts>) {
             }
             continue;
         };
-        let by = format!("member/{}", store.me());
+        let by = Actor::Member(store.me());
         let proposal = Proposal { at: clock::wall(), by, command: Command::Webhook(change) };
         let error = match store.propose_until_decided(proposal).await {
             Ok((_, Ok(_))) => continue,

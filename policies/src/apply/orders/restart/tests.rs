@@ -26,7 +26,7 @@ impl Cluster {
     fn commit(&mut self, by: &str, command: Command) -> Result<LogIndex, String> {
         let (index, is_restart) =
             (LogIndex(self.state.applied.0 + 1), matches!(command, Command::Restart { .. }));
-        let proposal = Proposal { at: Wall(0), by: by.to_owned(), command };
+        let proposal = Proposal { at: Wall(0), by: by.into(), command };
         let events = self.state.apply(index, &proposal).map_err(|why| why.to_string())?.events;
 
         for tracker in &mut self.restarts {

@@ -3,10 +3,10 @@
 
 use super::{FENCE_DURATION, RETRY, Simulation, Timer};
 use crate::detect::flight::{NodeProfile, NodeRole};
-use crate::model::RETURN_TIME;
-use crate::model::{Cause, Verdict, Waiting};
+use crate::model::{Cause, RETURN_TIME, Verdict, Waiting};
 use crate::policy::Policy;
 use crate::query::replay::{BlockedFence, ReplayFence};
+use crate::rules::gates::pass_limits;
 use crate::rules::leader_state::BRAKE_WINDOW;
 use crate::rules::limits::{Limits, hold_above};
 use std::collections::BTreeSet;
@@ -111,12 +111,12 @@ impl Simulation<'_> {
             self.begun.pop_front();
         }
         let limits = Limits {
-            hold: Some(hold_above(self.failing, &self.domains, &policy.brakes, || None)),
+            failed_nodes: hold_above(self.failing, &self.domains, &policy.brakes, || None),
             settles: self.held.is_some_and(|held| self.now.since(held) < RETURN_TIME),
             in_flight: self.in_flight,
             begun: u32::try_from(self.begun.len()).unwrap_or(u32::MAX),
         };
-        limits.pass(&policy.brakes).map(drop)
+        pass_limits(&limits, &policy.brakes)
     }
 
     pub(super) fn brake(&mut self, node: u32, reason: &Waiting) {

@@ -78,9 +78,9 @@ fn commit(state: &mut ClusterState, name: &str, status: HolderStatus) -> BTreeSe
     let step = Step::Holder { node: name.parse().unwrap(), seen, status, sender: None };
     let command = Command::Lead { leader: LeaderEpoch(0), step };
 
-    let proposal = Proposal { at: Wall(0), by: "test".to_owned(), command };
+    let proposal = Proposal { at: Wall(0), by: "test".into(), command };
     let applied = state.apply(LogIndex(seen.0 + 1), &proposal).unwrap();
-    applied.events.into_iter().flat_map(|it| it.about).collect()
+    applied.events.into_iter().flat_map(|it| it.about).map(String::from).collect()
 }
 
 fn distrust(state: &mut ClusterState) {

@@ -60,7 +60,7 @@ fn render_orders(orders: &[OrderLine], screen: &Screen) -> String {
         let expires = or_dash(until.map(|at| format!("in {}", time::length(at.since(screen.now)))));
         let reason =
             restore.map_or_else(|| reason.clone(), |backup| format!("restore from {backup}: {reason}"));
-        vec![kind.clone(), name.clone(), user_name(by), given, expires, reason, waiting]
+        vec![kind.clone(), name.clone(), user_name(&by.as_str().into()), given, expires, reason, waiting]
     };
     let headers = ["ORDER", "NAME", "BY", "GIVEN", "EXPIRES", "REASON", "WAITING"];
     screen.table(&headers, orders.iter().map(row).collect(), "No orders are pending.")

@@ -119,7 +119,7 @@ mod tests {
     fn failovers_from_before_the_order_are_not_its_doing() {
         let mut fixture = mid_failover();
         assert_eq!(evacuated(&fixture, 9), Ended(vec![], "the request to move web was withdrawn".into()));
-        let order = Order::new("admin", "fan", Wall(1));
+        let order = Order::new(&"admin".into(), "fan", Wall(1));
         let order = Evacuation::new(order);
         fixture.state.instances.get_mut(&name("web")).unwrap().evacuate = Some(order);
         fixture.view.instances.insert(name("web"), vec![Waiting::PlanRunning { plan: PlanId(3) }]);
@@ -135,7 +135,7 @@ mod tests {
             approval(LogIndex(order), Some(&node), &instance(fixture), &plans(fixture.facts()))
         };
         assert!(matches!(approved(&fixture, 1), Ended(_, reason) if reason.contains("stuck")));
-        let order = Order::new("admin", "seen", Wall(1));
+        let order = Order::new(&"admin".into(), "seen", Wall(1));
         fixture.state.nodes.get_mut(&name("n1")).unwrap().approved = Some(order);
         assert_eq!(approved(&fixture, 9), UnderWay(vec![]));
         let node = fixture.state.nodes.get_mut(&name("n1")).unwrap();
@@ -157,7 +157,7 @@ mod tests {
         assert!(
             matches!(fenced(&fixture, 9), Ended(_, reason) if reason == "the request to fence n1 was withdrawn")
         );
-        let order = Order::new("admin", "smoke", Wall(1));
+        let order = Order::new(&"admin".into(), "smoke", Wall(1));
         fixture.state.nodes.get_mut(&name("n1")).unwrap().fence_order = Some(order.clone());
         assert_eq!(fenced(&fixture, 9), UnderWay(vec![]));
         // After its release from quarantine, the node is cleaned and becomes a spare.
@@ -181,7 +181,8 @@ mod tests {
             end: None,
             is_final: false,
         };
-        node.record.operations = vec![NodeOperation { order: Order::new("admin", "hangs", Wall(1)), intent }];
+        node.record.operations =
+            vec![NodeOperation { order: Order::new(&"admin".into(), "hangs", Wall(1)), intent }];
         assert_eq!(manual_power(LogIndex(12), &node), UnderWay(vec![]));
         let mut ended = |outcome| {
             node.record.operations[0].intent.end = Some((outcome, Wall(2)));

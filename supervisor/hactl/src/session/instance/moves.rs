@@ -6,6 +6,7 @@ use crate::session::{CliError, CliResult, Session, segment};
 use clap::Args;
 use ha_api::ErrorCode;
 use ha_api::types::{Committed, InstanceDetail, MoveRequest, NodeDetail};
+use policies::InstanceKind;
 use serde::de::DeserializeOwned;
 
 #[derive(Debug, Args)]
@@ -53,14 +54,17 @@ impl Session {
     }
 
     pub(crate) async fn delete_warning(&self, instance: &str) -> Result<&'static str, CliError> {
-        Ok(match self.is_held(instance).await? {
-            true => "This stops its service, removes its addresses and unmounts its volumes",
-            false => "It will no longer be protected",
+        Ok(match self.kind_of(instance).await? {
+            Some(InstanceKind::Service) => {
+                "This stops its service, removes its addresses and unmounts its volumes"
+            }
+            Some(InstanceKind::System) | None => "It will no longer be protected",
         })
     }
 
-    pub(crate) async fn is_held(&self, name: &str) -> Result<bool, CliError> {
-        Ok(self.find_instance(name).await?.is_some_and(|it| it.record.instance.is_held()))
+    /// `None` if there is no such instance.
+    pub(crate) async fn kind_of(&self, name: &str) -> Result<Option<InstanceKind>, CliError> {
+        Ok(self.find_instance(name).await?.map(|it| it.record.instance.kind()))
     }
 
     pub(crate) async fn find_instance(&self, name: &str) -> Result<Option<InstanceDetail>, CliError> {

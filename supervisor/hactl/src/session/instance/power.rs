@@ -5,6 +5,7 @@ use crate::session::node::power::PowerOrder;
 use crate::session::{CliResult, Session, segment};
 use ha_api::progress::OrderProgress;
 use ha_api::types::{Committed, InstancePower, ReasonRequest};
+use policies::{EventCode, InstanceKind};
 use reqwest::Method;
 use std::time::Duration;
 
@@ -20,9 +21,9 @@ impl Session {
         &self,
         PowerOrder { name, reason, yes, wait }: PowerOrder,
     ) -> CliResult {
-        let warning = match self.is_held(&name).await? {
-            true => "Its service will stop and stay stopped",
-            false => "It will shut down and stay off",
+        let warning = match self.kind_of(&name).await? {
+            Some(InstanceKind::Service) => "Its service will stop and stay stopped",
+            Some(InstanceKind::System) | None => "It will shut down and stay off",
         };
         self.confirm_node_of(&name, yes, warning).await?;
         self.power_instance(&name, "shutdown", &reason, wait.wait).await
@@ -40,9 +41,9 @@ impl Session {
         &self,
         PowerOrder { name, reason, yes, wait }: PowerOrder,
     ) -> CliResult {
-        let warning = match self.is_held(&name).await? {
-            true => "Its service will stop and start again",
-            false => "It will shut down and start again",
+        let warning = match self.kind_of(&name).await? {
+            Some(InstanceKind::Service) => "Its service will stop and start again",
+            Some(InstanceKind::System) | None => "It will shut down and start again",
         };
         self.confirm_node_of(&name, yes, warning).await?;
         let request = ReasonRequest { reason: reason.clone() };
@@ -68,7 +69,7 @@ impl Session {
         let index = order.index;
         // An NMI is always a plain power command. Stop and start are plain power commands only below cluster level 3.
         let is_stop_or_start =
-            order.events.iter().any(|it| it.index == index && it.code == "protection_paused");
+            order.events.iter().any(|it| it.index == index && it.code() == Some(EventCode::ProtectionPaused));
         let poll = async || {
             if is_stop_or_start {
                 return self.order_state(index).await.map(OrderProgress::from);

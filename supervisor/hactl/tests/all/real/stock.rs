@@ -333,7 +333,7 @@ async fn a_file_larger_than_a_log_entry_is_applied_whole_or_not_at_all() {
     let (_dir, daemon) = cluster().await;
     let leader = daemon.store.read(|state| state.leadership.unwrap().epoch);
     let command = Command::Lead { leader, step: Step::Raise { level: Level::NEWEST } };
-    let raise = Proposal { at: Wall(1), by: "test".to_owned(), command };
+    let raise = Proposal { at: Wall(1), by: "test".into(), command };
     daemon.store.propose(raise).await.unwrap().1.unwrap();
     let count = || daemon.store.read(|state| state.nodes.len());
     let labels: String = (0..16).map(|n| format!("labels.l{n} = '{}'\n", "x".repeat(60))).collect();

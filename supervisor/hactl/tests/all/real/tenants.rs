@@ -233,7 +233,7 @@ async fn a_tenant_moves_its_own_instance_in_its_own_name() {
             && !stdout.contains("tenant/"),
         "{stdout}{stderr}"
     );
-    assert_eq!(ordered("web-a").unwrap().order.by, "tenant/aaaa/ann");
+    assert_eq!(ordered("web-a").unwrap().order.by.to_string(), "tenant/aaaa/ann");
     let events = |user: &str| run(&daemon, user, &["events"]).1;
     assert!(events("eve").contains("fan failing") && !events("bob").contains("fan failing"));
     daemon.end().await;

@@ -21,7 +21,7 @@ use ha_api::base::time;
 use ha_api::types::{Committed, InvitationLine, MemberList, NewInvitation};
 use ha_api::{ErrorCode, Problem};
 use policies::model::access::AccessChange;
-use policies::{Command, Level, MemberId, Order, Wall, causes};
+use policies::{Actor, Command, Level, LevelRule, MemberId, Wall, causes};
 use std::time::Duration;
 
 pub(super) fn register(table: &mut RouteTable) {
@@ -119,7 +119,7 @@ pub(crate) fn lines(state: &ApiState) -> Vec<InvitationLine> {
         .map(|(id, it)| InvitationLine {
             id: *id,
             address: it.address.clone(),
-            by: it.by.clone(),
+            by: it.by.to_string(),
             until: it.until,
         })
         .collect()
@@ -156,7 +156,7 @@ async fn record(
 }
 
 fn records_invitations(state: &ApiState) -> bool {
-    state.store.read(|committed| committed.level >= Level::SERVICES)
+    state.store.read(|committed| committed.level.has(LevelRule::IssuedCredentials))
 }
 
 /// Withdraws an invitation, even one that is not listed: the cluster has no record of bundles from earlier software releases.
@@ -216,7 +216,7 @@ async fn expire(state: &ApiState, now: Wall) -> Result<(), Problem> {
         return Ok(());
     }
     state.store.barrier().await.map_err(|_| Problem::no_quorum())?;
-    let cluster = Caller { name: Order::CLUSTER.to_owned(), role: Role::Admin, scope: Scope::Cluster };
+    let cluster = Caller { name: Actor::Cluster.to_string(), role: Role::Admin, scope: Scope::Cluster };
     match expired() {
         Some(id) if is_known(state, id) => joined(state, &cluster, id).await,
         Some(id) => withdraw(state, &cluster, id, "it has expired").await.map(drop),

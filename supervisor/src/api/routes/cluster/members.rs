@@ -20,7 +20,7 @@ use ha_api::{ErrorCode, Problem};
 use policies::model::access::AccessChange;
 use policies::query::problems::{self, MemberFault};
 use policies::query::unheard_nodes::{unseen_nodes, would_appear_dead};
-use policies::{ClusterState, Command, MemberId, NodeId, View, first_of};
+use policies::{ClusterState, Command, LevelRule, MemberId, NodeId, View, first_of};
 use raft_store::Member;
 use serde::Deserialize;
 use utoipa::IntoParams;
@@ -202,7 +202,7 @@ async fn remove(
         }
     }
     // Retire the member's certificate first, so that a crash cannot leave a removed member with a valid certificate.
-    let has_records = !state.store.read(|committed| committed.level.is_first());
+    let has_records = state.store.read(|committed| committed.level.has(LevelRule::RetiredMembers));
     if has_records {
         drop(propose(&state, &caller, Command::Retire { member: id }).await?);
     }

@@ -10,9 +10,10 @@ use axum::Json;
 use axum::extract::{Path, Query, State};
 use ha_api::types::EventSchema;
 use ha_api::{ErrorCode, Problem};
-use policies::{Event, LogIndex, Waiting, Wall};
+use policies::{
+    Event, EventCode, EventKind, EventSubject, Evidence, GateStatus, LogIndex, NodeId, PlanId, Wall,
+};
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 use std::collections::BTreeMap;
 use utoipa::ToSchema;
 
@@ -38,8 +39,7 @@ pub(in crate::api) struct RefusalRecord {
     /// Each reason that was recorded, in order.
     pub(super) reasons: Vec<RefusalReason>,
     /// Each member's observation, as in a failover's decision; `null` if recorded by release f055d52.
-    #[schema(value_type = Option<policies::Evidence>)]
-    pub(super) evidence: Value,
+    pub(super) evidence: Option<Evidence>,
     /// The preceding verdict as text, if it is still in the history.
     pub(super) verdict: Option<String>,
     /// The verdict, failover or operator's order that ended the refusal; `null` while the refusal lasts.
@@ -57,79 +57,100 @@ pub(in crate::api) struct RefusalReason {
     ///
     /// The names are `armed`, `maintenance`, `hold`, `fences_in_flight`, `fences_per10_min`, `starting`, `disk` (only with a mirror copy),
     /// `spare`, `mode` and, if the node runs a member, `quorum`. An operator's order passes only the two limits of fences, `disk`, `spare`
-    /// and `quorum`. Behind the first closed gate, only `maintenance`, `fences_in_flight` and `mode` are recorded.
-    #[schema(value_type = Option<Vec<policies::GateStatus>>)]
-    pub(super) gates: Value,
+    /// and `quorum`. Any other gate is listed only if it is the closed one.
+    /// Behind that one, only `maintenance`, `fences_in_flight` and `mode` are recorded.
+    pub(super) gates: Option<Vec<GateStatus>>,
 }
 
-enum EventKind {
+/// How an event affects a node's refusal.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Effect {
     Verdict,
     Refusal,
     End,
 }
 
-/// Returns the first node that an event refers to, and how the event affects that node's refusal.
-fn classify(event: &Event) -> Option<(&str, EventKind)> {
-    let node = event.about.iter().find_map(|about| about.strip_prefix("node/"))?;
-    let kind = match event.code.as_str() {
-        "node_judged" => EventKind::Verdict,
-        "action_withheld" => EventKind::Refusal,
-        "failover_begun" | "order_cancelled" | "deleted" | "adopted" => EventKind::End,
-        // Release f055d52 recorded no event codes, so match the text. A failover is named after the log entry that begins it.
-        "" if event.text.starts_with(&format!("no action taken on {node}: ")) => EventKind::Refusal,
-        "" if event.text.starts_with(&format!("{node} is judged ")) => EventKind::Verdict,
-        "" if event.about.contains(&format!("failover/f{}", event.index.0)) => EventKind::End,
+/// Returns the first node that an event refers to, and the event's effect on it.
+#[expect(clippy::wildcard_enum_match_arm, reason = "the other events have none")]
+fn classify(event: &Event) -> Option<(&NodeId, Effect)> {
+    let node = event.node()?;
+    let effect = match event.code() {
+        Some(EventCode::NodeJudged) => Effect::Verdict,
+        Some(EventCode::ActionWithheld) => Effect::Refusal,
+        Some(
+            EventCode::FailoverBegun | EventCode::OrderCancelled | EventCode::Deleted | EventCode::Adopted,
+        ) => Effect::End,
+        None => classify_without_code(event, node)?,
         _ => return None,
     };
-    Some((node, kind))
+    Some((node, effect))
 }
 
-fn value(event: &Event, key: &str) -> Value {
-    event.values.get(key).unwrap_or_default()
+/// Release 0.1 recorded no codes. Its texts no longer change, and a failover is named after the log entry that begins it.
+fn classify_without_code(event: &Event, node: &NodeId) -> Option<Effect> {
+    if event.text.starts_with(&format!("no action taken on {node}: ")) {
+        Some(Effect::Refusal)
+    } else if event.text.starts_with(&format!("{node} is judged ")) {
+        Some(Effect::Verdict)
+    } else {
+        (event.failover() == Some(PlanId(event.index.0))).then_some(Effect::End)
+    }
 }
 
-fn refusal_reason(event: &Event) -> RefusalReason {
-    let reason = match event.values.get("why").map(Waiting::deserialize) {
-        Some(Ok(waiting)) => CodedReason::of(&waiting),
-        Some(Err(_)) | None => CodedReason::from_text(
-            "unknown",
-            event.text.split_once(": ").map_or(&*event.text, |(_, waiting)| waiting).to_owned(),
-        ),
+/// The record that this refusal would begin.
+fn first_record(event: &Event, node: &NodeId) -> RefusalRecord {
+    let (instance, evidence, reason, gates) = match event.kind() {
+        Some(EventKind::ActionWithheld { instance, why, evidence, gates, .. }) => {
+            (instance, Some(evidence), CodedReason::of(&why), Some(gates))
+        }
+        Some(_) | None => {
+            let text = event.text.split_once(": ").map_or(&*event.text, |(_, waiting)| waiting);
+            (None, None, CodedReason::from_text("unknown", text.to_owned()), None)
+        }
     };
-    RefusalReason { at: event.at, reason, gates: value(event, "gates") }
+
+    RefusalRecord {
+        id: format!("{}-{node}", event.index.0),
+        index: event.index,
+        node: node.to_string(),
+        instance: instance.map(|name| name.to_string()),
+        at: event.at,
+        reasons: vec![RefusalReason { at: event.at, reason, gates }],
+        evidence,
+        verdict: None,
+        end: None,
+    }
 }
 
 /// Builds the records, newest first, from `events`, which are oldest first.
 pub(super) fn records(events: &[Event]) -> Vec<RefusalRecord> {
-    let (mut ended, mut open, mut verdicts) = (vec![], BTreeMap::new(), BTreeMap::new());
-    for (event, (node, kind)) in events.iter().filter_map(|event| Some((event, classify(event)?))) {
-        if let EventKind::Refusal = kind {
-            let new = || RefusalRecord {
-                id: format!("{}-{node}", event.index.0),
-                index: event.index,
-                node: node.to_owned(),
-                instance: value(event, "instance").as_str().map(str::to_owned),
-                at: event.at,
-                reasons: vec![],
-                evidence: value(event, "evidence"),
-                verdict: verdicts.get(node).cloned(),
-                end: None,
-            };
-            open.entry(node).or_insert_with(new).reasons.push(refusal_reason(event));
+    let mut open: BTreeMap<&NodeId, RefusalRecord> = BTreeMap::new();
+    let (mut ended, mut verdicts) = (vec![], BTreeMap::new());
+
+    for event in events {
+        let Some((node, effect)) = classify(event) else { continue };
+        if effect == Effect::Refusal {
+            let new = RefusalRecord { verdict: verdicts.get(node).cloned(), ..first_record(event, node) };
+            match open.get_mut(node) {
+                Some(record) => record.reasons.extend(new.reasons),
+                None => drop(open.insert(node, new)),
+            }
             continue;
         }
+
         ended.extend(open.remove(node).map(|record| RefusalRecord { end: Some(event.clone()), ..record }));
-        if let EventKind::Verdict = kind {
+        if effect == Effect::Verdict {
             verdicts.insert(node, event.text.clone());
         }
     }
+
     ended.extend(open.into_values());
     ended.sort_by_key(|record| std::cmp::Reverse(record.index));
     ended
 }
 
 async fn read(state: &ApiState, node: Option<&str>) -> Result<Vec<RefusalRecord>, Problem> {
-    let about = node.map(|node| format!("node/{node}"));
+    let about = node.map(|node| EventSubject::from(format!("node/{node}")));
     let newest = raft_store::Query { limit: Some(EVENTS_MAX), about, ..Default::default() };
     let events = state.store.history().query_visible(newest, |event| classify(event).is_some()).await;
     Ok(records(&events.map_err(|error| Problem::internal(policies::causes(&error)))?))

@@ -218,7 +218,7 @@ fn a_refusal_keeps_its_evidence_after_the_node_is_back() {
         Vec::from_iter(record.reasons.iter().map(|it| it.reason.text.clone()))
     };
     assert_eq!(reasons(record), [hold().to_string(), "no spare left".to_owned()]);
-    assert_eq!((&*record.id, &record.evidence["dead"]), ("9-n1", &json!(2)));
+    assert_eq!((&*record.id, &json!(record.evidence)["dead"]), ("9-n1", &json!(2)));
     // The format stored by release f055d52.
     let stored = |it: &Event| json!({ "index": it.index, "at": it.at, "about": it.about, "text": it.text });
     let old: Vec<Event> = serde_json::from_value(fixture.events.iter().map(stored).collect()).unwrap();
@@ -242,6 +242,7 @@ fn a_refusal_lists_the_gates_behind_the_first_closed_one_too() {
     fixture.state.policies.get_mut(&name("quick")).unwrap().policy.acting.mode = policies::Mode::Shadow;
     fail(&mut fixture, "n1", hold());
     let gates = refusals::records(&fixture.events)[0].reasons[0].gates.clone();
+    let gates = json!(gates);
     let open =
         Vec::from_iter(gates.as_array().unwrap().iter().map(|it| format!("{} {}", it["name"], it["open"])));
     assert_eq!(

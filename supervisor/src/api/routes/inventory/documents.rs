@@ -22,7 +22,8 @@ use ha_api::types::{AmendRequest, ApplyRequest, ApplyResponse, DryRunResponse, O
 use ha_api::{ErrorCode, Problem};
 use policies::query::interruptions::interruptions;
 use policies::{
-    ClusterState, Command, Documents, Instance, LogIndex, PolicyDocument, Proposal, Rejected, first_of,
+    ClusterState, Command, Documents, Instance, LevelRule, LogIndex, PolicyDocument, Proposal, Rejected,
+    first_of,
 };
 use serde::Deserialize;
 use std::collections::BTreeSet;
@@ -191,7 +192,7 @@ async fn keep_agent_keys(state: &ApiState, documents: &mut Documents) -> Result<
 
 /// Applies `command` to a copy of the state and returns the rejection, if any.
 pub(crate) fn rejection(mut copy: ClusterState, command: Command) -> Option<Rejected> {
-    let proposal = Proposal { at: clock::wall(), by: "dry run".to_owned(), command };
+    let proposal = Proposal { at: clock::wall(), by: "dry run".into(), command };
     copy.apply(LogIndex(copy.applied.0 + 1), &proposal).err()
 }
 
@@ -303,7 +304,7 @@ fn interruption_warnings(committed: &ClusterState, documents: &Documents) -> Vec
 async fn stage(state: &ApiState, caller: &Caller, command: &mut Command) -> Result<(), Problem> {
     let command = if let Command::Forced { order, .. } = command { &mut **order } else { command };
     let Command::ApplyInventory(documents) = command else { return Ok(()) };
-    if state.store.read(|committed| committed.level.is_first()) {
+    if state.store.read(|committed| !committed.level.has(LevelRule::CompactEntries)) {
         return Ok(());
     }
     let mut chunks = std::mem::take(documents).into_chunks(CHUNK_BYTES);

@@ -13,7 +13,7 @@ use ha_api::Problem;
 use ha_api::base::time;
 use ha_api::types::{BmcCheckRequest, HeartbeatAddress, JoinCodeRequest, JoinCodeResponse};
 use policies::model::access::{AccessChange, JOIN_CODE_TTL_MAX};
-use policies::{Command, DeviceCheck, Identity, Level, NodeId, Wall};
+use policies::{Command, DeviceCheck, Identity, LevelRule, NodeId, Wall};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -60,9 +60,9 @@ async fn join_code(
     let node = state.store.read(|state| state.nodes.get(&name).map(|record| record.node.clone()));
     let node = node.ok_or_else(|| Problem::not_found(&format!("node {name}"), "node list"))?;
     let (access, level) = state.store.read(|state| (state.access.clone(), state.level));
-    let expires = policies::free_expiry(&access, &name, &caller.name, Wall(clock::wall().0 + ttl.0));
+    let expires = policies::free_expiry(&access, &name, &caller.actor(), Wall(clock::wall().0 + ttl.0));
     let ticket = Ticket::new(&name, node.agent_key.as_ref(), expires);
-    if level >= Level::SERVICES {
+    if level.has(LevelRule::IssuedCredentials) {
         let record = AccessChange::JoinCode { node: name.clone(), expires };
         let Json(_) = propose(&state, &caller, Command::Access(record)).await?;
     }

@@ -17,7 +17,7 @@ use ha_api::Problem;
 use ha_api::types::{
     Committed, DrainRequest, ExpiringRequest, NodeDetail, NodeLine, ReasonRequest, ToggleRequest,
 };
-use policies::{ClusterState, Command, Level, NodeId, Object, Pause};
+use policies::{ClusterState, Command, LevelRule, NodeId, Object, Pause};
 
 pub(super) fn register(table: &mut RouteTable) {
     table.add(routes!(nodes), Reader, Closed, Leader);
@@ -73,7 +73,7 @@ async fn cordon(
 ) -> Result<Json<Committed>, Problem> {
     let node = parse(&name)?;
     let reason = reason.filter(|it| !it.is_empty()).map(|it| validate_reason(&it)).transpose()?;
-    let records_reason = state.store.read(|committed| committed.level >= Level::INSPECTIONS);
+    let records_reason = state.store.read(|committed| committed.level.has(LevelRule::CordonReason));
     let reason = if records_reason { reason } else { None };
     let command = Command::Cordon { node, on, reason };
 

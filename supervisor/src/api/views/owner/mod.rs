@@ -168,9 +168,7 @@ fn operations(state: &ClusterState, tenant: &TenantId, record: &NodeRecord) -> V
     let is_pause = |order: &Order| pause.is_some_and(|it| it.by == order.by && it.reason == order.reason);
     let pausing = record.operations.last().filter(|it| is_pause(&it.order)).map(|it| it.intent.token);
 
-    let own_name = format!("tenant/{tenant}/");
-    let is_shown =
-        |it: &&NodeOperation| it.order.by.starts_with(&own_name) || Some(it.intent.token) == pausing;
+    let is_shown = |it: &&NodeOperation| it.order.by.is_owner_in(tenant) || Some(it.intent.token) == pausing;
     let shown = record.operations.iter().filter(is_shown);
     shown.map(|it| NodeOperation { order: it.order.clone(), intent: steps::intent(&it.intent) }).collect()
 }

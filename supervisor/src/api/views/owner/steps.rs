@@ -4,17 +4,17 @@ use super::{DETAILS_HIDDEN, holder};
 use policies::*;
 
 /// The gates whose findings consist of counts, times, and what people gave as reasons.
-const GATES_SHOWN: [&str; 10] = [
-    "order",
-    "armed",
-    "maintenance",
-    "window",
-    "approval",
-    "hold",
-    "fences in flight",
-    "fences in ten minutes",
-    "data",
-    "instance",
+const GATES_SHOWN: [GateLabel; 10] = [
+    GateLabel::Order,
+    GateLabel::Armed,
+    GateLabel::Maintenance,
+    GateLabel::Window,
+    GateLabel::Approval,
+    GateLabel::Hold,
+    GateLabel::FencesInFlight,
+    GateLabel::FencesPer10Min,
+    GateLabel::Data,
+    GateLabel::Instance,
 ];
 
 pub(super) fn plan(plan: &Plan, tenant: &TenantId) -> Plan {
@@ -50,7 +50,7 @@ fn stuck_at(intents: &[Intent]) -> String {
 }
 
 fn decision(decision: &Decision) -> Decision {
-    let gates = decision.gates.iter().filter(|gate| GATES_SHOWN.contains(&gate.name.as_str()));
+    let gates = decision.gates.iter().filter(|gate| GATES_SHOWN.contains(&gate.name));
     Decision {
         instance: decision.instance.clone(),
         from: decision.from.clone(),

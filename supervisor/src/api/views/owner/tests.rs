@@ -50,7 +50,10 @@ fn of_a_diagnosis_only_the_consoles_lines_are_shown_and_only_to_the_project_that
 
 #[test]
 fn an_event_of_an_unlisted_kind_is_hidden() {
-    let is_shown = |code: &str| event(&Event { code: code.to_owned(), ..Event::default() }).is_some();
+    let is_shown = |code: &str| {
+        let written = serde_json::json!({ "index": 1, "at": 1, "about": [], "text": "", "code": code });
+        event(&serde_json::from_value(written).unwrap()).is_some()
+    };
     assert!(is_shown("started"));
     for code in ["", "dependency_tests_ordered", "of_a_later_release"] {
         assert!(!is_shown(code), "{code}");

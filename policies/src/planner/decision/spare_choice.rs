@@ -1,7 +1,7 @@
 //! Which spares a failover may choose from, depending on why it runs. `placement.rs` ranks them.
 
-use super::PlanContext;
 use crate::model::Cause;
+use crate::planner::PlanContext;
 use crate::rules::placement::{Choice, PlacementRequest, choose, choose_named, choose_unless};
 use crate::state::dependencies::WorkingSpares;
 use crate::state::{Destination, InstanceRecord};

@@ -1,7 +1,7 @@
 //! Holds the failover of a pair back while both of its servers may be in the same outage (`detect/partners.rs`).
 
-use super::PlanContext;
 use crate::model::{Cause, RETURN_TIME, Waiting};
+use crate::planner::PlanContext;
 use vocabulary::{NodeId, Observation};
 
 impl PlanContext<'_> {
@@ -72,7 +72,7 @@ impl PlanContext<'_> {
             return false;
         }
 
-        let Some((_, record)) = self.state.policy_of_node(spare) else { return false };
+        let Some((_, record)) = self.state.policy_for(spare) else { return false };
         self.leader_state.failed_within(node, record.policy.detection.suspect_after, self.now)
     }
 }

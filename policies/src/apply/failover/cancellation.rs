@@ -1,0 +1,65 @@
+//! Cancels a failover that has taken no action yet (R6).
+
+use crate::apply::events::{Events, about_plan};
+use crate::apply::{enter, not_found};
+use crate::event::EventKind;
+use crate::model::{Actor, Phase, Rejected, Waiting};
+use crate::state::*;
+use vocabulary::*;
+
+impl ClusterState {
+    pub(in crate::apply) fn cancel(
+        &mut self,
+        events: &mut Events,
+        by: &Actor,
+        id: PlanId,
+        reason: &str,
+    ) -> Result<(), Rejected> {
+        let plan = self.plans.get(&id).ok_or_else(|| not_found("failover", &id))?;
+        match plan.phase {
+            Phase::Reserved => {}
+            Phase::Stopping | Phase::Fencing | Phase::Moving | Phase::Starting => {
+                let fence = plan.intents.first().map_or(LogIndex(id.0), |intent| intent.token);
+                return Err(Rejected::PointOfNoReturn { plan: id, fence });
+            }
+            Phase::Done | Phase::Replaced | Phase::Cancelled | Phase::Failed | Phase::Aborted => {
+                return Err(Rejected::WrongPhase { plan: id, phase: plan.phase });
+            }
+        }
+        let from = plan.decision.from.clone();
+        let moving = self.carried(plan).and_then(|record| record.evacuate.as_ref()).map(|it| &it.order);
+        for given in moving.into_iter().chain(&self.node(&from)?.fence_order) {
+            self.may_end(by, given)?;
+        }
+        self.cancel_plan(events, id, format!("{by} cancelled failover {id}: {reason}"))?;
+        // Mark the failover as called off; otherwise the same failover would begin again at once.
+        let record = self.node_mut(&from)?;
+        record.withheld = Some(Waiting::CalledOff { by: by.to_string(), reason: reason.to_owned() });
+        Ok(())
+    }
+
+    /// Cancels a plan that has taken no action yet, and the operators' orders that led to it.
+    pub(in crate::apply) fn cancel_plan(
+        &mut self,
+        events: &mut Events,
+        id: PlanId,
+        text: String,
+    ) -> Result<(), Rejected> {
+        let at = events.at;
+        let plan = self.plan_mut(id)?;
+        enter(plan, Phase::Cancelled, at);
+        plan.stuck = None;
+        events.push(&about_plan(plan), EventKind::FailoverCancelled { failover: id }, text);
+        let decision = plan.decision.clone();
+        if let Some(record) = decision.other_node().and_then(|spare| self.nodes.get_mut(spare)) {
+            record.state = NodeState::Spare;
+        }
+        if let Some(record) = decision.instance.and_then(|instance| self.known_instance_mut(&instance)) {
+            record.evacuate = None;
+        }
+        let record = self.node_mut(&decision.from)?;
+        record.fence_order = None;
+        record.confirmed_off = None;
+        Ok(())
+    }
+}

@@ -1,0 +1,195 @@
+//! The entry that accepts the proof of a fence, and gives the instance to its spare (R3).
+
+use crate::apply::enter;
+use crate::apply::events::{Events, about_node, about_plan};
+use crate::event::{EventKind, RestartFailure};
+use crate::model::{Actor, Cause, Decision, FenceProof, Phase, Plan, Rejected};
+use crate::policy::STRIKES_RETAINED_MAX;
+use crate::state::{ClusterState, InstanceRecord, NodeState, OldDisk, not_found};
+use vocabulary::*;
+
+impl ClusterState {
+    /// Proves the fence again, whatever the leader has found. `tried` is how long the power-off has been attempted.
+    pub(in crate::apply) fn place(
+        &mut self,
+        events: &mut Events,
+        id: PlanId,
+        tried: Millis,
+    ) -> Result<(), Rejected> {
+        // Accept any phase before the proof. A node without a fence device can be proven off only by an operator's confirmation, which no
+        // intent precedes.
+        let plan = self.plans.get(&id).ok_or_else(|| not_found("failover", &id))?;
+        if !plan.phase.is_before_proof() {
+            return Err(Rejected::WrongPhase { plan: id, phase: plan.phase });
+        }
+        let proof = self.whole_proof(plan, tried)?;
+        let plan = plan.clone();
+
+        // With the power seen off, the fence does not wait for a preemption. The spare takes the reservation before it mounts.
+        self.end_holder_steps(events, id)?;
+        self.record_proof(events, &plan, &proof)?;
+        self.retire_old_node(events, &plan, proof)?;
+        self.assign_to_spare(events, &plan)
+    }
+
+    /// The proof of this fence, together with what earlier fences of the node have left open.
+    fn whole_proof(&self, plan: &Plan, tried: Millis) -> Result<FenceProof, Rejected> {
+        let from = self.node(&plan.decision.from)?;
+        let policy = &self.policy(&plan.decision.policy.0)?.policy;
+        let proven = self.prove_fence(plan, from, policy, tried);
+        let mut proof = proven.map_err(|missing| Rejected::NotProven { plan: plan.id, missing })?;
+        if !self.level.has(LevelRule::InheritsProof) {
+            return Ok(proof);
+        }
+
+        let carried = self.carried(plan);
+        if let Some(record) = carried
+            && proof.isolates_nothing()
+        {
+            proof.note_nothing_isolated(&record.instance.name);
+        }
+
+        // A failover that carries the instance has redone what an aborted one left open.
+        let is_redone = |earlier: &FenceProof| earlier.is_aborted() && carried.is_some();
+        if let Some(earlier) = from.proof().filter(|earlier| !is_redone(earlier)) {
+            proof.inherit(earlier);
+        }
+        Ok(proof)
+    }
+
+    fn record_proof(&mut self, events: &mut Events, plan: &Plan, proof: &FenceProof) -> Result<(), Rejected> {
+        let (failover, node) = (plan.id, &plan.decision.from);
+        let next_phase = if plan.decision.instance.is_some() { Phase::Moving } else { Phase::Done };
+
+        let stored = self.plan_mut(failover)?;
+        stored.proof = Some(proof.clone());
+        stored.stuck = None;
+        enter(stored, next_phase, events.at);
+
+        let (kind, what) = if plan.is_released() {
+            (EventKind::NodeVacated { failover, node: node.clone() }, "a spare")
+        } else {
+            (EventKind::NodeFenced { failover, node: node.clone() }, "fenced")
+        };
+        events.push(&about_plan(plan), kind, format!("failover {failover}: {node} is {what}: {proof}"));
+        Ok(())
+    }
+
+    /// A node that has released the instance is a spare. One that was fenced is quarantined, unless it is about to get the instance back.
+    fn retire_old_node(
+        &mut self,
+        events: &mut Events,
+        plan: &Plan,
+        proof: FenceProof,
+    ) -> Result<(), Rejected> {
+        let Decision { from, cause, rollback, .. } = &plan.decision;
+        let old_disk = self.moved_by(plan).and_then(|record| OldDisk::of(record, rollback.as_ref()));
+
+        let record = self.node_mut(from)?;
+        record.http_failing = None;
+        record.confirmed_off = None;
+        record.withheld = None;
+        if proof.leaves_nothing_held() {
+            record.forget_holding();
+            record.note_unmapped();
+        }
+
+        if plan.is_released() {
+            record.state = NodeState::Spare;
+            return Ok(());
+        }
+
+        record.fence_order = None;
+        if proof.leaves_nothing_held() {
+            record.forget_inspection();
+        }
+        if *cause != Cause::Ordered {
+            record.strikes.push(events.at);
+            record.strikes.drain(..record.strikes.len().saturating_sub(STRIKES_RETAINED_MAX));
+        }
+
+        if plan.decision.is_in_place() {
+            // Below cluster level 3, the node's maintenance stores the pause of a shut-down instance. The instance is about to run.
+            record.maintenance.take_if(|order| order.pause.is_some());
+            return Ok(());
+        }
+
+        record.old_disk = old_disk.or(record.old_disk.take());
+        self.quarantine(events, from, plan.id, proof)
+    }
+
+    /// Does nothing for a failover that only fences.
+    fn assign_to_spare(&mut self, events: &mut Events, plan: &Plan) -> Result<(), Rejected> {
+        let decision = &plan.decision;
+        let (Some(instance), Some(spare)) = (&decision.instance, &decision.spare) else { return Ok(()) };
+
+        self.end_restart(events, instance, RestartFailure::Moved);
+        self.node_mut(spare)?.state = NodeState::Active { instance: instance.clone() };
+        if let Some(record) = self.known_instance_mut(instance) {
+            record.move_to(spare, plan, events);
+        }
+        self.note_key_known(instance);
+        self.note_departure(events, decision, plan.is_released());
+
+        let Plan { id: failover, epoch, .. } = *plan;
+        let kind =
+            EventKind::InstanceAssigned { failover, instance: instance.clone(), node: spare.clone(), epoch };
+        events.push(
+            &about_plan(plan),
+            kind,
+            format!("failover {failover}: {instance} is now assigned to {spare}"),
+        );
+        Ok(())
+    }
+
+    /// Quarantines the node. If only the power-off keeps the node from writing, this ends the node's maintenance, so that the cluster can
+    /// keep the node off and prevent two writers. A maintenance that begins afterwards stays in force.
+    pub(in crate::apply) fn quarantine(
+        &mut self,
+        events: &mut Events,
+        node: &NodeId,
+        plan: PlanId,
+        proof: FenceProof,
+    ) -> Result<(), Rejected> {
+        let ends_maintenance = self.level.has(LevelRule::KeepsOff) && proof.holds_only_while_off();
+        let record = self.node_mut(node)?;
+        record.state = NodeState::Quarantined { plan, proof, unclean: None };
+        if record.maintenance.take_if(|_| ends_maintenance).is_some() {
+            let text =
+                format!("the maintenance of {node} has ended, so that the cluster can keep it powered off");
+            let kind = EventKind::MaintenanceEnded {
+                by: Actor::Cluster,
+                node: node.clone(),
+                reason: None,
+                until: None,
+            };
+            events.push(&[about_node(node)], kind, text);
+        }
+        Ok(())
+    }
+}
+
+impl InstanceRecord {
+    fn move_to(&mut self, spare: &NodeId, Plan { epoch, decision, .. }: &Plan, events: &Events) {
+        self.node = spare.clone();
+        self.epoch = *epoch;
+        self.evacuate = None;
+        self.is_new = false;
+        self.renew_reservation_key(events.index);
+        if let Some(copy) = &mut self.copy {
+            copy.reset_after_move(events);
+        }
+
+        // A failover that began below cluster level 3 starts a stopped instance.
+        if !decision.stays_stopped {
+            self.pause = None;
+        }
+
+        // A failed service is moved only once, until an operator has moved it.
+        if decision.cause == Cause::Ordered {
+            self.was_moved = false;
+        } else if decision.cause == Cause::ServiceFailed && decision.fault.is_none() {
+            self.was_moved = true;
+        }
+    }
+}

@@ -1,0 +1,99 @@
+//! Orders about a node's power: fence it, switch it, confirm that it is off, and release it from quarantine.
+
+use crate::apply::events::{Events, about_node};
+use crate::event::EventKind;
+use crate::model::{PowerAction, Rejected};
+use crate::state::steps::node_operation::admit_order;
+use crate::state::{ClusterState, NodeState, Order, node_key, wrong_state};
+use vocabulary::*;
+
+impl ClusterState {
+    pub(in crate::apply) fn order_fence(
+        &mut self,
+        events: &mut Events,
+        node: &NodeId,
+        order: Order,
+    ) -> Result<(), Rejected> {
+        let (by, reason) = (order.by.clone(), order.reason.clone());
+        let order = self.pending_order(events, order, self.node(node)?.fence_order.as_ref());
+        self.node_mut(node)?.fence_order = Some(order);
+
+        let text = format!("{by} requested a fence of {node}: {reason}");
+        events.push(&[about_node(node)], EventKind::FenceRequested { by, node: node.clone(), reason }, text);
+        Ok(())
+    }
+
+    pub(in crate::apply) fn manual_power(
+        &mut self,
+        events: &mut Events,
+        node: &NodeId,
+        power_action: PowerAction,
+        order: Order,
+    ) -> Result<(), Rejected> {
+        let action = power_action.action(node);
+        let admitted = admit_order(self, &action, order)?;
+        self.begin(events, &action, admitted)
+    }
+
+    /// Accepts an operator's word that the node is off, where something waits for that.
+    pub(in crate::apply) fn confirm_off(
+        &mut self,
+        events: &mut Events,
+        node: &NodeId,
+        order: Order,
+    ) -> Result<(), Rejected> {
+        let (by, reason) = (order.by.clone(), order.reason.clone());
+        let record = self.node(node)?;
+
+        let is_being_fenced = self.plan_leaving(node).is_some();
+        let is_quarantined = matches!(record.state, NodeState::Quarantined { .. });
+        if is_being_fenced {
+            self.node_mut(node)?.confirmed_off = Some(order);
+        } else if is_quarantined && record.may_write_if_unblocked() {
+            self.node_mut(node)?.note_unmapped();
+        } else if record.awaits_holder_confirmed_off() {
+            self.node_mut(node)?.forget_bound_holder();
+        } else {
+            let next = self.instance_on(node).map(|it| {
+                format!("; confirm once its failover has begun (see `hactl explain {}`)", it.instance.name)
+            });
+            return Err(wrong_state(record, &format!("being fenced{}", next.unwrap_or_default())));
+        }
+
+        let text = format!("{by} confirmed that {node} is off: {reason}");
+        events.push(&[about_node(node)], EventKind::ConfirmedOff { by, node: node.clone(), reason }, text);
+        Ok(())
+    }
+
+    pub(in crate::apply) fn release(
+        &mut self,
+        events: &mut Events,
+        node: &NodeId,
+        order: Order,
+    ) -> Result<(), Rejected> {
+        let in_use = |why| Err(Rejected::InUse { what: node_key(node), why });
+        if let Some(record) = self.instance_on(node) {
+            let name = &record.instance.name;
+            return in_use(format!("{name} is still assigned to it; move or delete that instance first"));
+        }
+
+        let record = self.node_mut(node)?;
+        let NodeState::Quarantined { plan, proof, .. } = &record.state else {
+            return Err(wrong_state(record, "quarantined"));
+        };
+        if record.may_write_if_unblocked() {
+            return in_use(format!(
+                "it may still have volumes mapped, and only the storage's blocklist stops its writes; wait for its holder to \
+                 report, run `hactl node power off {node}`, or check that it is off and run `hactl confirm-off {node}`"
+            ));
+        }
+
+        let (by, reason) = (order.by.clone(), order.reason.clone());
+        record.state = NodeState::Cleaning { plan: Some(*plan), order, proof: Some(proof.clone()) };
+        record.end_offer();
+
+        let text = format!("{by} released {node}: {reason}");
+        events.push(&[about_node(node)], EventKind::Released { by, node: node.clone(), reason }, text);
+        Ok(())
+    }
+}

@@ -1,0 +1,381 @@
+//! Decides whether a failover begins, and fixes all its choices.
+//!
+//! The table in `rules/gates.rs` says which gates apply and in which sequence. This module checks those that need the leader.
+
+mod acting_mode;
+mod partners;
+mod spare_choice;
+
+use super::PlanContext;
+use crate::model::{Cause, Decision, Gate, GateLabel, GateName, Rollback, StartMethod, Verdict, Waiting};
+use crate::policy::Policy;
+use crate::policy::relaxation::format_relaxations;
+use crate::rules::gates;
+use crate::rules::gates::{GateInput, Passage, Trigger};
+use crate::rules::placement::{Choice, PlacementRequest};
+use crate::state::dependencies::WorkingSpares;
+use crate::state::{InstanceRecord, NodeRecord, NodeState, PolicyRecord};
+use std::cell::OnceCell;
+use vocabulary::*;
+
+/// A failover that the planner is considering.
+struct Candidate<'a> {
+    record: &'a InstanceRecord,
+    from: &'a NodeRecord,
+    policy: &'a PolicyRecord,
+    cause: Cause,
+    trigger: Trigger,
+    /// The spares that have shown that they lack the node's fault, if the move is for one.
+    working_spares: Result<Option<WorkingSpares<'a>>, Waiting>,
+    rollback: Result<Option<Rollback>, Waiting>,
+    /// How long the node has to stop the instance cleanly; `None` if it is fenced at once.
+    shutdown: Option<Millis>,
+    /// The node is a spare that could not start the instance, and hands it back.
+    gives_back: bool,
+    stays_stopped: bool,
+    /// The instance should have been running, but was down before it was ordered to move.
+    was_down: bool,
+    /// Choosing is expensive, so it waits until a gate asks.
+    choice: OnceCell<Result<Choice, Waiting>>,
+}
+
+impl Candidate<'_> {
+    fn working_spares(&self) -> Result<Option<&WorkingSpares<'_>>, Waiting> {
+        self.working_spares.as_ref().map(Option::as_ref).map_err(Waiting::clone)
+    }
+}
+
+impl PlanContext<'_> {
+    /// Why the instance must leave its node; `None` if it may stay.
+    pub(super) fn reason_to_move(&self, record: &InstanceRecord, from: &NodeRecord) -> Option<Cause> {
+        if record.evacuate.is_some() {
+            return Some(Cause::Ordered);
+        }
+
+        // A pause keeps the instance where it is, unless it is to start and its node is fenced. Below cluster level 3, a pause is stored and
+        // reported as a maintenance of the node instead.
+        let is_fenced = matches!(from.state, NodeState::Quarantined { .. });
+        if record.pause.as_ref().is_some_and(|pause| !pause.is_start() || !is_fenced) {
+            return None;
+        }
+
+        // The node was fenced on an operator's order, so the instance moves whatever the verdict is now.
+        if is_fenced {
+            return Some(Cause::Ordered);
+        }
+        if let Verdict::Failed(cause) = &from.verdict {
+            return Some(cause.clone());
+        }
+
+        let has_service_failed = record.has_faults_on(from) || self.moves_failed_service(record, from);
+        has_service_failed.then_some(Cause::ServiceFailed)
+    }
+
+    /// Like `decide`, but a planned move that has to wait does not keep the instance on a node that has a fault.
+    pub(super) fn decide_move(
+        &self,
+        record: &InstanceRecord,
+        from: &NodeRecord,
+        cause: Cause,
+    ) -> Result<Decision, Waiting> {
+        match self.decide(record, from, cause) {
+            Err(reason) if record.has_planned_move() && record.has_faults_on(from) => {
+                self.decide(record, from, Cause::ServiceFailed).or(Err(reason))
+            }
+            decided => decided,
+        }
+    }
+
+    /// Decides on moving the instance off `from`.
+    ///
+    /// # Errors
+    /// The reason of the first closed gate.
+    pub(super) fn decide(
+        &self,
+        record: &InstanceRecord,
+        from: &NodeRecord,
+        cause: Cause,
+    ) -> Result<Decision, Waiting> {
+        let policy = self.state.policy_of(record).ok_or_else(|| missing_policy(&record.policy))?;
+        let candidate = self.consider(record, from, policy, cause);
+
+        let input = self.gate_input(candidate.trigger, Some(record), from, &policy.policy);
+        let findings = gates::pass_all(&input, &|gate| self.check_gate(gate, &candidate))?;
+
+        self.decision(&candidate, findings)
+    }
+
+    /// Decides on an operator's order to fence a node. Its instance, if it has one, moves in a failover of its own afterwards.
+    pub(super) fn decide_fence(&self, record: &NodeRecord) -> Result<Decision, Waiting> {
+        let node = &record.node.name;
+        if let Some(plan) = self.state.plan_of_node(node) {
+            return Err(Waiting::PlanRunning { plan: plan.id });
+        }
+        let (name, policy) =
+            self.state.policy_for(node).ok_or_else(|| missing_policy(&PolicyId::default()))?;
+
+        let mut findings = gates::pass(&self.gate_input(Trigger::Operator, None, record, &policy.policy))?;
+        findings.extend(self.may_stop(node)?);
+
+        Ok(Decision {
+            instance: None,
+            from: node.clone(),
+            spare: None,
+            cause: Cause::Ordered,
+            evidence: record.evidence.clone(),
+            policy: (name.clone(), policy.version),
+            gates: findings,
+            runners_up: vec![],
+            shutdown: None,
+            start: StartMethod::PowerOn,
+            rollback: None,
+            stays_stopped: false,
+            order: None,
+            by_owner: false,
+            was_down: false,
+            preempts: vec![],
+            fault: None,
+        })
+    }
+
+    fn gate_input<'a>(
+        &'a self,
+        trigger: Trigger,
+        instance: Option<&'a InstanceRecord>,
+        from: &'a NodeRecord,
+        policy: &'a Policy,
+    ) -> GateInput<'a> {
+        let (state, counts, brakes) = (self.state, self.failure_counts(), &policy.brakes);
+        GateInput { state, counts, trigger, instance, from, brakes, is_forecast: false }
+    }
+
+    fn consider<'a>(
+        &'a self,
+        record: &'a InstanceRecord,
+        from: &'a NodeRecord,
+        policy: &'a PolicyRecord,
+        cause: Cause,
+    ) -> Candidate<'a> {
+        let gives_back = cause == Cause::DidNotStart && self.can_give_back(record, from);
+        let shutdown = if gives_back {
+            Some(policy.policy.takeover.shutdown_deadline)
+        } else {
+            time_to_stop(record, from, &cause, &policy.policy)
+        };
+
+        let stays_stopped = record.pause.as_ref().is_some_and(|order| !order.is_start());
+        let is_down = matches!(from.verdict, Verdict::Failed(_)) || from.proof().is_some();
+        let was_down = cause == Cause::Ordered && is_down && !stays_stopped;
+
+        Candidate {
+            record,
+            from,
+            policy,
+            trigger: Trigger::of(record, &cause),
+            working_spares: self.state.check_dependencies(record, &cause, self.wall),
+            rollback: self.state.rollback(record),
+            cause,
+            shutdown,
+            gives_back,
+            stays_stopped,
+            was_down,
+            choice: OnceCell::new(),
+        }
+    }
+
+    fn check_gate(&self, gate: GateName, candidate: &Candidate) -> Passage {
+        let no_findings = |()| vec![];
+        match gate {
+            GateName::NotCancelled => check_not_cancelled(candidate.from).map(no_findings),
+            GateName::Dependencies => candidate.working_spares().map(drop).map(no_findings),
+            GateName::Starting => self.check_has_started(candidate).map(no_findings),
+            GateName::Disk => check_data(candidate),
+            GateName::Finish => self.check_would_finish(candidate).map(no_findings),
+            GateName::Instance => Ok(self.describe_instance(candidate)),
+            GateName::Spare => self.check_spare(candidate),
+            GateName::Partner => self.check_partner(candidate).map(no_findings),
+            GateName::Mode => self.check_acting_mode(candidate),
+            GateName::Quorum => self.check_quorum(candidate),
+            GateName::Fault => self.check_fault(candidate),
+            // The table checks these itself.
+            GateName::Order
+            | GateName::Armed
+            | GateName::Maintenance
+            | GateName::SeenRunning
+            | GateName::Hold
+            | GateName::FencesInFlight
+            | GateName::FencesPer10Min
+            | GateName::PartsFree => Ok(vec![]),
+        }
+    }
+
+    fn check_has_started(&self, Candidate { record, from, .. }: &Candidate) -> Result<(), Waiting> {
+        if self.leader_state.awaits_start(from, self.wall) || self.is_returning(&record.node) {
+            return Err(Waiting::FirstHeartbeat { node: record.node.clone(), epoch: record.epoch });
+        }
+        Ok(())
+    }
+
+    fn check_would_finish(&self, candidate: &Candidate) -> Result<(), Waiting> {
+        let Candidate { record, from, cause, shutdown, .. } = candidate;
+        let node_may_work = matches!(cause, Cause::Ordered | Cause::ServiceFailed);
+        if !node_may_work {
+            return Ok(());
+        }
+
+        // A node with a fault is left by a fence if need be.
+        let is_for_fault = candidate.working_spares()?.is_some();
+        if shutdown.is_some() && !is_for_fault {
+            self.check_keeps_power(record, from)?;
+        }
+        self.can_finish(record, from, shutdown.is_some())
+    }
+
+    fn describe_instance(&self, candidate: &Candidate) -> Vec<Gate> {
+        let mut findings = vec![];
+        if candidate.cause == Cause::DegradedTooLong
+            && let Some(Epoch(epoch)) = self.state.expected_epoch(candidate.from)
+        {
+            let found = format!(
+                "its holder is silent, so only heartbeats in epoch {epoch} would show that it still runs"
+            );
+            findings.push(Gate::new(GateLabel::Service, found));
+        }
+        if candidate.was_down {
+            findings.push(Gate::new(GateLabel::Instance, "down before the order"));
+        }
+        findings
+    }
+
+    fn check_spare(&self, candidate: &Candidate) -> Passage {
+        let Choice { spare, start, gives_up, risk, .. } = self.choice(candidate)?;
+        if candidate.stays_stopped && *start == StartMethod::Deploy {
+            let reason = "its cloud would start the instance, which is stopped; start that first".to_owned();
+            return Err(Waiting::NoFittingSpare { missing: vec![(spare.clone(), reason)] });
+        }
+
+        let mut findings = vec![];
+        if !gives_up.is_empty() {
+            let found = format!("no spare fits without giving up {}", format_relaxations(gives_up));
+            findings.push(Gate::new(GateLabel::Preferences, found));
+        }
+        if let Some(risk) = risk {
+            findings.push(Gate::new(GateLabel::LastResort, format!("{spare}: {risk}")));
+        }
+        Ok(findings)
+    }
+
+    fn choice<'c>(&self, candidate: &'c Candidate) -> Result<&'c Choice, Waiting> {
+        let Candidate { record, from, cause, shutdown, stays_stopped, .. } = candidate;
+        let (instance, policy) = (&*record.instance, &candidate.policy.policy);
+        let working_spares = candidate.working_spares()?;
+
+        let choice = candidate.choice.get_or_init(|| {
+            let kexecs = self.state.kexecs(instance, policy) && !stays_stopped;
+            let request = PlacementRequest { instance, spares: &policy.spares, from, kexecs };
+            let choice = self.choose_spare(record, &request, cause, shutdown.is_some(), working_spares);
+            choice.map_err(|missing| Waiting::NoFittingSpare { missing })
+        });
+        choice.as_ref().map_err(Waiting::clone)
+    }
+
+    fn check_partner(&self, candidate: &Candidate) -> Result<(), Waiting> {
+        let spare = &self.choice(candidate)?.spare;
+        self.check_failed_alone(&candidate.record.node, &candidate.cause, spare)
+    }
+
+    fn check_quorum(&self, candidate: &Candidate) -> Passage {
+        // A node whose holder process gives the instance up stays on, and so does its member.
+        let releases = candidate.shutdown.is_some() && self.state.can_release(candidate.record);
+        if candidate.gives_back || releases {
+            return Ok(vec![]);
+        }
+
+        Ok(Vec::from_iter(self.may_stop(&candidate.from.node.name)?))
+    }
+
+    fn check_fault(&self, candidate: &Candidate) -> Passage {
+        let Some(working_spares) = candidate.working_spares()? else { return Ok(vec![]) };
+        let (from, spare) = (&candidate.from.node.name, &self.choice(candidate)?.spare);
+        self.check_reports_fresh(from, [spare])?;
+
+        let Some(DependencyFault { dependency, why, .. }) = working_spares.get(spare) else {
+            return Ok(vec![]);
+        };
+        Ok(vec![
+            Gate::new(GateLabel::Fault, format!("{dependency} fails on {from}: {why}")),
+            Gate::new(GateLabel::SparesTest, format!("{dependency} works on {spare}")),
+        ])
+    }
+
+    /// Writes down a failover that has passed its gates.
+    fn decision(&self, candidate: &Candidate, findings: Vec<Gate>) -> Result<Decision, Waiting> {
+        let Candidate { record, from, policy, .. } = candidate;
+        let Choice { spare, start, runners_up, .. } = self.choice(candidate)?;
+
+        let fault = candidate.working_spares()?.and_then(|spares| spares.get(spare).copied());
+        let preempts = if *start == StartMethod::Warm { self.state.preemptable(record) } else { vec![] };
+        // Older members would drop these fields, and the members' states would diverge.
+        let has_details = self.state.level.has(LevelRule::PlanDetails);
+
+        Ok(Decision {
+            instance: Some(record.instance.name.clone()),
+            from: from.node.name.clone(),
+            spare: Some(spare.clone()),
+            cause: candidate.cause.clone(),
+            evidence: from.evidence.clone(),
+            policy: (record.policy.clone(), policy.version),
+            gates: findings,
+            runners_up: runners_up.clone(),
+            shutdown: candidate.shutdown,
+            start: *start,
+            rollback: candidate.rollback.clone()?,
+            stays_stopped: candidate.stays_stopped,
+            order: record.evacuate.as_ref().and_then(|it| it.order.id),
+            by_owner: has_details && candidate.trigger == Trigger::Owner,
+            was_down: has_details && candidate.was_down,
+            preempts,
+            fault: fault.cloned(),
+        })
+    }
+}
+
+fn missing_policy(name: &PolicyId) -> Waiting {
+    Waiting::Disarmed { reason: format!("policy {name} is missing") }
+}
+
+fn check_not_cancelled(from: &NodeRecord) -> Result<(), Waiting> {
+    match &from.withheld {
+        Some(cancelled @ Waiting::CalledOff { .. }) => Err(cancelled.clone()),
+        Some(_) | None => Ok(()),
+    }
+}
+
+fn check_data(candidate: &Candidate) -> Passage {
+    let rollback = candidate.rollback.clone()?;
+    Ok(Vec::from_iter(rollback.map(|it| Gate::new(GateLabel::Data, it.to_string()))))
+}
+
+/// How long the old node has to stop cleanly, if the move is planned and the node may still respond.
+fn time_to_stop(
+    record: &InstanceRecord,
+    from: &NodeRecord,
+    cause: &Cause,
+    policy: &Policy,
+) -> Option<Millis> {
+    let is_active = matches!(from.state, NodeState::Active { .. });
+    let has_failed = matches!(from.verdict, Verdict::Failed(_));
+    if !is_active || has_failed {
+        return None;
+    }
+
+    match cause {
+        Cause::Ordered => record.evacuate.as_ref()?.shutdown,
+        Cause::ServiceFailed => Some(policy.takeover.shutdown_deadline),
+        Cause::Silent
+        | Cause::PowerOff
+        | Cause::ReportedDown
+        | Cause::DegradedTooLong
+        | Cause::DidNotStart => None,
+    }
+}

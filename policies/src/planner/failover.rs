@@ -1,0 +1,214 @@
+//! Takes a running failover through its phases.
+
+use crate::model::*;
+use crate::planner::{PlanContext, PlanOutput};
+use crate::policy::Policy;
+use crate::rules::limits::check_concurrency;
+use crate::state::NodeRecord;
+use crate::state::steps::failover::{ATTACH, ISOLATE, POWER_OFF, RESTORE, SHUT_DOWN};
+use vocabulary::*;
+
+/// Minimum time that a new leader gives a shutdown requested by its predecessor, enough for two BMC reads. Lower: a shutdown that has just
+/// finished is missed. Higher: a hung node is fenced later.
+const SHUTDOWN_RECHECK_MIN: Millis = Millis(2_000);
+
+impl<'a> PlanContext<'a> {
+    /// Plans the next steps of a running failover.
+    pub(super) fn advance(&self, plan: &Plan, output: &mut PlanOutput) {
+        let Some(record) = self.state.policy_of_plan(plan) else { return };
+        let (policy, before) = (&record.policy, output.commands.len());
+        match plan.phase {
+            Phase::Reserved | Phase::Stopping if let Some(action) = self.pending_stop(plan) => {
+                self.stop_service(plan, policy, &action, output);
+            }
+            Phase::Stopping | Phase::Fencing if plan.is_released() => self.fence(plan, policy, output),
+            Phase::Stopping
+                if plan.has_failed_stop()
+                    && let Err(reason) = self.check_storage_allows_fence(plan) =>
+            {
+                output.wait(Subject::Plan(plan.id), reason);
+            }
+            Phase::Reserved | Phase::Stopping | Phase::Fencing
+                if let Err(reason) = self.may_stop(&plan.decision.from) =>
+            {
+                output.wait(Subject::Plan(plan.id), reason);
+            }
+            Phase::Reserved | Phase::Stopping | Phase::Fencing => match self.pending_shutdown(plan, policy) {
+                Some((action, limit)) => self.run_step_within(plan, policy, &action, limit, output),
+                None => self.fence(plan, policy, output),
+            },
+            Phase::Moving | Phase::Starting if let Some(reason) = self.second_writer(plan) => {
+                output.wait(Subject::Plan(plan.id), reason);
+            }
+            Phase::Moving | Phase::Starting if let Some(reason) = self.unblocked_writer(plan) => {
+                output.wait(Subject::Plan(plan.id), reason);
+            }
+            Phase::Moving if let Some(reason) = self.unread_entry(plan) => {
+                output.wait(Subject::Plan(plan.id), reason);
+            }
+            // A restore in place gives the node its volumes back, so no isolation protects against a false power reading. Wait while the
+            // node is seen alive.
+            Phase::Moving
+                if plan.decision.is_in_place()
+                    && self.leader_state.is_seen(&plan.decision.from, self.now) =>
+            {
+                output
+                    .wait(Subject::Plan(plan.id), Waiting::StillRunning { node: plan.decision.from.clone() });
+            }
+            Phase::Moving => self.hand_over(plan, policy, output),
+            Phase::Starting => self.start(plan, policy, output),
+            Phase::Done | Phase::Replaced | Phase::Cancelled | Phase::Failed | Phase::Aborted => {}
+        }
+        // A plan that makes progress is not stuck, and its reasons are about to change.
+        if output.commands.len() == before {
+            self.update_stuck(plan, policy, output);
+        }
+    }
+
+    /// A drain's clean shutdown and the time left for it; `None` once the shutdown has ended.
+    /// A fence always follows, because anything could power the node on again.
+    fn pending_shutdown(&self, plan: &Plan, policy: &Policy) -> Option<(Action, Millis)> {
+        let action = SHUT_DOWN.ready(self.state, plan).pop().filter(|action| !plan.ended(action))?;
+        let requested = plan.intents.iter().find(|intent| intent.action == action);
+        let used = requested
+            .map_or(Millis(0), |requested| self.leader_state.age_under_lease(requested.token, self.now));
+        let left = (SHUT_DOWN.limit)(plan, policy).0.saturating_sub(used.0);
+        // Allow a minimum time, so that a new leader can check whether the shutdown has finished.
+        Some((action, Millis(left).max(SHUTDOWN_RECHECK_MIN)))
+    }
+
+    /// Fences the old node: power, volumes and ports in parallel. Places the instance once the fence is proven.
+    fn fence(&self, plan: &Plan, policy: &Policy, output: &mut PlanOutput) {
+        let Some(from) = self.state.old_node_of(plan) else { return };
+        let isolation_steps = ISOLATE.ready(self.state, plan);
+
+        // A drain becomes a fence only now, so the limit on concurrent fences is checked here.
+        let needs_no_fence = plan.is_released() && isolation_steps.is_empty();
+        if plan.phase == Phase::Stopping
+            && !needs_no_fence
+            && let Err(reason) = check_concurrency(self.state.fences_in_flight(), &policy.brakes)
+        {
+            return output.wait(Subject::Plan(plan.id), reason);
+        }
+
+        let power_waits = self.before_power(plan, policy, output);
+        if !power_waits && let Some(action) = POWER_OFF.current_alternative(self.state, plan) {
+            self.run_step(plan, policy, &action, output);
+        }
+        for action in &isolation_steps {
+            self.run_step(plan, policy, action, output);
+        }
+
+        let tried = self.power_off_tried(plan, from);
+        match self.state.prove_fence(plan, from, policy, tried) {
+            Ok(_) => output.propose(self.leader, Step::Place { plan: plan.id, tried }),
+            Err(reason) => self.await_proof(plan, policy, reason, output),
+        }
+    }
+
+    /// Counts from the first power-off, so that the preceding wait for older commands is not included.
+    fn power_off_tried(&self, plan: &Plan, from: &NodeRecord) -> Millis {
+        let first = if from.node.fencing.is_empty() {
+            plan.intents.first()
+        } else {
+            plan.intents.iter().find(|intent| matches!(intent.action, Action::PowerOff { .. }))
+        };
+        first.map_or(Millis(0), |first| self.leader_state.age(first.token, self.now))
+    }
+
+    fn await_proof(&self, plan: &Plan, policy: &Policy, missing: Waiting, output: &mut PlanOutput) {
+        let unproven = plan.intents.iter().filter(|intent| intent.is_unproven());
+        let steps: Vec<String> = unproven.map(|intent| intent.action.to_string()).collect();
+        if !steps.is_empty() && plan.powered_off().is_none() {
+            output.wait(Subject::Plan(plan.id), Waiting::IsolationUnproven { steps });
+        }
+        output.wait(Subject::Plan(plan.id), missing);
+
+        // Last, so that a failing preemption is what a stuck failover names.
+        self.preempt(plan, policy, output);
+    }
+
+    /// Gives the spare the instance's resources, then starts it.
+    fn hand_over(&self, plan: &Plan, policy: &Policy, output: &mut PlanOutput) {
+        let restores = RESTORE.ready(self.state, plan);
+        let actions = ATTACH.ready(self.state, plan);
+        for action in restores.iter().chain(&actions) {
+            if !self.snapshot(plan, policy, action, output) {
+                self.run_step(plan, policy, action, output);
+            }
+        }
+        // The time spent on a restore does not count against the spare.
+        let deadline = policy.takeover.start_deadline;
+        let is_recent =
+            |it: &Intent| it.end.is_none() || self.leader_state.ended_within(it.token, deadline, self.now);
+        if restores.iter().chain(&actions).all(|action| plan.did(action)) {
+            self.start(plan, policy, output);
+        } else if self.leader_state.in_phase_under_lease(plan.id, self.now) >= deadline
+            && !plan.intents.iter().any(|intent| restores.contains(&intent.action) && is_recent(intent))
+        {
+            self.give_up(plan, output);
+        }
+    }
+
+    /// Gives up on a spare that does not come up. Failovers only roll forward (R4): the spare hands the instance back or is fenced, and the
+    /// next spare is taken.
+    pub(super) fn give_up(&self, plan: &Plan, output: &mut PlanOutput) {
+        if !self.leader_state.lease.has_lease(self.now) {
+            return;
+        }
+        let (Some(record), Some(spare)) = (self.state.moved_by(plan), self.state.spare_of(plan)) else {
+            return;
+        };
+
+        match self.decide(record, spare, Cause::DidNotStart) {
+            Err(reason) => output.wait(Subject::Plan(plan.id), reason),
+            Ok(decision) => {
+                let decision = Box::new(decision);
+                output.propose(self.leader, Step::Replace { plan: plan.id, decision });
+            }
+        }
+    }
+
+    /// Marks a plan as stuck once its phase is overdue, and clears the mark again.
+    fn update_stuck(&self, plan: &Plan, policy: &Policy, output: &mut PlanOutput) {
+        let limit = match plan.phase {
+            Phase::Reserved | Phase::Fencing => policy.fencing.level_deadline,
+            Phase::Stopping => plan.decision.shutdown.unwrap_or_default(),
+            Phase::Moving => policy.takeover.step_deadline,
+            Phase::Starting => policy.takeover.start_deadline,
+            Phase::Done | Phase::Replaced | Phase::Cancelled | Phase::Failed | Phase::Aborted => return,
+        };
+        let reasons = output.waiting.get(&Subject::Plan(plan.id)).map_or(&[][..], Vec::as_slice);
+        let resolves_itself = |reason: &Waiting| {
+            matches!(
+                reason,
+                Waiting::InFlight { .. }
+                    | Waiting::FirstHeartbeat { .. }
+                    | Waiting::StartsCold { .. }
+                    | Waiting::ServiceStopping { .. }
+                    | Waiting::ServiceStarting { trouble: None, .. }
+                    | Waiting::CrashDump { .. }
+                    | Waiting::SparesTesting { .. }
+                    | Waiting::Recovering { .. }
+                    | Waiting::HandsOver { .. }
+            )
+        };
+        // A wait for older commands, a crash dump and a first attempt all finish without help, so the plan is not stuck.
+        let fresh = plan.intents.iter().all(|intent| intent.trouble().is_none());
+        let goes_on = reasons.iter().any(|reason| {
+            matches!(reason, Waiting::Draining { .. } | Waiting::CrashDump { .. })
+                || fresh && matches!(reason, Waiting::InFlight { .. })
+        });
+        let reason =
+            reasons.iter().rev().find(|reason| !goes_on && !resolves_itself(reason)).map(Waiting::to_string);
+        let overdue = self.leader_state.in_phase(plan.id, self.now) >= limit;
+        let is_checking = reasons.iter().any(|reason| matches!(reason, Waiting::FileSystemCheck { .. }));
+        match (overdue && !is_checking, &plan.stuck, reason) {
+            (true, stuck, Some(reason)) if stuck.as_ref() != Some(&reason) => {
+                output.propose(self.leader, Step::MarkStuck { plan: plan.id, why: Some(reason) });
+            }
+            (false, Some(_), _) => output.propose(self.leader, Step::MarkStuck { plan: plan.id, why: None }),
+            (_, _, _) => {}
+        }
+    }
+}

@@ -1,0 +1,140 @@
+//! The status of the gates in the record of a refusal.
+//!
+//! The planner commits only the reason of the first closed gate. So the gates before it are open, and one behind it has a status only if
+//! the replicated state alone determines it.
+
+use super::{GATES, GateRule, Trigger};
+use crate::model::{GateName, GateStatus, Waiting};
+use crate::policy::{Mode, Policy};
+use crate::state::{ClusterState, NodeRecord, NodeState};
+use std::cmp::Ordering;
+use vocabulary::Wall;
+
+/// Empty if the reason is of no gate.
+pub(crate) fn gate_statuses(
+    state: &ClusterState,
+    record: &NodeRecord,
+    reason: &Waiting,
+    at: Wall,
+) -> Vec<GateStatus> {
+    let closed = closed_by(reason).and_then(|name| GATES.iter().position(|rule| rule.name == name));
+    let (Some(closed), Some((_, policy))) = (closed, state.policy_for(&record.node.name)) else {
+        return vec![];
+    };
+    let refusal = Refusal { state, record, policy: &policy.policy, at };
+
+    let mut statuses = vec![];
+    for (position, rule) in GATES.iter().enumerate() {
+        let open = match position.cmp(&closed) {
+            Ordering::Equal => Some(false),
+            Ordering::Less | Ordering::Greater if !refusal.lists(rule) => continue,
+            Ordering::Less => Some(true),
+            Ordering::Greater => refusal.is_open_by_state(rule.name),
+        };
+        statuses.push(GateStatus { name: rule.name, open, limit: refusal.limit(rule.name) });
+    }
+    statuses
+}
+
+struct Refusal<'a> {
+    state: &'a ClusterState,
+    record: &'a NodeRecord,
+    policy: &'a Policy,
+    at: Wall,
+}
+
+impl Refusal<'_> {
+    /// Whether the gate is listed although it is not the closed one. Those that rarely matter would bury the others.
+    fn lists(&self, rule: &GateRule) -> bool {
+        let node = &self.record.node.name;
+        let instance = self.state.instance_on(node);
+
+        let is_quarantined = matches!(self.record.state, NodeState::Quarantined { .. });
+        let is_ordered = is_quarantined || instance.is_some_and(|it| it.evacuate.is_some());
+        if is_ordered && !rule.applies_to.contains(&Trigger::Operator) {
+            return false;
+        }
+
+        match rule.name {
+            GateName::Armed
+            | GateName::Maintenance
+            | GateName::Hold
+            | GateName::FencesInFlight
+            | GateName::FencesPer10Min
+            | GateName::Starting
+            | GateName::Spare
+            | GateName::Mode => true,
+            GateName::Disk => instance.is_some_and(|it| self.state.protects_disk(it)),
+            GateName::Quorum => self.state.member_on(node).is_some(),
+            GateName::NotCancelled
+            | GateName::Dependencies
+            | GateName::Order
+            | GateName::SeenRunning
+            | GateName::PartsFree
+            | GateName::Finish
+            | GateName::Instance
+            | GateName::Partner
+            | GateName::Fault => false,
+        }
+    }
+
+    #[expect(clippy::wildcard_enum_match_arm, reason = "only the leader could evaluate the others")]
+    fn is_open_by_state(&self, gate: GateName) -> Option<bool> {
+        let Policy { brakes, acting, .. } = self.policy;
+        match gate {
+            GateName::Armed => Some(self.state.armed.armed),
+            GateName::Maintenance => Some(self.record.maintenance.is_none()),
+            GateName::FencesInFlight => Some(brakes.allows_fence_beside(self.state.fences_in_flight())),
+            GateName::Mode => Some(match acting.mode_in(&acting.hour(self.at)) {
+                Mode::Automatic => true,
+                Mode::Shadow => false,
+                Mode::Approval => self.record.approved.is_some(),
+            }),
+            _ => None,
+        }
+    }
+
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the others have no limit")]
+    fn limit(&self, gate: GateName) -> Option<u32> {
+        let brakes = &self.policy.brakes;
+        match gate {
+            GateName::Hold => Some(brakes.hold_above_failed),
+            GateName::FencesInFlight => Some(brakes.fences_in_flight_max),
+            GateName::FencesPer10Min => Some(brakes.fences_per_10min_max),
+            _ => None,
+        }
+    }
+}
+
+#[expect(clippy::wildcard_enum_match_arm, reason = "the other reasons are of no gate")]
+fn closed_by(reason: &Waiting) -> Option<GateName> {
+    Some(match reason {
+        Waiting::CalledOff { .. } => GateName::NotCancelled,
+        Waiting::SparesTesting { .. }
+        | Waiting::SharedFault { .. }
+        | Waiting::UnknownFault { .. }
+        | Waiting::Recovering { .. }
+        | Waiting::FaultMovesOff { .. }
+        | Waiting::MovedRecently { .. } => GateName::Dependencies,
+        Waiting::Disarmed { .. } => GateName::Armed,
+        Waiting::Maintenance { .. } => GateName::Maintenance,
+        Waiting::NotSeenRunning { .. } => GateName::SeenRunning,
+        Waiting::Hold { .. } | Waiting::HoldSettles { .. } => GateName::Hold,
+        Waiting::FencesInFlight { .. } => GateName::FencesInFlight,
+        Waiting::FencesPer10Min { .. } => GateName::FencesPer10Min,
+        Waiting::HeldElsewhere { .. } | Waiting::Strays { .. } => GateName::PartsFree,
+        Waiting::FirstHeartbeat { .. } => GateName::Starting,
+        Waiting::NoDiskCopy { .. } | Waiting::DiskBehind { .. } | Waiting::UnprotectedMounts { .. } => {
+            GateName::Disk
+        }
+        Waiting::WouldPowerOff { .. } | Waiting::CannotFinish { .. } | Waiting::ServiceStarting { .. } => {
+            GateName::Finish
+        }
+        Waiting::NoFittingSpare { .. } => GateName::Spare,
+        Waiting::PartnerReturned { .. } | Waiting::PartnerUnconfirmed { .. } => GateName::Partner,
+        Waiting::Shadow { .. } | Waiting::Approval { .. } | Waiting::OutsideWindow { .. } => GateName::Mode,
+        Waiting::QuorumNeeds { .. } | Waiting::HandsOver { .. } => GateName::Quorum,
+        Waiting::HolderReport { .. } => GateName::Fault,
+        _ => return None,
+    })
+}

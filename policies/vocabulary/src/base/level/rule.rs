@@ -1,0 +1,158 @@
+//! The rules that only apply from some cluster level on. Below it, the cluster behaves as the release of that level did.
+
+use super::Level;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LevelRule {
+    /// Entries can be batches, chunks and `Operate`, and reports can be differences.
+    CompactEntries,
+    /// An isolation step can end as requested, but not verified.
+    UnprovenIsolation,
+    /// The state can be marked as unverified.
+    Verification,
+    /// Removed members are recorded.
+    RetiredMembers,
+    /// A follower whose leader closes its connection stands for election as soon as the lease has ended.
+    Succession,
+    /// The preset `quiet` exists.
+    QuietPreset,
+    /// A decision whose order was withdrawn meanwhile is rejected.
+    WithdrawnOrders,
+    /// An operator can power on the node of an instance.
+    ManualStart,
+    /// Two nodes cannot have the same BMC.
+    UniqueBmcs,
+    /// A standby image can come from a cloud.
+    CloudStandby,
+
+    /// Holder processes are heard, and get orders.
+    Holders,
+    /// A pause is stored with its instance, and not as a maintenance of the node.
+    InstancePause,
+    /// An instance does not fail over before it was seen running.
+    NewInstanceWaits,
+    /// A fence keeps what earlier fences of the node have left unrevoked.
+    InheritsProof,
+    /// Neither maintenance nor a running shutdown delays the power-off of a node that must stay off.
+    KeepsOff,
+    /// The leader records when a command can no longer take effect.
+    FinalOperations,
+    /// A waiting order has an id and an expiry, and no other order replaces it.
+    OrdersExpire,
+    /// An owner's order yields to maintenance, and to an operator's order.
+    OwnersRights,
+    /// A failover that has taken no action yields to maintenance, and to a stop or start.
+    MaintenanceStopsFailover,
+    /// A manual power-on suppresses failovers only until the node is up.
+    PowerOnEndsWait,
+    /// A failover can be aborted.
+    Abort,
+    /// A plan records its tenant, whether the owner ordered it, and whether the instance was down.
+    PlanDetails,
+    /// A spare that has started an instance loses the evidence from its time as a spare.
+    DropsSpareEvidence,
+    /// Drills end when the state becomes unverified.
+    UnverifiedEndsDrills,
+    /// The nodes and the instance of a running failover can be corrected.
+    CorrectionInFailover,
+    /// A node that is to be fenced gets no new instance.
+    NoInstanceOnFenceOrder,
+    /// The strings and lists of documents are limited.
+    SizeLimits,
+    /// The event of a changed object names its changed keys.
+    ChangedKeys,
+    /// A node's record says which projects know its agent key.
+    KnownKeys,
+    /// Invitations and join codes are recorded.
+    IssuedCredentials,
+    /// A disk guard reports comparisons and unprotected mounts.
+    DiskChecks,
+    /// The webhook is set for the whole cluster.
+    ClusterWebhook,
+
+    /// A node's orders go to one boot of one machine.
+    BoundHolders,
+    /// A holder is believed only within an assignment that is signed or recorded.
+    SignedAssignments,
+    /// Holders look for parts of other nodes' instances, and a start waits for that.
+    Strays,
+    /// A volume is claimed by its WWID before it is mounted.
+    VolumeClaims,
+    /// A spare that is heard hands an instance back instead of being fenced.
+    Giveback,
+    /// A failover's spare cannot be taken out of use.
+    SpareStaysFree,
+    /// A lost blocklist entry is put back.
+    WatchedBlocklists,
+    /// A spare of another pair stands in for nobody.
+    Pairs,
+    /// A service's units can be restarted in place.
+    Restarts,
+    /// Holders' reports count as outdated when the state becomes unverified, and its verification has a time.
+    OutdatedReports,
+    /// Documents are checked for conflicts between objects, on their result.
+    InventoryConflicts,
+    /// A service's volume needs no mount.
+    LinkedVolumes,
+    /// A failover that stays stuck has no event for each new reason.
+    StuckOnce,
+    /// A cordon has a reason.
+    CordonReason,
+    /// Removing a member withdraws all open join codes.
+    RetireEndsJoinCodes,
+}
+
+impl LevelRule {
+    /// The level that has brought the rule.
+    pub(super) fn since(self) -> Level {
+        match self {
+            LevelRule::CompactEntries
+            | LevelRule::UnprovenIsolation
+            | LevelRule::Verification
+            | LevelRule::RetiredMembers
+            | LevelRule::Succession
+            | LevelRule::QuietPreset
+            | LevelRule::WithdrawnOrders
+            | LevelRule::ManualStart
+            | LevelRule::UniqueBmcs
+            | LevelRule::CloudStandby => Level::PROOFS,
+            LevelRule::Holders
+            | LevelRule::InstancePause
+            | LevelRule::NewInstanceWaits
+            | LevelRule::InheritsProof
+            | LevelRule::KeepsOff
+            | LevelRule::FinalOperations
+            | LevelRule::OrdersExpire
+            | LevelRule::OwnersRights
+            | LevelRule::MaintenanceStopsFailover
+            | LevelRule::PowerOnEndsWait
+            | LevelRule::Abort
+            | LevelRule::PlanDetails
+            | LevelRule::DropsSpareEvidence
+            | LevelRule::UnverifiedEndsDrills
+            | LevelRule::CorrectionInFailover
+            | LevelRule::NoInstanceOnFenceOrder
+            | LevelRule::SizeLimits
+            | LevelRule::ChangedKeys
+            | LevelRule::KnownKeys
+            | LevelRule::IssuedCredentials
+            | LevelRule::DiskChecks
+            | LevelRule::ClusterWebhook => Level::SERVICES,
+            LevelRule::BoundHolders
+            | LevelRule::SignedAssignments
+            | LevelRule::Strays
+            | LevelRule::VolumeClaims
+            | LevelRule::Giveback
+            | LevelRule::SpareStaysFree
+            | LevelRule::WatchedBlocklists
+            | LevelRule::Pairs
+            | LevelRule::Restarts
+            | LevelRule::OutdatedReports
+            | LevelRule::InventoryConflicts
+            | LevelRule::LinkedVolumes
+            | LevelRule::StuckOnce
+            | LevelRule::CordonReason
+            | LevelRule::RetireEndsJoinCodes => Level::INSPECTIONS,
+        }
+    }
+}
