@@ -7,14 +7,19 @@ RUNS ?= 10
 FAILOVERS ?= 30
 DEMO_FLAGS = $(if $(filter 1,$(ONCE)),--once) $(if $(BMC),--bmc $(BMC))
 
+# Large pages make the compiler faster.
+export MALLOC_CONF ?= thp:always,metadata_thp:always
+
 # One selection for all that is built to be tried, so that nothing is built twice: cargo chooses the features of dependencies by it.
 ALL = --locked --workspace --features simulator/sim
-# What the demo starts.
-DEMO_BINS = demo rack ha-supervisord hactl ha-agent
+# What the demo starts, as CRATE/PROGRAM, and the minutes of processor time that its first build takes (docs/performance.md).
+DEMO_PROGRAMS = demo/demo demo/rack supervisor/ha-supervisord hactl/hactl ha-agent/ha-agent
+DEMO_MINUTES = 8
 # The programs that are shipped, as CRATE/PROGRAM.
 SHIPPED = supervisor/ha-supervisord hactl/hactl ha-agent/ha-agent provisioning/ha-storage provisioning/ha-ceph
-# Builds some of them. Naming their crates keeps out the features that only tests need.
-release = $(CARGO) build --release --locked $(patsubst %/,--package %,$(sort $(dir $1))) $(addprefix --bin ,$(notdir $1))
+# Selects such programs. Naming their crates keeps out the features that only tests need.
+select = --locked $(patsubst %/,--package %,$(sort $(dir $1))) $(addprefix --bin ,$(notdir $1))
+release = $(CARGO) build --release $(call select,$1)
 HOST = $(shell rustc -vV | sed -n 's/^host: //p')
 
 # The programs that a suite tries, and the target that builds them unless PROGRAMS names others.
@@ -41,8 +46,9 @@ help: ## List the targets
 	@printf '\nPROGRAMS=DIR tries the programs in DIR and does not build them. chaos-tests/README.md explains the suites.\n'
 
 demo: ## Watch a hung server come back on other hardware ## ONCE=1: every kind of failure; BMC=ipmi_sim: Debian's BMC
-	@$(CARGO) build $(ALL) $(DEMO_BINS:%=--bin %)
-	@target/debug/demo $(DEMO_FLAGS)
+	@[ -e target/unoptimised/demo ] || echo "The first build takes about $$(( ($(DEMO_MINUTES) - 1) / $$(nproc) + 1 )) min on this machine's $$(nproc) cores."
+	@$(CARGO) build --profile unoptimised $(call select,$(DEMO_PROGRAMS))
+	@target/unoptimised/demo $(DEMO_FLAGS)
 
 quick: ## Check what a change touches, in seconds: format, lints, quick tests ## BASE=main: all that has come since main
 	@.ci/quick
