@@ -4,11 +4,13 @@
 //! lease ends; each row for each kind of change.
 //! Why it exists: a new provider adds a device here and inherits every row.
 
+mod advance_checks;
 mod ceph;
 mod clouds;
 mod exec;
 mod given_up;
 mod sites;
+mod switch;
 
 use crate::device::cloud_variant::{CloudVariant, LIO};
 use crate::device::{Device, DeviceKind, Script, cloud};
@@ -302,32 +304,6 @@ async fn a_change_whose_answer_was_lost_is_found_by_looking() {
 }
 
 #[tokio::test]
-async fn a_deployment_that_a_cloud_has_lost_is_reported_long_before_the_time_is_over() {
-    let mut actions = cloud_actions().into_iter();
-    let deploys = actions.find(|action| matches!(action, Action::SetBoot { .. })).unwrap();
-    let device = Device::start(CLOUD, Script::Lose).await;
-    let (outcome, ()) = tokio::join!(
-        run(&device, &deploys, 7, &AlwaysPermit, PATIENCE * 10),
-        time_runs_out(|| device.looks_since() > 0)
-    );
-    match outcome {
-        Outcome::Unknown(UnknownReason::NoAnswer { waited }) => {
-            assert!(u128::from(waited.0) < (PATIENCE * 2).as_millis(), "{waited}");
-        }
-        other => panic!("{other:?}"),
-    }
-    assert_eq!(device.changes(), 1, "nothing sends it again by itself");
-}
-
-#[tokio::test]
-async fn a_fenced_node_that_its_cloud_has_noted_as_on_is_switched_off_before_it_is_cleaned() {
-    let mut actions = cloud_actions().into_iter();
-    let cleans = actions.find(|action| matches!(action, Action::Clean { .. })).unwrap();
-    let device = Device::start(CLOUD, Script::ForgotToSwitchOff).await;
-    assert!(is_done(&run(&device, &cleans, 7, &AlwaysPermit, PATIENCE).await));
-}
-
-#[tokio::test]
 async fn a_device_that_hangs_from_the_beginning_was_asked_to_change_nothing() {
     for batch in batches() {
         let rows = begin(&batch, Script::HangOnLook).await;
@@ -441,68 +417,6 @@ async fn a_volume_that_another_holds_is_neither_kept_nor_attached() {
 }
 
 #[tokio::test]
-async fn a_cloud_takes_nothing_from_anybody_but_the_node() {
-    let device = Device::start(CLOUD, Script::HeldByOther).await;
-    let actions = cloud_actions();
-    let [_, _, attach, vif, snapshot, ..] = actions.as_slice() else { panic!("{actions:?}") };
-    for action in [attach, vif, snapshot] {
-        let outcome = run(&device, action, 7, &AlwaysPermit, PATIENCE).await;
-        let Outcome::Refused(Refusal::HeldByOther(who)) = &outcome else { panic!("{action}: {outcome:?}") };
-        assert!(who.contains(cloud::OTHER), "{who}");
-    }
-    let claimed = Outcome::Refused(Refusal::HeldByOther(format!(
-        "another Ironic user (instance_uuid {})",
-        cloud::OTHER
-    )));
-    for action in [&actions[5], &actions[8]] {
-        assert_eq!(run(&device, action, 7, &AlwaysPermit, PATIENCE).await, claimed, "{action}");
-    }
-    // Nor does a revocation that comes late, when another has the volume.
-    let free = cloud::FREE.parse().unwrap();
-    let revoke =
-        Action::Revoke { node: "n1".parse().unwrap(), provider: "cloud".parse().unwrap(), volume: free };
-    let outcome = run(&device, &revoke, 7, &AlwaysPermit, PATIENCE).await;
-    assert!(matches!(&outcome, Outcome::Refused(Refusal::HeldByOther(_))), "{outcome:?}");
-    assert_eq!(device.changes(), 0);
-}
-
-/// Ironic unbinds what it notes, whoever has it by then.
-#[tokio::test]
-async fn nobody_gets_a_port_that_ironic_still_notes_for_a_locked_node() {
-    let device = Device::start(CLOUD, Script::KeepSessions).await;
-    let vif = cloud_actions().remove(3);
-    let outcome = run(&device, &vif, 7, &AlwaysPermit, PATIENCE).await;
-    let Outcome::Refused(Refusal::DeviceRefused(why)) = &outcome else { panic!("{outcome:?}") };
-    assert!(why.contains(cloud::OTHER) && why.contains("is locked by conductor-1"), "{why}");
-    assert_eq!(device.changes(), 0);
-}
-
-/// Until the new one is there the older ones may be the last.
-#[tokio::test]
-async fn what_a_cloud_could_not_make_is_refused_and_leaves_nothing() {
-    for action in [cloud_actions().remove(4), cloud_actions().remove(6)] {
-        let device = Device::start(CLOUD, Script::Fails).await;
-        let outcome = run(&device, &action, 7, &AlwaysPermit, PATIENCE).await;
-        let Outcome::Refused(Refusal::DeviceRefused(why)) = &outcome else { panic!("{action}: {outcome:?}") };
-        assert!(why.contains("error"), "{why}");
-        let desired = DesiredState::new(&action, Some(cloud::NODE)).unwrap();
-        let state = backend(&device).look(&desired, Instant::now() + PATIENCE).await.unwrap();
-        assert_eq!(state.reading, "", "{action}");
-    }
-}
-
-#[tokio::test]
-async fn a_claim_that_came_too_late_is_refused_and_not_in_the_way() {
-    let (device, claim) = (Device::start(CLOUD, Script::Fails).await, cloud_actions().remove(8));
-    for _ in 0..2 {
-        let why = "it could not be claimed: none of the requested nodes are available".to_owned();
-        let outcome = run(&device, &claim, 7, &AlwaysPermit, PATIENCE).await;
-        assert_eq!(outcome, Outcome::Refused(Refusal::DeviceRefused(why)));
-    }
-    assert_eq!(device.changes(), 2, "the second one was asked for anew");
-}
-
-#[tokio::test]
 async fn a_backup_is_made_of_a_volume_that_somebody_has() {
     for face in [DeviceKind::Iscsi, CLOUD] {
         let device = Device::start(face, Script::HeldByOther).await;
@@ -519,36 +433,6 @@ async fn a_backup_is_made_of_a_volume_that_somebody_has() {
         recording.requests().contains(desired),
         "not the wish that a program knows that copies: {}",
         recording.requests()
-    );
-}
-
-#[tokio::test]
-async fn a_cloud_says_what_it_has() {
-    let provider = || "cloud".parse::<ProviderId>().unwrap();
-    let free = |node: &str| Check::Free(CloudNode { provider: provider(), node: node.to_owned() });
-    let checks = [
-        Check::Port(SwitchPort { provider: provider(), port: cloud::NIC.to_owned() }),
-        Check::Volume(Volume { provider: provider(), volume: cloud::HELD.parse().unwrap() }),
-        free(cloud::NODE),
-        Check::Boot(Boot { provider: provider(), image: "golden".to_owned() }),
-    ];
-    let device = Device::start(CLOUD, Script::Obey).await;
-    assert_eq!(found(&device, &free(cloud::NODE), PATIENCE).await, Finding::Unclaimed);
-    assert!(is_done(&run(&device, &cloud_actions().remove(8), 7, &AlwaysPermit, PATIENCE).await));
-    for asked in &checks {
-        assert_eq!(found(&device, asked, PATIENCE).await, Finding::Fine, "{asked}");
-    }
-    let used = found(&device, &free(cloud::FENCED), PATIENCE).await;
-    assert_eq!(used, Finding::Faulty("it is Active, in maintenance".to_owned()));
-    let device = Device::start(CLOUD, Script::HasNothing).await;
-    for asked in &checks[..3] {
-        let finding = found(&device, asked, PATIENCE).await;
-        assert!(matches!(finding, Finding::Absent(_)), "{asked}: {finding:?}");
-    }
-    let unknown = Check::Boot(Boot { provider: provider(), image: "silver".to_owned() });
-    assert_eq!(
-        found(&device, &unknown, PATIENCE).await,
-        Finding::Absent("no deployment is called silver; add it to [provider.deployments]".to_owned())
     );
 }
 
@@ -577,58 +461,6 @@ async fn found(device: &Device, asked: &Check, time: Duration) -> Finding {
     check(&backend(device), asked, Instant::now() + time).await
 }
 
-#[tokio::test]
-async fn what_is_there_is_fine_and_asking_changes_nothing() {
-    let device = Device::start(DeviceKind::Rack, Script::Obey).await;
-    for asked in checks() {
-        assert_eq!(found(&device, &asked, PATIENCE).await, Finding::Fine, "{asked}");
-    }
-    assert_eq!(device.changes(), 0);
-}
-
-#[tokio::test]
-async fn what_the_provider_says_is_not_there_is_certainly_not() {
-    let device = Device::start(DeviceKind::Rack, Script::HasNothing).await;
-    for (asked, name) in checks().iter().zip(["sw1%2F3", "v1", "golden", "v1", "v1"]) {
-        let absent = Finding::Absent(format!("there is no {name}"));
-        assert_eq!(found(&device, asked, PATIENCE).await, absent, "{asked}");
-    }
-}
-
-#[tokio::test]
-async fn a_port_without_a_link_does_not_work() {
-    let device = Device::start(DeviceKind::Rack, Script::NoLink).await;
-    let [port, volume, image, snapshot, backup] = checks();
-    assert_eq!(found(&device, &port, PATIENCE).await, Finding::Faulty("it has no link".to_owned()));
-    for asked in [volume, image, snapshot, backup] {
-        assert_eq!(found(&device, &asked, PATIENCE).await, Finding::Fine, "{asked}");
-    }
-}
-
-#[tokio::test]
-async fn a_check_without_a_clear_response_is_inconclusive() {
-    for asked in checks() {
-        for script in
-            [Script::Garbage, Script::LookAnswers(404), Script::LookAnswers(401), Script::LookAnswers(500)]
-        {
-            let finding = found(&Device::start(DeviceKind::Rack, script).await, &asked, PATIENCE).await;
-            assert!(matches!(finding, Finding::Inconclusive(_)), "{asked}, {script:?}: {finding:?}");
-        }
-        let device = Device::start(DeviceKind::Rack, Script::HangOnLook).await;
-        let wait = time_runs_out(|| device.looks() > 0);
-        let (finding, ()) = tokio::join!(found(&device, &asked, PATIENCE - LAST_LOOK), wait);
-        assert!(
-            matches!(&finding, Finding::Inconclusive(why) if why.contains("no answer")),
-            "{asked}: {finding:?}"
-        );
-        let finding = found(&Device::gone(DeviceKind::Rack), &asked, PATIENCE).await;
-        assert!(
-            matches!(&finding, Finding::Inconclusive(why) if why.contains("connect")),
-            "{asked}: {finding:?}"
-        );
-    }
-}
-
 #[test]
 fn unusable_configuration_is_refused_and_the_token_is_never_shown() {
     let kind = |url: &str| ProviderKind::Rack { url: url.to_owned(), token: Sealed(String::new()) };
@@ -644,118 +476,7 @@ fn unusable_configuration_is_refused_and_the_token_is_never_shown() {
     assert!(error.to_string().contains("must be valid UTF-8"));
 }
 
-#[tokio::test]
-async fn a_storage_host_is_asked_for_volumes_only_and_trusted_by_its_authority_only() {
-    let device = Device::start(DeviceKind::Iscsi, Script::Obey).await;
-    let [port, volume, image, snapshot, backup] = checks();
-    for asked in [volume, snapshot, backup] {
-        assert_eq!(found(&device, &asked, PATIENCE).await, Finding::Fine, "{asked}");
-    }
-    for asked in [port, image] {
-        assert!(matches!(found(&device, &asked, PATIENCE).await, Finding::Absent(_)), "{asked}");
-    }
-    let close = &actions()[1];
-    let outcome = run(&device, close, 7, &AlwaysPermit, PATIENCE).await;
-    assert!(matches!(outcome, Outcome::Refused(Refusal::NotConfigured(_))), "{outcome:?}");
-    let absent = Device::start(DeviceKind::Iscsi, Script::HasNothing).await;
-    assert_eq!(found(&absent, &volume_check(), PATIENCE).await, Finding::Absent("there is no v1".to_owned()));
-    for (url, ca) in [
-        ("http://10.0.0.1:1", None),
-        ("https://10.0.0.1:1", None),
-        ("https://10.0.0.1:1", Some("no certificate")),
-        ("http://127.0.0.1:1", Some("no certificate")),
-        ("tcp://127.0.0.1:1", None),
-    ] {
-        assert!(
-            Backend::from_config(&iscsi_kind(url, ca), b"token", ClusterContext::placeholder()).is_err(),
-            "{url}"
-        );
-    }
-    let backend = Backend::from_config(
-        &iscsi_kind("http://127.0.0.1:1", None),
-        b"sesame",
-        ClusterContext::placeholder(),
-    );
-    assert!(!format!("{backend:?}").contains("sesame"));
-}
-
 fn volume_check() -> Check {
     let [_, volume, _, _, _] = checks();
     volume
-}
-
-/// The two ports of a switch, and the words that its database has for them.
-fn switch_actions() -> impl Iterator<Item = Action> {
-    cases().into_iter().filter(|(face, _)| *face == DeviceKind::Ovsdb).map(|(_, action)| action)
-}
-
-#[tokio::test]
-async fn what_the_switch_has_not_taken_over_is_not_there() {
-    for action in switch_actions() {
-        let device = Device::start(DeviceKind::Ovsdb, Script::NeverApply).await;
-        let outcome = in_vain(&device, &action).await;
-        let Outcome::Unknown(UnknownReason::NotSeen { last, .. }) = &outcome else { panic!("{outcome:?}") };
-        assert!(last.ends_with("not yet applied by the switch"), "{last}");
-    }
-}
-
-#[tokio::test]
-async fn a_row_that_somebody_else_changed_meanwhile_is_left_alone() {
-    for action in switch_actions() {
-        let device = Device::start(DeviceKind::Ovsdb, Script::ChangedMeanwhile).await;
-        let outcome = run(&device, &action, 7, &AlwaysPermit, PATIENCE).await;
-        assert!(matches!(outcome, Outcome::Refused(Refusal::DeviceRefused(_))), "{outcome:?}");
-    }
-}
-
-#[tokio::test]
-async fn a_switch_is_asked_beforehand_for_its_ports_only() {
-    let device = Device::start(DeviceKind::Ovsdb, Script::Obey).await;
-    let [port, volume, image, snapshot, backup] = checks();
-    assert_eq!(found(&device, &port, PATIENCE).await, Finding::Fine);
-    let gone = SwitchPort { provider: "sw".parse().unwrap(), port: "sw1/9".to_owned() };
-    let absent = Finding::Absent("the switch has no port sw1/9".to_owned());
-    assert_eq!(found(&device, &Check::Port(gone), PATIENCE).await, absent);
-    for asked in [volume, image, snapshot, backup] {
-        assert!(matches!(found(&device, &asked, PATIENCE).await, Finding::Absent(_)), "{asked}");
-    }
-    let finding = found(&Device::gone(DeviceKind::Ovsdb), &port, PATIENCE).await;
-    assert!(matches!(finding, Finding::Inconclusive(_)), "{finding:?}");
-}
-
-#[tokio::test]
-async fn a_port_that_is_not_there_is_named() {
-    let port = "sw1/9".to_owned();
-    let close = Action::ClosePort { node: "n1".parse().unwrap(), provider: "sw".parse().unwrap(), port };
-    let device = Device::start(DeviceKind::Ovsdb, Script::Obey).await;
-    let missing = Refusal::NotConfigured("the switch has no port sw1/9".to_owned());
-    assert_eq!(run(&device, &close, 7, &AlwaysPermit, PATIENCE).await, Outcome::Refused(missing));
-}
-
-#[tokio::test]
-async fn an_answer_without_an_end_is_not_kept() {
-    for action in switch_actions() {
-        let device = Device::start(DeviceKind::Ovsdb, Script::Flood).await;
-        let outcome = run(&device, &action, 7, &AlwaysPermit, PATIENCE).await;
-        assert!(
-            matches!(&outcome, Outcome::Refused(Refusal::Unreachable(why)) if why.contains("longer than")),
-            "{outcome:?}"
-        );
-    }
-}
-
-#[tokio::test]
-async fn nothing_is_opened_into_the_park_vlan_and_keys_are_never_shown() {
-    let kind = ProviderKind::Ovsdb { url: "tcp://127.0.0.1:1".to_owned(), park_vlan: 100, tls: None };
-    let backend = Backend::from_config(&kind, b"sesame", ClusterContext::placeholder()).unwrap();
-    assert!(!format!("{backend:?}").contains("sesame"));
-    let open = actions().remove(3);
-    let outcome =
-        carry_out(&backend, &effect(&open, 7), None, &AlwaysPermit, Instant::now() + PATIENCE).await;
-    let Outcome::Refused(Refusal::NotConfigured(why)) = outcome else { panic!("{outcome:?}") };
-    assert!(why.contains("park VLAN"), "{why}");
-    for url in ["", "127.0.0.1:6640", "http://127.0.0.1:6640", "tcp://127.0.0.1", "ssl://127.0.0.1:6640"] {
-        let kind = ProviderKind::Ovsdb { url: url.to_owned(), park_vlan: 100, tls: None };
-        assert!(Backend::from_config(&kind, b"", ClusterContext::placeholder()).is_err(), "{url}");
-    }
 }

@@ -1,4 +1,4 @@
-//! What differs between the moods of a cloud, beyond the rows that all providers share.
+//! Rows of the contract for clouds only, and what differs between their variants.
 
 use super::*;
 use provisioning::{Initiators, check_against};
@@ -169,4 +169,122 @@ async fn the_configuration_drive_has_the_addresses_on_the_spares_bond() {
         "services": [{ "type": "dns", "address": "192.0.2.3" }],
     });
     assert_eq!(device.asked_for()["configdrive"]["network_data"], expected);
+}
+
+#[tokio::test]
+async fn a_deployment_that_a_cloud_has_lost_is_reported_long_before_the_time_is_over() {
+    let mut actions = cloud_actions().into_iter();
+    let deploys = actions.find(|action| matches!(action, Action::SetBoot { .. })).unwrap();
+    let device = Device::start(CLOUD, Script::Lose).await;
+    let (outcome, ()) = tokio::join!(
+        run(&device, &deploys, 7, &AlwaysPermit, PATIENCE * 10),
+        time_runs_out(|| device.looks_since() > 0)
+    );
+    match outcome {
+        Outcome::Unknown(UnknownReason::NoAnswer { waited }) => {
+            assert!(u128::from(waited.0) < (PATIENCE * 2).as_millis(), "{waited}");
+        }
+        other => panic!("{other:?}"),
+    }
+    assert_eq!(device.changes(), 1, "nothing sends it again by itself");
+}
+
+#[tokio::test]
+async fn a_fenced_node_that_its_cloud_has_noted_as_on_is_switched_off_before_it_is_cleaned() {
+    let mut actions = cloud_actions().into_iter();
+    let cleans = actions.find(|action| matches!(action, Action::Clean { .. })).unwrap();
+    let device = Device::start(CLOUD, Script::ForgotToSwitchOff).await;
+    assert!(is_done(&run(&device, &cleans, 7, &AlwaysPermit, PATIENCE).await));
+}
+
+#[tokio::test]
+async fn a_cloud_takes_nothing_from_anybody_but_the_node() {
+    let device = Device::start(CLOUD, Script::HeldByOther).await;
+    let actions = cloud_actions();
+    let [_, _, attach, vif, snapshot, ..] = actions.as_slice() else { panic!("{actions:?}") };
+    for action in [attach, vif, snapshot] {
+        let outcome = run(&device, action, 7, &AlwaysPermit, PATIENCE).await;
+        let Outcome::Refused(Refusal::HeldByOther(who)) = &outcome else { panic!("{action}: {outcome:?}") };
+        assert!(who.contains(cloud::OTHER), "{who}");
+    }
+    let claimed = Outcome::Refused(Refusal::HeldByOther(format!(
+        "another Ironic user (instance_uuid {})",
+        cloud::OTHER
+    )));
+    for action in [&actions[5], &actions[8]] {
+        assert_eq!(run(&device, action, 7, &AlwaysPermit, PATIENCE).await, claimed, "{action}");
+    }
+    // Nor does a revocation that comes late, when another has the volume.
+    let free = cloud::FREE.parse().unwrap();
+    let revoke =
+        Action::Revoke { node: "n1".parse().unwrap(), provider: "cloud".parse().unwrap(), volume: free };
+    let outcome = run(&device, &revoke, 7, &AlwaysPermit, PATIENCE).await;
+    assert!(matches!(&outcome, Outcome::Refused(Refusal::HeldByOther(_))), "{outcome:?}");
+    assert_eq!(device.changes(), 0);
+}
+
+/// Ironic unbinds what it notes, whoever has it by then.
+#[tokio::test]
+async fn nobody_gets_a_port_that_ironic_still_notes_for_a_locked_node() {
+    let device = Device::start(CLOUD, Script::KeepSessions).await;
+    let vif = cloud_actions().remove(3);
+    let outcome = run(&device, &vif, 7, &AlwaysPermit, PATIENCE).await;
+    let Outcome::Refused(Refusal::DeviceRefused(why)) = &outcome else { panic!("{outcome:?}") };
+    assert!(why.contains(cloud::OTHER) && why.contains("is locked by conductor-1"), "{why}");
+    assert_eq!(device.changes(), 0);
+}
+
+/// Until the new one is there the older ones may be the last.
+#[tokio::test]
+async fn what_a_cloud_could_not_make_is_refused_and_leaves_nothing() {
+    for action in [cloud_actions().remove(4), cloud_actions().remove(6)] {
+        let device = Device::start(CLOUD, Script::Fails).await;
+        let outcome = run(&device, &action, 7, &AlwaysPermit, PATIENCE).await;
+        let Outcome::Refused(Refusal::DeviceRefused(why)) = &outcome else { panic!("{action}: {outcome:?}") };
+        assert!(why.contains("error"), "{why}");
+        let desired = DesiredState::new(&action, Some(cloud::NODE)).unwrap();
+        let state = backend(&device).look(&desired, Instant::now() + PATIENCE).await.unwrap();
+        assert_eq!(state.reading, "", "{action}");
+    }
+}
+
+#[tokio::test]
+async fn a_claim_that_came_too_late_is_refused_and_not_in_the_way() {
+    let (device, claim) = (Device::start(CLOUD, Script::Fails).await, cloud_actions().remove(8));
+    for _ in 0..2 {
+        let why = "it could not be claimed: none of the requested nodes are available".to_owned();
+        let outcome = run(&device, &claim, 7, &AlwaysPermit, PATIENCE).await;
+        assert_eq!(outcome, Outcome::Refused(Refusal::DeviceRefused(why)));
+    }
+    assert_eq!(device.changes(), 2, "the second one was asked for anew");
+}
+
+#[tokio::test]
+async fn a_cloud_says_what_it_has() {
+    let provider = || "cloud".parse::<ProviderId>().unwrap();
+    let free = |node: &str| Check::Free(CloudNode { provider: provider(), node: node.to_owned() });
+    let checks = [
+        Check::Port(SwitchPort { provider: provider(), port: cloud::NIC.to_owned() }),
+        Check::Volume(Volume { provider: provider(), volume: cloud::HELD.parse().unwrap() }),
+        free(cloud::NODE),
+        Check::Boot(Boot { provider: provider(), image: "golden".to_owned() }),
+    ];
+    let device = Device::start(CLOUD, Script::Obey).await;
+    assert_eq!(found(&device, &free(cloud::NODE), PATIENCE).await, Finding::Unclaimed);
+    assert!(is_done(&run(&device, &cloud_actions().remove(8), 7, &AlwaysPermit, PATIENCE).await));
+    for asked in &checks {
+        assert_eq!(found(&device, asked, PATIENCE).await, Finding::Fine, "{asked}");
+    }
+    let used = found(&device, &free(cloud::FENCED), PATIENCE).await;
+    assert_eq!(used, Finding::Faulty("it is Active, in maintenance".to_owned()));
+    let device = Device::start(CLOUD, Script::HasNothing).await;
+    for asked in &checks[..3] {
+        let finding = found(&device, asked, PATIENCE).await;
+        assert!(matches!(finding, Finding::Absent(_)), "{asked}: {finding:?}");
+    }
+    let unknown = Check::Boot(Boot { provider: provider(), image: "silver".to_owned() });
+    assert_eq!(
+        found(&device, &unknown, PATIENCE).await,
+        Finding::Absent("no deployment is called silver; add it to [provider.deployments]".to_owned())
+    );
 }

@@ -1,8 +1,10 @@
 //! The `iscsi` provider against the real tgt: `tgtd`, the real `ha-storage` over HTTPS, and initiators that log in and write.
 
+mod daemon;
 mod exec_example;
 mod made;
 mod proofs;
+mod snapshots;
 
 use crate::{AlwaysPermit, PATIENCE, done};
 use nix::sys::signal::{Signal, kill};
@@ -37,7 +39,7 @@ const NO_TARGET: &str = "Target not found(515)";
 /// How it refuses who is there with another secret or none.
 const NO_ACCOUNT: &str = "Authentication failure(513)";
 
-/// The shell of `docs/devices/iscsi.md`, which a test below compares.
+/// The shell of `docs/devices/iscsi.md`, which a test in `snapshots` compares.
 const SNAPSHOT_PROGRAM: &str = r#"#!/bin/sh
 [ ! -f "${0%/*}/manners" ] || . "${0%/*}/manners"
 set -eu
@@ -365,6 +367,11 @@ fn snapshot(failover: u64) -> Action {
     Action::Snapshot { node, provider, volume: "v1".parse().unwrap(), name, keep: 2 }
 }
 
+fn backup(number: u64) -> Action {
+    let Action::Snapshot { node, provider, volume, .. } = snapshot(0) else { unreachable!("it is one") };
+    Action::Snapshot { node, provider, volume, name: SnapshotName::Backup(BackupId(number)), keep: 2 }
+}
+
 async fn ask(backend: &Backend, volume: &str) -> Finding {
     let volume = Volume { provider: "stor".parse().unwrap(), volume: volume.parse().unwrap() };
     check(backend, &Check::Volume(volume), Instant::now() + PATIENCE).await
@@ -546,231 +553,4 @@ async fn what_somebody_else_lets_in_is_put_out() {
     assert!(matches!(unknown, Outcome::Refused(Refusal::Unreachable(_))), "{unknown:?}");
     host.tgtadm(&["--mode", "target", "--op", "delete", "--tid", "99"]).unwrap();
     done(host.carry(&revoke(), N1, 8).await);
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn only_the_right_authority_and_token_will_do() {
-    let host = Host::start();
-    assert_eq!(host.asked().await, Finding::Fine);
-    assert_eq!(ask(&host.backend(), "v9").await, Finding::Absent("there is no volume v9".to_owned()));
-    let other = rcgen::generate_simple_self_signed(vec![host.api.ip().to_string()]).unwrap().cert.pem();
-    for backend in [host.backend_with(&other, TOKEN), host.backend_with(&host.ca, "wrong")] {
-        assert!(matches!(ask(&backend, "v1").await, Finding::Inconclusive(_)));
-    }
-    let unknown = host.carry(&attach(), "iqn.2026-01.lab:n9", 5).await;
-    let Outcome::Refused(Refusal::DeviceRefused(why)) = unknown else { panic!("{unknown:?}") };
-    assert!(why.contains("not a configured [[initiator]]"), "{why}");
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn the_daemon_ends_politely_and_says_beforehand_what_is_wrong() {
-    let mut host = Host::start();
-    done(host.carry(&attach(), N1, 5).await);
-    let mut daemon = host.daemon.take().unwrap();
-    daemon.signal(Signal::SIGTERM);
-    assert!(daemon.0.wait().unwrap().success());
-    assert_eq!(host.login_node("n1"), Ok(()), "tgt keeps what it has");
-    let checked = |host: &Host| {
-        let output = host.ha_storage().arg("check").output().unwrap();
-        String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
-    };
-    assert_eq!(checked(&host), "1 volumes, 3 initiators; tgtd is running with 2 targets\n");
-    host.tgtd = None;
-    assert!(checked(&host).contains("cannot query tgtd"), "{}", checked(&host));
-    fs::set_permissions(host.path("chap-n1"), fs::Permissions::from_mode(0o644)).unwrap();
-    assert!(
-        checked(&host).contains("chap-n1: other users can access the file; run `chmod 600`"),
-        "{}",
-        checked(&host)
-    );
-}
-
-#[test]
-fn lines_for_the_journal_have_no_time_stamp() {
-    use std::os::unix::fs::MetadataExt;
-    let mut host = Host::start();
-    host.daemon = None;
-    wait_for("the old listener to close", || std::net::TcpStream::connect(host.api).is_err());
-    let journal = host.log("journal");
-    let stream = journal.metadata().map(|it| format!("{}:{}", it.dev(), it.ino())).unwrap();
-    let _daemon = Process(host.ha_storage().env("JOURNAL_STREAM", stream).stderr(journal).spawn().unwrap());
-    let logged = || fs::read_to_string(host.path("journal")).unwrap();
-    wait_for("a log line", || logged().contains("INFO"));
-    assert!(logged().lines().any(|line| line.starts_with(" INFO")), "{}", logged());
-}
-
-#[test]
-fn the_example_of_the_help_text_is_a_configuration() {
-    let help = Command::new(env!("CARGO_BIN_EXE_ha-storage")).arg("--help").output().unwrap();
-    let help = String::from_utf8(help.stdout).unwrap();
-    let (_, example) = help.split_once("ha-storage.toml:\n").unwrap();
-    let (example, _) = example.split_once("ha-storage check").unwrap();
-    let file = tempfile::NamedTempFile::new().unwrap();
-    fs::write(&file, example).unwrap();
-    let config = Config::load(file.path()).unwrap();
-    assert_eq!((config.volumes.len(), config.initiators.len()), (1, 1));
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_snapshot_is_made_of_a_volume_that_nobody_has_and_old_ones_of_ours_go() {
-    let host = Host::start_with_snapshots();
-    fs::write(host.path("v1.img@nightly"), "must be unique").unwrap();
-    let (mut old, mut new, mut token) = ("n1", "n2", 10);
-    done(host.carry(&attach(), N1, 1).await);
-    for failover in [3, 9, 12] {
-        let mut writer = host.writer(old);
-        assert_eq!(writer.line(), "1");
-        let held = host.carry(&snapshot(failover), N2, token).await;
-        assert_eq!(held, Outcome::Refused(Refusal::HeldByOther(name_of(old))));
-        done(host.carry(&revoke(), &name_of(old), token).await);
-        let reading = done(host.carry(&snapshot(failover), N2, token + 1).await);
-        assert!(reading.ends_with(&format!("ha-f{failover}, token i{}", token + 1)), "{reading}");
-        let kept = fs::read(host.path(&format!("v1.img@ha-f{failover}"))).unwrap();
-        assert!(kept == fs::read(host.path("v1.img")).unwrap(), "all that was written is in it");
-        done(host.carry(&attach(), &name_of(new), token + 2).await);
-        drop(writer);
-        (old, new, token) = (new, old, token + 10);
-    }
-    assert_eq!(host.snapshots(), ["ha-f12", "ha-f9", "nightly"]);
-    // A leader that was replaced comes late, and would keep a volume that is in use.
-    let late = host.carry(&snapshot(4), N2, 20).await;
-    assert_eq!(late, Outcome::Refused(Refusal::TokenTooOld { ours: LogIndex(20), newest: LogIndex(32) }));
-    assert_eq!(host.snapshots(), ["ha-f12", "ha-f9", "nightly"]);
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_snapshot_that_fails_or_hangs_leaves_nothing_and_holds_nothing_up() {
-    let host = Host::start_with_snapshots();
-    host.snapshots_first("[ $1 != create ] || { echo 'no space in the pool' >&2; exit 1; }");
-    let Outcome::Refused(Refusal::DeviceRefused(why)) = host.carry(&snapshot(3), N2, 2).await else {
-        panic!()
-    };
-    assert!(why.contains("no space in the pool"), "{why}");
-    // It has made something before it failed.
-    host.snapshots_first("[ $1 != create ] || { echo torn >\"$3@$4\"; exit 1; }");
-    let torn = host.carry(&snapshot(3), N2, 3).await;
-    assert!(matches!(torn, Outcome::Refused(Refusal::DeviceRefused(_))), "{torn:?}");
-    // It says that it has, and has not.
-    host.snapshots_first("[ $1 != create ] || exit 0");
-    let lied = host.carry(&snapshot(3), N2, 4).await;
-    assert!(
-        matches!(&lied, Outcome::Refused(Refusal::DeviceRefused(why)) if why.contains("does not list the snapshot"))
-    );
-    assert_eq!(host.snapshots(), [""; 0]);
-    host.snapshots_first("[ $1 != create ] || { echo $$ >\"${0%/*}/pid\"; sleep 3600; }");
-    let slow = host.carry_for(&snapshot(3), N2, 5, Duration::from_secs(2)).await;
-    assert!(
-        matches!(slow, Outcome::Unknown(UnknownReason::NoAnswer { .. } | UnknownReason::NotSeen { .. })),
-        "{slow:?}"
-    );
-    done(host.carry(&attach(), N2, 6).await);
-    assert_eq!(host.login_node("n2"), Ok(()));
-    let pid = fs::read_to_string(host.programs.as_ref().unwrap().path().join("pid")).unwrap();
-    wait_for("the program ends once nobody waits for it", || {
-        !Path::new(&format!("/proc/{}", pid.trim())).exists()
-    });
-    assert_eq!(host.snapshots(), [""; 0]);
-}
-
-/// The program is slower than the policy lets the spare wait: what it makes is no still volume's.
-#[tokio::test(flavor = "multi_thread")]
-async fn what_was_made_while_the_volume_was_given_on_is_deleted_again() {
-    let host = Host::start_with_snapshots();
-    let programs = host.programs.as_ref().unwrap().path().to_owned();
-    host.snapshots_first(
-        "[ $1 != create ] || { mkfifo \"${0%/*}/go\"; : >\"${0%/*}/began\"; read -r _ <\"${0%/*}/go\" || :; }",
-    );
-    let keep = async { host.carry(&snapshot(3), N2, 5).await };
-    let give = async {
-        while !programs.join("began").exists() {
-            tokio::task::yield_now().await;
-        }
-        done(host.carry(&attach(), N2, 6).await);
-        fs::write(programs.join("go"), "\n").unwrap();
-    };
-    let (kept, ()) = tokio::join!(keep, give);
-    assert_eq!(kept, Outcome::Refused(Refusal::TokenTooOld { ours: LogIndex(5), newest: LogIndex(6) }));
-    assert_eq!(host.snapshots(), [""; 0]);
-}
-
-fn backup(number: u64) -> Action {
-    let Action::Snapshot { node, provider, volume, .. } = snapshot(0) else { unreachable!("it is one") };
-    Action::Snapshot { node, provider, volume, name: SnapshotName::Backup(BackupId(number)), keep: 2 }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_volume_in_use_is_backed_up_only_where_the_program_can() {
-    let asked = Check::Backup(Volume { provider: "stor".parse().unwrap(), volume: "v1".parse().unwrap() });
-    let ask = async |host: &Host| check(&host.backend(), &asked, Instant::now() + PATIENCE).await;
-    let host = Host::start_with_snapshots();
-    let finding = ask(&host).await;
-    assert!(matches!(&finding, Finding::Absent(why) if why.contains("snapshot_in_use")), "{finding:?}");
-    done(host.carry(&attach(), N1, 1).await);
-    let Outcome::Refused(Refusal::DeviceRefused(why)) = host.carry(&backup(5), N1, 5).await else { panic!() };
-    assert!(why.contains(N1) && why.contains("snapshot_in_use"), "{why}");
-    drop(host);
-
-    let host = Host::start_with_snapshots_and("snapshot_in_use = true");
-    assert_eq!(ask(&host).await, Finding::Fine);
-    done(host.carry(&snapshot(3), N2, 1).await);
-    done(host.carry(&attach(), N1, 2).await);
-    for number in [5, 6, 7] {
-        done(host.carry(&backup(number), N1, number).await);
-    }
-    assert_eq!(host.snapshots(), ["ha-b6", "ha-b7", "ha-f3"], "the kinds do not push each other out");
-    assert!(matches!(host.carry(&snapshot(8), N2, 8).await, Outcome::Refused(Refusal::HeldByOther(_))));
-
-    // A failover begins while the program is at it: nothing of it waits, nor does the snapshot that it wants itself.
-    let programs = host.programs.as_ref().unwrap().path().to_owned();
-    host.snapshots_first(
-        "case $1$4 in createha-b*) mkfifo \"${0%/*}/go\"; : >\"${0%/*}/began\"; read -r _ <\"${0%/*}/go\" || :;; esac",
-    );
-    let keep = async { host.carry(&backup(9), N1, 9).await };
-    let fail_over = async {
-        while !programs.join("began").exists() {
-            tokio::task::yield_now().await;
-        }
-        done(host.carry(&revoke(), N1, 10).await);
-        done(host.carry(&snapshot(10), N2, 11).await);
-        done(host.carry(&attach(), N2, 12).await);
-        fs::write(programs.join("go"), "\n").unwrap();
-    };
-    let (kept, ()) = tokio::join!(keep, fail_over);
-    done(kept);
-    assert_eq!(host.snapshots(), ["ha-b7", "ha-b9", "ha-f10", "ha-f3"]);
-    // One that comes late does nothing.
-    let late = host.carry(&backup(8), N1, 8).await;
-    assert_eq!(late, Outcome::Refused(Refusal::TokenTooOld { ours: LogIndex(8), newest: LogIndex(12) }));
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn whether_snapshots_can_be_made_is_said_beforehand() {
-    let host = Host::start();
-    let asked = Check::Snapshot(Volume { provider: "stor".parse().unwrap(), volume: "v1".parse().unwrap() });
-    let ask = async |host: &Host| check(&host.backend(), &asked, Instant::now() + PATIENCE).await;
-    let finding = ask(&host).await;
-    assert!(matches!(&finding, Finding::Absent(why) if why.contains("no `snapshot_program`")), "{finding:?}");
-    let refused = host.carry(&snapshot(3), N2, 5).await;
-    let Outcome::Refused(Refusal::NotConfigured(why)) = refused else { panic!("{refused:?}") };
-    assert!(why.contains("no `snapshot_program`"), "{why}");
-    drop(host);
-    let host = Host::start_with_snapshots();
-    assert_eq!(ask(&host).await, Finding::Fine);
-    let checked = || {
-        let output = host.ha_storage().arg("check").output().unwrap();
-        String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
-    };
-    fs::write(host.path("v1.img@ha-f7"), "").unwrap();
-    assert!(checked().ends_with("works and lists 1 snapshots made by ha-storage\n"), "{}", checked());
-    host.snapshots_first("echo 'no such pool' >&2; exit 1");
-    assert!(checked().contains("no such pool"), "{}", checked());
-    let finding = ask(&host).await;
-    assert!(matches!(&finding, Finding::Inconclusive(why) if why.contains("no such pool")), "{finding:?}");
-}
-
-#[test]
-fn the_snapshot_program_of_the_documentation_is_the_one_that_is_tested() {
-    let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/devices/iscsi.md");
-    let (_, body) = SNAPSHOT_PROGRAM.split_once("manners\"\n").unwrap();
-    assert!(fs::read_to_string(page).unwrap().contains(body));
 }

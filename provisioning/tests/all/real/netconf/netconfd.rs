@@ -4,7 +4,6 @@ use super::*;
 use std::fs;
 use std::process::Stdio;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
 use tempfile::TempDir;
 use test_support::wait::comes_true;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
