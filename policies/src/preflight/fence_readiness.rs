@@ -9,9 +9,10 @@ use crate::preflight::power_need::power_needs;
 use crate::preflight::readiness::{REASONS_MAX, TroubleLookup};
 use crate::state::ClusterState;
 use crate::util::pace::{RateLimit, pause_after};
+use crate::util::periodic::PeriodicChecks;
 use crate::util::schedule::spread;
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use utoipa::ToSchema;
 use vocabulary::*;
@@ -21,7 +22,7 @@ use vocabulary::*;
 const CHECK_EVERY: Millis = Millis(300_000);
 /// The time between checks after a problem was found. After a wrong password, the drivers enforce their own, longer pause.
 const CHECK_AGAIN: Millis = Millis(30_000);
-/// Maximum number of concurrent checks. Lower: dead BMCs hold up the others. Higher: more handshakes at once.
+/// Maximum number of concurrent checks. Lower: dead BMCs delay the others. Higher: more handshakes at once.
 const IN_FLIGHT_MAX: usize = 32;
 /// Maximum number of concurrent checks of nodes with fence agents, each of which is a Python process.
 const AGENTS_IN_FLIGHT_MAX: usize = 2;
@@ -90,8 +91,7 @@ pub(crate) fn unfenceable(
 #[derive(Clone, Debug, Default)]
 pub(crate) struct FenceChecks {
     nodes: BTreeMap<NodeId, FenceCheckEntry>,
-    queue: BTreeSet<(Mono, NodeId)>,
-    in_flight: BTreeSet<NodeId>,
+    checks: PeriodicChecks<NodeId, IN_FLIGHT_MAX>,
     /// Nodes that have no working fencing level.
     blocked: Vec<NodeId>,
     /// When the nodes' results are next compared; `None` if no result has changed.
@@ -103,7 +103,6 @@ pub(crate) struct FenceChecks {
 #[derive(Clone, Debug)]
 struct FenceCheckEntry {
     node: Arc<Node>,
-    due: Mono,
     progress: CheckProgress,
     /// The devices' raw results, and when they arrived.
     result: (Vec<DeviceCheck>, Mono),
@@ -131,20 +130,19 @@ impl FenceChecks {
     pub(crate) fn sync_inventory(&mut self, state: &ClusterState, now: Mono) {
         self.nodes.retain(|name, FenceCheckEntry { node, .. }| {
             let record = state.nodes.get(name);
-            record.is_some_and(|it| it.node.fencing == node.fencing && it.node.identity == node.identity)
+            let is_unchanged =
+                record.is_some_and(|it| it.node.fencing == node.fencing && it.node.identity == node.identity);
+            if !is_unchanged {
+                self.checks.unschedule(name);
+            }
+            is_unchanged
         });
-        self.queue.retain(|(_, name)| self.nodes.contains_key(name));
+
         for (name, record) in state.nodes.iter().filter(|(_, record)| !record.node.fencing.is_empty()) {
             if !self.nodes.contains_key(name) {
                 let (node, progress) =
                     (Arc::clone(&record.node), CheckProgress::Requested { by_operator: false });
-                let entry = FenceCheckEntry {
-                    node,
-                    due: now,
-                    progress,
-                    result: (vec![], now),
-                    levels: Arc::default(),
-                };
+                let entry = FenceCheckEntry { node, progress, result: (vec![], now), levels: Arc::default() };
                 self.nodes.insert(name.clone(), entry);
                 self.schedule(name, now);
             }
@@ -166,10 +164,9 @@ impl FenceChecks {
 
     /// Reschedules the node's next check. A running check schedules the next one when it ends.
     pub(crate) fn schedule(&mut self, node: &NodeId, at: Mono) {
-        let Some(entry) = self.nodes.get_mut(node).filter(|_| !self.in_flight.contains(node)) else { return };
-        self.queue.remove(&(entry.due, node.clone()));
-        entry.due = at;
-        self.queue.insert((at, node.clone()));
+        if self.nodes.contains_key(node) && !self.checks.in_flight().contains(node) {
+            self.checks.schedule(node, at);
+        }
     }
 
     /// The checks to begin, each with whether an operator asked for it.
@@ -177,16 +174,17 @@ impl FenceChecks {
         if self.compare_at.take_if(|at| *at <= now).is_some() {
             self.compare(state);
         }
+
         let mut due = vec![];
-        let free = IN_FLIGHT_MAX.saturating_sub(self.in_flight.len()).min(self.rate.available(now));
-        while due.len() < free && self.queue.first().is_some_and(|(at, _)| *at <= now) {
-            let Some((_, node)) = self.queue.pop_first() else { break };
-            let has_agents = |node: &&NodeId| self.nodes.get(*node).is_some_and(FenceCheckEntry::has_agents);
-            if has_agents(&&node) && self.in_flight.iter().filter(has_agents).count() >= AGENTS_IN_FLIGHT_MAX
-            {
+        let room = self.checks.room().min(self.rate.available(now));
+        while due.len() < room {
+            let Some((_, node)) = self.checks.due(now).next().cloned() else { break };
+            self.checks.unschedule(&node);
+            if self.has_agents(&node) && self.agents_in_flight() >= AGENTS_IN_FLIGHT_MAX {
                 self.schedule(&node, now + COMPARE_EVERY);
                 continue;
             }
+
             let Some(entry) = self.nodes.get_mut(&node) else { continue };
             let by_operator = entry.progress == CheckProgress::Requested { by_operator: true };
             // Postpone the check: a failover needs exclusive use of the BMC.
@@ -194,29 +192,41 @@ impl FenceChecks {
                 self.schedule(&node, now + CHECK_AGAIN);
                 continue;
             }
+
             if entry.progress != CheckProgress::Done {
                 entry.progress = CheckProgress::Running;
             }
-            self.in_flight.insert(node.clone());
+            self.checks.begin(&node);
             due.push((node, by_operator));
         }
+
         self.rate.record(due.len());
         due
     }
 
+    fn has_agents(&self, node: &NodeId) -> bool {
+        self.nodes.get(node).is_some_and(FenceCheckEntry::has_agents)
+    }
+
+    fn agents_in_flight(&self) -> usize {
+        self.checks.in_flight().iter().filter(|node| self.has_agents(node)).count()
+    }
+
     pub(crate) fn record_result(&mut self, node: &NodeId, levels: Vec<DeviceCheck>, now: Mono) {
-        let (true, Some(entry)) = (self.in_flight.remove(node), self.nodes.get_mut(node)) else { return };
+        let (Some(_), Some(entry)) = (self.checks.end(node), self.nodes.get_mut(node)) else { return };
         match entry.progress {
             // Repeat the check: it began before the configuration changed, or before the operator's request.
             CheckProgress::Requested { .. } => return self.schedule(node, Mono(0)),
             CheckProgress::Running => entry.progress = CheckProgress::AwaitingComparison,
             CheckProgress::AwaitingComparison | CheckProgress::Done => {}
         }
+
         let is_new = entry.progress == CheckProgress::AwaitingComparison || entry.result.0 != levels;
         let is_fine = levels.iter().all(|level| level.findings.is_empty());
         // Fence agents cannot detect a wrong password, so they do not back off. If their findings are unchanged, use the normal interval.
         let is_same = entry.result.0.iter().map(|it| &it.findings).eq(levels.iter().map(|it| &it.findings));
-        let rests = is_fine || entry.has_agents() && is_same;
+        let rests = is_fine || (entry.has_agents() && is_same);
+
         entry.result = (levels, now);
         if is_new {
             self.compare_soon(now);

@@ -13,6 +13,7 @@ pub(crate) use blocklists::blocklist_check;
 use crate::model::{Subject, Waiting};
 use crate::state::{ClusterState, InstanceRecord, NodeState};
 use crate::util::pace::{RateLimit, pause_after};
+use crate::util::periodic::PeriodicChecks;
 use crate::util::schedule::spread;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -208,8 +209,34 @@ pub(crate) struct Checks {
 struct CheckQueue {
     /// The provider's configuration. If it changes, all checks are repeated.
     kind: ProviderKind,
-    due: BTreeSet<(Mono, Arc<Check>)>,
-    in_flight: BTreeSet<Arc<Check>>,
+    checks: PeriodicChecks<Arc<Check>, CHECKS_IN_FLIGHT_MAX>,
+}
+
+impl CheckQueue {
+    /// The due time of the check that has waited longest.
+    fn due_since(&self, now: Mono) -> Option<Mono> {
+        self.checks.due(now).next().map(|(at, _)| *at)
+    }
+
+    /// Begins up to `max` checks. Those of blocklist entries go first: a fence rests on an entry now, while the other checks only prepare
+    /// a failover. Without `has_entries`, the queue is not searched for any.
+    fn begin(&mut self, now: Mono, max: usize, has_entries: bool) -> Vec<Arc<Check>> {
+        let room = self.checks.room().min(max);
+        let due = || self.checks.due(now).map(|(_, check)| check);
+        let is_entry = |check: &Check| matches!(check, Check::Blocked(_));
+
+        let mut begun = vec![];
+        if has_entries {
+            begun.extend(due().filter(|it| is_entry(it)).take(room).cloned());
+        }
+        let others_max = room - begun.len();
+        begun.extend(due().filter(|it| !is_entry(it)).take(others_max).cloned());
+
+        for check in &begun {
+            self.checks.begin(check);
+        }
+        begun
+    }
 }
 
 #[derive(Clone, Debug, Default)]
@@ -244,27 +271,27 @@ impl Checks {
             let checks = needs(&record.instance).chain(optional_checks(state, record));
             checks.for_each(|check| want(check, Subject::Instance(name.clone())));
         }
+
         self.queues.retain(|name, queue| state.providers.get(name).is_some_and(|it| it.kind == queue.kind));
         let unchanged: BTreeSet<ProviderId> = self.queues.keys().cloned().collect();
         for (name, provider) in &state.providers {
-            let (due, in_flight) = (BTreeSet::new(), BTreeSet::new());
-            let new = || CheckQueue { kind: provider.kind.clone(), due, in_flight };
+            let new = || CheckQueue { kind: provider.kind.clone(), checks: PeriodicChecks::default() };
             self.queues.entry(name.clone()).or_insert_with(new);
         }
         for queue in self.queues.values_mut() {
-            queue.due.retain(|(_, check)| wanted.contains_key(check));
-            queue.in_flight.retain(|check| wanted.contains_key(check));
+            queue.checks.retain(|check| wanted.contains_key(check));
         }
+
         for (check, object) in &mut wanted {
-            match self.objects.get_mut(check).filter(|_| unchanged.contains(check.provider())) {
-                Some(known) => object.latest = known.latest.take(),
-                None => {
-                    if let Some(queue) = self.queues.get_mut(check.provider()) {
-                        queue.due.insert((now, Arc::clone(check)));
-                    }
-                }
+            if unchanged.contains(check.provider())
+                && let Some(known) = self.objects.get_mut(check)
+            {
+                object.latest = known.latest.take();
+            } else if let Some(queue) = self.queues.get_mut(check.provider()) {
+                queue.checks.schedule(check, now);
             }
         }
+
         self.troubled.retain(|check| wanted.get(check).is_some_and(|object| object.latest.is_some()));
         self.unclaimed.retain(|check| self.troubled.contains(check));
         self.blocklists = wanted.keys().filter(|it| matches!(***it, Check::Blocked(_))).cloned().collect();
@@ -284,8 +311,7 @@ impl Checks {
         self.unclaimed.remove(check);
         self.blocklists.remove(check);
         if let Some(queue) = self.queues.get_mut(check.provider()) {
-            queue.in_flight.remove(check);
-            queue.due.retain(|(_, other)| **other != *check);
+            queue.checks.remove(check);
         }
     }
 
@@ -316,26 +342,21 @@ impl Checks {
 
     /// Makes the check due at once, unless it is in flight.
     pub(crate) fn make_due(&mut self, check: &Check, now: Mono) {
-        let Some(queue) = self.queues.get_mut(check.provider()) else { return };
-        if let Some(due) = queue.due.iter().find(|(_, other)| **other == *check).cloned() {
-            queue.due.remove(&due);
-            queue.due.insert((now, due.1));
+        if let Some(queue) = self.queues.get_mut(check.provider()) {
+            queue.checks.reschedule(check, now);
         }
     }
 
     /// Makes all checks at the provider due at once, ahead of those at other providers.
     pub(crate) fn recheck_provider(&mut self, provider: &ProviderId) {
         if let Some(queue) = self.queues.get_mut(provider) {
-            queue.due =
-                std::mem::take(&mut queue.due).into_iter().map(|(_, check)| (Mono(0), check)).collect();
+            queue.checks.reschedule_all(Mono(0));
         }
     }
 
     /// The number of checks that are due or in flight, for each provider that has any.
     pub(crate) fn pending(&self, now: Mono) -> BTreeMap<ProviderId, usize> {
-        let count = |queue: &CheckQueue| {
-            queue.in_flight.len() + queue.due.iter().take_while(|(at, _)| *at <= now).count()
-        };
+        let count = |queue: &CheckQueue| queue.checks.in_flight().len() + queue.checks.due(now).count();
         self.queues
             .iter()
             .map(|(name, queue)| (name.clone(), count(queue)))
@@ -349,27 +370,15 @@ impl Checks {
         if available == 0 {
             return due;
         }
-        let due_since = |queue: &CheckQueue| queue.due.first().map(|(at, _)| *at).filter(|at| *at <= now);
-        let mut queues = Vec::from_iter(self.queues.values_mut().filter(|it| due_since(it).is_some()));
+
+        let mut queues = Vec::from_iter(self.queues.values_mut().filter(|it| it.due_since(now).is_some()));
         if queues.len() * CHECKS_IN_FLIGHT_MAX > available {
-            queues.sort_by_key(|queue| due_since(queue));
+            queues.sort_by_key(|queue| queue.due_since(now));
         }
+
         for queue in queues {
-            let free = CHECKS_IN_FLIGHT_MAX.saturating_sub(queue.in_flight.len()).min(available - due.len());
-            let waiting = queue.due.iter().take_while(|(at, _)| *at <= now);
-
-            // A fence rests on a blocklist entry now; the other checks only prepare a failover.
-            let is_entry = |(_, check): &&(Mono, Arc<Check>)| matches!(**check, Check::Blocked(_));
-            let has_entries = free > 0 && !self.blocklists.is_empty();
-            let entries = has_entries.then(|| waiting.clone().filter(is_entry)).into_iter().flatten();
-            let next = entries.chain(waiting.filter(|it| !is_entry(it))).take(free);
-
-            let next: Vec<(Mono, Arc<Check>)> = next.cloned().collect();
-            for entry in next {
-                queue.due.remove(&entry);
-                due.push(Check::clone(&entry.1));
-                queue.in_flight.insert(entry.1);
-            }
+            let begun = queue.begin(now, available - due.len(), !self.blocklists.is_empty());
+            due.extend(begun.iter().map(|check| Check::clone(check)));
         }
         self.rate.record(due.len());
         due
@@ -378,7 +387,7 @@ impl Checks {
     /// Records a result. An unexpected result is dropped: its object has been reconfigured since the check began.
     pub(crate) fn record_finding(&mut self, check: &Check, finding: Finding, now: Mono) {
         let Some(queue) = self.queues.get_mut(check.provider()) else { return };
-        let (Some(check), Some(object)) = (queue.in_flight.take(check), self.objects.get_mut(check)) else {
+        let (Some(check), Some(object)) = (queue.checks.end(check), self.objects.get_mut(check)) else {
             return;
         };
         let kind = std::mem::discriminant(&finding);
@@ -403,7 +412,7 @@ impl Checks {
         };
         let since = last.map_or(now, |last| last.since);
         object.latest = Some(TimedFinding { finding: clipped(finding), at: now, since });
-        queue.due.insert((now + pause, check));
+        queue.checks.schedule(&check, now + pause);
     }
 
     pub(crate) fn all(&self, now: Mono) -> Vec<CheckResult> {

@@ -6,13 +6,15 @@
 use crate::model::Step;
 use crate::rules::leader_state::{LeaderState, REPORT_AGE_MAX};
 use crate::state::{ClusterState, NodeRecord};
+use crate::util::periodic::{Backoff, PeriodicChecks};
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use vocabulary::*;
 
 /// Interval between outlet readings of one fencing level. Each reading costs a Python process and a login per outlet.
 const READ_EVERY: Millis = Millis(30_000);
-/// Minimum and maximum pause after a failed outlet reading. The pause doubles, because the password may be wrong and devices lock users out.
-const RETRY: (Millis, Millis) = (Millis(10_000), Millis(300_000));
+/// The pause after a failed outlet reading. It doubles, because the password may be wrong and devices lock users out.
+const RETRY: Backoff = Backoff { first: Millis(10_000), max: Millis(300_000) };
 /// Maximum number of fencing levels read concurrently. Higher: the fence agents starve the member of CPU.
 const READINGS_MAX: usize = 4;
 /// A wiring confirmation is dropped if the node is alive this long without an outlet reading, because the device may have been replaced.
@@ -23,6 +25,7 @@ const RENEW_AFTER: Millis = Millis(6 * 3_600_000);
 #[derive(Clone, Debug, Default)]
 pub(crate) struct OutletChecks {
     levels: BTreeMap<(NodeId, usize), OutletCheck>,
+    readings: PeriodicChecks<(NodeId, usize), READINGS_MAX>,
     /// Power-offs that an agent reported as done, and when.
     held: BTreeMap<LogIndex, (Outcome, Mono)>,
     tickets: u64,
@@ -31,7 +34,7 @@ pub(crate) struct OutletChecks {
 #[derive(Clone, Debug)]
 struct OutletCheck {
     device: FenceDevice,
-    due: Mono,
+    /// The pause after the last reading, if that failed.
     retry: Option<Millis>,
     /// The ticket of the reading in flight, and whether the node was alive when it began.
     in_flight: Option<(u64, bool)>,
@@ -59,10 +62,9 @@ fn agent_power_off(state: &ClusterState, token: LogIndex) -> Option<(&NodeRecord
 }
 
 impl OutletCheck {
-    fn new(device: FenceDevice, due: Mono) -> Self {
+    fn new(device: FenceDevice) -> Self {
         OutletCheck {
             device,
-            due,
             retry: None,
             in_flight: None,
             alive_since: None,
@@ -71,41 +73,38 @@ impl OutletCheck {
         }
     }
 
-    fn update_liveness(&mut self, is_alive: bool, committed: Wiring, now: Mono) {
+    /// Returns true if the node has fallen silent or come back.
+    fn update_liveness(&mut self, is_alive: bool, committed: Wiring, now: Mono) -> bool {
         self.uncommitted.take_if(|found| *found == committed);
-        match (is_alive, self.alive_since) {
-            (false, None) => {}
-            (true, None) | (false, Some(_)) => {
-                (self.alive_since, self.suspected) = (is_alive.then_some(now), None);
-                // Read these outlets before all others: the verdict needs a silent node's power state, and a drill runs a spare only
-                // briefly.
-                if self.retry.is_none() {
-                    self.due = Mono(0);
-                }
-            }
-            (true, Some(since)) => {
-                if now.since(since) > UNREAD_MAX && matches!(committed, Wiring::Confirmed { .. }) {
-                    self.uncommitted.get_or_insert(Wiring::Unconfirmed);
-                }
-            }
+
+        if is_alive != self.alive_since.is_some() {
+            (self.alive_since, self.suspected) = (is_alive.then_some(now), None);
+            return true;
         }
+
+        let is_unread = self.alive_since.is_some_and(|since| now.since(since) > UNREAD_MAX);
+        if is_unread && matches!(committed, Wiring::Confirmed { .. }) {
+            self.uncommitted.get_or_insert(Wiring::Unconfirmed);
+        }
+        false
     }
 
-    /// Evaluates an outlet reading that began while the node was alive.
-    fn compare(&mut self, outlets: &[Power], committed: Wiring, settle_time: Millis, now: Now) {
+    /// Evaluates an outlet reading that began while the node was alive. A wiring fault is only suspected until a second reading shows it.
+    fn compare(&mut self, outlets: &[Power], committed: Wiring, now: Wall) {
         let suspected = self.suspected.take();
         let Some(outlet) = outlets.iter().position(|power| *power == Power::Off) else {
-            let is_fresh = |at| at <= now.wall && now.wall.since(at) < RENEW_AFTER;
+            let is_fresh = |at| at <= now && now.since(at) < RENEW_AFTER;
             if !matches!(committed, Wiring::Confirmed { at } if is_fresh(at)) {
-                self.uncommitted = Some(Wiring::Confirmed { at: now.wall });
+                self.uncommitted = Some(Wiring::Confirmed { at: now });
             }
             return;
         };
+
         let seen = if outlets.contains(&Power::On) { Wiring::OutletOff { outlet } } else { Wiring::Wrong };
         if suspected == Some(seen) {
             self.uncommitted = Some(seen);
         } else if seen != committed && self.alive_since.is_some() {
-            (self.suspected, self.due) = (Some(seen), now.mono + settle_time);
+            self.suspected = Some(seen);
         }
     }
 
@@ -124,9 +123,14 @@ impl OutletChecks {
         let changed = known.filter(|((_, level), check)| devices.get(*level) != Some(&check.device));
         for key in changed.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
             self.levels.remove(&key);
+            self.readings.remove(&key);
         }
+
         for (level, device) in devices.iter().enumerate().filter(|(_, it)| it.is_agent()) {
-            self.levels.entry((node.clone(), level)).or_insert_with(|| OutletCheck::new(device.clone(), now));
+            if let Entry::Vacant(entry) = self.levels.entry((node.clone(), level)) {
+                self.readings.schedule(entry.key(), now);
+                entry.insert(OutletCheck::new(device.clone()));
+            }
         }
     }
 
@@ -141,32 +145,48 @@ impl OutletChecks {
         leader_state: &LeaderState,
         now: Mono,
     ) -> Vec<Step> {
-        let step = |((node, level), check): (&(NodeId, usize), &mut OutletCheck)| {
-            check.update_liveness(
-                leader_state.is_seen(node, now),
-                state.nodes.get(node)?.wiring(*level),
-                now,
-            );
-            let (wiring, device) = (check.uncommitted?, Box::new(check.device.clone()));
-            Some(Step::Wired { node: node.clone(), level: *level, device, wiring })
-        };
-        self.levels.iter_mut().filter_map(step).collect()
+        let mut steps = vec![];
+        for (key, check) in &mut self.levels {
+            let (node, level) = key;
+            let Some(record) = state.nodes.get(node) else { continue };
+
+            let has_changed =
+                check.update_liveness(leader_state.is_seen(node, now), record.wiring(*level), now);
+            // Read these outlets before all others: the verdict needs a silent node's power state, and a drill runs a spare only briefly.
+            if has_changed && check.retry.is_none() {
+                self.readings.schedule(key, Mono(0));
+            }
+
+            if let Some(wiring) = check.uncommitted {
+                let device = Box::new(check.device.clone());
+                steps.push(Step::Wired { node: node.clone(), level: *level, device, wiring });
+            }
+        }
+        steps
     }
 
     /// The fencing level to read next, with a ticket that identifies the response.
     pub(crate) fn due(&mut self, now: Mono) -> Option<(NodeId, usize, u64)> {
-        let busy: Vec<&OutletCheck> =
-            self.levels.values().filter(|check| check.in_flight.is_some()).collect();
-        let waiting = self.levels.iter().filter(|((_, level), check)| {
-            // The first fencing level is read even while the node is silent, because it also shows whether a spare or a fenced node is off.
-            let is_wanted = (*level == 0 || check.alive_since.is_some()) && now >= check.due;
-            is_wanted && busy.len() < READINGS_MAX && !busy.iter().any(|other| check.shares_a_device(other))
-        });
-        let key = waiting.min_by_key(|(_, check)| check.due)?.0.clone();
+        if self.readings.room() == 0 {
+            return None;
+        }
+        let key = self.readings.due(now).map(|(_, key)| key).find(|key| self.may_read(key))?.clone();
         let check = self.levels.get_mut(&key)?;
+
         self.tickets += 1;
-        (check.in_flight, check.due) = (Some((self.tickets, check.alive_since.is_some())), now + READ_EVERY);
+        check.in_flight = Some((self.tickets, check.alive_since.is_some()));
+        self.readings.begin(&key);
+        self.readings.schedule(&key, now + READ_EVERY);
         Some((key.0, key.1, self.tickets))
+    }
+
+    fn may_read(&self, key: &(NodeId, usize)) -> bool {
+        let Some(check) = self.levels.get(key) else { return false };
+        let mut busy = self.readings.in_flight().iter().filter_map(|other| self.levels.get(other));
+
+        // The first fencing level is read even while the node is silent, because it also shows whether a spare or a fenced node is off.
+        let is_wanted = key.1 == 0 || check.alive_since.is_some();
+        is_wanted && !busy.any(|other| check.shares_a_device(other))
     }
 
     /// Records an outlet reading; a reading that lacks an outlet counts as failed. Returns the node if the reading was of its first fencing
@@ -179,8 +199,11 @@ impl OutletChecks {
         now: Now,
     ) -> Option<NodeId> {
         let is_it = |check: &OutletCheck| check.in_flight.is_some_and(|(pending, _)| pending == ticket);
-        let ((node, level), check) = self.levels.iter_mut().find(|(_, check)| is_it(check))?;
+        let (key, check) = self.levels.iter_mut().find(|(_, check)| is_it(check))?;
         let (_, was_alive) = check.in_flight.take()?;
+        self.readings.end(key);
+
+        let (node, level) = key;
         let record = state.nodes.get(node)?;
         if let Some(outlets) = outlets.filter(|outlets| outlets.len() == check.device.agents().len()) {
             (check.retry, check.alive_since) = (None, check.alive_since.map(|_| now.mono));
@@ -188,12 +211,17 @@ impl OutletChecks {
             // Wiring that is known to be wrong is checked again only in maintenance: a wrong outlet does not become right because somebody
             // switches it on.
             if was_alive && (known != Wiring::Wrong || record.maintenance.is_some()) {
-                check.compare(outlets, known, settle_time(state, node), now);
+                check.compare(outlets, known, now.wall);
+                if check.suspected.is_some() {
+                    self.readings.schedule(key, now.mono + settle_time(state, node));
+                }
             }
         } else {
-            let pause = check.retry.map_or(RETRY.0, |last| Millis(last.0 * 2).min(RETRY.1));
-            (check.retry, check.due) = (Some(pause), now.mono + pause);
+            let pause = RETRY.after(check.retry);
+            check.retry = Some(pause);
+            self.readings.schedule(key, now.mono + pause);
         }
+
         (*level == 0).then(|| node.clone())
     }
 
@@ -270,6 +298,7 @@ impl OutletChecks {
     /// Called when this member is not the leader. Returns the held-back power-offs, each with its outcome set to unknown.
     pub(crate) fn abandon(&mut self) -> Vec<(LogIndex, Outcome)> {
         self.levels.clear();
+        self.readings = PeriodicChecks::default();
         let held = std::mem::take(&mut self.held).into_keys();
         held.map(|token| (token, Outcome::Unknown(UnknownReason::LeadershipEnded))).collect()
     }

@@ -3,6 +3,7 @@
 pub mod flatten;
 pub(crate) mod invariant;
 pub(crate) mod pace;
+pub mod periodic;
 pub mod records;
 pub mod schedule;
 pub mod text;

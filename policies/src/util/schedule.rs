@@ -1,6 +1,8 @@
-//! One deadline for each node, sorted by time, so that looking for due nodes costs nothing while none is due.
+//! One deadline for each key, sorted by time, so that looking for due keys costs nothing while none is due.
 
+use std::borrow::Borrow;
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 use vocabulary::{Millis, Mono, NodeId};
 
 /// A duration between 0.5 and 1.5 times `mean`, determined by `name`.
@@ -12,50 +14,78 @@ pub(crate) fn spread(name: &str, mean: Millis) -> Millis {
     Millis(mean.0 / 2 + hash % mean.0)
 }
 
-#[derive(Clone, Default)]
-pub struct Schedule {
-    by_node: BTreeMap<NodeId, Mono>,
-    by_time: BTreeSet<(Mono, NodeId)>,
+#[derive(Clone)]
+pub struct Schedule<Key = NodeId, Time = Mono> {
+    by_key: BTreeMap<Key, Time>,
+    by_time: BTreeSet<(Time, Key)>,
 }
 
-impl std::fmt::Debug for Schedule {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        self.by_node.fmt(f)
+impl<Key, Time> Default for Schedule<Key, Time> {
+    fn default() -> Self {
+        Schedule { by_key: BTreeMap::new(), by_time: BTreeSet::new() }
     }
 }
 
-impl Schedule {
-    /// Replaces the node's deadline; `None` removes it.
-    pub fn set(&mut self, node: &NodeId, at: Option<Mono>) {
-        let old = match at {
-            Some(at) => self.by_node.insert(node.clone(), at),
-            None => self.by_node.remove(node),
-        };
-        if let Some(old) = old {
-            self.by_time.remove(&(old, node.clone()));
+impl<Key: fmt::Debug, Time: fmt::Debug> fmt::Debug for Schedule<Key, Time> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.by_key.fmt(f)
+    }
+}
+
+impl<Key: Ord + Clone, Time: Ord + Copy> Schedule<Key, Time> {
+    /// Replaces the key's deadline; `None` removes it.
+    pub fn set(&mut self, key: &Key, at: Option<Time>) {
+        self.remove(key);
+
+        if let Some(at) = at {
+            self.by_key.insert(key.clone(), at);
+            self.by_time.insert((at, key.clone()));
         }
-        self.by_time.extend(at.map(|at| (at, node.clone())));
     }
 
-    pub fn contains(&self, node: &NodeId) -> bool {
-        self.by_node.contains_key(node)
+    /// Removes the key's deadline. Returns the key if it had one.
+    pub(crate) fn remove<Borrowed: Ord>(&mut self, key: &Borrowed) -> Option<Key>
+    where
+        Key: Borrow<Borrowed>,
+    {
+        let (key, at) = self.by_key.remove_entry(key)?;
+        self.by_time.take(&(at, key)).map(|(_, key)| key)
     }
 
-    /// Removes the nodes that are due, and returns them in the order of their names.
-    pub fn take_due(&mut self, now: Mono) -> Vec<NodeId> {
+    pub(crate) fn retain(&mut self, is_wanted: impl Fn(&Key) -> bool) {
+        self.by_key.retain(|key, _| is_wanted(key));
+        self.by_time.retain(|(_, key)| is_wanted(key));
+    }
+
+    pub fn contains(&self, key: &Key) -> bool {
+        self.by_key.contains_key(key)
+    }
+
+    pub(crate) fn keys(&self) -> impl Iterator<Item = &Key> {
+        self.by_key.keys()
+    }
+
+    /// The deadlines that have passed, earliest first. Equal ones come in the order of their keys.
+    pub(crate) fn due(&self, now: Time) -> impl Iterator<Item = &(Time, Key)> {
+        self.by_time.iter().take_while(move |(at, _)| *at <= now)
+    }
+
+    /// Removes the keys that are due, and returns them in their own order.
+    pub fn take_due(&mut self, now: Time) -> Vec<Key> {
         self.take_first_due(now, usize::MAX)
     }
 
-    /// Like `take_due`, but only the `max` nodes that have waited longest.
-    pub fn take_first_due(&mut self, now: Mono, max: usize) -> Vec<NodeId> {
+    /// Like `take_due`, but only the `max` keys that have waited longest.
+    pub fn take_first_due(&mut self, now: Time, max: usize) -> Vec<Key> {
         let mut due = vec![];
         while due.len() < max
             && self.by_time.first().is_some_and(|(at, _)| *at <= now)
-            && let Some((_, node)) = self.by_time.pop_first()
+            && let Some((_, key)) = self.by_time.pop_first()
         {
-            self.by_node.remove(&node);
-            due.push(node);
+            self.by_key.remove(&key);
+            due.push(key);
         }
+
         due.sort();
         due
     }

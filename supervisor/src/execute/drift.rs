@@ -3,31 +3,37 @@
 //! The supervisor is not notified when someone deploys or rewires a node through its cloud, yet the next failover relies on the
 //! inventory. This module never changes the inventory, and backs off from a failing cloud.
 
-use policies::{ClusterState, Differences, ProviderCapability, ProviderId};
+use policies::util::periodic::{Backoff, PeriodicChecks};
+use policies::{ClusterState, Differences, Millis, ProviderCapability, ProviderId};
 use provisioning::inventory::{CloudInventory, SpareRule, survey};
 use raft_store::Store;
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::time::Duration;
 use tokio::time::Instant;
 
 /// Interval between two scans of a cloud. Scanning 1,000 nodes loads Ironic's database for a few seconds, and manual changes happen a
 /// few times a day. Lower: needless load. Higher: a failover is more likely to use stale data.
-const SCAN_EVERY: Duration = Duration::from_secs(300);
+const SCAN_EVERY: Millis = Millis(300_000);
 /// Delay of a new leader's first scan, so that the scan does not compete with failovers for the network and the cloud.
 const FIRST_AFTER: Duration = Duration::from_secs(30);
-/// Maximum backoff; the pause doubles after each failure. A cloud that stays down is queried once an hour.
-const PAUSE_MAX: Duration = Duration::from_secs(3600);
+/// The pause after a failed scan. A cloud that stays down is queried once an hour.
+const RETRY: Backoff = Backoff { first: Millis(2 * SCAN_EVERY.0), max: Millis(3_600_000) };
 /// Time limit for one scan. Nothing waits for it, and a healthy cloud is faster.
 pub(crate) const SCAN_MAX: Duration = Duration::from_secs(120);
 
 /// The scan schedule of each cloud.
 #[derive(Default)]
-pub(crate) struct ScanSchedule(BTreeMap<ProviderId, ScanState>);
+pub(crate) struct ScanSchedule {
+    clouds: BTreeMap<ProviderId, ScanState>,
+    /// Without a limit, because each scan goes to another cloud.
+    scans: PeriodicChecks<ProviderId, { usize::MAX }, Instant>,
+}
 
+#[derive(Default)]
 struct ScanState {
-    due: Instant,
-    pause: Duration,
-    is_running: bool,
+    /// The pause after the last scan, if that failed.
+    retry: Option<Millis>,
     last: Option<Result<usize, String>>,
 }
 
@@ -43,19 +49,23 @@ pub(crate) enum DriftChange {
 impl ScanSchedule {
     /// Returns the clouds to scan now; none if this member does not lead.
     pub(crate) fn due(&mut self, state: &ClusterState, leads: bool, now: Instant) -> Vec<ProviderId> {
-        let is_cloud = |name: &ProviderId| {
-            state.providers.get(name).is_some_and(|it| it.kind.has(ProviderCapability::Nodes))
+        let is_wanted = |name: &ProviderId| {
+            leads && state.providers.get(name).is_some_and(|it| it.kind.has(ProviderCapability::Nodes))
         };
-        self.0.retain(|name, _| leads && is_cloud(name));
-        for name in state.providers.keys().filter(|name| leads && is_cloud(name)) {
-            let first =
-                ScanState { due: now + FIRST_AFTER, pause: SCAN_EVERY, is_running: false, last: None };
-            self.0.entry(name.clone()).or_insert(first);
+        self.clouds.retain(|name, _| is_wanted(name));
+        self.scans.retain(is_wanted);
+
+        for name in state.providers.keys().filter(|name| is_wanted(name)) {
+            if let Entry::Vacant(entry) = self.clouds.entry(name.clone()) {
+                entry.insert(ScanState::default());
+                self.scans.schedule(name, now + FIRST_AFTER);
+            }
         }
-        let mut due = vec![];
-        for (name, scan) in self.0.iter_mut().filter(|(_, scan)| now >= scan.due && !scan.is_running) {
-            scan.is_running = true;
-            due.push(name.clone());
+
+        let mut due = Vec::from_iter(self.scans.due(now).map(|(_, name)| name.clone()));
+        due.sort();
+        for name in &due {
+            self.scans.begin(name);
         }
         due
     }
@@ -67,14 +77,13 @@ impl ScanSchedule {
         seen: Result<usize, String>,
         now: Instant,
     ) -> Option<DriftChange> {
-        let scan = self.0.get_mut(cloud)?;
+        let scan = self.clouds.get_mut(cloud)?;
         let before = scan.last.replace(seen.clone());
-        scan.is_running = false;
-        scan.pause = match seen {
-            Ok(_) => SCAN_EVERY,
-            Err(_) => (scan.pause * 2).min(PAUSE_MAX),
-        };
-        scan.due = now + scan.pause;
+
+        scan.retry = seen.is_err().then(|| RETRY.after(scan.retry));
+        self.scans.end(cloud);
+        self.scans.schedule(cloud, now + Duration::from_millis(scan.retry.unwrap_or(SCAN_EVERY).0));
+
         // After a failed scan, the previous count is unknown.
         match (before, seen) {
             (Some(Ok(0)) | None | Some(Err(_)), Ok(drifted)) if drifted > 0 => {
@@ -93,7 +102,7 @@ impl ScanSchedule {
     /// The number of drifted objects in each cloud whose last scan succeeded.
     pub(crate) fn drifted(&self) -> BTreeMap<&ProviderId, usize> {
         let known = |(name, scan): (_, &ScanState)| Some((name, *scan.last.as_ref()?.as_ref().ok()?));
-        self.0.iter().filter_map(known).collect()
+        self.clouds.iter().filter_map(known).collect()
     }
 }
 

@@ -48,7 +48,7 @@ impl Checks {
             // A provider gets its queue, with all of its checks, from `sync_inventory`.
             let Some(queue) = self.queues.get_mut(check.provider()) else { continue };
             if self.blocklists.insert(Arc::clone(&check)) {
-                queue.due.insert((now, Arc::clone(&check)));
+                queue.checks.schedule(&check, now);
                 self.objects
                     .insert(check, CheckedObject { owners: vec![Subject::Node(node.clone())], latest: None });
             }
