@@ -1,33 +1,38 @@
 //! Assembles a member and runs it until it is stopped or fails.
 //!
-//! Start-up order matters: the store, then heartbeat ingest, then the API, and the readiness notification last. A failed part is never
-//! restarted; the process exits and its service manager restarts it.
+//! Start-up order matters: the ports are bound first, then the store opens, and systemd is notified once the API is served. A failed part
+//! is never restarted; the process exits and its service manager restarts it.
 
 use crate::api::{self, ApiState};
 use crate::base::config::{Config, Home};
-use crate::base::notify;
 use crate::base::pool::Pool;
-use crate::detect::ingest::{Counters, Ingest, IngestError, IngestHandle};
+use crate::base::{clock, notify, resolver};
+use crate::detect::ingest::join::Joins;
+use crate::detect::ingest::{Counters, Echoes, Ingest, IngestError, IngestHandle};
+use crate::detect::{roster, witnesses};
 use crate::execute::drivers::Devices;
 use crate::execute::executor::Executor;
 use crate::metrics::{Metrics, MetricsError};
-use crate::runtime::{Runtime, RuntimeError};
+use crate::runtime::{Runtime, RuntimeError, RuntimeQuery, VIEW_EVERY};
 use crate::security::auth::{AuthError, Tokens};
 use crate::security::certificates::Certificates;
 use crate::security::clouds::Clouds;
 use crate::security::seal::{Seal, SealError};
 use crate::security::tenants::Tenants;
 use crate::security::tls::Credentials;
-use crate::tasks::{notices, renewal};
+use crate::tasks::{instance_backups, member_issues, notices, renewal};
+use crate::webhook;
 use futures::future::{FutureExt, OptionFuture};
 use ha_api::security::client_tls::TlsError;
-use policies::{Millis, View};
-use raft_store::{BootstrapError, FlightReader, MemberTls, OpenError, Store, StoreEvent, Timing};
+use policies::{Input, MemberId, Millis, View};
+use raft_store::{
+    BootstrapError, FlightReader, FlightWriter, MemberTls, OpenError, Store, StoreEvent, Timing,
+};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
-use tokio::task::JoinSet;
+use tokio::task::{JoinError, JoinHandle, JoinSet};
 
 #[derive(Debug, thiserror::Error)]
 pub enum DaemonError {
@@ -60,7 +65,7 @@ pub enum DaemonError {
          set the matching `_listen` key too). To move a member, run `hactl member remove {n}` and join it under a new id",
         n = me.0
     )]
-    Moved { me: policies::MemberId, key: &'static str, configured: String, known: String },
+    Moved { me: MemberId, key: &'static str, configured: String, known: String },
     /// The member started, and failed later.
     #[error("this member stopped after a fatal error")]
     Stopped(#[source] RuntimeError),
@@ -78,33 +83,25 @@ const REQUESTS_NICE: i32 = 5;
 /// # Errors
 /// [`DaemonError`] names the step that failed.
 pub async fn run(home: &Home, config: Config, stop: watch::Receiver<bool>) -> Result<(), DaemonError> {
-    let address = |(key, reason)| DaemonError::Address { key, reason };
-    let credentials = Credentials::of_member(home).map_err(DaemonError::Tls)?;
-    let seal = Seal::load(&home.seal_key(), &config.cluster.id).map_err(DaemonError::Seal)?;
-    let tokens = Arc::new(Tokens::open(home.tokens()).map_err(DaemonError::Tokens)?);
+    let secrets = Secrets::read(home, &config)?;
     let metrics = Metrics::new(&config.cluster.name, config.me()).map_err(DaemonError::Metrics)?;
-    let certificates = Certificates::new(home, config.me(), credentials.clone()).map_err(DaemonError::Tls)?;
+    let certificates =
+        Certificates::new(home, config.me(), secrets.credentials.clone()).map_err(DaemonError::Tls)?;
     metrics.health.certificates(&certificates.of(config.me()));
 
     let requests = Pool::new("requests", REQUESTS_NICE).map_err(DaemonError::Threads)?;
     let devices = Pool::new("devices", 0).map_err(DaemonError::Threads)?;
-    let listen = |address, what| listen(&requests, address, what);
 
-    let heartbeat_addr = config.member.heartbeat_socket().map_err(address)?;
-    let counters = Arc::new(Counters::default());
+    let heartbeat_addr = config.member.heartbeat_socket().map_err(bad_address)?;
     let (flight, flight_writer) =
         FlightReader::open(home.flight(), config.flight.keep, config.flight.bytes_max);
-    let ingest = Ingest::bind(heartbeat_addr, counters.clone()).map_err(DaemonError::Ingest)?;
-    let mut ingest = ingest.recording(flight_writer.clone()).replying_as(config.me());
-    let joins = ingest.joins(seal.clone()).map_err(DaemonError::Ingest)?;
-    let echoes = ingest.enable_watermarks(seal.clone());
-    let api_addr = config.member.api_socket().map_err(address)?;
-    let listener = listen(api_addr, "the API")?;
-    let boot_listener = config.member.boot_listen.map(|at| listen(at, "boot requests")).transpose()?;
-    let console_listener = config.console.listen.map(|at| listen(at, "the web console")).transpose()?;
+    let (heartbeats, joins) = Heartbeats::bind(heartbeat_addr, config.me(), &secrets.seal, flight_writer)?;
+    let api_addr = config.member.api_socket().map_err(bad_address)?;
+    let ports = Ports::bind(api_addr, heartbeat_addr, &config, &requests)?;
+
     // Before the store, because the other members may have host names too.
-    crate::base::resolver::restore(home);
-    let (store, events) = open_store(home, &config, &credentials).await?;
+    resolver::restore(home);
+    let (store, events) = open_store(home, &config, &secrets.credentials).await?;
     if let Err(moved) = check_addresses(&store, &config).await {
         store.shutdown().await;
         return Err(moved);
@@ -112,106 +109,281 @@ pub async fn run(home: &Home, config: Config, stop: watch::Receiver<bool>) -> Re
     let metrics = metrics.counting_after(store.read(|state| state.applied));
     tracing::info!(member = %config.me(), api = %api_addr, heartbeats = %heartbeat_addr, "member started");
 
-    let first = View { member: config.me(), at: crate::base::clock::wall(), ..View::default() };
-    let (view, view_rx) = watch::channel(Arc::new(first));
-    let (query_tx, queries) = mpsc::channel(ENGINE_QUERIES_MAX);
+    let (api_ends, runtime_ends) = channels(config.me());
     let state = ApiState {
         store: store.clone(),
         flight: flight.clone(),
-        view: view_rx,
-        queries: query_tx,
-        seal: seal.clone(),
-        metrics: metrics.clone(),
-        tokens,
+        view: api_ends.view,
+        queries: api_ends.queries,
+        seal: secrets.seal.clone(),
+        metrics,
+        tokens: Arc::new(secrets.tokens),
         certificates: Arc::new(certificates),
-        tenants: Arc::new(Tenants::new(Clouds::new(seal.clone()))),
-        config: Arc::new(config.clone()),
+        tenants: Arc::new(Tenants::new(Clouds::new(secrets.seal))),
+        config: Arc::new(config),
         cache: Arc::default(),
     };
-    let tls = credentials.api_server(store.clone()).map_err(DaemonError::Tls)?;
-    let mut tasks = JoinSet::new();
-    tasks.spawn(crate::base::clock::follow(store.clone()).map(Ok));
-    tasks.spawn(crate::base::resolver::prefetch(store.clone()).map(Ok));
-    tasks.spawn(crate::base::resolver::save(home.clone()));
-    tasks.spawn(crate::webhook::prefetch(home.clone(), store.clone(), seal.clone()).map(Ok));
-    tasks.spawn(crate::tasks::member_issues::run(store.clone()).map(Ok));
-    tasks.spawn_on(notices::run(home.clone(), state.clone()), &requests.handle);
-    tasks.spawn(crate::tasks::instance_backups::run(store.clone()).map(Ok));
-    tasks.spawn(renewal::run(state.clone()).map(Ok));
-    tasks.spawn(api::reconcile_invitations(home.clone(), state.clone()).map(Ok));
-    let lock = api::WriteLock::default();
-    let joins = api::reply_to_joins(state.clone(), lock.clone(), joins);
-    // `joins` ends only when the heartbeat ingest does. Stay pending then, because the runtime reports that failure.
-    tasks.spawn_on(joins.then(|()| std::future::pending()), &requests.handle);
-    let boot = boot_listener.map(|boot_listener| {
-        api::serve(boot_listener, None, config.api, api::boot_router(state.clone()), stop.clone())
-    });
-    let (report_tx, reports) = mpsc::channel(REPORTS_MAX);
-    let holders = api::serve_holders(heartbeat_addr, state.clone(), report_tx, stop.clone());
-    let router = api::router_with(state.clone(), lock);
-    let console = console_listener.map(|console_listener| {
-        let (tls, router) =
-            api::web_console(home, &credentials, state, router.clone()).map_err(DaemonError::Console)?;
-        Ok::<_, DaemonError>(api::serve(console_listener, Some(tls), config.api, router, stop.clone()))
-    });
-    let console = console.transpose()?;
-    let api = api::serve(listener, Some(tls), config.api, router, stop.clone());
-    let api = requests.handle.spawn(async move {
-        tokio::join!(api, holders, OptionFuture::from(boot), OptionFuture::from(console));
-    });
+    let tls = secrets.credentials.api_server(store.clone()).map_err(DaemonError::Tls)?;
+    let mut member = Member { home, state, requests: &requests, devices: &devices, tasks: JoinSet::new() };
+
+    member.spawn_tasks();
+    let servers = member.serve(ports, tls, joins, api_ends.reports, &stop)?;
     if let Err(error) = notify::ready() {
         tracing::warn!(%error, "cannot notify systemd of start-up");
     }
-    let drivers = Arc::new(Devices::new(seal.clone(), home.providers()));
-    let executor = Executor::new(store.clone(), Arc::clone(&drivers));
-    let ingest_handle = IngestHandle::spawn(|commands, batches| ingest.run(commands, batches));
-    let roster = crate::detect::roster::run(
-        store.clone(),
-        config.member.heartbeat_addr.clone(),
-        ingest_handle.commands.clone(),
-    );
-    // `roster` ends only when the store or the ingest does. Stay pending then, because the runtime reports that failure.
-    tasks.spawn(roster.then(|()| std::future::pending()));
-    let witnesses = crate::detect::witnesses::run(store.clone(), ingest_handle.commands.clone(), echoes);
-    tasks.spawn(witnesses.then(|()| std::future::pending()));
-    let (me, domain) = (config.me(), config.member.domain.clone());
-    let runtime = Runtime {
-        store: store.clone(),
-        events,
-        ingest: ingest_handle,
-        ingest_counters: counters,
-        executor,
-        drivers,
-        seal,
-        metrics,
-        view,
-        view_every: crate::runtime::VIEW_EVERY,
-        queries,
-        reports,
-        me,
-        domain,
-        flight_writer,
-        devices: devices.handle.clone(),
-    };
-    let ended = tokio::select! {
-        ended = runtime.run(stop) => ended,
-        Some(ended) = tasks.join_next() => ended.flatten().map_err(RuntimeError::Task),
-    };
-    tasks.shutdown().await;
+
+    let runtime = member.assemble_runtime(heartbeats, events, runtime_ends);
+    let ended = member.run_until_end(runtime, stop).await;
+    shut_down(ended, servers, flight, store).await.map_err(DaemonError::Stopped)
+}
+
+/// The keys and tokens in a member's directory.
+struct Secrets {
+    credentials: Credentials,
+    seal: Seal,
+    tokens: Tokens,
+}
+
+impl Secrets {
+    fn read(home: &Home, config: &Config) -> Result<Secrets, DaemonError> {
+        Ok(Secrets {
+            credentials: Credentials::of_member(home).map_err(DaemonError::Tls)?,
+            seal: Seal::load(&home.seal_key(), &config.cluster.id).map_err(DaemonError::Seal)?,
+            tokens: Tokens::open(home.tokens()).map_err(DaemonError::Tokens)?,
+        })
+    }
+}
+
+/// The heartbeat receiver, bound but not yet reading.
+struct Heartbeats {
+    ingest: Ingest,
+    counters: Arc<Counters>,
+    echoes: Echoes,
+    flight_writer: FlightWriter,
+}
+
+impl Heartbeats {
+    /// Also returns the agents' join requests, which arrive on the same socket.
+    fn bind(
+        address: SocketAddr,
+        me: MemberId,
+        seal: &Seal,
+        flight_writer: FlightWriter,
+    ) -> Result<(Heartbeats, Joins), DaemonError> {
+        let counters = Arc::new(Counters::default());
+        let ingest = Ingest::bind(address, counters.clone()).map_err(DaemonError::Ingest)?;
+        let mut ingest = ingest.recording(flight_writer.clone()).replying_as(me);
+
+        let joins = ingest.joins(seal.clone()).map_err(DaemonError::Ingest)?;
+        let echoes = ingest.enable_watermarks(seal.clone());
+        Ok((Heartbeats { ingest, counters, echoes, flight_writer }, joins))
+    }
+}
+
+/// The TCP ports on which a member serves requests.
+struct Ports {
+    api: TcpListener,
+    boot: Option<TcpListener>,
+    console: Option<TcpListener>,
+    /// Bound later, because the member starts even if this port is in use.
+    holders: SocketAddr,
+}
+
+impl Ports {
+    fn bind(
+        api: SocketAddr,
+        holders: SocketAddr,
+        config: &Config,
+        pool: &Pool,
+    ) -> Result<Ports, DaemonError> {
+        // A listener belongs to the runtime in which it is made.
+        let _entered = pool.handle.enter();
+        let bind = |address, what| {
+            api::listen(address).map_err(|source| DaemonError::Listen { address, what, source })
+        };
+
+        Ok(Ports {
+            api: bind(api, "the API")?,
+            boot: config.member.boot_listen.map(|at| bind(at, "boot requests")).transpose()?,
+            console: config.console.listen.map(|at| bind(at, "the web console")).transpose()?,
+            holders,
+        })
+    }
+}
+
+/// The API's ends of its channels to the runtime.
+struct ApiEnds {
+    view: watch::Receiver<Arc<View>>,
+    queries: mpsc::Sender<RuntimeQuery>,
+    reports: mpsc::Sender<Input>,
+}
+
+struct RuntimeEnds {
+    view: watch::Sender<Arc<View>>,
+    queries: mpsc::Receiver<RuntimeQuery>,
+    reports: mpsc::Receiver<Input>,
+}
+
+fn channels(me: MemberId) -> (ApiEnds, RuntimeEnds) {
+    let first_view = View { member: me, at: clock::wall(), ..View::default() };
+    let (view_tx, view_rx) = watch::channel(Arc::new(first_view));
+    let (query_tx, query_rx) = mpsc::channel(ENGINE_QUERIES_MAX);
+    let (report_tx, report_rx) = mpsc::channel(REPORTS_MAX);
+
+    (
+        ApiEnds { view: view_rx, queries: query_tx, reports: report_tx },
+        RuntimeEnds { view: view_tx, queries: query_rx, reports: report_rx },
+    )
+}
+
+/// A member whose store is open.
+struct Member<'a> {
+    home: &'a Home,
+    state: ApiState,
+    requests: &'a Pool,
+    devices: &'a Pool,
+    /// The member stops as soon as one of these ends.
+    tasks: JoinSet<Result<(), JoinError>>,
+}
+
+impl Member<'_> {
+    fn spawn_tasks(&mut self) {
+        let Member { home, state, requests, tasks, .. } = self;
+        let (home, store) = (*home, &state.store);
+
+        tasks.spawn(clock::follow(store.clone()).map(Ok));
+        tasks.spawn(resolver::prefetch(store.clone()).map(Ok));
+        tasks.spawn(resolver::save(home.clone()));
+        tasks.spawn(webhook::prefetch(home.clone(), store.clone(), state.seal.clone()).map(Ok));
+        tasks.spawn(member_issues::run(store.clone()).map(Ok));
+        tasks.spawn_on(notices::run(home.clone(), state.clone()), &requests.handle);
+        tasks.spawn(instance_backups::run(store.clone()).map(Ok));
+        // It reads and syncs files, and a hung disk must not take a thread from Raft and the heartbeats.
+        tasks.spawn_on(renewal::run(state.clone()).map(Ok), &requests.handle);
+        tasks.spawn(api::reconcile_invitations(home.clone(), state.clone()).map(Ok));
+    }
+
+    /// Begins to answer joins and requests. The returned task ends once `stop` is true and the open requests are answered.
+    fn serve(
+        &mut self,
+        ports: Ports,
+        tls: Arc<rustls::ServerConfig>,
+        joins: Joins,
+        reports: mpsc::Sender<Input>,
+        stop: &watch::Receiver<bool>,
+    ) -> Result<JoinHandle<()>, DaemonError> {
+        let (state, limits) = (&self.state, self.state.config.api);
+
+        let lock = api::WriteLock::default();
+        let joins = api::reply_to_joins(state.clone(), lock.clone(), joins);
+        self.tasks.spawn_on(without_end(joins), &self.requests.handle);
+
+        let boot = ports.boot.map(|listener| api::serve_boot(listener, state.clone(), stop.clone()));
+        let holders = api::serve_holders(ports.holders, state.clone(), reports, stop.clone());
+        let router = api::router_with(state.clone(), lock);
+        let console = match ports.console {
+            Some(listener) => {
+                let credentials = &state.certificates.credentials;
+                let (tls, router) = api::web_console(self.home, credentials, state.clone(), router.clone())
+                    .map_err(DaemonError::Console)?;
+                Some(api::serve(listener, Some(tls), limits, router, stop.clone()))
+            }
+            None => None,
+        };
+        let api = api::serve(ports.api, Some(tls), limits, router, stop.clone());
+
+        Ok(self.requests.handle.spawn(async move {
+            tokio::join!(api, holders, OptionFuture::from(boot), OptionFuture::from(console));
+        }))
+    }
+
+    /// Begins to read heartbeats, and connects them, the store, the API and the devices to the engine's loop.
+    fn assemble_runtime(
+        &mut self,
+        heartbeats: Heartbeats,
+        events: mpsc::UnboundedReceiver<StoreEvent>,
+        ends: RuntimeEnds,
+    ) -> Runtime<Devices> {
+        let ApiState { store, seal, metrics, config, .. } = &self.state;
+        let Heartbeats { ingest, counters, echoes, flight_writer } = heartbeats;
+
+        let drivers = Arc::new(Devices::new(seal.clone(), self.home.providers()));
+        let executor = Executor::new(store.clone(), Arc::clone(&drivers));
+
+        let ingest = IngestHandle::spawn(|commands, batches| ingest.run(commands, batches));
+        let own_address = config.member.heartbeat_addr.clone();
+        self.tasks.spawn(without_end(roster::run(store.clone(), own_address, ingest.commands.clone())));
+        self.tasks.spawn(without_end(witnesses::run(store.clone(), ingest.commands.clone(), echoes)));
+
+        Runtime {
+            store: store.clone(),
+            events,
+            ingest,
+            ingest_counters: counters,
+            executor,
+            drivers,
+            seal: seal.clone(),
+            metrics: metrics.clone(),
+            view: ends.view,
+            view_every: VIEW_EVERY,
+            queries: ends.queries,
+            reports: ends.reports,
+            me: config.me(),
+            domain: config.member.domain.clone(),
+            flight_writer,
+            devices: self.devices.handle.clone(),
+        }
+    }
+
+    /// Runs until the loop or one of the tasks ends, and then ends the other tasks.
+    async fn run_until_end(
+        mut self,
+        runtime: Runtime<Devices>,
+        stop: watch::Receiver<bool>,
+    ) -> Result<(), RuntimeError> {
+        let ended = tokio::select! {
+            ended = runtime.run(stop) => ended,
+            Some(ended) = self.tasks.join_next() => ended.flatten().map_err(RuntimeError::Task),
+        };
+        self.tasks.shutdown().await;
+        ended
+    }
+}
+
+/// Wraps a task that ends only when the store or the heartbeat receiver does. It stays pending then, because the runtime reports that
+/// failure.
+async fn without_end(task: impl Future<Output = ()>) -> Result<(), JoinError> {
+    task.await;
+    std::future::pending().await
+}
+
+/// Closes the files and waits for the servers. Returns the first failure, beginning with `ended`.
+async fn shut_down(
+    ended: Result<(), RuntimeError>,
+    servers: JoinHandle<()>,
+    flight: FlightReader,
+    store: Store,
+) -> Result<(), RuntimeError> {
     if let Err(error) = notify::stopping() {
         tracing::warn!(%error, "cannot notify systemd of shutdown");
     }
+    // After a failure, nobody has told the servers to stop.
     if ended.is_err() {
-        api.abort();
+        servers.abort();
     }
+
     close_flight(flight).await;
     store.shutdown().await;
-    match api.await {
-        Ok(()) => {}
-        Err(error) if error.is_cancelled() => {}
-        Err(error) => return ended.and(Err(RuntimeError::Task(error))).map_err(DaemonError::Stopped),
+
+    match servers.await {
+        Ok(()) => ended,
+        Err(error) if error.is_cancelled() => ended,
+        Err(error) => ended.and(Err(RuntimeError::Task(error))),
     }
-    ended.map_err(DaemonError::Stopped)
+}
+
+fn bad_address((key, reason): (&'static str, String)) -> DaemonError {
+    DaemonError::Address { key, reason }
 }
 
 /// Refuses to start if this member's configured address has changed and the address that the cluster knows is unreachable. Such a member
@@ -228,11 +400,6 @@ async fn check_addresses(store: &Store, config: &Config) -> Result<(), DaemonErr
         }
     }
     Ok(())
-}
-
-fn listen(pool: &Pool, address: SocketAddr, what: &'static str) -> Result<TcpListener, DaemonError> {
-    let _entered = pool.handle.enter();
-    api::listen(address).map_err(|source| DaemonError::Listen { address, what, source })
 }
 
 /// Closes the flight record. Must run before the store releases its lock, or the next process could mistake files that are still open for
@@ -256,14 +423,14 @@ async fn open_store(
         election_max: times.election_max,
         // A proposal's time limit must outlast an election.
         propose_limit: Timing::default().propose_limit.max(Millis(2 * times.election_max.0)),
-        startup_grace: crate::detect::witnesses::WITNESS_WAIT,
+        startup_grace: witnesses::WITNESS_WAIT,
     };
     let tls = MemberTls {
         server: credentials.member_server().map_err(DaemonError::Tls)?,
         client: credentials.member_client().map_err(DaemonError::Tls)?,
     };
-    let listen =
-        config.member.member_socket().map_err(|(key, reason)| DaemonError::Address { key, reason })?;
+    let listen = config.member.member_socket().map_err(bad_address)?;
+
     let (store, events) = Store::open(raft_store::Config {
         provider_kinds: provisioning::kind_names().map(str::to_owned).collect(),
         dir: home.store(),
@@ -277,21 +444,27 @@ async fn open_store(
     })
     .await
     .map_err(DaemonError::Open)?;
-    let marker = home.bootstrap_marker();
-    if marker.exists() {
-        let me = raft_store::Member {
-            id: config.me(),
-            address: config.member.member_addr.clone(),
-            api: config.member.api_addr.clone(),
-            voter: true,
-        };
-        match store.bootstrap(&me).await {
-            // `NotEmpty` is harmless: an earlier run bootstrapped, but exited before it removed the marker.
-            Ok(()) | Err(BootstrapError::NotEmpty) => {}
-            Err(error) => return Err(DaemonError::Bootstrap(error)),
-        }
-        std::fs::remove_file(&marker)
-            .map_err(|source| DaemonError::RemoveMarker { path: marker.display().to_string(), source })?;
+
+    if home.bootstrap_marker().exists() {
+        bootstrap(&store, home, config).await?;
     }
     Ok((store, events))
+}
+
+async fn bootstrap(store: &Store, home: &Home, config: &Config) -> Result<(), DaemonError> {
+    let me = raft_store::Member {
+        id: config.me(),
+        address: config.member.member_addr.clone(),
+        api: config.member.api_addr.clone(),
+        voter: true,
+    };
+    match store.bootstrap(&me).await {
+        // `NotEmpty` is harmless: an earlier run bootstrapped, but exited before it removed the marker.
+        Ok(()) | Err(BootstrapError::NotEmpty) => {}
+        Err(error) => return Err(DaemonError::Bootstrap(error)),
+    }
+
+    let marker = home.bootstrap_marker();
+    std::fs::remove_file(&marker)
+        .map_err(|source| DaemonError::RemoveMarker { path: marker.display().to_string(), source })
 }

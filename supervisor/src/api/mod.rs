@@ -11,7 +11,7 @@ pub(crate) mod routes;
 pub mod views;
 mod web;
 
-pub use agents::boot::boot_router;
+pub use agents::boot::serve_boot;
 pub(crate) use agents::holders::serve_holders;
 pub(crate) use agents::join::reply_to_joins;
 pub use cache::ApiCache;

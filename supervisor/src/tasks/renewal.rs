@@ -17,6 +17,7 @@ use ha_api::client::{Client, ClientError};
 use ha_api::security::client_tls;
 use ha_api::types::MemberList;
 use policies::{Millis, causes};
+use raft_store::Member;
 use reqwest::Method;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -31,32 +32,43 @@ const CHECK_EVERY_S: u32 = 60;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 const ROUTE: &str = "/v1/certificates";
 
-/// Runs until it is dropped.
+/// Runs until it is dropped. It blocks on files, so it must not run on the main runtime.
 pub(crate) async fn run(member: ApiState) {
     let mut last_error = None;
     loop {
-        let other_members =
-            || Vec::from_iter(member.store.members().into_iter().filter(|it| it.id != member.store.me()));
-        let others = other_members();
+        let others = other_members(&member);
         let apis = Vec::from_iter(others.iter().map(|it| it.api.clone()));
+
         let error = refresh(&member, &apis).await.err().map(|error| causes(&error));
-        if let Some(error) = error.as_ref().filter(|_| error != last_error) {
+        if error != last_error
+            && let Some(error) = &error
+        {
             tracing::warn!(error, "cannot renew this member's certificates yet");
         }
         last_error = error;
+
         for other in &others {
-            let dates = async { client(&member.certificates.home, &other.api)?.get_once(ROUTE).await };
-            match dates.await {
-                Ok(dates) => drop(member.certificates.dates().insert(other.id, dates)),
-                // A member that is down or runs the first release is reported elsewhere.
-                Err(error) => {
-                    tracing::debug!(member = %other.id, %error, "cannot read a member's certificate dates");
-                }
-            }
+            read_dates(&member, other).await;
         }
+
         // Wake early if the member list changes: a member can obtain its console's certificate only once it has joined.
-        for _ in (0..CHECK_EVERY_S).take_while(|_| other_members().len() == others.len()) {
+        for _ in (0..CHECK_EVERY_S).take_while(|_| other_members(&member).len() == others.len()) {
             tokio::time::sleep(Duration::from_secs(1)).await;
+        }
+    }
+}
+
+fn other_members(member: &ApiState) -> Vec<Member> {
+    member.store.members().into_iter().filter(|it| it.id != member.store.me()).collect()
+}
+
+async fn read_dates(member: &ApiState, other: &Member) {
+    let dates = async { client(&member.certificates.home, &other.api)?.get_once(ROUTE).await };
+    match dates.await {
+        Ok(dates) => drop(member.certificates.dates().insert(other.id, dates)),
+        // A member that is down or runs the first release is reported elsewhere.
+        Err(error) => {
+            tracing::debug!(member = %other.id, %error, "cannot read a member's certificate dates");
         }
     }
 }
@@ -68,9 +80,11 @@ async fn refresh(member: &ApiState, others: &[String]) -> Result<(), RenewalErro
     let renewed = if is_due { renew(home, others).await } else { Ok(()) };
     // `ha-supervisord renew` may have changed the files too.
     member.certificates.reload()?;
+
     let can_issue = home.ca_key().exists() || !member.store.members().is_empty();
     let issued = if can_issue { console::renew_if_due(home, &member.config, others).await } else { Ok(()) };
     let console_reloaded = member.config.console.listen.map_or(Ok(()), |_| credentials.reload_console(home));
+
     let dates = Validity::watched(home)?;
     member.metrics.health.certificates(&dates);
     let old = member.certificates.dates().insert(member.store.me(), dates.clone()).unwrap_or_default();

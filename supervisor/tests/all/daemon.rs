@@ -153,8 +153,7 @@ impl Daemon {
         };
         let listen: SocketAddr = config.member.api_socket().unwrap();
         let listener = tokio::net::TcpListener::bind(listen).await.unwrap();
-        let boot_router = api::boot_router(state.clone());
-        let router = api::router(state);
+        let router = api::router(state.clone());
         let serving = tokio::spawn(api::serve(
             listener,
             Some(credentials.api_server(store.clone()).unwrap()),
@@ -164,7 +163,7 @@ impl Daemon {
         ));
         let boot_listener = tokio::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
         let boot = boot_listener.local_addr().unwrap();
-        let booting = tokio::spawn(api::serve(boot_listener, None, config.api, boot_router, stopped));
+        let booting = tokio::spawn(api::serve_boot(boot_listener, state, stopped));
         Daemon {
             home,
             config,

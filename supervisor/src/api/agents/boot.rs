@@ -5,6 +5,7 @@
 //! a disk guard can change state or read a secret, and it can read only the secret of its own volume.
 
 use super::admission::{Admission, during_turn};
+use super::wakeups::{Wakeups, serve_polls};
 use crate::api::{ApiState, limit_time, record_metrics};
 use crate::security::seal::Secret;
 use axum::body::Bytes;
@@ -26,13 +27,20 @@ use raft_store::BarrierError;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::net::TcpListener;
+use tokio::sync::{broadcast, watch};
 use tokio::time::Instant;
 
 /// Maximum duration of a long poll. With a higher value, a deposed, partitioned leader is detected later. With a lower one, more requests
 /// return no change.
 const WAIT_MAX: Duration = Duration::from_secs(2);
 
-pub fn boot_router(state: ApiState) -> Router {
+/// Serves until `stop`.
+pub async fn serve_boot(listener: TcpListener, state: ApiState, stop: watch::Receiver<bool>) {
+    serve_polls(listener, router(state.clone()), &state, stop).await;
+}
+
+fn router(state: ApiState) -> Router {
     let by_leader = middleware::from_fn_with_state(state.clone(), require_leader);
     Router::new()
         .route("/boot", get(service_status))
@@ -87,29 +95,39 @@ struct BootRoleQuery {
 
 async fn role_of_node(
     State(state): State<ApiState>,
+    Extension(wakeups): Extension<Wakeups>,
     Path(node): Path<NodeId>,
     Query(query): Query<BootRoleQuery>,
     headers: HeaderMap,
 ) -> Response {
+    let events = wakeups.subscribe(Some(&state.store.read(|state| current_name(state, &node))));
     let role = || state.store.read(|state| state.boot_role(&current_name(state, &node), query.epoch));
-    respond_with_role(&state, &headers, role).await
+    respond_with_role(&state, &headers, events, role).await
 }
 
 async fn role_of_mac(
     State(state): State<ApiState>,
+    Extension(wakeups): Extension<Wakeups>,
     Path(mac): Path<Mac>,
     Query(query): Query<BootRoleQuery>,
     headers: HeaderMap,
 ) -> Response {
-    respond_with_role(&state, &headers, || role(&state, mac, query.epoch)).await
+    let node = state.store.read(|state| state.node_with_mac(mac).cloned());
+    let events = wakeups.subscribe(node.as_ref());
+    respond_with_role(&state, &headers, events, || role(&state, mac, query.epoch)).await
 }
 
 /// Responds with the boot role. If the client already has it (`If-None-Match`, RFC 9110 §13.1.2) and sends `Prefer: wait=N` (RFC 7240
 /// §4.3), waits for the role to change.
-async fn respond_with_role(state: &ApiState, headers: &HeaderMap, role: impl Fn() -> BootRole) -> Response {
+async fn respond_with_role(
+    state: &ApiState,
+    headers: &HeaderMap,
+    mut events: broadcast::Receiver<()>,
+    role: impl Fn() -> BootRole,
+) -> Response {
     let limit = Duration::from_millis(state.config.api.request_time_max.0) / 2;
     let until = Instant::now() + requested_wait(headers).min(limit);
-    let mut events = state.store.history().subscribe();
+
     loop {
         let role = role();
         let body = match serde_json::to_string(&role) {
@@ -121,7 +139,8 @@ async fn respond_with_role(state: &ApiState, headers: &HeaderMap, role: impl Fn(
             let json = (header::CONTENT_TYPE, "application/json".to_owned());
             return ([json, (header::ETAG, etag)], body).into_response();
         }
-        // Re-read the boot role after any event, and also if events were missed.
+
+        // Re-read the boot role after any wake-up, and also if some were missed.
         if tokio::time::timeout_at(until, events.recv()).await.is_err() {
             return (StatusCode::NOT_MODIFIED, [(header::ETAG, etag)]).into_response();
         }

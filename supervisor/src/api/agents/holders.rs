@@ -2,7 +2,7 @@
 
 use super::admission::{Admission, during_turn};
 use super::boot::{current_name, login, storage_error_for, wrong_key};
-use super::wakeups::Wakeups;
+use super::wakeups::{Wakeups, serve_polls};
 use crate::api::{ApiPeer, ApiState, listen};
 use crate::execute::assignments::AssignmentKey;
 use crate::execute::holders::{leadership, poll};
@@ -28,7 +28,6 @@ const BIND_RETRY_DELAY: Duration = Duration::from_secs(5);
 #[derive(Clone)]
 struct HolderPort {
     reports: mpsc::Sender<Input>,
-    wakeups: Wakeups,
     admission: Arc<Admission>,
 }
 
@@ -53,21 +52,17 @@ pub(crate) async fn serve_holders(
             return;
         }
     };
-    let limits = state.config.api;
-    let (wakeups, events) = (Wakeups::default(), state.store.history().subscribe());
-    let port = HolderPort { reports, wakeups: wakeups.clone(), admission: Arc::default() };
-    let router =
-        Router::new().route("/hold/{node}", post(handle_request)).layer(Extension(port)).with_state(state);
-    tokio::select! {
-        () = crate::api::serve(listener, None, limits, router, stop) => {}
-        () = wakeups.follow(events) => {}
-    }
+
+    let port = HolderPort { reports, admission: Arc::default() };
+    let router = Router::new().route("/hold/{node}", post(handle_request)).layer(Extension(port));
+    serve_polls(listener, router.with_state(state.clone()), &state, stop).await;
 }
 
 async fn handle_request(
     State(state): State<ApiState>,
     Extension(peer): Extension<ApiPeer>,
     Extension(port): Extension<HolderPort>,
+    Extension(wakeups): Extension<Wakeups>,
     Path(node): Path<NodeId>,
     body: Body,
 ) -> Result<Vec<u8>, Problem> {
@@ -87,7 +82,7 @@ async fn handle_request(
     let connects = matches!(request, HolderRequest::Connect(_));
     let response = match request {
         HolderRequest::Poll { report, known } => {
-            let (events, holder) = (port.wakeups.subscribe(&node), (&node, &assignment_key));
+            let (events, holder) = (wakeups.subscribe(Some(&node)), (&node, &assignment_key));
             let response = poll(&state.store, &port.reports, events, holder, report, known).await;
             reply.respond(&response.ok_or_else(not_leader)?)
         }

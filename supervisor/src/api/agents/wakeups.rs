@@ -1,21 +1,42 @@
-//! Wakes the holders' open polls when their orders may have changed.
+//! Wakes the open polls of holders and hot spares when their orders may have changed.
 //!
 //! An event wakes the polls of the nodes that it names at once. It can also change other nodes' orders, so all polls are woken too, but
-//! the less often the more there are. Otherwise each of a failover's events would cost time for every holder.
+//! the less often the more there are. Otherwise each of a failover's events would cost time for every poll.
 
+use crate::api::ApiState;
+use axum::{Extension, Router};
 use parking_lot::Mutex;
 use policies::{Event, NodeId};
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::net::TcpListener;
+use tokio::sync::broadcast;
 use tokio::sync::broadcast::error::RecvError;
-use tokio::sync::broadcast::{self};
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
 /// Up to this many polls are all woken by each event.
 const UNPACED_MAX: usize = 10;
 /// The pause between two wake-ups of all polls, for each further one.
 const PAUSE_PER_POLL: Duration = Duration::from_millis(2);
+
+/// Serves a port on which nodes poll, until `stop`. Its handlers get [`Wakeups`] as an extension. Each port has its own, so that many
+/// holders do not delay a hot spare.
+pub(super) async fn serve_polls(
+    listener: TcpListener,
+    router: Router,
+    state: &ApiState,
+    stop: watch::Receiver<bool>,
+) {
+    let (wakeups, events) = (Wakeups::default(), state.store.history().subscribe());
+    let router = router.layer(Extension(wakeups.clone()));
+
+    tokio::select! {
+        () = crate::api::serve(listener, None, state.config.api, router, stop) => {}
+        () = wakeups.follow(events) => {}
+    }
+}
 
 /// The senders of the open polls, by node name.
 #[derive(Clone, Default)]
@@ -37,16 +58,19 @@ impl Polls {
 }
 
 impl Wakeups {
-    pub(super) fn subscribe(&self, node: &NodeId) -> broadcast::Receiver<()> {
+    /// A poll without a `node` comes from a machine that the inventory lacks. No event names it, so it is woken only with all others.
+    pub(super) fn subscribe(&self, node: Option<&NodeId>) -> broadcast::Receiver<()> {
         let mut polls = self.0.lock();
         if polls.by_node.len() >= polls.prune_at {
             polls.retain(|sender| sender.receiver_count() > 0);
         }
-        polls.by_node.entry(node.to_string()).or_insert_with(|| broadcast::Sender::new(1)).subscribe()
+
+        let name = node.map(ToString::to_string).unwrap_or_default();
+        polls.by_node.entry(name).or_insert_with(|| broadcast::Sender::new(1)).subscribe()
     }
 
     /// Passes `events` on. Never returns.
-    pub(super) async fn follow(self, mut events: broadcast::Receiver<Event>) {
+    async fn follow(self, mut events: broadcast::Receiver<Event>) {
         let (mut is_due, mut not_before) = (false, Instant::now());
         loop {
             tokio::select! {
@@ -85,7 +109,7 @@ mod tests {
     async fn a_named_node_is_woken_at_once_and_the_others_after_a_pause() {
         let (wakeups, events) = (Wakeups::default(), broadcast::Sender::new(8));
         let mut polls =
-            Vec::from_iter((0..110).map(|n| wakeups.subscribe(&format!("n{n}").parse().unwrap())));
+            Vec::from_iter((0..110).map(|n| wakeups.subscribe(Some(&format!("n{n}").parse().unwrap()))));
         tokio::spawn(wakeups.follow(events.subscribe()));
         let began = Instant::now();
         events.send(Event::default()).unwrap();
