@@ -2,6 +2,10 @@
 //!
 //! The state alone is not enough, because it may reflect a later order. So the order is tracked through the events that follow it.
 
+mod failover;
+
+pub use failover::FailoverStatus;
+
 use crate::event::{Event, EventCode, EventKind};
 use crate::model::{DrillResult, Pause, Request, Verdict};
 use crate::state::service_health::ServiceCondition;

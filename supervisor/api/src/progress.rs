@@ -1,15 +1,15 @@
 //! The progress of an operator's or owner's order: under way, done, or ended without success, with its steps so far.
 //!
-//! `--wait` and `/v1/orders/INDEX` use it to decide whether an order has really finished. These are pure functions of API responses:
-//! they make no requests, never wait and read no clock.
+//! This module only words it. `policies::query::order_status` decides whether an order has finished, and [`from_state`] stands in where the
+//! order's events are missing. These are pure functions of API responses: they make no requests, never wait and read no clock.
+
+pub mod from_state;
 
 use crate::base::time;
 use crate::types::{FailoverDetail, InstanceDetail, NodeDetail, OrderStage, OrderState};
 use OrderProgress::{Done, Ended, UnderWay};
-use policies::{
-    Cause, Confirmation, DrillResult, LogIndex, Milestone, NodeState, OrderStatus, Outcome, Phase, Plan,
-    ServiceCondition, Waiting, Wall,
-};
+use policies::query::order_status::FailoverStatus;
+use policies::{Confirmation, Intent, LogIndex, Milestone, OrderStatus, Outcome, Phase, Plan, Waiting, Wall};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum OrderProgress {
@@ -21,44 +21,28 @@ pub enum OrderProgress {
     Ended(Vec<String>, String),
 }
 
-/// Progress of `instance evacuate` or `instance move`, committed at `order`. `plans` are the instance's later failovers, oldest first.
-pub fn evacuation(order: LogIndex, detail: &InstanceDetail, plans: &[FailoverDetail]) -> OrderProgress {
-    let name = &detail.record.instance.name;
-    // Ignore the failover of a later order, and all failovers after it.
-    let is_own = |it: &&FailoverDetail| {
-        it.plan.id.0 < order.0 || it.plan.decision.cause != Cause::Ordered || it.plan.carries_out(order)
-    };
-    let plans = Vec::from_iter(plans.iter().take_while(is_own).cloned());
-    let waiting = detail.record.evacuate.as_ref().filter(|it| it.order.id.is_none_or(|id| id <= order));
-    match (move_progress(order, detail, &plans), waiting) {
-        (Some(progress), _) => progress,
-        (None, Some(_)) => UnderWay(waiting_lines(name.as_str(), &detail.line.waiting)),
-        (None, None) => Ended(vec![], format!("the request to move {name} was withdrawn")),
+impl OrderProgress {
+    /// The progress of an order about which nothing is known but its status.
+    pub fn of(status: &OrderStatus) -> OrderProgress {
+        OrderProgress::new(status, vec![])
+    }
+
+    /// `waiting` is shown only while the order is open.
+    fn new(status: &OrderStatus, waiting: Vec<String>) -> OrderProgress {
+        match status {
+            OrderStatus::Waiting | OrderStatus::Running => UnderWay(waiting),
+            OrderStatus::Done => Done(vec![]),
+            OrderStatus::Ended(reason) => Ended(vec![], reason.clone()),
+            OrderStatus::Lost => Ended(vec![], "it is no longer on record; see `hactl events`".to_owned()),
+        }
     }
 }
 
-/// Progress of `failover approve`, committed at `order`. `plans` is as for [`evacuation`].
-///
-/// `node` is the instance's node. Read it before `detail`, so that an approval that is gone from the node has either a visible failover or
-/// was withdrawn. `node` is `None` if the caller may not see the node; such a caller cannot detect a withdrawal and times out.
-pub fn approval(
-    order: LogIndex,
-    node: Option<&NodeDetail>,
-    detail: &InstanceDetail,
-    plans: &[FailoverDetail],
-) -> OrderProgress {
+/// Progress of `instance evacuate`, `instance move` or `failover approve`. `plans` are the order's failovers, oldest first.
+pub fn moving(status: &OrderStatus, detail: &InstanceDetail, plans: &[FailoverDetail]) -> OrderProgress {
     let name = &detail.record.instance.name;
-    match (move_progress(order, detail, plans), node) {
-        (Some(progress), _) => progress,
-        (None, None) => UnderWay(waiting_lines(name.as_str(), &detail.line.waiting)),
-        (None, Some(node)) if node.record.approved.is_some() => {
-            UnderWay(waiting_lines(name.as_str(), &detail.line.waiting))
-        }
-        (None, Some(node)) => {
-            let (node, verdict) = (&node.record.node.name, &node.record.verdict);
-            Ended(vec![], format!("{name} was not moved: {node} is {verdict}"))
-        }
-    }
+    move_progress(status, detail, plans)
+        .unwrap_or_else(|| OrderProgress::new(status, waiting_lines(name.as_str(), &detail.line.waiting)))
 }
 
 /// Progress of `instance shutdown` or `start`. `plans` are the failovers that a start has caused.
@@ -69,7 +53,7 @@ pub fn stop_or_start(
     plans: &[FailoverDetail],
 ) -> OrderProgress {
     let name = &detail.record.instance.name;
-    if let Some(progress) = move_progress(LogIndex(0), detail, plans) {
+    if let Some(progress) = move_progress(status, detail, plans) {
         return progress;
     }
     match status {
@@ -114,62 +98,67 @@ pub fn restart(status: &OrderStatus, detail: &InstanceDetail) -> OrderProgress {
     }
 }
 
-/// Returns the progress of the failovers after `order`, if there are any.
+/// Returns the progress of the order's failovers, if there are any.
 fn move_progress(
-    order: LogIndex,
+    status: &OrderStatus,
     detail: &InstanceDetail,
     plans: &[FailoverDetail],
 ) -> Option<OrderProgress> {
-    let name = &detail.record.instance.name;
-    let (last, lines) = failovers_after(order, plans)?;
-    Some(match last.plan.phase {
-        Phase::Done => service_check_progress(&last.plan, detail, lines),
-        Phase::Failed => {
-            let reason = last.plan.service_start().and_then(policies::Intent::trouble);
+    let (last, lines) = (plans.last()?, Vec::from_iter(plans.iter().flat_map(steps)));
+    let (plan, name, health) = (&last.plan, &detail.record.instance.name, detail.line.service.as_ref());
+
+    Some(match FailoverStatus::of_move(plan, &detail.record, health) {
+        FailoverStatus::Running => UnderWay(with(lines, failover_waiting(last))),
+        FailoverStatus::AwaitingCheck => UnderWay(with(lines, [awaited_check(plan, detail)])),
+        FailoverStatus::Done => {
+            // Take the new node from the plan, which may be newer than the instance's record.
+            let spare = plan.decision.spare.as_ref();
+            let how = if plan.decision.stays_stopped { "stays stopped, now" } else { "runs" };
+            Done(with(lines, spare.map(|spare| format!("{name} {how} on {spare}"))))
+        }
+        FailoverStatus::Stuck | FailoverStatus::Abandoned => Ended(lines, why_unfinished(status, plan)),
+        FailoverStatus::StartFailed => {
+            let reason = plan.service_start().and_then(Intent::trouble);
             let reason = reason.map(|reason| format!(": {reason}")).unwrap_or_default();
             Ended(
                 lines,
                 format!("{name} has moved, but its service does not start{reason}; see `hactl status`"),
             )
         }
-        Phase::Cancelled | Phase::Aborted => {
-            Ended(lines, format!("failover {} was {}", last.plan.id, last.plan.phase))
+        FailoverStatus::ServiceFailed => {
+            Ended(lines, format!("{name} has moved, but its service has {}; see `hactl status`", health?))
         }
-        Phase::Reserved
-        | Phase::Stopping
-        | Phase::Fencing
-        | Phase::Moving
-        | Phase::Starting
-        | Phase::Replaced => under_way(last, lines),
+        FailoverStatus::MovedAgain => {
+            Ended(lines, format!("{name} was moved again before its check passed; see `hactl failover list`"))
+        }
     })
 }
 
-/// Progress after a finished failover. The failover is done when the units have started, but the order is done only when the service check
-/// passes.
-fn service_check_progress(plan: &Plan, detail: &InstanceDetail, lines: Vec<String>) -> OrderProgress {
-    let (record, name) = (&detail.record, &detail.record.instance.name);
-    let has_passed = plan.service_start().is_none() || plan.reached() == Some(Milestone::CheckPassed);
-    let checks = Vec::from_iter(record.instance.all_checks().iter().map(|(_, check)| check.to_string()));
-    if has_passed || checks.is_empty() {
-        // Take the new node from the plan, which may be newer than the instance's record.
-        let spare = plan.decision.spare.as_ref();
-        let how = if plan.decision.stays_stopped { "stays stopped, now" } else { "runs" };
-        return Done(with(lines, spare.map(|spare| format!("{name} {how} on {spare}"))));
+fn awaited_check(plan: &Plan, detail: &InstanceDetail) -> String {
+    let instance = &detail.record.instance;
+    let checks = Vec::from_iter(instance.all_checks().iter().map(|(_, check)| check.to_string()));
+    let line = format!("waiting for the check of {} ({})", instance.name, checks.join("; "));
+
+    let is_current = detail.record.epoch == plan.epoch;
+    match detail.line.service.as_ref().and_then(|it| it.trouble.as_ref()) {
+        Some(trouble) if is_current => format!("{line}: {trouble}"),
+        Some(_) | None => line,
+    }
+}
+
+/// Why a failover that is stuck or was abandoned has not carried its order out.
+fn why_unfinished(status: &OrderStatus, plan: &Plan) -> String {
+    // Only the event says who ended the failover, and why.
+    if let OrderStatus::Ended(reason) = status {
+        return reason.clone();
     }
 
-    let check = checks.join("; ");
-    match detail.line.service.as_ref().filter(|_| record.epoch == plan.epoch) {
-        _ if record.epoch > plan.epoch => {
-            Ended(lines, format!("{name} was moved again before its check passed; see `hactl failover list`"))
+    let id = plan.id;
+    match &plan.stuck {
+        Some(reason) if !matches!(plan.phase, Phase::Cancelled | Phase::Aborted) => {
+            format!("failover {id} is stuck: {reason}; see `hactl failover show {id}`")
         }
-        Some(health) if health.condition == ServiceCondition::Failed => {
-            Ended(lines, format!("{name} has moved, but its service has {health}; see `hactl status`"))
-        }
-        health => {
-            let trouble = health.and_then(|it| it.trouble.as_ref()).map(|reason| format!(": {reason}"));
-            let line = format!("waiting for the check of {name} ({check}){}", trouble.unwrap_or_default());
-            UnderWay(with(lines, [line]))
-        }
+        Some(_) | None => format!("failover {id} was {}", plan.phase),
     }
 }
 
@@ -192,111 +181,83 @@ pub fn timeline(plan: &Plan) -> Vec<(Wall, String)> {
     all
 }
 
-/// Progress of `fence`, committed at `order`. `plans` are the later failovers away from the node, oldest first. The order is done once
-/// the fence is proven; it does not wait for the instance to move.
-pub fn fence(order: LogIndex, detail: &NodeDetail, plans: &[FailoverDetail]) -> OrderProgress {
+/// Progress of `fence`. `plans` are the order's failovers, oldest first.
+pub fn fence(status: &OrderStatus, detail: &NodeDetail, plans: &[FailoverDetail]) -> OrderProgress {
     let name = &detail.record.node.name;
     // Ignore clean moves: they leave the node on, so the fence order stays pending.
-    let plans = Vec::from_iter(plans.iter().filter(|it| !it.plan.is_released()).cloned());
-    let Some((last, lines)) = failovers_after(order, &plans) else {
-        return match &detail.record.fence_order {
-            Some(_) => UnderWay(waiting_lines(name.as_str(), &reasons(detail))),
-            None => Ended(vec![], format!("the request to fence {name} was withdrawn")),
-        };
-    };
-    match last.plan.phase {
-        Phase::Moving | Phase::Starting | Phase::Done | Phase::Replaced | Phase::Failed => {
+    let plans = Vec::from_iter(plans.iter().filter(|it| !it.plan.is_released()));
+    let Some(last) = plans.last() else { return OrderProgress::new(status, node_waiting(detail)) };
+
+    let lines = Vec::from_iter(plans.iter().copied().flat_map(steps));
+    match FailoverStatus::of_fence(&last.plan) {
+        FailoverStatus::Running => UnderWay(with(lines, failover_waiting(last))),
+        FailoverStatus::Stuck | FailoverStatus::Abandoned => Ended(lines, why_unfinished(status, &last.plan)),
+        FailoverStatus::Done
+        | FailoverStatus::AwaitingCheck
+        | FailoverStatus::StartFailed
+        | FailoverStatus::ServiceFailed
+        | FailoverStatus::MovedAgain => {
             let proof = last.plan.proof.as_ref().map(|proof| format!(": {proof}")).unwrap_or_default();
             Done(with(lines, [format!("{name} is fenced{proof}")]))
-        }
-        Phase::Cancelled | Phase::Aborted => {
-            Ended(lines, format!("failover {} was {}", last.plan.id, last.plan.phase))
-        }
-        Phase::Reserved | Phase::Stopping | Phase::Fencing => under_way(last, lines),
-    }
-}
-
-pub fn release(detail: &NodeDetail) -> OrderProgress {
-    let name = &detail.record.node.name;
-    match &detail.record.state {
-        NodeState::Cleaning { .. } => UnderWay(with(
-            vec![format!("{name} is being cleaned")],
-            waiting_lines(name.as_str(), &reasons(detail)),
-        )),
-        NodeState::Spare => Done(vec![format!("{name} is a spare")]),
-        // The node became a spare and is already in use again.
-        NodeState::Reserved { .. } | NodeState::Active { .. } => {
-            Done(vec![format!("{name} is {}", detail.record.state)])
-        }
-        NodeState::Quarantined { unclean: Some(reason), .. } => {
-            Ended(vec![], format!("{name} could not be cleaned: {reason}"))
-        }
-        NodeState::Fencing { .. } | NodeState::Quarantined { unclean: None, .. } => {
-            Ended(vec![], format!("{name} is {} again", detail.record.state))
         }
     }
 }
 
 /// Progress of `node power on|off` or `node nmi`, committed at `order`.
-pub fn manual_power(order: LogIndex, detail: &NodeDetail) -> OrderProgress {
-    let record = &detail.record;
-    let Some(operation) = record.operations.iter().find(|operation| operation.intent.token == order) else {
-        return Ended(
-            vec![],
-            format!("the request for {} is no longer on record; see `hactl events`", record.node.name),
-        );
-    };
-    let intent = &operation.intent;
-    match &intent.end {
-        None => UnderWay(waiting_lines(record.node.name.as_str(), &reasons(detail))),
-        Some((outcome, _)) if intent.is_done() => {
-            Done(vec![format!("{}: {}", intent.action, outcome_text(outcome))])
-        }
-        Some((outcome, _)) => Ended(vec![], format!("{}: {}", intent.action, outcome_text(outcome))),
-    }
+pub fn manual_power(order: LogIndex, status: &OrderStatus, detail: &NodeDetail) -> OrderProgress {
+    let result = operation_of(order, detail).and_then(ended_step);
+    with_result(OrderProgress::new(status, node_waiting(detail)), vec![], result)
+}
+
+fn operation_of(order: LogIndex, detail: &NodeDetail) -> Option<&Intent> {
+    detail.record.operations.iter().map(|it| &it.intent).find(|intent| intent.token == order)
 }
 
 /// Progress of `instance backup`, committed at `order`.
-pub fn backup(order: LogIndex, detail: &InstanceDetail) -> OrderProgress {
-    let record = &detail.record;
-    let name = &record.instance.name;
-    let Some(backup) = record.backups.iter().find(|backup| backup.id.0 == order.0) else {
-        return Ended(vec![], format!("the backup of {name} is no longer on record; see `hactl events`"));
+pub fn backup(order: LogIndex, status: &OrderStatus, detail: &InstanceDetail) -> OrderProgress {
+    let Some(backup) = detail.record.backups.iter().find(|backup| backup.id.0 == order.0) else {
+        return OrderProgress::of(status);
     };
-    let format_step = |intent: &policies::Intent| {
-        let (outcome, _) = intent.end.as_ref()?;
-        Some(format!("{}: {}", intent.action, outcome_text(outcome)))
+
+    let (id, name) = (backup.id, &detail.record.instance.name);
+    let result = if *status == OrderStatus::Done {
+        format!("backup {id} of {name} is complete")
+    } else {
+        format!(
+            "backup {id} of {name}: only {} of {} volumes were saved",
+            backup.completed(),
+            backup.actions.len()
+        )
     };
-    let lines: Vec<String> = backup.intents.iter().filter_map(format_step).collect();
-    let (saved, of) = (backup.completed(), backup.actions.len());
-    match (backup.is_over(), saved == of) {
-        (false, _) => UnderWay(lines),
-        (true, true) => Done(with(lines, [format!("backup {} of {name} is complete", backup.id)])),
-        (true, false) => {
-            Ended(lines, format!("backup {} of {name}: only {saved} of {of} volumes were saved", backup.id))
-        }
+    with_result(
+        OrderProgress::of(status),
+        backup.intents.iter().filter_map(ended_step).collect(),
+        Some(result),
+    )
+}
+
+/// Progress of `spare drill`, committed at `order`.
+pub fn drill(order: LogIndex, status: &OrderStatus, detail: &NodeDetail) -> OrderProgress {
+    let Some(drill) = detail.record.drill.as_ref().filter(|drill| drill.id == order) else {
+        return OrderProgress::of(status);
+    };
+
+    let progress = OrderProgress::new(status, vec![drill.stage.to_string()]);
+    with_result(progress, vec![], Some(format!("drill {}", drill.stage)))
+}
+
+/// Puts `steps` before the progress. Once the order has finished, `result` is its last step, or replaces its reason.
+fn with_result(progress: OrderProgress, steps: Vec<String>, result: Option<String>) -> OrderProgress {
+    match progress {
+        UnderWay(waiting) => UnderWay(with(steps, waiting)),
+        Done(_) => Done(with(steps, result)),
+        Ended(_, reason) => Ended(steps, result.unwrap_or(reason)),
     }
 }
 
-/// Progress of `spare drill`, committed at `id`.
-pub fn drill(id: LogIndex, detail: &NodeDetail) -> OrderProgress {
-    let Some(drill) = detail.record.drill.as_ref().filter(|drill| drill.id == id) else {
-        return Ended(vec![], "the drill has finished; see `hactl events` for the result".to_owned());
-    };
-    match drill.ended() {
-        None => UnderWay(vec![drill.stage.to_string()]),
-        Some((DrillResult::Passed(_), _)) => Done(vec![format!("drill {}", drill.stage)]),
-        Some((DrillResult::Failed(_) | DrillResult::Aborted(_), _)) => {
-            Ended(vec![], format!("drill {}", drill.stage))
-        }
-    }
-}
-
-/// Returns the newest failover after `order`, and the steps of all failovers after it.
-fn failovers_after(order: LogIndex, plans: &[FailoverDetail]) -> Option<(&FailoverDetail, Vec<String>)> {
-    let led_to: Vec<&FailoverDetail> = plans.iter().filter(|detail| detail.plan.id.0 > order.0).collect();
-    let lines = led_to.iter().flat_map(|detail| steps(detail)).collect();
-    Some((*led_to.last()?, lines))
+fn ended_step(intent: &Intent) -> Option<String> {
+    let (outcome, _) = intent.end.as_ref()?;
+    Some(format!("{}: {}", intent.action, outcome_text(outcome)))
 }
 
 fn steps(detail: &FailoverDetail) -> Vec<String> {
@@ -318,20 +279,15 @@ fn steps(detail: &FailoverDetail) -> Vec<String> {
     lines
 }
 
-fn under_way(last: &FailoverDetail, lines: Vec<String>) -> OrderProgress {
-    let id = last.plan.id;
-    match &last.plan.stuck {
-        Some(reason) => {
-            Ended(lines, format!("failover {id} is stuck: {reason}; see `hactl failover show {id}`"))
-        }
-        None => UnderWay(with(lines, waiting_lines(&format!("failover {id}"), &last.waiting))),
-    }
+fn failover_waiting(detail: &FailoverDetail) -> Vec<String> {
+    waiting_lines(&format!("failover {}", detail.plan.id), &detail.waiting)
 }
 
-/// Returns the node's reasons for waiting, except quarantine: that reason does not block a fence, and is outdated after `node release`.
-fn reasons(detail: &NodeDetail) -> Vec<String> {
+/// What the node waits for, except quarantine: that reason does not block a fence, and is outdated after `node release`.
+fn node_waiting(detail: &NodeDetail) -> Vec<String> {
     let counts = |waiting: &&Waiting| !matches!(waiting, Waiting::Quarantined | Waiting::Unclean { .. });
-    detail.view.waiting.iter().filter(counts).map(ToString::to_string).collect()
+    let reasons = Vec::from_iter(detail.view.waiting.iter().filter(counts).map(ToString::to_string));
+    waiting_lines(detail.record.node.name.as_str(), &reasons)
 }
 
 fn waiting_lines(subject: &str, reasons: &[String]) -> Vec<String> {

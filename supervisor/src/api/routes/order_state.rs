@@ -1,5 +1,5 @@
 //! `/v1/orders/INDEX`: the progress of the operator's or owner's order at a log index. `policies::query::order_status` determines the
-//! status; this module formats it.
+//! status, and `ha_api::progress` words it.
 
 use crate::api::ApiState;
 use crate::api::http::request::{Call, parse};
@@ -11,7 +11,7 @@ use crate::security::auth::{Caller, Scope};
 use axum::Json;
 use axum::extract::Path;
 use ha_api::base::time;
-use ha_api::progress::{self, OrderProgress};
+use ha_api::progress::{self, OrderProgress, from_state};
 use ha_api::types::{OrderStage, OrderState};
 use ha_api::{ErrorCode, Problem};
 use policies::query::order_status::Goal;
@@ -26,66 +26,54 @@ pub(super) fn register(table: &mut RouteTable) {
 /// Maximum wait for the history, which is written separately from the log, usually within a millisecond.
 const HISTORY_LAG_MAX: Duration = Duration::from_secs(1);
 
-/// Derives the progress of an operator's order from the state alone. Returns `None` if its node or instance is gone.
+/// Words the order's status with the details from the state. Returns `None` if there are none, or if its node or instance is gone.
 fn progress_of(facts: Facts<'_>, order: &OrderTracker, status: &OrderStatus) -> Option<OrderProgress> {
     let index = order.index();
     let (instance, node) = (|| facts.instance(order.instance()?), || facts.node(order.node()?));
     let plans = Vec::from_iter(order.failovers().iter().filter_map(|id| facts.failover(*id)));
-    // Use the state only while the order is open or has a failover of its own. Otherwise the state may reflect a later order.
-    let is_open = matches!(status, OrderStatus::Waiting | OrderStatus::Running);
-    let is_shown = is_open || !plans.is_empty();
+    let is_lost = *status == OrderStatus::Lost;
+
     Some(match order.goal() {
-        Goal::Move { .. } if is_shown => progress::evacuation(index, &instance()?, &plans),
-        Goal::Approve if is_shown => progress::approval(index, node().as_ref(), &instance()?, &plans),
-        Goal::Fence if is_shown => progress::fence(index, &node()?, &plans),
-        Goal::Release if is_open => progress::release(&node()?),
-        Goal::Release if *status == OrderStatus::Done => {
-            OrderProgress::Done(vec![format!("{} is a spare", order.node()?)])
-        }
-        Goal::Power => progress::manual_power(index, &node()?),
-        Goal::Backup => progress::backup(index, &instance()?),
-        Goal::Drill => progress::drill(index, &node()?),
+        Goal::Immediate => return None,
+        Goal::Move { .. } | Goal::Approve => progress::moving(status, &instance()?, &plans),
+        Goal::Fence => progress::fence(status, &node()?, &plans),
         Goal::Stop => progress::stop_or_start("shutdown", status, &instance()?, &plans),
-        Goal::Restart => progress::restart(status, &instance()?),
         Goal::Start(_) => progress::stop_or_start("start", status, &instance()?, &plans),
-        Goal::Immediate | Goal::Move { .. } | Goal::Approve | Goal::Fence | Goal::Release => return None,
+        Goal::Restart => progress::restart(status, &instance()?),
+
+        // These orders have a record of their own in the state, which may outlast their events.
+        Goal::Power if is_lost => from_state::manual_power(index, &node()?),
+        Goal::Backup if is_lost => from_state::backup(index, &instance()?),
+        Goal::Drill if is_lost => from_state::drill(index, &node()?),
+        Goal::Power => progress::manual_power(index, status, &node()?),
+        Goal::Backup => progress::backup(index, status, &instance()?),
+        Goal::Drill => progress::drill(index, status, &node()?),
+
+        Goal::Release => match status {
+            // The state already tells of a new fence while that is under way, before an event ends the order.
+            OrderStatus::Waiting | OrderStatus::Running => from_state::release(&node()?),
+            OrderStatus::Done => OrderProgress::Done(vec![format!("{} is a spare", order.node()?)]),
+            OrderStatus::Ended(_) | OrderStatus::Lost => return None,
+        },
     })
 }
 
 fn state_of(facts: Facts<'_>, event: Event, order: &OrderTracker, status: OrderStatus) -> OrderState {
     let is_waiting = status == OrderStatus::Waiting;
-    let has_failover = !order.failovers().is_empty();
-    let progress = match (progress_of(facts, order, &status), status) {
-        // Take the reason from the event: only the event records who ended the failover, and why.
-        (Some(OrderProgress::Ended(steps, _)), OrderStatus::Ended(reason))
-            if has_failover && !has_failed(facts, order) =>
-        {
-            OrderProgress::Ended(steps, reason)
-        }
-        (Some(OrderProgress::UnderWay(mut steps)), OrderStatus::Waiting) if !steps.is_empty() => {
-            steps.extend(how_to_withdraw(facts, order));
-            OrderProgress::UnderWay(steps)
-        }
-        // The state is ahead of the history; the event that explains the change is about to be written.
-        (Some(OrderProgress::Ended(..)), OrderStatus::Waiting) => OrderProgress::UnderWay(vec![]),
-        (Some(progress), _) => progress,
-        (None, OrderStatus::Done) => OrderProgress::Done(vec![]),
-        (None, OrderStatus::Ended(reason)) => OrderProgress::Ended(vec![], reason),
-        (None, OrderStatus::Waiting | OrderStatus::Running | OrderStatus::Lost) => {
-            OrderProgress::Ended(vec![], "it is no longer on record; see `hactl events`".to_owned())
-        }
-    };
+    let mut progress = progress_of(facts, order, &status).unwrap_or_else(|| OrderProgress::of(&status));
+    if is_waiting
+        && let OrderProgress::UnderWay(steps) = &mut progress
+        && !steps.is_empty()
+    {
+        steps.extend(how_to_withdraw(facts, order));
+    }
+
     let (stage, steps, trouble) = match progress {
         OrderProgress::UnderWay(steps) => (OrderStage::UnderWay, steps, None),
         OrderProgress::Done(steps) => (OrderStage::Done, steps, None),
         OrderProgress::Ended(steps, reason) => (OrderStage::NotDone, steps, Some(reason)),
     };
     OrderState { order: event, stage, steps, trouble, is_waiting }
-}
-
-fn has_failed(facts: Facts<'_>, order: &OrderTracker) -> bool {
-    let last = order.failovers().last().and_then(|id| facts.state.plans.get(id));
-    last.is_some_and(|plan| plan.phase == policies::Phase::Failed)
 }
 
 fn how_to_withdraw(facts: Facts<'_>, order: &OrderTracker) -> Option<String> {

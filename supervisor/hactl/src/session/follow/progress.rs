@@ -58,7 +58,7 @@ mod tests {
     use super::*;
     use crate::fixture::{ClusterFixture, mid_failover, name};
     use crate::render::tests::{members, status_of};
-    use ha_api::progress::{approval, evacuation, fence, manual_power, release};
+    use ha_api::progress::from_state::{approval, evacuation, fence, manual_power, release};
     use ha_api::types::{FailoverDetail, InstanceDetail};
     use policies::*;
     use supervisor::api::views::facts::Facts;

@@ -8,7 +8,7 @@ use crate::session::follow::progress::{joined, removed, transferred, verificatio
 use crate::session::{CliError, CliResult, Session, segment};
 use ha_api::ErrorCode;
 use ha_api::client::ClientError;
-use ha_api::progress::{self, OrderProgress};
+use ha_api::progress::{OrderProgress, from_state};
 use ha_api::types::{ClusterStatus, FailoverDetail, FailoverLine, InstanceDetail, NodeDetail, OrderState};
 use openstack::CallError;
 use policies::{LogIndex, MemberId, PlanId};
@@ -134,7 +134,7 @@ impl Session {
         Ok(match kind {
             OrderKind::Move => {
                 let detail = instance().await?;
-                progress::evacuation(order, &detail, &self.plans(order, &detail.failovers, |_| true).await?)
+                from_state::evacuation(order, &detail, &self.plans(order, &detail.failovers, |_| true).await?)
             }
             OrderKind::Approval => {
                 let node = match node(instance().await?.record.node.as_str()).await {
@@ -144,19 +144,19 @@ impl Session {
                 };
                 let detail = instance().await?;
                 let plans = self.plans(order, &detail.failovers, |_| true).await?;
-                progress::approval(order, node.as_ref(), &detail, &plans)
+                from_state::approval(order, node.as_ref(), &detail, &plans)
             }
             OrderKind::Fence => {
                 // Read the node first: if its pending fence order is already gone, the next request is sure to see the resulting failover.
                 let detail = node(name).await?;
                 let all: Vec<FailoverLine> = self.client.get("/v1/failovers").await?;
                 let plans = self.plans(order, &all, |line| line.from == detail.record.node.name).await?;
-                progress::fence(order, &detail, &plans)
+                from_state::fence(order, &detail, &plans)
             }
-            OrderKind::Release => progress::release(&node(name).await?),
-            OrderKind::Power => progress::manual_power(order, &node(name).await?),
-            OrderKind::Backup => progress::backup(order, &instance().await?),
-            OrderKind::Drill => progress::drill(order, &node(name).await?),
+            OrderKind::Release => from_state::release(&node(name).await?),
+            OrderKind::Power => from_state::manual_power(order, &node(name).await?),
+            OrderKind::Backup => from_state::backup(order, &instance().await?),
+            OrderKind::Drill => from_state::drill(order, &node(name).await?),
         })
     }
 

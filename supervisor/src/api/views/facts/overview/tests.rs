@@ -1,6 +1,7 @@
 use super::*;
 use crate::fixture::{ClusterFixture, NOW, healthy, held, mid_failover, moved, name};
-use ha_api::progress::{OrderProgress, evacuation};
+use ha_api::progress::OrderProgress;
+use ha_api::progress::from_state::evacuation;
 use policies::query::problems::{Impact, Severity};
 use policies::{
     Cause, Command, DeviceCheck, Documents, Evidence, FenceFault, FenceFinding, FenceReadiness, Level,
