@@ -40,7 +40,7 @@ pub use model::plan::*;
 pub use model::waiting::*;
 pub use policy::addresses::{Addresses, UnprovenAddress};
 pub use policy::applies::Applies;
-pub use policy::keys::{KEYS, PolicyKey, ValueKind};
+pub use policy::keys::{KEYS, PolicyKey, ValueKind, stored_key};
 pub use policy::relaxation::*;
 pub use policy::window::{BadWindow, Window, WindowPosition};
 pub use policy::*;

@@ -163,8 +163,10 @@ pub struct Brakes {
     /// Maximum number of fences begun within ten minutes, in the whole cluster.
     pub fences_per_10min_max: u32,
     /// Fencing stops if more than this many nodes have failed, counting those fenced within ten minutes: the fault is probably on our side.
+    #[serde(alias = "suspend_above_failed")]
     pub hold_above_failed: u32,
     /// Like `hold_above_failed`, but counted within one failure domain (a rack, a PDU, a switch).
+    #[serde(alias = "suspend_above_failed_per_domain")]
     pub hold_above_failed_per_domain: u32,
 }
 
@@ -478,7 +480,7 @@ impl Policy {
         let unreadable = |e: &dyn std::fmt::Display| BadPolicy::Unreadable(e.to_string());
         let mut table = toml::Table::try_from(self).map_err(|e| unreadable(&e))?;
         for (name, value) in changes {
-            let known = keys::find(name).and_then(|key| Some((key, name.split_once('.')?)));
+            let known = keys::find(name).and_then(|key| Some((key, keys::stored_key(name).split_once('.')?)));
             let Some((key, (section, name))) = known else {
                 return Err(BadPolicy::Unreadable(keys::unknown(name)));
             };

@@ -15,7 +15,7 @@ const arrives = (isStopped) => (isStopped ? 'is assigned to a spare, where it st
 const ORDERS = {
   backup: (name) => ({
     ...ofInstance(name, 'backup'), label: 'Back up', title: `Back up ${name}?`,
-    what: ['Each volume gets a snapshot on the same storage. It keeps running.', 'A snapshot holds what a sudden loss of power would leave.'],
+    what: ['Each volume gets a snapshot on the same storage. It keeps running.', 'A snapshot contains what a sudden loss of power would leave.'],
   }),
   shutdown: (name) => ({
     ...ofInstance(name, 'shutdown'), label: 'Shut down', title: `Shut down ${name}?`, typed: true,

@@ -122,7 +122,7 @@ const firstSteps = (voters) => [
 
 const has = ({ problems }, code) => problems.some((it) => it.code === code);
 const hasProblem = ({ problems }, problem) => problems.some((it) => it.problem === problem);
-const isHeld = ({ problems }) => problems.some((it) => it.code === 'down' && it.reason?.code === 'hold');
+const isSuspended = ({ problems }) => problems.some((it) => it.code === 'down' && it.reason?.code === 'hold');
 
 /** Returns the cluster's overall status: icon, tone, short label, headline and text. */
 export function verdict(overview) {
@@ -138,7 +138,7 @@ export function verdict(overview) {
   const critical = overview.problems.filter((it) => it.severity === 'critical'), total = (some) => sum(some.map((it) => it.count));
   const outages = critical.filter((it) => it.impact === 'down' && it.problem !== 'failover_running'), out = total(outages);
   if (out) {
-    const text = isHeld(overview) ? 'Automatic failover is on hold, because so many nodes failed at once.' : `${out === 1 ? 'It stays' : 'They stay'} down until you do what is listed below.`;
+    const text = isSuspended(overview) ? 'Automatic failover is suspended, because so many nodes failed at once.' : `${out === 1 ? 'It stays' : 'They stay'} down until you do what is listed below.`;
     const who = names(outages.flatMap((it) => it.about.map(({ instance }) => instance)).sort(), out);
     return ['down', 'bad', `${number(out)} down`, `${who} ${out === 1 ? 'is down and needs' : 'are down and need'} you`, text];
   }
@@ -172,7 +172,7 @@ function facts(overview) {
   const heard = voters.filter((it) => isHeard(it, answered_by)).length;
   const mayFail = heard - Math.floor(voters.length / 2) - 1, all = sum(instances), faulty = (nodes.spare ?? 0) - spares_usable;
   const isBlind = ['not_acting', 'not_judging', 'unverified'].some((code) => has(overview, code)) || hasProblem(overview, 'lease_too_short');
-  const acting = !armed.armed ? 'Disarmed' : isBlind ? 'Not working' : isHeld(overview) ? 'On hold' : 'Armed';
+  const acting = !armed.armed ? 'Disarmed' : isBlind ? 'Not working' : isSuspended(overview) ? 'Suspended' : 'Armed';
   const running = all - (instances.off ?? 0), areUnused = spares_usable > 0 && running > 0 && !covered;
   return h('dl', { class: 'panel facts' },
     fact('Automatic failover', acting === 'Armed', acting,

@@ -10,6 +10,7 @@ import { because, many, moment, names } from './words.js';
 const TYPING_PAUSE_MS = 300;
 const VERSIONS_SHOWN_MAX = 5;
 
+/** For each key: its name in JSON, a label, a hint, and the name that the docs teach if that differs. */
 const KEYS = [
   ['Detection', [
     ['detection.suspect_after', 'No heartbeat for', 'After this silence a node is probed.'],
@@ -18,8 +19,8 @@ const KEYS = [
     ['fencing.isolation_alone', 'Go on without power proof after', 'With “never”, a node with a dead BMC waits for a person.'],
     ['fencing.crash_dump_max', 'Time for a crash dump', 'With 0ms, none is asked for.']]],
   ['Safety limits', [
-    ['brakes.hold_above_failed', 'Hold if more nodes are down than', 'In the whole cluster.'],
-    ['brakes.hold_above_failed_per_domain', 'The same for one failure domain', ''],
+    ['brakes.hold_above_failed', 'Suspend fencing if more nodes are down than', 'In the whole cluster.', 'brakes.suspend_above_failed'],
+    ['brakes.hold_above_failed_per_domain', 'The same for one failure domain', '', 'brakes.suspend_above_failed_per_domain'],
     ['brakes.fences_in_flight_max', 'Fences at the same time', '']]],
   ['Spares', [
     ['spares.labels', 'Spares must carry', 'Labels, such as pool=gold.'],
@@ -82,10 +83,10 @@ function editor(name, policy, version, view) {
     }, TYPING_PAUSE_MS);
   }
 
-  const field = ([key, label, hint]) => h('div', { class: `field ${changes.some(([changed]) => changed === key) ? 'changed' : ''}` },
+  const field = ([key, label, hint, shown = key]) => h('div', { class: `field ${changes.some(([changed]) => changed === key) ? 'changed' : ''}` },
     h('label', { for: key }, label),
     h('input', { id: key, value: valueOf(policy, key), readonly: !mayOrder(), autocomplete: 'off', spellcheck: 'false', 'aria-describedby': `${key}-hint` }),
-    h('span', { class: 'hint', id: `${key}-hint` }, `${hint} `, h('code', {}, key)));
+    h('span', { class: 'hint', id: `${key}-hint` }, `${hint} `, h('code', {}, shown)));
   const isRefused = view.preview instanceof Refused;
   const told = isRefused ? h('p', { class: 'bad' }, problemText(view.preview))
     : view.preview ? effects(view.preview)

@@ -115,7 +115,7 @@ export const whyLeft = ({ from, cause, clean }) => (cause === 'ordered' ? `someb
 
 const OWNERS_REASONS = {
   no_fitting_spare: 'no spare fits it',
-  hold: 'many nodes failed at once, so failovers are on hold until the operators have looked',
+  hold: 'many nodes failed at once, so failovers are suspended until the operators have looked',
   would_hold: 'too many other nodes are down',
   disarmed: 'the operators have disarmed automatic failover',
   approval: 'its failover needs approval',

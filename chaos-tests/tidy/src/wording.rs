@@ -34,18 +34,47 @@ const BANNED: &[(&str, &str)] = &[
     ("epoch e#", "epoch 2, or nothing"),
 ];
 
-/// Released names that contain a banned word: a value of the API, and the column of the key `detection.gray_after`.
-const RELEASED: [&str; 2] = ["done by hand", "gray-after"];
+/// To hold is only what a holder does with an instance. These other senses are banned in the docs too.
+const OTHER_HOLDS: &[(&str, &str)] = &[
+    ("on hold", "suspended"),
+    ("a hold", "a suspension"),
+    ("the hold", "the suspension"),
+    ("fencing hold", "suspension of fencing"),
+    ("held by a limit", "blocked by a limit"),
+    ("hold back", "delay, or block"),
+    ("holds back", "delays, or blocks"),
+    ("held back", "delayed, or blocked"),
+    ("hold up", "delay"),
+    ("holds up", "delays"),
+    ("held up", "delayed"),
+];
+
+/// Released texts that contain a banned word: a value of the API, the column of the key `detection.gray_after`, and reasons for waiting.
+const RELEASED: [&str; 6] = [
+    "done by hand",
+    "gray-after",
+    "automatic fencing is on hold",
+    "would be on hold",
+    "a fencing hold has just ended",
+    "may be full or hold back all writes",
+];
 
 /// The banned words in a file's text for people.
 pub(crate) fn banned(path: &str, text: &str) -> Vec<String> {
+    let is_page = path.starts_with("docs/") && path.ends_with(".md");
+    let (texts, words) = if is_page {
+        (text.lines().map(str::to_owned).collect(), OTHER_HOLDS.to_vec())
+    } else {
+        (for_people(path, text), [BANNED, OTHER_HOLDS].concat())
+    };
+
     let mut findings = vec![];
-    for text in for_people(path, text) {
+    for text in texts {
         // Backticks enclose commands, keys and values, which are released.
         let prose = Vec::from_iter(text.split('`').step_by(2)).join("`").to_lowercase();
         let prose = RELEASED.iter().fold(prose, |prose, name| prose.replace(name, "`"));
         let prose = prose.replace(|c: char| c.is_ascii_digit(), "#");
-        let used = BANNED.iter().filter(|(word, _)| has_phrase(&prose, word));
+        let used = words.iter().filter(|(word, _)| has_phrase(&prose, word));
         findings.extend(used.map(|(word, instead)| format!("{path}: not `{word}` but `{instead}`: {text}")));
     }
     findings
@@ -159,6 +188,7 @@ fn a_banned_word_is_found_in_text_for_people_only() {
         ),
         ("a.scn", "doubt\n----\n 1.0 > doubt\n 1.0 wait n1 [Gray] degraded\n 2.0 log n1 is gray\n", 1),
         ("supervisor/hactl/testdata/a.txt", "spare  n1:gray", 1),
+        ("docs/a.md", "It is gray. The node holds db, and `on hold` is code.\nA hold holds back fences.", 2),
         ("docs/alerts.yml", "expr: a{b=\"gray\"}\nsummary: It was switched off.", 1),
         (
             "supervisor/console/a.js",

@@ -39,19 +39,6 @@ impl ValueKind {
         }
     }
 
-    /// The text shown for a key that a document leaves out.
-    pub fn unset_text(self) -> &'static str {
-        match self {
-            ValueKind::List | ValueKind::Windows => "[]",
-            ValueKind::Pairs => "{}",
-            ValueKind::Time
-            | ValueKind::TimeOrNever
-            | ValueKind::Count
-            | ValueKind::Bool
-            | ValueKind::Choice => "absent",
-        }
-    }
-
     /// Parses a command-line value; lists and tables may also be TOML. Input that cannot be parsed stays a string, and is rejected
     /// later if another type is expected.
     pub(crate) fn parse(self, text: &str) -> toml::Value {
@@ -93,7 +80,7 @@ fn windows(text: &str) -> Vec<String> {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PolicyKey {
-    /// `section.key`
+    /// `section.key`, as the docs teach it. See [`stored_key`].
     pub name: &'static str,
     pub kind: ValueKind,
     /// Whether the key may be absent and has no default. Setting such a key to an empty value removes the key.
@@ -226,14 +213,14 @@ pub const KEYS: &[PolicyKey] = &[
         "limit on fences started within ten minutes, cluster-wide",
     ),
     key(
-        "brakes.hold_above_failed",
+        "brakes.suspend_above_failed",
         ValueKind::Count,
-        "automatic fencing is on hold while more than this many nodes have failed",
+        "automatic fencing is suspended while more than this many nodes have failed",
     ),
     key(
-        "brakes.hold_above_failed_per_domain",
+        "brakes.suspend_above_failed_per_domain",
         ValueKind::Count,
-        "automatic fencing is on hold while more than this many nodes have failed in one failure domain",
+        "automatic fencing is suspended while more than this many nodes have failed in one failure domain",
     ),
     key(
         "spares.differs_in",
@@ -355,8 +342,19 @@ pub const KEYS: &[PolicyKey] = &[
     ),
 ];
 
+/// Keys that have a new name, each with its released one. Users may write either.
+const RENAMED: [(&str, &str); 2] = [
+    ("brakes.suspend_above_failed", "brakes.hold_above_failed"),
+    ("brakes.suspend_above_failed_per_domain", "brakes.hold_above_failed_per_domain"),
+];
+
+/// The name of a key in the log, in JSON and in exports. It is the released name, because older members must read it.
+pub fn stored_key(name: &str) -> &str {
+    RENAMED.iter().find(|(new, _)| *new == name).map_or(name, |(_, released)| *released)
+}
+
 pub(crate) fn find(name: &str) -> Option<&'static PolicyKey> {
-    KEYS.iter().find(|key| key.name == name)
+    KEYS.iter().find(|key| stored_key(key.name) == stored_key(name))
 }
 
 pub(crate) fn unknown(name: &str) -> String {

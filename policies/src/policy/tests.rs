@@ -52,9 +52,23 @@ fn the_list_of_keys_is_the_document() {
         found.extend(values.as_table().unwrap().keys().map(|key| format!("{section}.{key}")));
     }
     found.sort();
-    let mut listed: Vec<&str> = keys::KEYS.iter().map(|key| key.name).collect();
+    let mut listed: Vec<&str> = keys::KEYS.iter().map(|key| keys::stored_key(key.name)).collect();
     listed.sort_unstable();
     assert_eq!(found, listed);
+}
+
+#[test]
+fn a_renamed_key_is_read_by_both_names_and_stored_by_the_released_one() {
+    let policy = Policy::presets().remove(0).1;
+    let released = [("brakes.hold_above_failed", "9"), ("brakes.hold_above_failed_per_domain", "8")];
+    let new = [("brakes.suspend_above_failed", "9"), ("brakes.suspend_above_failed_per_domain", "8")];
+    let changed = policy.with(new).unwrap();
+    assert_eq!(changed, policy.with(released).unwrap());
+
+    let stored = toml::to_string(&changed).unwrap();
+    assert!(stored.contains("hold_above_failed = 9") && stored.contains("hold_above_failed_per_domain = 8"));
+    let written = stored.replace("hold_above", "suspend_above");
+    assert_eq!(toml::from_str::<Policy>(&written).unwrap(), changed);
 }
 
 #[test]

@@ -158,10 +158,10 @@ impl Policy {
                 count("brakes.fences_per_10min_max", b.fences_per_10min_max),
                 count("brakes.fences_in_flight_max", b.fences_in_flight_max),
             ),
-            (count("brakes.hold_above_failed", b.hold_above_failed), number(1)),
+            (count("brakes.suspend_above_failed", b.hold_above_failed), number(1)),
             (
-                count("brakes.hold_above_failed", b.hold_above_failed),
-                count("brakes.hold_above_failed_per_domain", b.hold_above_failed_per_domain),
+                count("brakes.suspend_above_failed", b.hold_above_failed),
+                count("brakes.suspend_above_failed_per_domain", b.hold_above_failed_per_domain),
             ),
         ];
         let Spares { differs_in, labels, .. } = &self.spares;

@@ -212,7 +212,7 @@ pub(crate) fn policies(policies: &[PolicyDetail], screen: &Screen) -> String {
         "START-DEADLINE",
         "FENCES-IN-FLIGHT-MAX",
         "FENCES-PER-10MIN-MAX",
-        "HOLD-ABOVE-FAILED",
+        "SUSPEND-ABOVE-FAILED",
     ];
     let headers = columns(screen, first, wide, vec![]);
     screen.table(&headers, policies.iter().map(row).collect(), "There are no policies.")

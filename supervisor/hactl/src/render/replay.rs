@@ -89,7 +89,7 @@ fn actions_table(in_force: &Actions, candidate: &Actions, screen: &Screen) -> St
             never_fenced.to_string(),
         ]
     };
-    let headers = ["", "FENCES", "UNNECESSARY", "HELD BY A LIMIT", "NEVER FENCED"];
+    let headers = ["", "FENCES", "UNNECESSARY", "BLOCKED BY A LIMIT", "NEVER FENCED"];
     screen.table(&headers, vec![line("current", in_force), line("candidate", candidate)], "")
 }
 

@@ -415,7 +415,8 @@ fn content(changes: &[String], file: Option<&Path>) -> Result<PolicyInput, CliEr
 
 fn split(changes: &[String]) -> Result<Vec<(String, String)>, CliError> {
     let split = |change: &String| match change.split_once('=') {
-        Some((key, value)) => Ok((key.trim().to_owned(), value.trim().to_owned())),
+        // A leader of an earlier release knows only the stored names.
+        Some((key, value)) => Ok((policies::stored_key(key.trim()).to_owned(), value.trim().to_owned())),
         None => Err(CliError::Usage(format!("{change:?} is not section.key=value"))),
     };
     changes.iter().map(split).collect()

@@ -93,7 +93,8 @@ fn policy_keys() {
     let line = |PolicyKey { name, kind, meaning, .. }: &PolicyKey| {
         let is_collection = matches!(kind, ValueKind::List | ValueKind::Pairs | ValueKind::Windows);
         let value = |preset: &BTreeMap<String, Value>| {
-            let set = preset.get(*name).filter(|value| !value.is_null() && !is_collection);
+            let set =
+                preset.get(policies::stored_key(name)).filter(|value| !value.is_null() && !is_collection);
             set.map_or_else(|| kind.label().to_owned(), plain)
         };
         let mut values = Vec::from_iter(presets.iter().map(|(preset, keys)| (preset, value(keys))));

@@ -48,7 +48,7 @@ impl Session {
         let Some(mut table) = detect::read(&text, dir, &columns).map_err(usage)? else {
             if !(column.is_empty() && default.is_empty() && limit.is_empty() && conditions.is_empty()) {
                 return Err(usage(
-                    "this file holds documents, which are applied as they are; leave out --column, --default, --limit and --where",
+                    "this file contains documents, which are applied as they are; leave out --column, --default, --limit and --where",
                 ));
             }
             let documents = text.documents().map_err(usage)?;
@@ -111,7 +111,7 @@ fn prompt_yes_no(question: &str) -> Result<bool, CliError> {
 fn prompt_unclear_columns(table: &ImportTable, mappings: &mut [ColumnMapping]) -> Result<(), CliError> {
     for (header, mapping) in table.headers.iter().zip(mappings) {
         if let ColumnMapping::Unclear(key) = *mapping {
-            let holds = prompt_yes_no(&format!("Does column {header:?} hold {key}?"))?;
+            let holds = prompt_yes_no(&format!("Does column {header:?} contain {key}?"))?;
             *mapping = if holds { ColumnMapping::Key(key.to_owned()) } else { ColumnMapping::Unused };
         }
     }

@@ -88,7 +88,7 @@ fn add(table: &mut ImportTable, header: &[String], (line, cells): CsvRecord) -> 
     }
     if cells.iter().skip(header.len()).any(|cell| !cell.trim().is_empty()) {
         return Err(format!(
-            "line {line} has more cells than the header; quote cells that hold the separator, with no blank before the quote"
+            "line {line} has more cells than the header; quote cells that contain the separator, with no blank before the quote"
         ));
     }
     // Trim cells only if the header is padded too, which shows that spaces are only alignment. Otherwise they may be part of a password.
