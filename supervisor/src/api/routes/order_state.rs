@@ -58,9 +58,9 @@ fn progress_of(facts: Facts<'_>, order: &OrderTracker, status: &OrderStatus) -> 
     })
 }
 
-fn state_of(facts: Facts<'_>, event: Event, order: &OrderTracker, status: OrderStatus) -> OrderState {
-    let is_waiting = status == OrderStatus::Waiting;
-    let mut progress = progress_of(facts, order, &status).unwrap_or_else(|| OrderProgress::of(&status));
+fn state_of(facts: Facts<'_>, event: Event, order: &OrderTracker, status: &OrderStatus) -> OrderState {
+    let is_waiting = *status == OrderStatus::Waiting;
+    let mut progress = progress_of(facts, order, status).unwrap_or_else(|| OrderProgress::of(status));
     if is_waiting
         && let OrderProgress::UnderWay(steps) = &mut progress
         && !steps.is_empty()
@@ -123,7 +123,7 @@ async fn read(Call(state, caller): Call, Path(index): Path<String>) -> Result<Js
             || Instant::now() >= until
             || timeout_at(until, live.recv()).await.is_err()
         {
-            let mut found = facts(&state, &caller, |facts| state_of(facts, event, &order, status));
+            let mut found = facts(&state, &caller, |facts| state_of(facts, event, &order, &status));
             let texts = found.steps.iter_mut().chain(&mut found.trouble).chain([&mut found.order.text]);
             texts.for_each(|text| caller.shorten_names(text));
             return Ok(Json(found));
@@ -177,7 +177,7 @@ mod tests {
         let mut order = OrderTracker::new(index, &own);
         fixture.events.iter().for_each(|event| order.observe(event));
         let facts = Facts { state: &fixture.state, view: &fixture.view, now: NOW };
-        state_of(facts, own[0].clone(), &order, order.status(&fixture.state))
+        state_of(facts, own[0].clone(), &order, &order.status(&fixture.state))
     }
 
     fn at_level_3() -> ClusterFixture {

@@ -58,7 +58,7 @@ pub(in crate::api) struct RefusalReason {
     /// The names are `armed`, `maintenance`, `hold`, `fences_in_flight`, `fences_per10_min`, `starting`, `disk` (only with a mirror copy),
     /// `spare`, `mode` and, if the node runs a member, `quorum`. An operator's order passes only the two limits of fences, `disk`, `spare`
     /// and `quorum`. Any other gate is listed only if it is the closed one.
-    /// Behind that one, only `maintenance`, `fences_in_flight` and `mode` are recorded.
+    /// Behind that one, only `armed`, `maintenance`, `fences_in_flight` and `mode` are recorded.
     pub(super) gates: Option<Vec<GateStatus>>,
 }
 
@@ -71,7 +71,6 @@ enum Effect {
 }
 
 /// Returns the first node that an event refers to, and the event's effect on it.
-#[expect(clippy::wildcard_enum_match_arm, reason = "the other events have none")]
 fn classify(event: &Event) -> Option<(&NodeId, Effect)> {
     let node = event.node()?;
     let effect = match event.code() {
