@@ -26,6 +26,9 @@ use crate::util::invariant::invariant;
 use std::sync::Arc;
 use vocabulary::*;
 
+const NODE_STAYS: &str = "a node stays in the inventory while something refers to it";
+const INSTANCE_STAYS: &str = "an instance stays in the inventory while an entry is applied";
+
 impl ClusterState {
     /// Applies one entry.
     ///
@@ -63,7 +66,7 @@ impl ClusterState {
             Command::Note { text } => push_note(events, by, text),
             Command::Arm { reason } => self.arm(events, order(reason)),
             Command::Disarm { reason, until } => {
-                self.disarm(events, Order { until: *until, ..order(reason) })
+                self.disarm(events, Order { until: *until, ..order(reason) });
             }
             Command::MarkUnverified { reason } => self.mark_unverified(events, by, reason)?,
             Command::Webhook(change) => self.change_webhook(events, by, change)?,
@@ -76,20 +79,20 @@ impl ClusterState {
             // The inventory and policies
             Command::ApplyInventory(documents) => self.apply_documents(events, by, documents)?,
             Command::Chunk { after, documents, last } => {
-                self.apply_chunk(events, by, *after, documents, *last)?
+                self.apply_chunk(events, by, *after, documents, *last)?;
             }
             Command::Delete { what, reason } => self.delete(events, what, order(reason))?,
             Command::Rename { node, to, reason } => {
-                self.on_copy(|next| next.rename(events, node, to, &order(reason)))?
+                self.on_copy(|next| next.rename(events, node, to, &order(reason)))?;
             }
             Command::SetPolicy { name, policy, check, reason } => {
-                self.set_policy(events, name, policy, *check, order(reason))?
+                self.set_policy(events, name, policy, *check, order(reason))?;
             }
             Command::DeletePolicy { name, check, reason } => {
-                self.remove_policy(events, name, *check, order(reason))?
+                self.remove_policy(events, name, *check, order(reason))?;
             }
             Command::CheckProvider { provider, reason } => {
-                self.check_provider(events, provider, &order(reason))?
+                self.check_provider(events, provider, &order(reason))?;
             }
 
             // A node
@@ -98,19 +101,19 @@ impl ClusterState {
                 self.begin_maintenance(events, node, Order { until: *until, ..order(reason) })?;
             }
             Command::Maintain { node, reason: None, until } => {
-                self.end_maintenance(events, by, node, *until)?
+                self.end_maintenance(events, by, node, *until)?;
             }
             Command::Pause { node, pause, reason, until } => {
                 self.pause(events, node, *pause, Order { until: *until, ..order(reason) })?;
             }
             Command::Drain { node, reason, shutdown } => {
-                self.order_drain(events, node, *shutdown, order(reason))?
+                self.order_drain(events, node, *shutdown, order(reason))?;
             }
             Command::Fence { node, reason } => self.order_fence(events, node, order(reason))?,
             Command::ConfirmOff { node, reason } => self.confirm_off(events, node, order(reason))?,
             Command::Release { node, reason } => self.release(events, node, order(reason))?,
             Command::ManualPower { node, action, reason } => {
-                self.manual_power(events, node, *action, order(reason))?
+                self.manual_power(events, node, *action, order(reason))?;
             }
             Command::Drill { node, reason } => self.order_drill(events, node, order(reason), None)?,
             Command::OfferDisk { node, to, reason } => self.offer_disk(events, node, *to, order(reason))?,
@@ -120,13 +123,13 @@ impl ClusterState {
             Command::Stop { instance, reason } => self.stop(events, instance, &order(reason))?,
             Command::Start { instance, reason } => self.start(events, instance, order(reason))?,
             Command::Restart { instance, unit, reason } => {
-                self.restart(events, instance, unit.as_ref(), &order(reason))?
+                self.restart(events, instance, unit.as_ref(), &order(reason))?;
             }
             Command::Evacuate { instance, reason } => {
-                self.order_evacuation(events, instance, order(reason))?
+                self.order_evacuation(events, instance, order(reason))?;
             }
             Command::Move { instance, to, reason } => {
-                self.order_move(events, instance, to.as_ref(), order(reason))?
+                self.order_move(events, instance, to.as_ref(), order(reason))?;
             }
             Command::Approve { instance, reason } => self.approve(events, instance, order(reason))?,
             Command::Backup { instance, reason } => self.back_up(events, by, instance, reason)?,
@@ -134,10 +137,10 @@ impl ClusterState {
                 self.restore(events, instance, *backup, *in_place, order(reason))?;
             }
             Command::Adopt { instance, node, epoch, reason } => {
-                self.adopt(events, (instance, node, *epoch), &order(reason))?
+                self.adopt(events, (instance, node, *epoch), &order(reason))?;
             }
             Command::VerifyDisk { instance, repair, reason } => {
-                self.verify_disk(events, instance, *repair, &order(reason))?
+                self.verify_disk(events, instance, *repair, &order(reason))?;
             }
 
             // An order or a failover
@@ -145,7 +148,7 @@ impl ClusterState {
             Command::Cancel { plan, reason } => self.cancel(events, by, *plan, reason)?,
             Command::Abort { plan, reason } => self.abort(events, *plan, &order(reason))?,
             Command::ConfirmStep { plan, token, reason } => {
-                self.confirm_step(events, (*plan, *token), &order(reason))?
+                self.confirm_step(events, (*plan, *token), &order(reason))?;
             }
         }
         Ok(())
@@ -222,13 +225,26 @@ impl ClusterState {
         self.nodes.get_mut(node).ok_or_else(|| not_found("node", node))
     }
 
+    /// The record of a node that this entry has already looked up, or that an instance or a running failover names.
+    #[track_caller]
+    fn known_node(&self, name: &NodeId) -> Option<&NodeRecord> {
+        invariant(self.nodes.get(name), NODE_STAYS)
+    }
+
+    #[track_caller]
+    fn known_node_mut(&mut self, name: &NodeId) -> Option<&mut NodeRecord> {
+        invariant(self.nodes.get_mut(name), NODE_STAYS)
+    }
+
     /// The record of an instance that this entry has already looked up.
     #[track_caller]
+    fn known_instance(&self, name: &InstanceId) -> Option<&InstanceRecord> {
+        invariant(self.instances.get(name), INSTANCE_STAYS)
+    }
+
+    #[track_caller]
     fn known_instance_mut(&mut self, name: &InstanceId) -> Option<&mut InstanceRecord> {
-        invariant(
-            self.instances.get_mut(name),
-            "an instance stays in the inventory while an entry is applied",
-        )
+        invariant(self.instances.get_mut(name), INSTANCE_STAYS)
     }
 
     fn plan_mut(&mut self, plan: PlanId) -> Result<&mut Plan, Rejected> {

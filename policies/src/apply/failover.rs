@@ -9,6 +9,7 @@ use crate::event::EventKind;
 use crate::model::{Cause, Decision, Phase, Plan, Rejected, StartMethod, Verdict};
 use crate::rules::gates::Trigger;
 use crate::state::{ClusterState, LastTakeover, NodeState, PLANS_RETAINED_MAX, not_found, wrong_state};
+use crate::util::invariant::invariant;
 use vocabulary::*;
 
 impl ClusterState {
@@ -94,7 +95,7 @@ impl ClusterState {
             None => UnknownReason::NoAnswer { waited },
         };
         next.end_service_start(events, old, &Outcome::Unknown(unknown_reason))?;
-        if let Some(plan) = next.plans.get_mut(&old) {
+        if let Some(plan) = invariant(next.plans.get_mut(&old), "a running failover stays on record") {
             enter(plan, Phase::Replaced, events.at);
             plan.stuck = None;
             let text = format!("failover {old} gives up on {}: {}", decision.from, decision.cause_text());
@@ -267,7 +268,7 @@ impl ClusterState {
         let takeover = LastTakeover::of(plan);
         let spare = plan.decision.spare.clone();
         let drops_evidence = self.level.has(LevelRule::DropsSpareEvidence) && !is_warm;
-        if let Some(record) = spare.and_then(|spare| self.nodes.get_mut(&spare)) {
+        if let Some(record) = spare.and_then(|spare| self.known_node_mut(&spare)) {
             // Drop the evidence, which dates from the node's time as a spare.
             if drops_evidence {
                 record.evidence = crate::model::Evidence::default();

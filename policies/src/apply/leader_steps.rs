@@ -42,7 +42,7 @@ impl ClusterState {
             Step::Withhold { node, why } => self.withhold(events, node, why)?,
             Step::Discover { node, found } => self.discover(events, node, found)?,
             Step::Wired { node, level, device, wiring } => {
-                self.record_wiring(events, node, *level, device, *wiring)?
+                self.record_wiring(events, node, *level, device, *wiring)?;
             }
             Step::HttpProbed { node, answers } => self.apply_http_probe(events, node, *answers)?,
             Step::Started { node } => self.started(events, node)?,
@@ -54,7 +54,7 @@ impl ClusterState {
                 self.apply_holder_report(events, node, *seen, status, sender.as_ref())?;
             }
             Step::SecondHolder { node, is_reporting } => {
-                self.note_second_holder(events, node, *is_reporting)?
+                self.note_second_holder(events, node, *is_reporting)?;
             }
             Step::HolderSilent { node } => self.mark_holder_silent(events, node)?,
             Step::TestDependencies { node, token, spares, is_late } => {

@@ -3,6 +3,7 @@
 //! Members that run two different software releases apply one log and must reach the same state. So nothing enters the log that either
 //! release could not read, and every change to a rule of `apply` is a [`LevelRule`] (`docs/upgrading.md`). The level is never lowered.
 
+use crate::apply::NODE_STAYS;
 use crate::apply::events::Events;
 use crate::apply::policy_versions::POLICIES_MAX;
 use crate::event::EventKind;
@@ -10,6 +11,7 @@ use crate::model::Plan;
 use crate::policy::Policy;
 use crate::state::orders::ORDER_WAIT_MAX;
 use crate::state::{ClusterState, NodeRecord, NodeState, Order, PolicyRecord};
+use crate::util::invariant::invariant;
 use vocabulary::{InstanceId, Level, LevelRule, LogIndex, NodeId, Wall};
 
 impl ClusterState {
@@ -49,7 +51,7 @@ impl ClusterState {
             let unisolated = self.fenced_by_power_alone(&node);
             // Before level 3, a later fence replaced the proof of an earlier fence. Collect the earlier proofs, to merge them back in.
             let earlier = Vec::from_iter(self.fences_since_used(&node).filter_map(|it| it.proof.clone()));
-            let Some(record) = self.nodes.get_mut(&node) else { continue };
+            let Some(record) = invariant(self.nodes.get_mut(&node), NODE_STAYS) else { continue };
             record.fence_order.iter_mut().for_each(|order| order.until = until);
             if let NodeState::Quarantined { proof, .. } | NodeState::Fencing { earlier: Some(proof), .. } =
                 &mut record.state

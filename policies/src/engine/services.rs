@@ -4,7 +4,7 @@
 use super::holder_boots::{HolderBoots, Listening};
 use super::report::pace::ReportPace;
 use super::*;
-use crate::model::command::level::status_at_level_3;
+use crate::model::command::status_at_level_3;
 use crate::state::HolderIdentity;
 use crate::util::schedule::spread;
 use vocabulary::HOLDER_POLL;

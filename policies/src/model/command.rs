@@ -1,13 +1,13 @@
 //! Entries of the replicated log: the only thing that changes state. Applied in `apply.rs`.
 
-mod chunks;
 mod documents;
-pub(crate) mod level;
+mod level;
 mod rejected;
 mod step;
 
 pub use documents::{Documents, PolicyDocument};
 pub use rejected::Rejected;
+pub(crate) use step::level::status_at_level_3;
 pub use step::{DrillResult, DrillStep, OperationOwner, Step, Topic};
 
 use crate::model::access::AccessChange;

@@ -24,28 +24,36 @@ impl ClusterState {
         invariant(self.policy_of_node(node), "every node has a policy, if only the default one")
     }
 
-    /// The node that a running failover leaves.
+    /// The node that the failover leaves.
     #[track_caller]
     pub(crate) fn old_node_of(&self, plan: &Plan) -> Option<&NodeRecord> {
-        invariant(self.nodes.get(&plan.decision.from), "a running failover's old node is in the inventory")
+        let found = self.nodes.get(&plan.decision.from);
+        while_running(plan, found, "a running failover's old node is in the inventory")
     }
 
-    /// `None` if the running failover only fences.
+    /// `None` if the failover only fences.
     #[track_caller]
     pub(crate) fn spare_of(&self, plan: &Plan) -> Option<&NodeRecord> {
-        let name = plan.decision.spare.as_ref()?;
-        invariant(self.nodes.get(name), "a running failover's spare is in the inventory")
+        let found = self.nodes.get(plan.decision.spare.as_ref()?);
+        while_running(plan, found, "a running failover's spare is in the inventory")
     }
 
-    /// `None` if the running failover only fences.
+    /// `None` if the failover only fences.
     #[track_caller]
     pub(crate) fn moved_by(&self, plan: &Plan) -> Option<&InstanceRecord> {
-        let name = plan.decision.instance.as_ref()?;
-        invariant(self.instances.get(name), "a running failover's instance is in the inventory")
+        let found = self.instances.get(plan.decision.instance.as_ref()?);
+        while_running(plan, found, "a running failover's instance is in the inventory")
     }
 
     #[track_caller]
     pub(crate) fn policy_of_plan(&self, plan: &Plan) -> Option<&PolicyRecord> {
-        invariant(self.policies.get(&plan.decision.policy.0), "a running failover's policy exists")
+        let found = self.policies.get(&plan.decision.policy.0);
+        while_running(plan, found, "a running failover's policy exists")
     }
+}
+
+/// A failover that is over stays on record, although what it names may have been deleted since.
+#[track_caller]
+fn while_running<T>(plan: &Plan, found: Option<T>, statement: &'static str) -> Option<T> {
+    if plan.phase.is_over() { found } else { invariant(found, statement) }
 }

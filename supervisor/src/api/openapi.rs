@@ -107,8 +107,10 @@ mod tests {
         }
         found
             .extend(entries(&description["components"]["schemas"]).map(|(name, _)| format!("schema {name}")));
-        let golden =
-            include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/../chaos-tests/system/released/pinned-names.txt"));
+        let golden = include_str!(concat!(
+            env!("CARGO_MANIFEST_DIR"),
+            "/../chaos-tests/system/released/pinned-names.txt"
+        ));
         let is_api = |line: &&str| line.starts_with("route ") || line.starts_with("schema ");
         let pinned: BTreeSet<String> = golden.lines().filter(is_api).map(str::to_owned).collect();
         let (lost, new) =

@@ -51,7 +51,7 @@ impl ClusterState {
         plan.stuck = None;
         events.push(&about_plan(plan), EventKind::FailoverCancelled { failover: id }, text);
         let decision = plan.decision.clone();
-        if let Some(record) = decision.other_node().and_then(|spare| self.nodes.get_mut(spare)) {
+        if let Some(record) = decision.other_node().and_then(|spare| self.known_node_mut(spare)) {
             record.state = NodeState::Spare;
         }
         if let Some(record) = decision.instance.and_then(|instance| self.known_instance_mut(&instance)) {

@@ -42,7 +42,7 @@ impl ClusterState {
     }
 
     fn close_episode(&mut self, name: &InstanceId, kind: OutageKind) {
-        let Some(record) = self.instances.get(name) else { return };
+        let Some(record) = self.known_instance(name) else { return };
         let node = record.node.clone();
 
         // A service that has failed meanwhile, or a stop that was held up, needs time before it counts against the node. But a node that is
@@ -107,7 +107,7 @@ impl ClusterState {
     }
 
     fn review_faults(&mut self, events: &mut Events, name: &InstanceId) -> Result<(), Rejected> {
-        let Some(record) = self.instances.get(name) else { return Ok(()) };
+        let Some(record) = self.known_instance(name) else { return Ok(()) };
         let kind = OutageKind::of(self.faults(record));
         let is_shared = matches!(self.compare_faults(record), Some(Comparison::Shared { .. }));
 

@@ -51,10 +51,10 @@ impl ClusterState {
             self.instances.get_mut(&name).and_then(|it| it.reservations.drills.get_mut(&volume.volume));
         let Some(drill) = drill else { return };
         (drill.running, drill.result) = (None, Some((result.clone(), events.at)));
-        let (passed, text) = (drill.has_passed(), result.text());
+        let (passed, why) = (drill.has_passed(), result.text());
 
         let text = format!(
-            "volume {} has {} its reservation drill: {text}",
+            "volume {} has {} its reservation drill: {why}",
             volume.volume,
             if passed { "passed" } else { "failed" }
         );
@@ -62,7 +62,7 @@ impl ClusterState {
             instance: name.clone(),
             volume: volume.clone(),
             passed,
-            why: text.to_owned(),
+            why: why.to_owned(),
         };
         events.push(&[about_instance(&name), EventSubject::Provider(volume.provider.clone())], kind, text);
     }
@@ -106,7 +106,7 @@ impl ClusterState {
             }
         }
         for (name, volume, drill) in drills {
-            if let Some(InstanceRecord { instance, reservations, .. }) = self.instances.get_mut(&name) {
+            if let Some(InstanceRecord { instance, reservations, .. }) = self.known_instance_mut(&name) {
                 reservations.drills.retain(|known, _| instance.volumes.iter().any(|it| it.volume == *known));
                 reservations.drills.insert(volume, drill);
             }

@@ -60,7 +60,7 @@ impl ClusterState {
         old: &HolderStatus,
         new: &HolderStatus,
     ) {
-        let Some(inspected_node) = self.nodes.get(node) else { return };
+        let Some(inspected_node) = self.known_node(node) else { return };
         if old.inspected.is_none() || old.inspected >= new.inspected {
             return;
         }
@@ -70,7 +70,7 @@ impl ClusterState {
             is_covered && inspected_node.is_trusted_with(it)
         };
         for record in self.instances.values().filter(was_awaited).filter(|it| !self.is_stopped(it)) {
-            let Some(home) = self.nodes.get(&record.node) else { continue };
+            let Some(home) = self.home_of(record) else { continue };
             let is_complete = home.holding_of(record).is_some_and(|it| has_all_parts(&record.instance, it));
             if is_complete || self.start_blocker(record, home).is_some() {
                 continue;

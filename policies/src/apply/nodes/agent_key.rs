@@ -39,7 +39,7 @@ impl ClusterState {
     }
 
     fn add_key_holder(&mut self, node: &NodeId, project: TenantId) {
-        if let Some(record) = self.nodes.get_mut(node)
+        if let Some(record) = self.known_node_mut(node)
             && record.node.agent_key.is_some()
             && record.key_known_to.len() < PROJECTS_MAX
         {

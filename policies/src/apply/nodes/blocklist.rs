@@ -23,7 +23,7 @@ impl ClusterState {
             && has_blocklist(&self.providers, provider)
         {
             let by_holder = self.instance_on(node).is_some_and(|it| it.instance.is_held());
-            let Some(record) = self.nodes.get_mut(node) else { return };
+            let Some(record) = self.known_node_mut(node) else { return };
             let entry = record.blocklisted.get_or_insert_default();
             entry.providers.insert(provider.clone());
             (entry.since, entry.may_write, entry.by_holder) = (intent.token, true, by_holder);
@@ -31,7 +31,7 @@ impl ClusterState {
         if !intent.is_done() || self.nodes.get(node).is_none_or(|it| it.blocklisted.is_none()) {
             return;
         }
-        let Some(record) = self.nodes.get_mut(node) else { return };
+        let Some(record) = self.known_node_mut(node) else { return };
         // Attaching unblocks too, for a node that gets its instance back.
         if let Action::Unblock { provider, .. } | Action::Attach { provider, .. } = action {
             record.note_unblocked(provider);

@@ -118,7 +118,7 @@ impl ClusterState {
         let plan = self.plan_mut(id)?;
         enter(plan, phase, events.at);
         plan.stuck = None;
-        if let Some(record) = spare.and_then(|spare| self.nodes.get_mut(&spare))
+        if let Some(record) = spare.and_then(|spare| self.known_node_mut(&spare))
             && record.state == (NodeState::Reserved { plan: id })
         {
             record.state = NodeState::Spare;

@@ -117,7 +117,7 @@ impl ClusterState {
         if let Some(record) = self.known_instance_mut(&name) {
             record.evacuate = None;
         }
-        if let Some(record) = self.nodes.get_mut(node) {
+        if let Some(record) = self.known_node_mut(node) {
             record.withheld = None;
         }
 

@@ -1,5 +1,8 @@
 //! The documents of an inventory, as they stand in a file and in the log.
 
+mod chunks;
+mod level;
+
 use crate::policy::addresses::Addresses;
 use crate::policy::applies::Applies;
 use crate::policy::{

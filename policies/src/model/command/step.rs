@@ -1,5 +1,7 @@
 //! The entries that only the leader may propose.
 
+pub(super) mod level;
+
 use crate::model::command::Request;
 use crate::model::plan::{Decision, Evidence, Verdict};
 use crate::model::waiting::Waiting;

@@ -15,7 +15,10 @@ use crate::base::clock;
 use crate::security::auth::{Caller, Scope};
 use crate::security::tenants::TenantAuthError;
 use ha_api::{ErrorCode, Problem};
-use policies::{ClusterState, Command, Event, EventSubject, InstanceId, InstanceRecord, LevelRule, Request};
+use policies::{
+    ClusterState, Command, Event, EventSubject, InstanceId, InstanceRecord, LevelRule, PlanId, Request,
+    TenantId,
+};
 
 pub(super) fn not_for_tenants(caller: &Caller) -> Problem {
     let error = format!("{} may not do this: only cluster operators can", caller.short_name());
@@ -30,15 +33,10 @@ pub(super) fn not_for_tenants(caller: &Caller) -> Problem {
 pub(crate) fn may_order(state: &ClusterState, caller: &Caller, order: &Command) -> Result<(), Problem> {
     let Scope::Tenant { tenant, .. } = &caller.scope else { return Ok(()) };
     match order {
-        // Before `apply` does so itself, refuse to move an instance whose node is in maintenance. The node would stay in maintenance after the
-        // fence, so nothing would power it off again if it came back on (R3).
         Command::Evacuate { instance: name, .. } | Command::Restore { instance: name, .. }
             if !state.level.has(LevelRule::OwnersRights) =>
         {
-            let home = state.nodes.get(&instance(state, caller, name)?.node);
-            let error = format!("{name} is shut down, starting or in maintenance; nothing was changed");
-            let refusal = Problem::new(ErrorCode::Rejected, error, "try again once it is protected");
-            if home.is_some_and(|it| it.maintenance.is_some()) { Err(refusal) } else { Ok(()) }
+            require_no_maintenance(state, instance(state, caller, name)?)
         }
         Command::Withdraw { request: Request::Evacuate(name) | Request::Move(name), .. }
             if state.level.has(LevelRule::OwnersRights) =>
@@ -52,11 +50,7 @@ pub(crate) fn may_order(state: &ClusterState, caller: &Caller, order: &Command) 
         | Command::Restart { instance: name, .. }
         | Command::Approve { instance: name, .. }
         | Command::Backup { instance: name, .. } => instance(state, caller, name).map(drop),
-        Command::Cancel { plan, .. } => {
-            let is_own = state.plans.get(plan).is_some_and(|plan| moves_own(state, tenant, plan));
-            let not_found = || Problem::not_found(&format!("failover {plan}"), "failover list");
-            is_own.then_some(()).ok_or_else(not_found)
-        }
+        Command::Cancel { plan, .. } => require_own_failover(state, tenant, *plan),
         Command::Note { .. }
         | Command::ApplyInventory(_)
         | Command::Chunk { .. }
@@ -92,6 +86,25 @@ pub(crate) fn may_order(state: &ClusterState, caller: &Caller, order: &Command) 
         | Command::TookOver { .. }
         | Command::Lead { .. } => Err(not_for_tenants(caller)),
     }
+}
+
+/// Before `apply` does so itself, refuses to move an instance whose node is in maintenance. The node would stay in maintenance after the
+/// fence, so nothing would power it off again if it came back on (R3).
+fn require_no_maintenance(state: &ClusterState, record: &InstanceRecord) -> Result<(), Problem> {
+    if state.nodes.get(&record.node).is_none_or(|it| it.maintenance.is_none()) {
+        return Ok(());
+    }
+
+    let name = &record.instance.name;
+    let error = format!("{name} is shut down, starting or in maintenance; nothing was changed");
+    Err(Problem::new(ErrorCode::Rejected, error, "try again once it is protected"))
+}
+
+fn require_own_failover(state: &ClusterState, tenant: &TenantId, id: PlanId) -> Result<(), Problem> {
+    if state.plans.get(&id).is_some_and(|plan| moves_own(state, tenant, plan)) {
+        return Ok(());
+    }
+    Err(Problem::not_found(&format!("failover {id}"), "failover list"))
 }
 
 /// Returns an instance, if the caller may see it.

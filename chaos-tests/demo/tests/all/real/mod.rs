@@ -17,7 +17,7 @@ mod rack;
 mod readiness;
 
 use crate::rack::rack_binary;
-use demo::rack::Binaries;
+use ::demo::rack::Binaries;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;

@@ -145,7 +145,7 @@ impl RunBuilder {
             cause: Cause::Silent,
             evidence,
             policy: (name("cautious"), LogIndex(0)),
-            gates: vec![Gate { name: "armed".to_owned(), found: "yes".to_owned() }],
+            gates: vec![Gate { name: GateLabel::Armed, found: "yes".to_owned() }],
             runners_up: Vec::new(),
             shutdown: None,
             start: StartMethod::PowerOn,
