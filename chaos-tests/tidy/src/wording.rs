@@ -49,15 +49,8 @@ const OTHER_HOLDS: &[(&str, &str)] = &[
     ("held up", "delayed"),
 ];
 
-/// Released texts that contain a banned word: a value of the API, the column of the key `detection.gray_after`, and reasons for waiting.
-const RELEASED: [&str; 6] = [
-    "done by hand",
-    "gray-after",
-    "automatic fencing is on hold",
-    "would be on hold",
-    "a fencing hold has just ended",
-    "may be full or hold back all writes",
-];
+/// Released names that contain a banned word: a value of the API, and the column of the key `detection.gray_after`.
+const RELEASED: [&str; 2] = ["done by hand", "gray-after"];
 
 /// The banned words in a file's text for people.
 pub(crate) fn banned(path: &str, text: &str) -> Vec<String> {

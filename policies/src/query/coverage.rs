@@ -8,6 +8,7 @@ use crate::engine::view::{NodeView, View};
 use crate::model::{Intent, Verdict, Waiting};
 use crate::planner::blocklist::blocked_nodes;
 use crate::planner::quarantine::unisolated_and_running;
+use crate::policy::keys;
 use crate::policy::relaxation::Relaxation;
 use crate::policy::relaxation_levels::RelaxationLevel;
 use crate::policy::{Mode, Spares};
@@ -117,6 +118,7 @@ impl std::fmt::Display for HoldReason {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             HoldReason::Brake { policy, key, failed, max } => {
+                let key = keys::find(key).map_or(key.as_str(), |it| it.name);
                 write!(
                     f,
                     "{failed} nodes would be down at once; automatic fencing stops above {max} ({key} in policy {policy})"

@@ -327,7 +327,7 @@ impl ClusterState {
         let hangs_now = faults.iter().any(DependencyFault::is_storage_hang);
 
         (is_taking_over && hung_before && hangs_now).then(|| {
-            format!("it hung on {} too, so the storage may be full or hold back all writes", decision.from)
+            format!("it hung on {} too, so the storage may be full or block all writes", decision.from)
         })
     }
 }

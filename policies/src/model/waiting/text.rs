@@ -76,7 +76,7 @@ impl fmt::Display for Waiting {
             Waiting::Hold { place, failed, max, common } => {
                 write!(
                     f,
-                    "automatic fencing is on hold: {} failed in {place} (limit {max})",
+                    "automatic fencing is suspended: {} failed in {place} (limit {max})",
                     counted(*failed, "node")
                 )?;
                 match common {
@@ -92,7 +92,10 @@ impl fmt::Display for Waiting {
                 advise(f, format_args!("; only if the node is dead, run `hactl instance evacuate`"))
             }
             Waiting::HoldSettles { after } => {
-                write!(f, "a fencing hold has just ended; nodes that are still down get {after} to recover")
+                write!(
+                    f,
+                    "a suspension of fencing has just ended; nodes that are still down get {after} to recover"
+                )
             }
             Waiting::PartnerReturned { node, partner } => {
                 write!(
@@ -197,12 +200,12 @@ impl fmt::Display for Waiting {
             }
             Waiting::WouldHold { place, max, failed } if f.alternate() => write!(
                 f,
-                "automatic fencing would be on hold: {place} would exceed its limit of {max} failed nodes ({})",
+                "automatic fencing would be suspended: {place} would exceed its limit of {max} failed nodes ({})",
                 failed.join(", ")
             ),
             Waiting::WouldHold { place, max, failed } => write!(
                 f,
-                "automatic fencing would be on hold: {place} would exceed its limit of {max} failed nodes; \
+                "automatic fencing would be suspended: {place} would exceed its limit of {max} failed nodes; \
                  repair the failed nodes ({}) or put them into maintenance; a quarantined one counts for 10 min",
                 failed.join(", ")
             ),

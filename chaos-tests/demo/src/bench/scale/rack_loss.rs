@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 const RACKS: usize = 2;
 const SINGLES: usize = 7;
-/// The limits on fencing would put a rack's failovers on hold.
+/// The limits on fencing would suspend a rack's failovers.
 const RAISED_LIMITS: [&str; 4] = [
     "brakes.fences_in_flight_max=100",
     "brakes.fences_per_10min_max=200",

@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 use vocabulary::*;
 
 impl Simulation<'_> {
-    /// Updates whether the node counts as failed for the fencing hold.
+    /// Updates whether the node counts as failed for a suspension of fencing.
     pub(super) fn recount(&mut self, node: u32) {
         let leader = self.members.iter().position(|replay_member| replay_member.is_recording);
         let Some(replay_node) = self.nodes.get(node as usize) else { return };
@@ -41,7 +41,7 @@ impl Simulation<'_> {
         }
         let profile = replay_node.profile.and_then(|number| timeline.profiles.get(number as usize));
         if !counts {
-            // Evaluate the fencing hold before the count of failed nodes drops.
+            // Evaluate the suspension before the count of failed nodes drops.
             self.hold();
         }
         self.failing = if counts { self.failing + 1 } else { self.failing.saturating_sub(1) };
