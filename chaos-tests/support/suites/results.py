@@ -40,6 +40,7 @@ class Result:
     outcome: Outcome
     seconds: int | None = None
     skips: list[Skip] = field(default_factory=list)
+    may_skip: bool = False
 
 
 def table(results: list[Result]) -> list[str]:
@@ -72,13 +73,13 @@ def wrap(text: str, indent: int) -> list[str]:
 def why_failed(results: list[Result], allows_skips: bool) -> str | None:
     """None if the run as a whole has passed."""
 
-    def having(*outcomes: Outcome) -> str:
-        return ", ".join(result.name for result in results if result.outcome in outcomes)
+    def having(among: list[Result], *outcomes: Outcome) -> str:
+        return ", ".join(result.name for result in among if result.outcome in outcomes)
 
-    if failed := having(Outcome.FAILED, Outcome.INTERRUPTED):
+    if failed := having(results, Outcome.FAILED, Outcome.INTERRUPTED):
         return f"{failed} did not pass"
 
-    skipped = having(Outcome.SKIPPED, Outcome.PARTLY_SKIPPED)
+    skipped = having([it for it in results if not it.may_skip], Outcome.SKIPPED, Outcome.PARTLY_SKIPPED)
     if skipped and not allows_skips:
         return f"tests of {skipped} were skipped; as root, only ALLOW_SKIP=1 accepts that"
     return None

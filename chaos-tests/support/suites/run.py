@@ -11,6 +11,7 @@ import os
 import subprocess
 import sys
 import time
+from dataclasses import replace
 from pathlib import Path
 
 from memory import Memory
@@ -45,7 +46,8 @@ def run_suite(suite: Suite, selection: Selection, is_root: bool) -> Result:
         return Result(name, Outcome.SKIPPED, skips=[Skip("the whole suite", "it needs root")])
 
     print(f"\n== make {name}", flush=True)
-    return run_command(name, ["make", "--no-print-directory", *name.split()])
+    result = run_command(name, ["make", "--no-print-directory", *name.split()])
+    return replace(result, may_skip=selection is Selection.CI and suite.may_skip_in_ci)
 
 
 def run_suites(suites: list[Suite], selection: Selection, is_root: bool, memory: Memory | None = None) -> list[Result]:

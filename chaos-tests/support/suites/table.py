@@ -22,6 +22,8 @@ class Suite:
     is_build: bool = False
     # Variables that cut it down to what CI has time for.
     in_ci: str = ""
+    # What those variables leave out shows as a skip, and does not fail CI.
+    may_skip_in_ci: bool = False
 
     @property
     def target(self) -> str:
@@ -42,7 +44,7 @@ SUITES = [
     Suite("test-service", Selection.TEST, needs_root=True),
     Suite("test-demo", Selection.CI),
     Suite("lint-packages", Selection.CI),
-    Suite("test-released", Selection.CI, needs_root=True, in_ci="BUILD_RELEASES=0"),
+    Suite("test-released", Selection.CI, needs_root=True, in_ci="BUILD_RELEASES=0", may_skip_in_ci=True),
     Suite("test-openstack", Selection.CI, needs_root=True, in_ci="TRIALS=hang"),
     Suite("test-ocf", Selection.ALL, needs_root=True),
     Suite("test-recipes", Selection.ALL, needs_root=True),
@@ -57,6 +59,7 @@ SUITES = [
     Suite("test-sites", Selection.ALL, needs_root=True),
     Suite("test-sites ONLY=zfs", Selection.ALL, needs_root=True),
     # The rest needs builds of its own.
+    Suite("demo ONCE=1", Selection.ALL),
     Suite("test-planted", Selection.ALL),
     Suite("test-field", Selection.ALL, needs_root=True),
     Suite("test-lab", Selection.ALL, needs_root=True),

@@ -87,6 +87,12 @@ class Runner(unittest.TestCase):
         self.play([Suite("good", Selection.CI, in_ci="ONLY=hang")], Selection.CI)
         self.assertRegex(self.printed, r"\ngood ONLY=hang +passed")
 
+    def test_a_skip_that_ci_accepts_is_shown_there_and_fails_a_full_run(self) -> None:
+        table = [Suite("skips", Selection.CI, may_skip_in_ci=True)]
+        self.assertEqual(self.play(table, Selection.CI), 0)
+        self.assertIn("PARTLY SKIPPED", self.printed)
+        self.assertEqual(self.play(table, Selection.ALL), 1)
+
     def test_a_full_run_goes_on_after_a_failure_and_resumes_with_what_has_not_passed(self) -> None:
         table = suites("leaves", "bad", "skips", "good")
         self.assertEqual(self.play(table, Selection.ALL), 1)
