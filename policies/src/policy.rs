@@ -511,7 +511,7 @@ pub struct PolicyChange {
 impl fmt::Display for PolicyChange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let text = |value: &Option<String>| value.clone().unwrap_or_else(|| "not set".to_owned());
-        write!(f, "{}: {} -> {}", self.key, text(&self.old), text(&self.new))
+        write!(f, "{}: {} -> {}", keys::shown_key(&self.key), text(&self.old), text(&self.new))
     }
 }
 

@@ -1,4 +1,4 @@
-//! Waits for a program that leads a process group of its own, with a time limit.
+//! Waits for a program, with a time limit.
 
 use nix::errno::Errno;
 use nix::sys::signal::{Signal, killpg};
@@ -16,7 +16,8 @@ pub(super) fn small_thread() -> thread::Builder {
     thread::Builder::new().stack_size(SMALL_STACK_BYTES)
 }
 
-/// Waits for the child. After `limit`, kills its process group and returns `None` at once, because the child may be stuck in the kernel.
+/// Waits for the child. After `limit`, kills it, with its process group if it leads one. It then returns `None` at once, because the child
+/// may be stuck in the kernel.
 pub(crate) fn wait(mut child: Child, limit: Duration) -> io::Result<Option<ExitStatus>> {
     let pid = Pid::from_raw(child.id().cast_signed());
     let (ended, has_ended) = mpsc::channel();
@@ -29,7 +30,11 @@ pub(crate) fn wait(mut child: Child, limit: Duration) -> io::Result<Option<ExitS
     if watcher.is_ok() && has_ended.recv_timeout(limit).is_ok() {
         return child.wait().map(Some);
     }
-    killpg(pid, Signal::SIGKILL)?;
+
+    match killpg(pid, Signal::SIGKILL) {
+        Err(Errno::ESRCH) => child.kill()?,
+        killed => killed?,
+    }
     small_thread().spawn(move || child.wait())?;
     watcher.map(|_| None)
 }

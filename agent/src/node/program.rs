@@ -71,7 +71,7 @@ pub(crate) fn output(
     args: impl IntoIterator<Item = impl AsRef<OsStr>>,
     limit: Duration,
 ) -> Result<ProcessOutput, String> {
-    run_command(Command::new(program).args(args), limit).map_err(|error| match error {
+    run_command(Command::new(program).args(args).process_group(0), limit).map_err(|error| match error {
         ProgramError::Io(error) if error.kind() == io::ErrorKind::NotFound => not_installed(program),
         ProgramError::Io(error) => format!("cannot run {program}: {error}"),
         ProgramError::TimedOut(_) => format!("{program} {error}"),
@@ -86,11 +86,12 @@ pub(crate) enum ProgramError {
     TimedOut(Duration),
 }
 
-/// Like [`output`], for callers that set up the command and word the errors themselves.
+/// Like [`output`], for callers that set up the command and word the errors themselves. The program stays in our process group, so
+/// that Ctrl-C reaches it, unless the caller gives it another.
 pub(crate) fn run_command(command: &mut Command, limit: Duration) -> Result<ProcessOutput, ProgramError> {
     let (stdout, to_stdout) = Capture::start()?;
     let (stderr, to_stderr) = Capture::start()?;
-    command.env("LC_ALL", "C").process_group(0);
+    command.env("LC_ALL", "C");
     command.stdin(Stdio::null()).stdout(to_stdout).stderr(to_stderr);
 
     let status = wait(command.spawn()?, limit)?.ok_or(ProgramError::TimedOut(limit))?;
@@ -209,6 +210,16 @@ mod tests {
         let began = Instant::now();
         let reason = run("sh", ["-c", "sleep 600; true"], Duration::from_millis(50)).unwrap_err();
         assert!(reason.contains("did not finish") && began.elapsed() < LONG, "{reason}");
+    }
+
+    #[test]
+    fn a_command_shares_our_process_group_and_is_killed_all_the_same() {
+        let mut print_group = Command::new("cut");
+        let group = run_command(print_group.args(["-d", " ", "-f", "5", "/proc/self/stat"]), LONG).unwrap();
+        assert_eq!(group.stdout.trim(), nix::unistd::getpgrp().to_string());
+
+        let late = run_command(Command::new("sleep").arg("600"), Duration::from_millis(50));
+        assert!(matches!(late, Err(ProgramError::TimedOut(_))), "{late:?}");
     }
 
     #[test]

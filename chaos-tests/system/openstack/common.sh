@@ -1,7 +1,7 @@
 # Sourced by the other scripts: where things are, which ports, how processes are started, found and ended.
 # Why it exists: each process is known by its id and its start time, so none is taken for another that has got its id.
 # Set OPENSTACK_WORK, OPENSTACK_PORT_BASE and OPENSTACK_{REDFISH,IPMI,PXE}_NODES alike for every script.
-# `cloud test` needs the default numbers of nodes.
+# `openstack test` needs the default numbers of nodes.
 # Neutron runs networking-generic-switch with a fake switch, and a second one, `broken`, that fails every
 # command. Cinder exports files through tgtd as `filetgt` (ours, with access control by initiator) and
 # `tgtadm` (its default helper).

@@ -51,7 +51,7 @@ pub(crate) const LAYERS: &[(&str, &[&str])] = &[
         ],
     ),
     ("chaos-tests/demo/src", &["rack", "harness", "demo", "bench", "cli"]),
-    ("chaos-tests/system/rigs/src", &["trials", "field", "lab", "cloud", "fuzzing", "cli"]),
+    ("chaos-tests/system/rigs/src", &["trials", "field", "lab", "openstack", "fuzzing", "cli"]),
 ];
 
 /// Maximum number of modules in one folder. `a.rs` and `a/` count as one, and tests as none.

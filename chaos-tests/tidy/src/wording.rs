@@ -181,7 +181,11 @@ fn a_banned_word_is_found_in_text_for_people_only() {
         ),
         ("a.scn", "doubt\n----\n 1.0 > doubt\n 1.0 wait n1 [Gray] degraded\n 2.0 log n1 is gray\n", 1),
         ("supervisor/hactl/testdata/a.txt", "spare  n1:gray", 1),
-        ("docs/a.md", "It is gray. The node holds db, and `on hold` is code.\nA hold holds back fences.", 2),
+        (
+            "docs/concepts.md",
+            "It is gray. The node holds db, and `on hold` is code.\nA hold holds back fences.",
+            2,
+        ),
         ("docs/alerts.yml", "expr: a{b=\"gray\"}\nsummary: It was switched off.", 1),
         (
             "supervisor/console/a.js",

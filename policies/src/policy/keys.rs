@@ -353,6 +353,11 @@ pub fn stored_key(name: &str) -> &str {
     RENAMED.iter().find(|(new, _)| *new == name).map_or(name, |(_, released)| *released)
 }
 
+/// The name of a key in all that people read.
+pub(crate) fn shown_key(name: &str) -> &str {
+    RENAMED.iter().find(|(_, released)| *released == name).map_or(name, |(new, _)| *new)
+}
+
 pub(crate) fn find(name: &str) -> Option<&'static PolicyKey> {
     KEYS.iter().find(|key| stored_key(key.name) == stored_key(name))
 }

@@ -118,7 +118,7 @@ impl std::fmt::Display for HoldReason {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             HoldReason::Brake { policy, key, failed, max } => {
-                let key = keys::find(key).map_or(key.as_str(), |it| it.name);
+                let key = keys::shown_key(key);
                 write!(
                     f,
                     "{failed} nodes would be down at once; automatic fencing stops above {max} ({key} in policy {policy})"

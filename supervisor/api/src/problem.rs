@@ -68,14 +68,13 @@ impl Problem {
 
     /// The state machine refused: 409. Nothing was changed.
     pub fn rejected(rejection: &Rejected) -> Self {
+        let is_node = |object: &str| policies::EventSubject::from(object).node().is_some();
         let hint = match rejection {
             Rejected::PolicyChanged { .. } => "read the policy again and repeat your change",
             Rejected::PointOfNoReturn { .. } => {
                 "the failover will continue; if it is stuck, `hactl failover show` lists the next steps"
             }
-            Rejected::Conflict { first, second, .. }
-                if first.starts_with("node/") && second.starts_with("node/") =>
-            {
+            Rejected::Conflict { first, second, .. } if is_node(first) && is_node(second) => {
                 "nothing was changed. To give a node another name, run `hactl node rename`"
             }
             Rejected::NotArmed => "run `hactl arm --reason TEXT` first",

@@ -1,5 +1,5 @@
 //! The command lines of the programs in `bin/`. [`demo::cli`] says why each `main` stands here.
 
-pub mod cloud;
 pub mod field;
 pub mod lab;
+pub mod openstack;

@@ -180,8 +180,7 @@ fn shorten(line: &str) -> String {
     }
 }
 
-/// Makes sure that this computer allows what scenarios need, removes what an earlier run left, makes the network.
-/// Also records it in the file that `TEST_SKIPS` names, for `chaos-tests/support/suites`.
+/// Prints the skip, and records it in the file that `TEST_SKIPS` names, for `chaos-tests/support/suites`.
 fn report_skip(scenario: &str, why: &str) -> Result<(), HarnessError> {
     say(&format!("SKIPPED: {scenario}: {why}"))?;
 
@@ -193,6 +192,7 @@ fn report_skip(scenario: &str, why: &str) -> Result<(), HarnessError> {
         .map_err(system(format!("append to {}", path.display())))
 }
 
+/// Makes sure that this computer allows what scenarios need, removes what an earlier run left, makes the network.
 fn prepare(lock: Flock<File>) -> Result<FieldResources, String> {
     if let Some(missing) = net::missing() {
         return Err(missing);

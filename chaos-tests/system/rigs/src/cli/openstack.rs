@@ -1,9 +1,9 @@
-//! `cloud`: failovers of nodes that are OpenStack's, against real services.
+//! `openstack`: failovers of nodes that are OpenStack's, against real services.
 //!
 //! Why it exists: `make test-openstack` calls it. What it never does: hold logic; it reads its command line and calls
-//! `crate::cloud`.
+//! `crate::openstack`.
 
-use crate::cloud::{self, Site, Trial};
+use crate::openstack::{self, Site, Trial};
 use anyhow::{Context, Result};
 use clap::{Parser, Subcommand, ValueEnum};
 use demo::harness::command::{self, say};
@@ -13,9 +13,12 @@ use std::process::ExitCode;
 
 /// Three members and the nodes of the OpenStack testbed, which has to run already: chaos-tests/system/openstack/start.
 #[derive(Debug, Parser)]
-#[command(version, after_help = "Examples:\n  cloud test hang spare-fails\n  cloud test --all\n  cloud up")]
+#[command(
+    version,
+    after_help = "Examples:\n  openstack test hang spare-fails\n  openstack test --all\n  openstack up"
+)]
 struct Cli {
-    /// Directory for everything; emptied at each start. Default: cloud in cargo's target directory
+    /// Directory for everything; emptied at each start. Default: openstack-members in cargo's target directory
     #[arg(long, global = true)]
     dir: Option<PathBuf>,
     #[command(subcommand)]
@@ -38,11 +41,11 @@ enum Verb {
 }
 
 pub fn main() -> ExitCode {
-    command::end("cloud", &run(&Cli::parse()))
+    command::end("openstack", &run(&Cli::parse()))
 }
 
 fn run(cli: &Cli) -> Result<()> {
-    let home = WorkDir::prepare(cli.dir.as_deref(), "cloud", Bmcs::Own)?;
+    let home = WorkDir::prepare(cli.dir.as_deref(), "openstack-members", Bmcs::Own)?;
     let runtime = tokio::runtime::Runtime::new().context("start the runtime")?;
     runtime.block_on(command::until_stopped(matches!(cli.verb, Verb::Up), async {
         let mut site = Site::build(&home, &|what| say(&format!("  {what}"))).await?;
@@ -50,7 +53,7 @@ fn run(cli: &Cli) -> Result<()> {
             Verb::Up => stay(&site, &home).await,
             Verb::Test { trials, all } => {
                 let trials = if *all { Trial::value_variants() } else { trials.as_slice() };
-                cloud::test(&mut site, trials, home.dir(), &say).await.map_err(Into::into)
+                openstack::test(&mut site, trials, home.dir(), &say).await.map_err(Into::into)
             }
         };
         site.end().await?;

@@ -1,6 +1,6 @@
 //! Trials with faults of a cloud node or of the cloud itself, each with its expected result.
 //!
-//! Why it exists: `cloud test`. What it never does: look into the product; it asks the services, the BMCs, the storage and the API.
+//! Why it exists: `openstack test`. What it never does: look into the product; it asks the services, the BMCs, the storage and the API.
 //!
 //! After each the instance is in a newer epoch on another node of its pool, which alone has its port and volume; the old node can
 //! reach neither, is off if its power could be proven, and Ironic keeps it in maintenance.

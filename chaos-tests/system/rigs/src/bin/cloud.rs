@@ -1,5 +1,0 @@
-//! The program `cloud`.
-
-fn main() -> std::process::ExitCode {
-    chaos_tests::cli::cloud::main()
-}
