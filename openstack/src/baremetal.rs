@@ -170,15 +170,6 @@ impl<'a> Baremetal<'a> {
             .await
     }
 
-    /// Reads a node's boot device. Waits for the BMC.
-    ///
-    /// # Errors
-    /// [`CallError`].
-    pub async fn boot_device(&self, node: &NodeUuid, deadline: Instant) -> Result<BootDevice, CallError> {
-        let path = ["nodes", node.as_str(), "management", "boot_device"];
-        self.0.read(get(&path, format!("read boot device of node {node}")), deadline).await
-    }
-
     // ---- networks
 
     /// Reads the physical NICs of a node, or of all nodes.

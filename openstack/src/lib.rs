@@ -23,10 +23,9 @@ mod volume;
 
 pub use auth::{Credentials, Domain, Reference, TokenScope};
 pub use baremetal::{
-    Allocation, AllocationSpec, AllocationState, Baremetal, BaremetalInventory, BootDevice, ConfigDrive,
-    InstanceInfo, LinkConnection, Nic, Node, NodeFilter, NodePort, PortGroup, PowerState, PowerTarget,
-    ProvisionState, ProvisionTarget, UnparsedEntry, Validation, VolumeConnector, VolumeTarget,
-    VolumeTargetSpec,
+    Allocation, AllocationSpec, AllocationState, Baremetal, BaremetalInventory, ConfigDrive, InstanceInfo,
+    LinkConnection, Nic, Node, NodeFilter, NodePort, PortGroup, PowerState, PowerTarget, ProvisionState,
+    ProvisionTarget, UnparsedEntry, Validation, VolumeConnector, VolumeTarget, VolumeTargetSpec,
 };
 pub use catalog::Service;
 pub use error::{BoxError, CallError, RefusalKind};

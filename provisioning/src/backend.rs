@@ -153,18 +153,6 @@ impl Backend {
         (find(kind)?.build)(&ProviderConfig { kind, context, unseal })
     }
 
-    /// Like [`Backend::new`], for a provider with one secret that is known in plain text.
-    ///
-    /// # Errors
-    /// As [`Backend::new`].
-    pub fn from_config(
-        kind: &ProviderKind,
-        secret: &[u8],
-        context: ClusterContext<'_>,
-    ) -> Result<Self, ProviderError> {
-        Backend::new(kind, &|_| Ok(secret.to_vec().into()), context)
-    }
-
     /// Finds the entry absent only by a reading of the blocklist. Any error is inconclusive.
     async fn check_blocked(&self, node: &BlockedNode, deadline: Instant) -> Result<Finding, ProviderError> {
         let desired = DesiredVolume::Blocked { holder: node.known_as.clone() };

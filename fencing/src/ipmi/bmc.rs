@@ -63,17 +63,6 @@ const CONSOLE_LINES_MAX: usize = 15;
 /// As a next-record id, marks the end of the log. In a request, selects the newest record (IPMI 2.0 §31.5).
 const SEL_END: u16 = 0xffff;
 
-/// Privilege levels that a session can ask for (IPMI 2.0 table 13-9).
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Privilege {
-    /// Reads only; cannot fence.
-    User,
-    /// Enough for power, boot device and watchdog (IPMI 2.0 appendix G).
-    Operator,
-    /// Everything. Some BMCs require it for power commands, contrary to the specification.
-    Administrator,
-}
-
 /// Address and credentials of one BMC.
 #[derive(Clone, Debug)]
 pub struct Settings {
@@ -89,8 +78,6 @@ pub enum BadSettings {
     User,
     #[error("password: a BMC password has at most {SECRET_MAX} bytes")]
     Password,
-    #[error("k_g: a BMC key has at most {SECRET_MAX} bytes")]
-    Kg,
     #[error("cipher_suite: {0} is not supported; use 17, or 3 for a BMC that lacks 17")]
     CipherSuite(u8),
     #[error("address: use host:port; the usual port is 623")]
@@ -98,7 +85,7 @@ pub enum BadSettings {
 }
 
 impl Settings {
-    /// Settings with privilege [`Privilege::Operator`] and without K_g. `address` is `host:port` or `host`.
+    /// `address` is `host:port` or `host`.
     ///
     /// # Errors
     /// [`BadSettings`] naming the field.
@@ -114,38 +101,14 @@ impl Settings {
         let login = Login {
             user: UserName::new(user.as_bytes()).ok_or(BadSettings::User)?,
             password: Key::from_secret(password).ok_or(BadSettings::Password)?,
-            k_g: None,
             suite: Suite::from_number(cipher_suite).ok_or(BadSettings::CipherSuite(cipher_suite))?,
-            privilege: privilege_number(Privilege::Operator),
         };
         Ok(Settings { address: address.to_owned(), login, boot_device: None })
-    }
-
-    /// Sets the BMC's key K_g.
-    ///
-    /// # Errors
-    /// [`BadSettings::Kg`] if it is too long.
-    pub fn with_k_g(mut self, k_g: &[u8]) -> Result<Settings, BadSettings> {
-        self.login.k_g = Some(Key::from_secret(k_g).ok_or(BadSettings::Kg)?);
-        Ok(self)
     }
 
     /// Sets the boot device for each power-on; `None` keeps the firmware's boot order.
     pub fn with_boot_device(self, boot_device: Option<BootDevice>) -> Settings {
         Settings { boot_device, ..self }
-    }
-
-    pub fn with_privilege(mut self, privilege: Privilege) -> Settings {
-        self.login.privilege = privilege_number(privilege);
-        self
-    }
-}
-
-fn privilege_number(privilege: Privilege) -> u8 {
-    match privilege {
-        Privilege::User => 2,
-        Privilege::Operator => 3,
-        Privilege::Administrator => 4,
     }
 }
 

@@ -71,14 +71,6 @@ impl Suite {
         Algorithms { authentication, integrity, confidentiality: 1 }
     }
 
-    /// Length of an authentication code in RAKP 2 and 3, in bytes.
-    pub fn code_len(self) -> usize {
-        match self {
-            Suite::Three => 20,
-            Suite::Seventeen => 32,
-        }
-    }
-
     /// Length of the integrity check value in RAKP 4 and of the code after each packet, in bytes.
     pub fn check_len(self) -> usize {
         match self {

@@ -20,7 +20,7 @@ mod session;
 pub mod sol;
 pub mod window;
 
-pub use bmc::{BadSettings, Bmc, Privilege, Settings};
+pub use bmc::{BadSettings, Bmc, Settings};
 pub use firmware::Firmware;
 pub use port::Port;
 

@@ -26,15 +26,14 @@ const STEP_WAIT: Duration = Duration::from_secs(2);
 pub(super) const STEP_WAIT_MAX: Duration = Duration::from_secs(4);
 /// Bit of the role byte: look the user up by name only (IPMI 2.0 table 13-11).
 const BY_NAME_ONLY: u8 = 0x10;
+/// The privilege level of every session (IPMI 2.0 table 13-9). It is enough for power, boot device and watchdog (appendix G).
+const OPERATOR: u8 = 3;
 
 #[derive(Clone, Debug)]
 pub(super) struct Login {
     pub(super) user: UserName,
     pub(super) password: Key,
-    pub(super) k_g: Option<Key>,
     pub(super) suite: Suite,
-    /// Privilege level number (IPMI 2.0 table 13-9).
-    pub(super) privilege: u8,
 }
 
 /// Opens a session on the channel. `attempt` is the number of earlier failures. Returns by the deadline.
@@ -51,7 +50,7 @@ pub(super) async fn open(
     let rakp_wait = if attempt == 0 { STEP_WAIT } else { STEP_WAIT_MAX };
     let opened = open_session(&mut channel, login, within(STEP_WAIT)).await?;
     let handshake = rakp12(&mut channel, login, &opened, within(rakp_wait)).await?;
-    let keys = handshake.session_keys(&login.password, login.k_g.as_ref());
+    let keys = handshake.session_keys(&login.password, None);
     let check = keys.rakp4_check(&handshake);
     let request = Rakp3 {
         tag: tag(&channel, 2),
@@ -78,7 +77,7 @@ pub(super) async fn open(
         ));
     }
     let mut live = LiveSession::new(channel, session);
-    set_privilege(&mut live, login, within(STEP_WAIT_MAX)).await?;
+    set_privilege(&mut live, within(STEP_WAIT_MAX)).await?;
     let identity = read_identity(&mut live, &handshake, within(STEP_WAIT_MAX)).await?;
     live.set_identity(identity);
     Ok(live)
@@ -91,7 +90,7 @@ async fn open_session(
 ) -> Result<SessionGrant, SessionError> {
     let request = OpenRequest {
         tag: tag(channel, 0),
-        privilege: login.privilege,
+        privilege: OPERATOR,
         console_session: channel.id(),
         algorithms: login.suite.algorithms(),
     };
@@ -120,7 +119,7 @@ async fn rakp12(
         tag: tag(channel, 1),
         bmc_session: opened.bmc_session,
         console_random: rand::random(),
-        role: BY_NAME_ONLY | login.privilege,
+        role: BY_NAME_ONLY | OPERATOR,
         user: login.user.clone(),
     };
     let response = exchange(channel, Payload::Rakp1, &request.encode(), deadline, |bytes| {
@@ -209,11 +208,11 @@ fn not_admitted(fault: FenceFault, reason: &str) -> SessionError {
 }
 
 /// Raises the privilege level: a new session has USER level, whatever RAKP 1 requested (IPMI 2.0 §22.18).
-async fn set_privilege(live: &mut LiveSession, login: &Login, deadline: Instant) -> Result<(), SessionError> {
-    let mut request = LanMessage::request(0x06, 0x3b, 0, vec![login.privilege]);
+async fn set_privilege(live: &mut LiveSession, deadline: Instant) -> Result<(), SessionError> {
+    let mut request = LanMessage::request(0x06, 0x3b, 0, vec![OPERATOR]);
     let response = live.exchange(&mut request, None, true, &mut 0, deadline).await?;
     match (response.completion, response.data.first()) {
-        (0, Some(granted)) if granted & 0x0f >= login.privilege => Ok(()),
+        (0, Some(granted)) if granted & 0x0f >= OPERATOR => Ok(()),
         (0, _) => Err(not_admitted(
             FenceFault::Permission,
             "it granted a lower privilege level than the configured one",

@@ -10,6 +10,14 @@ fn suite() -> impl Strategy<Value = Suite> {
     prop_oneof![Just(Suite::Three), Just(Suite::Seventeen)]
 }
 
+/// Length of an authentication code in RAKP 2 and 3, in bytes.
+fn code_len(suite: Suite) -> usize {
+    match suite {
+        Suite::Three => 20,
+        Suite::Seventeen => 32,
+    }
+}
+
 fn status() -> impl Strategy<Value = RmcpStatus> {
     (1u8..).prop_map(RmcpStatus)
 }
@@ -166,7 +174,7 @@ proptest! {
         let mut other = password.clone();
         other[0] ^= 0x80;
         let wrong = Key::from_secret(&other).unwrap();
-        prop_assert_eq!(handshake.rakp2_code(&right).as_bytes().len(), handshake.suite.code_len());
+        prop_assert_eq!(handshake.rakp2_code(&right).as_bytes().len(), code_len(handshake.suite));
         prop_assert!(handshake.rakp2_code(&right) != handshake.rakp2_code(&wrong));
         prop_assert!(handshake.rakp3_code(&right) != handshake.rakp3_code(&wrong));
         prop_assert!(handshake.rakp2_code(&right) != handshake.rakp3_code(&right));

@@ -154,11 +154,9 @@ async fn a_wrong_password_or_user_is_found_at_once_and_not_tried_again() {
 }
 
 #[tokio::test]
-async fn a_bmc_key_is_used_where_it_is_set() {
+async fn a_bmc_key_is_named_as_the_reason_for_a_failed_login() {
     let bmc = FakeBmc::start(DeviceBehavior::Obeys).await;
     bmc.state().k_g = Key::from_secret(b"bmc key");
-    let with = settings(&bmc).with_k_g(b"bmc key").unwrap();
-    assert!(Bmc::new(with, &Port::new()).look(within(5000)).await.is_ok());
     let why = not_admitted(driver(&bmc).look(within(5000)).await);
     assert!(why.contains("K_g"), "{why}");
 }

@@ -303,15 +303,6 @@ impl Validation {
     }
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
-pub struct BootDevice {
-    /// `pxe`, `disk`, `cdrom`, ...; absent if the BMC does not report it.
-    #[serde(rename = "boot_device")]
-    pub device: Option<String>,
-    /// Whether the boot device applies to every boot, not only the next.
-    pub persistent: Option<bool>,
-}
-
 /// What a VIF can be attached to: a physical NIC or a port group.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 pub struct Nic {

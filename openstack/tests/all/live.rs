@@ -203,19 +203,6 @@ async fn nodes_and_what_belongs_to_them_are_read() {
 
 #[tokio::test]
 #[ignore = "needs real services: make test-openstack"]
-async fn what_a_node_starts_from_is_set_at_its_bmc() {
-    let bed = LiveFixture::new().await;
-    let (baremetal, node) = (bed.cloud.baremetal(), bed.fresh("rf3").await.uuid);
-    let ids = [("node", node.as_str())];
-    let path = format!("/v1/nodes/{node}/management/boot_device");
-    bed.raw("PUT", "baremetal", &path, json!({ "boot_device": "pxe", "persistent": false })).await;
-    let read = baremetal.boot_device(&node, within(60));
-    let read = bed.recorder.record("boot_device", "A boot device is read.", &ids, read).await.unwrap();
-    assert_eq!(read.device.as_deref(), Some("pxe"));
-}
-
-#[tokio::test]
-#[ignore = "needs real services: make test-openstack"]
 async fn power_is_switched_and_a_dead_bmc_holds_its_node() {
     let bed = LiveFixture::new().await;
     bmc(&["ipmi", "1", "thaw"]);

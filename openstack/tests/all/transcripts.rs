@@ -211,9 +211,6 @@ async fn what_belongs_to_a_node_is_read() {
     assert!(unfit["deploy"].starts_with("Cannot validate image information"));
     assert_eq!(unfit["nothing"], "the node has no such interface");
     assert!(!unfit.contains_key("power"));
-    let device =
-        plays!("boot_device", |player, cloud| cloud.baremetal().boot_device(&player.id("node"), within(5)));
-    assert_eq!(device.unwrap().device.as_deref(), Some("pxe"));
 }
 
 #[tokio::test]

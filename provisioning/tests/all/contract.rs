@@ -14,7 +14,7 @@ mod switch;
 
 use crate::device::cloud_variant::{CloudVariant, LIO};
 use crate::device::{Device, DeviceKind, Script, cloud};
-use crate::{AlwaysPermit, is_done};
+use crate::{AlwaysPermit, backend_with_secret, is_done};
 use provisioning::{Backend, ChangeStage, ClusterContext, DesiredState, Provider, carry_out, check};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -219,7 +219,7 @@ fn backend(device: &Device) -> Backend {
         DeviceKind::Cloud(_) => cloud_kind(&device.url()),
         DeviceKind::Ceph => ceph::kind(&serde_json::json!({})),
     };
-    Backend::from_config(&kind, b"token", ClusterContext { cluster: "c1", programs: &device.programs() })
+    backend_with_secret(&kind, b"token", ClusterContext { cluster: "c1", programs: &device.programs() })
         .unwrap()
 }
 
@@ -465,13 +465,13 @@ async fn found(device: &Device, asked: &Check, time: Duration) -> Finding {
 fn unusable_configuration_is_refused_and_the_token_is_never_shown() {
     let kind = |url: &str| ProviderKind::Rack { url: url.to_owned(), token: Sealed(String::new()) };
     for url in ["", "127.0.0.1:1", "https://127.0.0.1:1", "ftp://x", "unix:/x"] {
-        assert!(Backend::from_config(&kind(url), b"token", ClusterContext::placeholder()).is_err(), "{url}");
+        assert!(backend_with_secret(&kind(url), b"token", ClusterContext::placeholder()).is_err(), "{url}");
     }
     let backend =
-        Backend::from_config(&kind("http://127.0.0.1:1"), b"sesame", ClusterContext::placeholder()).unwrap();
+        backend_with_secret(&kind("http://127.0.0.1:1"), b"sesame", ClusterContext::placeholder()).unwrap();
     assert!(!format!("{backend:?}").contains("sesame"));
     let error =
-        Backend::from_config(&kind("http://127.0.0.1:1"), &[0xff, 0xfe], ClusterContext::placeholder())
+        backend_with_secret(&kind("http://127.0.0.1:1"), &[0xff, 0xfe], ClusterContext::placeholder())
             .unwrap_err();
     assert!(error.to_string().contains("must be valid UTF-8"));
 }

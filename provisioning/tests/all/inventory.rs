@@ -1,8 +1,9 @@
 //! What a cloud has, in our words, and against what is described: from recorded entries to differences.
 
+use crate::backend_with_secret;
 use policies::*;
 use provisioning::inventory::{CloudInventory, SpareRule, survey};
-use provisioning::{Backend, ClusterContext, Provider as _};
+use provisioning::{ClusterContext, Provider as _};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -25,7 +26,7 @@ fn provider(address: SocketAddr) -> Provider {
 async fn read(lists: &FakeCollections) -> (Provider, CloudInventory) {
     let (address, _) = lists.clone().serve(500).await;
     let provider = provider(address);
-    let backend = Backend::from_config(&provider.kind, b"s", ClusterContext::placeholder()).unwrap();
+    let backend = backend_with_secret(&provider.kind, b"s", ClusterContext::placeholder()).unwrap();
     let census = backend.inventory(Instant::now() + Duration::from_secs(20)).await.unwrap();
     (provider, census)
 }

@@ -4,7 +4,7 @@ mod disk_copy;
 mod habits;
 mod lvm;
 
-use crate::{AlwaysPermit, is_done};
+use crate::{AlwaysPermit, backend_with_secret, is_done};
 use openstack::{
     Cloud, Node, NodeFilter, NodeUuid, PortId, PortUuid, PowerState, PowerTarget, ProvisionState,
     ProvisionTarget, Settings, VolumeId,
@@ -173,7 +173,7 @@ impl LiveFixture {
 
 fn backend(kind: &ProviderKind, cluster: &str) -> Backend {
     let us = ClusterContext { cluster, ..ClusterContext::placeholder() };
-    Backend::from_config(kind, testbed::PASSWORD.as_bytes(), us).unwrap()
+    backend_with_secret(kind, testbed::PASSWORD.as_bytes(), us).unwrap()
 }
 
 #[track_caller]

@@ -28,12 +28,22 @@ mod real {
     mod tgt;
 }
 
+use provisioning::{Backend, ClusterContext, ProviderError};
 use std::time::Duration;
 use test_support::AlwaysPermit;
-use vocabulary::{Confirmation, Outcome};
+use vocabulary::{Confirmation, Outcome, ProviderKind};
 
 /// For what takes a moment; generous, for machines are shared.
 const PATIENCE: Duration = Duration::from_secs(60);
+
+/// Builds a back end whose sealed values all unseal to `secret`.
+fn backend_with_secret(
+    kind: &ProviderKind,
+    secret: &[u8],
+    context: ClusterContext<'_>,
+) -> Result<Backend, ProviderError> {
+    Backend::new(kind, &|_| Ok(secret.to_vec().into()), context)
+}
 
 fn is_done(outcome: &Outcome) -> bool {
     matches!(outcome, Outcome::Done(Confirmation::ReadBack(_)))

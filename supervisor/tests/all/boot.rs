@@ -143,7 +143,12 @@ fn backend(urls: &[String]) -> Backend {
     else {
         panic!("no boot provider")
     };
-    Backend::from_config(&ProviderKind::Boot { urls, images }, b"", ClusterContext::placeholder()).unwrap()
+    Backend::new(
+        &ProviderKind::Boot { urls, images },
+        &|_| Ok(Vec::new().into()),
+        ClusterContext::placeholder(),
+    )
+    .unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -4,7 +4,7 @@ use crate::contract::CountingPermit;
 use fencing::ipmi::commands::{
     BootSelector, ChassisControl, GetBootDevice, GetChassisStatus, GetSelRecord, ReadSensor, SetBootDevice,
 };
-use fencing::ipmi::{Bmc, Port, Privilege, Settings};
+use fencing::ipmi::{Bmc, Port, Settings};
 use fencing::{Console, DriverError, PowerDriver, fence, interrupt, power_on, shut_down};
 use ipmi_rs_core::app::GetDeviceId;
 use ipmi_rs_core::storage::sel::GetSelInfo;
@@ -157,7 +157,6 @@ set_working_mc 0x20
   chassis_control \"{} {}\"
 {more}  user 1 false \"\" \"\" user 1 none
   user 2 true \"{USER}\" \"secret\" admin 10 md5
-  user 3 true \"reader\" \"secret\" user 10 md5
 ",
         address.ip(),
         address.port(),
@@ -425,8 +424,9 @@ async fn refusal(settings: Settings) -> String {
     }
 }
 
+/// The simulator grants every user the privilege level that it asks for. The contract tests a BMC that refuses for lack of privilege.
 #[tokio::test]
-async fn wrong_password_user_suite_and_privilege_are_distinguished() {
+async fn wrong_password_user_and_suite_are_distinguished() {
     let sim = Sim::start().await;
     let why = refusal(sim.settings(b"wrong")).await;
     assert!(why.contains("wrong password"), "{why}");
@@ -434,13 +434,6 @@ async fn wrong_password_user_suite_and_privilege_are_distinguished() {
     assert!(why.contains("user"), "{why}");
     let why = refusal(Settings::new(&sim.address, USER, PASSWORD, 17).unwrap()).await;
     assert!(why.contains("RMCP+ status"), "{why}");
-    // The simulator gives a reader any privilege level that it asks for; so this one does not ask.
-    let reader = Settings::new(&sim.address, "reader", PASSWORD, 3).unwrap();
-    let reader = Bmc::new(reader.with_privilege(Privilege::User), &Port::new());
-    assert_eq!(reader.look(within(10)).await.unwrap().power, Power::On);
-    let outcome = fence(&reader, &Identity::default(), &CountingPermit::endless(), within(10)).await;
-    assert!(matches!(outcome, Outcome::Refused(Refusal::DeviceRefused(_))), "{outcome:?}");
-    assert_eq!(sim.power_file(), "1");
 }
 
 /// `ipmi_sim` has 63 sessions.
@@ -482,7 +475,7 @@ async fn many_nodes_share_one_port() {
 #[tokio::test]
 async fn boot_device_events_and_sensors_are_understood() {
     let sim = Sim::start().await;
-    let bmc = Bmc::new(sim.settings(PASSWORD).with_privilege(Privilege::Administrator), &Port::new());
+    let bmc = sim.bmc();
     let lease = CountingPermit::endless();
     let boot = SetBootDevice { device: BootSelector::Pxe, persistent: false, uefi: false };
     bmc.execute(boot, &lease, within(10)).await.unwrap();

@@ -77,11 +77,11 @@ async fn a_storage_host_is_asked_for_volumes_only_and_trusted_by_its_authority_o
         ("tcp://127.0.0.1:1", None),
     ] {
         assert!(
-            Backend::from_config(&iscsi_kind(url, ca), b"token", ClusterContext::placeholder()).is_err(),
+            backend_with_secret(&iscsi_kind(url, ca), b"token", ClusterContext::placeholder()).is_err(),
             "{url}"
         );
     }
-    let backend = Backend::from_config(
+    let backend = backend_with_secret(
         &iscsi_kind("http://127.0.0.1:1", None),
         b"sesame",
         ClusterContext::placeholder(),

@@ -147,7 +147,7 @@ async fn an_entry_is_absent_only_if_the_blocklist_was_read_and_lacks_it() {
 async fn keys_go_on_standard_input_only() {
     let device = Device::start(DeviceKind::Ceph, Script::Complains).await;
     let context = ClusterContext { cluster: "c1", programs: &device.programs() };
-    let backend = Backend::from_config(&kind(&json!({})), b"sesame==\n", context).unwrap();
+    let backend = backend_with_secret(&kind(&json!({})), b"sesame==\n", context).unwrap();
     let finding = check(&backend, &checks()[1], Instant::now() + PATIENCE).await;
     let shown = format!("{finding:?} {backend:?} {}", device.environment());
     assert!(shown.contains("(secret)") && !shown.contains("sesame"), "{shown}");
@@ -183,7 +183,7 @@ fn an_unusable_document_is_refused_with_its_key() {
         (json!({ "namespace": "a" }), "unknown field `namespace`"),
     ];
     let error = |changes: &Value, key: &[u8]| {
-        Backend::from_config(&kind(changes), key, ClusterContext::placeholder()).unwrap_err().to_string()
+        backend_with_secret(&kind(changes), key, ClusterContext::placeholder()).unwrap_err().to_string()
     };
     for (changes, expected) in table {
         assert!(error(&changes, b"key").contains(expected), "{}", error(&changes, b"key"));

@@ -102,7 +102,7 @@ async fn a_cloud_that_nobody_vouches_for_proves_no_isolation() {
     let mut kind = cloud_kind(&device.url());
     let ProviderKind::Openstack { trust, .. } = &mut kind else { panic!("{kind:?}") };
     *trust = CloudTrust::default();
-    let backend = Backend::from_config(&kind, b"token", ClusterContext::placeholder()).unwrap();
+    let backend = backend_with_secret(&kind, b"token", ClusterContext::placeholder()).unwrap();
     for ((action, asked), key) in
         isolations().into_iter().zip(["trust.volume_backends", "trust.port_unbinding"])
     {

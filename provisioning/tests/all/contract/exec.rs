@@ -19,7 +19,7 @@ async fn a_program_gets_all_it_needs_on_its_standard_input_only() {
 
 #[tokio::test]
 async fn a_program_that_is_not_there_is_a_refusal() {
-    let backend = Backend::from_config(&exec_kind(), b"token", ClusterContext::placeholder()).unwrap();
+    let backend = backend_with_secret(&exec_kind(), b"token", ClusterContext::placeholder()).unwrap();
     let effect = effect(&actions()[0], 7);
     let outcome =
         carry_out(&backend, &effect, Some(INITIATOR), &AlwaysPermit, Instant::now() + PATIENCE).await;

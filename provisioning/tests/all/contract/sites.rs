@@ -95,7 +95,7 @@ async fn a_program_is_found_in_a_relative_directory() {
     // By way of `src`, so that the same path leads nowhere from `/`.
     let up = "../".repeat(std::env::current_dir().unwrap().components().count());
     let programs = std::path::PathBuf::from(format!("src/{up}{}", device.programs().display()));
-    let backend = Backend::from_config(
+    let backend = backend_with_secret(
         &exec_kind(),
         b"",
         ClusterContext { programs: &programs, ..ClusterContext::placeholder() },

@@ -65,7 +65,7 @@ async fn an_answer_without_an_end_is_not_kept() {
 #[tokio::test]
 async fn nothing_is_opened_into_the_park_vlan_and_keys_are_never_shown() {
     let kind = ProviderKind::Ovsdb { url: "tcp://127.0.0.1:1".to_owned(), park_vlan: 100, tls: None };
-    let backend = Backend::from_config(&kind, b"sesame", ClusterContext::placeholder()).unwrap();
+    let backend = backend_with_secret(&kind, b"sesame", ClusterContext::placeholder()).unwrap();
     assert!(!format!("{backend:?}").contains("sesame"));
     let open = actions().remove(3);
     let outcome =
@@ -74,6 +74,6 @@ async fn nothing_is_opened_into_the_park_vlan_and_keys_are_never_shown() {
     assert!(why.contains("park VLAN"), "{why}");
     for url in ["", "127.0.0.1:6640", "http://127.0.0.1:6640", "tcp://127.0.0.1", "ssl://127.0.0.1:6640"] {
         let kind = ProviderKind::Ovsdb { url: url.to_owned(), park_vlan: 100, tls: None };
-        assert!(Backend::from_config(&kind, b"", ClusterContext::placeholder()).is_err(), "{url}");
+        assert!(backend_with_secret(&kind, b"", ClusterContext::placeholder()).is_err(), "{url}");
     }
 }

@@ -2,9 +2,9 @@
 //! `chaos-tests/system/openstack/older-ironic` records the real service; every test run plays the recording.
 
 use crate::live::LiveFixture;
-use crate::{AlwaysPermit, done};
+use crate::{AlwaysPermit, backend_with_secret, done};
 use openstack::ProvisionState;
-use provisioning::{Backend, ClusterContext, DesiredState, Provider, carry_out};
+use provisioning::{ClusterContext, DesiredState, Provider, carry_out};
 use test_support::cloud::player::Player;
 use test_support::cloud::recorder::Recorder;
 use test_support::cloud::testbed::{self, address};
@@ -25,7 +25,7 @@ async fn take_over(keystone: String, [holder, port, vif, image]: [String; 4]) {
         trust: CloudTrust::default(),
     };
     let cloud =
-        Backend::from_config(&kind, testbed::PASSWORD.as_bytes(), ClusterContext::placeholder()).unwrap();
+        backend_with_secret(&kind, testbed::PASSWORD.as_bytes(), ClusterContext::placeholder()).unwrap();
     let (node, token) = (|| "rf2".parse().unwrap(), LogIndex(7));
     let action = Action::AttachVif { node: node(), provider: "cloud".parse().unwrap(), port, vif };
     let attached =

@@ -1,6 +1,6 @@
 //! The provider `agent` with Debian's `fence_ifmib` against `snmpd`.
 
-use crate::{AlwaysPermit, PATIENCE, done};
+use crate::{AlwaysPermit, PATIENCE, backend_with_secret, done};
 use provisioning::{Backend, ClusterContext};
 use test_support::snmpd::{PORT, READ_WRITE, Snmpd};
 use tokio::time::Instant;
@@ -12,7 +12,7 @@ fn ports(snmpd: &Snmpd, vlan: &str) -> Backend {
         snmpd.parameters()
     );
     let kind = toml::from_str::<Provider>(&text).unwrap().kind;
-    Backend::from_config(&kind, READ_WRITE.as_bytes(), ClusterContext::placeholder()).unwrap()
+    backend_with_secret(&kind, READ_WRITE.as_bytes(), ClusterContext::placeholder()).unwrap()
 }
 
 /// Opens the port into the VLAN, or closes it.

@@ -7,7 +7,7 @@ mod systems;
 use crate::device::netconf::model::Model;
 use crate::device::netconf::{entry, kind_with, sshd, start};
 use crate::device::{Device, Script};
-use crate::{AlwaysPermit, PATIENCE, done};
+use crate::{AlwaysPermit, PATIENCE, backend_with_secret, done};
 use provisioning::{Backend, ClusterContext, carry_out};
 use tokio::time::Instant;
 use vocabulary::*;
@@ -20,7 +20,7 @@ fn provider(switches: &[&Device], lines: &str) -> Backend {
 }
 
 fn build(lines: &str, secret: &str) -> Result<Backend, provisioning::ProviderError> {
-    Backend::from_config(&kind_with(lines), secret.as_bytes(), ClusterContext::placeholder())
+    backend_with_secret(&kind_with(lines), secret.as_bytes(), ClusterContext::placeholder())
 }
 
 fn close(port: &str) -> Action {

@@ -1,6 +1,6 @@
 //! The `ovsdb` provider against the real Open vSwitch: `ovsdb-server` and `ovs-vswitchd` (userspace datapath), over TCP and TLS.
 
-use crate::{AlwaysPermit, PATIENCE, done};
+use crate::{AlwaysPermit, PATIENCE, backend_with_secret, done};
 use provisioning::{Backend, ClusterContext, carry_out, check};
 use std::collections::BTreeSet;
 use std::fs;
@@ -132,7 +132,7 @@ impl Switch {
 
     fn plain(&self) -> Backend {
         let kind = ProviderKind::Ovsdb { url: format!("tcp://{}", self.tcp), park_vlan: PARK, tls: None };
-        Backend::from_config(&kind, b"", ClusterContext::placeholder()).unwrap()
+        backend_with_secret(&kind, b"", ClusterContext::placeholder()).unwrap()
     }
 
     /// Over TLS, trusting the authority in this file.
@@ -142,7 +142,7 @@ impl Switch {
         let tls = OvsdbTls { ca: read(ca), certificate: read("ours-cert.pem"), key: Sealed(String::new()) };
         let kind =
             ProviderKind::Ovsdb { url: format!("ssl://{}", self.ssl), park_vlan: PARK, tls: Some(tls) };
-        Backend::from_config(&kind, key.as_bytes(), ClusterContext::placeholder()).unwrap()
+        backend_with_secret(&kind, key.as_bytes(), ClusterContext::placeholder()).unwrap()
     }
 }
 

@@ -6,7 +6,7 @@ mod made;
 mod proofs;
 mod snapshots;
 
-use crate::{AlwaysPermit, PATIENCE, done};
+use crate::{AlwaysPermit, PATIENCE, backend_with_secret, done};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use provisioning::storage::Config;
@@ -235,7 +235,7 @@ impl Host {
     fn backend_with(&self, ca: &str, token: &str) -> Backend {
         let url = format!("https://{}", self.api);
         let kind = ProviderKind::Iscsi { url, ca: Some(ca.to_owned()), token: Sealed(String::new()) };
-        Backend::from_config(&kind, token.as_bytes(), ClusterContext::placeholder()).unwrap()
+        backend_with_secret(&kind, token.as_bytes(), ClusterContext::placeholder()).unwrap()
     }
 
     async fn carry(&self, action: &Action, initiator: &str, token: u64) -> Outcome {

@@ -68,9 +68,9 @@ fn boot(number: usize, epoch: u64) -> Action {
 async fn run(rack: &Rack, action: Action, token: u64, time: Duration) -> Outcome {
     let documents = rack.description().inventory().unwrap();
     let policies::ProviderKind::Rack { token: secret, .. } = &documents.providers[0].kind else { panic!() };
-    let backend = Backend::from_config(
+    let backend = Backend::new(
         &documents.providers[0].kind,
-        secret.0.as_bytes(),
+        &|_| Ok(secret.0.as_bytes().to_vec().into()),
         ClusterContext::placeholder(),
     )
     .unwrap();

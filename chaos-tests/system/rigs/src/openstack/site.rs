@@ -279,7 +279,8 @@ async fn place(
         toml::from_str(inventory).map_err(|error| unexpected(format!("{error}\n{inventory}")))?;
     let kind = documents.providers.first().map(|provider| &provider.kind);
     let kind = kind.ok_or_else(|| unexpected("the inventory has no provider".to_owned()))?;
-    let backend = Backend::from_config(kind, PASSWORD.as_bytes(), ClusterContext::placeholder());
+    let backend =
+        Backend::new(kind, &|_| Ok(PASSWORD.as_bytes().to_vec().into()), ClusterContext::placeholder());
     let backend = backend.map_err(|error| unexpected(causes(&error)))?;
     for (pool, InstanceResources { port, volume }) in belongings {
         let Some(node) = nodes.iter().find(|node| node.pool == *pool) else { continue };

@@ -29,7 +29,7 @@ impl Site {
         ];
         let settings = settings.map(|(key, value)| (key.to_owned(), value)).into();
         let kind = ProviderKind::Exec { program: "site".parse().unwrap(), settings, secret: None };
-        let backend = Backend::from_config(
+        let backend = backend_with_secret(
             &kind,
             b"",
             ClusterContext { programs: &host.path(""), ..ClusterContext::placeholder() },
