@@ -1,4 +1,4 @@
-//! Fixtures that the tests of several crates share. No program depends on this crate.
+//! Fixtures that the tests of several crates, the demo and the rigs share. No shipped program depends on this crate.
 
 #![allow(
     clippy::unwrap_used,
@@ -9,9 +9,12 @@
 )]
 
 pub mod cloud;
+pub mod ipmi_sim;
 mod loopback;
 pub mod manual;
 pub mod outage;
+pub mod qemu;
+#[cfg(feature = "snmpd")]
 pub mod snmpd;
 pub mod wait;
 

@@ -11,7 +11,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("atomic-file", &[]),
     ("holder", &["vocabulary"]),
     ("emulated-node", &["vocabulary", "holder"]),
-    ("engine-world", &["vocabulary"]),
+    ("engine-world", &["policies", "emulated-node"]),
     // Only its scenarios use more than `vocabulary`.
     ("policies", &["vocabulary", "holder", "emulated-node", "engine-world"]),
     ("transport", &["vocabulary"]),
@@ -57,7 +57,19 @@ const ALLOWED: &[(&str, &[&str])] = &[
         ],
     ),
     // Only its tests use `supervisor`.
-    ("demo", &["policies", "transport", "fencing", "provisioning", "ha-agent", "ha-api", "supervisor"]),
+    (
+        "demo",
+        &[
+            "policies",
+            "transport",
+            "fencing",
+            "provisioning",
+            "ha-agent",
+            "ha-api",
+            "supervisor",
+            TEST_SUPPORT,
+        ],
+    ),
     (
         "chaos-tests",
         &[
@@ -73,6 +85,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "ha-api",
             "supervisor",
             "checkers",
+            TEST_SUPPORT,
         ],
     ),
     ("checkers", &["policies", "provisioning"]),
@@ -98,9 +111,9 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("chaos-tests-fuzz", &["vocabulary", "chaos-tests"]),
 ];
 
-/// Allowed only as a dev-dependency, and only for [`TEST_SUPPORT_USERS`].
+/// The product's crates may have it only as a dev-dependency, and only those in [`TEST_SUPPORT_USERS`].
 const TEST_SUPPORT: &str = "test-support";
-const TEST_SUPPORT_USERS: [&str; 6] = ["openstack", "fencing", "provisioning", "supervisor", "hactl", "demo"];
+const TEST_SUPPORT_USERS: [&str; 5] = ["openstack", "fencing", "provisioning", "supervisor", "hactl"];
 
 /// Only `raft-store` may use these.
 const ENGINES: [&str; 3] = ["openraft", "redb", "sled"];

@@ -6,7 +6,6 @@
 use super::error::{HarnessError, tail};
 use std::path::Path;
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
 
 /// Pause between two looks. Lower costs processor time that the measured programs need; no result depends on it, for
 /// all times come from the programs themselves.
@@ -40,19 +39,20 @@ pub async fn until_every<T>(
     log: &Path,
     mut look: impl AsyncFnMut() -> Result<WaitStatus<T>, HarnessError>,
 ) -> Result<T, HarnessError> {
-    let deadline = Instant::now() + within;
-    loop {
+    // A look that fails ends the wait, as one that finds does.
+    let ended = test_support::wait::until_every(pause, within, async || {
         // Boxed, or the rigs' futures nest deeper than the compiler's recursion limit.
-        let seen = match Box::pin(look()).await? {
-            WaitStatus::There(found) => return Ok(found),
-            WaitStatus::NotYet(seen) => seen,
-        };
-        if Instant::now() >= deadline {
-            let (what, log) = (what.to_owned(), log.to_owned());
-            return Err(HarnessError::Late { what, within, seen, tail: tail(&log), log });
+        match Box::pin(look()).await {
+            Ok(WaitStatus::There(found)) => Ok(Ok(found)),
+            Err(error) => Ok(Err(error)),
+            Ok(WaitStatus::NotYet(seen)) => Err(seen),
         }
-        sleep(pause).await;
-    }
+    });
+
+    ended.await.unwrap_or_else(|seen| {
+        let (what, log) = (what.to_owned(), log.to_owned());
+        Err(HarnessError::Late { what, within, seen, tail: tail(&log), log })
+    })
 }
 
 #[cfg(test)]

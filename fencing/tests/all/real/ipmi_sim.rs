@@ -9,12 +9,12 @@ use fencing::{Console, DriverError, PowerDriver, fence, interrupt, power_on, shu
 use ipmi_rs_core::app::GetDeviceId;
 use ipmi_rs_core::storage::sel::GetSelInfo;
 use std::net::SocketAddr;
-use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 use tempfile::TempDir;
+use test_support::ipmi_sim::{self, IpmiSim};
 use test_support::own_address;
 use test_support::wait::comes_true;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -38,10 +38,9 @@ struct Sim {
     address: String,
 }
 
-/// `ipmi_sim` runs this for each power command: `get power`, `set power 0|1`, `set reset 1`, `set shutdown 1`, ...
-/// (`ipmi_sim_chassis_control(8)`). A machine that shuts down is on until its power was read once.
-const CHASSIS_CONTROL: &str = "#!/bin/sh
-directory=$1; shift
+/// Keeps the machine's state in files beside itself. A machine that shuts down is on until its power was read once.
+const CHASSIS_SCRIPT: &str = "#!/bin/sh
+directory=${0%/*}
 case \"$1 $2\" in
 'get power')
   read -r power <\"$directory/power\"
@@ -54,9 +53,8 @@ case \"$1 $2\" in
 esac
 ";
 
-const EMULATION: &str = "mc_setbmc 0x20
-mc_add 0x20 0 no-device-sdrs 0x23 9 8 0x9f 0x1291 0xf02 persist_sdr
-sel_enable 0x20 1000 0x0a
+/// A temperature, a power supply that has lost its input, and one event.
+const SENSOR_COMMANDS: &str = "\
 sensor_add 0x20 0 1 0x01 0x01
 sensor_set_value 0x20 0 1 45 0
 sensor_set_threshold 0x20 0 1 settable 111000 0x6e 0x64 0x5a 00 00 00
@@ -65,20 +63,18 @@ sensor_add 0x20 0 2 0x08 0x6f
 sensor_set_bit 0x20 0 2 3 1 0
 sensor_set_event_support 0x20 0 2 enable scanning per-state 000000000001011 000000000001011 000000000001011 000000000001011
 sel_add 0x20 0x02 0x00 0x00 0x00 0x00 0x20 0x00 0x04 0x01 0x01 0x01 0x59 0x2d 0x2d
-mc_enable 0x20
 ";
 
 impl Sim {
     async fn start() -> Sim {
-        Sim::start_with("").await
+        Sim::start_with_serial(None).await
     }
 
-    /// With more lines in the description of its BMC.
-    async fn start_with(more: &str) -> Sim {
+    async fn start_with_serial(serial: Option<SocketAddr>) -> Sim {
         let directory = TempDir::new().unwrap();
         let address = own_address();
-        write_files(directory.path(), address, more);
-        let mut sim = Sim { child: ipmi_sim(directory.path()), directory, address: address.to_string() };
+        write_files(directory.path(), address, serial);
+        let mut sim = Sim { child: spawn(directory.path()), directory, address: address.to_string() };
         let (bmc, deadline) = (sim.bmc(), within(20));
         while let Err(error) = bmc.look(within(1)).await {
             assert!(
@@ -113,57 +109,33 @@ impl Drop for Sim {
     }
 }
 
-fn ipmi_sim(directory: &Path) -> Child {
-    Command::new("ipmi_sim")
-        .args(["-n", "-c"])
-        .arg(directory.join("lan.conf"))
-        .arg("-f")
-        .arg(directory.join("bmc.emu"))
-        .arg("-s")
-        .arg(directory)
-        .stdin(Stdio::null())
-        .stdout(Stdio::null())
-        .stderr(Stdio::null())
-        .spawn()
-        .expect("start ipmi_sim: it is in Debian's package openipmi, which `make test` installs")
+fn spawn(directory: &Path) -> Child {
+    let child = ipmi_sim::command(directory).stderr(Stdio::null()).spawn();
+    child.expect("start ipmi_sim: it is in Debian's package openipmi, which `make test` installs")
 }
 
-fn write_files(directory: &Path, address: SocketAddr, more: &str) {
-    let control = directory.join("chassis-control");
-    std::fs::write(&control, CHASSIS_CONTROL).unwrap();
-    std::fs::set_permissions(&control, std::fs::Permissions::from_mode(0o755)).unwrap();
+fn write_files(directory: &Path, address: SocketAddr, serial: Option<SocketAddr>) {
+    let bmc = IpmiSim {
+        name: "test",
+        address,
+        guid: &format!("\"{GUID_TEXT}\""),
+        user: USER,
+        password: str::from_utf8(PASSWORD).unwrap(),
+        user_sessions_max: 10,
+        serial,
+        chassis_script: CHASSIS_SCRIPT,
+        sensors: SENSOR_COMMANDS,
+        has_data_records: true,
+    };
+    bmc.write_files(directory).unwrap();
     std::fs::write(directory.join("power"), "1\n").unwrap();
-    // Where `ipmi_sim` named `test` keeps the main repository of its BMC 0x20.
-    let state = directory.join("ipmi_sim/test");
-    std::fs::create_dir_all(&state).unwrap();
-    std::fs::write(directory.join("sensors"), SENSORS).unwrap();
-    let mut compiler = Command::new("sdrcomp");
-    let compiled = compiler.arg("-o").arg(state.join("sdr.20.main")).arg(directory.join("sensors")).output();
+
+    let (source, records) = (directory.join("sensors"), bmc.data_records_file(directory));
+    std::fs::write(&source, SENSORS).unwrap();
+    std::fs::create_dir_all(records.parent().unwrap()).unwrap();
+    let compiled = Command::new("sdrcomp").arg("-o").arg(records).arg(source).output();
     let compiled = compiled.expect("start sdrcomp: it comes with ipmi_sim");
     assert!(compiled.status.success(), "{compiled:?}");
-    std::fs::write(directory.join("bmc.emu"), EMULATION).unwrap();
-    let lan = format!(
-        "name \"test\"
-set_working_mc 0x20
-  startlan 1
-    addr {} {}
-    priv_limit admin
-    allowed_auths_callback md5
-    allowed_auths_user md5
-    allowed_auths_operator md5
-    allowed_auths_admin md5
-    guid \"{GUID_TEXT}\"
-  endlan
-  chassis_control \"{} {}\"
-{more}  user 1 false \"\" \"\" user 1 none
-  user 2 true \"{USER}\" \"secret\" admin 10 md5
-",
-        address.ip(),
-        address.port(),
-        control.display(),
-        directory.display(),
-    );
-    std::fs::write(directory.join("lan.conf"), lan).unwrap();
 }
 
 #[tokio::test]
@@ -359,8 +331,7 @@ async fn is_listened_to(console: &Console) {
 #[tokio::test]
 async fn console_output_is_kept_and_reported() {
     let machine = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let port = machine.local_addr().unwrap().port();
-    let sim = Sim::start_with(&format!("  sol \"tcp:127.0.0.1:{port}\" 115200\n")).await;
+    let sim = Sim::start_with_serial(Some(machine.local_addr().unwrap())).await;
     let bmc = sim.bmc();
     let console = bmc.console().unwrap();
     bmc.listen(true);
@@ -413,7 +384,7 @@ async fn a_bmc_that_dies_and_comes_back_is_found_again() {
     sim.child.kill().unwrap();
     sim.child.wait().unwrap();
     assert!(bmc.look(within(1)).await.is_err());
-    sim.child = ipmi_sim(sim.directory.path());
+    sim.child = spawn(sim.directory.path());
     assert_eq!(bmc.look(within(20)).await.unwrap().power, Power::On);
 }
 

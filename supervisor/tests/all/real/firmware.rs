@@ -6,6 +6,7 @@ use axum::Router;
 use axum::routing::get;
 use std::process::Stdio;
 use std::time::Duration;
+use test_support::qemu;
 use tokio::io::{AsyncBufReadExt, BufReader};
 
 /// A machine whose firmware is SeaBIOS with iPXE; ended when it is dropped. Its user network leads to our loopback.
@@ -17,21 +18,12 @@ struct Machine {
 
 impl Machine {
     fn start(mac: &str, daemon: &Daemon) -> Machine {
-        let network = format!("user,id=n,bootfile=http://10.0.2.2:{}/boot/start/pxe", daemon.boot.port());
-        let card = format!("virtio-net-pci,netdev=n,mac={mac}");
-        let mut command = tokio::process::Command::new("qemu-system-x86_64");
-        command.args([
-            "-machine",
-            "q35,graphics=off",
-            "-accel",
-            "tcg",
-            "-m",
-            "256",
-            "-nodefaults",
-            "-display",
-            "none",
-        ]);
-        command.args(["-netdev", &network, "-device", &card, "-boot", "n", "-serial", "stdio"]);
+        let boot_url = format!("http://10.0.2.2:{}/boot/start/pxe", daemon.boot.port());
+        let cards = vec![qemu::Card::booting_from(&boot_url, mac)];
+        let words = qemu::Machine { serial_on_stdio: true, ..qemu::Machine::new(256, cards) }.command_line();
+
+        let mut command = tokio::process::Command::new(&words[0]);
+        command.args(&words[1..]);
         let child = command.stdin(Stdio::null()).stdout(Stdio::piped()).kill_on_drop(true).spawn();
         let mut child =
             child.expect("start QEMU: it is in Debian's package qemu-system-x86, which `make test` installs");

@@ -14,10 +14,9 @@ use policies::NodeId;
 use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
-use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
-use std::process::Stdio;
 use std::time::Duration;
+use test_support::ipmi_sim::{self, IpmiSim};
 use tokio::net::UdpSocket;
 use tokio::process::{Child, Command};
 use tokio::time::{Instant, sleep, timeout};
@@ -27,6 +26,7 @@ use tracing::warn;
 const START_MAX: Duration = Duration::from_secs(10);
 /// When a BMC that does not listen yet is asked again.
 const ASK_AGAIN: Duration = Duration::from_millis(50);
+const WATCHDOG_SENSOR: &str = "sensor_add 0x20 0 0 35 0x6f event-only\n";
 
 #[derive(Debug, Default)]
 pub struct Simulators {
@@ -48,9 +48,7 @@ impl Simulators {
         for machine in &description.machines {
             let files = std::path::absolute(dir.join("machines").join(machine.name.as_str()))?;
             write_files(machine, &files, &std::path::absolute(dir)?, &std::path::absolute(rack)?)?;
-            let mut command = Command::new("ipmi_sim");
-            command.arg("-n").arg("-c").arg(files.join("lan.conf")).arg("-f").arg(files.join("bmc.emu"));
-            command.arg("-s").arg(&files).stdin(Stdio::null()).stdout(Stdio::null());
+            let command = Command::from(ipmi_sim::command(&files));
             running.insert(machine.name.clone(), offspring.spawn(command).await?);
         }
         for machine in &description.machines {
@@ -106,58 +104,23 @@ async fn answers(bmc: SocketAddr) -> io::Result<()> {
 }
 
 fn write_files(machine: &MachineDescription, files: &Path, dir: &Path, rack: &Path) -> io::Result<()> {
-    let program = files.join("chassis");
-    std::fs::write(&program, chassis_program(machine, dir, rack))?;
-    std::fs::set_permissions(&program, std::fs::Permissions::from_mode(0o700))?;
-    std::fs::write(files.join("bmc.emu"), EMULATION)?;
-    let lan = files.join("lan.conf");
-    std::fs::write(&lan, lan_conf(machine, &program))?;
-    std::fs::set_permissions(&lan, std::fs::Permissions::from_mode(0o600))
-}
-
-/// ipmi_sim calls `PROGRAM ... get power` and expects `power:1`; `set power 0`; `set reset 1`; `set shutdown 1`
-/// (ipmi_sim_chassis_control(8)).
-fn chassis_program(machine: &MachineDescription, dir: &Path, rack: &Path) -> String {
-    format!(
+    let chassis_script = format!(
         "#!/bin/sh\nexec '{}' chassis --dir '{}' '{}' \"$@\"\n",
         rack.display(),
         dir.display(),
         machine.name
-    )
+    );
+    let bmc = IpmiSim {
+        name: machine.name.as_str(),
+        address: machine.bmc,
+        guid: &machine.guid,
+        user: &machine.user,
+        password: &machine.password.0,
+        user_sessions_max: 15,
+        serial: machine.serial,
+        chassis_script: &chassis_script,
+        sensors: WATCHDOG_SENSOR,
+        has_data_records: false,
+    };
+    bmc.write_files(files)
 }
-
-fn lan_conf(machine: &MachineDescription, program: &Path) -> String {
-    let address = machine.bmc;
-    format!(
-        "name \"{name}\"\n\
-         set_working_mc 0x20\n\
-         \x20 startlan 1\n\
-         \x20   addr {ip} {port}\n\
-         \x20   priv_limit admin\n\
-         \x20   allowed_auths_callback md5\n\
-         \x20   allowed_auths_user md5\n\
-         \x20   allowed_auths_operator md5\n\
-         \x20   allowed_auths_admin md5\n\
-         \x20   guid {guid}\n\
-         \x20 endlan\n\
-         \x20 chassis_control \"{program}\"\n\
-         {sol}\
-         \x20 user 1 false \"\" \"\" user 1 none\n\
-         \x20 user 2 true \"{user}\" \"{password}\" admin 15 md5\n",
-        name = machine.name,
-        ip = address.ip(),
-        port = address.port(),
-        guid = machine.guid,
-        program = program.display(),
-        sol = machine.serial.map(|serial| format!("  sol \"tcp:{serial}\" 115200\n")).unwrap_or_default(),
-        user = machine.user,
-        password = machine.password.0,
-    )
-}
-
-/// One management controller with a log of 1000 entries and a watchdog sensor.
-const EMULATION: &str = "mc_setbmc 0x20\n\
-    mc_add 0x20 0 no-device-sdrs 0x23 9 8 0x9f 0x1291 0xf02\n\
-    sel_enable 0x20 1000 0x0a\n\
-    sensor_add 0x20 0 0 35 0x6f event-only\n\
-    mc_enable 0x20\n";

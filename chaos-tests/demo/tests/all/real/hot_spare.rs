@@ -18,6 +18,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 use supervisor::base::config::Home;
+use test_support::qemu::{Card, Machine};
 use test_support::wait::{comes_true, until_every};
 
 /// Long enough for an emulated machine to start on a loaded computer.
@@ -162,10 +163,9 @@ fn mac(node: &NodeId) -> String {
 
 /// A machine that starts from the network.
 fn emulator(node: &NodeId) -> Vec<String> {
-    let card = format!("virtio-net-pci,netdev=n,mac={}", mac(node));
-    let words = "qemu-system-x86_64 -machine q35,graphics=off -accel tcg -cpu max -m 512 -nodefaults -display none \
-                 -serial stdio -boot n -netdev user,id=n,bootfile=http://10.0.2.2:7480/boot/start/pxe -device";
-    words.split_whitespace().map(str::to_owned).chain([card]).collect()
+    let card = Card::booting_from("http://10.0.2.2:7480/boot/start/pxe", &mac(node));
+    let machine = Machine { cpu: Some("max"), serial_on_stdio: true, ..Machine::new(512, vec![card]) };
+    machine.command_line()
 }
 
 /// What the members know: the rack's inventory, with spares that start from the boot service.

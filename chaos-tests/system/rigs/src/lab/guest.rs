@@ -19,31 +19,23 @@ use std::fs;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::net::SocketAddrV4;
 use std::path::Path;
+use test_support::qemu::{Card, Machine, Network};
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 
 /// Memory of a machine. Less than this and the kernel does not find room for the RAM disks.
-const MEMORY: &str = "384";
+const MEMORY_MIB: u32 = 384;
 
-/// The emulator that is the machine of this number.
-pub(super) fn emulator(number: u8) -> Vec<String> {
-    let words = format!(
-        "qemu-system-x86_64 -machine q35,graphics=off -accel tcg -cpu max -m {MEMORY} -nodefaults -display none \
-         -boot n"
-    );
+/// The machine of this number, without disks.
+pub(super) fn machine(number: u8) -> Machine {
+    let tap = |role: NicRole| Network::Tap { name: role.port(number) };
+
     // The first card starts the machine; the second has no firmware, which would only ask in vain.
-    let cards =
-        [(NicRole::Infra, at::boot_mac(number), ""), (NicRole::Tenant, at::spare_mac(number), ",romfile=")];
-    let cards = cards.into_iter().flat_map(|(card, mac, more)| {
-        let port = card.port(number);
-        [
-            "-netdev".to_owned(),
-            format!("tap,id={port},ifname={port},script=no,downscript=no,vnet_hdr=off"),
-            "-device".to_owned(),
-            format!("virtio-net-pci,netdev={port},mac={mac}{more}"),
-        ]
-    });
-    words.split_whitespace().map(str::to_owned).chain(cards).collect()
+    let cards = vec![
+        Card { mac: at::boot_mac(number), network: tap(NicRole::Infra), has_boot_rom: true },
+        Card { mac: at::spare_mac(number), network: tap(NicRole::Tenant), has_boot_rom: false },
+    ];
+    Machine { cpu: Some("max"), ..Machine::new(MEMORY_MIB, cards) }
 }
 
 /// Serves a file, with a mark by which a client knows whether it has it already, as any web server does.

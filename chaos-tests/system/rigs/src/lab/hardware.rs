@@ -103,10 +103,11 @@ fn describe(lab: &Path, dir: &Path, layout: Layout) -> Result<Description, Harne
     for (number, machine) in (1..=MACHINES).zip(&mut description.machines) {
         machine.bmc = at::bmc(number);
         machine.initiator = at::initiator(number);
-        machine.emulator = guest::emulator(number);
-        machine
-            .emulator
-            .extend(layout.local_disks.iter().flat_map(|it| disks::setup::emulator(lab, it.install, number)));
+        let emulated = match layout.local_disks {
+            Some(local) => disks::setup::machine(lab, local.install, number),
+            None => guest::machine(number),
+        };
+        machine.emulator = emulated.command_line();
         machine.serial = Some(at::serial(number));
     }
     // `ipmi_sim` finds the rack by its file.

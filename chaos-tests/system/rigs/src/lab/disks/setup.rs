@@ -1,6 +1,6 @@
 //! The disks and firmware of a lab whose instance is Debian on a local disk.
 
-use crate::lab::guest::agent_config;
+use crate::lab::guest::{self, agent_config};
 use crate::lab::lab::OUTSIDE;
 use crate::lab::{Layout, MACHINES, at, documents};
 use clap::ValueEnum;
@@ -10,6 +10,7 @@ use demo::rack::description::MachineDescription;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use test_support::qemu::{BootOrder, Bus, Disk, Machine};
 
 /// How the server is laid out. All are made of Debian 12's packages; all but the first start by UEFI, with Secure Boot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -117,24 +118,27 @@ fn firmware_file(lab: &Path, machine: u8) -> PathBuf {
     lab.join(format!("rack/firmware-{machine}.cfg"))
 }
 
-/// Further words of a machine's emulator. The spares have another kind of disk than node-1, and start from the network first.
-pub(in crate::lab) fn emulator(lab: &Path, install: Install, machine: u8) -> Vec<String> {
-    let (order, device) = match (machine, install) {
-        (1, Install::Debian) => ("cn", "virtio-blk-pci"),
-        (1, _) => ("cn", "virtio-scsi-pci -device scsi-hd"),
-        _ => ("nc", "nvme,serial=local"),
+/// The machine of this number, with its disks. The spares have another kind of disk than node-1, and start from the network first.
+pub(in crate::lab) fn machine(lab: &Path, install: Install, number: u8) -> Machine {
+    let (boot_order, bus) = match (number, install) {
+        (1, Install::Debian) => (BootOrder::DiskThenNetwork, Bus::Virtio),
+        (1, _) => (BootOrder::DiskThenNetwork, Bus::Scsi),
+        _ => (BootOrder::NetworkThenDisk, Bus::Nvme),
     };
-    let words = format!(
-        "-cpu qemu64,-svm,+rdrand -global virtio-net-pci.host_mtu=9000 -m 768 -boot {order} \
-         -device {device},drive=local -device nvme,serial=further,drive=further"
-    );
-    let drive = |id: &str, file: PathBuf| {
-        ["-drive".to_owned(), format!("if=none,id={id},format=raw,cache=unsafe,file={}", file.display())]
-    };
-    let firmware = ["-readconfig".to_owned(), firmware_file(lab, machine).display().to_string()];
-    let files =
-        [drive("local", disk_file(lab, machine)), drive("further", further_file(lab, machine)), firmware];
-    files.into_iter().flatten().chain(words.split(' ').map(str::to_owned)).collect()
+    let disks = vec![
+        Disk { name: "local", file: disk_file(lab, number), bus },
+        Disk { name: "further", file: further_file(lab, number), bus: Bus::Nvme },
+    ];
+
+    Machine {
+        memory_mib: 768,
+        cpu: Some("qemu64,-svm,+rdrand"),
+        boot_order,
+        mtu: Some(9000),
+        disks,
+        config_file: Some(firmware_file(lab, number)),
+        ..guest::machine(number)
+    }
 }
 
 /// For the machine's next start. UEFI begins with no boot entries, and with Microsoft's keys.
