@@ -24,6 +24,19 @@ SERVICES="mariadb rabbit tgtd tgtd-stock keystone neutron cinder-api cinder-sche
 # uv compiles nothing. Without a bytecode cache, every program would compile thousands of modules at every start.
 unset PYTHONDONTWRITEBYTECODE
 
+# Runs the command until it succeeds. Fails if it has not within the time.
+within() { # SECONDS COMMAND...
+    local deadline=$(($(date +%s) + $1))
+    until "${@:2}"; do
+        [ "$(date +%s)" -lt "$deadline" ] || return 1
+        sleep .2
+    done
+}
+
+seed() { # WHAT ARGUMENT...
+    PYTHONPATH=$SUPPORT "$VENV/bin/python" -B "$HERE/lib/seed.py" "$1" "$BASE" "${@:2}"
+}
+
 # ---- processes
 
 pid_of() { cat "$RUN/$1.pid" 2> /dev/null; }
@@ -39,6 +52,8 @@ running() { # PID
     done
     return 1
 }
+
+has_ended() { ! running "$1"; } # PID
 
 alive() { # NAME
     local pid
@@ -77,7 +92,7 @@ end() { # NAME
         children=$(children_of "$pid")
         kill -CONT "$pid" 2> /dev/null # a BMC may have been frozen
         case $name in tgtd*) kill -9 "$pid" ;; *) kill "$pid" ;; esac 2> /dev/null # tgtd ignores SIGTERM
-        for _ in $(seq 150); do running "$pid" || break; sleep .1; done
+        within 15 has_ended "$pid" || echo "$name has not ended within 15 s; killing it" >&2
         # The children were read a moment ago, before their parent ended.
         for pid in $pid $children; do running "$pid" && kill -9 "$pid" 2> /dev/null; done
     fi
@@ -85,14 +100,10 @@ end() { # NAME
 }
 
 wait_for() { # SERVICE SECONDS
-    local until=$(($(date +%s) + $2))
-    until ready "$1" > /dev/null 2>&1; do
-        if [ "$(date +%s)" -ge "$until" ]; then
-            echo "$1 is not ready after $2 s; see $LOG/$1.out and $LOG/$1.log" >&2
-            return 1
-        fi
-        sleep .2
-    done
+    if ! within "$2" ready "$1" > /dev/null 2>&1; then
+        echo "$1 is not ready after $2 s; see $LOG/$1.out and $LOG/$1.log" >&2
+        return 1
+    fi
 }
 
 # ---- services

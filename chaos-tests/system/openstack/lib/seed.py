@@ -13,11 +13,11 @@ ipmi_sim cannot list its cipher suites, so its nodes name one.
 import collections
 import re
 import sys
-import time
 from collections.abc import Callable, Container
 from typing import Any
 
 import requests
+from rig.wait import looks
 
 what, base = sys.argv[1], int(sys.argv[2])
 U = {k: f'http://127.0.0.1:{base + p}' for k, p in dict(keystone=500, ironic=385, neutron=696, cinder=776, bmc=0).items()}
@@ -83,10 +83,9 @@ def volume(backends: list[str]) -> None:
     # Tests leave their volumes behind, and the default quota is ten.
     call('PUT', f'{C}/os-quota-sets/{p}', H, {'quota_set': dict(volumes=-1, snapshots=-1)})
     # A volume that is made before the scheduler knows of a back end is in error for good.
-    for _ in range(300):
+    for _ in looks(seconds=300, every=1):
         if set(backends) <= {re.split('[@#]', pool['name'])[1] for pool in call('GET', C + '/scheduler-stats/get_pools', H)['pools']}:
             return
-        time.sleep(1)
     raise SystemExit('cinder-volume did not come up')
 
 
@@ -194,8 +193,7 @@ def make_available(names: set[str]) -> None:
     """Brings each node that is not deployed to `available`, from wherever the last run left it."""
     api, H = ironic()
     tries: collections.Counter[tuple[str, str]] = collections.Counter()
-    end = time.time() + 60 + 30 * len(names)
-    while True:
+    for _ in looks(seconds=60 + 30 * len(names), every=1):
         nodes, page = [], dict(next=api + '/nodes?fields=name,provision_state,reservation,maintenance,last_error,driver_info')
         while page.get('next'):
             page = call('GET', page['next'], H)
@@ -206,8 +204,8 @@ def make_available(names: set[str]) -> None:
         for node in pending:
             name, state = node['name'], node['provision_state']
             can_move = state in FORWARD and not node['reservation']
-            if time.time() > end or can_move and tries[name, state] == 2:
-                raise SystemExit(f'{name} is stuck in `{state}` (last error: {node["last_error"]}); see log/ironic.log')
+            if can_move and tries[name, state] == 2:
+                raise stuck(node)
             if not can_move:
                 continue
             # 409: the power sync has locked the node; the next round tries again.
@@ -217,7 +215,11 @@ def make_available(names: set[str]) -> None:
                 call('DELETE', f'{api}/nodes/{name}/maintenance', H, ok=(409,))
             elif call('PUT', f'{api}/nodes/{name}/states/provision', H, dict(target=FORWARD[state]), ok=(409,)) is None:
                 tries[name, state] += 1
-        time.sleep(1)
+    raise stuck(pending[0])
+
+
+def stuck(node: dict[str, Any]) -> SystemExit:
+    return SystemExit(f'{node["name"]} is stuck in `{node["provision_state"]}` (last error: {node["last_error"]}); see log/ironic.log')
 
 
 if __name__ == '__main__':
