@@ -33,7 +33,7 @@ pub use base::event::StoreEvent;
 pub use base::peer_status::Watermark;
 pub use base::state_json;
 pub use base::types::Member;
-pub use safety::rollback::MemberIssue;
+pub use safety::rollback::{Ineligible, MemberIssue};
 pub use storage::daily_db::DailyDbError;
 pub use storage::flight::{Blocks, Cursor, FlightReader, FlightStats, FlightWriter};
 pub use storage::history::{EventHistory, QUERY_EVENTS_MAX, Query};

@@ -75,7 +75,7 @@ impl MemberIssue {
 
 /// Why a call or connection is rejected.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Ineligible {
+pub enum Ineligible {
     #[error(
         "this member was rolled back; it takes part again once it has heard every other voter and caught up"
     )]

@@ -158,12 +158,7 @@ impl Bench {
         self.rest().await?;
 
         let began = Instant::now();
-        // The cluster is disarmed, so the exit code says only that. The command must have got its answer.
-        if let Err(error) = self.cluster.hactl(["status"]).await
-            && !causes(&error).contains("NOT PROTECTED")
-        {
-            return Err(error);
-        }
+        self.cluster.hactl_status().await?;
         self.step("hactl status", &format!("{} s", seconds(began.elapsed())))?;
 
         let mut times = vec![];

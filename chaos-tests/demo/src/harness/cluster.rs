@@ -5,7 +5,7 @@
 
 use super::environment::{BeforeRun, MemberPlacement};
 use super::error::{HarnessError, system};
-use super::process::{Process, ProcessSpawner, answer};
+use super::process::{Process, ProcessSpawner, answer, answer_if};
 use super::wait::{LOOK_EVERY, WaitStatus, until};
 use super::work_dir::WorkDir;
 use ha_api::client::context::Context;
@@ -15,6 +15,7 @@ use policies::{MemberId, causes};
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::process::Output;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -138,6 +139,14 @@ impl Cluster {
     pub async fn hactl<'a>(&self, args: impl IntoIterator<Item = &'a str>) -> Result<String, HarnessError> {
         let context = self.context.to_string_lossy();
         answer(&self.hactl, args, &[("HACTL_CONFIG", &context)]).await
+    }
+
+    /// What `hactl status` prints, whatever problems the cluster has.
+    pub async fn hactl_status(&self) -> Result<String, HarnessError> {
+        // It exits with 1 both if the cluster has a problem and if it fails itself. In the second case it writes only to stderr.
+        let has_answered = |output: &Output| output.status.code().is_some() && !output.stdout.is_empty();
+        let context = self.context.to_string_lossy();
+        answer_if(has_answered, &self.hactl, ["status"], &[("HACTL_CONFIG", &context)]).await
     }
 
     pub async fn get<A: DeserializeOwned>(&self, doing: &'static str, path: &str) -> Result<A, HarnessError> {

@@ -11,7 +11,7 @@ use std::ffi::OsStr;
 use std::fs::File;
 use std::io::Write;
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
+use std::process::{Output, Stdio};
 use std::time::Duration;
 use tokio::process::{Child, Command};
 use tokio::time::{Instant, timeout, timeout_at};
@@ -145,6 +145,19 @@ pub async fn answer<A: AsRef<OsStr>>(
     args: impl IntoIterator<Item = A>,
     environment: &[(&str, &str)],
 ) -> Result<String, HarnessError> {
+    answer_if(|output| output.status.success(), program, args, environment).await
+}
+
+/// Like [`answer`], with the caller's own test of whether the program has answered.
+///
+/// # Errors
+/// As [`answer`].
+pub async fn answer_if<A: AsRef<OsStr>>(
+    has_answered: fn(&Output) -> bool,
+    program: &Path,
+    args: impl IntoIterator<Item = A>,
+    environment: &[(&str, &str)],
+) -> Result<String, HarnessError> {
     let mut command = Command::new(program);
     command.args(args).envs(environment.iter().copied()).stdin(Stdio::null()).kill_on_drop(true);
     let typed = typed(&command);
@@ -155,8 +168,9 @@ pub async fn answer<A: AsRef<OsStr>>(
             return Err(HarnessError::Program { command: typed, status, output: String::new() });
         }
     };
-    let said = [output.stdout, output.stderr].map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
-    if !output.status.success() {
+
+    let said = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes).into_owned());
+    if !has_answered(&output) {
         let (status, output) = (output.status.to_string(), said.concat());
         return Err(HarnessError::Program { command: typed, status, output });
     }

@@ -5,7 +5,7 @@ use super::world::{ExitCause, World, WorldState};
 use checkers::{CopyWarning, Fact};
 use operator::Dice;
 use policies::MemberId;
-use raft_store::{MemberIssue, Store};
+use raft_store::{Ineligible, MemberIssue, Store};
 use std::collections::BTreeMap;
 
 /// A clone's process has its member's number and this much more.
@@ -88,8 +88,8 @@ impl WorldState {
 
 /// True if a leader has ended its process because it may no longer lead, which is its only way to step down.
 pub(super) fn steps_down(why: &str) -> bool {
-    why.contains("this member was rolled back")
-        || why.contains("has confirmed changes that the leader has lost")
+    let reasons = [Ineligible::OldCopy, Ineligible::Diverged];
+    reasons.iter().any(|reason| why.contains(&reason.to_string()))
 }
 
 /// Reports to the checkers what `hactl status` would show.

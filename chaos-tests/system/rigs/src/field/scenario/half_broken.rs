@@ -6,7 +6,10 @@ use crate::field::rig::ScenarioRig;
 use demo::harness::error::HarnessError;
 use demo::harness::wait::WaitStatus;
 use demo::rack::Fault;
+use ha_api::base::variant::variant_name;
+use ha_api::types::{ClusterStatus, ProblemLine};
 use policies::MemberId;
+use policies::query::problems::ProblemCode;
 use std::time::Duration;
 
 /// The longest time without a write to the instance's volume.
@@ -14,11 +17,28 @@ const REPLACED_WITHIN: Duration = Duration::from_secs(15);
 /// Afterwards the leadership must stay where it is for so long.
 const STEADY_FOR: Duration = Duration::from_secs(10);
 
+/// What the status must say about the broken member.
+#[derive(Clone, Copy, Debug)]
+struct Diagnosis {
+    code: ProblemCode,
+    /// Several faults share a code. These words tell the operator which one it is.
+    words: &'static str,
+}
+
+impl Diagnosis {
+    fn matches(self, member: MemberId, problem: &ProblemLine) -> bool {
+        problem.code == variant_name(&self.code)
+            && problem.line.about == format!("member/{member}")
+            && problem.line.what.contains(self.words)
+    }
+}
+
 pub(crate) async fn port_closed(rig: &mut ScenarioRig<'_>) -> Result<String, HarnessError> {
     let leader = rig.leader().await?;
     let port = member_port(rig, leader).await?;
     rig.net.block(Host::Member(leader), &format!("tcp dport {port}"))?;
-    fail_over(rig, leader, Some("takes no connections")).await
+    fail_over(rig, leader, Some(Diagnosis { code: ProblemCode::MemberCutOff, words: "takes no connections" }))
+        .await
 }
 
 pub(crate) async fn cannot_connect(rig: &mut ScenarioRig<'_>) -> Result<String, HarnessError> {
@@ -31,7 +51,12 @@ pub(crate) async fn cannot_connect(rig: &mut ScenarioRig<'_>) -> Result<String, 
         );
         rig.net.block(Host::Member(other), &rule)?;
     }
-    fail_over(rig, leader, Some("cannot connect to any other member")).await
+    fail_over(
+        rig,
+        leader,
+        Some(Diagnosis { code: ProblemCode::MemberCutOff, words: "cannot connect to any other member" }),
+    )
+    .await
 }
 
 /// Followers get its heartbeats, but not the entries of a failover.
@@ -47,20 +72,32 @@ pub(crate) async fn loses_large_packets(rig: &mut ScenarioRig<'_>) -> Result<Str
 pub(crate) async fn without_bmcs(rig: &mut ScenarioRig<'_>) -> Result<String, HarnessError> {
     let leader = rig.leader().await?;
     rig.net.block(Host::Rack, &format!("ip saddr {} meta l4proto udp", Host::Member(leader).address()))?;
-    fail_over(rig, leader, Some("no contact with the fence device")).await
+    fail_over(
+        rig,
+        leader,
+        Some(Diagnosis { code: ProblemCode::MemberCutOff, words: "no contact with the fence device" }),
+    )
+    .await
 }
 
 pub(crate) async fn without_providers(rig: &mut ScenarioRig<'_>) -> Result<String, HarnessError> {
     let leader = rig.leader().await?;
     rig.net.block(Host::Rack, &format!("ip saddr {} meta l4proto tcp", Host::Member(leader).address()))?;
-    fail_over(rig, leader, Some("no contact with provider")).await
+    fail_over(
+        rig,
+        leader,
+        Some(Diagnosis { code: ProblemCode::MemberCutOff, words: "no contact with provider" }),
+    )
+    .await
 }
 
 pub(crate) async fn disk_hangs(rig: &mut ScenarioRig<'_>) -> Result<String, HarnessError> {
     let leader = rig.leader().await?;
     let disk = rig.disk(leader)?;
     disk.set(DiskFaults { fsync_hangs: true, ..DiskFaults::default() });
-    let result = fail_over(rig, leader, Some("its disk hangs")).await;
+    let result =
+        fail_over(rig, leader, Some(Diagnosis { code: ProblemCode::MemberFault, words: "its disk hangs" }))
+            .await;
     disk.set(DiskFaults::default());
     result
 }
@@ -82,23 +119,24 @@ pub(super) async fn replace_hung_node(rig: &mut ScenarioRig<'_>) -> Result<Durat
     Ok(pause)
 }
 
-/// `cause`: what the status must say about the member.
 async fn fail_over(
     rig: &mut ScenarioRig<'_>,
     broken: MemberId,
-    cause: Option<&str>,
+    diagnosis: Option<Diagnosis>,
 ) -> Result<String, HarnessError> {
     let pause = replace_hung_node(rig).await?;
     let next = rig.other_leader(broken).await?;
-    if let Some(cause) = cause {
-        let about = format!("member/{broken}");
-        let is_named = async || match rig.status().await.map(|it| it.attention) {
-            Ok(all) if all.iter().any(|it| it.about == about && it.what.contains(cause)) => {
-                WaitStatus::There(())
-            }
-            other => WaitStatus::NotYet(format!("{other:?}")),
+    if let Some(diagnosis) = diagnosis {
+        // Only a problem in `attention` makes `hactl status` fail.
+        let has_diagnosis = |status: &ClusterStatus| {
+            let mut problems = status.problems.iter().flatten();
+            problems.any(|it| diagnosis.matches(broken, it) && status.attention.contains(&it.line))
         };
-        rig.look_for(&format!("the status to say {cause:?}"), is_named).await?;
+        let is_named = async || match rig.status().await {
+            Ok(status) if has_diagnosis(&status) => WaitStatus::There(()),
+            other => WaitStatus::NotYet(format!("{:?}", other.map(|status| status.problems))),
+        };
+        rig.look_for(&format!("the status to show {diagnosis:?}"), is_named).await?;
     }
     let stays = async || match rig.leader().await {
         Ok(leader) if leader == next => Ok(()),
