@@ -3,6 +3,7 @@
 //! It contains no cluster logic: it reads arguments and files, calls the API and prints the response.
 
 mod args;
+mod encode;
 #[cfg(test)]
 #[path = "../../src/fixture.rs"]
 mod fixture;

@@ -4,6 +4,7 @@
 //! All output passes through it, so that other people's text cannot begin a line or steer the terminal.
 
 use crate::args::{Cli, Output};
+use crate::encode;
 use crate::render::{self, Response, Screen};
 use crate::session::{CliError, CliResult};
 use ha_api::base::time;
@@ -50,7 +51,7 @@ impl Printer {
         let text = match self.output {
             Output::Table | Output::Wide => render::sanitize(&response.shown(screen)),
             Output::Json => {
-                let json = serde_json::to_string_pretty(response);
+                let json = encode::indented_json(response);
                 json.map_err(|error| CliError::local("write JSON", &error))? + "\n"
             }
             Output::Yaml => yaml(response)?,
@@ -76,7 +77,7 @@ impl Printer {
         let text = match self.output {
             Output::Table | Output::Wide => format!("{clear}{}", render::sanitize(&response.shown(screen))),
             Output::Json => {
-                serde_json::to_string(response).map_err(|error| CliError::local("write JSON", &error))? + "\n"
+                encode::json_line(response).map_err(|error| CliError::local("write JSON", &error))? + "\n"
             }
             Output::Yaml => format!("---\n{}", yaml(response)?),
         };
@@ -122,7 +123,7 @@ fn is_coloured(is_terminal: bool, no_color: Option<&OsStr>) -> bool {
 }
 
 fn yaml(response: &impl Serialize) -> Result<String, CliError> {
-    serde_saphyr::to_string(response).map_err(|error| CliError::local("write YAML", &error))
+    encode::yaml(response).map_err(|error| CliError::local("write YAML", &error))
 }
 
 /// Whether the reader of standard output is still there.

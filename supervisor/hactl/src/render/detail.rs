@@ -2,6 +2,7 @@
 
 use super::layout::one_line;
 use super::{Screen, Tone, counted, failovers, or_dash, user_name};
+use crate::encode;
 use crate::local::archive::BundleContents;
 use crate::local::context::ContextDetail;
 use ha_api::base::time;
@@ -463,7 +464,7 @@ fn after(length: policies::Millis) -> String {
 /// # Errors
 /// If the policy cannot be written as TOML, which the tests of `policies` rule out.
 pub(crate) fn policy(detail: &PolicyDetail) -> Result<String, toml::ser::Error> {
-    let document = toml::to_string(&detail.policy)?;
+    let document = encode::toml(&detail.policy)?;
     Ok(format!(
         "# policy {}, version {}, by {}, protects {}\n{document}",
         detail.name,

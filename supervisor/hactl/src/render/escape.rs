@@ -4,6 +4,7 @@
 //! screens get a copy of the response in which every text is one line, and no screen has to remember that.
 //! What it never does: change what is printed as JSON or YAML, exported, or sent back to the cluster.
 
+use crate::encode;
 use policies::util::text::{is_unsafe_char, printable};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -33,12 +34,13 @@ pub(crate) enum Escaped<A> {
 
 impl<A: Serialize + DeserializeOwned> Response for A {
     fn escaped(&self) -> Escaped<A> {
-        let Ok(value) = serde_json::to_value(self) else { return Escaped::Impossible };
+        let Ok(value) = encode::json_value(self) else { return Escaped::Impossible };
         if !has_unsafe_text(&value) {
             return Escaped::NotNeeded;
         }
 
-        let copy = |escape| serde_json::from_str(&with_texts(&value, escape).to_string());
+        // From bytes, as the client reads it: any other source would compile each deserializer again.
+        let copy = |escape| serde_json::from_slice(with_texts(&value, escape).to_string().as_bytes());
         // An escaped text is longer, and may exceed a limit of its type.
         let copy = copy(printable).or_else(|_| copy(|text| text.replace(is_unsafe_char, "?")));
         copy.map_or(Escaped::Impossible, Escaped::Copy)

@@ -5,8 +5,8 @@
 
 use crate::local::archive::Bundle;
 use crate::local::context::ContextDetail;
-use crate::render;
 use crate::session::{CliError, CliResult, Session, segment};
+use crate::{encode, render};
 use clap::{Args, Subcommand};
 use ha_api::base::files::{self, Access};
 use ha_api::base::time;
@@ -55,7 +55,7 @@ impl Session {
         // Fail if no member responds. Without a quorum, fall back to one member's local state.
         let status = self.read_status().await?;
         let source = if status.local { BundleSource::LocalState } else { BundleSource::Leader };
-        add_response(&mut bundle, "status.json", Ok(serde_json::to_value(&status)))?;
+        add_response(&mut bundle, "status.json", Ok(encode::json_value(&status)))?;
         self.collect_lists(&mut bundle, source, events).await?;
         self.collect_members(&mut bundle, &status.members).await?;
         let now = time::system_now();

@@ -2,6 +2,7 @@
 
 use super::formats::explain_parse_error;
 use super::{check, parts};
+use crate::encode;
 use policies::{FenceDevice, Instance, Node};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -103,7 +104,7 @@ fn changed<T: Serialize + DeserializeOwned>(
     edits: &[KeyEdit],
     full_key: impl Fn(&str) -> String,
 ) -> Result<T, String> {
-    let mut document = serde_json::to_value(object).map_err(|error| error.to_string())?;
+    let mut document = encode::json_value(object).map_err(|error| error.to_string())?;
     for KeyEdit { key, value } in edits {
         let path = full_key(key);
         let steps = steps(&path);
@@ -124,7 +125,7 @@ fn changed<T: Serialize + DeserializeOwned>(
 
 /// The value of a key as text, if the node has it.
 pub(super) fn get(node: &Node, key: &str) -> Option<String> {
-    let mut document = serde_json::to_value(node).ok()?;
+    let mut document = encode::json_value(node).ok()?;
     match slot(&mut document, &steps(&full_key(node, key))).ok()?.take() {
         Value::Null => None,
         Value::String(text) => Some(text),

@@ -1,6 +1,7 @@
 //! Reads a file as text, and parses documents in TOML, YAML or JSON. The content decides the format, so pipes work like files.
 //! Errors never quote a line, because it may contain a password.
 
+use crate::encode;
 use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE, WINDOWS_1252};
 use ha_api::base::document;
 use ha_api::base::files::FILE_BYTES_MAX;
@@ -148,7 +149,7 @@ pub(crate) fn toml_text(
         kind: &str,
         objects: &[T],
     ) -> impl Iterator<Item = Result<String, toml::ser::Error>> {
-        objects.iter().map(move |object| toml::to_string(&BTreeMap::from([(kind, [object])])))
+        objects.iter().map(move |object| encode::toml(&BTreeMap::from([(kind, [object])])))
     }
     let all = each("provider", providers).chain(each("node", nodes)).chain(each("instance", instances));
     Ok(all.chain(each("policy", policies)).collect::<Result<Vec<_>, _>>()?.join("\n"))

@@ -122,8 +122,9 @@ impl Session {
         }
         let instances =
             add.instance.iter().map(|instance| serde_json::json!({ "name": instance, "node": name }));
-        let instances = serde_json::from_value(instances.collect())
-            .map_err(|error| CliError::local("describe the instance", &error))?;
+        let instances =
+            serde_json::from_slice(serde_json::Value::from_iter(instances).to_string().as_bytes())
+                .map_err(|error| CliError::local("describe the instance", &error))?;
         let documents = Documents { nodes: vec![node], instances, ..Documents::default() };
         eprint_screen(&probe::warning(&documents.nodes))?;
         let described = self.client.order(Method::POST, "/v1/apply", &ApplyRequest { documents }).await?;
