@@ -12,6 +12,7 @@ mod issued;
 mod leader_steps;
 mod ledger;
 mod level;
+mod lookup;
 mod nodes;
 mod orders;
 pub(crate) mod policy_versions;
@@ -22,12 +23,8 @@ use crate::apply::events::Events;
 use crate::event::{Applied, EventKind};
 use crate::model::*;
 use crate::state::*;
-use crate::util::invariant::invariant;
 use std::sync::Arc;
 use vocabulary::*;
-
-const NODE_STAYS: &str = "a node stays in the inventory while something refers to it";
-const INSTANCE_STAYS: &str = "an instance stays in the inventory while an entry is applied";
 
 impl ClusterState {
     /// Applies one entry.
@@ -219,36 +216,6 @@ impl ClusterState {
         change(&mut next)?;
         *self = next;
         Ok(())
-    }
-
-    fn node_mut(&mut self, node: &NodeId) -> Result<&mut NodeRecord, Rejected> {
-        self.nodes.get_mut(node).ok_or_else(|| not_found("node", node))
-    }
-
-    /// The record of a node that this entry has already looked up, or that an instance or a running failover names.
-    #[track_caller]
-    fn known_node(&self, name: &NodeId) -> Option<&NodeRecord> {
-        invariant(self.nodes.get(name), NODE_STAYS)
-    }
-
-    #[track_caller]
-    fn known_node_mut(&mut self, name: &NodeId) -> Option<&mut NodeRecord> {
-        invariant(self.nodes.get_mut(name), NODE_STAYS)
-    }
-
-    /// The record of an instance that this entry has already looked up.
-    #[track_caller]
-    fn known_instance(&self, name: &InstanceId) -> Option<&InstanceRecord> {
-        invariant(self.instances.get(name), INSTANCE_STAYS)
-    }
-
-    #[track_caller]
-    fn known_instance_mut(&mut self, name: &InstanceId) -> Option<&mut InstanceRecord> {
-        invariant(self.instances.get_mut(name), INSTANCE_STAYS)
-    }
-
-    fn plan_mut(&mut self, plan: PlanId) -> Result<&mut Plan, Rejected> {
-        self.plans.get_mut(&plan).ok_or_else(|| not_found("failover", &plan))
     }
 }
 

@@ -3,7 +3,6 @@
 //! Members that run two different software releases apply one log and must reach the same state. So nothing enters the log that either
 //! release could not read, and every change to a rule of `apply` is a [`LevelRule`] (`docs/upgrading.md`). The level is never lowered.
 
-use crate::apply::NODE_STAYS;
 use crate::apply::events::Events;
 use crate::apply::policy_versions::POLICIES_MAX;
 use crate::event::EventKind;
@@ -11,7 +10,6 @@ use crate::model::Plan;
 use crate::policy::Policy;
 use crate::state::orders::ORDER_WAIT_MAX;
 use crate::state::{ClusterState, NodeRecord, NodeState, Order, PolicyRecord};
-use crate::util::invariant::invariant;
 use vocabulary::{InstanceId, Level, LevelRule, LogIndex, NodeId, Wall};
 
 impl ClusterState {
@@ -45,38 +43,62 @@ impl ClusterState {
         self.keep_proofs_of_nodes_fenced_again();
         self.allow_unrecorded_join_codes(events.at);
         self.note_keys_known_so_far();
+
         let is_changed =
             |it: &&NodeRecord| it.maintenance.is_some() || it.fence_order.is_some() || it.proof().is_some();
         for node in Vec::from_iter(self.nodes.values().filter(is_changed).map(|it| it.node.name.clone())) {
-            let unisolated = self.fenced_by_power_alone(&node);
-            // Before level 3, a later fence replaced the proof of an earlier fence. Collect the earlier proofs, to merge them back in.
-            let earlier = Vec::from_iter(self.fences_since_used(&node).filter_map(|it| it.proof.clone()));
-            let Some(record) = invariant(self.nodes.get_mut(&node), NODE_STAYS) else { continue };
-            record.fence_order.iter_mut().for_each(|order| order.until = until);
-            if let NodeState::Quarantined { proof, .. } | NodeState::Fencing { earlier: Some(proof), .. } =
-                &mut record.state
-            {
-                unisolated.iter().for_each(|instance| proof.note_nothing_isolated(instance));
-                earlier.iter().for_each(|earlier| proof.inherit(earlier));
-            }
-            // Keep the earlier fence proof only if it requires the node to stay off. Any other proof may predate the node's release from
-            // quarantine.
-            if let NodeState::Fencing { earlier, .. } = &mut record.state {
-                earlier.take_if(|proof| !proof.holds_only_while_off());
-            }
-            // Move the pause from the node to its instance. A pause that a move has left on a fenced node is dropped.
-            let pause = record.maintenance.take_if(|order| order.pause.is_some());
-            if let NodeState::Active { instance } = &record.state {
-                self.instances.get_mut(instance).into_iter().for_each(|it| it.pause.clone_from(&pause));
+            self.complete_proof(&node);
+            self.move_pause_to_instance(&node);
+            if let Some(order) = self.known_node_mut(&node).and_then(|it| it.fence_order.as_mut()) {
+                order.until = until;
             }
         }
+
         let ordered = self.instances.to_reconcile().filter(|it| it.evacuate.is_some());
         for name in Vec::from_iter(ordered.map(|it| it.instance.name.clone())) {
-            let waiting = self.instances.get_mut(&name).and_then(|it| it.evacuate.as_mut());
-            waiting.into_iter().for_each(|it| it.order.until = until);
+            if let Some(evacuation) = self.known_instance_mut(&name).and_then(|it| it.evacuate.as_mut()) {
+                evacuation.order.until = until;
+            }
         }
+
         if self.unverified().is_some() {
             self.end_drills(events, "the cluster's records may be out of date");
+        }
+    }
+
+    /// Before level 3, a later fence replaced the proof of an earlier fence. This merges the earlier proofs back in.
+    fn complete_proof(&mut self, node: &NodeId) {
+        let unisolated = self.fenced_by_power_alone(node);
+        let earlier_proofs = Vec::from_iter(self.fences_since_used(node).filter_map(|it| it.proof.clone()));
+        let Some(record) = self.known_node_mut(node) else { return };
+
+        if let NodeState::Quarantined { proof, .. } | NodeState::Fencing { earlier: Some(proof), .. } =
+            &mut record.state
+        {
+            if let Some(instance) = &unisolated {
+                proof.note_nothing_isolated(instance);
+            }
+            for earlier in &earlier_proofs {
+                proof.inherit(earlier);
+            }
+        }
+
+        // Keep the earlier fence proof only if it requires the node to stay off. Any other proof may predate the node's release from
+        // quarantine.
+        if let NodeState::Fencing { earlier, .. } = &mut record.state {
+            earlier.take_if(|proof| !proof.holds_only_while_off());
+        }
+    }
+
+    /// A pause that a move has left on a fenced node is dropped.
+    fn move_pause_to_instance(&mut self, node: &NodeId) {
+        let Some(record) = self.known_node_mut(node) else { return };
+        let pause = record.maintenance.take_if(|order| order.pause.is_some());
+
+        if let NodeState::Active { instance } = record.state.clone()
+            && let Some(record) = self.known_instance_mut(&instance)
+        {
+            record.pause = pause;
         }
     }
 

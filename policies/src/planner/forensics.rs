@@ -29,9 +29,11 @@ impl PlanContext<'_> {
     /// Sends the node an NMI, if the policy enables crash dumps. Returns true if the power-off must wait for the dump.
     fn dump(&self, plan: &Plan, policy: &Policy, output: &mut PlanOutput) -> bool {
         let max = (CRASH_DUMP.limit)(plan, policy);
-        let Some(action) = CRASH_DUMP.ready(self.state, plan).pop().filter(|_| max > Millis(0)) else {
+        if max == Millis(0) {
             return false;
-        };
+        }
+        let Some(action) = CRASH_DUMP.ready(self.state, plan).pop() else { return false };
+
         // After an operator's recent NMI the node is already dumping, and a second NMI would disrupt that.
         let counts = |intent: &&Intent| intent.action == action && plan.at.since(intent.at) < max;
         let record = self.state.nodes.get(action.node());

@@ -26,8 +26,11 @@ enum PowerOnNeed {
 
 impl PlanContext<'_> {
     pub(super) fn make_disk_volume(&self, record: &InstanceRecord, output: &mut PlanOutput) {
-        let home = self.state.nodes.get(&record.node).filter(|_| record.lacks_disk_volume());
-        let Some(home) = home.filter(|home| !home.has_open_operation()) else { return };
+        let Some(home) = self.state.nodes.get(&record.node) else { return };
+        if !record.lacks_disk_volume() || home.has_open_operation() {
+            return;
+        }
+
         match home.operation_intents().rfind(|intent| matches!(intent.action, Action::MakeVolume { .. })) {
             Some(last) => self.retry_after(MAKE_VOLUME_RETRY, home, last, &MAKE_VOLUME, output),
             None => self.begin_operation(&MAKE_VOLUME, home, output),
@@ -84,11 +87,12 @@ impl PlanContext<'_> {
     ) {
         for intent in intents.filter(|intent| intent.end.is_none()) {
             let (token, action) = (intent.token, intent.action.clone());
-            if self.leader_state.in_flight.contains_key(&token) || intent.leader == self.leader {
+            let is_in_flight = self.leader_state.in_flight.contains_key(&token);
+            if is_in_flight || intent.leader == self.leader {
                 let steps = vec![action.to_string()];
                 output.wait(subject.clone(), Waiting::InFlight { steps });
                 let limit = OperationRule::of(&action).zip(policy).map(|(row, policy)| (row.limit)(policy));
-                if let Some(limit) = limit.filter(|_| !self.leader_state.in_flight.contains_key(&token)) {
+                if !is_in_flight && let Some(limit) = limit {
                     self.send(Effect { token, plan: None, action }, limit, output);
                 }
             } else {

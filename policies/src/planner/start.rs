@@ -16,9 +16,8 @@ impl PlanContext<'_> {
             return self.leave_stopped(plan, policy, output);
         }
         let spare = plan.decision.spare.as_ref().and_then(|spare| self.state.nodes.get(spare));
-        if let Some(spare) =
-            spare.filter(|_| self.state.carried(plan).is_some_and(|it| it.instance.is_held()))
-        {
+        let is_held = self.state.carried(plan).is_some_and(|it| it.instance.is_held());
+        if is_held && let Some(spare) = spare {
             return self.start_service(plan, policy, spare, output);
         }
         let Some((spare, action)) = spare.zip(self.start_step(plan, policy)) else {
@@ -95,7 +94,7 @@ impl PlanContext<'_> {
             plan.decision.start == StartMethod::Kexec && plan.restart().map_or(is_late, |off| !off.is_done());
         let ready = |row: &StepRule| row.ready(self.state, plan).pop();
         ready(&POWER_ON)
-            .or_else(|| ready(&BOOT).filter(|_| !gives_up_kexec))
+            .or_else(|| if gives_up_kexec { None } else { ready(&BOOT) })
             .or_else(|| RESTART.current_alternative(self.state, plan))
     }
 

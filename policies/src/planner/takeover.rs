@@ -92,9 +92,9 @@ impl PlanContext<'_> {
         }
 
         // With the addresses added, the time to start depends on the service's log, and would be the same on any other spare.
-        match holding.filter(|_| !has_addresses) {
-            Some(holding) => self.next_step_at_obstacle(spare, holding, is_late),
-            None => NextStep::Wait,
+        match holding {
+            Some(holding) if !has_addresses => self.next_step_at_obstacle(spare, holding, is_late),
+            Some(_) | None => NextStep::Wait,
         }
     }
 

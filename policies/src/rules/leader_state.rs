@@ -48,7 +48,7 @@ impl PowerReading {
             Power::Off => self.requested,
             Power::On => self.received,
         };
-        self.power.filter(|_| now.since(since) <= POWER_AGE_MAX)
+        if now.since(since) <= POWER_AGE_MAX { self.power } else { None }
     }
 }
 

@@ -219,7 +219,11 @@ fn is_off(instance: &Instance, _: &Spares, spare: &SpareCandidate) -> Option<Str
 }
 
 fn holder(instance: &Instance, _: &Spares, spare: &SpareCandidate) -> Option<String> {
-    let record = Some(spare.record).filter(|_| instance.is_held())?;
+    if !instance.is_held() {
+        return None;
+    }
+
+    let record = spare.record;
     let obstacles = [
         (record.node.standby.is_some(), "it boots a `standby` image, not a system of its own"),
         (
@@ -247,7 +251,11 @@ fn holder(instance: &Instance, _: &Spares, spare: &SpareCandidate) -> Option<Str
 }
 
 fn keeps_member(instance: &Instance, _: &Spares, spare: &SpareCandidate) -> Option<String> {
-    let member = spare.record.node.member.filter(|_| instance.replaces_system())?;
+    if !instance.replaces_system() {
+        return None;
+    }
+
+    let member = spare.record.node.member?;
     Some(format!("member {} runs on its own system, which the instance would replace", member.0))
 }
 
@@ -318,7 +326,8 @@ fn initiator(instance: &Instance, _: &Spares, spare: &SpareCandidate) -> Option<
         return Some("it is on a blocklist, and may still have volumes mapped; power it off".to_owned());
     }
     let node = &spare.record.node;
-    let cloud = instance.boot_on(node).filter(|_| deploys(instance, spare)).map(|boot| &boot.provider);
+    let cloud =
+        if deploys(instance, spare) { instance.boot_on(node).map(|boot| &boot.provider) } else { None };
     let volumes = instance.all_volumes().filter(|volume| !is_shared(spare.providers, volume));
     let providers = volumes.map(|volume| &volume.provider).chain(cloud);
     let unaware = providers.map(|name| spare.providers.get(name));

@@ -123,9 +123,7 @@ impl ClusterState {
         {
             record.state = NodeState::Spare;
         }
-        if let Some(record) =
-            instance.as_ref().filter(|_| is_moved).and_then(|it| self.known_instance_mut(it))
-        {
+        if is_moved && let Some(record) = instance.as_ref().and_then(|it| self.known_instance_mut(it)) {
             record.evacuate = None;
         }
         let record = self.node_mut(&from)?;
