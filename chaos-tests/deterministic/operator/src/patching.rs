@@ -28,7 +28,7 @@ fn cluster(instances: usize) -> World {
         world.must("admin", delete(Object::Node(node(number))));
     }
 
-    let mut policy = Box::new(world.state.policies[&name::<PolicyId>("site")].policy.clone());
+    let mut policy = Box::new(world.cluster.state.policies[&name::<PolicyId>("site")].policy.clone());
     (policy.brakes.fences_in_flight_max, policy.brakes.fences_per_10min_max) = (1, 1);
     (policy.brakes.hold_above_failed, policy.brakes.hold_above_failed_per_domain) = (1, 1);
     world.must("admin", Command::SetPolicy { name: name("site"), policy, check: None, reason: reason() });
@@ -37,9 +37,9 @@ fn cluster(instances: usize) -> World {
 
 /// Gives the order if the API would take it without `--force`. Returns how many losses the API would warn of.
 fn order(world: &mut World, command: Command) -> usize {
-    let proposal = Proposal { at: world.wall(), by: Actor::from("admin"), command };
-    let losses = coverage_losses(&world.state, &world.view(), &proposal);
-    let kind = LossKind::of(&world.state, &proposal.command);
+    let proposal = Proposal { at: world.cluster.wall(), by: Actor::from("admin"), command };
+    let losses = coverage_losses(&world.cluster.state, &world.view(), &proposal);
+    let kind = LossKind::of(&world.cluster.state, &proposal.command);
     assert!(losses.is_empty() || kind == LossKind::Routine, "{proposal:?} needs force: {kind:?}, {losses:?}");
 
     world.must("admin", proposal.command);
@@ -56,11 +56,12 @@ fn wait_until(world: &mut World, what: &str, condition: impl Fn(&World) -> bool)
 }
 
 fn serves_all(world: &World) -> bool {
-    world.state.running().next().is_none() && world.state.instances.keys().all(|it| world.is_served(it))
+    world.cluster.state.running().next().is_none()
+        && world.cluster.state.instances.keys().all(|it| world.is_served(it))
 }
 
 fn is_protected(world: &World) -> bool {
-    serves_all(world) && Coverage::of(&world.state, &world.view()).uncovered().next().is_none()
+    serves_all(world) && Coverage::of(&world.cluster.state, &world.view()).uncovered().next().is_none()
 }
 
 /// Maintenance with a reboot. Returns how many losses the API would warn of.
@@ -71,7 +72,8 @@ fn patch(world: &mut World, node: &NodeId) -> usize {
     world.run_for(MINUTE);
     world.power_on(number_of(node));
     wait_until(world, "the node is back", |it| {
-        it.machine(node).system == System::Up && it.state.nodes[node].verdict == Verdict::Healthy
+        it.machine(node).server.system == System::Up
+            && it.cluster.state.nodes[node].verdict == Verdict::Healthy
     });
 
     order(world, Command::Maintain { node: node.clone(), reason: None, until: None });
@@ -90,7 +92,7 @@ fn all_nodes_are_patched_without_force_and_without_a_failure() {
             let drain = Command::Drain { node: node.clone(), reason: reason(), shutdown: Millis::secs(30) };
             assert_eq!(order(world, drain), instances);
             wait_until(world, "the drain is done", |it| {
-                it.state.instance_on(&node).is_none() && serves_all(it)
+                it.cluster.state.instance_on(&node).is_none() && serves_all(it)
             });
 
             patch(world, &node);
@@ -98,8 +100,8 @@ fn all_nodes_are_patched_without_force_and_without_a_failure() {
         }
 
         wait_until(world, "protected in the end", is_protected);
-        assert_eq!(world.state.plans.len(), instances);
-        assert!(world.state.plans.values().all(Plan::is_released));
-        assert!(world.state.nodes.values().all(|it| it.strikes.is_empty()));
+        assert_eq!(world.cluster.state.plans.len(), instances);
+        assert!(world.cluster.state.plans.values().all(Plan::is_released));
+        assert!(world.cluster.state.nodes.values().all(|it| it.strikes.is_empty()));
     }
 }

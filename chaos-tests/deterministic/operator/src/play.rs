@@ -54,13 +54,13 @@ pub fn play(seed: u64, logs: bool) -> SeedResult {
         }
         // The API takes no order without a leader.
         world.run_until(MINUTE, |it| it.engine.leads().is_some());
-        let order = draw(&world.state, &world.inventory, &mut dice, world.wall());
+        let order = draw(&world.cluster.state, &world.inventory, &mut dice, world.cluster.wall());
         // Only in its first moment can a failover be cancelled.
         let cancel = world
             .beginning()
             .filter(|_| dice.chance(100))
             .map(|plan| Command::Cancel { plan, reason: reason() });
-        let concerned = aim(&world.state, &order.command);
+        let concerned = aim(&world.cluster.state, &order.command);
         // What a power-on does to the protection lasts only a minute, which a random moment would mostly miss.
         let is_power_on = matches!(Kind::of(&order.command), Some(Kind::PowerOn));
         world.give(order.by, cancel.unwrap_or(order.command));
@@ -72,7 +72,7 @@ pub fn play(seed: u64, logs: bool) -> SeedResult {
     }
     way_out::check(&mut world);
     totals.pairs = world.orders.pairs.unwrap_or_default();
-    (totals.time, totals.failovers) = (world.now, world.state.plans.len() as u64);
+    (totals.time, totals.failovers) = (world.cluster.now, world.cluster.state.plans.len() as u64);
     SeedResult { totals, violation: world.violation, log: world.log.unwrap_or_default() }
 }
 

@@ -4,7 +4,8 @@
 
 use super::World;
 use ::holder::{Action as HolderAction, ActionError, ActionResult, Outcome as HolderOutcome, VolumeReading};
-use emulated_node::{EmulatedNode, Fault, Heard, Surroundings, UnitState};
+use emulated_node::{Fault, Surroundings, UnitState};
+use engine_world::HolderLink;
 use policies::*;
 use std::collections::BTreeSet;
 
@@ -97,21 +98,17 @@ impl Storage {
     }
 }
 
-/// What the holder process has sent and heard in this boot.
+/// What the holder process has sent in this boot.
 #[derive(Default)]
 struct Exchange {
-    order: Option<HolderOrder>,
-    watch: Option<WatchList>,
     seen: LogIndex,
-    confirmed_at: Option<Millis>,
     reported: HolderStatus,
     /// When the next poll is due.
     poll_at: u64,
 }
 
 pub(super) struct Holder {
-    node: EmulatedNode,
-    machine_id: MachineId,
+    link: HolderLink,
     storage: Storage,
     exchange: Exchange,
     next_round: Millis,
@@ -128,8 +125,7 @@ impl Holder {
     /// `number` is its first boot id, and its machine id.
     pub(super) fn new(number: u32) -> Holder {
         Holder {
-            node: EmulatedNode::new(BootId(number.into()), Millis(0)),
-            machine_id: MachineId([number].into()),
+            link: HolderLink::new(number, BootId(number.into()), Millis(0)),
             storage: Storage::default(),
             exchange: Exchange::default(),
             next_round: Millis(0),
@@ -153,11 +149,11 @@ impl Holder {
             ["is", "copied"] => self.copy = Some(Box::new(Holder::new(COPY))),
             ["copy", "stops"] => self.copy = None,
             ["finds", instance, "mounted"] => self.mount_by_hand(instance)?,
-            ["finds", "nothing"] => self.node.machine.mounts.retain(|path, _| path.as_str() != "/mnt"),
+            ["finds", "nothing"] => self.link.unmount_by_hand(),
             ["finds", "wwid", wwid] => {
                 // A holder process reads the WWID of a mounted volume only once.
                 self.storage.wwid = Some(wwid.parse()?);
-                self.node.restart_holder(now);
+                self.link.node.restart_holder(now);
             }
             _ => self.add_fault(&words.join(" "))?,
         }
@@ -167,7 +163,7 @@ impl Holder {
 
     fn add_fault(&mut self, name: &str) -> Result<(), String> {
         if let Some((_, fault)) = MACHINE_FAULTS.iter().find(|(known, _)| *known == name) {
-            self.node.machine.faults.insert(*fault);
+            self.link.node.machine.faults.insert(*fault);
         } else {
             let (_, fault) = STORAGE_FAULTS.iter().find(|(known, _)| *known == name).ok_or(name)?;
             self.storage.faults.insert(*fault);
@@ -176,7 +172,7 @@ impl Holder {
     }
 
     fn restart(&mut self, now: Millis) {
-        self.node.restart_holder(now);
+        self.link.restart(now);
         self.exchange = Exchange::default();
     }
 
@@ -185,7 +181,7 @@ impl Holder {
         self.is_stopped = false;
         self.storage.faults.clear();
 
-        let machine = &mut self.node.machine;
+        let machine = &mut self.link.node.machine;
         machine.faults.clear();
         for state in machine.units.values_mut().filter(|it| **it == UnitState::Crashed) {
             *state = UnitState::Running(now.0);
@@ -194,41 +190,38 @@ impl Holder {
     }
 
     fn mount_by_hand(&mut self, instance: &str) -> Result<(), String> {
-        let mut watched = self.exchange.watch.iter().flat_map(|it| &it.services);
+        let mut watched = self.link.watch().into_iter().flat_map(|it| &it.services);
         let service = watched.find(|it| it.instance.as_str() == instance);
         let volume = service.and_then(|it| it.mounts.first()).ok_or(instance)?.volume();
-        self.node.machine.mounts.insert("/mnt".parse()?, volume);
+        self.link.mount_by_hand(volume);
         Ok(())
     }
 
     pub(super) fn epoch(&self, boot: u64) -> Epoch {
-        if self.node.boot() == BootId(boot) { self.node.epoch() } else { Epoch(0) }
+        if self.link.node.boot() == BootId(boot) { self.link.node.epoch() } else { Epoch(0) }
     }
 
     /// Starts afresh if the machine has booted since.
     fn follow_boot(&mut self, boot: BootId, now: Millis) {
-        if self.node.boot() != boot {
-            self.node.reboot(boot, now);
+        if self.link.node.boot() != boot {
+            self.link.reboot(boot, now);
             (self.exchange, self.next_round) = (Exchange::default(), now);
         }
     }
 
     fn run(&mut self, now: Millis) {
-        if let (Some(wwid), Some(HolderOrder::Hold(assignment))) = (&self.storage.wwid, &self.exchange.order)
-        {
-            let wwids = assignment.service.mounts.iter().map(|it| (it.volume(), wwid.clone()));
-            self.node.machine.wwids.extend(wwids);
+        if let (Some(wwid), Some(HolderOrder::Hold(assignment))) = (&self.storage.wwid, self.link.order()) {
+            let wwids =
+                Vec::from_iter(assignment.service.mounts.iter().map(|it| (it.volume(), wwid.clone())));
+            self.link.node.machine.wwids.extend(wwids);
         }
 
-        let Exchange { order, watch, confirmed_at, .. } = &self.exchange;
-        let heard = Heard { order: order.as_ref(), watch: watch.as_ref(), confirmed_at: *confirmed_at };
-        self.next_round = self.node.run(now, heard, &mut self.storage);
+        self.next_round = self.link.run(now, &mut self.storage);
     }
 
     fn status(&self) -> HolderStatus {
-        let mut status = self.node.status().cloned().unwrap_or_default();
-        if let (None, Some(HolderOrder::Release { reservations, .. })) =
-            (&status.holding, &self.exchange.order)
+        let mut status = self.link.status();
+        if let (None, Some(HolderOrder::Release { reservations, .. })) = (&status.holding, self.link.order())
         {
             status.reservations = reservations.iter().map(|it| self.storage.carry_out(it)).collect();
         }
@@ -246,13 +239,11 @@ impl Holder {
     }
 
     fn report(&self, now: u64) -> HolderReport {
-        HolderReport {
-            boot: self.node.boot(),
-            machine: if self.is_old { MachineId::default() } else { self.machine_id.clone() },
-            sequence: now,
-            seen: self.exchange.seen,
-            status: self.status(),
+        let mut report = HolderReport { status: self.status(), ..self.link.report(now, self.exchange.seen) };
+        if self.is_old {
+            report.machine = MachineId::default();
         }
+        report
     }
 
     /// One tick of the holder process. `leader` is the state of the leader that would answer it.
@@ -271,9 +262,9 @@ impl Holder {
     /// Gets the leader's answer, follows it, and reports the result.
     fn poll(&mut self, node: &NodeId, state: &ClusterState, now: u64) -> HolderReport {
         let (order, watch) = state.answer_holder(node, &self.report(now));
-        let is_same_order = self.exchange.order.as_ref() == Some(&order);
-        (self.exchange.order, self.exchange.watch) = (Some(order), watch);
-        (self.exchange.seen, self.exchange.confirmed_at) = (state.applied, Some(Millis(now)));
+        let is_same_order = self.link.order() == Some(&order);
+        self.link.hear((order, watch), Millis(now));
+        self.exchange.seen = state.applied;
         self.run(Millis(now));
 
         let report = self.report(now);
@@ -286,7 +277,7 @@ impl Holder {
 
     fn pause(&self, full: Millis, has_news: bool) -> u64 {
         let state = self.exchange.reported.holding.as_ref().map(|it| &it.state);
-        match (&self.exchange.order, state, has_news) {
+        match (self.link.order(), state, has_news) {
             (_, Some(ServiceState::Failed { .. }), true) => FAILED_PAUSE,
             (Some(HolderOrder::Hold(_)), Some(ServiceState::Running), false)
             | (Some(HolderOrder::Release { .. }), None, false) => full.0,
@@ -359,17 +350,17 @@ impl World {
 
         let mut reports = vec![];
         for (node, machine) in &mut self.machines {
-            let (runs, boot) = (machine.kernel_answers(), BootId(machine.starts));
+            let (runs, boot) = (machine.server.kernel_answers(), BootId(machine.server.starts));
             let Some(holder) = &mut machine.holder else { continue };
             let state = leader.filter(|it| !it.cut_off.contains(node)).map(|it| it.engine.state());
 
             if runs {
-                holder.follow_boot(boot, Millis(self.now));
-                reports.extend(holder.tick(node, state, self.now).map(|it| (node.clone(), it)));
+                holder.follow_boot(boot, Millis(self.cluster.now));
+                reports.extend(holder.tick(node, state, self.cluster.now).map(|it| (node.clone(), it)));
             }
             // A copy has its own power.
             if let Some(copy) = &mut holder.copy {
-                reports.extend(copy.tick(node, state, self.now).map(|it| (node.clone(), it)));
+                reports.extend(copy.tick(node, state, self.cluster.now).map(|it| (node.clone(), it)));
             }
         }
 

@@ -1,4 +1,4 @@
-//! A small world for the real engines: three members, machines with BMCs, devices, one virtual clock.
+//! Drives `engine-world` by a script: three members with the real engines, and every heartbeat and poll.
 //! Why it exists: to play a scenario in milliseconds, always in the same way.
 //! What it never does: decide anything, or look into an engine; it knows only inputs, outputs and public reasons.
 
@@ -6,7 +6,7 @@ mod holder;
 mod machine;
 mod script;
 
-use engine_world::EventQueue;
+use engine_world::{Cluster, Entry, OUTLETS_READ, Submission};
 use machine::Machine;
 use policies::detect::watch::{Watch, WatchChange, WatchSlot};
 use policies::*;
@@ -21,6 +21,8 @@ const BEAT: u64 = 250;
 const MESSAGE: u64 = 1;
 /// From a proposal to its commit, unless the script says otherwise.
 const COMMIT: u64 = 2;
+/// From a question to a BMC to its answer.
+const BMC_READ: u64 = 30;
 /// Time between two ticks: fine while something happens, coarse when nothing does.
 const TICK: u64 = 10;
 const TICK_QUIET: u64 = 100;
@@ -38,30 +40,11 @@ pub(crate) fn play(script: &str) -> Result<String, String> {
 enum Event {
     /// Line `.0` of the script.
     Line(usize, String),
-    Commit {
-        from: MemberId,
-        ticket: u64,
-        command: Command,
-        by: Actor,
-    },
-    Answered {
-        to: MemberId,
-        ticket: u64,
-    },
-    Asked {
-        to: MemberId,
-        node: NodeId,
-    },
-    PowerRead {
-        to: MemberId,
-        node: NodeId,
-    },
-    OutletsRead {
-        to: MemberId,
-        node: NodeId,
-        level: usize,
-        ticket: u64,
-    },
+    Commit(Submission),
+    /// The member learns that its proposal, with this ticket, is lost.
+    ProposalLost(MemberId, u64),
+    /// The member gets the answer to this question.
+    Answer(MemberId, Box<Output>),
     Report {
         to: MemberId,
         report: Report,
@@ -74,10 +57,14 @@ enum Event {
         effect: Effect,
         outcome: Outcome,
     },
-    FenceChecked(MemberId, NodeId),
-    HttpProbed(MemberId, NodeId),
     Booted(NodeId, u64),
     Elected(MemberId),
+}
+
+impl From<Submission> for Event {
+    fn from(submission: Submission) -> Event {
+        Event::Commit(submission)
+    }
 }
 
 /// How an effect is scripted to end.
@@ -109,12 +96,7 @@ struct Member {
 }
 
 struct World {
-    now: u64,
-    /// By how much all wall clocks have been advanced.
-    wall_ahead: u64,
-    queue: EventQueue<Event>,
-    /// The committed state, applied once more beside the engines to learn what each entry did.
-    truth: ClusterState,
+    cluster: Cluster<Event>,
     backup: Option<ClusterState>,
     leader: Option<MemberId>,
     members: BTreeMap<MemberId, Member>,
@@ -122,14 +104,12 @@ struct World {
     /// Members inside instances whose node does not run.
     down_inside: BTreeSet<MemberId>,
     endings: Vec<(String, ScriptedOutcome)>,
-    /// What providers say of the objects whose names begin so; of all others that they are fine.
-    findings: Vec<(String, Finding)>,
     /// Questions to providers, which are answered at the next tick.
-    checks: Vec<(MemberId, Check)>,
+    checks: Vec<(MemberId, Output)>,
     /// What members propose is lost.
     log_loses: bool,
     /// While the leader has no quorum: the entries that wait for one.
-    uncommitted: Option<Vec<Event>>,
+    uncommitted: Option<Vec<Submission>>,
     busy_until: u64,
     reasons: BTreeMap<Subject, BTreeSet<String>>,
     /// What `reasons` was made from.
@@ -140,17 +120,13 @@ struct World {
 impl World {
     fn new() -> Self {
         let mut world = World {
-            now: 0,
-            wall_ahead: 0,
-            queue: EventQueue::new(COMMIT),
-            truth: ClusterState { level: Level::NEWEST, ..ClusterState::default() },
+            cluster: Cluster::new(Level::NEWEST, COMMIT),
             backup: None,
             leader: None,
             members: BTreeMap::new(),
             machines: BTreeMap::new(),
             down_inside: BTreeSet::new(),
             endings: vec![],
-            findings: vec![],
             checks: vec![],
             log_loses: false,
             uncommitted: None,
@@ -167,27 +143,19 @@ impl World {
 
     /// Each member's own clock; they never agree.
     fn clock(&self, member: MemberId) -> Now {
-        Now { mono: Mono(self.now + 1_000_000 * member.0), wall: self.wall() }
-    }
-
-    fn wall(&self) -> Wall {
-        Wall(self.now + self.wall_ahead)
+        Now { mono: Mono(self.cluster.now + 1_000_000 * member.0), wall: self.cluster.wall() }
     }
 
     fn at(&mut self, time: u64, event: Event) {
-        self.queue.add(time.max(self.now), event);
-    }
-
-    fn after(&mut self, delay: u64, event: Event) {
-        self.at(self.now + delay, event);
+        self.cluster.queue.add(time.max(self.cluster.now), event);
     }
 
     /// Prints a line, once the cluster has settled.
     fn say(&mut self, kind: &str, text: &str) {
-        self.busy_until = self.now + QUIET_AFTER;
+        self.busy_until = self.cluster.now + QUIET_AFTER;
         // The setting up is not part of the story, unless it went wrong.
-        let shown = self.now >= SETTLED || kind == "no";
-        if let Some(time) = shown.then(|| self.now.saturating_sub(SETTLED)) {
+        let shown = self.cluster.now >= SETTLED || kind == "no";
+        if let Some(time) = shown.then(|| self.cluster.now.saturating_sub(SETTLED)) {
             let stamp = format!("{}.{:03}", time / 1000, time % 1000);
             let written = writeln!(self.out, "{stamp:>8} {kind:<4} {text}");
             written.unwrap_or_else(|error| unreachable!("a String takes every line: {error}"));
@@ -196,8 +164,8 @@ impl World {
 
     fn run(&mut self, end: u64) -> Result<(), String> {
         let mut tick = 0;
-        while self.now < end {
-            match self.queue.pop_until(tick) {
+        while self.cluster.now < end {
+            match self.cluster.queue.pop_until(tick) {
                 Some((time, event)) => {
                     self.move_on(time);
                     self.happen(event)?;
@@ -206,12 +174,12 @@ impl World {
                 None => {
                     self.move_on(tick);
                     self.tick();
-                    tick += if self.now < self.busy_until { TICK } else { TICK_QUIET };
+                    tick += if self.cluster.now < self.busy_until { TICK } else { TICK_QUIET };
                 }
             }
         }
         for (id, member) in self.members.iter().filter(|(_, member)| member.up && !member.lags) {
-            if *member.engine.state() != self.truth {
+            if *member.engine.state() != self.cluster.state {
                 return Err(format!("{id} has another state than the log gives"));
             }
         }
@@ -221,14 +189,15 @@ impl World {
     /// A member inside an instance runs while the kernel of the instance's node does.
     fn follow_nodes(&mut self) -> Result<(), String> {
         let runs = |node: &NodeId| {
-            self.machines.get(node).is_some_and(|it| it.kernel_answers() && it.epoch != Epoch::STANDBY)
+            self.machines.get(node).is_some_and(|it| it.server.kernel_answers() && it.epoch != Epoch::STANDBY)
         };
         let members =
-            Vec::from_iter(self.truth.member_nodes().into_iter().map(|(id, node)| (id, runs(node))));
+            Vec::from_iter(self.cluster.state.member_nodes().into_iter().map(|(id, node)| (id, runs(node))));
         for (id, runs) in members {
             if if runs { self.down_inside.remove(&id) } else { self.down_inside.insert(id) } {
                 let what = if runs { "restarts" } else { "dies" };
-                let is_inside = self.truth.instances.values().any(|it| it.instance.member == Some(id));
+                let is_inside =
+                    self.cluster.state.instances.values().any(|it| it.instance.member == Some(id));
                 self.say(
                     "is",
                     &format!("{id} {what} with its {}", if is_inside { "instance" } else { "node" }),
@@ -241,9 +210,9 @@ impl World {
 
     /// Time passes; before it does, the reasons at the end of this moment are told.
     fn move_on(&mut self, to: u64) {
-        if to > self.now {
+        if to > self.cluster.now {
             self.up().into_iter().for_each(|id| self.print_reasons(id));
-            self.now = to;
+            self.cluster.now = to;
         }
     }
 
@@ -251,15 +220,14 @@ impl World {
         let beats: Vec<(NodeId, Heartbeat)> = self
             .machines
             .iter_mut()
-            .filter_map(|(node, machine)| Some((node.clone(), machine.beat(self.now, BEAT)?)))
+            .filter_map(|(node, machine)| Some((node.clone(), machine.beat(self.cluster.now, BEAT)?)))
             .collect();
         for (node, beat) in beats {
             self.beat(&node, &beat);
         }
         self.poll_holders();
-        for (id, check) in std::mem::take(&mut self.checks) {
-            let finding = self.finding(&check);
-            self.feed(id, Input::ProviderChecked { check, finding });
+        for (id, question) in std::mem::take(&mut self.checks) {
+            self.answer(id, question);
         }
         for id in self.up() {
             let now = self.clock(id);
@@ -276,12 +244,6 @@ impl World {
 
     fn up(&self) -> Vec<MemberId> {
         self.members.iter().filter(|(_, member)| member.up).map(|(id, _)| *id).collect()
-    }
-
-    fn finding(&self, check: &Check) -> Finding {
-        let said =
-            self.findings.iter().rev().find(|(prefix, _)| check.to_string().starts_with(prefix.as_str()));
-        said.map_or(Finding::Fine, |(_, finding)| finding.clone())
     }
 
     /// Every member that is not cut off hears the node.
@@ -324,27 +286,22 @@ impl World {
     fn carry_out(&mut self, id: MemberId, output: Output) {
         match output {
             Output::Propose { ticket, command } => {
-                let by = Actor::Member(id);
-                self.commit_in_turn(Event::Commit { from: id, ticket, command, by });
+                self.cluster.submit(Submission::proposal(id, ticket, command));
             }
             Output::Execute { effect, limit, .. } => self.execute(id, effect, limit),
             Output::HandOver(to) => {
                 self.say("do", &format!("{id} hands over to {to}"));
-                self.after(MESSAGE, Event::Elected(to));
+                self.cluster.after(MESSAGE, Event::Elected(to));
             }
             // The script says who is elected.
             Output::Resign | Output::Incapable(_) => {}
-            Output::Probe(policies::ProbeRequest { node, count, interval, .. }) => {
-                self.after(u64::from(count) * interval.0, Event::Asked { to: id, node });
+            Output::Probe(ProbeRequest { count, interval, .. }) => {
+                self.answer_after(u64::from(count) * interval.0, id, output);
             }
-            Output::ProbeHttp { node, .. } => self.after(MESSAGE, Event::HttpProbed(id, node)),
-            Output::Check { check, .. } => self.checks.push((id, check)),
-            Output::CheckFence { node, .. } => self.after(30, Event::FenceChecked(id, node)),
-            Output::ReadPower(at) => self.after(30, Event::PowerRead { to: id, node: at.node.name.clone() }),
-            Output::ReadOutlets { at, ticket } => {
-                let (node, level) = (at.node.name.clone(), at.level);
-                self.after(300, Event::OutletsRead { to: id, node, level, ticket });
-            }
+            Output::ProbeHttp { .. } => self.answer_after(MESSAGE, id, output),
+            Output::CheckFence { .. } | Output::ReadPower(_) => self.answer_after(BMC_READ, id, output),
+            Output::ReadOutlets { .. } => self.answer_after(OUTLETS_READ.0, id, output),
+            Output::Check { .. } => self.checks.push((id, output)),
             Output::Broadcast(report) => self.broadcast(id, report),
             Output::Watch { node, limits, .. } => {
                 let now = self.clock(id).mono;
@@ -367,8 +324,22 @@ impl World {
         }
     }
 
-    fn commit_in_turn(&mut self, commit: Event) {
-        self.queue.add_commit(self.now, commit);
+    fn answer_after(&mut self, delay: u64, id: MemberId, question: Output) {
+        self.cluster.after(delay, Event::Answer(id, Box::new(question)));
+    }
+
+    fn answer(&mut self, id: MemberId, question: Output) {
+        let mut answer = self.cluster.answer(question, |node| self.machines.get(node).map(|it| &it.server));
+
+        // A probe also depends on the member's own way to the node.
+        if let (Input::ProbeDone { node, answers }, Some(member)) = (&mut answer, self.members.get(&id)) {
+            if let Some(fault) = member.cannot_ask.get(node) {
+                *answers = Err(*fault);
+            } else if member.cut_off.contains(node) {
+                *answers = Ok(false);
+            }
+        }
+        self.feed(id, answer);
     }
 
     fn happen(&mut self, event: Event) -> Result<(), String> {
@@ -377,41 +348,21 @@ impl World {
                 self.say(">", &line);
                 return script::act(self, &line).map_err(|why| format!("line {number}: {why}"));
             }
-            Event::Commit { .. } if let Some(uncommitted) = &mut self.uncommitted => uncommitted.push(event),
-            Event::Commit { from, ticket, command, by } => self.commit(from, ticket, command, by),
-            Event::Answered { to, ticket } => self.feed(to, Input::ProposalDone { ticket, index: None }),
-            Event::Asked { to, node } => {
-                let answers = self.kernel_answers(to, &node);
-                self.feed(to, Input::ProbeDone { node, answers });
-            }
-            Event::PowerRead { to, node } => {
-                let power = self.machines.get(&node).and_then(Machine::read_power);
-                self.feed(to, Input::PowerRead { node, power, took: Millis(0) });
-            }
-            Event::HttpProbed(to, node) => {
-                let answers =
-                    self.machines.get(&node).is_some_and(|it| it.kernel_answers() && !it.http_fails);
-                self.feed(to, Input::HttpProbed { node, answers });
-            }
-            Event::FenceChecked(to, node) => {
-                let levels = self.machines.get(&node).map(Machine::checked);
-                self.feed(to, Input::FenceChecked { node, levels: levels.into_iter().collect() });
-            }
-            Event::OutletsRead { to, node, level, ticket } => {
-                let device = self.truth.nodes.get(&node).and_then(|record| record.node.fencing.get(level));
-                let outlets =
-                    self.machines.get(&node).zip(device).and_then(|(it, device)| it.read_outlets(device));
-                self.feed(to, Input::OutletsRead { ticket, outlets, took: Millis(300) });
-            }
+            Event::Commit(submission) => match &mut self.uncommitted {
+                Some(uncommitted) => uncommitted.push(submission),
+                None => self.commit(submission),
+            },
+            Event::ProposalLost(to, ticket) => self.feed(to, Input::ProposalDone { ticket, index: None }),
+            Event::Answer(to, question) => self.answer(to, *question),
             Event::Report { to, report } => self.feed(to, Input::Report(report)),
             Event::Strike(to, effect) if self.wants(to, &effect) => self.strike(&effect),
             Event::Strike(..) => {}
             Event::Ended { to, life, effect, outcome } => self.ended(to, life, &effect, outcome),
-            Event::Booted(node, life) => {
-                let epoch = self.truth.instances.values().find(|record| record.node == node);
+            Event::Booted(node, start) => {
+                let epoch = self.cluster.state.instances.values().find(|record| record.node == node);
                 let epoch = epoch.map_or(Epoch(0), |record| record.epoch);
                 if let Some(machine) = self.machines.get_mut(&node) {
-                    machine.booted(life, epoch);
+                    machine.booted(start, epoch);
                 }
             }
             Event::Elected(id) => self.elected(Some(id)),
@@ -419,26 +370,18 @@ impl World {
         Ok(())
     }
 
-    fn kernel_answers(&self, member: MemberId, node: &NodeId) -> Result<bool, ProbeFault> {
-        let member = self.members.get(&member).ok_or(ProbeFault::Local)?;
-        if let Some(fault) = member.cannot_ask.get(node) {
-            return Err(*fault);
-        }
-        let machine = self.machines.get(node);
-        Ok(!member.cut_off.contains(node) && machine.is_some_and(Machine::kernel_answers))
-    }
-
     /// An entry reaches the log, unless its proposer has lost the right to propose.
-    fn commit(&mut self, from: MemberId, ticket: u64, command: Command, by: Actor) {
-        let by_member = matches!(by, Actor::Member(_));
-        if by_member && self.members.get(&from).is_none_or(|member| !member.up) {
-            return;
+    fn commit(&mut self, Submission { by, command, proposer }: Submission) {
+        if let Some((from, ticket)) = proposer {
+            if self.members.get(&from).is_none_or(|member| !member.up) {
+                return;
+            }
+            if self.log_loses {
+                return self.feed(from, Input::ProposalDone { ticket, index: None });
+            }
         }
-        if by_member && self.log_loses {
-            return self.feed(from, Input::ProposalDone { ticket, index: None });
-        }
-        let index = LogIndex(self.truth.applied.0 + 1);
-        let proposal = Proposal { at: self.wall(), by, command };
+
+        let Entry { index, proposal, result } = self.cluster.commit(by, command);
         // The planner ends such a command itself: no executor gets it.
         if let Command::Lead { step: Step::Resolve { token, outcome: Outcome::Refused(refusal) }, .. } =
             &proposal.command
@@ -446,7 +389,7 @@ impl World {
         {
             self.say("end", &format!("{token}: refused [{}]", variant(refusal)));
         }
-        match self.truth.apply(index, &proposal) {
+        match result {
             Ok(applied) => {
                 applied.events.iter().for_each(|event| self.say("log", &event.text));
                 if let Command::Rename { node, to, .. } = &proposal.command
@@ -457,6 +400,7 @@ impl World {
             }
             Err(rejected) => self.say("no", &format!("[{}] {rejected}", variant(&rejected))),
         }
+
         for to in self
             .up()
             .into_iter()
@@ -465,7 +409,7 @@ impl World {
         {
             self.feed(to, Input::Applied { index, proposal: proposal.clone() });
         }
-        if by_member {
+        if let Some((from, ticket)) = proposer {
             self.feed(from, Input::ProposalDone { ticket, index: Some(index) });
         }
     }
@@ -474,17 +418,18 @@ impl World {
         let action = effect.action.to_string();
         self.say("do", &format!("{action} ({})", effect.token));
         let scripted = self.endings.iter().rev().find(|(prefix, _)| action.starts_with(prefix.as_str()));
-        let machine = self.machines.get(effect.action.node()).zip(self.truth.nodes.get(effect.action.node()));
+        let machine =
+            self.machines.get(effect.action.node()).zip(self.cluster.state.nodes.get(effect.action.node()));
         let usual = || {
             machine.map_or(ScriptedOutcome::usual(&effect), |(it, record)| it.ending(&effect, &record.node))
         };
         let ending = scripted.map_or_else(usual, |(_, ending)| ending.clone());
         let (time, outcome) = ending.resolve(&effect, limit);
         if matches!(outcome, Outcome::Done(_)) {
-            self.after(time, Event::Strike(id, effect.clone()));
+            self.cluster.after(time, Event::Strike(id, effect.clone()));
         }
         let life = self.members.get(&id).map_or(0, |member| member.life);
-        self.after(time, Event::Ended { to: id, life, effect, outcome });
+        self.cluster.after(time, Event::Ended { to: id, life, effect, outcome });
     }
 
     /// What the member that sends it would be told by its executor.
@@ -496,7 +441,7 @@ impl World {
     fn strike(&mut self, effect: &Effect) {
         let node = effect.action.node();
         let shutdown_notice =
-            self.machines.get(node).and_then(|it| it.shutdown_notice(&effect.action, self.now));
+            self.machines.get(node).and_then(|it| it.shutdown_notice(&effect.action, self.cluster.now));
         if let Some(shutdown_notice) = shutdown_notice {
             self.beat(node, &shutdown_notice);
         }
@@ -504,8 +449,8 @@ impl World {
             Some(machine) => machine.obey(&effect.action),
             None => None,
         };
-        if let Some((delay, life)) = boots {
-            self.after(delay, Event::Booted(effect.action.node().clone(), life));
+        if let Some((delay, start)) = boots {
+            self.cluster.after(delay, Event::Booted(effect.action.node().clone(), start));
         }
     }
 
@@ -526,10 +471,11 @@ impl World {
         self.say("end", &format!("{} ({}): {end}", effect.action, effect.token));
         if let (Action::Claim { node, provider }, Outcome::Done(_)) = (&effect.action, &outcome)
             && let (Some(record), Some(provider)) =
-                (self.truth.nodes.get(node), self.truth.providers.get(provider))
+                (self.cluster.state.nodes.get(node), self.cluster.state.providers.get(provider))
         {
             let known_as = record.node.name_at(provider).unwrap_or_default();
-            self.findings.push((format!("node {known_as}"), Finding::Fine));
+            let object = format!("node {known_as}");
+            self.cluster.providers.set(&object, Finding::Fine);
         }
         self.feed(to, Input::Ended { token: effect.token, outcome });
     }
@@ -564,7 +510,7 @@ impl World {
                 }
             }
             // What already holds when the story begins is told in its first moment.
-            if self.now >= SETTLED {
+            if self.cluster.now >= SETTLED {
                 self.reasons = reasons;
                 self.waiting.clone_from(member.engine.waiting());
             }
@@ -577,7 +523,7 @@ impl World {
             return held_up.push(report);
         }
         for to in self.up().into_iter().filter(|to| *to != from) {
-            self.after(MESSAGE, Event::Report { to, report: report.clone() });
+            self.cluster.after(MESSAGE, Event::Report { to, report: report.clone() });
         }
     }
 }

@@ -8,9 +8,10 @@ mod queries;
 pub(super) use faults::member;
 
 use super::holder::{self, Holder};
-use super::machine::{BmcFaultMode, Machine, SystemState};
+use super::machine::Machine;
 use super::{ELECTION, Event, Member, SETTLED, ScriptedOutcome, World, variant};
 use documents::{describe, policy, pxe, rack, toml_table};
+use engine_world::{BmcMode, Submission, System};
 use faults::{machine, move_leadership};
 use orders::{command, order};
 use policies::*;
@@ -42,9 +43,9 @@ pub(super) fn load(world: &mut World, script: &str) -> Result<u64, String> {
                 }
                 ["until", time] => end = Some(SETTLED + millis(time)?),
                 ["check", ..] => check(world, line)?,
-                ["level", level] => world.truth.level = Level::shared_with(parse(level)?),
+                ["level", level] => world.cluster.state.level = Level::shared_with(parse(level)?),
                 ["disarmed"] => armed = false,
-                ["commit", time] => world.queue.commit_delay = millis(time)?,
+                ["commit", time] => world.cluster.queue.commit_delay = millis(time)?,
                 ["domains", domains @ ..] => {
                     for (member, domain) in world.members.values_mut().zip(domains) {
                         let id = member.engine.view(Now::default()).member;
@@ -65,8 +66,9 @@ pub(super) fn load(world: &mut World, script: &str) -> Result<u64, String> {
 fn begin(world: &mut World, setup: Documents, armed: bool) {
     let voters: Vec<MemberId> = world.members.keys().copied().collect();
     for id in voters.clone() {
-        world.feed(id, Input::Installed(Box::new(world.truth.clone())));
-        world.feed(id, Input::Voters(voters.clone()));
+        for input in world.cluster.first_inputs(voters.clone()) {
+            world.feed(id, input);
+        }
     }
     operator(world, Command::ApplyInventory(Box::new(setup)));
     if armed {
@@ -80,7 +82,7 @@ fn operator(world: &mut World, command: Command) {
 }
 
 fn send(world: &mut World, by: &str, command: Command) {
-    world.after(0, Event::Commit { from: MemberId(0), ticket: 0, command, by: by.into() });
+    world.cluster.after(0, Event::Commit(Submission::order(by.into(), command)));
 }
 
 fn parse<T: FromStr<Err: std::fmt::Display>>(text: &str) -> Result<T, String> {
@@ -113,11 +115,19 @@ fn number<T: FromStr<Err: std::fmt::Display>>(
 
 /// Does one line of the timeline.
 pub(super) fn act(world: &mut World, line: &str) -> Result<(), String> {
-    let plan = world.truth.plans.keys().last().map_or(0, |plan| plan.0);
-    let token =
-        world.truth.plans.values().flat_map(|plan| &plan.intents).map(|i| i.token.0).max().unwrap_or(0);
+    let plan = world.cluster.state.plans.keys().last().map_or(0, |plan| plan.0);
+    let token = world
+        .cluster
+        .state
+        .plans
+        .values()
+        .flat_map(|plan| &plan.intents)
+        .map(|i| i.token.0)
+        .max()
+        .unwrap_or(0);
     let line = line.replace("$plan", &plan.to_string()).replace("$token", &token.to_string());
-    let waiting = world.truth.pending().iter().filter_map(|(_, order)| order.id).max().unwrap_or_default();
+    let waiting =
+        world.cluster.state.pending().iter().filter_map(|(_, order)| order.id).max().unwrap_or_default();
     let line = line.replace("$order", &waiting.0.to_string());
     if let Some((action, ending)) = line.split_once("=>") {
         let action = action.trim();
@@ -137,9 +147,9 @@ pub(super) fn act(world: &mut World, line: &str) -> Result<(), String> {
         ["owner:", verb, rest @ ..] => {
             command(world, verb, rest).map(|command| send(world, "tenant/shop/ann", command))
         }
-        ["wall", "clocks", "advance", time] => millis(time).map(|time| world.wall_ahead += time),
+        ["wall", "clocks", "advance", time] => millis(time).map(|time| world.cluster.wall_ahead += time),
         ["cluster", "is", "backed", "up"] => {
-            world.backup = Some(world.truth.clone().without_running_work(world.wall()));
+            world.backup = Some(world.cluster.back_up());
             Ok(())
         }
         ["cluster", "is", "restored"] => restore(world),
@@ -196,7 +206,7 @@ fn restart_all(world: &mut World) -> Result<(), String> {
 /// The members start again with the state of the backup, and do not trust it.
 fn restore(world: &mut World) -> Result<(), String> {
     let backup = world.backup.take().ok_or("there is no backup")?;
-    world.truth = ClusterState { applied: world.truth.applied, ..backup };
+    world.cluster.restore(backup);
     operator(world, Command::MarkUnverified { reason: "restored from a backup".to_owned() });
     restart_all(world)
 }
@@ -253,14 +263,14 @@ fn check(world: &mut World, line: &str) -> Result<(), String> {
         "nothing" => Finding::Inconclusive(text),
         other => return Err(format!("no finding {other:?}")),
     };
-    world.findings.push((object.trim_start_matches("check ").to_owned(), finding));
+    world.cluster.providers.set(object.trim_start_matches("check "), finding);
     Ok(())
 }
 
 /// A step as the leader could put it into the log, for what the planner would never propose.
 fn leader_writes(world: &mut World, json: &str) -> Result<(), String> {
     let step: Step = serde_json::from_str(json).map_err(|e| e.to_string())?;
-    let leader = world.truth.leadership.map_or(LeaderEpoch(0), |leadership| leadership.epoch);
+    let leader = world.cluster.state.leadership.map_or(LeaderEpoch(0), |leadership| leadership.epoch);
     operator(world, Command::Lead { leader, step });
     Ok(())
 }
@@ -274,8 +284,8 @@ fn lose_quorum(world: &mut World) -> Result<(), String> {
 
 fn regain_quorum(world: &mut World) -> Result<(), String> {
     let leader = world.leader.ok_or("no leader")?;
-    for commit in world.uncommitted.take().ok_or("it has its quorum")? {
-        world.commit_in_turn(commit);
+    for submission in world.uncommitted.take().ok_or("it has its quorum")? {
+        world.cluster.submit(submission);
     }
     world.feed(leader, Input::Lease { until: Some(Mono(u64::MAX)) });
     Ok(())

@@ -12,10 +12,15 @@ pub(crate) fn check(world: &mut World) -> u64 {
     let mut before = world.copy(|| "the next steps of `hactl status`".to_owned());
     before.await_log();
     let view = before.view();
-    let all = problems(&before.state, &view, &Coverage::of(&before.state, &view), &MemberFacts::default());
+    let all = problems(
+        &before.cluster.state,
+        &view,
+        &Coverage::of(&before.cluster.state, &view),
+        &MemberFacts::default(),
+    );
     let mut tried = 0;
     for (problem, advice) in all.iter().filter_map(|it| Some((it, it.next.as_ref()?))) {
-        let Some(command) = advice.command(&before.state) else { continue };
+        let Some(command) = advice.command(&before.cluster.state) else { continue };
         let said = format!("`{}: {}. Next: {advice}`", problem.subject, problem.text);
         let mut copy = before.copy(|| said.clone());
         if let Err(why) = copy.commit("admin", command) {
@@ -39,13 +44,14 @@ pub(crate) fn check(world: &mut World) -> u64 {
 fn stopped_in(world: &mut World, before: &World) -> Vec<InstanceId> {
     let is_healthy = |it: &&InstanceRecord| {
         let is_ordered = it.evacuate.is_some()
-            || before.state.nodes.get(&it.node).is_some_and(|it| it.fence_order.is_some());
+            || before.cluster.state.nodes.get(&it.node).is_some_and(|it| it.fence_order.is_some());
         !is_ordered
-            && !before.state.is_stopped(it)
+            && !before.cluster.state.is_stopped(it)
             && before.machine(&it.node).serves(&it.instance.name, before.site)
     };
-    let mut healthy =
-        Vec::from_iter(before.state.instances.values().filter(is_healthy).map(|it| it.instance.name.clone()));
+    let mut healthy = Vec::from_iter(
+        before.cluster.state.instances.values().filter(is_healthy).map(|it| it.instance.name.clone()),
+    );
     let mut stopped = vec![];
     world.run_until(WATCHED, |it| {
         stopped.extend(healthy.extract_if(.., |name| !it.is_served(name)));

@@ -44,16 +44,22 @@ pub(crate) fn after_entry(world: &mut World, proposal: &Proposal, events: &[Even
     for order in &mut open {
         events.iter().for_each(|event| order.tracker.observe(event));
     }
-    if Kind::of(&proposal.command).is_some() && world.state.level >= Level::SERVICES {
-        let tracker = OrderTracker::new(world.state.applied, events);
-        let epoch = tracker.instance().and_then(|it| world.state.instances.get(it)).map(|it| it.epoch);
+    if Kind::of(&proposal.command).is_some() && world.cluster.state.level >= Level::SERVICES {
+        let tracker = OrderTracker::new(world.cluster.state.applied, events);
+        let epoch =
+            tracker.instance().and_then(|it| world.cluster.state.instances.get(it)).map(|it| it.epoch);
         for same in open.iter_mut().filter(|it| it.tracker.request() == tracker.request()) {
-            same.at = world.now;
+            same.at = world.cluster.now;
         }
-        open.push(OpenOrder { tracker, command: proposal.command.unforced().clone(), epoch, at: world.now });
+        open.push(OpenOrder {
+            tracker,
+            command: proposal.command.unforced().clone(),
+            epoch,
+            at: world.cluster.now,
+        });
     }
     open.retain(|order| {
-        let (status, index) = (order.tracker.status(&world.state), order.tracker.index());
+        let (status, index) = (order.tracker.status(&world.cluster.state), order.tracker.index());
         let fault = match &status {
             OrderStatus::Lost => Some("is gone without an end".to_owned()),
             OrderStatus::Done => untrue(world, order).map(|why| format!("is reported as done, but {why}")),
@@ -67,7 +73,7 @@ pub(crate) fn after_entry(world: &mut World, proposal: &Proposal, events: &[Even
 
 /// Why the order is not done in the world.
 fn untrue(world: &World, OpenOrder { tracker, command, epoch, .. }: &OpenOrder) -> Option<String> {
-    let record = world.state.instances.get(tracker.instance()?)?;
+    let record = world.cluster.state.instances.get(tracker.instance()?)?;
     let (name, home) = (&record.instance.name, &record.node);
     let is_moved = Some(record.epoch) > *epoch;
     match command {
@@ -84,12 +90,12 @@ fn untrue(world: &World, OpenOrder { tracker, command, epoch, .. }: &OpenOrder) 
             let is_known = |it: &NodeRecord| {
                 it.proof().is_none() && (!record.instance.is_held() || it.holding().is_some())
             };
-            (world.state.nodes.get(home).is_some_and(is_known)
+            (world.cluster.state.nodes.get(home).is_some_and(is_known)
                 && world.machine(home).serves(name, world.site))
             .then(|| format!("{home} serves {name}"))
         }
         Command::Restart { .. } => {
-            let restarted = world.state.nodes.get(home)?.holding().and_then(|it| it.restarted);
+            let restarted = world.cluster.state.nodes.get(home)?.holding().and_then(|it| it.restarted);
             (restarted < Some(tracker.index())).then(|| format!("{home} has not restarted {name}"))
         }
         _ => None,
@@ -102,15 +108,15 @@ pub(crate) fn after_tick(world: &mut World) {
         matches!(
             order.tracker.request(),
             Some(Request::Evacuate(_) | Request::Move(_) | Request::Drain(_) | Request::Fence(_))
-        ) && world.now > order.at + ORDER_WAIT_MAX.0 + MINUTE
-            && order.tracker.status(&world.state) == OrderStatus::Waiting
+        ) && world.cluster.now > order.at + ORDER_WAIT_MAX.0 + MINUTE
+            && order.tracker.status(&world.cluster.state) == OrderStatus::Waiting
     };
     let Some(index) = world.orders.open.iter().find(is_overdue).map(|it| it.tracker.index()) else { return };
     let mut copy = world.copy(|| "time for the leader to let orders expire".to_owned());
-    copy.orders.open.iter_mut().for_each(|it| it.at = world.now);
+    copy.orders.open.iter_mut().for_each(|it| it.at = world.cluster.now);
     let is_over = |it: &World| {
         !it.orders.open.iter().any(|open| {
-            open.tracker.index() == index && open.tracker.status(&it.state) == OrderStatus::Waiting
+            open.tracker.index() == index && open.tracker.status(&it.cluster.state) == OrderStatus::Waiting
         })
     };
     if !copy.run_until(MINUTE, is_over) {

@@ -19,7 +19,7 @@ const FINAL_AFTER: u64 = 3 * MINUTE;
 /// True if a promise was tried. `concerned` is the instance of the last order, which is tried if it counts as protected.
 pub(crate) fn check(world: &mut World, concerned: Option<&InstanceId>) -> bool {
     // Until all members are upgraded, the cluster keeps the rules of the earlier release.
-    if world.state.level < Level::SERVICES {
+    if world.cluster.state.level < Level::SERVICES {
         return false;
     }
     let with_leader = world.dice.chance(300);
@@ -35,7 +35,7 @@ pub(crate) fn check(world: &mut World, concerned: Option<&InstanceId>) -> bool {
 }
 
 fn kill_covered(world: &mut World, concerned: Option<&InstanceId>, with_leader: bool) -> Option<()> {
-    let (state, view) = (world.state.clone(), world.view());
+    let (state, view) = (world.cluster.state.clone(), world.view());
     let coverage = Coverage::of(&state, &view);
     let is_covered = |(name, cover): &(&InstanceId, &Cover)| {
         let policy = state.instances.get(name).and_then(|it| state.policies.get(&it.policy));
@@ -50,7 +50,7 @@ fn kill_covered(world: &mut World, concerned: Option<&InstanceId>, with_leader: 
         return None;
     }
     mend_unnoticed_faults(world, &view);
-    let (killed, is_hung) = (world.wall(), world.dice.chance(500));
+    let (killed, is_hung) = (world.cluster.wall(), world.dice.chance(500));
     world.note(|| format!("{name} counts as protected, and {home} is killed"));
     world.set_system(number_of(home), if is_hung { System::Hung } else { System::Off });
     if with_leader {
@@ -66,7 +66,7 @@ fn kill_covered(world: &mut World, concerned: Option<&InstanceId>, with_leader: 
     let is_other = |plan: &Plan| plan.id.0 > state.applied.0 && plan.decision.instance.as_ref() != Some(name);
     if let Some(token) = waits_again {
         world.report("promise", format!("a new leader waits for command {token}, which has long ended"));
-    } else if world.state.plans.values().any(is_other) {
+    } else if world.cluster.state.plans.values().any(is_other) {
         return Some(());
     } else if let Some(delay) = delay {
         world.report("promise", format!("{name} counted as protected, and {delay}"));
@@ -80,8 +80,8 @@ fn kill_covered(world: &mut World, concerned: Option<&InstanceId>, with_leader: 
 /// What keeps the instance's failover waiting. `before` is the state in which its node was killed.
 fn delay_of(world: &World, name: &InstanceId, before: &ClusterState, killed: Wall) -> Option<String> {
     let is_its = |plan: &&Plan| plan.id.0 > before.applied.0 && plan.decision.instance.as_ref() == Some(name);
-    let Some(plan) = world.state.plans.values().rev().find(is_its) else {
-        let is_late = world.wall().since(killed).0 > DECISION_MAX;
+    let Some(plan) = world.cluster.state.plans.values().rev().find(is_its) else {
+        let is_late = world.cluster.wall().since(killed).0 > DECISION_MAX;
         return is_late.then(|| format!("its failover does not begin: {:?}", world.engine.waiting()));
     };
 
@@ -95,7 +95,9 @@ fn long_ended(world: &World, killed: Wall) -> Option<LogIndex> {
     let has_long_ended =
         |it: Operation| it.intent.end.as_ref().is_some_and(|(_, at)| killed.since(*at).0 > FINAL_AFTER);
     world.engine.waiting().values().flatten().find_map(|why| match why {
-        Waiting::Draining { token, .. } if world.state.operation(*token).is_some_and(has_long_ended) => {
+        Waiting::Draining { token, .. }
+            if world.cluster.state.operation(*token).is_some_and(has_long_ended) =>
+        {
             Some(*token)
         }
         _ => None,
@@ -109,14 +111,15 @@ fn has_news(world: &World, view: &View) -> bool {
     let has_changed = |record: &NodeRecord| {
         let (machine, seen) = (world.machine(&record.node.name), view.nodes.get(&record.node.name));
         let is_heard = seen.is_some_and(|it| it.heartbeat_epoch().is_some());
-        let is_judged_alive = record.verdict == Verdict::Healthy && world.now < machine.since + MINUTE;
-        let power = machine.bmc_fault(&record.node).is_none().then(|| machine.power());
-        (is_heard || is_judged_alive) && machine.system != System::Up
+        let is_judged_alive =
+            record.verdict == Verdict::Healthy && world.cluster.now < machine.since + MINUTE;
+        let power = machine.server.read_power(&record.node);
+        (is_heard || is_judged_alive) && machine.server.system != System::Up
             || seen.is_none_or(|it| it.observations.is_empty())
             || seen.and_then(|it| it.power).is_none_or(|(read, _)| read != power)
             || record.operations.iter().any(|it| it.intent.end.is_none())
     };
-    world.state.running().any(is_untried) || world.state.nodes.values().any(has_changed)
+    world.cluster.state.running().any(is_untried) || world.cluster.state.nodes.values().any(has_changed)
 }
 
 /// Devices are checked every few minutes, and no promise covers what has broken since.
@@ -125,7 +128,7 @@ fn mend_unnoticed_faults(world: &mut World, view: &View) {
         let Some(node) = world.record_of(number).map(|it| it.node.clone()) else { continue };
         let known = view.nodes.get(&node.name).and_then(|it| it.fence.as_ref()?.blocker());
         if let (None, Some(FenceDevice::Ipmi { password, .. })) = (known, node.fencing.first()) {
-            world.machine_mut(number).password = password.clone();
+            world.machine_mut(number).server.bmc.password = Some(password.clone());
             world.set_bmc(number, true);
         }
     }

@@ -18,23 +18,24 @@ pub(crate) fn on_proposal(world: &mut World, command: &Command) {
 
 fn fails_over_healthy(world: &World, Decision { from, cause, .. }: &Decision) -> Option<String> {
     let machine = world.machine(from);
-    let is_up = machine.system == System::Up && world.now > machine.since + 10 * SECOND;
+    let is_up = machine.server.system == System::Up && world.cluster.now > machine.since + 10 * SECOND;
     (is_up && *cause != Cause::Ordered).then(|| format!("{from} is up, and fails over: {cause}"))
 }
 
 fn cannot_finish(world: &World, Decision { instance, from, shutdown, .. }: &Decision) -> Option<String> {
-    let record = world.state.instances.get(instance.as_ref()?)?;
+    let record = world.cluster.state.instances.get(instance.as_ref()?)?;
     let machine = world.machine(from);
-    let is_in_service = matches!(world.state.nodes.get(from)?.state, NodeState::Active { .. });
+    let is_in_service = matches!(world.cluster.state.nodes.get(from)?.state, NodeState::Active { .. });
     if !is_in_service
         || !machine.serves(&record.instance.name, world.site)
-        || world.now < machine.since + SECOND
+        || world.cluster.now < machine.since + SECOND
     {
         return None;
     }
     // A new leader knows only what its predecessor has recorded, until its own checks are answered.
-    let is_recorded = matches!(world.state.nodes.get(from)?.withheld, Some(Waiting::CannotFinish { .. }));
-    if world.now < world.elected + SECOND && !is_recorded {
+    let is_recorded =
+        matches!(world.cluster.state.nodes.get(from)?.withheld, Some(Waiting::CannotFinish { .. }));
+    if world.cluster.now < world.elected + SECOND && !is_recorded {
         return None;
     }
     let needs_fence = shutdown.is_none() || !record.instance.is_held();
@@ -43,7 +44,7 @@ fn cannot_finish(world: &World, Decision { instance, from, shutdown, .. }: &Deci
     if view.troubles().any(|it| it.lasting == Millis(0)) {
         return None;
     }
-    let coverage = Coverage::of(&world.state, &view);
+    let coverage = Coverage::of(&world.cluster.state, &view);
     let (_, why) = coverage.uncovered().find(|(name, _)| **name == record.instance.name)?;
     let is_known =
         matches!(why, Waiting::NotReady { .. }) || needs_fence && matches!(why, Waiting::Unfenceable { .. });
@@ -51,7 +52,7 @@ fn cannot_finish(world: &World, Decision { instance, from, shutdown, .. }: &Deci
 }
 
 pub(crate) fn after_entry(world: &mut World, proposal: &Proposal, events: &[Event]) {
-    let state = &world.state;
+    let state = &world.cluster.state;
     if state.level < Level::SERVICES {
         return;
     }
@@ -82,7 +83,7 @@ pub(crate) fn after_entry(world: &mut World, proposal: &Proposal, events: &[Even
         } => {
             let operation =
                 state.operation(*token).filter(|it| matches!(it.owner, OperationOwner::Failover(_)));
-            let is_early = |it: &Intent| world.wall().since(it.at) < Millis::secs(5);
+            let is_early = |it: &Intent| world.cluster.wall().since(it.at) < Millis::secs(5);
             let unsent = operation
                 .map(|it| it.intent)
                 .filter(|it| matches!(it.action, Action::ShutDown { .. }) && is_early(it));
@@ -99,14 +100,14 @@ pub(crate) fn after_entry(world: &mut World, proposal: &Proposal, events: &[Even
 
 /// The failover's spare, if that is another node. Below level 4, a failover ignores what is ordered for its spare meanwhile.
 fn spare_of(world: &World, plan: PlanId) -> Option<&NodeRecord> {
-    let plan = world.state.plans.get(&plan).filter(|it| it.id.0 > world.raised.0)?;
+    let plan = world.cluster.state.plans.get(&plan).filter(|it| it.id.0 > world.raised.0)?;
     let spare = plan.decision.spare.as_ref().filter(|it| **it != plan.decision.from)?;
-    world.state.nodes.get(spare).filter(|_| world.state.level >= Level::INSPECTIONS)
+    world.cluster.state.nodes.get(spare).filter(|_| world.cluster.state.level >= Level::INSPECTIONS)
 }
 
 /// The command is about to take effect.
 pub(crate) fn on_command(world: &mut World, Effect { token, plan, action }: &Effect) {
-    let (state, node) = (&world.state, action.node());
+    let (state, node) = (&world.cluster.state, action.node());
     let machine = world.machine(node);
     let is_ordered =
         state.operation(*token).and_then(|it| it.order).is_some_and(|it| it.by != Actor::Cluster);
@@ -124,7 +125,7 @@ pub(crate) fn on_command(world: &mut World, Effect { token, plan, action }: &Eff
             starts.map(|it| format!("{} is stopped, and {node} is powered on", it.instance.name))
         }
         Action::PowerOff { .. } if let Some(plan) = plan.and_then(|it| state.plans.get(&it)) => {
-            let is_heard = machine.system == System::Up && world.now > machine.since + MINUTE;
+            let is_heard = machine.server.system == System::Up && world.cluster.now > machine.since + MINUTE;
             let could_hand_back = world.site == SiteKind::Held && is_heard && machine.holder.can_release();
             (plan.decision.cause == Cause::DidNotStart && could_hand_back)
                 .then(|| format!("{node} could have handed its instance back, and is powered off"))

@@ -25,8 +25,8 @@ fn attempt(world: &mut World, command: Command) {
 
 /// Without any repair: by corrected documents, by the operator's word, or else by an abort.
 fn end_failovers(world: &mut World) {
-    let plans = Vec::from_iter(world.state.running().map(|it| it.id));
-    if plans.is_empty() || world.state.unverified().is_some() {
+    let plans = Vec::from_iter(world.cluster.state.running().map(|it| it.id));
+    if plans.is_empty() || world.cluster.state.unverified().is_some() {
         return;
     }
     if world.dice.chance(700) {
@@ -37,7 +37,7 @@ fn end_failovers(world: &mut World) {
         }
     }
     for plan in plans {
-        if world.state.running().any(|it| it.id == plan) {
+        if world.cluster.state.running().any(|it| it.id == plan) {
             world.must("admin", Command::Abort { plan, reason: reason() });
         }
     }
@@ -56,10 +56,11 @@ fn correct_passwords(world: &mut World) {
 }
 
 fn confirm(world: &mut World, id: PlanId) {
-    let Some(plan) = world.state.running().find(|it| it.id == id && it.stuck.is_some()).cloned() else {
+    let Some(plan) = world.cluster.state.running().find(|it| it.id == id && it.stuck.is_some()).cloned()
+    else {
         return;
     };
-    for token in Vec::from_iter(world.state.confirmable(&plan).iter().map(|it| it.token)) {
+    for token in Vec::from_iter(world.cluster.state.confirmable(&plan).iter().map(|it| it.token)) {
         world.must("admin", Command::ConfirmStep { plan: id, token, reason: reason() });
     }
     if plan.phase == Phase::Fencing {
@@ -80,16 +81,16 @@ fn bring_back(world: &mut World) {
     );
     let is_back = |world: &World| {
         let serves = |it: &InstanceRecord| world.machine(&it.node).serves(&it.instance.name, world.site);
-        world.state.instances.values().all(serves)
-            && world.state.running().next().is_none()
+        world.cluster.state.instances.values().all(serves)
+            && world.cluster.state.running().next().is_none()
             && world.orders.first_open().is_none()
     };
     for _ in 0..ROUNDS {
-        if !world.state.armed.armed {
+        if !world.cluster.state.armed.armed {
             world.must("admin", Command::Arm { reason: reason() });
         }
         // Orders that wait get their chance at first.
-        for (request, _) in world.state.clone().pending() {
+        for (request, _) in world.cluster.state.clone().pending() {
             if world.dice.chance(200) {
                 attempt(world, Command::Withdraw { request, reason: reason() });
             }
@@ -100,7 +101,7 @@ fn bring_back(world: &mut World) {
             return;
         }
     }
-    let down = Vec::from_iter(world.state.instances.keys().filter(|it| !world.is_served(it)));
+    let down = Vec::from_iter(world.cluster.state.instances.keys().filter(|it| !world.is_served(it)));
     let text = format!("down: {down:?}; open: {:?}; {:?}", world.orders.first_open(), world.engine.waiting());
     world.report("way_out", text);
 }
@@ -114,7 +115,7 @@ fn free_node(world: &mut World, number: usize) {
     };
     let (node, machine) = (record.node.name.clone(), world.machine(&record.node.name));
     let (system, waits_hot) =
-        (machine.system, machine.heartbeat().is_some_and(|(_, it)| it == Epoch::STANDBY));
+        (machine.server.system, machine.heartbeat().is_some_and(|(_, it)| it == Epoch::STANDBY));
     let is_usable = system == System::Up && (waits_hot || world.site == SiteKind::Held);
     if record.maintenance.is_some() {
         world.must("admin", Command::Maintain { node: node.clone(), reason: None, until: None });
@@ -144,11 +145,11 @@ fn free_node(world: &mut World, number: usize) {
 }
 
 fn start_instance(world: &mut World, name: &InstanceId) {
-    let Some(record) = world.state.instances.get(name) else { return };
+    let Some(record) = world.cluster.state.instances.get(name) else { return };
     let (instance, machine) = (name.clone(), world.machine(&record.node));
-    if world.state.is_stopped(record) {
+    if world.cluster.state.is_stopped(record) {
         attempt(world, Command::Start { instance, reason: reason() });
-    } else if machine.system != System::Booting
+    } else if machine.server.system != System::Booting
         && !machine.serves(name, world.site)
         && record.evacuate.is_none()
     {

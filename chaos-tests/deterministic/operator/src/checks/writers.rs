@@ -14,8 +14,9 @@ pub(crate) fn after_mount(world: &mut World, number: usize, name: &InstanceId) {
     // The cluster cannot know of a machine that is not in its inventory, or that it does not hear.
     let has_known_stray = |other: &usize| {
         let machine = world.record_of(*other).map(|it| world.machine(&it.node.name));
-        let since = machine.filter(|it| it.system == System::Up).and_then(|it| it.holder.stray_since(name));
-        since.is_some_and(|since| world.now > since + NOTICED_AFTER)
+        let since =
+            machine.filter(|it| it.server.system == System::Up).and_then(|it| it.holder.stray_since(name));
+        since.is_some_and(|since| world.cluster.now > since + NOTICED_AFTER)
     };
     if let Some(other) = (0..NODES).find(has_known_stray) {
         world.report("writers", format!("machine {number} mounts {name}, which machine {other} has mounted"));
@@ -24,7 +25,7 @@ pub(crate) fn after_mount(world: &mut World, number: usize, name: &InstanceId) {
 
 pub(crate) fn check(world: &mut World) {
     // Until the state is verified, the cluster only passes on what operators order, and they are warned.
-    if world.state.unverified().is_some() {
+    if world.cluster.state.unverified().is_some() {
         return;
     }
     let reaches: [fn(&Machine, &InstanceId) -> bool; 2] = [Machine::has_volume, Machine::has_network];

@@ -3,19 +3,28 @@
 use super::holder::HolderProcess;
 use super::{Event, SECOND, System, World};
 use crate::checks;
-use crate::site::{SCRATCH, SiteKind, number_of};
-use engine_world::{goes_to_bmc, wrong_password};
+use crate::site::{SiteKind, number_of};
+use engine_world::{Readings, Server, goes_to_bmc};
 use policies::detect::watch::WatchChange;
 use policies::*;
 
 const BOOT: u64 = 40 * SECOND;
 const SHUTDOWN: u64 = 8 * SECOND;
-const NO_PROOF: &str = "it lists no sessions";
+pub(super) const NO_PROOF: &str = "it lists no sessions";
+
+/// How the name of the volume's check begins.
+pub(super) fn volume_object(volume: &VolumeId) -> String {
+    format!("volume {volume} ")
+}
+
+fn confirmation(action: &Action, was_off: bool, took: u64) -> Confirmation {
+    Readings { was_off, took: Millis(took), diagnosis: &[], read_back: "done" }.confirm(action)
+}
 
 impl World {
     pub(super) fn begin_effect(&mut self, effect: Effect, limit: Millis) {
         let takes = if goes_to_bmc(&effect.action) { 200 } else { 20 };
-        self.after(takes, Event::Effect(effect, limit));
+        self.cluster.after(takes, Event::Effect(effect, limit));
     }
 
     pub(super) fn end_effect(&mut self, effect: &Effect, limit: Millis) {
@@ -32,43 +41,51 @@ impl World {
     }
 
     fn refusal(&mut self, effect: &Effect) -> Option<Refusal> {
-        let record = self.state.nodes.get(effect.action.node()).filter(|_| self.state.wants(effect));
-        let Some(record) = record else { return Some(Refusal::Withdrawn) };
-        let fault =
-            self.machine(&record.node.name).bmc_fault(&record.node).filter(|_| goes_to_bmc(&effect.action));
-        let is_lost = |volume: &VolumeId| self.lost_scratch && volume.as_str() == SCRATCH;
-        match (&effect.action, fault) {
-            (_, Some(FenceFault::Unreachable)) => Some(Refusal::Unreachable("the BMC".to_owned())),
-            (_, Some(_)) => Some(wrong_password()),
-            (
-                Action::Revoke { volume, .. }
-                | Action::Attach { volume, .. }
-                | Action::Snapshot { volume, .. }
-                | Action::Restore { volume, .. },
-                None,
-            ) if is_lost(volume) => Some(Refusal::DeviceRefused(format!("there is no volume {volume}"))),
-            (_, None) => self.dice.chance(self.lease_losses).then_some(Refusal::LeaseEnded),
+        let action = &effect.action;
+        let record = match self.cluster.state.nodes.get(action.node()) {
+            Some(record) if self.cluster.state.wants(effect) => record,
+            Some(_) | None => return Some(Refusal::Withdrawn),
+        };
+
+        let bmc = &self.machine(action.node()).server.bmc;
+        if let Some(refusal) = bmc.refusal(action, &record.node, "the BMC") {
+            return Some(refusal);
         }
+
+        if let Action::Revoke { volume, .. }
+        | Action::Attach { volume, .. }
+        | Action::Snapshot { volume, .. }
+        | Action::Restore { volume, .. } = action
+            && self.is_lost(volume)
+        {
+            return Some(Refusal::DeviceRefused(format!("there is no volume {volume}")));
+        }
+
+        self.dice.chance(self.lease_losses).then_some(Refusal::LeaseEnded)
+    }
+
+    pub(super) fn is_lost(&self, volume: &VolumeId) -> bool {
+        matches!(self.cluster.providers.finding(&volume_object(volume)), Finding::Absent(_))
     }
 
     /// A system that boots or hangs does not react, so the command takes its whole time.
     fn shut_down(&mut self, effect: &Effect, limit: Millis) {
         let (node, machine) = (effect.action.node().clone(), self.machine(effect.action.node()));
-        let (system, start) = (machine.system, machine.starts);
+        let (system, start) = (machine.server.system, machine.server.starts);
         let takes = match system {
             System::Off => 0,
             System::Up => SHUTDOWN,
-            System::Booting | System::Hung => limit.0,
+            System::Booting | System::KernelOnly | System::Hung => limit.0,
         };
         if system == System::Up {
-            self.after(SHUTDOWN, Event::ShutDown(number_of(&node), start));
+            self.cluster.after(SHUTDOWN, Event::ShutDown(number_of(&node), start));
         }
-        self.after(takes.min(limit.0), Event::Watched(effect.clone(), limit));
+        self.cluster.after(takes.min(limit.0), Event::Watched(effect.clone(), limit));
     }
 
     pub(super) fn end_shutdown(&mut self, effect: &Effect, limit: Millis) {
-        let outcome = match self.machine(effect.action.node()).system {
-            System::Off => Outcome::Done(Confirmation::OffTwice { already: false, took: Millis(SHUTDOWN) }),
+        let outcome = match self.machine(effect.action.node()).server.system {
+            System::Off => Outcome::Done(confirmation(&effect.action, false, SHUTDOWN)),
             _ => Outcome::Unknown(UnknownReason::NotSeen { waited: limit, last: "on".to_owned() }),
         };
         self.feed(Input::Ended { token: effect.token, outcome });
@@ -76,7 +93,7 @@ impl World {
 
     pub(super) fn finish_shutdown(&mut self, number: usize, start: u64) {
         let machine = self.machine_mut(number);
-        if (machine.system, machine.starts) == (System::Up, start) {
+        if (machine.server.system, machine.server.starts) == (System::Up, start) {
             if let Some(node) = self.record_of(number).map(|it| it.node.name.clone()) {
                 self.feed(Input::Changed { node, change: WatchChange::DownReport(DownReport::Shutdown) });
             }
@@ -84,26 +101,21 @@ impl World {
         }
     }
 
-    /// `by_hand`: a person does it, and makes sure.
+    /// `is_manual`: a person does it, and makes sure.
     pub(super) fn carry_out(&mut self, action: &Action, is_manual: bool) -> Confirmation {
         let (number, is_unprovable) =
             (number_of(action.node()), self.site == SiteKind::Unprovable && !is_manual);
         let machine = self.machine_mut(number);
-        let was_off = machine.system == System::Off;
+        let was_off = machine.server.system == System::Off;
         match action {
-            Action::PowerOff { .. } => {
-                self.set_system(number, System::Off);
-                return Confirmation::OffTwice { already: was_off, took: Millis(0) };
+            Action::PowerOff { .. }
+            | Action::PowerOn { .. }
+            | Action::Interrupt { .. }
+            | Action::Diagnose { .. } => {
+                let start = self.change_server(number, |server| server.obey(action));
+                self.await_boot(number, start);
+                return confirmation(action, was_off, 0);
             }
-            Action::PowerOn { .. } => {
-                self.power_on(number);
-                return Confirmation::On;
-            }
-            Action::Interrupt { .. } => {
-                self.hang(number);
-                return Confirmation::Accepted;
-            }
-            Action::Diagnose { .. } => return Confirmation::Diagnosed([].into()),
             Action::Revoke { .. } if is_unprovable => return Confirmation::Asked(NO_PROOF.to_owned()),
             Action::Revoke { volume, .. } => drop(machine.volumes.remove(volume)),
             Action::Attach { volume, .. } => drop(machine.volumes.insert(volume.clone())),
@@ -124,22 +136,23 @@ impl World {
             | Action::StartService { .. } => unreachable!("no device of a site does `{action}` at once"),
         }
         checks::writers::check(self);
-        Confirmation::ReadBack("done".to_owned())
+        confirmation(action, was_off, 0)
     }
 
     pub(crate) fn power_on(&mut self, number: usize) {
-        let machine = self.machine_mut(number);
-        if machine.system == System::Off {
-            machine.starts += 1;
-            let booted = Event::Booted(number, machine.starts);
-            self.set_system(number, System::Booting);
-            self.after(BOOT, booted);
+        let start = self.change_server(number, Server::power_on);
+        self.await_boot(number, start);
+    }
+
+    /// `start` is `None` if no boot has begun.
+    fn await_boot(&mut self, number: usize, start: Option<u64>) {
+        if let Some(start) = start {
+            self.cluster.after(BOOT, Event::Booted(number, start));
         }
     }
 
     pub(super) fn finish_boot(&mut self, number: usize, start: u64) {
-        let machine = self.machine_mut(number);
-        if (machine.system, machine.starts) == (System::Booting, start) {
+        if self.machine_mut(number).server.is_in_start(start) {
             self.before_start(number);
             let machine = self.machine_mut(number);
             machine.booted.clone_from(&machine.boots);
@@ -147,68 +160,38 @@ impl World {
         }
     }
 
-    pub(crate) fn hang(&mut self, number: usize) {
-        if self.machine_mut(number).system == System::Up {
-            self.set_system(number, System::Hung);
-        }
+    pub(crate) fn set_system(&mut self, number: usize, system: System) {
+        self.change_server(number, |server| server.system = system);
     }
 
-    pub(crate) fn set_system(&mut self, number: usize, system: System) {
-        let now = self.now;
-        let machine = self.machine_mut(number);
-        if machine.system == system {
-            return;
+    /// Every change of a system goes through here, so that the member, the holders and the checkers learn of it.
+    pub(super) fn change_server<T>(&mut self, number: usize, change: impl FnOnce(&mut Server) -> T) -> T {
+        let server = &mut self.machine_mut(number).server;
+        let before = server.system;
+        let result = change(server);
+
+        if server.system != before {
+            self.after_system_change(number);
         }
-        (machine.system, machine.since) = (system, now);
+        result
+    }
+
+    fn after_system_change(&mut self, number: usize) {
+        let now = self.cluster.now;
+        let machine = self.machine_mut(number);
+        let system = machine.server.system;
+        machine.since = now;
         if system == System::Off {
             (machine.booted, machine.reports_to) = (None, None);
-            machine.holder = HolderProcess::new(BootId(machine.starts + 1), now);
+            machine.holder = HolderProcess::new(number, BootId(machine.server.starts + 1), now);
             machine.started_itself = false;
         }
+
         let runs = machine.runs().map(|it| format!(" with {it}")).unwrap_or_default();
         self.note(|| format!("machine {number} is {system:?}{runs}"));
         self.last_change = now;
         self.send_heartbeat(number);
         self.wake_holders();
         checks::writers::check(self);
-    }
-
-    pub(super) fn answer(&self, question: Output) -> Input {
-        match question {
-            Output::Probe(ProbeRequest { node, .. }) => {
-                Input::ProbeDone { answers: Ok(self.machine(&node).system == System::Up), node }
-            }
-            Output::ReadPower(FenceLevel { node, .. }) => {
-                let machine = self.machine(&node.name);
-                let power = machine.bmc_fault(&node).is_none().then(|| machine.power());
-                Input::PowerRead { node: node.name.clone(), power, took: Millis(0) }
-            }
-            Output::CheckFence { node, levels, .. } => {
-                let machine = self.machine(&node);
-                let check = |level: &FenceLevel| {
-                    let fault = machine.bmc_fault(&level.node);
-                    let findings = Vec::from_iter(fault.map(|it| FenceFinding::blocking(it, "no login")));
-                    DeviceCheck {
-                        power: fault.is_none().then(|| machine.power()),
-                        findings,
-                        ..DeviceCheck::default()
-                    }
-                };
-                Input::FenceChecked { levels: levels.iter().map(check).collect(), node }
-            }
-            Output::Check { check, .. } => {
-                let finding = match &check {
-                    Check::Volume(it) if self.lost_scratch && it.volume.as_str() == SCRATCH => {
-                        Finding::Absent(format!("there is no volume {SCRATCH}"))
-                    }
-                    Check::Volume(_) if self.site == SiteKind::Unprovable => {
-                        Finding::Unprovable(NO_PROOF.to_owned())
-                    }
-                    _ => Finding::Fine,
-                };
-                Input::ProviderChecked { check, finding }
-            }
-            other => unreachable!("no site has other members, HTTP probes or outlets: {other:?}"),
-        }
     }
 }

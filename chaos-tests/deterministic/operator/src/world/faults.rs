@@ -1,9 +1,11 @@
 //! What happens between orders: failures, repairs, restarts, upgrades, backups, restores and recoveries.
 
+use super::devices::volume_object;
 use super::{Event, ME, SECOND, System, World};
 use crate::name;
 use crate::site::{INSTANCES, NODES, SCRATCH, SiteKind};
 use emulated_node::Fault;
+use engine_world::{BmcMode, Server, Submission};
 use policies::*;
 use std::rc::Rc;
 
@@ -12,9 +14,9 @@ impl World {
         let number = self.dice.pick(0..NODES).unwrap_or_default();
         let is_fenced =
             self.record_of(number).is_some_and(|it| matches!(it.state, NodeState::Quarantined { .. }));
-        let is_off = self.machine_mut(number).system == System::Off;
+        let is_off = self.machine_mut(number).server.system == System::Off;
         match self.dice.between(0, 99) {
-            0..12 => self.hang(number),
+            0..12 => self.change_server(number, Server::hang),
             12..20 => self.set_system(number, System::Off),
             20..24 => self.set_bmc(number, false),
             24..26 => {
@@ -25,7 +27,7 @@ impl World {
             29..31 if self.site.attaches() => self.set_scratch(false),
             31..36 if self.site.attaches() => self.set_scratch(true),
             36..50 => (0..NODES).for_each(|number| self.set_bmc(number, true)),
-            50..80 if is_fenced && is_off && self.state.level >= Level::SERVICES => {
+            50..80 if is_fenced && is_off && self.cluster.state.level >= Level::SERVICES => {
                 self.note(|| format!("machine {number} gets power by itself"));
                 self.power_on(number);
                 self.machine_mut(number).started_itself = true;
@@ -41,11 +43,11 @@ impl World {
             92..95 => self.upgrade(),
             95 | 96 => {
                 self.note(|| "the cluster is backed up".to_owned());
-                self.saved = Some(self.state.clone().without_running_work(self.wall()));
+                self.saved = Some(self.cluster.back_up());
             }
             97 => {
                 self.note(|| "a member stops here, and may become the only survivor".to_owned());
-                self.saved = Some(self.state.clone());
+                self.saved = Some(self.cluster.state.clone());
             }
             98 | 99 => self.restore(),
             _ => {}
@@ -53,8 +55,8 @@ impl World {
     }
 
     fn draw_holder_fault(&mut self, number: usize) {
-        let (now, instance) = (self.now, *self.dice.one_of(&INSTANCES));
-        if self.machine_mut(number).system != System::Up {
+        let (now, instance) = (self.cluster.now, *self.dice.one_of(&INSTANCES));
+        if self.machine_mut(number).server.system != System::Up {
             return;
         }
 
@@ -101,13 +103,14 @@ impl World {
 
     fn rerun_holders(&mut self) {
         for machine in &mut self.machines {
-            machine.holder.wake(self.now);
+            machine.holder.wake(self.cluster.now);
         }
         self.wake_holders();
     }
 
     pub(crate) fn set_bmc(&mut self, number: usize, answers: bool) {
-        if std::mem::replace(&mut self.machine_mut(number).bmc_answers, answers) != answers {
+        let mode = if answers { BmcMode::Honest } else { BmcMode::Dead };
+        if std::mem::replace(&mut self.machine_mut(number).server.bmc.mode, mode) != mode {
             self.note(|| {
                 format!("the BMC of machine {number} {}", if answers { "answers again" } else { "dies" })
             });
@@ -117,21 +120,30 @@ impl World {
 
     /// At the BMC and in the operator's files, but not yet in the cluster.
     fn change_password(&mut self, number: usize) {
-        let new = Sealed(format!("since-{}", self.now));
+        let new = Sealed(format!("since-{}", self.cluster.now));
         self.note(|| format!("the BMC of machine {number} gets a new password"));
         let node = Rc::make_mut(&mut self.inventory).documents.nodes.get_mut(number);
         if let Some(FenceDevice::Ipmi { password, .. }) = node.and_then(|it| it.fencing.first_mut()) {
             password.clone_from(&new);
         }
-        self.machine_mut(number).password = new;
+        self.machine_mut(number).server.bmc.password = Some(new);
         self.excuse_unreachable();
     }
 
     /// Likewise at the storage and in the files.
     pub(crate) fn set_scratch(&mut self, exists: bool) {
-        if std::mem::replace(&mut self.lost_scratch, !exists) != exists {
+        let existed = !self.is_lost(&name(SCRATCH));
+        if exists == existed {
             return;
         }
+
+        let object = volume_object(&name(SCRATCH));
+        if exists {
+            self.cluster.providers.unset(&object);
+        } else {
+            self.cluster.providers.set(&object, Finding::Absent(format!("there is no volume {SCRATCH}")));
+        }
+
         self.note(|| format!("the storage {} the volume {SCRATCH}", if exists { "has" } else { "loses" }));
         if let Some(instance) = Rc::make_mut(&mut self.inventory).documents.instances.first_mut() {
             instance.volumes.truncate(1);
@@ -144,27 +156,31 @@ impl World {
     /// The member stands in for its successor, which has heard the same.
     pub(crate) fn change_leader(&mut self) {
         self.note(|| "the leader is lost".to_owned());
-        self.queue.retain(|event| !matches!(event, Event::Commit { ticket: Some(_), .. }));
+        self.cluster
+            .queue
+            .retain(|event| !matches!(event, Event::Commit(Submission { proposer: Some(_), .. })));
         self.feed(Input::Leader { leader: None });
         self.elect();
     }
 
     fn elect(&mut self) {
-        self.queue.retain(|event| !matches!(event, Event::Elected));
+        self.cluster.queue.retain(|event| !matches!(event, Event::Elected));
         let delay = self.dice.between(100, 2 * SECOND);
-        self.after(delay, Event::Elected);
+        self.cluster.after(delay, Event::Elected);
     }
 
     /// The member forgets all that is not in the state.
     pub(super) fn restart(&mut self) {
         self.note(|| "the member restarts".to_owned());
-        self.queue
+        self.cluster
+            .queue
             .retain(|event| matches!(event, Event::Booted(..) | Event::ShutDown(..) | Event::HoldersPoll));
         self.boots += 1;
         self.engine = Engine::new(ME, BootId(self.boots), "room");
         self.watched.clear();
-        self.feed(Input::Installed(Box::new(self.state.clone())));
-        self.feed(Input::Voters(vec![ME]));
+        for input in self.cluster.first_inputs(vec![ME]) {
+            self.feed(input);
+        }
         self.feed(Input::Supported(self.release));
         self.elect();
     }
@@ -179,10 +195,11 @@ impl World {
     fn restore(&mut self) {
         let Some(saved) = self.saved.take() else { return };
         self.note(|| "the cluster goes back to its old state".to_owned());
-        (self.state, self.release) = (ClusterState { applied: self.state.applied, ..saved }, Level::NEWEST);
+        self.cluster.restore(saved);
+        self.release = Level::NEWEST;
         self.orders.forget();
         self.restart();
-        let leader = self.state.leadership.map(|it| it.epoch).unwrap_or_default();
+        let leader = self.cluster.state.leadership.map(|it| it.epoch).unwrap_or_default();
         self.must("admin", Command::Lead { leader, step: Step::Raise { level: Level::NEWEST } });
         self.must("admin", Command::MarkUnverified { reason: "restored".to_owned() });
     }

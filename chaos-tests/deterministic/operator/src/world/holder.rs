@@ -4,19 +4,18 @@
 
 use super::SECOND;
 use crate::name;
-use emulated_node::{EmulatedNode, Fault, Heard, Surroundings};
+use emulated_node::{Fault, Surroundings};
+use engine_world::{HolderLink, LeaderAnswer, MOUNTED_BY_HAND};
 use holder::{Action as HolderAction, ActionError, ActionResult, TICK};
 use policies::*;
 
 /// For this long after a change, the clock stops for the timers of a holder that is not at rest. It covers the longest pause between two
 /// attempts. Later attempts fail alike, and are made whenever the clock stops anyway.
 pub(crate) const TIMERS_FOLLOWED: u64 = 15 * SECOND;
-const MOUNTED_BY_HAND: &str = "/mnt";
 
 #[derive(Clone, Debug)]
 pub(crate) struct HolderProcess {
-    node: EmulatedNode,
-    answer: Option<(HolderOrder, Option<WatchList>)>,
+    pub(super) link: HolderLink,
     /// `None` while it is at rest.
     next_round: Option<u64>,
     /// When its order, its machine or its status last changed.
@@ -46,10 +45,10 @@ impl Surroundings for Storage<'_> {
 }
 
 impl HolderProcess {
-    pub(super) fn new(boot: BootId, now: u64) -> HolderProcess {
+    pub(super) fn new(machine: usize, boot: BootId, now: u64) -> HolderProcess {
+        let machine = u32::try_from(machine).unwrap_or(u32::MAX);
         HolderProcess {
-            node: EmulatedNode::new(boot, Millis(now)),
-            answer: None,
+            link: HolderLink::new(machine, boot, Millis(now)),
             next_round: Some(now),
             changed_at: now,
             stray: None,
@@ -73,18 +72,14 @@ impl HolderProcess {
 
     /// False if a stop has failed or will fail, or a person has mounted a volume.
     pub(crate) fn can_release(&self) -> bool {
-        let machine = &self.node.machine;
+        let machine = &self.link.node.machine;
         let has_failed_unit = machine.units.keys().any(|unit| !machine.runs(unit));
         self.stray.is_none() && !has_failed_unit && !machine.faults.contains(&Fault::FailingStop)
     }
 
     /// The epoch that the node's heartbeats carry.
     pub(super) fn epoch(&self) -> Option<Epoch> {
-        Some(self.node.epoch()).filter(|it| *it != Epoch(0))
-    }
-
-    pub(super) fn status(&self) -> HolderStatus {
-        self.node.status().cloned().unwrap_or_default()
+        Some(self.link.node.epoch()).filter(|it| *it != Epoch(0))
     }
 
     /// When the clock should stop for it.
@@ -98,12 +93,12 @@ impl HolderProcess {
     }
 
     pub(super) fn add_fault(&mut self, fault: Fault) {
-        self.node.machine.faults.insert(fault);
+        self.link.node.machine.faults.insert(fault);
     }
 
     /// Ends its faults, and runs `systemctl reset-failed`. True if that has changed anything.
     pub(super) fn repair(&mut self) -> bool {
-        let machine = &mut self.node.machine;
+        let machine = &mut self.link.node.machine;
         let (had_faults, units) = (!machine.faults.is_empty(), machine.units.len());
         machine.faults.clear();
         machine.reset_failed();
@@ -112,42 +107,36 @@ impl HolderProcess {
 
     pub(super) fn mount_by_hand(&mut self, instance: &InstanceId, now: u64) {
         let volume = Volume { provider: name("nas"), volume: name(instance.as_str()) };
-        self.node.machine.mounts.insert(name(MOUNTED_BY_HAND), volume);
+        self.link.mount_by_hand(volume);
         self.stray = Some((instance.clone(), now));
     }
 
     /// True if something was mounted.
     pub(super) fn unmount_by_hand(&mut self) -> bool {
-        self.node.machine.mounts.remove(&name(MOUNTED_BY_HAND));
+        self.link.unmount_by_hand();
         self.stray.take().is_some()
     }
 
     /// Takes a leader's answer, and runs if there is a reason to. True if its status has changed.
-    pub(super) fn follow(
-        &mut self,
-        answer: (HolderOrder, Option<WatchList>),
-        now: u64,
-        storage: &mut Storage<'_>,
-    ) -> bool {
-        if self.answer.as_ref() != Some(&answer) {
+    pub(super) fn follow(&mut self, answer: LeaderAnswer, now: u64, storage: &mut Storage<'_>) -> bool {
+        if self.link.last_answer() != Some(&answer) {
             self.wake(now);
         }
-        let (order, watch) = self.answer.insert(answer);
+        self.link.hear(answer, Millis(now));
         if self.next_round.is_none_or(|at| at > now) {
             return false;
         }
 
-        let before = self.node.status().cloned();
-        let heard = Heard { order: Some(order), watch: watch.as_ref(), confirmed_at: Some(Millis(now)) };
-        let next_round = self.node.run(Millis(now), heard, storage).0;
+        let before = self.link.node.status().cloned();
+        let next_round = self.link.run(Millis(now), storage).0;
         self.note_mounted();
 
-        let holding = self.node.status().and_then(|it| it.holding.as_ref());
+        let holding = self.link.node.status().and_then(|it| it.holding.as_ref());
         let is_settled = holding.is_none_or(|it| it.state == ServiceState::Running);
-        let is_at_rest = is_settled && !self.node.is_busy() && next_round >= now + TICK.0;
+        let is_at_rest = is_settled && !self.link.node.is_busy() && next_round >= now + TICK.0;
         self.next_round = (!is_at_rest).then_some(next_round);
 
-        let has_changed = self.node.status() != before.as_ref();
+        let has_changed = self.link.node.status() != before.as_ref();
         if has_changed {
             self.changed_at = now;
         }
@@ -156,7 +145,7 @@ impl HolderProcess {
 
     /// Each instance has one volume of its own name, and one unit.
     fn note_mounted(&mut self) {
-        let machine = &self.node.machine;
+        let machine = &self.link.node.machine;
         let mounted = machine.mounts.iter().find(|(path, _)| path.as_str() != MOUNTED_BY_HAND);
         self.mounted = mounted.map(|(_, Volume { volume, .. })| {
             (name(volume.as_str()), machine.runs(&name(&format!("{volume}.service"))))

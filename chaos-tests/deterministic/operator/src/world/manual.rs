@@ -10,7 +10,7 @@ use policies::*;
 
 impl World {
     pub(super) fn before_order(&mut self, command: &Command) {
-        if matches!(command, Command::Arm { .. }) && self.state.unverified().is_some() {
+        if matches!(command, Command::Arm { .. }) && self.cluster.state.unverified().is_some() {
             self.verify();
         }
     }
@@ -41,14 +41,14 @@ impl World {
             _ => {}
         }
         for name in self.instances() {
-            let (was, is) = (before.instances.get(&name), self.state.instances.get(&name));
+            let (was, is) = (before.instances.get(&name), self.cluster.state.instances.get(&name));
             if was.is_none() && is.is_some() {
                 self.misplaced.insert(name.clone());
             }
             // Who gives an order about it, or has its node running, has put it there. Earlier levels rely on that.
             let seems_up = |node| before.nodes.get(node).is_some_and(|it| it.verdict == Verdict::Healthy);
-            let is_up =
-                is.is_some_and(|it| self.machine(&it.node).system != System::Off || seems_up(&it.node));
+            let is_up = is
+                .is_some_and(|it| self.machine(&it.node).server.system != System::Off || seems_up(&it.node));
             let is_named = aim(before, command).as_ref() == Some(&name)
                 && !matches!(Kind::of(command), Some(Kind::Describe | Kind::Piece));
             if self.misplaced.contains(&name) && (is_up || is_named || is_old) {
@@ -61,9 +61,10 @@ impl World {
     /// The machine is about to start what is on its disk.
     pub(super) fn before_start(&mut self, number: usize) {
         // Not on a spare that the cluster has chosen for it.
-        let is_put_there =
-            |it: &InstanceId| self.misplaced.contains(it) && self.state.plan_of_instance(it).is_none();
-        let own = self.record_of(number).and_then(|it| self.state.instance_on(&it.node.name));
+        let is_put_there = |it: &InstanceId| {
+            self.misplaced.contains(it) && self.cluster.state.plan_of_instance(it).is_none()
+        };
+        let own = self.record_of(number).and_then(|it| self.cluster.state.instance_on(&it.node.name));
         if let Some(name) = own.map(|it| it.instance.name.clone()).filter(is_put_there) {
             self.install_described(&name);
         }
@@ -74,8 +75,9 @@ impl World {
         for number in 0..NODES {
             let is_reachable = self
                 .record_of(number)
-                .is_some_and(|it| self.machine(&it.node.name).bmc_fault(&it.node).is_none());
-            if self.machine_mut(number).started_itself && (!is_reachable || self.state.unverified().is_some())
+                .is_some_and(|it| self.machine(&it.node.name).server.bmc.login_fault(&it.node).is_none());
+            if self.machine_mut(number).started_itself
+                && (!is_reachable || self.cluster.state.unverified().is_some())
             {
                 self.set_system(number, System::Off);
             }
@@ -86,7 +88,7 @@ impl World {
         let is_free = |it: &NodeRecord| matches!(it.state, NodeState::Spare | NodeState::Cleaning { .. });
         let machine = self.machine(node);
         self.site != SiteKind::Held
-            && self.state.nodes.get(node).is_some_and(is_free)
+            && self.cluster.state.nodes.get(node).is_some_and(is_free)
             && (machine.runs().is_some() || machine.boots.is_some())
     }
 
@@ -112,7 +114,7 @@ impl World {
     /// Makes the record true: the instance is on its node, and on no other.
     fn install(&mut self, name: &InstanceId) {
         self.misplaced.remove(name);
-        let record = self.state.instances.get(name).cloned();
+        let record = self.cluster.state.instances.get(name).cloned();
         let home = record.as_ref().map(|it| number_of(&it.node));
         for number in (0..NODES).filter(|it| Some(*it) != home) {
             if self.machine_mut(number).has(name) {
@@ -122,7 +124,7 @@ impl World {
         let Some((record, number)) = record.zip(home).filter(|_| self.site != SiteKind::Held) else { return };
         let (attaches, machine) = (self.site.attaches(), self.machine_mut(number));
         machine.boots = Some((name.clone(), record.epoch));
-        if matches!(machine.system, System::Up | System::Hung) {
+        if matches!(machine.server.system, System::Up | System::Hung) {
             machine.booted.clone_from(&machine.boots);
         }
         machine.volumes = record.instance.volumes.iter().map(|it| it.volume.clone()).collect();
@@ -132,25 +134,32 @@ impl World {
 
     /// What `hactl verify` leads through: failovers of the old state are ended, and each instance is recorded where it runs.
     fn verify(&mut self) {
-        if self.state.level >= Level::SERVICES {
-            for plan in Vec::from_iter(self.state.running().map(|it| it.id)) {
+        if self.cluster.state.level >= Level::SERVICES {
+            for plan in Vec::from_iter(self.cluster.state.running().map(|it| it.id)) {
                 self.must("admin", Command::Abort { plan, reason: reason() });
             }
         }
-        for (request, _) in self.state.clone().pending() {
+        for (request, _) in self.cluster.state.clone().pending() {
             self.must("admin", Command::Withdraw { request, reason: reason() });
         }
         for name in self.instances() {
-            if self.state.plan_of_instance(&name).is_some() {
+            if self.cluster.state.plan_of_instance(&name).is_some() {
                 continue;
             }
             let runs_it = |it: &&NodeRecord| self.machine(&it.node.name).serves(&name, self.site);
-            let is_free = |it: &&NodeRecord| self.state.instance_on(&it.node.name).is_none();
-            let found =
-                self.state.nodes.values().filter(is_free).find(runs_it).map(|it| it.node.name.clone());
-            match found
-                .filter(|_| self.state.instances.contains_key(&name) && self.state.level >= Level::SERVICES)
-            {
+            let is_free = |it: &&NodeRecord| self.cluster.state.instance_on(&it.node.name).is_none();
+            let found = self
+                .cluster
+                .state
+                .nodes
+                .values()
+                .filter(is_free)
+                .find(runs_it)
+                .map(|it| it.node.name.clone());
+            match found.filter(|_| {
+                self.cluster.state.instances.contains_key(&name)
+                    && self.cluster.state.level >= Level::SERVICES
+            }) {
                 Some(node) => {
                     let epoch = self.machine(&node).heartbeat().map_or(Epoch(0), |(_, epoch)| epoch);
                     self.must("admin", Command::Adopt { instance: name, node, epoch, reason: reason() });

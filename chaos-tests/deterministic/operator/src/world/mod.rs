@@ -1,4 +1,4 @@
-//! One member's engine with machines and devices, on a virtual clock. A clone is fully independent.
+//! Drives `engine-world` with one member's engine, on a clock that skips what is quiet. A clone is fully independent.
 //!
 //! Raft, the network and drivers are left out, which makes it fast; the simulator has those.
 
@@ -9,13 +9,14 @@ mod machine;
 mod manual;
 mod watch;
 
+pub(crate) use engine_world::System;
 pub(crate) use holder::TIMERS_FOLLOWED;
-pub(crate) use machine::{Machine, System};
+pub(crate) use machine::Machine;
 
 use crate::checks::{self, Violation};
 use crate::site::{HOT_SPARE, NODES, SiteKind, number_of};
 use crate::{Dice, SiteInventory, name};
-use engine_world::{EventKey, EventQueue};
+use engine_world::{Cluster, Entry, EventKey, Submission};
 use policies::*;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -31,13 +32,8 @@ const TICK_BOOTING: u64 = 4 * SECOND;
 const TURNS_MAX: u32 = 20_000;
 
 #[derive(Clone, Debug)]
-enum Event {
-    /// `ticket` is a member's.
-    Commit {
-        by: Actor,
-        command: Command,
-        ticket: Option<u64>,
-    },
+pub(crate) enum Event {
+    Commit(Submission),
     Elected,
     /// A command has reached its device, and ends.
     Effect(Effect, Millis),
@@ -50,19 +46,21 @@ enum Event {
     HoldersPoll,
 }
 
+impl From<Submission> for Event {
+    fn from(submission: Submission) -> Event {
+        Event::Commit(submission)
+    }
+}
+
 #[derive(Clone)]
 pub(crate) struct World {
     pub(crate) site: SiteKind,
     pub(crate) inventory: Rc<SiteInventory>,
     pub(crate) dice: Dice,
-    pub(crate) now: u64,
-    /// The store's.
-    pub(crate) state: ClusterState,
+    pub(crate) cluster: Cluster<Event>,
     pub(crate) engine: Engine,
     pub(crate) elected: u64,
     pub(crate) machines: Vec<Machine>,
-    /// The storage has lost the volume [`crate::site::SCRATCH`].
-    pub(crate) lost_scratch: bool,
     /// A shared volume that fails its file system check.
     damaged: Option<VolumeId>,
     /// The snapshot to which each volume was last put back.
@@ -84,7 +82,6 @@ pub(crate) struct World {
     release: Level,
     boots: u64,
     watched: BTreeMap<NodeId, watch::WatchModel>,
-    queue: EventQueue<Event>,
     last_change: u64,
     last_tick: u64,
     last_poll: u64,
@@ -108,19 +105,25 @@ impl World {
         let oldest =
             if site == SiteKind::Unprovable || dice.chance(500) { Level::PROOFS } else { Level::FIRST };
         let release = if is_old { oldest } else { Level::NEWEST };
-        let machine = |number| Machine::new(number == HOT_SPARE && site != SiteKind::Held);
+        let inventory = Rc::new(site.inventory(&mut dice));
+        let lease_losses = *dice.one_of(&[0, 20, 100]);
+
+        let mut cluster = Cluster::new(release, *dice.one_of(&[2, 20, 300]));
+        if site == SiteKind::Unprovable {
+            cluster.providers.set("volume ", Finding::Unprovable(devices::NO_PROOF.to_owned()));
+        }
+
+        let machine = |number| Machine::new(number, number == HOT_SPARE && site != SiteKind::Held);
         let mut world = World {
             site,
-            inventory: Rc::new(site.inventory(&mut dice)),
-            now: 0,
-            state: ClusterState { level: release, ..ClusterState::default() },
+            inventory,
+            cluster,
             engine: Engine::new(ME, BootId(0), "room"),
             elected: 0,
             machines: (0..NODES).map(machine).collect(),
-            lost_scratch: false,
             damaged: None,
             restored: BTreeMap::new(),
-            lease_losses: *dice.one_of(&[0, 20, 100]),
+            lease_losses,
             orders: checks::orders::OrdersChecker::default(),
             violation: None,
             log: logs.then(Vec::new),
@@ -130,7 +133,6 @@ impl World {
             release,
             boots: 0,
             watched: BTreeMap::new(),
-            queue: EventQueue::new(*dice.one_of(&[2, 20, 300])),
             last_change: 0,
             last_tick: 0,
             last_poll: 0,
@@ -146,10 +148,6 @@ impl World {
         world.must("admin", Command::Arm { reason: "ready".to_owned() });
         world.run_for(MINUTE);
         world
-    }
-
-    pub(crate) fn wall(&self) -> Wall {
-        Wall(self.now)
     }
 
     pub(crate) fn view(&self) -> View {
@@ -168,7 +166,7 @@ impl World {
 
     /// The record of a machine, unless it is deleted.
     pub(crate) fn record_of(&self, number: usize) -> Option<&NodeRecord> {
-        self.state.nodes.values().find(|it| number_of(&it.node.name) == number)
+        self.cluster.state.nodes.values().find(|it| number_of(&it.node.name) == number)
     }
 
     pub(crate) fn is_served(&self, name: &InstanceId) -> bool {
@@ -176,7 +174,7 @@ impl World {
     }
 
     pub(crate) fn note(&mut self, text: impl FnOnce() -> String) {
-        let (minutes, millis) = (self.now / MINUTE, self.now % MINUTE);
+        let (minutes, millis) = (self.cluster.now / MINUTE, self.cluster.now % MINUTE);
         if let Some(log) = &mut self.log {
             log.push(format!("{minutes:>5}:{:02}.{:03} {}", millis / 1000, millis % 1000, text()));
         }
@@ -209,7 +207,7 @@ impl World {
 
     /// True if the condition has come true within the time.
     pub(crate) fn run_until(&mut self, time: u64, mut is_over: impl FnMut(&World) -> bool) -> bool {
-        let end = self.now + time;
+        let end = self.cluster.now + time;
         for turn in 0.. {
             if turn == TURNS_MAX {
                 self.report("way_out", "the leader never comes to rest".to_owned());
@@ -217,10 +215,11 @@ impl World {
             if self.violation.is_some() || is_over(self) {
                 return self.violation.is_none();
             }
-            let is_raced = self.machines.iter().any(|it| it.started_itself && it.system == System::Booting);
+            let is_raced =
+                self.machines.iter().any(|it| it.started_itself && it.server.system == System::Booting);
             let pause = (2 * self.last_tick.saturating_sub(self.last_change)).max(TICK_MIN);
             let tick = self.last_tick + if is_raced { pause.min(TICK_BOOTING) } else { pause };
-            match self.queue.pop_until(tick.min(end)) {
+            match self.cluster.queue.pop_until(tick.min(end)) {
                 Some((at, event)) => {
                     self.advance(at);
                     self.happen(event);
@@ -231,7 +230,7 @@ impl World {
                 }
                 None => {
                     self.advance(tick.min(end));
-                    self.last_tick = self.now;
+                    self.last_tick = self.cluster.now;
                     self.feed(Input::Tick);
                     checks::orders::after_tick(self);
                 }
@@ -242,35 +241,34 @@ impl World {
 
     /// Holders poll all the time, also in what the clock skips.
     fn advance(&mut self, to: u64) {
-        self.now = self.now.max(to);
-        if self.now >= self.last_poll + 2 * HOLDER_POLL.0 {
-            self.last_poll = self.now;
+        self.cluster.now = self.cluster.now.max(to);
+        if self.cluster.now >= self.last_poll + 2 * HOLDER_POLL.0 {
+            self.last_poll = self.cluster.now;
             self.poll_holders(true);
         }
     }
 
     /// Until the member leads, and nothing is on its way into the log.
     pub(crate) fn await_log(&mut self) -> bool {
-        let is_commit = |event: &Event| matches!(event, Event::Commit { .. });
-        self.run_until(MINUTE, |it| it.engine.leads().is_some() && !it.queue.iter().any(is_commit))
+        let is_commit = |event: &Event| matches!(event, Event::Commit(_));
+        self.run_until(MINUTE, |it| it.engine.leads().is_some() && !it.cluster.queue.iter().any(is_commit))
     }
 
     /// The failover that is on its way into the log, if there is one.
     pub(crate) fn beginning(&self) -> Option<PlanId> {
-        let mut commits = self.queue.iter().filter(|it| matches!(it, Event::Commit { .. }));
+        let mut commits = self.cluster.queue.iter().filter(|it| matches!(it, Event::Commit(_)));
         let ahead = commits.position(|it| {
-            matches!(it, Event::Commit { command: Command::Lead { step: Step::Begin(_), .. }, .. })
+            matches!(
+                it,
+                Event::Commit(Submission { command: Command::Lead { step: Step::Begin(_), .. }, .. })
+            )
         })?;
-        Some(PlanId(self.state.applied.0 + 1 + ahead as u64))
+        Some(PlanId(self.cluster.state.applied.0 + 1 + ahead as u64))
     }
 
     /// Sends an order to the log, behind what the leader has proposed.
     pub(crate) fn give(&mut self, by: Actor, command: Command) {
-        self.send(by, command, None);
-    }
-
-    fn send(&mut self, by: Actor, command: Command, ticket: Option<u64>) {
-        self.queue.add_commit(self.now, Event::Commit { by, command, ticket });
+        self.cluster.submit(Submission::order(by, command));
     }
 
     /// An order that the documentation tells an operator to give.
@@ -288,20 +286,20 @@ impl World {
             self.before_order(&command);
             self.note(|| format!("ORDER {by}: {}", crate::generate::in_short(&command)));
         }
-        let before = is_order.then(|| self.state.clone());
-        let index = LogIndex(self.state.applied.0 + 1);
-        let proposal = Proposal { at: self.wall(), by, command };
-        let level = self.state.level;
-        let result = self.state.apply(index, &proposal);
-        if self.state.level > level {
+
+        let before = is_order.then(|| self.cluster.state.clone());
+        let level = self.cluster.state.level;
+        let Entry { index, proposal, result } = self.cluster.commit(by, command);
+        if self.cluster.state.level > level {
             self.raised = index;
         }
+
         match &result {
             Err(why) => self.note(|| format!("refused: {why}")),
             Ok(Applied { events }) => {
                 events.iter().for_each(|event| self.note(|| format!("{index} {}", event.text)));
                 if !events.iter().all(repeats_while_stuck) {
-                    self.last_change = self.now;
+                    self.last_change = self.cluster.now;
                 }
                 if let Some(before) = &before {
                     self.after_order(before, &proposal.command);
@@ -311,26 +309,23 @@ impl World {
                 self.wake_holders();
             }
         }
+
         self.orders.count(&proposal, before.as_ref(), result.is_ok());
         self.feed(Input::Applied { index, proposal });
         result.map(drop)
     }
 
-    fn after(&mut self, delay: u64, event: Event) {
-        self.queue.add(self.now + delay, event);
-    }
-
     fn happen(&mut self, event: Event) {
         match event {
-            Event::Commit { by, command, ticket } => {
+            Event::Commit(Submission { by, command, proposer }) => {
                 // A refusal is an answer like any other: the checkers have seen it.
                 let (Ok(()) | Err(_)) = self.commit(by, command);
-                if let Some(ticket) = ticket {
-                    self.observe(Input::ProposalDone { ticket, index: Some(self.state.applied) });
+                if let Some((_, ticket)) = proposer {
+                    self.observe(Input::ProposalDone { ticket, index: Some(self.cluster.state.applied) });
                 }
             }
             Event::Elected => {
-                (self.last_change, self.elected) = (self.now, self.now);
+                (self.last_change, self.elected) = (self.cluster.now, self.cluster.now);
                 self.feed(Input::Leader { leader: Some(ME) });
             }
             Event::Effect(effect, limit) => self.end_effect(&effect, limit),
@@ -348,7 +343,7 @@ impl World {
     }
 
     fn clock(&self) -> Now {
-        Now { mono: Mono(self.now), wall: self.wall() }
+        Now { mono: Mono(self.cluster.now), wall: self.cluster.wall() }
     }
 
     /// Questions are answered at once, and the engine decides once on all answers.
@@ -371,14 +366,15 @@ impl World {
             match output {
                 Output::Propose { ticket, command } => {
                     checks::restraint::on_proposal(self, &command);
-                    self.send(Actor::Member(ME), command, Some(ticket));
+                    self.cluster.submit(Submission::proposal(ME, ticket, command));
                 }
                 Output::Execute { effect, limit, .. } => self.begin_effect(effect, limit),
                 Output::Watch { node, limits, .. } => self.watch(node, limits),
                 Output::Unwatch { node } => drop(self.watched.remove(&node)),
                 Output::Broadcast(_) | Output::Incapable(_) => {}
                 question => {
-                    self.observe(self.answer(question));
+                    let answer = self.cluster.answer(question, |node| Some(&self.machine(node).server));
+                    self.observe(answer);
                     is_answered = true;
                 }
             }

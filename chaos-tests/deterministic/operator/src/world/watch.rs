@@ -4,6 +4,7 @@ use super::holder::Storage;
 use super::{Event, System, World};
 use crate::checks;
 use crate::site::{NODES, SiteKind};
+use engine_world::LeaderAnswer;
 use policies::detect::watch::{WatchChange, WatchLimits};
 use policies::*;
 
@@ -30,20 +31,20 @@ enum HeartbeatState {
 impl World {
     pub(super) fn watch(&mut self, node: NodeId, limits: WatchLimits) {
         let (suspect_after, last) =
-            (limits.suspect_after.0, HeartbeatState::Quiet { since: self.now, was_heard: false });
+            (limits.suspect_after.0, HeartbeatState::Quiet { since: self.cluster.now, was_heard: false });
         self.watched.entry(node.clone()).or_insert(WatchModel { suspect_after, last }).suspect_after =
             suspect_after;
-        self.after(HEARTBEAT_INTERVAL.0, Event::Listen(node));
+        self.cluster.after(HEARTBEAT_INTERVAL.0, Event::Listen(node));
     }
 
     pub(super) fn send_heartbeat(&mut self, number: usize) {
         if let Some(node) = self.record_of(number).map(|it| it.node.name.clone()) {
-            self.after(0, Event::Listen(node));
+            self.cluster.after(0, Event::Listen(node));
         }
     }
 
     pub(super) fn listen(&mut self, node: &NodeId) {
-        let (now, heartbeat) = (self.now, self.machine(node).heartbeat());
+        let (now, heartbeat) = (self.cluster.now, self.machine(node).heartbeat());
         let Some(WatchModel { suspect_after, last }) = self.watched.get_mut(node) else { return };
         if heartbeat.is_none() && matches!(last, HeartbeatState::Heard(..)) {
             *last = HeartbeatState::Quiet { since: now, was_heard: true };
@@ -54,7 +55,7 @@ impl World {
             }
             (None, HeartbeatState::Quiet { since, .. }) if now < since + *suspect_after => {
                 let left = since + *suspect_after - now;
-                return self.after(left, Event::Listen(node.clone()));
+                return self.cluster.after(left, Event::Listen(node.clone()));
             }
             (None, HeartbeatState::Quiet { since, was_heard: true }) => {
                 (HeartbeatState::Silent, WatchChange::Silent { since: Mono(since) })
@@ -72,21 +73,21 @@ impl World {
 
     pub(super) fn wake_holders(&mut self) {
         if self.site == SiteKind::Held {
-            self.poll_holders_by(self.now);
+            self.poll_holders_by(self.cluster.now);
         }
     }
 
     /// Makes sure that the holders poll at about this time, or earlier.
     fn poll_holders_by(&mut self, time: u64) {
-        let time = time.max(self.now + POLL_DELAY);
+        let time = time.max(self.cluster.now + POLL_DELAY);
         if self.holders_poll.is_some_and(|poll| poll.time <= time) {
             return;
         }
 
         if let Some(later) = self.holders_poll {
-            self.queue.cancel(later);
+            self.cluster.queue.cancel(later);
         }
-        self.holders_poll = Some(self.queue.add(time, Event::HoldersPoll));
+        self.holders_poll = Some(self.cluster.queue.add(time, Event::HoldersPoll));
     }
 
     /// Each holder follows its order. It reports if `is_due`, or if the leader needs that; true if one has.
@@ -95,15 +96,16 @@ impl World {
         let mut has_reported = false;
 
         for number in 0..NODES {
-            let is_up = |it: &&NodeRecord| self.machine(&it.node.name).system == System::Up;
+            let is_up = |it: &&NodeRecord| self.machine(&it.node.name).server.system == System::Up;
             let Some(record) = self.record_of(number).filter(is_up) else { continue };
             let (node, has_leftovers) = (record.node.name.clone(), record.leftovers.is_some());
 
-            let mut report = self.holder_report(number);
-            let is_bound = self.state.check_holder_bound(&node, &report).is_ok();
-            let has_changed = self.run_holder(number, self.state.answer_holder(&node, &report));
+            let sequence = self.cluster.queue.next_number();
+            let mut report = self.machine(&node).holder.link.report(sequence, self.cluster.state.applied);
+            let is_bound = self.cluster.state.check_holder_bound(&node, &report).is_ok();
+            let has_changed = self.run_holder(number, self.cluster.state.answer_holder(&node, &report));
             if has_changed {
-                report.status = self.machine(&node).holder.status();
+                report.status = self.machine(&node).holder.link.status();
             }
 
             let is_new_leader = self.machine_mut(number).reports_to.replace(leader) != Some(leader);
@@ -115,21 +117,9 @@ impl World {
         has_reported
     }
 
-    fn holder_report(&mut self, number: usize) -> HolderReport {
-        let (sequence, seen, machine) =
-            (self.queue.next_number(), self.state.applied, self.machine_mut(number));
-        HolderReport {
-            boot: BootId(machine.starts),
-            machine: MachineId(u32::try_from(number).into_iter().collect()),
-            sequence,
-            seen,
-            status: machine.holder.status(),
-        }
-    }
-
     /// True if the holder's status has changed.
-    fn run_holder(&mut self, number: usize, answer: (HolderOrder, Option<WatchList>)) -> bool {
-        let (now, damaged) = (self.now, self.damaged.clone());
+    fn run_holder(&mut self, number: usize, answer: LeaderAnswer) -> bool {
+        let (now, damaged) = (self.cluster.now, self.damaged.clone());
         let holder = &mut self.machine_mut(number).holder;
         let had_mounted = holder.runs().cloned();
         let has_changed = holder.follow(answer, now, &mut Storage { damaged: damaged.as_ref() });

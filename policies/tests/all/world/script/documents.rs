@@ -60,10 +60,10 @@ pub(super) fn describe(world: &mut World, documents: &mut Documents, words: &[&s
             // Describing it again starts nothing, nor does naming a node that it has left.
             let has_left =
                 |it: &Decision| it.instance.as_ref() == Some(&instance.name) && it.from == instance.node;
-            let is_known = world.truth.instances.contains_key(&instance.name)
-                || world.truth.plans.values().any(|it| has_left(&it.decision));
+            let is_known = world.cluster.state.instances.contains_key(&instance.name)
+                || world.cluster.state.plans.values().any(|it| has_left(&it.decision));
             if let Some(machine) = world.machines.get_mut(&instance.node).filter(|_| !absent && !is_known) {
-                (machine.power, machine.life, machine.epoch) = (true, SystemState::Beats, Epoch(1));
+                (machine.server.system, machine.epoch) = (System::Up, Epoch(1));
             }
             documents.instances.push(instance);
         }
@@ -84,20 +84,21 @@ pub(super) fn describe(world: &mut World, documents: &mut Documents, words: &[&s
         ["has", name, table @ ..] => {
             let name: NodeId = parse(name)?;
             let described = documents.nodes.extract_if(.., |node| node.name == name).last();
-            let known =
-                described.or_else(|| world.truth.nodes.get(&name).map(|record| Node::clone(&record.node)));
+            let known = described
+                .or_else(|| world.cluster.state.nodes.get(&name).map(|record| Node::clone(&record.node)));
             let capabilities = toml_table(table)?;
             documents.nodes.push(Node { capabilities, ..known.ok_or("no such node")? });
         }
         ["requires", name, table @ ..] => {
             let name: InstanceId = parse(name)?;
             let described = documents.instances.extract_if(.., |instance| instance.name == name).last();
-            let known = world.truth.instances.get(&name).map(|record| Instance::clone(&record.instance));
+            let known =
+                world.cluster.state.instances.get(&name).map(|record| Instance::clone(&record.instance));
             let requires = toml_table(table)?;
             documents.instances.push(Instance { requires, ..described.or(known).ok_or("no such instance")? });
         }
         ["policy", name, changes @ ..] => {
-            let (name, policy) = (parse(name)?, policy(&world.truth, name, changes)?);
+            let (name, policy) = (parse(name)?, policy(&world.cluster.state, name, changes)?);
             documents.policies.push(PolicyDocument { name, policy });
         }
         words => return Err(format!("cannot read {:?}", words.join(" "))),

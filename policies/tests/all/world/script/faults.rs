@@ -3,7 +3,7 @@
 use super::*;
 
 pub(in crate::world) fn member(world: &mut World, id: MemberId, what: &[&str]) -> Result<(), String> {
-    let (now, truth) = (world.now, world.truth.clone());
+    let now = world.cluster.now;
     let all = world.machines.keys().cloned().collect();
     let Some(member) = world.members.get_mut(&id) else { return Err(String::new()) };
     match what {
@@ -12,7 +12,7 @@ pub(in crate::world) fn member(world: &mut World, id: MemberId, what: &[&str]) -
             if world.leader == Some(id) {
                 world.elected(None);
                 if let Some(next) = world.up().first() {
-                    world.after(ELECTION, Event::Elected(*next));
+                    world.cluster.after(ELECTION, Event::Elected(*next));
                 }
             }
         }
@@ -20,11 +20,12 @@ pub(in crate::world) fn member(world: &mut World, id: MemberId, what: &[&str]) -
             let domain = format!("rack {id}");
             let _replaced = std::mem::replace(member, Member::new(id, member.life + 1, now, &domain));
             let voters: Vec<MemberId> = world.members.keys().copied().collect();
-            world.feed(id, Input::Installed(Box::new(truth)));
-            world.feed(id, Input::Voters(voters));
+            for input in world.cluster.first_inputs(voters) {
+                world.feed(id, input);
+            }
             if world.leader == Some(id) {
                 world.elected(None);
-                world.after(ELECTION, Event::Elected(id));
+                world.cluster.after(ELECTION, Event::Elected(id));
             } else {
                 world.feed(id, Input::Leader { leader: world.leader });
             }
@@ -36,7 +37,7 @@ pub(in crate::world) fn member(world: &mut World, id: MemberId, what: &[&str]) -
         ["lags"] => member.lags = true,
         ["catches", "up"] => {
             member.lags = false;
-            world.feed(id, Input::Installed(Box::new(truth)));
+            world.feed(id, Input::Installed(Box::new(world.cluster.state.clone())));
         }
         ["reports", "are", "held", "up"] => member.held_up = Some(vec![]),
         ["reports", "arrive"] => {
@@ -65,65 +66,69 @@ pub(in crate::world) fn member(world: &mut World, id: MemberId, what: &[&str]) -
 
 /// Another member leads from now on. `late`: entries that the old leader proposed reach the log after the take-over.
 pub(super) fn move_leadership(world: &mut World, to: MemberId, late: bool) {
-    let is_open = |event: &Event| matches!(event, Event::Commit { by: Actor::Member(_), .. });
-    let open: Vec<Event> = world.queue.take(is_open);
-    world.queue.restart_commits(world.now);
+    let is_open = |event: &Event| matches!(event, Event::Commit(Submission { proposer: Some(_), .. }));
+    let open: Vec<Event> = world.cluster.queue.take(is_open);
+    world.cluster.queue.restart_commits(world.cluster.now);
     world.elected(Some(to));
     for event in open {
-        match event {
-            event if late => world.commit_in_turn(event),
-            Event::Commit { from, ticket, .. } => world.after(0, Event::Answered { to: from, ticket }),
-            _ => {}
+        let Event::Commit(submission) = event else { continue };
+        if late {
+            world.cluster.submit(submission);
+        } else if let Some((from, ticket)) = submission.proposer {
+            world.cluster.after(0, Event::ProposalLost(from, ticket));
         }
     }
 }
 
 pub(super) fn machine(world: &mut World, node: &NodeId, what: &[&str]) -> Result<(), String> {
-    let now = world.now;
+    let now = world.cluster.now;
     let Some(machine) = world.machines.get_mut(node) else { return Err(String::new()) };
+    let server = &mut machine.server;
     let mut gasp = None;
     match what {
-        ["hangs"] => machine.life = SystemState::Mute,
-        ["agent" | "service", "dies"] => machine.life = SystemState::Kernel,
+        ["hangs"] => server.hang(),
+        ["agent" | "service", "dies"] if server.system == System::Off => {}
+        ["agent" | "service", "dies"] => server.system = System::KernelOnly,
         ["panics"] => gasp = Some(DownReport::Panic),
         ["shuts", "down"] => gasp = Some(DownReport::Shutdown),
-        ["loses", "power"] => machine.lose_power(),
+        ["loses", "power"] => server.system = System::Off,
         ["loses", "power", "with", "its", "bmc"] => {
-            machine.lose_power();
-            machine.bmc = BmcFaultMode::Dead;
+            server.system = System::Off;
+            server.bmc.mode = BmcMode::Dead;
         }
         ["returns"] => {
-            (machine.power, machine.life, machine.gasp) = (true, SystemState::Beats, None);
-            let carried = world.truth.instances.values().find(|record| record.node == *node);
+            (server.system, machine.gasp) = (System::Up, None);
+            let carried = world.cluster.state.instances.values().find(|record| record.node == *node);
             machine.epoch = carried.map_or(machine.epoch, |record| record.epoch);
         }
         ["disk", "stalls"] => machine.disk_stalled = Some(now),
         ["disk", "recovers"] => machine.disk_stalled = None,
         ["second", "path", "is", "cut"] => machine.paths = vec![0],
         ["second", "path", "works"] => machine.paths = vec![0, 1],
-        ["outlet", plug, "is", "dark"] => machine.dark_outlets.push(format!("pdu/{plug}")),
-        ["bmc", "dies"] => machine.bmc = BmcFaultMode::Dead,
-        ["bmc", "recovers"] => machine.bmc = BmcFaultMode::Honest,
-        ["bmc", "reads", "off"] => (machine.bmc, machine.claims_off) = (BmcFaultMode::Lies, true),
-        ["bmc", "check", "passes"] => machine.check = DeviceCheck::default(),
+        ["outlet", plug, "is", "dark"] => server.bmc.dark_outlets.push(format!("pdu/{plug}")),
+        ["bmc", "dies"] => server.bmc.mode = BmcMode::Dead,
+        ["bmc", "recovers"] => server.bmc.mode = BmcMode::Honest,
+        ["bmc", "reads", "off"] => (server.bmc.mode, server.bmc.claims_off) = (BmcMode::Lies, true),
+        ["bmc", "check", "passes"] => *machine.check_mut() = DeviceCheck::default(),
         ["bmc", "check", "finds", fault] => {
             let fault = serde_json::from_value((*fault).into()).map_err(|e| e.to_string())?;
             let blocks = fault != FenceFault::BootOverride;
-            machine.check.findings =
+            machine.check_mut().findings =
                 vec![FenceFinding { blocks, ..FenceFinding::blocking(fault, "scripted") }];
         }
-        ["bmc", "lists", "no", "boot", "targets"] => machine.check.boot_unlisted = true,
-        ["bmc", "resolves", "to", peer] => machine.check.peer = Some((*peer).to_owned()),
+        ["bmc", "lists", "no", "boot", "targets"] => machine.check_mut().boot_unlisted = true,
+        ["bmc", "resolves", "to", peer] => machine.check_mut().peer = Some((*peer).to_owned()),
         ["is", "checked"] => {
             world.feed(world.leader.ok_or("no leader")?, Input::FenceCheckOrdered { node: node.clone() });
         }
         ["holder", rest @ ..] => machine.holder.as_mut().ok_or("no holder")?.script(rest, Millis(now))?,
-        ["http", result @ ("fails" | "works")] => machine.http_fails = *result == "fails",
+        ["http", result @ ("fails" | "works")] => server.http_fails = *result == "fails",
         ["reboots"] => {
-            (machine.power, machine.life, machine.starts) = (true, SystemState::Beats, machine.starts + 1);
+            server.begin_boot();
+            server.system = System::Up;
         }
-        ["bmc", "wants", password] => machine.password = Some(Sealed((*password).to_owned())),
-        ["bmc", "lies"] => machine.bmc = BmcFaultMode::Lies,
+        ["bmc", "wants", password] => server.bmc.password = Some(Sealed((*password).to_owned())),
+        ["bmc", "lies"] => server.bmc.mode = BmcMode::Lies,
         ["will", "not", "boot"] => machine.boots = false,
         ["will", "boot"] => machine.boots = true,
         ["will", "not", "kexec"] => machine.kexecs = false,
@@ -134,7 +139,7 @@ pub(super) fn machine(world: &mut World, node: &NodeId, what: &[&str]) -> Result
         let beat = machine.heartbeat(now);
         world.beat(node, &beat);
         if let Some(machine) = world.machines.get_mut(node) {
-            machine.life = SystemState::Mute;
+            machine.server.hang();
         }
     }
     Ok(())

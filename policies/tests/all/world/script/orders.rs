@@ -19,16 +19,16 @@ fn forced(world: &World, order: Command) -> Result<Command, String> {
     let leader = world.leader.and_then(|leader| Some((leader, world.members.get(&leader)?)));
     let (leader, member) = leader.ok_or("nobody leads who could tell what is covered")?;
     let view = member.engine.view(world.clock(leader));
-    let proposal = Proposal { at: world.wall(), by: "admin".into(), command: order.clone() };
+    let proposal = Proposal { at: world.cluster.wall(), by: "admin".into(), command: order.clone() };
     let gaps: Vec<String> =
-        coverage_losses(&world.truth, &view, &proposal).iter().map(ToString::to_string).collect();
+        coverage_losses(&world.cluster.state, &view, &proposal).iter().map(ToString::to_string).collect();
     Ok(if gaps.is_empty() { order } else { Command::Forced { order: Box::new(order), gaps } })
 }
 
 pub(super) fn command(world: &mut World, verb: &str, rest: &[&str]) -> Result<Command, String> {
     let is_until = |word: &&&str| word.starts_with("until=");
     let until = rest.iter().find(is_until).map(|word| parse::<Millis>(word.trim_start_matches("until=")));
-    let until = until.transpose()?.map(|time| Wall(SETTLED + world.wall_ahead + time.0));
+    let until = until.transpose()?.map(|time| Wall(SETTLED + world.cluster.wall_ahead + time.0));
     let rest: Vec<&str> = rest.iter().filter(|word| !is_until(word)).copied().collect();
     let rest = rest.as_slice();
     let reason = rest.get(1..).unwrap_or_default().join(" ");
@@ -55,7 +55,7 @@ pub(super) fn command(world: &mut World, verb: &str, rest: &[&str]) -> Result<Co
         "abort" => Command::Abort { plan: parse(first)?, reason },
         "confirm-step" => {
             let plan: PlanId = parse(first)?;
-            let mut tries = world.truth.plans.get(&plan).into_iter().flat_map(|plan| &plan.intents);
+            let mut tries = world.cluster.state.plans.get(&plan).into_iter().flat_map(|plan| &plan.intents);
             let last = tries.rfind(|it| it.action.to_string().starts_with(&reason));
             Command::ConfirmStep {
                 plan,
@@ -64,7 +64,7 @@ pub(super) fn command(world: &mut World, verb: &str, rest: &[&str]) -> Result<Co
             }
         }
         "rename" => {
-            let old = &world.truth.nodes.get(&node()?).ok_or("no such node")?.node;
+            let old = &world.cluster.state.nodes.get(&node()?).ok_or("no such node")?.node;
             let to = Box::new(Node { name: parse(&reason)?, ..Node::clone(old) });
             Command::Rename { node: node()?, to, reason: "new names".to_owned() }
         }
@@ -78,7 +78,8 @@ pub(super) fn command(world: &mut World, verb: &str, rest: &[&str]) -> Result<Co
         "offer-disk" => Command::OfferDisk { node: node()?, to: parse(&reason)?, reason },
         // In the name of the node's guard, which has obeyed the newest orders.
         "guard" => {
-            let DiskResponse::Runs(DiskOrders { epoch, version, .. }) = world.truth.disk_response(&node()?)
+            let DiskResponse::Runs(DiskOrders { epoch, version, .. }) =
+                world.cluster.state.disk_response(&node()?)
             else {
                 return Err(format!("{first} has no instance"));
             };
@@ -136,7 +137,7 @@ pub(super) fn command(world: &mut World, verb: &str, rest: &[&str]) -> Result<Co
             let is_check = |word: &&&str| word.starts_with("check=");
             let check = rest.iter().find(is_check).map(|word| parse(word.trim_start_matches("check=")));
             let changes: Vec<&str> = rest.iter().skip(1).filter(|word| !is_check(word)).copied().collect();
-            let (name, policy) = (parse(first)?, Box::new(policy(&world.truth, first, &changes)?));
+            let (name, policy) = (parse(first)?, Box::new(policy(&world.cluster.state, first, &changes)?));
             let reason = "as the script says".to_owned();
             Command::SetPolicy { name, policy, check: check.transpose()?, reason }
         }

@@ -9,7 +9,7 @@ fn leaders_view(world: &World) -> Result<View, String> {
 
 /// Prints the leader's answer to `hactl verify`.
 pub(super) fn verify(world: &mut World) -> Result<(), String> {
-    let differences = policies::query::record_check::differences(&world.truth, &leaders_view(world)?);
+    let differences = policies::query::record_check::differences(&world.cluster.state, &leaders_view(world)?);
     if differences.is_empty() {
         world.say("stat", "no difference");
     }
@@ -24,7 +24,7 @@ pub(super) fn status(world: &mut World) -> Result<(), String> {
     use policies::query::problems::{MemberFacts, ProblemCode, problems};
 
     let view = leaders_view(world)?;
-    let state = world.truth.clone();
+    let state = world.cluster.state.clone();
     for (name, record) in &state.instances {
         if let Some(health) = state.service_health(record) {
             world.say("stat", &format!("{name} is {}", health.condition));
@@ -43,7 +43,7 @@ pub(super) fn status(world: &mut World) -> Result<(), String> {
 /// Prints the leader's answer to `hactl coverage`.
 pub(super) fn coverage(world: &mut World, with_dead_bmc: bool) -> Result<(), String> {
     let view = leaders_view(world)?;
-    let coverage = Coverage::of(&world.truth, &view);
+    let coverage = Coverage::of(&world.cluster.state, &view);
     for (name, cover) in &coverage.instances {
         let text = match (cover, coverage.last_resorts.get(name)) {
             (_, Some(it)) => format!("{it}; {}", policies::query::problems::last_resort_advice(it)),
