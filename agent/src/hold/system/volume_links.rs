@@ -1,6 +1,7 @@
 //! The links in `/run/ha/volumes`, by which units and LVM find the volumes that the holder does not mount.
 
 use crate::hold::run_dir;
+use crate::hold::system::mounts::device_of;
 use holder::{MountReading, VolumeConnection};
 use std::fs;
 use std::io::ErrorKind;
@@ -24,15 +25,20 @@ pub(crate) fn read(
     volume: Option<&VolumeConnection>,
 ) -> Result<Option<MountReading>, String> {
     match fs::read_link(link.as_str()) {
-        Ok(device) if volume.is_some_and(|it| device == Path::new(&it.source.what)) => {
-            Ok(Some(MountReading::Volume))
-        }
+        Ok(device) if volume.is_some_and(|it| is_device_of(&device, it)) => Ok(Some(MountReading::Volume)),
         Ok(device) => {
             Ok(Some(MountReading::Other { source: device.display().to_string(), hides_volume: false }))
         }
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
         Err(error) => Err(format!("cannot read the link {link}: {error}; remove it")),
     }
+}
+
+/// A device can have two names. A multipath map is `/dev/dm-N` until udev has made its name in `/dev/mapper`, so a holder that has
+/// restarted may know it by another name than the one that it has linked.
+fn is_device_of(path: &Path, volume: &VolumeConnection) -> bool {
+    let has_its_number = volume.device.is_some() && device_of(path) == volume.device;
+    has_its_number || path == Path::new(&volume.source.what)
 }
 
 /// The devices that the links lead to.

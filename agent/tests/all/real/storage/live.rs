@@ -430,9 +430,12 @@ fn with_multipathd_the_map_is_mounted() {
 
     // Another node grows a partition of a map that stays connected here.
     let second = partition(target(&format!("wwid = '{}'", wwid(5, 1))), 2);
+    // Its name depends on whether udev has made the one in /dev/mapper yet.
+    let number = |name: &str| sh(&format!("stat --dereference --format %r {name}"));
     let name = connect(&second).unwrap().what;
+    let number_before = number(&name);
     sh("echo ,12288 | sfdisk --quiet -N 2 /images/parts");
-    assert_eq!(connect(&second).unwrap().what, name);
+    assert_eq!(number(&connect(&second).unwrap().what), number_before);
     assert_eq!(sh(&format!("blockdev --getsz {name}")), "12288");
 
     let target = target(&format!("wwid = '{}'", wwid(5, 0)));
