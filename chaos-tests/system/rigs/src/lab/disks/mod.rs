@@ -4,8 +4,7 @@
 //!
 //! The running server enables the protection and restarts, and the lab sets `disks.loss_max=0s`. After each
 //! trial, disk and copy must hold the same bytes, and the ledger no gap. All layouts are built from Debian's
-//! packages, and all but `debian` start by UEFI with Secure Boot. They need loop devices and the packages
-//! `mmdebstrap`, `ovmf`, `mtools` and `dosfstools`.
+//! packages, and all but `debian` start by UEFI with Secure Boot. They need loop devices.
 
 mod bench;
 mod checks;
