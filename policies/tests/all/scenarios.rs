@@ -156,14 +156,23 @@
 //! * `do`, `end`: the start and outcome of an effect.
 //! * `wait`: a new reason for waiting, as `hactl explain` prints it, with its variant's name.
 
-use crate::world;
+use crate::world::{self, Played};
+use policies::{Event, EventCode};
+use serde_json::json;
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::{env, fs};
 
 const RULER: &str = "----";
+/// The file with the values of the first event of each code.
+const EVENTS: &str = "events.txt";
+
+fn folder() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("scenarios")
+}
 
 fn files() -> Vec<PathBuf> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("scenarios");
+    let folder = folder();
     let entries = fs::read_dir(&folder).unwrap_or_else(|e| panic!("read {}: {e}", folder.display()));
     let mut files: Vec<PathBuf> = entries
         .map(|entry| entry.unwrap().path())
@@ -189,25 +198,66 @@ fn difference(expected: &str, found: &str) -> String {
     format!("  from line {} of the expected part:\n{}{}", same + 1, show(&expected, '-'), show(&found, '+'))
 }
 
+/// One event of each code, as programs get it.
+#[derive(Default)]
+struct EventExamples(BTreeMap<&'static str, String>);
+
+impl EventExamples {
+    fn add(&mut self, event: &Event) {
+        let kind = event.kind().unwrap_or_else(|| panic!("{event:?} cannot be read back"));
+        let code: &str = EventCode::from(&kind).into();
+
+        let example = || format!("{code}: {}\n{}\n\n", event.text, json!(event)["values"]);
+        self.0.entry(code).or_insert_with(example);
+    }
+
+    fn text(self) -> String {
+        self.0.into_values().collect()
+    }
+}
+
 #[test]
 fn every_scenario_plays_as_written() {
     let update = env::var_os("UPDATE_EXPECT").is_some_and(|value| value == "1");
-    let mut failures = vec![];
     let only = env::var("SCENARIOS").unwrap_or_default();
     let is_chosen = |file: &PathBuf| only.split(',').any(|part| file.to_string_lossy().contains(part));
     let chosen = Vec::from_iter(files().into_iter().filter(is_chosen));
     assert!(!chosen.is_empty(), "no scenario has {only:?} in its name");
+
+    let mut failures = vec![];
+    let mut examples = EventExamples::default();
     for file in chosen {
         let name = file.file_name().unwrap_or_default().to_string_lossy().into_owned();
         let text = fs::read_to_string(&file).unwrap();
         let (script, expected) = split(&text);
-        match world::play(script) {
-            Err(why) => failures.push(format!("{name}: {why}")),
-            Ok(found) if update => fs::write(&file, format!("{script}\n{RULER}\n{found}")).unwrap(),
-            Ok(found) if found == expected => {}
-            Ok(found) => failures.push(format!("{name}:\n{}", difference(expected, &found))),
+        let Played { lines, events } = match world::play(script) {
+            Ok(played) => played,
+            Err(why) => {
+                failures.push(format!("{name}: {why}"));
+                continue;
+            }
+        };
+
+        events.iter().for_each(|event| examples.add(event));
+        if update {
+            fs::write(&file, format!("{script}\n{RULER}\n{lines}")).unwrap();
+        } else if lines != expected {
+            failures.push(format!("{name}:\n{}", difference(expected, &lines)));
         }
     }
+
+    let have_all_played = only.is_empty() && failures.is_empty();
+    if have_all_played {
+        let (file, found) = (folder().join(EVENTS), examples.text());
+        if update {
+            fs::write(&file, &found).unwrap();
+        }
+        let expected = fs::read_to_string(file).unwrap();
+        if found != expected {
+            failures.push(format!("{EVENTS}:\n{}", difference(&expected, &found)));
+        }
+    }
+
     let hint = "read the difference; UPDATE_EXPECT=1 rewrites the files";
     assert!(failures.is_empty(), "{}\n{hint}", failures.join("\n"));
 }

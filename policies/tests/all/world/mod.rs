@@ -28,12 +28,19 @@ const TICK: u64 = 10;
 const TICK_QUIET: u64 = 100;
 const QUIET_AFTER: u64 = 3_000;
 
-/// Plays a script and returns what happened, line by line.
-pub(crate) fn play(script: &str) -> Result<String, String> {
+/// What happened in a scenario.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Played {
+    pub(crate) lines: String,
+    /// Those of the `log` lines.
+    pub(crate) events: Vec<policies::Event>,
+}
+
+pub(crate) fn play(script: &str) -> Result<Played, String> {
     let mut world = World::new();
     let end = script::load(&mut world, script)?;
     world.run(end)?;
-    Ok(world.out)
+    Ok(Played { lines: world.out, events: world.events })
 }
 
 /// What happens at a moment.
@@ -115,6 +122,7 @@ struct World {
     /// What `reasons` was made from.
     waiting: BTreeMap<Subject, Vec<Waiting>>,
     out: String,
+    events: Vec<policies::Event>,
 }
 
 impl World {
@@ -134,6 +142,7 @@ impl World {
             reasons: BTreeMap::new(),
             waiting: BTreeMap::new(),
             out: String::new(),
+            events: vec![],
         };
         for id in (1..=3).map(MemberId) {
             world.members.insert(id, Member::new(id, 1, 0, &format!("room-{id}")));
@@ -392,6 +401,7 @@ impl World {
         match result {
             Ok(applied) => {
                 applied.events.iter().for_each(|event| self.say("log", &event.text));
+                self.events.extend_from_slice(&applied.events);
                 if let Command::Rename { node, to, .. } = &proposal.command
                     && let Some(machine) = self.machines.remove(node)
                 {
