@@ -508,10 +508,21 @@ pub struct PolicyChange {
     pub new: Option<String>,
 }
 
+impl PolicyChange {
+    /// Like its `Display`, but with the released name of a renamed key, which programs expect.
+    pub(crate) fn with_stored_key(&self) -> String {
+        self.with_key(&self.key)
+    }
+
+    fn with_key(&self, key: &str) -> String {
+        let [old, new] = [&self.old, &self.new].map(|value| value.as_deref().unwrap_or("not set"));
+        format!("{key}: {old} -> {new}")
+    }
+}
+
 impl fmt::Display for PolicyChange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let text = |value: &Option<String>| value.clone().unwrap_or_else(|| "not set".to_owned());
-        write!(f, "{}: {} -> {}", keys::shown_key(&self.key), text(&self.old), text(&self.new))
+        f.write_str(&self.with_key(keys::shown_key(&self.key)))
     }
 }
 

@@ -4,7 +4,7 @@
 use crate::apply::events::Events;
 use crate::event::{EventKind, EventSubject};
 use crate::model::Rejected;
-use crate::policy::Policy;
+use crate::policy::{Policy, PolicyChange};
 use crate::state::{ClusterState, Order, PolicyRecord};
 use vocabulary::*;
 
@@ -27,11 +27,14 @@ impl ClusterState {
         let (by, reason) = (order.by.clone(), order.reason.clone());
 
         let mut next = self.clone();
-        let changes = next.revise(name, policy, events.index, order)?;
+        next.revise(name, policy, events.index, order)?;
         next.select_policies()?;
         next.check_disks()?;
 
-        let text = format!("{by} set policy {name} ({changes}): {reason}");
+        let changes = self.policies.get(name).map(|old| policy.changes_since(&old.policy));
+        let shown = list_changes(changes.as_deref(), PolicyChange::to_string);
+        let text = format!("{by} set policy {name} ({shown}): {reason}");
+        let changes = list_changes(changes.as_deref(), PolicyChange::with_stored_key);
         let kind = EventKind::PolicySet { by, policy: name.clone(), changes, reason };
         events.push(&[EventSubject::Policy(name.clone())], kind, text);
         events.push_protection_changes(self, &next);
@@ -57,26 +60,22 @@ impl ClusterState {
         Ok(())
     }
 
-    /// Stores a new version of a policy. Returns a description of the changes.
+    /// Stores a new version of a policy.
     pub(super) fn revise(
         &mut self,
         name: &PolicyId,
         policy: &Policy,
         version: LogIndex,
         order: Order,
-    ) -> Result<String, Rejected> {
+    ) -> Result<(), Rejected> {
         policy.validate().map_err(|reason| Rejected::BadPolicy { name: name.clone(), why: reason })?;
         self.make_room_for(name)?;
+
         let record = PolicyRecord { policy: policy.clone(), version, order };
-        let Some(old) = self.policies.insert(name.clone(), record) else {
-            return Ok("new".to_owned());
-        };
-        let changes = policy.changes_since(&old.policy);
-        self.keep_past(name, old);
-        Ok(match changes.as_slice() {
-            [] => "no changes".to_owned(),
-            changes => changes.iter().map(ToString::to_string).collect::<Vec<_>>().join(", "),
-        })
+        if let Some(old) = self.policies.insert(name.clone(), record) {
+            self.keep_past(name, old);
+        }
+        Ok(())
     }
 
     /// Deletes a policy, unless it is in use. Its past versions can still be read and restored.
@@ -157,6 +156,15 @@ impl ClusterState {
             }
         }
         Ok(())
+    }
+}
+
+/// `changes` is `None` for a new policy.
+fn list_changes(changes: Option<&[PolicyChange]>, describe: fn(&PolicyChange) -> String) -> String {
+    match changes {
+        None => "new".to_owned(),
+        Some([]) => "no changes".to_owned(),
+        Some(changes) => Vec::from_iter(changes.iter().map(describe)).join(", "),
     }
 }
 

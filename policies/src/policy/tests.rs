@@ -65,6 +65,10 @@ fn a_renamed_key_is_read_by_both_names_and_stored_by_the_released_one() {
     let changed = policy.with(new).unwrap();
     assert_eq!(changed, policy.with(released).unwrap());
 
+    let change = &changed.changes_since(&policy)[0];
+    assert!(change.to_string().starts_with("brakes.suspend_above_failed: "), "{change}");
+    assert!(change.with_stored_key().starts_with("brakes.hold_above_failed: "));
+
     let stored = toml::to_string(&changed).unwrap();
     assert!(stored.contains("hold_above_failed = 9") && stored.contains("hold_above_failed_per_domain = 8"));
     let written = stored.replace("hold_above", "suspend_above");
