@@ -2,7 +2,6 @@
 //! clock and never trusts the proposer: a plan's preconditions are checked again here.
 
 pub(crate) mod committed;
-mod disk_check;
 mod disk_copy;
 mod events;
 mod failover;

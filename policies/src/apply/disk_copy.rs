@@ -1,5 +1,7 @@
 //! Applies the reports of disk guards, and refuses what would leave a local disk unprotected.
 
+mod checks;
+
 use crate::apply::events::{Events, about_instance, about_node};
 use crate::apply::{instance_key, not_found};
 use crate::event::EventKind;

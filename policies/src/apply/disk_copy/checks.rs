@@ -80,7 +80,7 @@ impl DiskCopy {
 }
 
 impl ClusterState {
-    pub(super) fn verify_disk(
+    pub(in crate::apply) fn verify_disk(
         &mut self,
         events: &mut Events,
         name: &InstanceId,
