@@ -94,10 +94,10 @@ impl ClusterState {
     fn move_pause_to_instance(&mut self, node: &NodeId) {
         let Some(record) = self.known_node_mut(node) else { return };
         let pause = record.maintenance.take_if(|order| order.pause.is_some());
+        let NodeState::Active { instance } = &record.state else { return };
 
-        if let NodeState::Active { instance } = record.state.clone()
-            && let Some(record) = self.known_instance_mut(&instance)
-        {
+        let instance = instance.clone();
+        if let Some(record) = self.known_instance_mut(&instance) {
             record.pause = pause;
         }
     }

@@ -220,6 +220,27 @@ mod tests {
     }
 
     #[test]
+    fn the_event_of_a_renamed_key_shows_the_new_name_and_keeps_the_released_one_as_its_value() {
+        let mut state = ClusterState::default();
+        change(&mut state, 1, "mine", Some("2s")).unwrap();
+        let policy =
+            state.policies[&name("mine")].policy.with([("brakes.suspend_above_failed", "9")]).unwrap();
+
+        let command = Command::SetPolicy {
+            name: name("mine"),
+            policy: Box::new(policy),
+            check: None,
+            reason: "test".into(),
+        };
+        let applied = state.apply(LogIndex(2), &Proposal { at: Wall(2), by: "ann".into(), command }).unwrap();
+
+        let event = &applied.events[0];
+        assert!(event.text.contains("(brakes.suspend_above_failed: "), "{}", event.text);
+        let Some(EventKind::PolicySet { changes, .. }) = event.kind() else { panic!("{event:?}") };
+        assert!(changes.starts_with("brakes.hold_above_failed: "), "{changes}");
+    }
+
+    #[test]
     fn deleted_names_make_room_and_living_ones_do_not() {
         let mut state = ClusterState::default();
         let mut index = 0;

@@ -226,7 +226,7 @@ pub enum Command {
         to: IpAddr,
         reason: String,
     },
-    /// Compare an instance's local disk with its copy (`disk_check.rs`).
+    /// Compare an instance's local disk with its copy (`disk_copy/checks.rs`).
     VerifyDisk {
         instance: InstanceId,
         repair: bool,

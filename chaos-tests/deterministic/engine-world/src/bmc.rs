@@ -12,15 +12,6 @@ pub enum BmcMode {
     Dead,
 }
 
-/// How it answers a reading of the power and a check. A command always needs the login.
-#[derive(Clone, Debug)]
-pub enum BmcReads {
-    /// A check finds for each level why the login fails, if it does.
-    WithLogin,
-    /// The password does not matter. A check finds this for the first level, with the current power and the dark outlets.
-    WithoutLogin(DeviceCheck),
-}
-
 #[derive(Clone, Debug)]
 pub struct Bmc {
     pub mode: BmcMode,
@@ -30,7 +21,9 @@ pub struct Bmc {
     pub password: Option<Sealed>,
     /// Outlets that can be neither read nor switched.
     pub dark_outlets: Vec<String>,
-    pub reads: BmcReads,
+    /// What a check finds for the first level, beside the current power and the dark outlets. Only commands then need the login.
+    /// `None`: a reading of the power needs it too, and a check tries it on each level.
+    pub scripted_check: Option<DeviceCheck>,
 }
 
 /// False for the commands that a provider or a holder gets.
@@ -40,8 +33,8 @@ pub fn goes_to_bmc(action: &Action) -> bool {
 }
 
 impl Bmc {
-    pub fn new(password: Option<Sealed>, reads: BmcReads) -> Bmc {
-        Bmc { mode: BmcMode::Honest, claims_off: false, password, dark_outlets: vec![], reads }
+    pub fn new(password: Option<Sealed>) -> Bmc {
+        Bmc { mode: BmcMode::Honest, claims_off: false, password, dark_outlets: vec![], scripted_check: None }
     }
 
     /// Why a member with this description of the node cannot log in.
@@ -74,10 +67,8 @@ impl Bmc {
     }
 
     pub(crate) fn read_power(&self, real: Power, described: &Node) -> Option<Power> {
-        match self.reads {
-            BmcReads::WithLogin if self.login_fault(described).is_some() => None,
-            BmcReads::WithLogin | BmcReads::WithoutLogin(_) => self.power_of_all_outlets(real),
-        }
+        let is_refused = self.scripted_check.is_none() && self.login_fault(described).is_some();
+        if is_refused { None } else { self.power_of_all_outlets(real) }
     }
 
     /// Outlet 0 does not exist, and so reads off.
@@ -93,9 +84,9 @@ impl Bmc {
     }
 
     pub(crate) fn check_levels(&self, real: Power, levels: &[FenceLevel]) -> Vec<DeviceCheck> {
-        match &self.reads {
-            BmcReads::WithLogin => levels.iter().map(|level| self.check_login(real, &level.node)).collect(),
-            BmcReads::WithoutLogin(fixed) => {
+        match &self.scripted_check {
+            None => levels.iter().map(|level| self.check_login(real, &level.node)).collect(),
+            Some(fixed) => {
                 let unreachable = |place: &String| FenceFinding::blocking(FenceFault::Unreachable, place);
                 let mut check = DeviceCheck { power: self.power_of_all_outlets(real), ..fixed.clone() };
                 check.findings.extend(self.dark_outlets.iter().map(unreachable));

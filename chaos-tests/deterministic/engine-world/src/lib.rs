@@ -20,7 +20,7 @@ mod questions;
 mod queue;
 mod server;
 
-pub use bmc::{Bmc, BmcMode, BmcReads, goes_to_bmc};
+pub use bmc::{Bmc, BmcMode, goes_to_bmc};
 pub use cluster::{Cluster, Entry, Submission};
 pub use confirmation::Readings;
 pub use holder_link::{HolderLink, LeaderAnswer, MOUNTED_BY_HAND};

@@ -3,7 +3,7 @@
 use super::ScriptedOutcome;
 use super::holder::Holder;
 use super::script::CLOUD;
-use engine_world::{Bmc, BmcReads, Readings, Server, System};
+use engine_world::{Bmc, Readings, Server, System};
 use policies::*;
 
 /// From power-on to the first heartbeat.
@@ -33,7 +33,7 @@ pub(super) struct Machine {
 
 impl Machine {
     pub(super) fn new(on: bool, has_agent: bool, epoch: Epoch) -> Self {
-        let bmc = Bmc::new(None, BmcReads::WithoutLogin(DeviceCheck::default()));
+        let bmc = Bmc { scripted_check: Some(DeviceCheck::default()), ..Bmc::new(None) };
         Machine {
             server: Server::new(if on { System::Up } else { System::Off }, bmc),
             boots: true,
@@ -78,10 +78,7 @@ impl Machine {
 
     /// What the checks of its fence device find, for the script to change.
     pub(super) fn check_mut(&mut self) -> &mut DeviceCheck {
-        match &mut self.server.bmc.reads {
-            BmcReads::WithoutLogin(check) => check,
-            BmcReads::WithLogin => unreachable!("the script says what a check finds"),
-        }
+        self.server.bmc.scripted_check.get_or_insert_default()
     }
 
     /// How an effect on this machine usually ends.

@@ -39,8 +39,7 @@ impl<A: Serialize + DeserializeOwned> Response for A {
             return Escaped::NotNeeded;
         }
 
-        // From bytes, as the client reads it: any other source would compile each deserializer again.
-        let copy = |escape| serde_json::from_slice(with_texts(&value, escape).to_string().as_bytes());
+        let copy = |escape| encode::from_json_value(&with_texts(&value, escape));
         // An escaped text is longer, and may exceed a limit of its type.
         let copy = copy(printable).or_else(|_| copy(|text| text.replace(is_unsafe_char, "?")));
         copy.map_or(Escaped::Impossible, Escaped::Copy)

@@ -100,9 +100,14 @@ pub(crate) fn after_entry(world: &mut World, proposal: &Proposal, events: &[Even
 
 /// The failover's spare, if that is another node. Below level 4, a failover ignores what is ordered for its spare meanwhile.
 fn spare_of(world: &World, plan: PlanId) -> Option<&NodeRecord> {
-    let plan = world.cluster.state.plans.get(&plan).filter(|it| it.id.0 > world.raised.0)?;
+    let state = &world.cluster.state;
+    if !state.level.has(LevelRule::SpareStaysFree) {
+        return None;
+    }
+
+    let plan = state.plans.get(&plan).filter(|it| it.id.0 > world.raised.0)?;
     let spare = plan.decision.spare.as_ref().filter(|it| **it != plan.decision.from)?;
-    world.cluster.state.nodes.get(spare).filter(|_| world.cluster.state.level >= Level::INSPECTIONS)
+    state.nodes.get(spare)
 }
 
 /// The command is about to take effect.

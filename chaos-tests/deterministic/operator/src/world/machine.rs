@@ -2,7 +2,7 @@
 
 use super::holder::HolderProcess;
 use crate::site::{SiteKind, vlan_of};
-use engine_world::{Bmc, BmcReads, Server, System};
+use engine_world::{Bmc, Server, System};
 use policies::*;
 use std::collections::BTreeSet;
 
@@ -27,7 +27,7 @@ pub(crate) struct Machine {
 
 impl Machine {
     pub(crate) fn new(number: usize, is_hot: bool) -> Machine {
-        let bmc = Bmc::new(Some(Sealed("first".to_owned())), BmcReads::WithLogin);
+        let bmc = Bmc::new(Some(Sealed("first".to_owned())));
         Machine {
             server: Server::new(System::Off, bmc),
             since: 0,

@@ -156,15 +156,14 @@ impl World {
                 .filter(is_free)
                 .find(runs_it)
                 .map(|it| it.node.name.clone());
-            match found.filter(|_| {
-                self.cluster.state.instances.contains_key(&name)
-                    && self.cluster.state.level >= Level::SERVICES
-            }) {
-                Some(node) => {
+            let state = &self.cluster.state;
+            let can_adopt = state.instances.contains_key(&name) && state.level >= Level::SERVICES;
+            match found {
+                Some(node) if can_adopt => {
                     let epoch = self.machine(&node).heartbeat().map_or(Epoch(0), |(_, epoch)| epoch);
                     self.must("admin", Command::Adopt { instance: name, node, epoch, reason: reason() });
                 }
-                None => self.install(&name),
+                _ => self.install(&name),
             }
         }
     }

@@ -119,8 +119,7 @@ fn changed<T: Serialize + DeserializeOwned>(
     }
     // Prune last, so that all indexes in one command refer to the original lists.
     prune(&mut document);
-    serde_json::from_slice(document.to_string().as_bytes())
-        .map_err(|error| explain_parse_error(&error.to_string()))
+    encode::from_json_value(&document).map_err(|error| explain_parse_error(&error.to_string()))
 }
 
 /// The value of a key as text, if the node has it.

@@ -2,6 +2,7 @@
 
 use super::edit::{self, KeyEdit};
 use super::{edits, formats, parts, print_stderr, usage};
+use crate::encode;
 use crate::session::inventory::WriteOptions;
 use crate::session::node::add::pairs;
 use crate::session::{CliError, CliResult, Session};
@@ -98,7 +99,7 @@ impl Session {
 fn build_instance(add: &InstanceAdd) -> Result<Instance, CliError> {
     let labels = pairs("--label", &add.label)?;
     let bare = json!({ "name": add.name, "node": add.node, "policy": add.policy, "labels": labels });
-    let bare: Instance = serde_json::from_slice(bare.to_string().as_bytes())
+    let bare: Instance = encode::from_json_value(&bare)
         .map_err(|error| usage(formats::explain_parse_error(&error.to_string())))?;
     let values = [
         ("volumes", add.volume.as_slice()),

@@ -1,12 +1,12 @@
 //! `hactl node add` and `spare add`: build a new node's document from options, test its BMC, and apply it.
 
 use crate::output::eprint_screen;
-use crate::render;
 use crate::session::follow::wait::{ProgressLog, is_refused_as};
 use crate::session::inventory::probe::{self, BmcHosts};
 use crate::session::inventory::{read_secret, with_upgrade_hint};
 use crate::session::node::join_code::{JoinCommand, TTL};
 use crate::session::{CliError, CliResult, Session, read_input, segment};
+use crate::{encode, render};
 use clap::{ArgGroup, Args};
 use ha_api::ErrorCode;
 use ha_api::security::secrets::generate_key;
@@ -122,9 +122,8 @@ impl Session {
         }
         let instances =
             add.instance.iter().map(|instance| serde_json::json!({ "name": instance, "node": name }));
-        let instances =
-            serde_json::from_slice(serde_json::Value::from_iter(instances).to_string().as_bytes())
-                .map_err(|error| CliError::local("describe the instance", &error))?;
+        let instances = encode::from_json_value(&instances.collect())
+            .map_err(|error| CliError::local("describe the instance", &error))?;
         let documents = Documents { nodes: vec![node], instances, ..Documents::default() };
         eprint_screen(&probe::warning(&documents.nodes))?;
         let described = self.client.order(Method::POST, "/v1/apply", &ApplyRequest { documents }).await?;

@@ -6,6 +6,7 @@ use super::port::{IPMI_PORT, PortColumn, foreign_port_warning};
 use super::table::Cell;
 use super::warnings::ImportWarnings;
 use super::{ImportRow, ImportTable};
+use crate::encode;
 use crate::session::inventory::edit::{self, KeyEdit};
 use crate::session::inventory::listed;
 use ha_api::types::AmendRequest;
@@ -385,6 +386,6 @@ impl ImportedServer {
 }
 
 fn object<T: DeserializeOwned>(value: &serde_json::Value) -> Result<T, String> {
-    serde_json::from_slice(value.to_string().as_bytes())
+    encode::from_json_value(value)
         .map_err(|error| crate::session::inventory::formats::explain_parse_error(&error.to_string()))
 }
