@@ -1,7 +1,9 @@
 //! Parses the agent's command line.
 
 use crate::config::{Allowance, HoldConfig};
-use crate::join::{Code, exchange::Join, install::Install};
+use crate::join::Code;
+use crate::join::exchange::Join;
+use crate::join::install::Install;
 use crate::ocf::{OcfVerb, ResourceName};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -40,6 +42,7 @@ Usage:
   ha-agent disk enable --dry-run           say what that would do, or why it cannot
   ha-agent disk disable                    stop that at the next restart
   ha-agent disk void-copy                  in a rescue system: have the mirror copy made again, because the disk is about to be changed
+  ha-agent drbd fence-peer [--config FILE] DRBD's handler: ask the leader whether this node may write without its peer
   ha-agent ocf check NAME                  check /etc/ha-agent/ocf/NAME.toml and its OCF agent for ha-ocf@NAME.service, start nothing
   ha-agent inventory                       print this node's hardware as a [node.capabilities] table
   ha-agent --help | --version
@@ -61,6 +64,7 @@ pub enum Invocation {
     Check(PathBuf),
     Inventory,
     Disk(DiskVerb, PathBuf),
+    FencePeer(PathBuf),
     Ocf(OcfVerb, ResourceName),
 }
 
@@ -103,6 +107,9 @@ impl Invocation {
                 "disk" if verb.is_none() && file.is_none() && down_report.is_none() => {
                     return disk(&Vec::from_iter(rest));
                 }
+                "drbd" if verb.is_none() && file.is_none() && down_report.is_none() => {
+                    return drbd(&Vec::from_iter(rest));
+                }
                 "ocf" if verb.is_none() && file.is_none() && down_report.is_none() => {
                     return ocf(&Vec::from_iter(rest));
                 }
@@ -116,7 +123,7 @@ impl Invocation {
             }
         }
         let verb = verb.ok_or(
-            "give a command: join, allow, run, hold, forget, spare, gasp, check, disk, ocf or inventory",
+            "give a command: join, allow, run, hold, forget, spare, gasp, check, disk, drbd, ocf or inventory",
         )?;
         if verb == "inventory" {
             let alone = file.is_none() && down_report.is_none();
@@ -167,6 +174,15 @@ fn disk(args: &[&str]) -> Result<Invocation, String> {
         }
     };
     Ok(Invocation::Disk(verb, file.into()))
+}
+
+fn drbd(args: &[&str]) -> Result<Invocation, String> {
+    match args {
+        _ if args.contains(&"--help") || args.contains(&"-h") => Ok(Invocation::Help),
+        ["fence-peer"] => Ok(Invocation::FencePeer(CONFIG_FILE.into())),
+        ["fence-peer", "--config", file] => Ok(Invocation::FencePeer(file.into())),
+        _ => Err("write `drbd fence-peer [--config FILE]`".into()),
+    }
 }
 
 fn ocf(args: &[&str]) -> Result<Invocation, String> {

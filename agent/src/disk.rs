@@ -17,14 +17,15 @@ pub mod rules;
 pub(crate) mod spare;
 pub mod start;
 mod udev;
+mod unprotected;
 
 use crate::node::file::failed;
+use crate::node::kernel_log::KernelLog;
 use crate::node::program::{self, ProgramError};
-use std::fs;
-use std::io::{self, Write};
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
+use std::{fs, io};
 
 /// The limit for a program. The slowest, `udevadm settle`, gives up by itself after 2 min. Lower: a slow boot
 /// fails. Higher: a program that hangs holds the guard up for longer.
@@ -48,20 +49,4 @@ fn put(file: impl AsRef<Path>, content: impl AsRef<[u8]>) -> io::Result<()> {
     let file = file.as_ref();
     let written = file.parent().map_or(Ok(()), fs::create_dir_all).and_then(|()| fs::write(file, content));
     written.map_err(failed(format!("write {}", file.display())))
-}
-
-/// Writes to the kernel log, because the journal may not run yet or its disk may be stalled. Suppresses repeats.
-#[derive(Default)]
-struct KernelLog(String);
-
-impl KernelLog {
-    fn print(&mut self, line: impl std::fmt::Display) {
-        // Use error priority, or `quiet` would hide why the machine does not start.
-        let line = format!("<3>ha-agent: {line}\n");
-        if line != self.0 {
-            // The guard must continue even if logging fails.
-            fs::File::create("/dev/kmsg").and_then(|mut log| log.write_all(line.as_bytes())).ok();
-            self.0 = line;
-        }
-    }
 }

@@ -24,6 +24,7 @@ pub mod storage;
 pub mod system;
 mod task;
 
+pub use client::fence_peer::fence_peer;
 pub use reconciler::forget::{ForgetError, forget};
 
 use crate::config::{Config, HoldConfig};

@@ -1,7 +1,7 @@
 //! The agent's process: parses the arguments, paces the heartbeats, and sends the down report.
 //!
-//! It is a small static binary that needs no other software on the node. Except in `join`, `hold`, `disk` and `ocf`, it never forks. It acts only
-//! on signals and the boot service, and writes only to standard error and its watchdogs.
+//! It is a small static binary that needs no other software on the node. Except in `join`, `hold`, `disk`, `drbd` and `ocf`, it never forks. It acts
+//! only on signals and the boot service, and writes only to standard error and its watchdogs.
 
 use ha_agent::cli::{DiskVerb, HELP, Invocation};
 use ha_agent::config::{Allowance, Config, EpochSource, disk};
@@ -56,6 +56,7 @@ fn main() -> ExitCode {
         Ok(Invocation::Check(file)) => check(&file),
         Ok(Invocation::Inventory) => print(&Hardware::scan(Path::new("/"), ARCH).to_document()),
         Ok(Invocation::Disk(verb, file)) => disk(&verb, &file),
+        Ok(Invocation::FencePeer(file)) => return ExitCode::from(hold::fence_peer(&file)),
         Ok(Invocation::Ocf(verb, name)) => ocf(verb, &name),
         Err(wrong) => {
             log_line(format_args!("{wrong}\n\n{HELP}"));
@@ -117,7 +118,13 @@ fn run(file: &Path) -> Result<(), Box<dyn Error>> {
     let signals = block_signals()?;
     let (event_sender, events) = mpsc::channel();
     forward_signals(signals, event_sender.clone())?;
-    run_heartbeats(read(file)?, &events, event_sender, drop)
+
+    let mut config = read(file)?;
+    // The epoch marks the guard's heartbeats, so no configuration may lend it to these.
+    if config.disk.is_some() && enable::is_enabled() {
+        config.epoch = EpochSource::Fixed(Epoch(0));
+    }
+    run_heartbeats(config, &events, event_sender, drop)
 }
 
 fn disk(verb: &DiskVerb, file: &Path) -> Result<(), Box<dyn Error>> {

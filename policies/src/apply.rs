@@ -114,6 +114,7 @@ impl ClusterState {
             Command::Drill { node, reason } => self.order_drill(events, node, order(reason), None)?,
             Command::OfferDisk { node, to, reason } => self.offer_disk(events, node, *to, order(reason))?,
             Command::Disk { node, report } => self.apply_disk_report(events, node, report)?,
+            Command::WriteAlone { node, request } => self.permit_write_alone(events, node, request)?,
 
             // An instance
             Command::Stop { instance, reason } => self.stop(events, instance, &order(reason))?,

@@ -32,6 +32,7 @@ pub use holders::claims::FoundWwids;
 pub use holders::leftovers::Leftovers;
 pub use instance::backup::Backup;
 pub use instance::disk_copy::DiskCopy;
+pub use instance::replication::{OwnCopy, PeerCopy, PeerState, Replication};
 pub use instance::reservation::{ReservationDrill, Reservations};
 pub use instance::{Destination, Evacuation, InstanceRecord};
 pub use ledger::NodeOperation;

@@ -179,6 +179,7 @@ impl<Target: Clone> Holder<Target> {
             prepared: self.readiness(round),
             reservations: vec![],
             tested: vec![],
+            replicas: vec![],
             strays: self.strays.clone(),
             inspected: Some(self.inspected),
             stale: self.staleness(round),

@@ -15,10 +15,10 @@ pub struct DiskConfig {
     pub chap_user: Option<String>,
     chap_secret: Option<String>,
     chap_secret_file: Option<PathBuf>,
-    /// Mount points whose disks are mirrored in addition to the system disk.
+    /// Disks, or mount points on them, that are mirrored in addition to the system disk.
     #[serde(default)]
     pub protect: Vec<PathBuf>,
-    /// Mount points that a spare may start without.
+    /// Disks and mount points that a spare may start without.
     #[serde(default)]
     pub expendable: Vec<PathBuf>,
 }
@@ -42,7 +42,8 @@ impl DiskConfig {
             .chain(&self.expendable)
             .all(|it| it.is_absolute() && it.parent().is_some())
         {
-            Err("disk: protect and expendable take mount points below /, such as \"/srv\"".to_owned())
+            Err("disk: protect and expendable take mount points below /, such as \"/srv\", or disks in /dev"
+                .to_owned())
         } else {
             Ok(())
         }

@@ -9,14 +9,13 @@ use super::device::local::LocalHalf;
 use super::rules::{DiskContent, DiskLabel};
 use super::run;
 use super::start::{PID_FILE, PROGRAMS, program};
-use crate::config::{Config, disk};
+use crate::config::disk;
 use crate::disk::device::local::{read_setup, write_setup};
 use crate::node::file::entries;
 use discovery::{DiskSelection, SystemInspector};
 use hooks::{InitrdGenerator, UNIT};
 use std::fs;
 use std::io::{self, Write};
-use std::net::ToSocketAddrs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use vocabulary::{Bytes, CopyStage, DiskReport, DiskResponse, Mirror, NodeId};
@@ -41,7 +40,14 @@ pub fn enable(file: &Path, is_dry_run: bool, out: &mut impl Write) -> io::Result
     let system =
         SystemInspector { root: Path::new("/"), run: &run_program, is_guarded: fs::exists(PID_FILE)? };
     let DiskSelection { disks, mut warnings } = system.select_disks(&disk_config).map_err(refusal)?;
-    check_network(&config).map_err(refusal)?;
+    match system.check_network(&config.boot_services) {
+        // An image is built on another machine than it will run on.
+        Err(reason) if disks.first().is_some_and(Disk::is_loop) => warnings.push(reason),
+        checked => checked.map_err(refusal)?,
+    }
+    if generator.leaves_out_crypttab {
+        system.check_root_needs_no_key_file().map_err(refusal)?;
+    }
     let files = generator.files(&agent, &file).map_err(refusal)?;
     let is_new = disks.first().map(Disk::label).transpose()?.is_some_and(|label| label.is_none());
     let system_disk = disks.first().cloned().or_else(guarded_disk);
@@ -98,6 +104,11 @@ pub fn enable(file: &Path, is_dry_run: bool, out: &mut impl Write) -> io::Result
     )
 }
 
+/// True if this system is meant to start with its guard.
+pub fn is_enabled() -> bool {
+    hooks::are_installed("/")
+}
+
 /// This node's name, if it took the system over from another node.
 fn former_spare(system: &Disk) -> io::Result<Option<NodeId>> {
     let has_identity = read_setup(system)?.is_some_and(|setup| setup.identity.is_some());
@@ -124,11 +135,11 @@ fn record(system: &Disk, further: &[Disk]) -> io::Result<()> {
     if setup.as_ref().is_some_and(|it| it.identity.is_some() && it.layout.further.len() == further.len()) {
         return Ok(());
     }
-    let identity = setup.and_then(|setup| setup.identity);
+    let (identity, foreign) = setup.map_or((None, None), |setup| (setup.identity, setup.foreign));
     let further =
         further.iter().map(|disk| Ok((disk.clone(), disk.sectors()?))).collect::<io::Result<Vec<_>>>()?;
     let layout = Layout::new(system.sectors()?, further.iter().map(|(_, sectors)| *sectors).collect());
-    LocalHalf { system: system.clone(), further }.record(&layout, identity)
+    LocalHalf { system: system.clone(), further }.record(&layout, identity, foreign)
 }
 
 /// Rejects a path with special characters, because it is embedded in shell scripts and units.
@@ -142,24 +153,6 @@ fn plain(path: PathBuf) -> io::Result<String> {
 fn run_program(command: &[&str]) -> Option<Result<String, String>> {
     let [name, arguments @ ..] = command else { return None };
     Some(run(Command::new(program(name)?).args(arguments)).map_err(|error| error.to_string()))
-}
-
-/// Rejects a route to the members over a bond or bridge. The network card that the RAM disk configures loses its address when it joins a
-/// bond or bridge, and disk writes would then block forever.
-fn check_network(config: &Config) -> Result<(), String> {
-    let addresses =
-        config.boot_services.iter().filter_map(|it| it.authority().to_socket_addrs().ok()?.next());
-    // Without a route, as in an image that is being built, there is nothing to check.
-    for route in addresses.filter_map(|it| run_program(&["ip", "route", "get", &it.ip().to_string()])?.ok()) {
-        let Some(card) = route.split_whitespace().skip_while(|word| *word != "dev").nth(1) else { continue };
-        if ["bridge", "bonding"].iter().any(|kind| Path::new("/sys/class/net").join(card).join(kind).exists())
-        {
-            return Err(format!(
-                "the members are reached over {card}, a bond or bridge; give this server a separate network card for members and storage"
-            ));
-        }
-    }
-    Ok(())
 }
 
 /// Removes the hooks. The guard keeps running until the next restart.

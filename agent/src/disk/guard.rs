@@ -16,7 +16,8 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 use std::{io, thread};
 use vocabulary::{
-    Bytes, CopyStage, DiskChecks, DiskOrders, DiskReport, DiskResponse, Epoch, Mirror, NodeId, VolumeId,
+    BootId, Bytes, CopyStage, DiskChecks, DiskOrders, DiskReport, DiskResponse, Epoch, Mirror, NodeId,
+    VolumeId,
 };
 
 mod assembly;
@@ -50,6 +51,7 @@ pub struct Guard {
     login_requested: Option<(VolumeId, Instant)>,
     log: KernelLog,
     node: NodeId,
+    boot: BootId,
     orders: DiskOrders,
     devices: MirrorDevices,
     /// `None` on a spare that has no disk to fill.
@@ -116,8 +118,11 @@ impl Guard {
     fn report(&self, mirror: Mirror, trouble: Option<String>) -> DiskReport {
         let (DiskOrders { epoch, version, .. }, size) =
             (self.orders.clone(), Bytes(self.devices.layout.sectors * SECTOR));
-        let checks =
-            DiskChecks { unprotected: self.mounts.unprotected(), comparison: self.comparer.comparison() };
+        let checks = DiskChecks {
+            unprotected: self.mounts.unprotected(),
+            comparison: self.comparer.comparison(),
+            boot: Some(self.boot),
+        };
         DiskReport { epoch, version, size, mirror, trouble, checks: Some(checks) }
     }
 
@@ -360,7 +365,7 @@ impl Guard {
 
 fn is_due(report: &DiskReport, before: &DiskReport, since: Duration) -> bool {
     let summary = |it: &DiskReport| {
-        let DiskChecks { unprotected, comparison } = it.checks.clone().unwrap_or_default();
+        let DiskChecks { unprotected, comparison, boot: _ } = it.checks.clone().unwrap_or_default();
         let comparison = comparison.map(|(id, state)| (id, std::mem::discriminant(&state)));
         (it.version, std::mem::discriminant(&it.mirror), it.trouble.clone(), unprotected, comparison)
     };

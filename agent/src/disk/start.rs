@@ -180,8 +180,8 @@ fn become_io_flusher() -> nix::Result<()> {
     nix::errno::Errno::result(result).map(drop)
 }
 
-pub(super) fn below(root: &str, path: &Path) -> PathBuf {
-    Path::new(root).join(path.strip_prefix("/").unwrap_or(path))
+pub(super) fn below(root: impl AsRef<Path>, path: &Path) -> PathBuf {
+    root.as_ref().join(path.strip_prefix("/").unwrap_or(path))
 }
 
 pub(super) fn program(name: &str) -> Option<PathBuf> {

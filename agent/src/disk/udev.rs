@@ -1,10 +1,11 @@
 //! Hides the halves of the mirror from LVM, mdadm and systemd, by the files that `initrd/hide.rules` tests.
 
 use super::device::layout::Disk;
-use super::start::program;
+use super::start::{below, program};
 use super::{put, run};
 use crate::node::file::entries;
 use std::io;
+use std::path::Path;
 use std::process::Command;
 
 const HIDDEN: &str = "/run/ha-agent/hidden";
@@ -14,6 +15,11 @@ const ASSEMBLED: &str = "/run/ha-agent/assembled";
 /// Hides the volume. Call it before logging in. `id_path` is udev's `ID_PATH` of the volume.
 pub(super) fn hide_volume(id_path: &str) -> io::Result<()> {
     put(format!("{HIDDEN}/path-{}", id_path.replace('/', "_")), "")
+}
+
+/// True if the system whose `/run` lies below `root` does not see the disk.
+pub(super) fn is_hidden(root: &Path, disk: &Disk) -> bool {
+    below(root, Path::new(HIDDEN)).join(format!("name-{}", disk.name())).exists()
 }
 
 /// Hides a disk and removes its partitions from the kernel, because they have the same UUIDs as the mirror's.

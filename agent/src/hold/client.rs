@@ -2,6 +2,8 @@
 //!
 //! Each member has its own polling threads, so a dead leader delays nothing and a new leader is reached at once.
 
+pub(super) mod fence_peer;
+
 use super::exchange::{HolderExchange, PollRequest};
 use super::{log_line, spawn};
 use crate::config::Config;
@@ -11,6 +13,7 @@ use crate::protocol::sealed::{HOLDER, RequestNumber};
 use serde::de::DeserializeOwned;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError, Weak, mpsc};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -46,17 +49,33 @@ struct MemberClient {
     contact: Mutex<(Option<Instant>, Option<String>)>,
 }
 
+/// The members that are configured, and those that the agent has learnt of since.
+struct MemberAddresses {
+    configured: BTreeSet<SocketAddr>,
+    roster_file: PathBuf,
+}
+
+impl MemberAddresses {
+    fn of(config: &Config) -> MemberAddresses {
+        let configured = config.paths.iter().flat_map(|it| it.members.clone()).collect();
+        MemberAddresses { configured, roster_file: config.members_file.clone() }
+    }
+
+    fn read(&self, key: &Key) -> BTreeSet<SocketAddr> {
+        let learnt = read_roster(&self.roster_file, key).members.into_values().flatten();
+        learnt.chain(self.configured.iter().copied()).collect()
+    }
+}
+
 impl Client {
     pub(super) fn start(config: &Config, exchange: Arc<HolderExchange>) -> Arc<Client> {
-        let (node, key, file) = (config.node.clone(), config.key.clone(), config.members_file.clone());
+        let (node, key, addresses) = (config.node.clone(), config.key.clone(), MemberAddresses::of(config));
         let client = Arc::new(Client { node, key, exchange, members: Mutex::default() });
-        let configured = BTreeSet::from_iter(config.paths.iter().flat_map(|it| it.members.clone()));
         let own = client.clone();
         spawn("members", move || {
             let mut had_leader = true;
             loop {
-                let learnt = read_roster(&file, &own.key).members.into_values().flatten();
-                own.set_members(&learnt.chain(configured.iter().copied()).collect());
+                own.set_members(&addresses.read(&own.key));
                 sleep(ROSTER_EVERY);
                 let errors = own.errors_without_leader();
                 match &errors {
@@ -86,13 +105,7 @@ impl Client {
         members.retain(|address, _| addresses.contains(address));
         for address in addresses {
             members.entry(*address).or_insert_with(|| {
-                let (url, key) = (format!("http://{address}/hold/{}", self.node), self.key.clone());
-                let member = Arc::new(MemberClient {
-                    url,
-                    key,
-                    http: crate::protocol::http::client(),
-                    contact: Mutex::default(),
-                });
+                let member = Arc::new(MemberClient::new(*address, &self.node, &self.key));
                 for (name, work) in [("poll", keep_polling as fn(&_, &_)), ("report", keep_reporting)] {
                     let (member, exchange) = (Arc::downgrade(&member), self.exchange.clone());
                     spawn(name, move || work(&member, &exchange));
@@ -135,6 +148,11 @@ impl Client {
 pub(crate) type LoginRequest = fn(Volume) -> HolderRequest;
 
 impl MemberClient {
+    fn new(address: SocketAddr, node: &NodeId, key: &Key) -> MemberClient {
+        let (url, http) = (format!("http://{address}/hold/{node}"), crate::protocol::http::client());
+        MemberClient { url, key: key.clone(), http, contact: Mutex::default() }
+    }
+
     fn send<T: DeserializeOwned>(
         &self,
         request: &HolderRequest,

@@ -12,7 +12,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use vocabulary::{
     BootId, HolderOrder, HolderReport, HolderResponse, HolderStatus, INSPECTION_AGE_MAX, LogIndex, MachineId,
-    Millis, WatchList,
+    Millis, ReplicaWatch, WatchList,
 };
 
 /// The longest pause that a holder takes, whatever a member asks for.
@@ -23,6 +23,7 @@ pub(super) struct TaggedOrder {
     pub(super) tag: String,
     pub(super) content: HolderOrder,
     pub(super) watch: Option<WatchList>,
+    pub(super) replicas: Vec<ReplicaWatch>,
 }
 
 pub(super) struct PollRequest {
@@ -61,9 +62,14 @@ struct ExchangeState {
 impl ExchangeState {
     /// Derived from the clock, so that it keeps growing across restarts of the holder process.
     fn next_sequence(&mut self) -> u64 {
-        self.sequence = (self.sequence + 1).max(now().0 * 1000);
+        self.sequence = (self.sequence + 1).max(sequence_of_clock());
         self.sequence
     }
+}
+
+/// A request's sequence number that is higher than those of all earlier processes in this boot.
+pub(super) fn sequence_of_clock() -> u64 {
+    now().0 * 1000
 }
 
 impl HolderExchange {
@@ -106,9 +112,11 @@ impl HolderExchange {
 
     /// Applies the response to `request`, unless a newer response has already arrived.
     pub(super) fn accept(&self, request: &PollRequest, response: HolderResponse) {
-        let HolderResponse { index, tag, order, pause, watch } = response;
+        let HolderResponse { index, tag, order, pause, watch, replicas } = response;
         let known = request.known.clone().filter(|known| known.tag == tag);
-        let Some(order) = order.map(|content| Arc::new(TaggedOrder { tag, content, watch })).or(known) else {
+        let Some(order) =
+            order.map(|content| Arc::new(TaggedOrder { tag, content, watch, replicas })).or(known)
+        else {
             return;
         };
         let mut state = self.lock();
@@ -255,6 +263,7 @@ mod tests {
         };
         HolderResponse {
             watch: None,
+            replicas: vec![],
             index: LogIndex(index),
             tag: index.to_string(),
             order: Some(order),

@@ -9,6 +9,7 @@ mod hang;
 mod links;
 mod pauses;
 mod portals;
+mod replicas;
 mod tester;
 mod volumes;
 mod worker;
@@ -16,6 +17,7 @@ mod write_stall;
 
 pub use gateway_check::GatewayCheck;
 pub use pauses::{Pauses, Probed};
+pub(super) use replicas::ReplicaWatcher;
 pub use tester::DependencyTester;
 
 use super::network::{KnownGateways, Network, NetworkError};

@@ -9,7 +9,7 @@ use super::context::NodeContext;
 use super::exchange::{HolderExchange, TaggedOrder};
 use super::inspector::Inspector;
 use super::network::Announcer;
-use super::probes::DependencyTester;
+use super::probes::{DependencyTester, ReplicaWatcher};
 use super::run_dir::RunDir;
 use super::settings::Settings;
 use super::spare::Spare;
@@ -40,6 +40,7 @@ pub(super) struct HoldReconciler {
     inspector: Inspector,
     spare: Spare,
     tester: DependencyTester,
+    replicas: ReplicaWatcher,
     events: (Sender<TaskEvent>, Receiver<TaskEvent>),
     /// A task sees that its result is no longer wanted when its entry is dropped.
     running: BTreeMap<TaskId, Arc<()>>,
@@ -64,6 +65,8 @@ impl HoldReconciler {
             Announcer::start().map_err(|error| format!("cannot start to announce addresses: {error}"))?;
         let exchange = Arc::new(HolderExchange::new(config.boot, crate::node::hardware::machine_id()));
         let client = Client::start(&config, exchange.clone());
+        let to_wake = exchange.clone();
+        let replicas = ReplicaWatcher::start(move || to_wake.wake());
         let node = Arc::new(NodeContext::new(exchange, client, announcer, run_dir.path().to_owned()));
 
         Ok(HoldReconciler {
@@ -73,6 +76,7 @@ impl HoldReconciler {
             inspector: Inspector::new(&node),
             spare: Spare::default(),
             tester: DependencyTester::new(&node.probes),
+            replicas,
             node,
             events: mpsc::channel(),
             running: BTreeMap::new(),
@@ -135,6 +139,7 @@ impl HoldReconciler {
         let Decision { mut status, actions, announced, lines, .. } = decision;
         lines.iter().for_each(|line| self.node.log_once(line));
         status.tested = self.tester.follow(ordered_tests(order, &status));
+        status.replicas = self.replicas.follow(order.map_or(&[], |it| &it.replicas));
         self.log_state(&status);
         self.running.retain(|task, _| self.holder.awaits(*task));
 

@@ -34,7 +34,7 @@ pub use usage::{DeviceUse, usage, visible_mounts};
 
 use block::lvm::{self, Lvm};
 use block::writers::Writers;
-use block::{BlockDevice, partitions};
+use block::{BlockDevice, drbd, partitions};
 use portal::Portal;
 use serde::{Deserialize, Serialize};
 use session::{RemoteVolume, Transport};
@@ -45,7 +45,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 use topology::Topology;
-use vocabulary::{Chap, LogicalVolume, SharedVolume, VolumeUrl, Wwid};
+use vocabulary::{Chap, DrbdVolume, LogicalVolume, SharedVolume, VolumeUrl, Wwid};
 
 /// How long a device may take to appear after the login. Higher: a wrong LUN is reported later.
 const DEVICE_MAX: Duration = Duration::from_secs(5);
@@ -65,6 +65,7 @@ pub struct StorageTarget {
 #[serde(untagged)]
 pub enum VolumeLocation {
     Rbd(RbdImage),
+    Drbd(DrbdVolume),
     Shared(SharedVolume),
 }
 
@@ -74,7 +75,8 @@ impl VolumeLocation {
         match (self, other) {
             (VolumeLocation::Rbd(own), VolumeLocation::Rbd(other)) => own.is_same_as(other),
             (VolumeLocation::Shared(own), VolumeLocation::Shared(other)) => own.url == other.url,
-            (VolumeLocation::Rbd(_) | VolumeLocation::Shared(_), _) => false,
+            (VolumeLocation::Drbd(own), VolumeLocation::Drbd(other)) => own == other,
+            (VolumeLocation::Rbd(_) | VolumeLocation::Drbd(_) | VolumeLocation::Shared(_), _) => false,
         }
     }
 }
@@ -86,6 +88,7 @@ enum VolumeAccess<'a> {
     /// The node's own system connects the volume; the holder only finds it by its WWID.
     Attached(&'a Wwid),
     Rbd(&'a RbdImage),
+    Drbd(&'a DrbdVolume),
 }
 
 impl VolumeAccess<'_> {
@@ -98,6 +101,7 @@ impl VolumeAccess<'_> {
             VolumeAccess::Nfs(portal, path) => format!("{portal}{path}"),
             VolumeAccess::Attached(wwid) => wwid.canonical(),
             VolumeAccess::Rbd(image) => image.to_string(),
+            VolumeAccess::Drbd(volume) => format!("drbd {}", volume.resource),
         };
         let mut locks = LOCKS.lock().unwrap_or_else(PoisonError::into_inner);
         locks.retain(|_, lock| Arc::strong_count(lock) > 1);
@@ -116,6 +120,7 @@ impl StorageTarget {
         };
         let volume = match &self.volume {
             VolumeLocation::Rbd(image) => return Ok(VolumeAccess::Rbd(image)),
+            VolumeLocation::Drbd(volume) => return Ok(VolumeAccess::Drbd(volume)),
             VolumeLocation::Shared(volume) => volume,
         };
         match (&volume.url, &volume.wwid) {
@@ -136,7 +141,7 @@ impl StorageTarget {
     fn wwid(&self) -> Option<&Wwid> {
         match &self.volume {
             VolumeLocation::Shared(volume) => volume.wwid.as_ref(),
-            VolumeLocation::Rbd(_) => None,
+            VolumeLocation::Rbd(_) | VolumeLocation::Drbd(_) => None,
         }
     }
 
@@ -181,6 +186,7 @@ pub fn connect(target: &StorageTarget) -> Result<MountSource, StorageError> {
     let device = match &access {
         VolumeAccess::Nfs(portal, path) => return nfs::connect(*portal, path),
         VolumeAccess::Rbd(image) => access.locked(|| target.device(&image.connect(target.partition)?))?,
+        VolumeAccess::Drbd(volume) => access.locked(|| target.usable(&drbd::promote(volume)?))?,
         VolumeAccess::Session(remote) => {
             access.locked(|| target.device(&remote.connect(target.chap.as_ref())?))?
         }
@@ -251,7 +257,7 @@ pub fn free_linked(target: &StorageTarget) -> Result<(), StorageError> {
     Ok(())
 }
 
-/// The WWID of the whole volume, also if `source` is a partition or a multipath map. An NFS export and an RBD image have no WWID.
+/// The WWID of the whole volume, also if `source` is a partition or a multipath map. NFS, RBD and DRBD have none.
 pub fn wwid(source: &MountSource) -> Option<Wwid> {
     if !source.is_block {
         return None;
@@ -273,6 +279,7 @@ pub fn peers(target: &StorageTarget) -> Vec<IpAddr> {
                 topology.sessions().iter().filter(|it| it.disks.values().any(|disk| paths.contains(disk)));
             carriers.filter_map(|it| it.host.parse().ok()).collect()
         }
+        Ok(VolumeAccess::Drbd(_)) => Vec::new(),
         // `lacks` and `connect` report a volume that has no location.
         Err(_) => Vec::new(),
     }
@@ -299,6 +306,7 @@ pub fn disconnect_unless(
         match &access {
             VolumeAccess::Session(remote) => remote.disconnect(),
             VolumeAccess::Rbd(image) => image.disconnect(),
+            VolumeAccess::Drbd(volume) => drbd::demote(volume),
             VolumeAccess::Nfs(..) | VolumeAccess::Attached(_) => Ok(()),
         }
     })

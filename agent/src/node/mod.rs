@@ -1,9 +1,11 @@
 //! Access to this machine: its hardware, its files, its programs and its kernel.
 
 pub(crate) mod child;
+pub(crate) mod drbd;
 pub(crate) mod file;
 pub mod hardware;
 pub(crate) mod iscsi;
+pub(crate) mod kernel_log;
 pub mod kexec;
 pub(crate) mod mountinfo;
 pub(crate) mod program;

@@ -145,6 +145,7 @@ pub(crate) fn missing(program: &str) -> Option<String> {
 fn not_installed(program: &str) -> String {
     let package = match program {
         "iscsiadm" => "open-iscsi (RHEL: iscsi-initiator-utils)",
+        "drbdadm" | "drbdsetup" => "drbd-utils",
         "nvme" => "nvme-cli",
         "mount.nfs" => "nfs-common (RHEL: nfs-utils)",
         "multipath" => "multipath-tools (RHEL: device-mapper-multipath)",

@@ -58,8 +58,12 @@ pub(crate) fn metaphors(path: &str, code: &str) -> Vec<String> {
             spaced.extend(c.is_uppercase().then_some(' ').filter(|_| spaced.ends_with(char::is_lowercase)));
             spaced.push(if c.is_alphanumeric() { c } else { ' ' });
         }
-        // Handing the leadership over is the usual term.
-        let spaced = spaced.to_lowercase().replace("hand over", "").replace("hands over", "");
+        // These are the usual terms.
+        let spaced = spaced
+            .to_lowercase()
+            .replace("hand over", "")
+            .replace("hands over", "")
+            .replace("split brain", "");
         let is_used =
             |word: &&str| ["", "s", "es"].iter().any(|end| has_word(&spaced, &format!("{word}{end}")));
         let used = WORDS.split(' ').filter(|word| spaced.contains(word)).filter(is_used);

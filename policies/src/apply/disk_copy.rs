@@ -15,6 +15,8 @@ use vocabulary::*;
 const NAME_PART_MAX: usize = 16;
 /// The delay before retrying the failed backup that begins a round of disk copying.
 const BACKUP_RETRY: Millis = Millis(10_000);
+const UNGUARDED: &str =
+    "the system runs without its guard, so the mirror copy lacks its writes; restart it with the guard";
 
 impl ClusterState {
     pub(super) fn apply_disk_report(
@@ -23,7 +25,39 @@ impl ClusterState {
         node: &NodeId,
         report: &DiskReport,
     ) -> Result<(), Rejected> {
-        let Some(change) = self.disk_change(node, report, events.index, events.at) else { return Ok(()) };
+        match self.disk_change(node, report, events.index, events.at) {
+            Some(change) => self.change_copy(events, node, change),
+            None => Ok(()),
+        }
+    }
+
+    /// Voids the copy of a node that writes without its guard. The volume keeps the state that it has, which an operator can fall back to.
+    pub(super) fn note_unguarded(
+        &mut self,
+        events: &mut Events,
+        node: &NodeId,
+        version: LogIndex,
+    ) -> Result<(), Rejected> {
+        let Some(record) = self.instance_with_guard(node) else { return Ok(()) };
+        let Some(copy) = record.copy.as_deref().filter(|it| it.version == version) else { return Ok(()) };
+
+        let older = match copy.stage {
+            CopyStage::Whole => Some(RecoveryPoint { as_of: events.at, snapshot: None }),
+            CopyStage::Apart | CopyStage::Copying => copy.older,
+        };
+        let trouble = Some(UNGUARDED.to_owned());
+        let void = DiskCopy { older, trouble, ..copy.voided(record.epoch, events.index, events.at) };
+
+        let is_wanted = self.loss_max(record).is_some();
+        self.change_copy(events, node, CopyChange::Copy(is_wanted.then(|| Box::new(void))))
+    }
+
+    fn change_copy(
+        &mut self,
+        events: &mut Events,
+        node: &NodeId,
+        change: CopyChange,
+    ) -> Result<(), Rejected> {
         let name =
             self.instance_on(node).ok_or_else(|| not_found("instance on", node))?.instance.name.clone();
         let copy = match change {
@@ -32,16 +66,19 @@ impl ClusterState {
             }
             CopyChange::Copy(copy) => copy,
         };
+        let needs_evidence = self.level.has(LevelRule::CopyEvidence);
         let record = self.instances.get_mut(&name).ok_or_else(|| not_found("instance", &name))?;
         if copy.is_none() {
             Arc::make_mut(&mut record.instance).disk = None;
         }
         let is_staged = copy.as_ref().is_none_or(|copy| copy.version == events.index);
         let description = copy.as_ref().map_or_else(|| "discarded".to_owned(), ToString::to_string);
-        let before = std::mem::replace(&mut record.copy, copy.map(Box::new));
+        let before = std::mem::replace(&mut record.copy, copy);
         let is_other_loss = before.zip(record.copy.as_ref()).is_some_and(|(before, copy)| {
             copy.push_check_events(&before, events, &name, node);
-            copy.unprotected != before.unprotected
+            let is_less_certain =
+                (copy.is_uncompared && !before.is_uncompared) || copy.differing() > before.differing();
+            copy.unprotected != before.unprotected || (needs_evidence && is_less_certain)
         });
         if is_staged {
             let stage = record.copy.as_ref().map(|copy| copy.stage);
@@ -77,7 +114,8 @@ impl ClusterState {
         let Some(record) = decision.instance.as_ref().and_then(|name| self.instances.get(name)) else {
             return Ok(());
         };
-        if self.rollback(record).is_ok_and(|rollback| rollback == decision.rollback) {
+        let has_copies = decision.spare.as_ref().is_none_or(|spare| record.replica_misfit(spare).is_none());
+        if has_copies && self.rollback(record).is_ok_and(|rollback| rollback == decision.rollback) {
             return Ok(());
         }
         let why = "the state of its data has changed since the failover was decided".to_owned();
@@ -120,13 +158,10 @@ impl ClusterState {
         index: LogIndex,
         at: Wall,
     ) -> Option<CopyChange> {
-        let record = self.served_by(self.nodes.get(node)?).filter(|record| record.epoch == report.epoch)?;
-        if self.unverified().is_some() || self.plan_of_node(node).is_some() {
-            return None;
-        }
+        let record = self.instance_with_guard(node).filter(|record| record.epoch == report.epoch)?;
         let Some(copy) = record.copy.as_deref() else {
             let first = self.first_copy(record, report, index, at)?;
-            return Some(CopyChange::Copy(Some(first)));
+            return Some(CopyChange::Copy(Some(Box::new(first))));
         };
         if copy.version != report.version {
             return None;
@@ -141,10 +176,7 @@ impl ClusterState {
         let splits = self.rounds(record).is_some() && record.evacuate.is_none() && seen.verifying.is_none();
         let next = match (copy.stage, report.mirror) {
             (_, Mirror::Unguarded) if self.loss_max(record).is_none() => return Some(CopyChange::Copy(None)),
-            (_, Mirror::Unguarded) if copy.was_whole || copy.stage != CopyStage::Apart => {
-                let void = enter(CopyStage::Apart, None);
-                DiskCopy { was_whole: false, began: record.epoch, verified: None, ..void }
-            }
+            (_, Mirror::Unguarded) if !copy.is_void() => seen.voided(record.epoch, index, at),
             (CopyStage::Whole, Mirror::Stalled) => enter(CopyStage::Apart, until_now),
             (CopyStage::Whole, Mirror::InSync) if splits => enter(CopyStage::Apart, until_now),
             // The log says that the copy is whole, but the disk guard disagrees. The log is out of date, for example after a restore of the
@@ -166,7 +198,7 @@ impl ClusterState {
             }
             (_, _) => seen,
         };
-        (next != *copy).then_some(CopyChange::Copy(Some(next)))
+        (next != *copy).then(|| CopyChange::Copy(Some(Box::new(next))))
     }
 
     fn first_copy(
@@ -194,6 +226,8 @@ impl ClusterState {
             unprotected: vec![],
             verifying: None,
             verified: None,
+            boot: None,
+            is_uncompared: false,
         })
     }
 
@@ -240,18 +274,35 @@ impl ClusterState {
 }
 
 impl DiskCopy {
+    /// The copy after the system has started from its own disk, without the guard.
+    fn voided(&self, epoch: Epoch, index: LogIndex, at: Wall) -> DiskCopy {
+        DiskCopy {
+            began: epoch,
+            stage: CopyStage::Apart,
+            version: index,
+            since: at,
+            was_whole: false,
+            older: None,
+            percent: None,
+            verified: None,
+            is_uncompared: false,
+            ..self.clone()
+        }
+    }
+
     /// Resets the copy after a move: on the new node, the volume holds the only data.
     pub(super) fn reset_after_move(&mut self, events: &Events) {
         (self.stage, self.version, self.since) = (CopyStage::Whole, events.index, events.at);
         (self.was_whole, self.older, self.percent, self.trouble) = (true, None, Some(0), None);
         (self.unprotected, self.verifying, self.verified) = (vec![], None, None);
+        (self.boot, self.is_uncompared) = (None, false);
     }
 }
 
 /// The effect of a disk guard's report.
 enum CopyChange {
     /// The new state of the copy; `None` if the copy is abandoned.
-    Copy(Option<DiskCopy>),
+    Copy(Option<Box<DiskCopy>>),
     /// A round of copying is due, so the volume must be backed up first.
     BackUp,
 }

@@ -4,6 +4,7 @@ mod binding;
 mod claims;
 mod dependencies;
 mod leftovers;
+mod replication;
 mod reservations;
 mod strays;
 
@@ -83,6 +84,7 @@ impl ClusterState {
         self.review_faults_at(events, node)?;
 
         self.grant_claims(events, node);
+        self.review_replicas(events, node, &old_status.replicas, &status.replicas);
         self.apply_reservation_reports(events, node, &status.reservations)?;
         self.advance_plan(events, node, status)
     }

@@ -208,10 +208,14 @@ impl Engine {
         let mut nodes = self.leader_state.take_unjudged(&self.state, now);
         nodes.retain(|name| {
             let Some(record) = self.state.nodes.get(name) else { return false };
+            let unguarded = self.unguarded_step(name, now);
+            let is_unguarded = unguarded.is_some();
+            commands.extend(unguarded.map(|step| Command::Lead { leader, step }));
+
             if self.watched.contains_key(name) && is_settled(record, &self.leader_state, now) {
-                return false;
+                return is_unguarded;
             }
-            let Some(judgement) = self.judgement(record, now) else { return false };
+            let Some(judgement) = self.judgement(record, now) else { return is_unguarded };
             judgement.track_degraded(name, &mut self.leader_state, now);
             if let Some(reason) = judgement.waiting {
                 waiting.entry(Subject::Node(name.clone())).or_default().push(reason);
@@ -228,6 +232,15 @@ impl Engine {
         // Nodes' first verdicts go last, so that a failure does not queue behind thousands of first verdicts from a new inventory.
         commands.append(&mut first_verdicts);
         commands
+    }
+
+    /// The step that voids the node's mirror copy, if the members hear heartbeats that are not its guard's.
+    fn unguarded_step(&self, node: &NodeId, now: Mono) -> Option<Step> {
+        let epochs = self.leader_state.fresh_observations(node, now).filter_map(|observation| {
+            if let Observation::Alive { epoch, .. } = observation { Some(*epoch) } else { None }
+        });
+        let version = self.state.unguarded_copy(node, epochs)?;
+        Some(Step::Unguarded { node: node.clone(), version })
     }
 
     /// Judges a node. Returns `None` if the node is exempt from judgement until its record changes.

@@ -172,6 +172,8 @@ impl Engine {
             }
             // Blocklists are watched from cluster level 4 on.
             Step::Raise { .. } => self.recheck(now),
+            // The copy may have been abandoned, with its volume.
+            Step::Unguarded { .. } => self.recheck(now),
             Step::Place { plan, .. } => {
                 self.entered(now, *plan);
                 // The node is no longer a spare, so stop checking whether it is free at its cloud.

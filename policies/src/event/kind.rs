@@ -155,6 +155,7 @@ pub enum EventKind {
     ProviderCheckOrdered { by: Actor, provider: ProviderId, reason: String },
     ReservationDrilled { instance: InstanceId, volume: Volume, passed: bool, why: String },
     ReservationDrillSkipped { instance: InstanceId, volume: VolumeId, why: String },
+    ReplicaChanged { instance: InstanceId, volume: VolumeId, node: NodeId, is_current: bool },
     DiskCopyChanged { instance: InstanceId, node: NodeId, stage: Option<CopyStage> },
     DiskMountsChanged { instance: InstanceId, node: NodeId, unprotected: Vec<String> },
     DiskVerifyRequested { by: Actor, instance: InstanceId, node: NodeId, repair: bool, reason: String },

@@ -242,6 +242,11 @@ pub enum Command {
         node: NodeId,
         report: DiskReport,
     },
+    /// A request from a node's DRBD `fence-peer` handler. The node has the permission once this entry is applied (`replication.rs`).
+    WriteAlone {
+        node: NodeId,
+        request: WriteAloneRequest,
+    },
     /// Switch a free spare on, wait until it answers, and switch it off.
     Drill {
         node: NodeId,

@@ -9,6 +9,7 @@ pub use gate::*;
 pub use proof::*;
 pub use requirements::*;
 
+use crate::model::waiting::writes_after;
 use crate::policy::window::second;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -207,12 +208,15 @@ pub enum Rollback {
     Backup(BackupId),
     /// An older state of its local disk, whose copy is behind.
     Disk(RecoveryPoint),
+    /// The spare's DRBD copy, which may lack the writes after this time. Absent: it is not known which.
+    Replica { as_of: Option<Wall> },
 }
 
 impl fmt::Display for Rollback {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Rollback::Backup(backup) => write!(f, "its volumes are restored from backup {backup}"),
+            Rollback::Replica { as_of } => write!(f, "its DRBD volumes may lose {}", writes_after(*as_of)),
             Rollback::Disk(older) => {
                 write!(f, "its disk loses what was written after {}", second(older.as_of))
             }

@@ -163,8 +163,16 @@ pub enum Waiting {
     },
     /// The copy of the local disk is so far behind that a failover would lose more data than the policy allows.
     DiskBehind { instance: InstanceId, as_of: Wall },
-    /// The copy of the local disk lacks the data of these mount points.
+    /// The copy of the local disk lacks the data of these mount points or disks.
     UnprotectedMounts { instance: InstanceId, mounts: Vec<String> },
+    /// The node has restarted, and its local disk has not been compared with the copy since. Another system may have written to it.
+    CopyUncompared { instance: InstanceId, percent: Option<u8> },
+    /// The last comparison of the local disk with its copy has found differences.
+    CopyDiffers { instance: InstanceId, size: Bytes },
+    /// A DRBD volume has no second copy that a spare could start from.
+    NoReplica { volume: VolumeId, why: String },
+    /// The second copy of a DRBD volume may lack writes: those after `as_of`, if that is known.
+    ReplicaBehind { instance: InstanceId, volume: VolumeId, node: NodeId, as_of: Option<Wall>, why: String },
     /// No spare fits.
     NoFittingSpare {
         /// Each spare that was considered, and what it lacks.
@@ -276,10 +284,25 @@ pub enum Waiting {
     BlocklistUnread { node: NodeId, provider: ProviderId },
 }
 
+/// The writes that a DRBD copy may lack.
+pub(crate) fn writes_after(as_of: Option<Wall>) -> String {
+    match as_of {
+        Some(as_of) => format!("what was written after {}", crate::policy::window::second(as_of)),
+        None => "the newest writes".to_owned(),
+    }
+}
+
 impl Waiting {
-    /// True if a move would lose data of the local disk. An operator's approval accepts that loss.
+    /// True if a move may lose data. An operator's approval accepts that loss.
     pub(crate) fn is_data_loss(&self) -> bool {
-        matches!(self, Waiting::DiskBehind { .. } | Waiting::UnprotectedMounts { .. })
+        matches!(
+            self,
+            Waiting::DiskBehind { .. }
+                | Waiting::UnprotectedMounts { .. }
+                | Waiting::CopyUncompared { .. }
+                | Waiting::CopyDiffers { .. }
+                | Waiting::ReplicaBehind { .. }
+        )
     }
 
     /// True if something has gone wrong, so that the wait may last until a person acts.

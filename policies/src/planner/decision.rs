@@ -254,6 +254,11 @@ impl PlanContext<'_> {
             return Err(Waiting::NoFittingSpare { missing: vec![(spare.clone(), reason)] });
         }
 
+        // The spare may have restarted since the log's reading of its replicas.
+        if !candidate.record.replications.is_empty() {
+            self.check_reports_fresh(spare, [spare])?;
+        }
+
         let mut findings = vec![];
         if !gives_up.is_empty() {
             let found = format!("no spare fits without giving up {}", format_relaxations(gives_up));

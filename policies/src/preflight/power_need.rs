@@ -48,6 +48,10 @@ pub enum PowerNeed {
     },
     /// The instance would start from an older state of its local disk.
     OlderDisk,
+    /// The volume is on the node's own disk, where nothing can revoke it.
+    DrbdVolume {
+        volume: VolumeId,
+    },
 }
 
 impl fmt::Display for PowerNeed {
@@ -91,6 +95,12 @@ impl fmt::Display for PowerNeed {
                 write!(f, "{check} cannot be proven cut off: {reason}")
             }
             PowerNeed::OlderDisk => write!(f, "the mirror copy of its disk is behind"),
+            PowerNeed::DrbdVolume { volume } => {
+                write!(
+                    f,
+                    "only the power-off stops a node from using DRBD volume {volume}; a second fence device would help"
+                )
+            }
         }
     }
 }
@@ -120,6 +130,11 @@ pub(crate) fn power_needs(
     has_warm_spare: impl FnOnce() -> bool,
 ) -> Vec<PowerNeed> {
     let Some(requirements) = expected_requirements(state, record) else { return vec![] };
+
+    // No setting removes this need, so the others would only mislead.
+    if let Some(volume) = record.replications.keys().next() {
+        return vec![PowerNeed::DrbdVolume { volume: volume.clone() }];
+    }
 
     let (mut needs, mut other_needs) = (vec![], vec![]);
     for requirement in requirements.without_power {

@@ -88,8 +88,7 @@ pub fn interruptions(state: &ClusterState, documents: &Documents) -> BTreeMap<In
 struct LocatedMount<'a> {
     mount: Mount,
     provider: &'a ProviderId,
-    /// `None` if only the provider can locate the volume.
-    shared: Option<&'a SharedVolume>,
+    source: VolumeSource,
 }
 
 fn located<'a>(
@@ -98,9 +97,10 @@ fn located<'a>(
 ) -> Vec<LocatedMount<'a>> {
     let locate = |mount: Mount| {
         let provider = &instance.volumes.iter().find(|it| it.volume == mount.volume)?.provider;
-        let volumes = providers.get(provider).and_then(|it| it.kind.shared_volumes());
-        let shared = volumes.and_then(|it| it.get(&mount.volume));
-        Some(LocatedMount { mount, provider, shared })
+        let source = providers
+            .get(provider)
+            .map_or(VolumeSource::Provider, |it| VolumeSource::of(&it.kind, &mount.volume));
+        Some(LocatedMount { mount, provider, source })
     };
     instance.links_and_mounts().filter_map(locate).collect()
 }
@@ -128,13 +128,12 @@ fn restarts(old: &[LocatedMount<'_>], new: &[LocatedMount<'_>]) -> Vec<Interrupt
 
 /// A `wwid` may be added to a volume that has a `url`, or the reverse. The keys that both have must be equal.
 fn is_same_location(old: &LocatedMount<'_>, new: &LocatedMount<'_>) -> bool {
-    let is_same_volume = match (old.shared, new.shared) {
-        (Some(old), Some(new)) => {
+    let is_same_volume = match (&old.source, &new.source) {
+        (VolumeSource::Shared(old), VolumeSource::Shared(new)) => {
             let urls = old.url.as_ref().zip(new.url.as_ref());
             old.is_same_as(new) && urls.is_none_or(|(old, new)| old == new)
         }
-        (None, None) => true,
-        (Some(_), None) | (None, Some(_)) => false,
+        (old, new) => old == new,
     };
     old.provider == new.provider && is_same_volume
 }

@@ -67,6 +67,8 @@ pub enum ProblemCode {
     VolumeClaimed,
     /// A fenced node that may still run has lost its blocklist entry.
     NotBlocklisted,
+    /// Both copies of a DRBD volume have writes that the other lacks.
+    SplitBrain,
     /// A failover cannot continue.
     FailoverStuck,
     /// A node has failed, and its failover cannot start.
@@ -147,7 +149,7 @@ pub enum ProblemCode {
     DrillFailed,
     /// The only spare may not start.
     LastResort,
-    /// A mirror copy has a fault.
+    /// A mirror copy, or the DRBD replica that an instance runs on, has a fault.
     DiskCopyFault,
     /// The last scheduled instance backup failed.
     BackupFailed,

@@ -52,8 +52,7 @@ pub(crate) struct SpareCandidate<'a> {
     ports_out: Vec<(usize, Finding)>,
     /// The cloud's finding, if the node is not available to this cluster.
     taken: Option<Finding>,
-    /// The providers, each of which identifies nodes differently.
-    providers: &'a BTreeMap<ProviderId, Provider>,
+    state: &'a ClusterState,
     /// The time of the choice, for conditions that expire.
     now: Wall,
 }
@@ -124,7 +123,7 @@ pub(crate) fn candidates<'a>(
         mismatch: record.mismatch(),
         ports_out: unusable_ports(&record.node, trouble),
         taken: taken(&record.node, trouble),
-        providers: &state.providers,
+        state,
         now,
     };
     let mut candidates: Vec<SpareCandidate> = state.nodes.spares().map(candidate).collect();
@@ -265,7 +264,7 @@ fn ports(instance: &Instance, _: &Spares, spare: &SpareCandidate) -> Option<Stri
     if has < needs {
         return Some(format!("{}, {needs} needed", counted(has, "port")));
     }
-    port_mismatch(&instance.networks, ports, spare.providers)
+    port_mismatch(&instance.networks, ports, &spare.state.providers)
 }
 
 /// Why one of the ports cannot carry its network. Ports and networks are paired by index.
@@ -300,7 +299,8 @@ fn keeps_mac(instance: &Instance, spares: &Spares, spare: &SpareCandidate) -> Op
 
 /// True if a cloud deploys the instance. A deployment works whether the spare is on or off.
 fn deploys(instance: &Instance, spare: &SpareCandidate) -> bool {
-    let provider = instance.boot_on(&spare.record.node).and_then(|boot| spare.providers.get(&boot.provider));
+    let provider =
+        instance.boot_on(&spare.record.node).and_then(|boot| spare.state.providers.get(&boot.provider));
     provider.is_some_and(|provider| provider.kind.has(ProviderCapability::Deploys))
 }
 
@@ -328,9 +328,9 @@ fn initiator(instance: &Instance, _: &Spares, spare: &SpareCandidate) -> Option<
     let node = &spare.record.node;
     let cloud =
         if deploys(instance, spare) { instance.boot_on(node).map(|boot| &boot.provider) } else { None };
-    let volumes = instance.all_volumes().filter(|volume| !is_shared(spare.providers, volume));
+    let volumes = instance.all_volumes().filter(|volume| !is_shared(&spare.state.providers, volume));
     let providers = volumes.map(|volume| &volume.provider).chain(cloud);
-    let unaware = providers.map(|name| spare.providers.get(name));
+    let unaware = providers.map(|name| spare.state.providers.get(name));
     let mut unaware = unaware.filter(|provider| match provider {
         Some(provider) => node.name_at(provider).is_none(),
         None => node.initiator.is_none(),
@@ -347,7 +347,7 @@ fn initiator(instance: &Instance, _: &Spares, spare: &SpareCandidate) -> Option<
 }
 
 fn boot_mac(instance: &Instance, _: &Spares, spare: &SpareCandidate) -> Option<String> {
-    let provider = spare.providers.get(&instance.boot.as_ref()?.provider)?;
+    let provider = spare.state.providers.get(&instance.boot.as_ref()?.provider)?;
     let missing = provider.kind.boot_service().is_some() && spare.record.node.boot_macs.is_empty();
     missing.then(|| format!("it has no boot_macs, so {} cannot identify it", provider.name))
 }
@@ -392,15 +392,25 @@ fn capabilities(instance: &Instance, _: &Spares, spare: &SpareCandidate) -> Opti
     instance.requires.missing(&spare.capabilities)
 }
 
-/// Checks the pair, the holder's findings, the agent key and the failure domains.
+/// Checks the pair, the DRBD copies, the holder's findings, the agent key and the failure domains.
 pub(crate) fn location_misfit(request: &PlacementRequest, spare: &SpareCandidate) -> Option<String> {
     // These checks are not in `NEEDS`, which is evaluated once for all instances with the same requirements, whatever their name or project.
     pairs::misfit(request.from, spare.record)
+        .or_else(|| replica_misfit(request, spare))
         .or_else(|| spare.lacks(request.instance))
         .or_else(|| spare.disqualifying_test(request))
         .or_else(|| spare.record.needs_new_key(request.instance))
         .or_else(|| strays_misfit(request, spare))
         .or_else(|| domain_misfit(request, spare))
+}
+
+/// A replica that has been off cannot tell what it has missed, so its node must run.
+fn replica_misfit(request: &PlacementRequest, spare: &SpareCandidate) -> Option<String> {
+    let record =
+        spare.state.instances.get(&request.instance.name).filter(|it| !it.replications.is_empty())?;
+    let is_off =
+        || (!spare.is_warm()).then(|| "it does not run, so its DRBD copy is unknown; power it on".to_owned());
+    record.replica_misfit(&spare.record.node.name).or_else(is_off)
 }
 
 /// A project's node is no longer asked for strays of others, and its owner must not find their volumes mounted.

@@ -145,7 +145,8 @@ impl ClusterState {
         if plan.is_some_and(|plan| plan.phase >= Phase::Moving && plan.service_start().is_none()) {
             return wait("the failover has not reached its last step");
         }
-        if placed.instance.needs_newer_holder() && record.may_have_old_holder() {
+        let needs_newer_holder = placed.instance.needs_newer_holder() || !placed.replications.is_empty();
+        if needs_newer_holder && record.may_have_old_holder() {
             return wait(OLD_HOLDER);
         }
         let policy = self.policies.get(&placed.policy).map(|it| &it.policy);
@@ -185,7 +186,12 @@ impl ClusterState {
 
         // Release 0.3 could not read the order. It never gets such a service to hold, but must still release its volumes.
         if self.nodes.get(&node.name).is_some_and(NodeRecord::may_have_old_holder) {
-            service.mounts.iter_mut().for_each(|it| it.mount.lv = None);
+            for mount in &mut service.mounts {
+                mount.mount.lv = None;
+                if let VolumeSource::Drbd(_) = mount.source {
+                    mount.source = VolumeSource::Provider;
+                }
+            }
         }
 
         let holding = self.nodes.get(&record.node).and_then(|home| home.holding_of(record));
@@ -198,11 +204,9 @@ impl ClusterState {
     /// The service as far as it follows from the inventory: without reservation keys and owners.
     fn described_service(&self, instance: &Instance, node: &Node) -> Service {
         let mount = |mount: Mount| {
-            let provider = &instance.volumes.iter().find(|it| it.volume == mount.volume)?.provider;
-            let shared =
-                self.providers.get(provider)?.kind.shared_volumes().and_then(|it| it.get(&mount.volume));
-            let source = shared.cloned().map_or(VolumeSource::Provider, VolumeSource::Shared);
-            Some(ServiceMount { mount, provider: provider.clone(), source, reservation_key: None })
+            let volume = instance.volumes.iter().find(|it| it.volume == mount.volume)?;
+            let source = VolumeSource::of(&self.providers.get(&volume.provider)?.kind, &volume.volume);
+            Some(ServiceMount { mount, provider: volume.provider.clone(), source, reservation_key: None })
         };
         let address = |address: &Address| {
             let link = address.link.as_ref().map(|link| node.links.get(link).unwrap_or(link).clone());

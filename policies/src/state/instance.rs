@@ -3,12 +3,14 @@
 pub(crate) mod backup;
 pub(super) mod disk_copy;
 mod pause;
+pub(super) mod replication;
 pub(super) mod reservation;
 mod stored;
 
-use crate::state::{Backup, DependencyRecord, DiskCopy, NodeRecord, Order, Reservations};
+use crate::state::{Backup, DependencyRecord, DiskCopy, NodeRecord, Order, Replication, Reservations};
 use crate::util::records::Indexed;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use utoipa::ToSchema;
 use vocabulary::*;
@@ -72,6 +74,9 @@ pub struct InstanceRecord {
     pub restart: Option<Restart>,
     #[serde(skip_serializing_if = "DependencyRecord::is_empty")]
     pub dependencies: DependencyRecord,
+    /// One for each of its DRBD volumes.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub replications: BTreeMap<VolumeId, Replication>,
 }
 
 impl InstanceRecord {

@@ -3,6 +3,7 @@
 pub(crate) mod agent;
 pub(crate) mod cloud_inventory;
 pub(crate) mod device;
+pub(crate) mod drbd_volume;
 pub(crate) mod identity;
 pub(crate) mod image;
 pub(crate) mod network;

@@ -15,6 +15,7 @@ pub(crate) const KINDS: &[crate::kind::Kind] = &[
     agent::KIND,
     boot::KIND,
     ceph::KIND,
+    shared::DRBD,
     exec::KIND,
     iscsi::KIND,
     netconf::KIND,

@@ -1,4 +1,5 @@
-//! Volumes that every node can reach. Members do not talk to this storage: each spare's holder process checks the spare's path to it.
+//! The kinds `shared` and `drbd`, whose volumes the nodes reach by themselves. Members do not talk to this storage: each spare's holder
+//! process checks it.
 
 use crate::backend::{VolumePurpose, Volumes};
 use crate::kind::Kind;
@@ -14,6 +15,8 @@ pub(super) const KIND: Kind = Kind {
     addresses: |_| vec![],
     build: |_| Ok(Backend { volumes: Some(Arc::new(Shared)), ..Backend::default() }),
 };
+
+pub(super) const DRBD: Kind = Kind { name: "drbd", ..KIND };
 
 #[derive(Debug)]
 struct Shared;
@@ -45,7 +48,7 @@ impl Volumes for Shared {
         Ok(match purpose {
             VolumePurpose::Failover => Finding::Fine,
             VolumePurpose::Snapshot | VolumePurpose::Backup => {
-                Finding::Absent("a shared provider only lists volumes".to_owned())
+                Finding::Absent("its provider only lists volumes".to_owned())
             }
         })
     }

@@ -66,12 +66,16 @@ pub async fn poll(
         });
         let must_repeat = report.seen.0 < leader.0;
         let may_wait = !is_over && !must_repeat && report.status.prepared.len() > PROMPT_LIST_MAX;
-        let (index, mut order, tag, watch) = store.read(|state| {
+        let (index, mut order, tag, (watch, replicas)) = store.read(|state| {
             let skips_list = may_wait || state.applied == report.seen;
             let (order, tag) = tagged_order(state, node, report, known.as_deref().filter(|_| skips_list));
             let gets_watch = known.as_ref() != Some(&tag) && state.check_holder_bound(node, report).is_ok();
-            let watch = if gets_watch { state.holder_watch(node) } else { None };
-            (state.applied, order, tag, watch)
+            let watches = if gets_watch {
+                (state.holder_watch(node), state.replica_watches(node))
+            } else {
+                (None, vec![])
+            };
+            (state.applied, order, tag, watches)
         });
         let is_new = known.as_ref() != Some(&tag);
         if is_new || is_over || must_repeat {
@@ -90,15 +94,22 @@ pub async fn poll(
             if let HolderOrder::Hold(assignment) = &mut order {
                 assignment.signed.iter_mut().for_each(|it| key.sign(it));
             }
-            return Some(HolderResponse { index, tag, order: is_new.then_some(order), pause, watch });
+            return Some(HolderResponse {
+                index,
+                tag,
+                order: is_new.then_some(order),
+                pause,
+                watch,
+                replicas,
+            });
         }
         drop(order);
         next_change(&mut events, until).await;
     }
 }
 
-/// The node's order and its tag. The first half of a tag covers the revision of the watch list, and all of the order but a spare's
-/// list of services. If that half matches `known`, the spare's list is taken to be unchanged, and is left out.
+/// The node's order and its tag. The first half of a tag covers the revision of the watch list, the replicas, and all of the order but a
+/// spare's list of services. If that half matches `known`, the spare's list is taken to be unchanged, and is left out.
 fn tagged_order(
     state: &ClusterState,
     node: &NodeId,
@@ -113,7 +124,9 @@ fn tagged_order(
 
     let without_list = state.holder_order_without_list(node, &report.status);
     let revision = state.holder_watch_revision(node).map(|it| format!("{:016x}", it.0));
-    let first_half = format!("{}{}.", digest(&without_list), revision.unwrap_or_default());
+    let replicas = state.replica_watches(node);
+    let replicas = if replicas.is_empty() { String::new() } else { digest(&replicas) };
+    let first_half = format!("{}{}{replicas}.", digest(&without_list), revision.unwrap_or_default());
     if !matches!(without_list, HolderOrder::Release { .. }) {
         return (without_list, first_half);
     }
@@ -138,9 +151,9 @@ fn is_settled(order: &HolderOrder, report: &HolderReport) -> bool {
     }
 }
 
-fn digest(order: &HolderOrder) -> String {
+fn digest(value: &(impl serde::Serialize + std::fmt::Debug)) -> String {
     // JSON is several times faster to write than the debug form, which cannot fail.
-    let bytes = serde_json::to_vec(order).unwrap_or_else(|_| format!("{order:?}").into_bytes());
+    let bytes = serde_json::to_vec(value).unwrap_or_else(|_| format!("{value:?}").into_bytes());
     blake3::hash(&bytes).to_hex().chars().take(32).collect()
 }
 

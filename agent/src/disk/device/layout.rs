@@ -75,7 +75,20 @@ impl Disk {
             && !self.name().starts_with("sr")
             // A hidden device is one path to an NVMe namespace, and has no device file.
             && !number(self.0.join("hidden")).is_ok_and(|hidden| hidden == 1)
-            && self.0.canonicalize().is_ok_and(|path| !path.to_string_lossy().contains("/session"))
+            && !self.is_iscsi()
+    }
+
+    pub(crate) fn is_loop(&self) -> bool {
+        self.0.join("loop").exists()
+    }
+
+    /// True if it has no partition table and no other signature in its first MiB. A disk that cannot be read is not blank.
+    pub(crate) fn is_blank(&self) -> bool {
+        label::is_zero(&self.node(), 0..DATA).is_ok_and(|is_zero| is_zero)
+    }
+
+    pub(crate) fn is_iscsi(&self) -> bool {
+        self.0.canonicalize().is_ok_and(|path| path.to_string_lossy().contains("/session"))
     }
 
     pub(crate) fn name(&self) -> String {

@@ -14,6 +14,10 @@ pub(crate) struct Setup {
     further: Vec<(String, u64)>,
     /// Set on a former spare.
     pub(crate) identity: Option<SpareIdentity>,
+    /// On a former spare, the WWIDs of the other disks that held data when it took over, and have not been blank since. `None` until
+    /// they were listed.
+    #[serde(default)]
+    pub(crate) foreign: Option<Vec<String>>,
 }
 
 pub(crate) struct LocalHalf {
@@ -44,8 +48,7 @@ impl LocalHalf {
         let setup = before.map(read_setup).transpose()?.flatten();
         let further = setup.iter().flat_map(|setup| &setup.further).filter_map(|(wwid, _)| by_wwid(wwid));
         let used = Vec::from_iter(further.chain(before.cloned()));
-        let is_free =
-            |disk: &Disk| used.contains(disk) || label::is_zero(&disk.node(), 0..DATA).is_ok_and(|is| is);
+        let is_free = |disk: &Disk| used.contains(disk) || disk.is_blank();
         let free = Disk::local().filter(|disk| disk.has_small_sectors() && is_free(disk)).map(|disk| {
             let has_wwid = disk.wwid().is_some_and(|wwid| by_wwid(&wwid).is_some());
             Ok(CandidateDisk { sectors: disk.sectors()?, has_wwid, is_labelled: before == Some(&disk), disk })
@@ -53,17 +56,64 @@ impl LocalHalf {
         Ok(assign(layout, free.collect::<io::Result<_>>()?))
     }
 
-    pub(crate) fn record(&self, layout: &Layout, identity: Option<SpareIdentity>) -> io::Result<()> {
+    pub(crate) fn record(
+        &self,
+        layout: &Layout,
+        identity: Option<SpareIdentity>,
+        foreign: Option<Vec<String>>,
+    ) -> io::Result<()> {
         let named = |(disk, used): &(Disk, u64)| {
             let none = || io::Error::other(format!("{} has no WWID", disk.node().display()));
             Ok((disk.wwid().ok_or_else(none)?, *used))
         };
         let further = self.further.iter().map(named).collect::<io::Result<_>>()?;
-        write_setup(&self.system, &Setup { layout: layout.clone(), further, identity })
+        write_setup(&self.system, &Setup { layout: layout.clone(), further, identity, foreign })
+    }
+
+    /// The other disks of a former spare that its system must not see. They may hold anything, such as a member of the same RAID 1 with a
+    /// higher event count. Records them, so that a disk can be used once it has been blank at a start.
+    pub(crate) fn find_foreign_disks(&self) -> io::Result<Vec<Disk>> {
+        let others = Disk::local().filter(|disk| self.disks().all(|it| it != disk));
+        let Some(mut setup) = read_setup(&self.system)? else { return Ok(others.collect()) };
+
+        let others = Vec::from_iter(others.map(|disk| OtherDisk {
+            wwid: disk.wwid(),
+            is_blank: disk.is_blank(),
+            disk,
+        }));
+        let foreign = still_foreign(setup.foreign.as_deref(), &others);
+        // Without a WWID, a disk would not be known again once it has data.
+        let is_foreign = |it: &OtherDisk| it.wwid.as_ref().is_none_or(|wwid| foreign.contains(wwid));
+        let found = others.into_iter().filter(is_foreign).map(|it| it.disk).collect();
+
+        if setup.foreign.as_ref() != Some(&foreign) {
+            setup.foreign = Some(foreign);
+            write_setup(&self.system, &setup)?;
+        }
+        Ok(found)
     }
 
     pub(crate) fn disks(&self) -> impl Iterator<Item = &Disk> {
         [&self.system].into_iter().chain(self.further.iter().map(|(disk, _)| disk))
+    }
+}
+
+struct OtherDisk {
+    disk: Disk,
+    wwid: Option<String>,
+    is_blank: bool,
+}
+
+/// A foreign disk that is missing at one start stays foreign.
+fn still_foreign(known: Option<&[String]>, others: &[OtherDisk]) -> Vec<String> {
+    let wwids = |is_blank: bool| {
+        others.iter().filter(move |it| it.is_blank == is_blank).filter_map(|it| it.wwid.clone())
+    };
+    match known {
+        None => wwids(false).collect(),
+        Some(known) => {
+            known.iter().filter(|wwid| wwids(true).all(|blank| blank != **wwid)).cloned().collect()
+        }
     }
 }
 
@@ -127,6 +177,23 @@ mod tests {
         let half = assign(&layout, free.iter().map(candidate).collect())?;
         let further = half.further.iter().map(|(disk, used)| format!(" {}:{}", disk.name(), used / DATA));
         Some(half.system.name() + &further.collect::<String>())
+    }
+
+    #[test]
+    fn a_disk_is_foreign_from_the_take_over_until_it_is_blank() {
+        let disk = |wwid: &str, is_blank| OtherDisk {
+            disk: Disk(wwid.into()),
+            wwid: Some(wwid.to_owned()),
+            is_blank,
+        };
+
+        let at_take_over = still_foreign(None, &[disk("old", false), disk("blank", true)]);
+        assert_eq!(at_take_over, ["old"]);
+        assert_eq!(
+            still_foreign(Some(&at_take_over), &[disk("blank", false), disk("added", false)]),
+            ["old"]
+        );
+        assert_eq!(still_foreign(Some(&at_take_over), &[disk("old", true)]), [""; 0]);
     }
 
     #[test]

@@ -54,22 +54,21 @@ pub(crate) fn lacking(device: &Path, has: &dyn Fn(&Path) -> bool) -> BTreeSet<Di
     })
 }
 
-pub(crate) fn is_expendable(point: &Path, expendable: &[PathBuf]) -> bool {
-    expendable.iter().any(|it| point.starts_with(it))
+/// The topmost devices that lie on `device`, or the device itself.
+pub(crate) fn tops(device: &Path) -> BTreeSet<PathBuf> {
+    let partitions = entries(device).into_iter().filter(|it| it.join("partition").exists());
+    let holders = entries(device.join("holders")).into_iter().filter_map(|it| it.canonicalize().ok());
+
+    let above = BTreeSet::from_iter(partitions.chain(holders).flat_map(|it| tops(&it)));
+    if above.is_empty() { BTreeSet::from([device.to_owned()]) } else { above }
 }
 
-/// The mounts whose data a spare would lack. If a file system's first mount is expendable, so are its bind mounts.
-pub(crate) fn unprotected<'a>(
-    mounts: &'a [SystemMount],
-    has: &dyn Fn(&Path) -> bool,
-    expendable: &[PathBuf],
-) -> Vec<&'a SystemMount> {
-    let is_given_up = |mount: &SystemMount| {
-        let first = mounts.iter().find(|it| it.device.is_some() && it.device == mount.device);
-        first.into_iter().chain([mount]).any(|it| is_expendable(&it.point, expendable))
-    };
-    let is_lacking = |mount: &SystemMount| {
-        mount.device.as_ref().map_or(mount.is_pooled(), |it| !lacking(it, has).is_empty())
-    };
-    mounts.iter().filter(|it| is_lacking(it) && !is_given_up(it)).collect()
+/// True if `device` is the device-mapper device with this name, or lies on it.
+pub(crate) fn lies_on_mapping(device: &Path, name: &str) -> bool {
+    text(device.join("dm/name")).is_ok_and(|it| it == name)
+        || entries(device.join("slaves")).iter().any(|it| lies_on_mapping(it, name))
+}
+
+pub(crate) fn is_expendable(point: &Path, expendable: &[PathBuf]) -> bool {
+    expendable.iter().any(|it| point.starts_with(it))
 }

@@ -1,14 +1,18 @@
 //! Finds the disks that a running system needs mirrored, or the reason why a spare could not start from their copy. Changes nothing.
 
 use crate::config::disk::DiskConfig;
-use crate::disk::device::layout::{DATA, DISKS_MAX, Disk};
+use crate::disk::device::layout::{DATA, DISKS_MAX, Disk, label};
 use crate::disk::device::stack::{self, SystemMount};
 use crate::disk::device::view;
+use crate::disk::start::below;
+use crate::disk::udev;
+use crate::disk::unprotected::{self, Survey, Unprotected};
 use crate::node::file::entries;
 use crate::node::mountinfo;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
+mod network;
 #[cfg(test)]
 mod tests;
 
@@ -65,6 +69,11 @@ fn names<'a>(disks: impl IntoIterator<Item = &'a Disk>) -> String {
     Vec::from_iter(disks.into_iter().map(|disk| disk.node().display().to_string())).join(" and ")
 }
 
+/// `key` is the third field of an entry in crypttab.
+fn is_key_file(key: &str) -> bool {
+    !["", "none", "-"].contains(&key)
+}
+
 fn outside_the_mirror(point: &Path, disks: &BTreeSet<Disk>) -> String {
     format!(
         "{point:?} lies on {}, which a spare would lack; add it to `protect` or `expendable` in [disk]",
@@ -83,17 +92,8 @@ impl SystemInspector<'_> {
             ));
         }
         self.check_disks(&selection.disks)?;
-        if let Some(SystemMount { point, device, .. }) =
-            stack::unprotected(&mounts, &|it| selection.has(it), &config.expendable).first()
-        {
-            return Err(match device {
-                Some(device) => outside_the_mirror(point, &selection.lacking(device)),
-                None => format!(
-                    "{point:?} is on Btrfs, ZFS or bcachefs, which cannot be mirrored; add it to `expendable` in [disk]"
-                ),
-            });
-        }
         self.check_fstab(&mut selection, &config.expendable)?;
+        self.check_all_protected(&mounts, &selection, &config.expendable)?;
         self.check_crypttab(&mut selection, &config.expendable)?;
         match self
             .read("proc/cmdline")
@@ -107,6 +107,70 @@ impl SystemInspector<'_> {
         }
     }
 
+    fn check_all_protected(
+        &self,
+        mounts: &[SystemMount],
+        selection: &DiskSelection,
+        expendable: &[PathBuf],
+    ) -> Result<(), String> {
+        let is_blank = |disk: &Disk| {
+            label::is_zero(&below(self.root, &disk.node()), 0..DATA).is_ok_and(|is_zero| is_zero)
+        };
+        let is_mirrored = |device: &Path| selection.has(device);
+        let survey = Survey {
+            root: self.root,
+            system: self.root,
+            mounts,
+            is_mirrored: &is_mirrored,
+            is_blank: &is_blank,
+            expendable,
+        };
+
+        // The disks of a machine that builds an image are not the server's.
+        let is_image = selection.disks.first().is_some_and(Disk::is_loop);
+        match survey.unprotected().iter().find(|it| !is_image || matches!(it, Unprotected::Mount(_))) {
+            None if is_image => Ok(()),
+            None => self.check_no_iscsi_disks(),
+            Some(Unprotected::Mount(SystemMount { point, device: Some(device), .. })) => {
+                Err(outside_the_mirror(point, &selection.lacking(device)))
+            }
+            Some(Unprotected::Mount(SystemMount { point, device: None, .. })) => Err(format!(
+                "{point:?} is on Btrfs, ZFS or bcachefs, which cannot be mirrored; add it and its disks to `expendable` in [disk]"
+            )),
+            Some(Unprotected::Disk(disk)) => Err(format!(
+                "{0} holds data that a spare would lack (see `lsblk {0}`); add its name in /dev/disk/by-id to `protect` or `expendable` in [disk]",
+                names([disk])
+            )),
+        }
+    }
+
+    /// The guard replaces the system's `iscsid`, which would have logged in to them.
+    fn check_no_iscsi_disks(&self) -> Result<(), String> {
+        let mut disks = entries(self.root.join("sys/block")).into_iter().map(Disk);
+        match disks.find(|disk| disk.is_iscsi() && !self.is_guarded) {
+            Some(disk) => Err(format!(
+                "{} is an iSCSI disk, which the system would lack under the guard; log out of it",
+                names([&disk])
+            )),
+            None => Ok(()),
+        }
+    }
+
+    /// For a RAM disk that has no `/etc/crypttab`, and so would ask for a passphrase.
+    pub(crate) fn check_root_needs_no_key_file(&self) -> Result<(), String> {
+        let mounts = stack::mounts(self.root, &self.read("proc/self/mountinfo"));
+        let root = mounts.iter().rfind(|it| it.point == Path::new("/")).and_then(|it| it.device.as_ref());
+
+        for [name, _, key, _] in self.table("etc/crypttab") {
+            if is_key_file(&key) && root.is_some_and(|device| stack::lies_on_mapping(device, &name)) {
+                return Err(format!(
+                    "dracut would leave out {key:?}, the key of the root file system; use Tang, or a passphrase"
+                ));
+            }
+        }
+        Ok(())
+    }
+
     fn choose_disks(&self, mounts: &[SystemMount], config: &DiskConfig) -> Result<DiskSelection, String> {
         let mut selection = DiskSelection::default();
         let mounted = |point: &Path| mounts.iter().rfind(|it| it.point == point);
@@ -115,8 +179,9 @@ impl SystemInspector<'_> {
             return Err("the root file system is Btrfs, ZFS or bcachefs; use ext4 or XFS".to_owned());
         }
         // In an image that is being built, the system disk is a loop device.
-        let image = root.device.as_deref().and_then(Path::parent).filter(|it| it.join("loop").exists());
-        selection.disks.extend(image.map(|it| Disk(it.to_owned())));
+        let image =
+            root.device.as_deref().and_then(Path::parent).map(|it| Disk(it.to_owned())).filter(Disk::is_loop);
+        selection.disks.extend(image.clone());
         let is_local = root.device.as_ref().is_some_and(|it| !stack::lacking(it, &|_| false).is_empty());
         if !(is_local || image.is_some() || self.is_guarded) {
             return Err("the root file system is not on a local disk".to_owned());
@@ -124,11 +189,16 @@ impl SystemInspector<'_> {
         for device in SYSTEM_MOUNTS.iter().filter_map(|point| mounted(Path::new(point))?.device.as_ref()) {
             selection.add(device);
         }
-        for point in &config.protect {
-            let device = mounted(point).and_then(|it| it.device.as_ref());
-            selection.add(device.ok_or_else(|| {
-                format!("`protect` names {point:?}, where no ext4, XFS or similar file system is mounted")
-            })?);
+        for path in &config.protect {
+            let device =
+                mounted(path).and_then(|it| it.device.clone()).or_else(|| self.device(path.to_str()?));
+            let device = device.ok_or_else(|| {
+                format!("`protect` names {path:?}, which is no disk, and where no ext4, XFS or similar file system is mounted")
+            })?;
+            // Under the guard, the name of a mirrored disk leads to its half.
+            if !udev::is_hidden(self.root, &Disk(device.clone())) {
+                selection.add(&device);
+            }
         }
         // LVM does not activate a group that lacks a physical volume.
         let listed = (self.run)(&["pvs", "--noheadings", "--options", "vg_name,pv_name"])
@@ -200,7 +270,9 @@ impl SystemInspector<'_> {
                 (mountinfo::unescaped(&point), |name| options.split(',').any(|it| it == name));
             let is_optional = has_option("nofail") || has_option("noauto");
             let lacking = self.device(&source).map(|it| selection.lacking(&it)).unwrap_or_default();
-            if stack::is_expendable(&point, expendable) {
+            let is_on_expendable_disks = !lacking.is_empty()
+                && lacking.iter().all(|it| unprotected::is_named(self.root, it, expendable));
+            if stack::is_expendable(&point, expendable) || is_on_expendable_disks {
                 if !is_optional && !lacking.is_empty() {
                     return Err(format!(
                         "a spare would wait for {point:?} and not start; add `nofail` to it in /etc/fstab"
@@ -230,7 +302,7 @@ impl SystemInspector<'_> {
             if self.is_unstable(&source) {
                 return Err(format!("/etc/crypttab names {source:?}; use UUID= (see `lsblk -f`)"));
             }
-            if !["", "none", "-"].contains(&key.as_str()) {
+            if is_key_file(&key) {
                 let is_random = key.ends_with("random");
                 if key.starts_with("/dev/") && !is_random
                     || key.contains(':')

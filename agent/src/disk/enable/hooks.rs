@@ -12,6 +12,8 @@ use std::process::Command;
 pub(crate) struct InitrdGenerator {
     /// The command that regenerates all RAM disks.
     pub(crate) command: &'static [&'static str],
+    /// dracut does so for a RAM disk that fits any hardware (`90crypt/module-setup.sh`).
+    pub(crate) leaves_out_crypttab: bool,
     /// The path and content of each file to install. The first file is the hook.
     files: &'static [(&'static str, &'static str)],
 }
@@ -21,6 +23,7 @@ pub(crate) struct InitrdGenerator {
 const GENERATORS: [InitrdGenerator; 2] = [
     InitrdGenerator {
         command: &["update-initramfs", "-u", "-k", "all"],
+        leaves_out_crypttab: false,
         files: &[
             ("/etc/initramfs-tools/hooks/ha-agent", include_str!("../../../initrd/initramfs-tools-hook")),
             (
@@ -32,6 +35,7 @@ const GENERATORS: [InitrdGenerator; 2] = [
     },
     InitrdGenerator {
         command: &["dracut", "--force", "--regenerate-all"],
+        leaves_out_crypttab: true,
         files: &[
             (
                 "/usr/lib/dracut/modules.d/95ha-agent/module-setup.sh",

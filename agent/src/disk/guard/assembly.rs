@@ -42,6 +42,7 @@ impl Guard {
             login_requested: None,
             log,
             node: config.node.clone(),
+            boot: config.boot,
             orders,
             devices: MirrorDevices::default(),
             local: None,
@@ -156,11 +157,7 @@ impl Guard {
             }
             StartMode::Fill => self.prepare_to_fill(disk.as_ref(), settled)?,
         };
-        // On a spare, hide all local disks: they may hold anything, such as a member of the same RAID 1 with a higher event count.
-        let is_hidden = |disk: &Disk| {
-            settled.identity.is_some() || self.local.iter().flat_map(LocalHalf::disks).any(|it| it == disk)
-        };
-        Disk::local().filter(is_hidden).try_for_each(|disk| udev::hide(&disk))?;
+        self.disks_to_hide(settled.identity.is_some())?.iter().try_for_each(udev::hide)?;
         self.local.iter().try_for_each(|local| self.devices.use_local(local))?;
         self.devices.use_head(self.head().as_ref())?;
         udev::show_the_rest()?;
@@ -171,6 +168,15 @@ impl Guard {
             MirrorDevices::freeze()?;
         }
         Ok(None)
+    }
+
+    fn disks_to_hide(&self, is_spare: bool) -> io::Result<Vec<Disk>> {
+        let foreign = match &self.local {
+            _ if !is_spare => vec![],
+            Some(local) => local.find_foreign_disks()?,
+            None => Disk::local().collect(),
+        };
+        Ok(self.local.iter().flat_map(LocalHalf::disks).cloned().chain(foreign).collect())
     }
 
     fn freshness(&mut self, local: Option<(&Disk, &DiskLabel)>) -> io::Result<Freshness> {
@@ -194,7 +200,7 @@ impl Guard {
         self.local = LocalHalf::choose(&self.devices.layout, before)?;
         self.mark(DiskContent::Filling, false)?;
         let Some(local) = &self.local else { return Ok(MirrorTable::Volume) };
-        local.record(&self.devices.layout, settled.identity.clone())?;
+        local.record(&self.devices.layout, settled.identity.clone(), None)?;
         label::zero(&local.system.node(), 0..METADATA)?;
         // Erase both superblocks: a previously used disk's superblock may count as newer than the volume's.
         local.system.forget_mirror()?;

@@ -68,7 +68,9 @@ pub(super) fn watch(
             }
             reserve(context, target, key, confirmed_after)
         }
-        (VolumeLocation::Shared(_), None) => Ok(Outcome::Volume(VolumeReading::NothingToRead)),
+        (VolumeLocation::Shared(_), None) | (VolumeLocation::Drbd(_), _) => {
+            Ok(Outcome::Volume(VolumeReading::NothingToRead))
+        }
     }
 }
 
@@ -95,6 +97,6 @@ pub(super) fn compare_addresses(
 ) -> Result<(), String> {
     match node.locations.ask(wanted, HolderRequest::Login).unwrap_or(recorded).volume {
         VolumeLocation::Rbd(image) => image.expect_fenceable(),
-        VolumeLocation::Shared(_) => Ok(()),
+        VolumeLocation::Shared(_) | VolumeLocation::Drbd(_) => Ok(()),
     }
 }

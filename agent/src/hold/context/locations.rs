@@ -1,4 +1,4 @@
-//! Where each volume is. The order says that of a shared volume; of a provider's volume the leader has to be asked.
+//! Where each volume is. The order says that of a shared or a DRBD volume; of a provider's volume the leader has to be asked.
 
 use crate::hold::client::{Client, LoginRequest};
 use crate::hold::storage::{StorageTarget, VolumeLocation};
@@ -37,6 +37,7 @@ impl Locations {
     pub(in crate::hold) fn known(&self, wanted: &ServiceMount) -> Option<StorageTarget> {
         let volume = match &wanted.source {
             VolumeSource::Shared(volume) => VolumeLocation::Shared(volume.clone()),
+            VolumeSource::Drbd(volume) => VolumeLocation::Drbd(volume.clone()),
             VolumeSource::Provider => self.answers().get(&wanted.volume())?.last_known.clone()?,
         };
         Some(StorageTarget { volume, chap: None, partition: wanted.mount.partition })
@@ -71,11 +72,13 @@ impl Locations {
         wanted: &ServiceMount,
         request: LoginRequest,
     ) -> Result<StorageTarget, String> {
-        let target = |volume, chap| StorageTarget { volume, chap, partition: wanted.mount.partition };
-        if let VolumeSource::Shared(volume) = &wanted.source {
-            return Ok(target(VolumeLocation::Shared(volume.clone()), None));
+        if wanted.source != VolumeSource::Provider
+            && let Some(target) = self.known(wanted)
+        {
+            return Ok(target);
         }
 
+        let target = |volume, chap| StorageTarget { volume, chap, partition: wanted.mount.partition };
         let newest = self.client.login(&wanted.volume(), request).and_then(|login| match login {
             StorageLogin::Iscsi(login) => {
                 let volume = SharedVolume { url: Some(login.address.parse()?), wwid: None };

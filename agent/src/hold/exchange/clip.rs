@@ -3,7 +3,7 @@
 use std::mem;
 use vocabulary::{
     DEPENDENCY_TESTS_MAX, DependencyResult, FAULTS_MAX, HolderStatus, Holding, LACKS_MAX, LIST_MAX,
-    PREPARED_MAX, ReservationResult, SENTENCE_MAX, ServiceState,
+    PREPARED_MAX, ReplicaReading, ReservationResult, SENTENCE_MAX, ServiceState,
 };
 
 /// During a configuration change, a node may have both the old and the new parts.
@@ -28,6 +28,13 @@ pub(super) fn clip(status: &mut HolderStatus) {
         match &mut report.result {
             DependencyResult::Fails(text) | DependencyResult::Unknown(text) => clip_text(text),
             DependencyResult::Works => {}
+        }
+    }
+
+    for report in &mut status.replicas {
+        match &mut report.reading {
+            ReplicaReading::Up(replica) => replica.fault.iter_mut().for_each(clip_text),
+            ReplicaReading::Unavailable(text) => clip_text(text),
         }
     }
 

@@ -105,7 +105,7 @@ impl ReadinessCheck {
         let logical = Vec::from_iter(on_volume.map(|it| &it.mount).filter(|it| it.lv.is_some()));
 
         let sharing = match (&wanted.source, wanted.reservation_key) {
-            (VolumeSource::Shared(_), None) => VolumeSharing::Open,
+            (VolumeSource::Shared(_), None) | (VolumeSource::Drbd(_), _) => VolumeSharing::Open,
             (VolumeSource::Shared(_), Some(_)) => VolumeSharing::Reserved,
             (VolumeSource::Provider, _) => VolumeSharing::Exclusive,
         };

@@ -2,6 +2,7 @@
 
 pub(super) mod claims;
 pub(super) mod direct_read;
+pub(super) mod drbd;
 pub(super) mod lvm;
 pub(super) mod partitions;
 pub(super) mod writers;

@@ -23,7 +23,7 @@ pub(crate) fn probe_portal(target: &StorageTarget) -> Option<Result<(), PortalEr
     let portal = match target.access().ok()? {
         VolumeAccess::Session(RemoteVolume { portal, .. }) | VolumeAccess::Nfs(portal, _) => portal,
         VolumeAccess::Rbd(image) => return Some(connect_to_any(image.monitors())),
-        VolumeAccess::Attached(_) => return None,
+        VolumeAccess::Attached(_) | VolumeAccess::Drbd(_) => return None,
     };
 
     Some(match portal.known_addresses() {

@@ -53,7 +53,8 @@ pub fn lacks(
         VolumeAccess::Session(RemoteVolume { transport: Transport::Iscsi, .. }) => iscsi::lacks(),
         VolumeAccess::Session(RemoteVolume { transport: Transport::NvmeTcp, .. }) => nvme::lacks(),
         VolumeAccess::Nfs(..) => nfs::lacks(),
-        VolumeAccess::Attached(_) => Vec::new(),
+        // The leader judges a DRBD volume by the readings of both its nodes.
+        VolumeAccess::Attached(_) | VolumeAccess::Drbd(_) => Vec::new(),
         VolumeAccess::Rbd(image) => image.lacks(),
     };
     if is_reserved {
@@ -86,7 +87,7 @@ pub fn lacks(
             }
         },
         VolumeAccess::Nfs(portal, _) => portal.expect_reachable().map_err(String::from),
-        VolumeAccess::Rbd(_) => Ok(()),
+        VolumeAccess::Rbd(_) | VolumeAccess::Drbd(_) => Ok(()),
         VolumeAccess::Attached(_) if may_be_refused => Ok(()),
         VolumeAccess::Attached(wwid) => expect_attached(target, wwid, is_reserved, &lvs),
     };
@@ -216,7 +217,7 @@ pub(crate) fn test_read(
         Ok(VolumeAccess::Attached(wwid)) => {
             Topology::recent().working_path(wwid).and_then(|path| target.usable(&path)).and_then(read)
         }
-        Ok(VolumeAccess::Nfs(..) | VolumeAccess::Rbd(_)) => {
+        Ok(VolumeAccess::Nfs(..) | VolumeAccess::Rbd(_) | VolumeAccess::Drbd(_)) => {
             Err(StorageError::Client("a spare has no device of this volume to read".to_owned()))
         }
         Err(error) => Err(error),

@@ -62,7 +62,7 @@ impl VolumePath {
         let (device, path_count) = match access {
             VolumeAccess::Session(remote) => (remote.disk()?, 1),
             VolumeAccess::Attached(wwid) => (topology.working_path(wwid)?, topology.paths(wwid).len()),
-            VolumeAccess::Nfs(..) | VolumeAccess::Rbd(_) => return Ok(None),
+            VolumeAccess::Nfs(..) | VolumeAccess::Rbd(_) | VolumeAccess::Drbd(_) => return Ok(None),
         };
         Ok(Some(VolumePath { is_multipath: path_count > 1 || device.map().is_some(), device }))
     }
@@ -73,7 +73,7 @@ impl VolumePath {
             VolumeAccess::Attached(wwid) => {
                 wait_for(|| Topology::fresh().working_path(wwid)?.usable(None)).map(drop)?;
             }
-            VolumeAccess::Nfs(..) | VolumeAccess::Rbd(_) => {}
+            VolumeAccess::Nfs(..) | VolumeAccess::Rbd(_) | VolumeAccess::Drbd(_) => {}
         }
         VolumePath::find(access, &Topology::fresh())
     }

@@ -8,12 +8,13 @@ use super::cache::Cache;
 use super::session::{RemoteVolume, StorageSession};
 use super::{StorageError, StorageTarget, VolumeAccess, iscsi, nvme};
 use crate::hold::system::mounts::device_of;
+use crate::node::drbd;
 use crate::node::file::{entries, number, text};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
-use vocabulary::Wwid;
+use vocabulary::{DrbdVolume, Wwid};
 
 /// Counts the kernel's events, among them each device that is added, changed or removed.
 const EVENT_COUNT: &str = "/sys/kernel/uevent_seqnum";
@@ -26,6 +27,7 @@ pub(super) struct Topology {
     sessions: OnceLock<Vec<StorageSession>>,
     /// The loop devices that lie over a block device, with that device's number.
     loops: OnceLock<Vec<(u64, PathBuf)>>,
+    drbd: OnceLock<Result<drbd::status::Status, String>>,
     devices: Cache<StorageTarget, Arc<[VolumeDevices]>>,
 }
 
@@ -36,6 +38,7 @@ impl Topology {
             disks: OnceLock::new(),
             sessions: OnceLock::new(),
             loops: OnceLock::new(),
+            drbd: OnceLock::new(),
             devices: Cache::new(),
         }
     }
@@ -73,6 +76,17 @@ impl Topology {
         self.sessions.get_or_init(|| iscsi::sessions(None).into_iter().chain(nvme::sessions(None)).collect())
     }
 
+    /// The volume's device, if its resource is primary here. A secondary's cannot even be opened.
+    pub(super) fn promoted_device(&self, volume: &DrbdVolume) -> Result<Option<BlockDevice>, StorageError> {
+        let status = self
+            .drbd
+            .get_or_init(drbd::status)
+            .as_ref()
+            .map_err(|error| StorageError::Client(error.clone()))?;
+        let is_primary = status.resource(&volume.resource).is_some_and(|it| it.is_primary);
+        Ok(if is_primary { block::drbd::device(status, volume) } else { None })
+    }
+
     /// A loop device that lies over the device with this number.
     pub(super) fn loop_over(&self, device: u64) -> Option<&Path> {
         let loops = self.loops.get_or_init(read_loops);
@@ -86,6 +100,8 @@ impl Topology {
             match access {
                 VolumeAccess::Session(remote) => paths.extend(self.session_paths(remote)),
                 VolumeAccess::Rbd(image) => paths.extend(image.devices()),
+                // A reading of the usage asks `promoted_device` first, and so reports its error.
+                VolumeAccess::Drbd(volume) => paths.extend(self.promoted_device(volume).unwrap_or_default()),
                 VolumeAccess::Attached(_) | VolumeAccess::Nfs(..) => {}
             }
 

@@ -1,4 +1,4 @@
-//! Finds out whether a volume is in use on this node, wherever it is mounted. Connects nothing and starts no program.
+//! Finds out whether a volume is in use on this node, wherever it is mounted. Connects nothing, and starts no program but `drbdsetup`.
 //!
 //! The watch for strays, a release's proof and the start of a file system check all rest on this reading.
 
@@ -18,6 +18,7 @@ use std::num::NonZeroU8;
 use std::path::PathBuf;
 use std::thread::sleep;
 use std::time::Duration;
+use vocabulary::{DrbdResource, DrbdVolume};
 
 /// The pauses between readings that find no user by name. udev's helpers claim a device for a moment, a child that another thread is
 /// starting briefly shares the holder's descriptors, and the kernel drops an NFS file system a moment after its unmount.
@@ -60,6 +61,8 @@ pub enum DeviceUse {
     Claimed {
         device: PathBuf,
     },
+    /// Nothing has it open, but DRBD lets no other node write meanwhile.
+    Promoted(DrbdResource),
 }
 
 impl fmt::Display for DeviceUse {
@@ -86,6 +89,9 @@ impl fmt::Display for DeviceUse {
             }
             DeviceUse::OpenForWriting { device, pid } => {
                 write!(f, "{} is open for writing in process {pid}; end that process", device.display())
+            }
+            DeviceUse::Promoted(resource) => {
+                write!(f, "DRBD resource {resource} is primary; run `drbdadm secondary {resource}`")
             }
             DeviceUse::Claimed { device } => {
                 let device = device.display();
@@ -149,6 +155,7 @@ pub fn usage(
             VolumeAccess::Session(_) | VolumeAccess::Attached(_) | VolumeAccess::Rbd(_) => {
                 read_devices(&topology.devices(target, &access), &topology, table)
             }
+            VolumeAccess::Drbd(volume) => return drbd_usage(target, volume, &topology),
         };
 
         match first {
@@ -159,6 +166,21 @@ pub fn usage(
         }
     };
     targets.iter().map(usage_of).collect()
+}
+
+/// A primary counts as in use. A mount or another user is named first, because it must end before a demotion.
+fn drbd_usage(
+    target: &StorageTarget,
+    volume: &DrbdVolume,
+    recent: &Topology,
+) -> Result<Option<DeviceUse>, StorageError> {
+    let is_secondary = |topology: &Topology| topology.promoted_device(volume).map(|it| it.is_none());
+    if is_secondary(recent) == Ok(true) || is_secondary(&Topology::fresh())? {
+        return Ok(None);
+    }
+
+    let user = read_target(target, &VolumeAccess::Drbd(volume), &Exports::default())?.other_user();
+    Ok(user.or_else(|| Some(DeviceUse::Promoted(volume.resource.clone()))))
 }
 
 /// For each target, a mount of its disk that the table shows. Opens no device, so it answers also while a disk does not.
@@ -257,6 +279,10 @@ fn read_target(
         VolumeAccess::Session(_) | VolumeAccess::Attached(_) | VolumeAccess::Rbd(_) => {
             read_and_name(&topology.devices(target, access), topology, table)
         }
+        VolumeAccess::Drbd(volume) => match topology.promoted_device(volume)? {
+            Some(_) => read_and_name(&topology.devices(target, access), topology, table),
+            None => Ok(Reading::Unused),
+        },
     })
 }
 

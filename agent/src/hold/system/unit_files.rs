@@ -144,7 +144,8 @@ fn with_unbound_mounts(
         binding = format!("BindsTo={0}\nAfter={0}\n", bound.join(" "));
     }
     if service.mounts.iter().any(|it| it.mount.path.is_link()) {
-        binding += &format!("After=network.target {STORAGE_UNITS}\n");
+        let drbd_units = String::from_iter(service.mounts.iter().map(drbd_units));
+        binding += &format!("After=network.target {STORAGE_UNITS}{drbd_units}\n");
     }
     for unit in units_and_check(service) {
         members(&*systemd::group(unit)?).for_each(|member| add(member, &binding));
@@ -160,6 +161,14 @@ fn with_unbound_mounts(
     Ok(files)
 }
 
+/// The units of drbd-utils that may have brought the volume up, each after a space. They can take it down only once it is unused.
+fn drbd_units(wanted: &ServiceMount) -> String {
+    match &wanted.source {
+        VolumeSource::Drbd(volume) => format!(" drbd.service drbd@{}.service", volume.resource),
+        VolumeSource::Shared(_) | VolumeSource::Provider => String::new(),
+    }
+}
+
 /// The text of a mount unit. `_netdev` and `After=` make a shutdown unmount the volume while the network and the storage's daemons are still
 /// up.
 fn mount_unit(run_dir: &Path, name: &str, wanted: &ServiceMount) -> String {
@@ -168,7 +177,7 @@ fn mount_unit(run_dir: &Path, name: &str, wanted: &ServiceMount) -> String {
     let mut file_system = mount.file_system.as_ref().map(|it| it.as_str());
     let url = match source {
         VolumeSource::Shared(volume) => volume.url.as_ref(),
-        VolumeSource::Provider => None,
+        VolumeSource::Drbd(_) | VolumeSource::Provider => None,
     };
     let what = match url {
         Some(VolumeUrl::Nfs { host, port, path }) => {
@@ -184,9 +193,10 @@ fn mount_unit(run_dir: &Path, name: &str, wanted: &ServiceMount) -> String {
     options.push("nosuid,nodev,_netdev".to_owned());
     format!(
         "{HEADER}[Unit]\nAssertPathExists={}\n\
-         After={STORAGE_UNITS}\n\
+         After={STORAGE_UNITS}{}\n\
          [Mount]\nWhat={what}\nWhere={}\nType={}\nOptions={}\nTimeoutSec=10min\n",
         permit_file(run_dir, name).display(),
+        drbd_units(wanted),
         mount.path,
         file_system.unwrap_or_default(),
         options.join(","),

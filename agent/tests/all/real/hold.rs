@@ -359,6 +359,7 @@ fn a_late_order_of_an_old_leader_is_ignored() {
     let count = rig.leader.report_count();
     let order = Some(hold(1, &db()));
     late.answer(Some(&HolderResponse {
+        replicas: vec![],
         index: LogIndex(0),
         tag: "old".into(),
         order,

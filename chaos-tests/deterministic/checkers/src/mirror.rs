@@ -89,6 +89,7 @@ impl MirrorChecker {
             {
                 let (least, what) = match rollback {
                     Rollback::Backup(_) => (0, "an instance is restored from a backup"),
+                    Rollback::Replica { .. } => continue,
                     Rollback::Disk(older) if older.snapshot.is_some() => {
                         (known.copied, "a node fails in mid-round")
                     }

@@ -27,7 +27,7 @@ kinds! {
 }
 
 impl Kind {
-    /// `None` for what only a leader proposes.
+    /// `None` for what only a leader proposes, and for the request of a DRBD handler, which the small worlds play.
     pub fn of(command: &Command) -> Option<Kind> {
         Some(match command {
             Command::Note { .. } => Kind::Note,
@@ -77,7 +77,7 @@ impl Kind {
             Command::Adopt { .. } => Kind::Adopt,
             Command::Retire { .. } => Kind::Retire,
             Command::Access(_) => Kind::Access,
-            Command::TookOver { .. } | Command::Lead { .. } => return None,
+            Command::TookOver { .. } | Command::Lead { .. } | Command::WriteAlone { .. } => return None,
         })
     }
 

@@ -12,8 +12,8 @@ use crate::util::text::printable;
 use vocabulary::*;
 
 impl DiskCopy {
-    /// Records the disk guard's check results. Orders a comparison if one of `windows` is open and no comparison has finished since it
-    /// opened.
+    /// Records the disk guard's check results. Orders a comparison after a restart, or if one of `windows` is open and no comparison
+    /// has finished since it opened.
     pub(super) fn record_checks(
         &mut self,
         report: &DiskReport,
@@ -21,9 +21,12 @@ impl DiskCopy {
         index: LogIndex,
         at: Wall,
     ) {
+        self.record_boot(report);
+
         let is_in_sync = self.stage == CopyStage::Whole && report.mirror == Mirror::InSync;
         let is_due = |open_for: Millis| self.verified.is_none_or(|last| at.since(last.at) > open_for);
-        let is_due = is_in_sync && windows.iter().filter_map(|window| window.open_for(at)).any(is_due);
+        let is_window_due = windows.iter().filter_map(|window| window.open_for(at)).any(is_due);
+        let is_due = is_in_sync && (self.is_uncompared || is_window_due);
         let scheduled =
             PendingVerification { order: VerifyOrder { id: index, repair: false }, percent: None };
         let checks = report.checks.as_ref();
@@ -38,13 +41,31 @@ impl DiskCopy {
         };
         let result = |differing| Some(VerificationResult { id: order.id, at, differing });
         match checks.map(|checks| checks.comparison.filter(|(id, _)| *id == order.id).map(|(_, it)| it)) {
-            None if is_in_sync => self.verified = result(None),
-            Some(Some(DiskComparison::Done { differing })) => self.verified = result(Some(differing)),
+            None if is_in_sync => (self.verified, self.is_uncompared) = (result(None), false),
+            Some(Some(DiskComparison::Done { differing })) => {
+                self.verified = result(Some(differing));
+
+                // The system has run from the local disk since its start, so where they differ, the copy is wrong.
+                let needs_repair = self.is_uncompared && differing > Bytes(0) && !order.repair;
+                let repair =
+                    PendingVerification { order: VerifyOrder { id: index, repair: true }, percent: None };
+                self.verifying = needs_repair.then_some(repair);
+                self.is_uncompared = needs_repair;
+            }
             Some(Some(DiskComparison::Running { percent })) => {
                 self.verifying = Some(PendingVerification { order, percent: Some(percent.min(100)) });
             }
             None | Some(None) => self.verifying = Some(PendingVerification { order, percent: None }),
         }
+    }
+
+    /// A copy needs no comparison after a restart if it is made anew, or if the local disk is filled from it.
+    fn record_boot(&mut self, report: &DiskReport) {
+        let Some(boot) = report.checks.as_ref().and_then(|it| it.boot) else { return };
+        let has_restarted = self.boot.replace(boot).is_some_and(|last| last != boot);
+        let starts_from_disk = !matches!(report.mirror, Mirror::Filling { .. });
+
+        self.is_uncompared |= has_restarted && self.was_whole && starts_from_disk;
     }
 
     /// Pushes the events for the changes made by [`DiskCopy::record_checks`].

@@ -179,6 +179,7 @@ impl InstanceRecord {
         if let Some(copy) = &mut self.copy {
             copy.reset_after_move(events);
         }
+        self.replications.values_mut().for_each(|it| it.swap_copies(decision, events));
 
         // A failover that began below cluster level 3 starts a stopped instance.
         if !decision.stays_stopped {

@@ -47,6 +47,7 @@ impl ClusterState {
             let what = || format!("provider/{}", provider.name);
             provider.kind.check().map_err(|why| Rejected::BadValue { what: what(), why })?;
             self.check_volumes_stay(provider, &documents.instances)?;
+            self.check_resources_stay(provider)?;
             let old = self.providers.insert(provider.name.clone(), provider.clone());
             push_event(
                 EventSubject::Provider(provider.name.clone()),
@@ -88,6 +89,7 @@ impl ClusterState {
         self.check_claims()?;
         self.check_members()?;
         self.check_services()?;
+        self.sync_replications(index);
         self.check_no_new_conflict(&known_conflicts)?;
         self.check_storage_addresses()?;
         self.check_leftovers(&documents.instances)?;
@@ -335,6 +337,7 @@ impl ClusterState {
             needs_revision: None,
             restart: None,
             dependencies: Default::default(),
+            replications: Default::default(),
         };
         record.renew_reservation_key(index);
         self.instances.insert(instance.name.clone(), record);

@@ -37,6 +37,11 @@ impl ClusterState {
         for record in self.instances.values_mut() {
             rename(&mut record.node);
             record.dependencies.rename_node(old, name);
+            record
+                .replications
+                .values_mut()
+                .flat_map(|it| &mut it.peer)
+                .for_each(|peer| rename(&mut peer.node));
             if record.instance.node == *old {
                 rename(&mut Arc::make_mut(&mut record.instance).node);
             }

@@ -5,10 +5,10 @@ use crate::apply::{instance_key, node_key};
 use crate::model::Rejected;
 use crate::state::{ClusterState, NodeRecord};
 use core::net::{IpAddr, SocketAddr};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use vocabulary::{
-    Instance, LIST_MAX, LevelRule, Milestone, Mount, Node, Provider, ProviderCapability, ProviderId,
-    ProviderKind, SharedVolume, Volume, VolumeUrl, check_service,
+    DrbdVolume, Instance, LIST_MAX, LevelRule, Milestone, Mount, Node, Provider, ProviderCapability,
+    ProviderId, ProviderKind, SharedVolume, Volume, VolumeId, VolumeUrl, check_service,
 };
 
 fn validate_address_order(instance: &Instance) -> Result<(), String> {
@@ -39,7 +39,18 @@ impl ClusterState {
                     .try_for_each(|place| claim(place, format!("volume {volume} of {name}")))?;
             }
         }
+        for (name, provider) in &self.providers {
+            for (volume, location) in provider.kind.drbd_volumes().into_iter().flatten() {
+                claim(format!("DRBD volume {location}"), format!("volume {volume} of {name}"))?;
+            }
+        }
         for (name, record) in &self.instances {
+            // A resource is promoted as a whole.
+            let drbd_volumes = record.instance.volumes.iter().filter_map(|it| self.drbd_volume(it));
+            for resource in BTreeSet::from_iter(drbd_volumes.map(|it| &it.resource)) {
+                claim(format!("DRBD resource {resource}"), instance_key(name))?;
+            }
+
             self.check_parts(&record.instance)
                 .map_err(|why| Rejected::BadValue { what: instance_key(name), why })?;
             for address in &record.instance.addresses {
@@ -70,6 +81,7 @@ impl ClusterState {
                 ));
             }
         }
+        self.check_drbd_volumes(instance)?;
         validate_checks(instance)?;
         validate_address_order(instance)?;
         if !instance.is_held() {
@@ -104,6 +116,45 @@ impl ClusterState {
                 return Err(format!(
                     "volume {name} cannot be mounted: nodes cannot connect to the volumes of {provider}; use another provider"
                 ));
+            }
+        }
+        Ok(())
+    }
+
+    fn check_drbd_volumes(&self, instance: &Instance) -> Result<(), String> {
+        for Volume { provider, volume } in &instance.volumes {
+            let Some(volumes) = self.providers.get(provider).and_then(|it| it.kind.drbd_volumes()) else {
+                continue;
+            };
+            if !volumes.contains_key(volume) {
+                return Err(format!(
+                    "provider {provider} has no volume {volume}; run `hactl provider add-volume {provider} {volume} --drbd RESOURCE`"
+                ));
+            }
+            if !instance.is_held() {
+                return Err(format!(
+                    "only a holder promotes DRBD volume {volume}; give the instance a mount, a unit or an address"
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Refuses to point the name of a promoted DRBD volume at another resource, for the same reason as `check_volumes_stay`.
+    pub(in crate::apply) fn check_resources_stay(&self, new: &Provider) -> Result<(), Rejected> {
+        let old = self.providers.get(&new.name).and_then(|old| old.kind.drbd_volumes());
+        let is_changed = |(name, old): &(&VolumeId, &DrbdVolume)| {
+            new.kind.drbd_volumes().and_then(|it| it.get(*name)) != Some(*old)
+        };
+
+        for (name, _) in old.into_iter().flatten().filter(is_changed) {
+            let volume = Volume { provider: new.name.clone(), volume: name.clone() };
+            if let Some(record) = self.nodes.values().find(|it| it.has_mounted(&volume)) {
+                let why = format!(
+                    "{} has its volume {name} mounted; keep the volume as it is, or shut its instance down first",
+                    record.node.name
+                );
+                return Err(Rejected::InUse { what: format!("provider/{}", new.name), why });
             }
         }
         Ok(())
@@ -161,13 +212,7 @@ impl ClusterState {
                 continue;
             }
             let volume = Volume { provider: new.name.clone(), volume: name.clone() };
-            let has_it = |record: &&NodeRecord| {
-                record
-                    .holding()
-                    .is_some_and(|it| it.reached >= Some(Milestone::Mounted) && it.volumes.contains(&volume))
-                    || record.leftovers.as_ref().is_some_and(|it| it.volumes.contains(&volume))
-            };
-            if let Some(record) = self.nodes.values().find(has_it) {
+            if let Some(record) = self.nodes.values().find(|it| it.has_mounted(&volume)) {
                 let user = self.instance_on(&record.node.name).map(|it| &it.instance.name);
                 let is_given_up = record.leftovers.as_ref().is_some_and(|it| it.volumes.contains(&volume))
                     || instances.iter().any(|it| Some(&it.name) == user && !it.volumes.contains(&volume));
@@ -188,6 +233,14 @@ impl ClusterState {
             }
         }
         Ok(())
+    }
+}
+
+impl NodeRecord {
+    fn has_mounted(&self, volume: &Volume) -> bool {
+        let holding = self.holding().filter(|it| it.reached >= Some(Milestone::Mounted));
+        holding.is_some_and(|it| it.volumes.contains(volume))
+            || self.leftovers.as_ref().is_some_and(|it| it.volumes.contains(volume))
     }
 }
 

@@ -7,7 +7,7 @@ use crate::apply::events::{Events, about_instance, about_node};
 use crate::apply::{instance_key, node_key, not_found, wrong_state};
 use crate::event::{EventKind, RestartFailure};
 use crate::model::{Actor, Rejected, Verdict};
-use crate::state::{ClusterState, NodeState, Order, Verification};
+use crate::state::{ClusterState, NodeState, Order, PeerCopy, PeerState, Verification};
 use vocabulary::*;
 
 /// More placements than any restore loses. Epochs are never used again, so one that a node makes up could leave none for other instances.
@@ -28,6 +28,7 @@ impl ClusterState {
         for request in Vec::from_iter(self.pending().into_iter().map(|(request, _)| request)) {
             self.withdraw(events, &request, &order)?;
         }
+        self.forget_replications(events.index);
         if self.level.has(LevelRule::UnverifiedEndsDrills) {
             self.end_drills(events, "the cluster's records may be out of date");
         }
@@ -82,6 +83,9 @@ impl ClusterState {
         if let Some(record) = self.known_instance_mut(name) {
             (record.node, record.epoch, record.evacuate) = (node.clone(), epoch, None);
             (record.pause, record.is_new) = (None, false);
+            for replication in record.replications.values_mut() {
+                replication.peer = Some(PeerCopy { node: old.clone(), state: PeerState::Unknown });
+            }
         }
         self.note_key_known(name);
         // If the new node reports holding the instance, that report is newer than whatever is recorded for the old node.

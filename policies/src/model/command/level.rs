@@ -12,7 +12,12 @@ impl Command {
             Command::Lead { step, .. } => step.required_level(),
             Command::Access(change) => change.required_level(),
             Command::SetPolicy { policy, .. } => policy.required_level(),
-            Command::Restart { .. } | Command::Cordon { reason: Some(_), .. } => Level::INSPECTIONS,
+            Command::Restart { .. }
+            | Command::WriteAlone { .. }
+            | Command::Cordon { reason: Some(_), .. } => Level::INSPECTIONS,
+            Command::Disk { report, .. } if report.checks.as_ref().is_some_and(|it| it.boot.is_some()) => {
+                Level::INSPECTIONS
+            }
             Command::Disk { report, .. } if report.checks.is_some() => Level::SERVICES,
             Command::Stop { .. }
             | Command::VerifyDisk { .. }

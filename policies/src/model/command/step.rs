@@ -100,6 +100,11 @@ pub enum Step {
         node: NodeId,
         answers: bool,
     },
+    /// The node sends heartbeats that are not its disk guard's, so its mirror copy in this version lacks what it writes.
+    Unguarded {
+        node: NodeId,
+        version: LogIndex,
+    },
     /// The plan needs an operator, or no longer does (`None`).
     #[serde(rename = "stick")]
     MarkStuck {

@@ -101,9 +101,10 @@ impl FenceRequirements {
     }
 }
 
-/// True if every node can reach the volume, so that it is neither revoked nor attached.
+/// True if the nodes reach the volume without the members, so that it is neither revoked nor attached.
 pub(crate) fn is_shared(providers: &Providers, volume: &Volume) -> bool {
-    providers.get(&volume.provider).is_some_and(|provider| provider.kind.shared_volumes().is_some())
+    let kind = providers.get(&volume.provider).map(|provider| &provider.kind);
+    kind.is_some_and(|kind| kind.shared_volumes().is_some() || kind.drbd_volumes().is_some())
 }
 
 /// The instance's addresses that no port of its networks carries, so that closing ports does not take them away.

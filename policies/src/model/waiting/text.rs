@@ -1,6 +1,6 @@
 //! The words for each reason. The alternate form, `{:#}`, leaves out the advice.
 
-use super::{RETURN_TIME, Waiting};
+use super::{RETURN_TIME, Waiting, writes_after};
 use crate::model::waiting::write_would_abstain;
 use crate::policy::After;
 use crate::policy::window::{minute, second};
@@ -166,7 +166,7 @@ impl fmt::Display for Waiting {
                     f,
                     "the mirror copy of its local disk is behind: a spare would lose what was written after {as_of}"
                 )?;
-                advise(f, format_args!("; to accept that, run `hactl failover approve {instance}`"))
+                advise_approval(f, instance)
             }
             Waiting::UnprotectedMounts { instance, mounts } => {
                 write!(
@@ -174,7 +174,30 @@ impl fmt::Display for Waiting {
                     "a spare would lack data of {}, which the mirror does not cover",
                     mounts.join(", ")
                 )?;
-                advise(f, format_args!("; to accept that, run `hactl failover approve {instance}`"))
+                advise_approval(f, instance)
+            }
+            Waiting::CopyUncompared { instance, percent } => {
+                write!(
+                    f,
+                    "its local disk has not been compared with the mirror copy since the node's start"
+                )?;
+                percent.map_or(Ok(()), |percent| write!(f, " ({percent} % done)"))?;
+                write!(f, ", so a spare may lack what a rescue system wrote")?;
+                advise_approval(f, instance)
+            }
+            Waiting::CopyDiffers { instance, size } => {
+                write!(
+                    f,
+                    "the mirror copy differs from its local disk in up to {size}, so a spare may get damaged data"
+                )?;
+                advise_approval(f, instance)
+            }
+            Waiting::NoReplica { volume, why } => {
+                write!(f, "volume {volume} has no second copy to start from: {why}")
+            }
+            Waiting::ReplicaBehind { instance, volume, node, as_of, why } => {
+                write!(f, "the copy of volume {volume} on {node} may lack {}: {why}", writes_after(*as_of))?;
+                advise_approval(f, instance)
             }
             Waiting::NoFittingSpare { missing } if missing.is_empty() => write!(f, "no spare left"),
             Waiting::NoFittingSpare { missing } => {
@@ -358,4 +381,8 @@ impl fmt::Display for Waiting {
             }
         }
     }
+}
+
+fn advise_approval(f: &mut fmt::Formatter<'_>, instance: &InstanceId) -> fmt::Result {
+    advise(f, format_args!("; to accept that, run `hactl failover approve {instance}`"))
 }

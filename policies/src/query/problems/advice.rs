@@ -257,6 +257,14 @@ impl ProblemContext<'_> {
             Waiting::UnprotectedMounts { .. } => {
                 format!("on {home}, run `ha-agent disk enable --dry-run`; it says what to correct")
             }
+            Waiting::CopyUncompared { .. } => "wait; the comparison ends by itself".to_owned(),
+            Waiting::CopyDiffers { .. } => {
+                format!("hactl instance verify-disk {name} --repair --reason TEXT")
+            }
+            Waiting::NoReplica { .. } | Waiting::ReplicaBehind { .. } => {
+                "see `drbdadm status` on both nodes; docs/devices/drbd.md has the settings, and what follows each fault"
+                    .to_owned()
+            }
             Waiting::HeldElsewhere { node, .. } | Waiting::WouldPowerOff { node, .. } => holder_journal(node),
             Waiting::Strays { node, .. } => format!("end that use on {node}"),
             Waiting::Shadow { .. } => format!("change the mode; see hactl policy get {}", record.policy),

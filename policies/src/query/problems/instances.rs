@@ -18,6 +18,7 @@ impl ProblemContext<'_> {
                 all.extend(self.backing_up(record));
             }
             all.extend(disk_copy(record, home));
+            all.extend(self.split_brain(record).or_else(|| self.own_replica(record)));
             all.extend(self.service_warnings(record));
         }
         let warning = |code, name: &InstanceId, text| {
@@ -119,6 +120,28 @@ impl ProblemContext<'_> {
             None => problem(ProblemCode::Stopped, Severity::Info, format!("stopped by {by}: {reason}"))
                 .next(Advice::new(Remedy::Start(record.instance.name.clone()))),
         })
+    }
+
+    fn split_brain(&self, record: &InstanceRecord) -> Option<Problem> {
+        let (replication, peer) = self.state.split_brain(record)?;
+        let (home, resource) = (&record.node, &replication.location.resource);
+
+        let text = format!(
+            "DRBD resource {resource} has a split brain: {home} and {peer} each have writes that the other lacks"
+        );
+        let next = format!(
+            "save what you need from the copy on {peer}; to discard it, run there `drbdadm disconnect {resource}` and \
+             `drbdadm connect --discard-my-data {resource}`, then on {home} `drbdadm adjust {resource}`"
+        );
+        Some(about(record, ProblemCode::SplitBrain, Severity::Critical, text).next(Advice::manual(next)))
+    }
+
+    fn own_replica(&self, record: &InstanceRecord) -> Option<Problem> {
+        let (volume, why) = self.state.own_replica_trouble(record)?;
+
+        let text = format!("its DRBD volume {volume}: {why}");
+        let next = Advice::manual(format!("see `drbdadm status` on {}", record.node));
+        Some(about(record, ProblemCode::DiskCopyFault, Severity::Warning, text).next(next))
     }
 
     fn backing_up(&self, record: &InstanceRecord) -> Option<Problem> {

@@ -124,9 +124,13 @@ fn closed_by(reason: &Waiting) -> Option<GateName> {
         Waiting::FencesPer10Min { .. } => GateName::FencesPer10Min,
         Waiting::HeldElsewhere { .. } | Waiting::Strays { .. } => GateName::PartsFree,
         Waiting::FirstHeartbeat { .. } => GateName::Starting,
-        Waiting::NoDiskCopy { .. } | Waiting::DiskBehind { .. } | Waiting::UnprotectedMounts { .. } => {
-            GateName::Disk
-        }
+        Waiting::NoDiskCopy { .. }
+        | Waiting::DiskBehind { .. }
+        | Waiting::UnprotectedMounts { .. }
+        | Waiting::CopyUncompared { .. }
+        | Waiting::CopyDiffers { .. }
+        | Waiting::NoReplica { .. }
+        | Waiting::ReplicaBehind { .. } => GateName::Disk,
         Waiting::WouldPowerOff { .. } | Waiting::CannotFinish { .. } | Waiting::ServiceStarting { .. } => {
             GateName::Finish
         }

@@ -7,7 +7,7 @@ use vocabulary::{NodeId, Obstacle, Owners};
 
 /// Why a node cannot run an instance that [needs a newer holder](vocabulary::Instance::needs_newer_holder).
 pub(crate) const OLD_HOLDER: &str =
-    "its ha-agent is too old for LVM, volumes without a mount and `addresses_after`; upgrade it";
+    "its ha-agent is too old for DRBD, LVM, volumes without a mount and `addresses_after`; upgrade it";
 
 impl NodeRecord {
     /// Why the holder process cannot inspect its node, if it has said so.

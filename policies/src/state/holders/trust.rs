@@ -82,6 +82,7 @@ impl ClusterState {
         status.strays.retain(|name, _| self.is_trusted_with_name(node, name));
         status.prepared.retain(|name, _| self.is_trusted_with_name(node, name));
         status.tested.retain(|it| self.is_trusted_with_name(node, &it.instance));
+        status.replicas.retain(|it| self.is_trusted_with_name(node, &it.instance));
     }
 
     /// A name that no instance has may be given to any project's.

@@ -91,10 +91,10 @@ impl ClusterState {
         Ok(Some((older, self.rounds(record).zip(failed).is_some_and(is_within))))
     }
 
-    /// Why the instance would not recover automatically if its node failed now.
+    /// Why the instance's data would keep it from recovering automatically if its node failed now.
     pub fn disk_obstacle(&self, record: &InstanceRecord, now: Wall) -> Option<Waiting> {
         match self.fallback(record, Some(now)) {
-            Ok(None | Some((_, true))) => unprotected(record),
+            Ok(None | Some((_, true))) => self.copy_defect(record).or_else(|| self.replica_obstacle(record)),
             Ok(Some((older, false))) => Some(behind(record, older)),
             Err(why) => Some(why),
         }
@@ -102,6 +102,10 @@ impl ClusterState {
 
     /// The data that would be lost if a move of the instance began now.
     pub(crate) fn rollback(&self, record: &InstanceRecord) -> Result<Option<Rollback>, Waiting> {
+        if !record.replications.is_empty() {
+            return self.replica_rollback(record);
+        }
+
         let instance = &record.instance;
         // Keep the rollback of the running failover: if its spare is abandoned, that spare may not have received the restored volumes.
         if let Some(plan) = self.plan_of_instance(&instance.name).filter(|plan| plan.phase == Phase::Moving) {
@@ -115,20 +119,60 @@ impl ClusterState {
         let fallback = self.fallback(record, failed)?;
         let loss = match fallback {
             Some((older, false)) => Some(behind(record, older)),
-            None | Some((_, true)) => unprotected(record),
+            None | Some((_, true)) => self.copy_defect(record),
         };
         let unapproved = loss.filter(|_| from.is_none_or(|from| from.approved.is_none()));
         unapproved.map_or_else(|| Ok(fallback.map(|(older, _)| Rollback::Disk(older))), Err)
+    }
+
+    /// What a copy may lack although it is recent enough.
+    pub(crate) fn copy_defect(&self, record: &InstanceRecord) -> Option<Waiting> {
+        let (copy, instance) = (record.copy.as_ref()?, record.instance.name.clone());
+        if !copy.unprotected.is_empty() {
+            return Some(Waiting::UnprotectedMounts { instance, mounts: copy.unprotected.clone() });
+        }
+        if !self.level.has(LevelRule::CopyEvidence) {
+            return None;
+        }
+
+        if copy.is_uncompared {
+            return Some(Waiting::CopyUncompared {
+                instance,
+                percent: copy.verifying.and_then(|it| it.percent),
+            });
+        }
+        copy.differing().map(|size| Waiting::CopyDiffers { instance, size })
+    }
+
+    /// The version of the node's mirror copy, if heartbeats in these epochs show that the node writes without its guard.
+    ///
+    /// The guard marks its heartbeats with the instance's epoch. The system's own agent sends 0, and a standby image uses no disk.
+    pub(crate) fn unguarded_copy(
+        &self,
+        node: &NodeId,
+        epochs: impl Iterator<Item = Epoch>,
+    ) -> Option<LogIndex> {
+        let record = self.instance_with_guard(node).filter(|_| self.level.has(LevelRule::CopyEvidence))?;
+        let copy = record.copy.as_ref().filter(|copy| !copy.is_void() || self.loss_max(record).is_none())?;
+
+        // Whatever system runs from that disk, it is not the instance.
+        if copy.fills_local_disk() {
+            return None;
+        }
+
+        let epochs = Vec::from_iter(epochs.filter(|it| *it != Epoch::STANDBY));
+        (!epochs.is_empty() && !epochs.contains(&record.epoch)).then_some(copy.version)
+    }
+
+    /// The node's instance, unless the state of its copy must not change now.
+    pub(crate) fn instance_with_guard(&self, node: &NodeId) -> Option<&InstanceRecord> {
+        let record = self.served_by(self.nodes.get(node)?)?;
+        (self.unverified().is_none() && self.plan_of_node(node).is_none()).then_some(record)
     }
 }
 
 fn behind(record: &InstanceRecord, older: RecoveryPoint) -> Waiting {
     Waiting::DiskBehind { instance: record.instance.name.clone(), as_of: older.as_of }
-}
-
-fn unprotected(record: &InstanceRecord) -> Option<Waiting> {
-    let mounts = record.copy.as_ref().map(|copy| copy.unprotected.clone()).filter(|it| !it.is_empty())?;
-    Some(Waiting::UnprotectedMounts { instance: record.instance.name.clone(), mounts })
 }
 
 /// The copy of an instance's local disk (`disk_copy.rs`).
@@ -150,16 +194,32 @@ pub struct DiskCopy {
     pub percent: Option<u8>,
     /// A fault, reported by the disk guard, that an operator must fix.
     pub trouble: Option<String>,
-    /// Mount points whose data a spare would not have.
+    /// Mount points and disks whose data a spare would not have.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unprotected: Vec<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub verifying: Option<PendingVerification>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub verified: Option<VerificationResult>,
+    /// The start of the system in which the disk guard has last reported.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub boot: Option<BootId>,
+    /// The node has restarted since the last comparison. A system without the guard may have run in between, and told nobody.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_uncompared: bool,
 }
 
 impl DiskCopy {
+    /// True if all of the disk must be copied before the volume is whole.
+    pub(crate) fn is_void(&self) -> bool {
+        !self.was_whole && self.stage == CopyStage::Apart
+    }
+
+    /// True from a move until the new node's disk is complete. Meanwhile the volume holds the only data.
+    fn fills_local_disk(&self) -> bool {
+        self.stage == CopyStage::Whole && self.percent.is_some()
+    }
+
     /// True if the volume's content is a state that the local disk had at some time.
     pub(crate) fn is_consistent(&self) -> bool {
         self.stage == CopyStage::Whole || self.older.is_some_and(|older| older.snapshot.is_none())
@@ -174,11 +234,14 @@ impl DiskCopy {
 impl fmt::Display for DiskCopy {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match (self.stage, self.older) {
-            (CopyStage::Whole, _) if self.percent.is_some() => {
+            (CopyStage::Whole, _) if self.fills_local_disk() => {
                 write!(f, "in sync; the local disk is being filled from it")
             }
             (CopyStage::Whole, _) if self.differing().is_some() => {
                 write!(f, "in use, but differs from the disk")
+            }
+            (CopyStage::Whole, _) if self.is_uncompared => {
+                write!(f, "in use, but not compared since the node's start")
             }
             (CopyStage::Whole, _) => write!(f, "in sync"),
             (CopyStage::Apart, Some(older)) => write!(f, "behind since {}", second(older.as_of)),

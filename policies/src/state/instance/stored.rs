@@ -1,10 +1,11 @@
 //! Reads an instance's record from a snapshot of any release.
 
 use super::{Evacuation, InstanceRecord};
-use crate::state::{Backup, DependencyRecord, DiskCopy, Order, Reservations};
+use crate::state::{Backup, DependencyRecord, DiskCopy, Order, Replication, Reservations};
 use serde::Deserialize;
+use std::collections::BTreeMap;
 use std::sync::Arc;
-use vocabulary::{Epoch, Instance, LogIndex, NodeId, PolicyId, Restart};
+use vocabulary::{Epoch, Instance, LogIndex, NodeId, PolicyId, Restart, VolumeId};
 
 /// The stored form of [`InstanceRecord`]. Snapshots that predate policy selection have no `policy`.
 #[derive(Deserialize)]
@@ -33,6 +34,8 @@ pub(super) struct StoredInstance {
     restart: Option<Restart>,
     #[serde(default)]
     dependencies: DependencyRecord,
+    #[serde(default)]
+    replications: BTreeMap<VolumeId, Replication>,
 }
 
 impl From<StoredInstance> for InstanceRecord {
@@ -52,6 +55,7 @@ impl From<StoredInstance> for InstanceRecord {
             needs_revision,
             restart,
             dependencies,
+            replications,
         } = stored;
         let policy = policy.or_else(|| instance.policy.clone()).unwrap_or_default();
         InstanceRecord {
@@ -69,6 +73,7 @@ impl From<StoredInstance> for InstanceRecord {
             needs_revision,
             restart,
             dependencies,
+            replications,
         }
     }
 }

@@ -35,6 +35,7 @@ impl fmt::Display for OldDisk {
         match &self.rollback {
             None => write!(f, "of {instance}, which lost none of its data"),
             Some(Rollback::Backup(backup)) => write!(f, "has what {instance} wrote after backup {backup}"),
+            Some(Rollback::Replica { .. }) => write!(f, "may have writes that {instance} lost"),
             Some(Rollback::Disk(older)) => {
                 write!(f, "has what {instance} wrote after {}", second(older.as_of))
             }

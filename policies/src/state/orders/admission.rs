@@ -188,6 +188,7 @@ impl ClusterState {
             | Command::Access(_)
             | Command::Retire { .. }
             | Command::Disk { .. }
+            | Command::WriteAlone { .. }
             | Command::Webhook(_)
             | Command::TookOver { .. }
             | Command::Lead { .. } => return None,

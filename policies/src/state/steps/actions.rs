@@ -83,7 +83,7 @@ pub(super) fn restore(state: &ClusterState, plan: &Plan) -> Vec<Action> {
         Action::Restore { node: node.clone(), provider, volume, name }
     };
     match &plan.decision.rollback {
-        None => vec![],
+        None | Some(Rollback::Replica { .. }) => vec![],
         Some(Rollback::Backup(backup)) => record
             .instance
             .all_volumes()

@@ -3,6 +3,7 @@
 //! In a large cluster it pauses as `supervisor/src/execute/holders.rs` tells it to, and follows its last order meanwhile.
 
 use super::World;
+use super::replica::EmulatedReplica;
 use ::holder::{Action as HolderAction, ActionError, ActionResult, Outcome as HolderOutcome, VolumeReading};
 use emulated_node::{Fault, Surroundings, UnitState};
 use engine_world::HolderLink;
@@ -39,7 +40,8 @@ const MACHINE_FAULTS: [(&str, Fault); 17] = [
     ("finds its writes hanging", Fault::WritesHang),
 ];
 
-const STORAGE_FAULTS: [(&str, StorageFault); 3] = [
+const STORAGE_FAULTS: [(&str, StorageFault); 4] = [
+    ("cannot promote", StorageFault::NoPromotion),
     ("cannot mount", StorageFault::NoFileSystem),
     ("cannot reach the array", StorageFault::Unreachable),
     ("proves no reservation", StorageFault::NoProof),
@@ -47,6 +49,7 @@ const STORAGE_FAULTS: [(&str, StorageFault); 3] = [
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum StorageFault {
+    NoPromotion,
     NoFileSystem,
     Unreachable,
     NoProof,
@@ -70,6 +73,9 @@ impl Surroundings for Storage {
 
     fn intercept(&mut self, action: &HolderAction<Volume>) -> Option<ActionResult<Volume>> {
         match action {
+            HolderAction::Connect { .. } if self.faults.contains(&StorageFault::NoPromotion) => {
+                Some(Err(ActionError::Node("DRBD refuses the promotion".to_owned())))
+            }
             HolderAction::Mount { .. } if self.faults.contains(&StorageFault::NoFileSystem) => {
                 Some(Err(ActionError::Volume("no file system".to_owned())))
             }
@@ -110,6 +116,7 @@ struct Exchange {
 pub(super) struct Holder {
     link: HolderLink,
     storage: Storage,
+    replica: EmulatedReplica,
     exchange: Exchange,
     next_round: Millis,
     is_stopped: bool,
@@ -127,6 +134,7 @@ impl Holder {
         Holder {
             link: HolderLink::new(number, BootId(number.into()), Millis(0)),
             storage: Storage::default(),
+            replica: EmulatedReplica::default(),
             exchange: Exchange::default(),
             next_round: Millis(0),
             is_stopped: false,
@@ -142,6 +150,7 @@ impl Holder {
             ["restarts"] => self.restart(now),
             ["recovers"] => self.recover(now),
             ["polls"] => self.exchange.poll_at = 0,
+            ["replica", "is", state @ ..] => self.replica.script(state)?,
             ["is", "old"] => self.is_old = true,
             ["lies", "about", instance] => {
                 self.lies_about = Some(instance.parse().map_err(|it: BadName| it.to_string())?);
@@ -226,6 +235,10 @@ impl Holder {
             status.reservations = reservations.iter().map(|it| self.storage.carry_out(it)).collect();
         }
 
+        let is_primary =
+            status.holding.is_some() && !self.storage.faults.contains(&StorageFault::NoPromotion);
+        status.replicas = self.replica.reports(is_primary);
+
         if self.is_old {
             (status.inspected, status.tested, status.signed) = (None, vec![], None);
             status.holding = status.holding.map(|it| Holding { obstacle: None, faults: vec![], ..it });
@@ -264,6 +277,7 @@ impl Holder {
         let (order, watch) = state.answer_holder(node, &self.report(now));
         let is_same_order = self.link.order() == Some(&order);
         self.link.hear((order, watch), Millis(now));
+        self.replica.watches = state.replica_watches(node);
         self.exchange.seen = state.applied;
         self.run(Millis(now));
 
@@ -333,6 +347,12 @@ pub(super) fn san() -> Result<Provider, String> {
         volume("web")
     ))
     .map_err(|it| it.to_string())
+}
+
+/// Has the volume of the instance `db`, in the resource `db`.
+pub(super) fn drbd() -> Result<Provider, String> {
+    toml::from_str("name = 'drbd'\nkind = 'drbd'\nvolumes.vol-db.resource = 'db'")
+        .map_err(|it| it.to_string())
 }
 
 /// Storage that fences by blocklist.

@@ -4,6 +4,7 @@
 
 mod holder;
 mod machine;
+mod replica;
 mod script;
 
 use engine_world::{Cluster, Entry, OUTLETS_READ, Submission};

@@ -12,6 +12,7 @@ use crate::base::http_url::HttpUrl;
 use crate::base::level::Level;
 use crate::base::primitives::*;
 use crate::inventory::agent::AgentSwitch;
+use crate::inventory::drbd_volume::DrbdVolume;
 use crate::inventory::image::Image;
 use crate::inventory::shared_volume::SharedVolume;
 use crate::schema_as;
@@ -86,6 +87,10 @@ pub enum ProviderKind {
         volumes: BTreeMap<VolumeId, SharedVolume>,
         /// The node that has a SCSI volume holds a persistent reservation on it.
         reservations: bool,
+    },
+    /// Volumes that DRBD replicates between two nodes' own disks (`docs/devices/drbd.md`).
+    Drbd {
+        volumes: BTreeMap<VolumeId, DrbdVolume>,
     },
     /// An OpenStack cloud (`docs/openstack.md`).
     Openstack {
@@ -185,6 +190,13 @@ impl CloudAccess {
     }
 }
 
+fn check_volume_count(count: usize) -> Result<(), String> {
+    if count > IMAGES_MAX {
+        return Err(format!("more than {IMAGES_MAX} volumes; describe another provider"));
+    }
+    Ok(())
+}
+
 fn is_long(text: &str) -> bool {
     text.len() > TEXT_MAX
 }
@@ -269,6 +281,7 @@ impl ProviderKind {
             ProviderKind::Exec { .. } => "exec",
             ProviderKind::Iscsi { .. } => "iscsi",
             ProviderKind::Shared { .. } => "shared",
+            ProviderKind::Drbd { .. } => "drbd",
             ProviderKind::Openstack { .. } => "openstack",
             ProviderKind::Generic(generic) => &generic.kind,
         }
@@ -280,6 +293,7 @@ impl ProviderKind {
             ProviderKind::Generic(it) if it.kind == "netconf" && it.settings.contains_key("try_edits") => {
                 Level::INSPECTIONS
             }
+            ProviderKind::Drbd { .. } => Level::INSPECTIONS,
             ProviderKind::Shared { .. } | ProviderKind::Generic(_) => Level::SERVICES,
             ProviderKind::Agent(_) => Level::PROOFS,
             ProviderKind::Openstack { trust, .. } if !trust.is_empty() => Level::PROOFS,
@@ -307,12 +321,13 @@ impl ProviderKind {
         match self {
             ProviderKind::Rack { .. } | ProviderKind::Generic(_) => Ok(()),
             ProviderKind::Agent(switch) => switch.check(),
-            ProviderKind::Shared { volumes, .. } if volumes.len() > IMAGES_MAX => {
-                Err(format!("more than {IMAGES_MAX} volumes; describe another provider"))
+            ProviderKind::Drbd { volumes } => check_volume_count(volumes.len()),
+            ProviderKind::Shared { volumes, .. } => {
+                check_volume_count(volumes.len())?;
+                volumes.iter().try_for_each(|(name, volume)| {
+                    volume.check().map_err(|reason| format!("volume {name}: {reason}"))
+                })
             }
-            ProviderKind::Shared { volumes, .. } => volumes.iter().try_for_each(|(name, volume)| {
-                volume.check().map_err(|reason| format!("volume {name}: {reason}"))
-            }),
             ProviderKind::Boot { urls, images } => {
                 if !(1..=LIST_MAX).contains(&urls.len()) {
                     return Err(format!("urls must list 1 to {LIST_MAX} members' boot services"));
@@ -373,6 +388,11 @@ impl ProviderKind {
     /// The provider's volumes, if every node can reach them. The members then neither revoke nor attach them.
     pub fn shared_volumes(&self) -> Option<&BTreeMap<VolumeId, SharedVolume>> {
         if let ProviderKind::Shared { volumes, .. } = self { Some(volumes) } else { None }
+    }
+
+    /// The provider's volumes, if DRBD replicates them. The members neither revoke nor attach these either.
+    pub fn drbd_volumes(&self) -> Option<&BTreeMap<VolumeId, DrbdVolume>> {
+        if let ProviderKind::Drbd { volumes } = self { Some(volumes) } else { None }
     }
 
     /// The volume's location, if the node that has it holds a persistent reservation on it.

@@ -1,7 +1,7 @@
 //! Messages between a node's disk guard and the leader about the copy of an instance's local disk (`docs/local-disks.md`).
 
 use crate::base::capability::Bytes;
-use crate::base::primitives::{Epoch, InstanceId, LogIndex, VolumeId};
+use crate::base::primitives::{BootId, Epoch, InstanceId, LogIndex, VolumeId};
 use core::net::IpAddr;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -65,10 +65,13 @@ pub struct DiskReport {
 /// The disk guard's measurements of how complete the copy is.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DiskChecks {
-    /// Mount points whose data the mirror lacks; `None` while the system is starting.
+    /// Mount points and disks whose data the mirror lacks; `None` while the system is starting.
     pub unprotected: Option<Vec<String>>,
     /// The result of the [`VerifyOrder`] with this id.
     pub comparison: Option<(LogIndex, DiskComparison)>,
+    /// The start of the system that the guard belongs to. Absent from guards of release 0.3, and below cluster level 4.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub boot: Option<BootId>,
 }
 
 /// An order to compare the local disk with its copy.

@@ -5,6 +5,8 @@
 
 use crate::base::primitives::*;
 use crate::inventory::Volume;
+use crate::inventory::drbd_volume::DrbdVolume;
+use crate::inventory::provider::ProviderKind;
 use crate::inventory::service::{Address, Mount, UnitName};
 use crate::inventory::service_check::ServiceChecks;
 use crate::inventory::shared_volume::{SharedVolume, Wwid};
@@ -12,6 +14,7 @@ use crate::message::dependency::{
     DEPENDENCY_TESTS_MAX, Dependency, DependencyFault, DependencyReport, FAULTS_MAX, FaultLimits,
 };
 use crate::message::disk::VolumeLogin;
+use crate::message::replica::{REPLICAS_MAX, ReplicaReport, ReplicaWatch, WriteAloneRequest};
 use crate::message::reservation::{ReservationReport, ReservationTask};
 use crate::message::service_part::PartStatus;
 use crate::message::signed_assignment::SignedAssignment;
@@ -48,6 +51,8 @@ pub enum HolderRequest {
     Login(Volume),
     /// Like `Login`, when the holder is about to connect. Refused while another machine is seen to use the volume.
     Connect(Volume),
+    /// From DRBD's `fence-peer` handler. The response is a [`WriteAloneResponse`](crate::WriteAloneResponse).
+    WriteAlone(WriteAloneRequest),
 }
 
 pub type LoginResponse = Result<StorageLogin, String>;
@@ -97,6 +102,9 @@ pub struct HolderResponse {
     /// Sent whenever `order` is, and covered by `tag`. `None` from members below [`Level::INSPECTIONS`](crate::Level::INSPECTIONS).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub watch: Option<WatchList>,
+    /// Likewise. The holder reports on each in [`HolderStatus::replicas`], whatever its order.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub replicas: Vec<ReplicaWatch>,
 }
 
 /// The services that a holder looks for on its node in every round, whatever its order. It reports what it finds of those that it does not
@@ -261,8 +269,19 @@ impl ServiceMount {
 #[serde(rename_all = "snake_case")]
 pub enum VolumeSource {
     Shared(SharedVolume),
+    /// The holder promotes the resource in place of connecting, and demotes it in place of disconnecting.
+    Drbd(DrbdVolume),
     /// The holder requests the volume's location with [`HolderRequest::Login`]. The storage admits only the node that has the instance.
     Provider,
+}
+
+impl VolumeSource {
+    /// How a holder finds this volume of the provider.
+    pub fn of(provider: &ProviderKind, name: &VolumeId) -> VolumeSource {
+        let shared = provider.shared_volumes().and_then(|it| it.get(name)).cloned().map(VolumeSource::Shared);
+        let drbd = || provider.drbd_volumes()?.get(name).cloned().map(VolumeSource::Drbd);
+        shared.or_else(drbd).unwrap_or(VolumeSource::Provider)
+    }
 }
 
 /// The users and groups that run a service or own its files, with their ids.
@@ -325,6 +344,9 @@ pub struct HolderStatus {
     /// The newest results of the current order's [`DependencyTest`]s.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub tested: Vec<DependencyReport>,
+    /// The newest readings of the response's [`ReplicaWatch`]es.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub replicas: Vec<ReplicaReport>,
     /// What is in use on the node of instances that it does not hold. A part stays listed until an inspection shows it absent.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub strays: BTreeMap<InstanceId, Strays>,
@@ -510,6 +532,7 @@ impl HolderStatus {
             (self.prepared.len(), PREPARED_MAX),
             (self.strays.len(), PREPARED_MAX),
             (self.reservations.len(), LIST_MAX),
+            (self.replicas.len(), REPLICAS_MAX),
             (self.tested.len(), DEPENDENCY_TESTS_MAX * FAULTS_MAX),
         ];
         lengths.extend(self.sentence_lists().map(|it| (it.len(), LACKS_MAX)));
@@ -539,7 +562,9 @@ impl HolderStatus {
         let listed = self.sentence_lists().flatten().chain(&self.stale).map(String::as_str);
         let reservations = self.reservations.iter().map(|it| it.result.text());
         let tests = self.tested.iter().filter_map(|it| it.result.text());
-        listed.chain(reservations).chain(tests).chain(self.holding.iter().flat_map(Holding::sentences))
+        let replicas = self.replicas.iter().filter_map(|it| it.reading.trouble());
+        let holding = self.holding.iter().flat_map(Holding::sentences);
+        listed.chain(reservations).chain(tests).chain(replicas).chain(holding)
     }
 }
 

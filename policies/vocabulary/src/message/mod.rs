@@ -7,6 +7,7 @@ pub(crate) mod disk;
 pub(crate) mod fence_check;
 pub(crate) mod holder;
 pub(crate) mod initiators;
+pub(crate) mod replica;
 pub(crate) mod reservation;
 pub(crate) mod service_part;
 pub(crate) mod signed_assignment;

@@ -335,6 +335,10 @@ pub(crate) fn instance(detail: &InstanceDetail, screen: &Screen) -> String {
         config.volumes.iter().map(|volume| format!("{} at {}", volume.volume, volume.provider)),
     );
     view.lines(
+        "DRBD",
+        record.replications.iter().map(|(volume, it)| format!("{volume} ({}): {it}", it.location)),
+    );
+    view.lines(
         "Mirror copy",
         record.copy.iter().flat_map(|copy| {
             let place = format!("{} on {} at {}", copy.size, copy.volume.volume, copy.volume.provider);

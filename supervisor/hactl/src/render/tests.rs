@@ -217,6 +217,7 @@ fn wide_lists_have_more_columns() {
         name("db"),
         InstanceRecord {
             copy: None,
+            replications: Default::default(),
             was_moved: false,
             is_new: false,
             pause: None,
@@ -317,6 +318,7 @@ fn a_node_shows_what_was_declared_what_was_found_and_what_is_missing() {
     fixture.apply_step(93, Step::Discover { node: name("n3"), found });
     let instance = InstanceRecord {
         copy: None,
+        replications: Default::default(),
         was_moved: false,
         pause: None,
         is_new: false,

@@ -84,7 +84,7 @@ impl Admission {
                 HolderRequest::Poll { report, .. } => {
                     known.seen.note_poll(report, number).then(|| known.open_polls.clone())
                 }
-                HolderRequest::Login(_) | HolderRequest::Connect(_) => known
+                HolderRequest::Login(_) | HolderRequest::Connect(_) | HolderRequest::WriteAlone(_) => known
                     .seen
                     .note_login(number, self.hasher.hash_one(body))
                     .then(|| known.open_logins.clone()),
@@ -104,7 +104,7 @@ impl Admission {
         open.acquire_owned().await.ok()
     }
 
-    /// Waits until one more report of the node's disk guard may enter the log.
+    /// Waits until one more entry of the node's disk guard or DRBD handler may enter the log.
     pub(super) async fn wait_for_log_turn(&self, node: &NodeId) {
         let now = clock::mono();
         let due_at = self.disk_reports.lock().next_turn(node, now);

@@ -5,6 +5,7 @@ use super::boot::{current_name, login, storage_error_for, wrong_key};
 use super::wakeups::{Wakeups, serve_polls};
 use crate::api::{ApiPeer, ApiState, listen};
 use crate::execute::assignments::AssignmentKey;
+use crate::execute::disks::permit_write_alone;
 use crate::execute::holders::{leadership, poll};
 use crate::runtime::RuntimeQuery;
 use axum::body::Body;
@@ -89,6 +90,14 @@ async fn handle_request(
         HolderRequest::Login(volume) | HolderRequest::Connect(volume) => {
             let login = async move { volume_login(&state, &node, volume, connects).await };
             reply.respond(&during_turn(turn, login).await?)
+        }
+        HolderRequest::WriteAlone(request) => {
+            let permit = async move {
+                let log_turn = port.admission.wait_for_log_turn(&node);
+                let response = permit_write_alone(&state.store, &node, request, log_turn).await;
+                response.map_err(|reason| Problem::new(ErrorCode::NotYet, reason, "try another member"))
+            };
+            reply.respond(&during_turn(turn, permit).await?)
         }
     };
     response.map_err(|error| Problem::internal(error.to_string()))

@@ -78,6 +78,7 @@ pub(crate) fn may_order(state: &ClusterState, caller: &Caller, order: &Command) 
         | Command::Adopt { .. }
         | Command::Access(_)
         | Command::Disk { .. }
+        | Command::WriteAlone { .. }
         | Command::OfferDisk { .. }
         | Command::VerifyDisk { .. }
         | Command::CheckProvider { .. }

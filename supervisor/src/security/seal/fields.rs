@@ -85,6 +85,7 @@ pub(super) fn of_provider(kind: &mut ProviderKind) -> Vec<SecretField<'_>> {
         ProviderKind::Ovsdb { tls: None, .. }
         | ProviderKind::Exec { secret: None, .. }
         | ProviderKind::Boot { .. }
+        | ProviderKind::Drbd { .. }
         | ProviderKind::Shared { .. } => return vec![],
     };
     vec![SecretField { position: "the secret".to_owned(), destination: destination.to_string(), value }]

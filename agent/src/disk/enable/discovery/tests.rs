@@ -2,7 +2,7 @@ use super::*;
 use crate::disk::put;
 use std::os::unix::fs::symlink;
 
-/// A machine with the disks sda and sdb, of three partitions each, and a root file system on sda2.
+/// A machine with a root file system on sda2. Each of its disks has three partitions.
 struct Machine {
     root: tempfile::TempDir,
     settings: &'static str,
@@ -13,24 +13,32 @@ struct Machine {
 impl Machine {
     fn new() -> Machine {
         let machine = Machine { root: tempfile::tempdir().unwrap(), settings: "", output: vec![] };
-        for disk in ["sda", "sdb"] {
-            for (file, value) in
-                [("removable", "0"), ("queue/logical_block_size", "512"), ("device/wwid", disk)]
-            {
-                machine.put(&format!("sys/block/{disk}/{file}"), value);
-            }
-            machine.register(disk);
-            for number in 1..=3 {
-                for (file, value) in [("partition", number), ("start", 2048 * number), ("size", 2048)] {
-                    machine.put(&format!("sys/block/{disk}/{disk}{number}/{file}"), &value.to_string());
-                }
-                machine.register(&format!("{disk}/{disk}{number}"));
-            }
-        }
+        machine.add_disk("sda", 3);
         machine.put("etc/fstab", "# / was on /dev/sda2\r\n\nUUID=sda2 / ext4 defaults 0 1\n/dev/sr0 /media/cdrom0 udf noauto\n/swap none swap sw");
         machine.put("proc/cmdline", "root=UUID=sda2 ro");
         machine.mount(&[("sda2", "/")]);
         machine
+    }
+
+    fn with_two_disks() -> Machine {
+        let machine = Machine::new();
+        machine.add_disk("sdb", 3);
+        machine
+    }
+
+    fn add_disk(&self, disk: &str, partitions: u64) {
+        for (file, value) in [("removable", "0"), ("queue/logical_block_size", "512"), ("device/wwid", disk)]
+        {
+            self.put(&format!("sys/block/{disk}/{file}"), value);
+        }
+        self.register(disk);
+
+        for number in 1..=partitions {
+            for (file, value) in [("partition", number), ("start", 2048 * number), ("size", 2048)] {
+                self.put(&format!("sys/block/{disk}/{disk}{number}/{file}"), &value.to_string());
+            }
+            self.register(&format!("{disk}/{disk}{number}"));
+        }
     }
 
     fn put(&self, file: &str, content: &str) {
@@ -56,6 +64,7 @@ impl Machine {
     fn stack(&self, name: &str, below: &[&str]) {
         for member in below {
             self.link(&format!("sys/block/{name}/slaves/{member}"), &format!("sys/class/block/{member}"));
+            self.link(&format!("sys/class/block/{member}/holders/{name}"), &format!("sys/block/{name}"));
             if name.starts_with("md") {
                 self.put(&format!("sys/block/{name}/md/level"), "raid1");
                 self.put(&format!("sys/block/{name}/md/dev-{member}/state"), "in_sync");
@@ -102,7 +111,6 @@ fn what_cannot_be_mirrored_is_refused_with_the_reason() {
         ("sys/block/sda/sda1/start", "63", "starts at sector 63"),
         ("sys/block/sda/queue/logical_block_size", "4096", "larger than 512"),
         ("etc/fstab", "\t/dev/sda3\tnone swap", "\"/dev/sda3\""),
-        ("etc/fstab", "UUID=\"sdb1\" /my\\040data ext4", "\"/my data\" lies on /dev/sdb"),
         ("proc/cmdline", "root=/dev/nvme0n1p2", "root=/dev/nvme0n1p2"),
     ] {
         let machine = Machine::new();
@@ -113,7 +121,7 @@ fn what_cannot_be_mirrored_is_refused_with_the_reason() {
 
 #[test]
 fn a_removable_disk_is_neither_overlooked_nor_mirrored() {
-    let mut machine = Machine::new();
+    let mut machine = Machine::with_two_disks();
     machine.put("sys/block/sdb/removable", "1");
     machine.mount(&[("sda2", "/"), ("sdb1", "/srv")]);
     machine.is_refused("add it to `protect` or `expendable`");
@@ -123,7 +131,7 @@ fn a_removable_disk_is_neither_overlooked_nor_mirrored() {
 
 #[test]
 fn a_mount_on_another_disk_is_protected_or_expendable() {
-    let mut machine = Machine::new();
+    let mut machine = Machine::with_two_disks();
     machine.mount(&[("sda2", "/"), ("sdb1", "/srv"), ("sdb1", "/var/bound"), ("0:22", "/tmp")]);
     machine.is_refused("add it to `protect` or `expendable`");
     machine.settings = "protect = ['/srv/']";
@@ -140,20 +148,73 @@ fn a_mount_on_another_disk_is_protected_or_expendable() {
 }
 
 #[test]
-fn a_volume_group_is_mirrored_whole() {
+fn a_mount_that_only_fstab_has_counts_too() {
+    let machine = Machine::with_two_disks();
+    machine.put("etc/fstab", "UUID=\"sdb1\" /my\\040data ext4");
+    machine.is_refused("\"/my data\" lies on /dev/sdb");
+}
+
+#[test]
+fn a_disk_that_is_not_mounted_is_blank_protected_or_expendable() {
     let mut machine = Machine::new();
+    machine.add_disk("sdb", 0);
+    machine.link("dev/disk/by-id/wwn-0x1", "dev/sdb");
+    machine.put("dev/sdb", &"\0".repeat(1 << 20));
+    assert_eq!(machine.summary(false), "/dev/sda");
+
+    machine.put("dev/sdb", &"LABELONE".repeat(1 << 17));
+    machine.is_refused("/dev/sdb holds data");
+    machine.settings = "expendable = ['/dev/disk/by-id/wwn-0x1']";
+    assert_eq!(machine.summary(false), "/dev/sda");
+    machine.settings = "protect = ['/dev/disk/by-id/wwn-0x1']";
+    assert_eq!(machine.summary(false), "/dev/sda and /dev/sdb");
+}
+
+#[test]
+fn an_expendable_mount_does_not_excuse_the_rest_of_its_disk() {
+    let mut machine = Machine::with_two_disks();
+    machine.settings = "expendable = ['/scratch']";
+    machine.mount(&[("sda2", "/"), ("sdb1", "/scratch")]);
+    assert_eq!(machine.summary(false), "/dev/sda");
+
+    machine.put("sys/block/sdb/sdb3/size", "100000000");
+    machine.is_refused("/dev/sdb holds data");
+    machine.put("proc/swaps", "Filename Type Size Used Priority\n/dev/sdb3 partition 1 0 -2\n");
+    assert_eq!(machine.summary(false), "/dev/sda");
+
+    machine.stack("dm-0", &["sdb2"]);
+    machine.is_refused("/dev/sdb holds data");
+}
+
+#[test]
+fn a_key_file_is_refused_only_for_a_root_whose_ram_disk_would_lack_it() {
+    let machine = Machine::new();
+    machine.stack("dm-0", &["sda3"]);
+    machine.put("sys/block/dm-0/dm/name", "secret");
+    machine.put("etc/crypttab", "secret UUID=sda3 /etc/key luks");
+    let system = SystemInspector { root: machine.root.path(), run: &|_| None, is_guarded: false };
+    assert_eq!(system.check_root_needs_no_key_file(), Ok(()));
+
+    machine.stack("dm-1", &["dm-0"]);
+    machine.mount(&[("dm-1", "/")]);
+    assert!(system.check_root_needs_no_key_file().unwrap_err().contains("/etc/key"));
+}
+
+#[test]
+fn a_volume_group_is_mirrored_whole() {
+    let mut machine = Machine::with_two_disks();
     machine.stack("dm-0", &["sda3"]);
     machine.mount(&[("dm-0", "/"), ("sda2", "/boot")]);
     machine.put("etc/fstab", "/dev/vg/root / xfs defaults\n/dev/disk/by-id/dm-uuid-LVM-x none swap");
     machine.output = vec![("pvs", "  vg /dev/sda3\n  other /dev/sdb1\n     /dev/sdb2\n")];
-    assert_eq!(machine.summary(false), "/dev/sda");
+    machine.is_refused("/dev/sdb holds data");
     machine.output = vec![("pvs", "  vg /dev/sda3\n  vg /dev/sdb1\n")];
     assert_eq!(machine.summary(false), "/dev/sda and /dev/sdb");
 }
 
 #[test]
 fn of_a_raid_1_the_member_beside_the_efi_partition_is_mirrored_while_it_is_in_sync() {
-    let machine = Machine::new();
+    let machine = Machine::with_two_disks();
     machine.stack("md0", &["sda2", "sdb2"]);
     machine.mount(&[("md0", "/"), ("sdb1", "/boot/efi")]);
     machine.put("etc/fstab", "UUID=sda3 none swap sw");
@@ -164,6 +225,8 @@ fn of_a_raid_1_the_member_beside_the_efi_partition_is_mirrored_while_it_is_in_sy
     machine.stack("md1", &["dm-5", "sdb2"]);
     machine.mount(&[("md1", "/")]);
     machine.put("etc/fstab", "");
+    machine.put("run/ha-agent/hidden/name-sda", "");
+    std::fs::remove_file(machine.root.path().join("sys/block/sdb/sdb2/holders/md0")).unwrap();
     assert_eq!(machine.summary(true), "");
     machine.put("sys/block/md1/md/dev-dm-5/state", "faulty");
     assert!(machine.summary(true).starts_with("refused: the system needs /dev/sdb"));

@@ -29,7 +29,8 @@ pub fn drill(task: &ReservationTask, may_wait: bool) -> ReservationResult {
             VolumeAccess::Session(_)
             | VolumeAccess::Attached(_)
             | VolumeAccess::Nfs(..)
-            | VolumeAccess::Rbd(_) => test(),
+            | VolumeAccess::Rbd(_)
+            | VolumeAccess::Drbd(_) => test(),
         })
     };
     attempt().unwrap_or_else(ReservationResult::Retrying)

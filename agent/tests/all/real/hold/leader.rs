@@ -92,6 +92,7 @@ impl Leader {
         let pause = state.pause.take().unwrap_or_default();
         changed.notify_all();
         let answer = state.order.clone().map(|order| HolderResponse {
+            replicas: vec![],
             watch: state.watch.clone(),
             index: LogIndex(state.index),
             tag: state.index.to_string(),

@@ -39,7 +39,7 @@ fn context() -> Arc<ProbeContext> {
         VolumeSource::Shared(it) => {
             Some(StorageTarget { volume: VolumeLocation::Shared(it), chap: None, partition: None })
         }
-        VolumeSource::Provider => None,
+        VolumeSource::Provider | VolumeSource::Drbd(_) => None,
     };
     ProbeContext::new(|| (), locate)
 }

@@ -10,7 +10,9 @@ impl Step {
             Step::Holder { sender: Some(_), .. } | Step::SecondHolder { .. } => Level::INSPECTIONS,
             Step::Holder { status, .. } if **status != status_at_level_3(status) => Level::INSPECTIONS,
             Step::Operate { action: Action::Block { .. }, .. } => Level::INSPECTIONS,
-            Step::TestDependencies { .. } | Step::EndRecovery { .. } => Level::INSPECTIONS,
+            Step::TestDependencies { .. } | Step::EndRecovery { .. } | Step::Unguarded { .. } => {
+                Level::INSPECTIONS
+            }
             Step::Withhold {
                 why:
                     Waiting::Strays { .. }
@@ -23,6 +25,10 @@ impl Step {
                     | Waiting::UnknownFault { .. }
                     | Waiting::FaultMovesOff { .. }
                     | Waiting::MovedRecently { .. }
+                    | Waiting::CopyUncompared { .. }
+                    | Waiting::CopyDiffers { .. }
+                    | Waiting::NoReplica { .. }
+                    | Waiting::ReplicaBehind { .. }
                     | Waiting::HolderReport { .. },
                 ..
             } => Level::INSPECTIONS,
@@ -78,6 +84,7 @@ pub(crate) fn status_at_level_3(status: &HolderStatus) -> HolderStatus {
         prepared,
         reservations,
         tested: _,
+        replicas: _,
         strays: _,
         inspected: _,
         stale: _,

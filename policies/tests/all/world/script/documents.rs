@@ -74,6 +74,7 @@ pub(super) fn describe(world: &mut World, documents: &mut Documents, words: &[&s
         }
         ["nas"] => documents.providers.push(holder::nas()?),
         ["san"] => documents.providers.push(holder::san()?),
+        ["drbd"] => documents.providers.push(holder::drbd()?),
         ["ceph"] => documents.providers.push(holder::ceph()?),
         ["storage", name] => {
             let (url, token) = ("http://127.0.0.1:1".to_owned(), Sealed("sealed".to_owned()));

@@ -127,6 +127,10 @@ pub(super) fn machine(world: &mut World, node: &NodeId, what: &[&str]) -> Result
             server.begin_boot();
             server.system = System::Up;
         }
+        ["reboots", "without", "its", "guard"] => {
+            server.begin_boot();
+            (server.system, machine.epoch) = (System::Up, Epoch(0));
+        }
         ["bmc", "wants", password] => server.bmc.password = Some(Sealed((*password).to_owned())),
         ["bmc", "lies"] => server.bmc.mode = BmcMode::Lies,
         ["will", "not", "boot"] => machine.boots = false,

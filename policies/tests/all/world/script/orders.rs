@@ -91,6 +91,17 @@ pub(super) fn command(world: &mut World, verb: &str, rest: &[&str]) -> Result<Co
             let report = DiskReport { epoch, version, size: Bytes(1 << 30), mirror, trouble: None, checks };
             Command::Disk { node: node()?, report }
         }
+        // In the name of the node's `fence-peer` handler.
+        "write-alone" => {
+            let (is_primary, disk) = match reason.as_str() {
+                "primary" => (true, ReplicaDisk::UpToDate),
+                disk => (false, serde_json::from_value(disk.into()).map_err(|error| error.to_string())?),
+            };
+            Command::WriteAlone {
+                node: node()?,
+                request: WriteAloneRequest { resource: parse("db")?, is_primary, disk },
+            }
+        }
         "evacuate" => Command::Evacuate { instance: parse(first)?, reason },
         "drain" => {
             let shutdown = Millis::secs(30);

@@ -100,6 +100,8 @@ pub enum LevelRule {
     CordonReason,
     /// Removing a member withdraws all open join codes.
     RetireEndsJoinCodes,
+    /// A mirror copy is current only with evidence: its guard sends the heartbeats, and no comparison is due or has found a difference.
+    CopyEvidence,
 }
 
 impl LevelRule {
@@ -152,7 +154,8 @@ impl LevelRule {
             | LevelRule::LinkedVolumes
             | LevelRule::StuckOnce
             | LevelRule::CordonReason
-            | LevelRule::RetireEndsJoinCodes => Level::INSPECTIONS,
+            | LevelRule::RetireEndsJoinCodes
+            | LevelRule::CopyEvidence => Level::INSPECTIONS,
         }
     }
 }

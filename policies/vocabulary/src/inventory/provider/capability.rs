@@ -39,7 +39,7 @@ impl ProviderKind {
             ProviderKind::Ovsdb { .. } | ProviderKind::Agent(_) => &[Ports],
             ProviderKind::Boot { .. } => &[Boot],
             ProviderKind::Iscsi { .. } => &[Volumes, Mounts, Snapshots, Restores, DiskCopies],
-            ProviderKind::Shared { .. } => &[Volumes, Mounts],
+            ProviderKind::Shared { .. } | ProviderKind::Drbd { .. } => &[Volumes, Mounts],
             ProviderKind::Openstack { .. } => &[
                 Volumes,
                 Snapshots,

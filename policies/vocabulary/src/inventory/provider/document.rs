@@ -6,7 +6,7 @@ use serde::de::Error as _;
 use serde_json::{Map, Value};
 
 /// The kinds of [`TypedDocument`].
-const TYPED: [&str; 8] = ["agent", "boot", "exec", "iscsi", "openstack", "ovsdb", "rack", "shared"];
+const TYPED: [&str; 9] = ["agent", "boot", "drbd", "exec", "iscsi", "openstack", "ovsdb", "rack", "shared"];
 
 #[derive(Serialize, ToSchema)]
 #[serde(untagged)]
@@ -88,6 +88,10 @@ pub(super) enum TypedDocument {
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         reservations: bool,
     },
+    Drbd {
+        name: ProviderId,
+        volumes: BTreeMap<VolumeId, DrbdVolume>,
+    },
     Openstack {
         name: ProviderId,
         keystone: String,
@@ -116,6 +120,7 @@ impl From<TypedDocument> for Provider {
             TypedDocument::Shared { name, volumes, reservations } => {
                 Provider { name, kind: ProviderKind::Shared { volumes, reservations } }
             }
+            TypedDocument::Drbd { name, volumes } => Provider { name, kind: ProviderKind::Drbd { volumes } },
             TypedDocument::Rack { name, url, token } => {
                 Provider { name, kind: ProviderKind::Rack { url, token } }
             }
@@ -162,6 +167,7 @@ impl From<Provider> for ProviderDocument {
             ProviderKind::Shared { volumes, reservations } => {
                 TypedDocument::Shared { name, volumes, reservations }
             }
+            ProviderKind::Drbd { volumes } => TypedDocument::Drbd { name, volumes },
             ProviderKind::Rack { url, token } => TypedDocument::Rack { name, url, token },
             ProviderKind::Ovsdb { url, park_vlan, tls } => TypedDocument::Ovsdb { name, url, park_vlan, tls },
             ProviderKind::Boot { urls, images } => TypedDocument::Boot { name, urls, images },

@@ -8,8 +8,8 @@ use crate::session::{CliError, CliResult, Session};
 use clap::Args;
 use ha_api::types::AmendRequest;
 use policies::{
-    Documents, InstanceId, Provider, ProviderId, ProviderKind, SharedVolume, Volume, VolumeId, VolumeUrl,
-    Wwid,
+    Documents, DrbdVolume, InstanceId, Provider, ProviderId, ProviderKind, SharedVolume, Volume, VolumeId,
+    VolumeUrl, Wwid,
 };
 use std::collections::BTreeMap;
 
@@ -21,12 +21,15 @@ pub(crate) struct VolumeAdd {
     pub(crate) volume: VolumeId,
     /// Where nodes connect to it: iscsi://HOST/TARGET/LUN, nvme+tcp://HOST/NQN/NAMESPACE or nfs://HOST/PATH.
     // Plain text, because clap repeats a value that it refuses, and a URL may contain a password.
-    #[arg(long, required_unless_present = "wwid")]
+    #[arg(long, required_unless_present_any = ["wwid", "drbd"])]
     pub(crate) url: Option<String>,
     /// Its WWID, from `lsblk -o NAME,WWN`; any other disk is refused. Without --url, the nodes must connect it at boot (FC, SAS, multipath).
     #[arg(long)]
     pub(crate) wwid: Option<Wwid>,
-    /// Create the provider, of kind `shared`, if it does not exist.
+    /// The DRBD resource that has it, as RESOURCE or RESOURCE/NUMBER.
+    #[arg(long, value_name = "RESOURCE", conflicts_with_all = ["url", "wwid", "reservations"])]
+    pub(crate) drbd: Option<DrbdVolume>,
+    /// Create the provider if it does not exist: of kind `drbd` with --drbd, or else `shared`.
     #[arg(long)]
     pub(crate) create: bool,
     /// Also turn on SCSI persistent reservations, for all volumes of the provider.
@@ -36,23 +39,78 @@ pub(crate) struct VolumeAdd {
     pub(crate) writing: WriteOptions,
 }
 
+/// Where a volume is, in the terms of its provider's kind.
+enum Location {
+    Shared(SharedVolume),
+    Drbd(DrbdVolume),
+}
+
+impl Location {
+    fn empty_provider(&self) -> ProviderKind {
+        match self {
+            Location::Shared(_) => ProviderKind::Shared { volumes: BTreeMap::new(), reservations: false },
+            Location::Drbd(_) => ProviderKind::Drbd { volumes: BTreeMap::new() },
+        }
+    }
+}
+
 impl VolumeAdd {
-    fn location(&self) -> Result<SharedVolume, CliError> {
+    fn location(&self) -> Result<Location, CliError> {
+        if let Some(volume) = &self.drbd {
+            return Ok(Location::Drbd(volume.clone()));
+        }
+
         let url = self.url.as_deref().map(str::parse::<VolumeUrl>).transpose().map_err(usage)?;
         let location = SharedVolume { url, wwid: self.wwid.clone() };
         location.check().map_err(|reason| usage(format!("volume {}: {reason}", self.volume)))?;
-        Ok(location)
+        Ok(Location::Shared(location))
     }
 
     /// The command that adds this volume and creates its provider.
-    fn with_create(&self, SharedVolume { url, wwid }: &SharedVolume) -> String {
+    fn with_create(&self, location: &Location) -> String {
         let mut words = vec![format!("hactl provider add-volume {} {}", self.provider, self.volume)];
-        words.extend(url.iter().map(|url| format!("--url {url}")));
-        words.extend(wwid.iter().map(|wwid| format!("--wwid {wwid}")));
+        match location {
+            Location::Shared(SharedVolume { url, wwid }) => {
+                words.extend(url.iter().map(|url| format!("--url {url}")));
+                words.extend(wwid.iter().map(|wwid| format!("--wwid {wwid}")));
+            }
+            Location::Drbd(volume) => words.push(format!("--drbd {volume}")),
+        }
         words.extend(self.reservations.then(|| "--reservations".to_owned()));
         words.push("--create".to_owned());
         words.join(" ")
     }
+
+    fn add_to(&self, kind: &mut ProviderKind, location: Location) -> Result<(), VolumeError> {
+        let (provider, volume) = (self.provider.clone(), self.volume.clone());
+        let is_added = match (kind, location) {
+            (ProviderKind::Shared { volumes, reservations }, Location::Shared(location)) => {
+                *reservations |= self.reservations;
+                insert_unless_taken(volumes, &volume, &location)
+            }
+            (ProviderKind::Drbd { volumes }, Location::Drbd(location)) => {
+                insert_unless_taken(volumes, &volume, &location)
+            }
+            (ProviderKind::Shared { .. }, Location::Drbd(_)) => {
+                return Err(VolumeError::OtherFlags { provider, kind: "shared", flags: "--url or --wwid" });
+            }
+            (ProviderKind::Drbd { .. }, Location::Shared(_)) => {
+                return Err(VolumeError::OtherFlags { provider, kind: "drbd", flags: "--drbd" });
+            }
+            (other, _) => return Err(VolumeError::OtherKind { provider, kind: other.name().to_owned() }),
+        };
+
+        if is_added { Ok(()) } else { Err(VolumeError::NameTaken(Volume { provider, volume })) }
+    }
+}
+
+/// False if the name has another location. The same volume again is no error, so that a command whose outcome is unknown can be repeated.
+fn insert_unless_taken<L: Clone + PartialEq>(
+    volumes: &mut BTreeMap<VolumeId, L>,
+    name: &VolumeId,
+    location: &L,
+) -> bool {
+    volumes.entry(name.clone()).or_insert_with(|| location.clone()) == location
 }
 
 #[derive(Debug, Args)]
@@ -70,6 +128,7 @@ enum VolumeError {
     NoProvider { provider: ProviderId },
     NoProviderYet { provider: ProviderId, command: String },
     OtherKind { provider: ProviderId, kind: String },
+    OtherFlags { provider: ProviderId, kind: &'static str, flags: &'static str },
     NameTaken(Volume),
     NoVolume(Volume),
     InUse { volume: Volume, instance: InstanceId },
@@ -86,13 +145,21 @@ impl From<VolumeError> for CliError {
                 format!("see `hactl provider list`, or create it: {command}"),
             ),
             VolumeError::OtherKind { provider, kind } => (
-                format!("provider {provider} is of kind `{kind}`; only a `shared` provider lists volumes"),
+                format!(
+                    "provider {provider} is of kind `{kind}`; only a `shared` provider lists volumes, or a `drbd` one"
+                ),
                 format!(
                     "if {provider} is storage, manage the volume there, and name it in the instance as {provider}/VOLUME"
                 ),
             ),
+            VolumeError::OtherFlags { provider, kind, flags } => (
+                format!("provider {provider} is of kind `{kind}`"),
+                format!("give {flags}, or name a new provider with --create"),
+            ),
             VolumeError::NameTaken(Volume { provider, volume }) => (
-                format!("provider {provider} already has a volume {volume}, with another url or wwid"),
+                format!(
+                    "provider {provider} already has a volume {volume}, with another url or wwid, or another resource"
+                ),
                 format!(
                     "choose another name, or change it in the output of `hactl export provider/{provider}` and apply that"
                 ),
@@ -116,22 +183,16 @@ impl Session {
         let known = self.exported("provider", true).await?;
         let old = known.providers.into_iter().find(|it| it.name == add.provider);
 
-        let (mut volumes, had_reservations) = match &old {
-            Some(old) => shared_settings(old)?,
-            None if add.create => (BTreeMap::new(), false),
+        let mut kind = match &old {
+            Some(old) => old.kind.clone(),
+            None if add.create => location.empty_provider(),
             None => {
                 let command = add.with_create(&location);
                 return Err(VolumeError::NoProviderYet { provider: add.provider, command }.into());
             }
         };
 
-        // The same volume again is no error, so that a command whose outcome is unknown can be repeated.
-        if volumes.get(&add.volume).is_some_and(|known| *known != location) {
-            return Err(VolumeError::NameTaken(Volume { provider: add.provider, volume: add.volume }).into());
-        }
-        volumes.insert(add.volume, location);
-
-        let kind = ProviderKind::Shared { volumes, reservations: had_reservations || add.reservations };
+        add.add_to(&mut kind, location)?;
         self.amend(replacement(old, Provider { name: add.provider, kind }), add.writing).await
     }
 
@@ -142,8 +203,19 @@ impl Session {
             return Err(VolumeError::NoProvider { provider: volume.provider }.into());
         };
 
-        let (mut volumes, reservations) = shared_settings(&old)?;
-        if volumes.remove(&volume.volume).is_none() {
+        let mut kind = old.kind.clone();
+        let was_listed = match &mut kind {
+            ProviderKind::Shared { volumes, .. } => volumes.remove(&volume.volume).is_some(),
+            ProviderKind::Drbd { volumes } => volumes.remove(&volume.volume).is_some(),
+            other => {
+                return Err(VolumeError::OtherKind {
+                    provider: volume.provider,
+                    kind: other.name().to_owned(),
+                }
+                .into());
+            }
+        };
+        if !was_listed {
             return Err(VolumeError::NoVolume(volume).into());
         }
 
@@ -152,18 +224,9 @@ impl Session {
             return Err(VolumeError::InUse { volume, instance: user.name }.into());
         }
 
-        let new = Provider { name: volume.provider, kind: ProviderKind::Shared { volumes, reservations } };
+        let new = Provider { name: volume.provider, kind };
         self.amend(replacement(Some(old), new), remove.writing).await
     }
-}
-
-/// The volumes of a `shared` provider, and whether it uses reservations.
-fn shared_settings(provider: &Provider) -> Result<(BTreeMap<VolumeId, SharedVolume>, bool), VolumeError> {
-    let ProviderKind::Shared { volumes, reservations } = &provider.kind else {
-        let kind = provider.kind.name().to_owned();
-        return Err(VolumeError::OtherKind { provider: provider.name.clone(), kind });
-    };
-    Ok((volumes.clone(), *reservations))
 }
 
 /// A change that is made only if the provider is still `old`, or still absent.

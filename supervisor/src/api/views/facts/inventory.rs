@@ -29,6 +29,7 @@ impl Facts<'_> {
                 ProviderKind::Agent(switch) => switch.device.place(),
                 ProviderKind::Exec { program, .. } => program.to_string(),
                 ProviderKind::Shared { volumes, .. } => policies::counted(volumes.len(), "volume"),
+                ProviderKind::Drbd { volumes } => policies::counted(volumes.len(), "volume"),
                 _ => Vec::from_iter(provisioning::addresses(kind).iter().map(|url| redacted_url(url)))
                     .join(" "),
             };

@@ -38,6 +38,7 @@ const SHOWN: &[EventCode] = &[
     EventCode::NodesInspected,
     EventCode::OrderCancelled,
     EventCode::ProtectionChanged,
+    EventCode::ReplicaChanged,
     EventCode::ProtectionPaused,
     EventCode::RestartRequested,
     EventCode::RestoreRequested,

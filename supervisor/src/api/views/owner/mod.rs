@@ -73,6 +73,7 @@ fn instance(state: &ClusterState, record: &InstanceRecord) -> InstanceRecord {
         needs_revision: record.needs_revision,
         restart: record.restart.clone(),
         dependencies: holder::dependencies(state, record),
+        replications: record.replications.clone(),
     }
 }
 
@@ -91,6 +92,8 @@ fn disk_copy(copy: &DiskCopy) -> DiskCopy {
         unprotected: copy.unprotected.clone(),
         verifying: copy.verifying,
         verified: copy.verified,
+        boot: None,
+        is_uncompared: copy.is_uncompared,
     }
 }
 

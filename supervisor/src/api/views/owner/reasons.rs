@@ -60,6 +60,12 @@ pub(crate) fn reason(waiting: Waiting) -> Waiting {
         Waiting::Strays { node, what: _ } => {
             Waiting::Strays { node, what: "volumes, addresses or units".to_owned() }
         }
+        Waiting::NoReplica { volume, why: _ } => {
+            Waiting::NoReplica { volume, why: DETAILS_HIDDEN.to_owned() }
+        }
+        Waiting::ReplicaBehind { instance, volume, node, as_of, why: _ } => {
+            Waiting::ReplicaBehind { instance, volume, node, as_of, why: DETAILS_HIDDEN.to_owned() }
+        }
 
         // The texts in these are steps, failure domains, the instance's own mounts, and the reasons that people gave.
         kept @ (Waiting::Disarmed { reason: _ }
@@ -95,6 +101,8 @@ pub(crate) fn reason(waiting: Waiting) -> Waiting {
         | Waiting::Approval { instance: _, spare: _, unapproved_after: _ }
         | Waiting::NoDiskCopy { is_begun: _ }
         | Waiting::DiskBehind { instance: _, as_of: _ }
+        | Waiting::CopyUncompared { instance: _, percent: _ }
+        | Waiting::CopyDiffers { instance: _, size: _ }
         | Waiting::OldNodeOn { node: _ }
         | Waiting::NotBlocklisted { node: _, provider: _ }
         | Waiting::BlocklistUnread { node: _, provider: _ }

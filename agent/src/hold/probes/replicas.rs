@@ -1,0 +1,152 @@
+//! Reads the DRBD replicas that the leader asks for, in a thread of its own: `drbdsetup` may hang together with a disk.
+
+use crate::hold::spawn;
+use crate::node::drbd::status::{Device, Resource, Status};
+use crate::node::drbd::{self, settings};
+use std::collections::BTreeMap;
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+use vocabulary::{
+    DataGeneration, DrbdVolume, Replica, ReplicaDisk, ReplicaLink, ReplicaReading, ReplicaReport,
+    ReplicaWatch,
+};
+
+/// Higher: a disk that fails is reported later, and DRBD calls no handler for that.
+const READ_EVERY: Duration = Duration::from_secs(1);
+/// How long the settings and the generation of a replica are used while its state stays the same. Reading them starts three programs.
+const DETAILS_KEPT_FOR: Duration = Duration::from_secs(15);
+
+pub(in crate::hold) struct ReplicaWatcher {
+    watches: Vec<ReplicaWatch>,
+    to_reader: Sender<Vec<ReplicaWatch>>,
+    reports: Arc<Mutex<Vec<ReplicaReport>>>,
+}
+
+impl ReplicaWatcher {
+    /// `wake` is called when a report has changed.
+    pub(in crate::hold) fn start(wake: impl Fn() + Send + 'static) -> ReplicaWatcher {
+        let ((to_reader, watches), reports) = (mpsc::channel(), Arc::<Mutex<Vec<_>>>::default());
+        let newest = reports.clone();
+        let publish = move |reports: Vec<ReplicaReport>| {
+            let mut newest = newest.lock().unwrap_or_else(PoisonError::into_inner);
+            if *newest != reports {
+                *newest = reports;
+                drop(newest);
+                wake();
+            }
+        };
+
+        spawn("replicas", move || keep_reading(&watches, publish));
+        ReplicaWatcher { watches: vec![], to_reader, reports }
+    }
+
+    /// Watches these from now on, and returns the newest readings. Each has the version under which it began.
+    pub(in crate::hold) fn follow(&mut self, watches: &[ReplicaWatch]) -> Vec<ReplicaReport> {
+        if self.watches != watches {
+            self.watches = watches.to_vec();
+            // The reader ends only with the process.
+            self.to_reader.send(watches.to_vec()).ok();
+        }
+        self.reports.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+}
+
+fn keep_reading(changes: &Receiver<Vec<ReplicaWatch>>, publish: impl Fn(Vec<ReplicaReport>)) {
+    let (mut watches, mut reader) = (vec![], Reader::default());
+    loop {
+        let pause = if watches.is_empty() { Duration::MAX } else { READ_EVERY };
+        match changes.recv_timeout(pause) {
+            Ok(changed) => {
+                (watches, reader) = (changes.try_iter().last().unwrap_or(changed), Reader::default());
+            }
+            Err(RecvTimeoutError::Timeout) => {}
+            Err(RecvTimeoutError::Disconnected) => return,
+        }
+        publish(reader.read(&watches));
+    }
+}
+
+#[derive(Default)]
+struct Reader(BTreeMap<DrbdVolume, Details>);
+
+/// What the status does not show of a replica.
+struct Details {
+    read_at: Instant,
+    /// Its role, its disk and its peer's disk at that time.
+    state: (bool, ReplicaDisk, Option<ReplicaDisk>),
+    generation: Option<DataGeneration>,
+    fault: Option<String>,
+}
+
+impl Reader {
+    fn read(&mut self, watches: &[ReplicaWatch]) -> Vec<ReplicaReport> {
+        if watches.is_empty() {
+            return vec![];
+        }
+
+        let status = drbd::status();
+        let report = |watch: &ReplicaWatch| {
+            let replica = status
+                .as_ref()
+                .map_err(String::clone)
+                .and_then(|status| self.replica(status, &watch.location));
+            ReplicaReport {
+                instance: watch.instance.clone(),
+                volume: watch.volume.clone(),
+                version: watch.version,
+                reading: replica.map_or_else(ReplicaReading::Unavailable, ReplicaReading::Up),
+            }
+        };
+        watches.iter().map(report).collect()
+    }
+
+    fn replica(&mut self, status: &Status, volume: &DrbdVolume) -> Result<Replica, String> {
+        let (resource, device) = status.volume(volume).ok_or_else(|| drbd::why_not_up(status, volume))?;
+        let details = self.details(volume, resource, device)?;
+
+        let name = &volume.resource;
+        let difference = device.differs_from_peer().then(|| {
+            format!("the copies of DRBD resource {name} differ; run `drbdadm disconnect {name}` and `drbdadm connect {name}`")
+        });
+
+        Ok(Replica {
+            is_primary: resource.is_primary,
+            is_suspended: resource.is_suspended,
+            disk: device.disk,
+            link: resource.link(device),
+            generation: details.generation,
+            fault: details.fault.clone().or(difference),
+        })
+    }
+
+    fn details(
+        &mut self,
+        volume: &DrbdVolume,
+        resource: &Resource,
+        device: &Device,
+    ) -> Result<&Details, String> {
+        let peer = match resource.link(device) {
+            ReplicaLink::Connected { peer, .. } => Some(peer),
+            ReplicaLink::Connecting | ReplicaLink::StandAlone => None,
+        };
+        let state = (resource.is_primary, device.disk, peer);
+
+        let known =
+            self.0.remove(volume).filter(|it| it.state == state && it.read_at.elapsed() < DETAILS_KEPT_FOR);
+        let details = match known {
+            Some(details) => details,
+            None => {
+                let has_disk = device.disk != ReplicaDisk::Diskless;
+                let generation = has_disk.then(|| drbd::generation(volume)).transpose()?;
+                Details {
+                    read_at: Instant::now(),
+                    state,
+                    generation,
+                    fault: settings::fault(&volume.resource, resource)?,
+                }
+            }
+        };
+        Ok(self.0.entry(volume.clone()).or_insert(details))
+    }
+}

@@ -1,0 +1,70 @@
+//! A DRBD volume as the holder's storage: connecting promotes its resource, and disconnecting demotes it (`docs/devices/drbd.md`).
+
+use super::BlockDevice;
+use crate::hold::storage::{StorageError, usage};
+use crate::node::drbd;
+use crate::node::drbd::status::{Device, Resource, Status};
+use vocabulary::{DrbdResource, DrbdVolume, ReplicaDisk};
+
+/// DRBD gives up a promotion in which it has first had to find the old primary dead, although the next one succeeds (`drbd_set_role`).
+const PROMOTION_ATTEMPTS: usize = 2;
+
+/// The volume's device, if its resource is up.
+pub(in crate::hold::storage) fn device(status: &Status, volume: &DrbdVolume) -> Option<BlockDevice> {
+    BlockDevice::at(&status.volume(volume)?.1.node())
+}
+
+pub(in crate::hold::storage) fn promote(volume: &DrbdVolume) -> Result<BlockDevice, StorageError> {
+    let status = drbd::status().map_err(StorageError::Client)?;
+    let device =
+        device(&status, volume).ok_or_else(|| StorageError::Client(drbd::why_not_up(&status, volume)))?;
+
+    let mut error = String::new();
+    for _ in 0..PROMOTION_ATTEMPTS {
+        match drbd::promote(&volume.resource) {
+            Ok(()) => return Ok(device),
+            Err(refusal) => error = refusal,
+        }
+    }
+
+    let (name, resource) = (&volume.resource, status.resource(&volume.resource));
+    let reason = resource
+        .and_then(|it| why_refused(name, it))
+        .unwrap_or_else(|| format!("see `journalctl -k` ({error})"));
+    Err(StorageError::Client(format!("cannot promote DRBD resource {name}: {reason}")))
+}
+
+fn why_refused(name: &DrbdResource, resource: &Resource) -> Option<String> {
+    if resource.is_connected() {
+        return None;
+    }
+
+    match resource.worst_disk() {
+        disk @ (ReplicaDisk::Consistent | ReplicaDisk::Outdated) => Some(format!(
+            "it is {disk}, so its peer may have newer data; connect the peer, or give that data up with `drbdadm primary --force {name}`"
+        )),
+        disk @ (ReplicaDisk::Diskless | ReplicaDisk::Inconsistent) => {
+            Some(format!("it is {disk}; connect the peer, which has the data"))
+        }
+        ReplicaDisk::UpToDate => None,
+    }
+}
+
+/// The volume must be unused. While another volume of its resource is in use, the last of them demotes the resource.
+pub(in crate::hold::storage) fn demote(volume: &DrbdVolume) -> Result<(), StorageError> {
+    let status = drbd::status().map_err(StorageError::Client)?;
+    let Some(resource) = status.resource(&volume.resource).filter(|it| it.is_primary) else { return Ok(()) };
+
+    let others = resource.devices.iter().filter(|(number, _)| **number != volume.volume);
+    let others = Vec::from_iter(others.filter_map(|(_, it)| BlockDevice::at(&Device::node(it))));
+    if usage::is_any_needed(&Vec::from_iter(&others))? {
+        return Ok(());
+    }
+
+    drbd::demote(&volume.resource).map_err(|error| {
+        StorageError::Client(format!(
+            "cannot demote DRBD resource {}; see `journalctl -k` ({error})",
+            volume.resource
+        ))
+    })
+}

@@ -1,0 +1,82 @@
+//! DRBD on this node, through `drbdsetup` and `drbdadm`. Never forces anything, and never discards data.
+
+pub(crate) mod settings;
+pub(crate) mod status;
+
+use super::program::{self, LOCAL_MAX};
+use status::Status;
+use std::path::Path;
+use std::time::Duration;
+use vocabulary::{DataGeneration, DrbdResource, DrbdVolume};
+
+/// Exists once the module is loaded. Until then `drbdsetup` would load it.
+const PROC_FILE: &str = "/proc/drbd";
+/// The limit for a change of role, in which the kernel may call the `fence-peer` handler four times.
+const ROLE_CHANGE_MAX: Duration = Duration::from_secs(60);
+
+/// The state of all resources that are up.
+pub(crate) fn status() -> Result<Status, String> {
+    if !Path::new(PROC_FILE).exists() {
+        return Ok(Status::default());
+    }
+    Status::parse(&program::run("drbdsetup", ["events2", "--now", "--statistics", "all"], LOCAL_MAX)?)
+}
+
+/// Says why `status` lacks the volume, with the next step.
+pub(crate) fn why_not_up(status: &Status, DrbdVolume { resource, volume }: &DrbdVolume) -> String {
+    if let Some(missing) = program::missing("drbdadm") {
+        return missing;
+    }
+    match status.resource(resource) {
+        Some(_) => {
+            format!("DRBD resource {resource} has no volume {volume}; see `drbdadm status {resource}`")
+        }
+        None => {
+            format!("DRBD resource {resource} is not up; run `systemctl enable --now drbd@{resource}.target`")
+        }
+    }
+}
+
+/// The volume must have a disk.
+pub(crate) fn generation(volume: &DrbdVolume) -> Result<DataGeneration, String> {
+    let identifiers = program::run("drbdadm", ["get-gi", &volume.to_string()], LOCAL_MAX)?;
+    parse_generation(&identifiers)
+        .ok_or_else(|| format!("cannot read the output of `drbdadm get-gi {volume}`"))
+}
+
+/// Reads `CURRENT:BITMAP:HISTORY:...` (`dt_print_uuids` in drbd-utils). The lowest bit of an identifier is set on a primary.
+fn parse_generation(text: &str) -> Option<DataGeneration> {
+    let mut identifiers = text.trim().split(':').map(|it| u64::from_str_radix(it, 16).ok().map(|it| it & !1));
+    let (current, bitmap) = (identifiers.next()??, identifiers.next()??);
+    Some(DataGeneration { current, base: (bitmap != 0).then_some(bitmap) })
+}
+
+/// Without a connection, the kernel first asks the `fence-peer` handler.
+pub(crate) fn promote(resource: &DrbdResource) -> Result<(), String> {
+    program::run("drbdadm", ["primary", resource.as_str()], ROLE_CHANGE_MAX).map(drop)
+}
+
+/// The kernel refuses while anything has a volume of the resource open.
+pub(crate) fn demote(resource: &DrbdResource) -> Result<(), String> {
+    program::run("drbdadm", ["secondary", resource.as_str()], ROLE_CHANGE_MAX).map(drop)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_primary_and_its_secondary_have_one_generation() {
+        let read = |current: &str, bitmap: &str| {
+            parse_generation(&format!("{current}:{bitmap}:7D3A1C0B5E2F9A44:0000000000000004:1:1:0:1:0:0:0\n"))
+        };
+        let (none, shared) = ("0000000000000000", "B1F0C2D3E4A59686");
+
+        assert_eq!(read("B1F0C2D3E4A59687", none), read(shared, none));
+        let [alone, other, waiting] =
+            [read("1111111111111113", shared), read("2222222222222223", shared), read(shared, none)]
+                .map(Option::unwrap);
+        assert!(alone.is_split_from(other) && !alone.is_split_from(waiting));
+        assert_eq!(parse_generation("No response from the DRBD driver!"), None);
+    }
+}

@@ -1,0 +1,234 @@
+//! Reads `drbdsetup events2 --now --statistics`, whose format DRBD 8.4 and 9 share (`print_notifications` in drbd-utils).
+//!
+//! A state that is not known here is an error, so that it proves nothing.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use vocabulary::{DrbdResource, DrbdVolume, ReplicaDisk, ReplicaLink};
+
+/// The steps in which progress is reported. Each step is an entry in the cluster's log.
+const PERCENT_STEP: u64 = 5;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Status(BTreeMap<String, Resource>);
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Resource {
+    pub(crate) is_primary: bool,
+    pub(crate) is_suspended: bool,
+    /// Its connections. DRBD 8.4 lists none while it is `StandAlone`.
+    pub(crate) peers: usize,
+    is_seeking_peer: bool,
+    pub(crate) devices: BTreeMap<u16, Device>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Device {
+    minor: u32,
+    pub(crate) disk: ReplicaDisk,
+    kib: u64,
+    /// Set while data is replicated.
+    peer: Option<PeerDevice>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct PeerDevice {
+    disk: ReplicaDisk,
+    is_syncing: bool,
+    out_of_sync_kib: u64,
+}
+
+impl Status {
+    pub(crate) fn parse(text: &str) -> Result<Status, String> {
+        let mut status = Status::default();
+        for line in text.lines() {
+            let mut words = line.split_whitespace();
+            let (Some("exists"), Some(object)) = (words.next(), words.next()) else { continue };
+            if object == "-" {
+                return Ok(status);
+            }
+
+            let fields = Fields(words.filter_map(|word| word.split_once(':')).collect());
+            if status.add(object, &fields).is_none() {
+                return Err(format!(
+                    "cannot read a {object} in `drbdsetup events2 --now`; see `drbdadm status`"
+                ));
+            }
+        }
+        Err("the output of `drbdsetup events2 --now` is incomplete".to_owned())
+    }
+
+    fn add(&mut self, object: &str, fields: &Fields) -> Option<()> {
+        let resource = self.0.entry(fields.text("name")?.to_owned()).or_default();
+        match object {
+            "resource" => {
+                resource.is_primary = fields.text("role")? == "Primary";
+                resource.is_suspended = fields.text("suspended")? != "no";
+            }
+            "connection" => {
+                resource.peers += 1;
+                resource.is_seeking_peer |= fields.text("connection")? != "StandAlone";
+            }
+            "device" => {
+                let (minor, disk) = (fields.number("minor")?, parse_disk(fields.text("disk")?)?);
+                let device = Device { minor, disk, kib: fields.number("size").unwrap_or(0), peer: None };
+                resource.devices.insert(fields.number("volume")?, device);
+            }
+            "peer-device" => {
+                let (replication, disk) = (fields.text("replication")?, fields.text("peer-disk")?);
+                if is_replicating(replication) && disk != "DUnknown" {
+                    resource.devices.get_mut(&fields.number("volume")?)?.peer = Some(PeerDevice {
+                        disk: parse_disk(disk)?,
+                        is_syncing: !["Established", "VerifyS", "VerifyT"].contains(&replication),
+                        out_of_sync_kib: fields.number("out-of-sync").unwrap_or(0),
+                    });
+                }
+            }
+            // DRBD 9 also lists paths.
+            _ => {}
+        }
+        Some(())
+    }
+
+    pub(crate) fn resource(&self, name: &DrbdResource) -> Option<&Resource> {
+        self.0.get(name.as_str())
+    }
+
+    pub(crate) fn volume(&self, volume: &DrbdVolume) -> Option<(&Resource, &Device)> {
+        let resource = self.resource(&volume.resource)?;
+        Some((resource, resource.devices.get(&volume.volume)?))
+    }
+}
+
+impl Resource {
+    pub(crate) fn is_connected(&self) -> bool {
+        self.devices.values().any(|it| it.peer.is_some())
+    }
+
+    pub(crate) fn worst_disk(&self) -> ReplicaDisk {
+        self.devices.values().map(|it| it.disk).min().unwrap_or(ReplicaDisk::Diskless)
+    }
+
+    pub(crate) fn link(&self, device: &Device) -> ReplicaLink {
+        match &device.peer {
+            Some(peer) => ReplicaLink::Connected {
+                peer: peer.disk,
+                percent: peer.is_syncing.then(|| device.percent_in_sync(peer)),
+            },
+            None if self.is_seeking_peer => ReplicaLink::Connecting,
+            None => ReplicaLink::StandAlone,
+        }
+    }
+}
+
+impl Device {
+    pub(crate) fn node(&self) -> PathBuf {
+        format!("/dev/drbd{}", self.minor).into()
+    }
+
+    /// True if blocks differ although both disks count as up to date, as after `drbdadm verify`.
+    pub(crate) fn differs_from_peer(&self) -> bool {
+        let is_settled = |peer: &&PeerDevice| !peer.is_syncing && peer.disk == ReplicaDisk::UpToDate;
+        self.disk == ReplicaDisk::UpToDate
+            && self.peer.as_ref().filter(is_settled).is_some_and(|it| it.out_of_sync_kib > 0)
+    }
+
+    fn percent_in_sync(&self, peer: &PeerDevice) -> u8 {
+        let in_sync = self.kib.saturating_sub(peer.out_of_sync_kib);
+        let percent = in_sync.saturating_mul(100).checked_div(self.kib).unwrap_or(0).min(99);
+        u8::try_from(percent / PERCENT_STEP * PERCENT_STEP).unwrap_or(0)
+    }
+}
+
+struct Fields<'a>(BTreeMap<&'a str, &'a str>);
+
+impl Fields<'_> {
+    fn text(&self, key: &str) -> Option<&str> {
+        self.0.get(key).copied()
+    }
+
+    fn number<T: std::str::FromStr>(&self, key: &str) -> Option<T> {
+        self.text(key)?.parse().ok()
+    }
+}
+
+/// The replication states from `Established` on (`drbd_strings.c`).
+fn is_replicating(state: &str) -> bool {
+    let others = ["Established", "Ahead", "Behind", "WFBitMapS", "WFBitMapT", "VerifyS", "VerifyT"];
+    others.contains(&state) || state.contains("Sync")
+}
+
+fn parse_disk(state: &str) -> Option<ReplicaDisk> {
+    Some(match state {
+        "UpToDate" => ReplicaDisk::UpToDate,
+        "Consistent" => ReplicaDisk::Consistent,
+        "Outdated" => ReplicaDisk::Outdated,
+        "Inconsistent" => ReplicaDisk::Inconsistent,
+        "Diskless" | "Attaching" | "Detaching" | "Failed" | "Negotiating" => ReplicaDisk::Diskless,
+        _ => return None,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn read(connection: &str, peer: &str) -> (ReplicaLink, bool) {
+        let text = format!(
+            "exists resource name:r0 role:Primary suspended:no write-ordering:flush\n\
+             exists connection name:r0 peer-node-id:0 conn-name:peer connection:{connection} role:Unknown congested:no\n\
+             exists device name:r0 volume:0 minor:7 disk:UpToDate size:1000 read:0 written:0\n\
+             exists peer-device name:r0 peer-node-id:0 conn-name:peer volume:0 {peer}\n\
+             exists -\n"
+        );
+        let status = Status::parse(&text).unwrap();
+        let (resource, device) = status.volume(&"r0".parse().unwrap()).unwrap();
+        assert_eq!((resource.is_primary, device.node()), (true, "/dev/drbd7".into()));
+        (resource.link(device), device.differs_from_peer())
+    }
+
+    #[test]
+    fn a_peer_counts_as_connected_only_while_data_is_replicated() {
+        let connected = |peer, percent| ReplicaLink::Connected { peer, percent };
+        let in_sync = connected(ReplicaDisk::UpToDate, None);
+
+        for (connection, peer, expected) in [
+            ("Connected", "replication:Established peer-disk:UpToDate out-of-sync:0", (in_sync, false)),
+            ("Connected", "replication:Established peer-disk:UpToDate out-of-sync:4", (in_sync, true)),
+            (
+                "Connected",
+                "replication:SyncSource peer-disk:Inconsistent out-of-sync:420",
+                (connected(ReplicaDisk::Inconsistent, Some(55)), false),
+            ),
+            (
+                "Connected",
+                "replication:Established peer-disk:Diskless",
+                (connected(ReplicaDisk::Diskless, None), false),
+            ),
+            ("Connected", "replication:Off peer-disk:Outdated", (ReplicaLink::Connecting, false)),
+            ("Connecting", "replication:Off peer-disk:DUnknown", (ReplicaLink::Connecting, false)),
+            ("StandAlone", "replication:Off peer-disk:Outdated", (ReplicaLink::StandAlone, false)),
+        ] {
+            assert_eq!(read(connection, peer), expected, "{peer}");
+        }
+    }
+
+    #[test]
+    fn a_list_that_breaks_off_or_has_an_unknown_state_is_an_error() {
+        assert_eq!(Status::parse("exists -\n"), Ok(Status::default()));
+        assert!(Status::parse("exists resource name:r0 role:Primary suspended:no\n").is_err());
+        assert!(Status::parse("exists device name:r0 volume:0 minor:0 disk:Fine\nexists -\n").is_err());
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn no_output_makes_it_panic(
+            text in r"(exists (resource|device|peer-device|connection) name:r0( (volume|minor|size|out-of-sync):(0|1|18446744073709551615|x)| (disk|peer-disk):UpToDate| replication:SyncSource| \PC{0,4}){0,8}\n){0,4}exists -"
+        ) {
+            if let Ok(status) = Status::parse(&text) && let Some((resource, device)) = status.volume(&"r0".parse().unwrap()) {
+                let is_beyond_range = matches!(resource.link(device), ReplicaLink::Connected { percent: Some(100..), .. });
+                proptest::prop_assert!(!is_beyond_range);
+            }
+        }
+    }
+}

@@ -1,0 +1,292 @@
+//! Keeps the log's record of DRBD volumes (`state/instance/replication.rs`): permissions to write alone, readings, and moves.
+
+use crate::apply::events::{Events, about_instance, about_node};
+use crate::event::EventKind;
+use crate::model::{Decision, Phase, Rejected};
+use crate::state::{
+    ClusterState, InstanceRecord, NodeRecord, NodeState, OwnCopy, PeerCopy, PeerState, Replication,
+};
+use std::collections::BTreeMap;
+use vocabulary::*;
+
+/// Why a node may not write without its peer.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+enum WriteAloneRefusal {
+    #[error("the cluster's records may be out of date; run `hactl verify`")]
+    Unverified,
+    #[error("it belongs to {instance}, which is on {node}")]
+    OtherNode { instance: InstanceId, node: NodeId },
+    #[error("the node is being fenced, or its instance is moving away")]
+    Leaving,
+    #[error("no instance has it, so the cluster does not know which copy is newer")]
+    Unmanaged,
+    #[error("the peer may have newer data")]
+    MayBeStale,
+}
+
+impl ClusterState {
+    /// Whether `apply` would grant the request now.
+    ///
+    /// # Errors
+    /// Why not.
+    pub fn check_write_alone(&self, node: &NodeId, request: &WriteAloneRequest) -> Result<(), Rejected> {
+        self.may_write_alone(node, request).map_err(|refusal| Rejected::BadValue {
+            what: format!("DRBD resource {}", request.resource),
+            why: format!("{node} may not write without its peer: {refusal}"),
+        })
+    }
+
+    fn may_write_alone(&self, node: &NodeId, request: &WriteAloneRequest) -> Result<(), WriteAloneRefusal> {
+        if self.unverified().is_some() {
+            return Err(WriteAloneRefusal::Unverified);
+        }
+
+        let is_asked_for = |it: &&Replication| it.location.resource == request.resource;
+        let owner =
+            self.instances.values().find(|record| record.replications.values().any(|it| is_asked_for(&it)));
+        let Some(record) = owner else {
+            // The peer can then not be promoted, so one primary is all there can be.
+            return if request.is_primary { Ok(()) } else { Err(WriteAloneRefusal::Unmanaged) };
+        };
+
+        if record.node != *node {
+            let (instance, node) = (record.instance.name.clone(), record.node.clone());
+            return Err(WriteAloneRefusal::OtherNode { instance, node });
+        }
+        if self.is_leaving(node) && !(request.is_primary && self.is_releasing(node)) {
+            return Err(WriteAloneRefusal::Leaving);
+        }
+
+        let may_start = |it: &Replication| match it.own {
+            OwnCopy::Accepted => true,
+            OwnCopy::Current => request.disk == ReplicaDisk::UpToDate,
+            OwnCopy::Unproven => false,
+        };
+        if request.is_primary || record.replications.values().filter(is_asked_for).all(may_start) {
+            Ok(())
+        } else {
+            Err(WriteAloneRefusal::MayBeStale)
+        }
+    }
+
+    /// True once a failover from the node is decided, or the node is fenced.
+    fn is_leaving(&self, node: &NodeId) -> bool {
+        let is_active = self.nodes.get(node).is_some_and(|it| matches!(it.state, NodeState::Active { .. }));
+        !is_active || self.plan_of_node(node).is_some_and(|plan| plan.decision.from == *node)
+    }
+
+    /// True while a planned move waits for the node to release its instance. The node must finish its writes for that, with or without
+    /// its peer. If it does so without, the spare's copy is unproven ([`Replication::swap_copies`]).
+    fn is_releasing(&self, node: &NodeId) -> bool {
+        self.plan_of_node(node).is_some_and(|plan| {
+            let is_before_fence = matches!(plan.phase, Phase::Reserved | Phase::Stopping);
+            plan.decision.from == *node && plan.decision.shutdown.is_some() && is_before_fence
+        })
+    }
+
+    /// Every permission makes a new version, also if the copy is behind already: a reading of it as in sync may be on its way.
+    pub(in crate::apply) fn permit_write_alone(
+        &mut self,
+        events: &mut Events,
+        node: &NodeId,
+        request: &WriteAloneRequest,
+    ) -> Result<(), Rejected> {
+        self.check_write_alone(node, request)?;
+        let Some(record) = self.instance_on(node) else { return Ok(()) };
+
+        let name = record.instance.name.clone();
+        for (volume, old) in record.replications.clone() {
+            if old.location.resource == request.resource {
+                let new = Replication { version: events.index, ..old.with_peer_behind(events.at) };
+                self.set_replication(events, &name, volume, &new);
+            }
+        }
+        Ok(())
+    }
+
+    /// Draws the conclusions from the readings that the node's holder process has just reported.
+    pub(super) fn review_replicas(
+        &mut self,
+        events: &mut Events,
+        node: &NodeId,
+        before: &[ReplicaReport],
+        reports: &[ReplicaReport],
+    ) {
+        for report @ ReplicaReport { instance, volume, .. } in reports {
+            let Some(record) = self.instances.get(instance) else { continue };
+            let is_own_change = record.node == *node && !before.contains(report);
+
+            let new = self
+                .after_writing_alone(record, volume, events.at)
+                .or_else(|| self.after_evidence(record, volume))
+                .or_else(|| if is_own_change { self.after_other_peer(record, volume) } else { None });
+            if let Some(new) = new {
+                self.set_replication(events, instance, volume.clone(), &new);
+            }
+        }
+    }
+
+    /// The volume's new record, if its primary acknowledges writes that a current peer may not get.
+    fn after_writing_alone(
+        &self,
+        record: &InstanceRecord,
+        volume: &VolumeId,
+        at: Wall,
+    ) -> Option<Replication> {
+        let old = record.replications.get(volume).filter(|it| it.current_peer().is_some())?;
+        let own = self.nodes.get(&record.node)?.replica(&record.instance.name, volume)?;
+
+        // A primary that waits for a permission which it will never get acknowledges nothing.
+        let gets_permission = !self.is_leaving(&record.node) || self.is_releasing(&record.node);
+        let stays_suspended = own.is_suspended && !gets_permission;
+
+        let writes_alone = own.is_primary && !own.is_in_sync() && !stays_suspended;
+        writes_alone.then(|| old.clone().with_peer_behind(at))
+    }
+
+    /// The volume's new record, if the instance's node has read both copies as in sync after the newest permission.
+    fn after_evidence(&self, record: &InstanceRecord, volume: &VolumeId) -> Option<Replication> {
+        let is_settled = |it: &Replication| it.own == OwnCopy::Current && it.current_peer().is_some();
+        let old = record.replications.get(volume).filter(|it| !is_settled(it))?;
+        let home = self.nodes.get(&record.node)?;
+        let report = home.replica_report(&record.instance.name, volume)?;
+        let own = report.reading.replica()?;
+
+        let is_new_reading = report.version == old.version && home.has_current_report();
+        if !own.is_in_sync() || !is_new_reading || self.unverified().is_some() {
+            return None;
+        }
+
+        let node = self.find_peer(record, volume, own)?.node.name.clone();
+        let peer = Some(PeerCopy { node, state: PeerState::Current });
+        Some(Replication { own: OwnCopy::Current, peer, ..old.clone() })
+    }
+
+    /// The volume's new record, if the instance's node is connected, but not provably to the recorded peer. Somebody may have given the
+    /// resource another peer while it had no primary, which DRBD tells no handler.
+    ///
+    /// Only a reading that has just changed counts. The last reading of a dead node says "connected" for ever.
+    fn after_other_peer(&self, record: &InstanceRecord, volume: &VolumeId) -> Option<Replication> {
+        let (old, instance) = (record.replications.get(volume)?, &record.instance.name);
+        let node = old.current_peer()?;
+        let own = self.nodes.get(&record.node)?.replica(instance, volume)?;
+
+        let peer = self.nodes.get(node).filter(|it| it.has_current_report());
+        let is_peer_connected =
+            peer.and_then(|it| it.replica(instance, volume)).is_some_and(Replica::is_connected);
+        if !own.is_connected() || is_peer_connected {
+            return None;
+        }
+        Some(Replication {
+            peer: Some(PeerCopy { node: node.clone(), state: PeerState::Unknown }),
+            ..old.clone()
+        })
+    }
+
+    /// The connected spare whose replica has the same data generation as `own`. A resource's name alone proves nothing.
+    fn find_peer(&self, record: &InstanceRecord, volume: &VolumeId, own: &Replica) -> Option<&NodeRecord> {
+        let generation = own.generation?.current;
+        let is_peer = |replica: &Replica| {
+            let has_same_data = replica.generation.is_some_and(|it| it.current == generation);
+            replica.is_connected() && replica.disk == ReplicaDisk::UpToDate && has_same_data
+        };
+
+        let mut spares = self.nodes.spares().filter(|it| it.has_current_report());
+        spares.find(|spare| spare.replica(&record.instance.name, volume).is_some_and(is_peer))
+    }
+
+    fn set_replication(
+        &mut self,
+        events: &mut Events,
+        name: &InstanceId,
+        volume: VolumeId,
+        new: &Replication,
+    ) {
+        let Some(record) = self.known_instance_mut(name) else { return };
+        let home = record.node.clone();
+        let old = record.replications.insert(volume.clone(), new.clone());
+        let Some(peer) = new.peer.as_ref() else { return };
+        if old.is_some_and(|old| old.peer.as_ref() == Some(peer)) {
+            return;
+        }
+
+        let text = format!("the DRBD copy of volume {volume} of {name} is {new}");
+        let (node, is_current) = (peer.node.clone(), peer.state == PeerState::Current);
+        let about = [about_instance(name), about_node(&node)];
+        events.push(
+            &about,
+            EventKind::ReplicaChanged { instance: name.clone(), volume, node, is_current },
+            text,
+        );
+
+        // An operator's approval was given for another loss.
+        if let Some(home) = self.known_node_mut(&home) {
+            home.approved = None;
+        }
+    }
+
+    /// Gives each DRBD volume of an instance its record. A volume that is new there, or names another resource, starts without evidence.
+    pub(in crate::apply) fn sync_replications(&mut self, index: LogIndex) {
+        let synced = |record: &InstanceRecord| {
+            let replications = record.instance.volumes.iter().filter_map(|volume| {
+                let location = self.drbd_volume(volume)?;
+                let known = record.replications.get(&volume.volume).filter(|it| it.location == *location);
+                let replication =
+                    known.cloned().unwrap_or_else(|| Replication::unproven(location.clone(), index));
+                Some((volume.volume.clone(), replication))
+            });
+
+            let replications = BTreeMap::from_iter(replications);
+            (replications != record.replications).then(|| (record.instance.name.clone(), replications))
+        };
+
+        for (name, replications) in Vec::from_iter(self.instances.values().filter_map(synced)) {
+            if let Some(record) = self.known_instance_mut(&name) {
+                record.replications = replications;
+            }
+        }
+    }
+
+    /// Records that may be an old copy prove nothing: they may have lost a permission.
+    pub(in crate::apply) fn forget_replications(&mut self, index: LogIndex) {
+        let replicated = self.instances.values().filter(|it| !it.replications.is_empty());
+        for name in Vec::from_iter(replicated.map(|it| it.instance.name.clone())) {
+            let records = self.known_instance_mut(&name).into_iter();
+            for replication in records.flat_map(|it| it.replications.values_mut()) {
+                (replication.own, replication.version) = (OwnCopy::Unproven, index);
+                replication.peer.iter_mut().for_each(|peer| peer.state = PeerState::Unknown);
+            }
+        }
+    }
+}
+
+impl Replication {
+    fn unproven(location: DrbdVolume, version: LogIndex) -> Replication {
+        Replication { location, version, own: OwnCopy::Unproven, peer: None }
+    }
+
+    fn with_peer_behind(mut self, now: Wall) -> Replication {
+        if let Some(peer) = self.peer.as_mut().filter(|it| it.state == PeerState::Current) {
+            peer.state = PeerState::BehindSince(now);
+        }
+        self
+    }
+
+    /// The two copies change places. The old node's stays current until the new one writes alone, unless an operator has given it up.
+    pub(in crate::apply) fn swap_copies(&mut self, decision: &Decision, events: &Events) {
+        let is_given_up = decision.rollback.is_some();
+        let had_all_writes = self.own != OwnCopy::Unproven && !is_given_up;
+
+        self.own = if is_given_up {
+            OwnCopy::Accepted
+        } else if self.current_peer() == decision.spare.as_ref() {
+            OwnCopy::Current
+        } else {
+            OwnCopy::Unproven
+        };
+
+        let state = if had_all_writes { PeerState::Current } else { PeerState::Unknown };
+        self.peer = Some(PeerCopy { node: decision.from.clone(), state });
+        self.version = events.index;
+    }
+}

@@ -1,0 +1,103 @@
+//! Says what keeps a failover from the other copy of a DRBD volume, from the log and from the two nodes' readings.
+
+use super::{PeerCopy, PeerState, Replication};
+use crate::model::Waiting;
+use vocabulary::*;
+
+/// All that is known of one volume. A reading is absent if its node has reported none.
+pub(super) struct Replicas<'a> {
+    pub(super) instance: &'a InstanceId,
+    pub(super) volume: &'a VolumeId,
+    pub(super) replication: &'a Replication,
+    pub(super) home: &'a NodeId,
+    pub(super) own: Option<&'a ReplicaReading>,
+    pub(super) peer: Option<&'a ReplicaReading>,
+}
+
+impl Replicas<'_> {
+    pub(super) fn obstacle(&self) -> Option<Waiting> {
+        let unusable = |why| Some(Waiting::NoReplica { volume: self.volume.clone(), why });
+        let Some(PeerCopy { node, state }) = &self.replication.peer else {
+            return unusable(format!("its copies were not yet seen in sync: {}", self.state_of_link()));
+        };
+        let disk = match self.usable_disk(node) {
+            Ok(disk) => disk,
+            Err(why) => return unusable(why),
+        };
+
+        let (as_of, why) = match state {
+            PeerState::Current if disk == ReplicaDisk::UpToDate => return None,
+            PeerState::Current => (None, format!("it is {disk} until it connects to {}", self.home)),
+            PeerState::BehindSince(since) => (Some(*since), self.state_of_link()),
+            PeerState::Unknown => (None, self.state_of_link()),
+        };
+        let (instance, volume, node) = (self.instance.clone(), self.volume.clone(), node.clone());
+        Some(Waiting::ReplicaBehind { instance, volume, node, as_of, why })
+    }
+
+    pub(super) fn is_split(&self) -> bool {
+        let generation = |reading: Option<&ReplicaReading>| reading?.replica()?.generation;
+        generation(self.own).zip(generation(self.peer)).is_some_and(|(own, peer)| own.is_split_from(peer))
+    }
+
+    pub(super) fn own_trouble(&self) -> Option<String> {
+        let own = self.own?;
+        let is_diskless = own.replica().is_some_and(|it| it.disk == ReplicaDisk::Diskless);
+
+        let why = own.trouble().or(is_diskless.then_some("its disk has failed, or is detached"))?;
+        Some(format!("on {}, {why}", self.home))
+    }
+
+    /// The state of the peer's disk, if its data could be used at all.
+    fn usable_disk(&self, node: &NodeId) -> Result<ReplicaDisk, String> {
+        let replica = match self.peer {
+            None => return Err(format!("{node} does not report its copy, and {}", self.state_of_link())),
+            Some(ReplicaReading::Unavailable(why) | ReplicaReading::Up(Replica { fault: Some(why), .. })) => {
+                return Err(format!("on {node}, {why}"));
+            }
+            Some(ReplicaReading::Up(replica)) => replica,
+        };
+
+        match (replica.disk, replica.link) {
+            (ReplicaDisk::Diskless, _) => Err(format!("its disk on {node} has failed, or is detached")),
+            (ReplicaDisk::Inconsistent, ReplicaLink::Connected { percent: Some(percent), .. }) => {
+                Err(format!("its copy on {node} is resynchronizing, {percent} %"))
+            }
+            (ReplicaDisk::Inconsistent, _) => {
+                Err(format!("its copy on {node} is incomplete until {} has resynchronized it", self.home))
+            }
+            (disk @ (ReplicaDisk::Outdated | ReplicaDisk::Consistent | ReplicaDisk::UpToDate), _) => Ok(disk),
+        }
+    }
+
+    /// What the instance's node sees.
+    fn state_of_link(&self) -> String {
+        let (home, resource) = (self.home, &self.replication.location.resource);
+        let own = match self.own {
+            None => return format!("{home} does not report resource {resource}"),
+            Some(ReplicaReading::Unavailable(why) | ReplicaReading::Up(Replica { fault: Some(why), .. })) => {
+                return format!("on {home}, {why}");
+            }
+            Some(ReplicaReading::Up(replica)) => replica,
+        };
+
+        match own.link {
+            _ if self.is_split() => format!("resource {resource} has a split brain"),
+            ReplicaLink::Connecting => format!("resource {resource} is disconnected"),
+            ReplicaLink::StandAlone => {
+                format!(
+                    "resource {resource} is disconnected until `drbdadm connect {resource}` is run on {home}"
+                )
+            }
+            ReplicaLink::Connected { percent: Some(percent), .. } => {
+                format!("resource {resource} is resynchronizing, {percent} %")
+            }
+            ReplicaLink::Connected { peer: ReplicaDisk::UpToDate, .. } => {
+                format!("no spare has confirmed that it is the peer of {home} in resource {resource}")
+            }
+            ReplicaLink::Connected { peer, .. } => {
+                format!("the peer of {home} in resource {resource} is {peer}")
+            }
+        }
+    }
+}

@@ -1,0 +1,66 @@
+//! A node's DRBD replica as its holder reads it. The script sets its state; it is primary while the holder has an instance, unless DRBD refuses that.
+
+use policies::*;
+
+/// The generation that both replicas begin with.
+const SHARED: u64 = 2;
+
+const IN_SYNC: Replica = Replica {
+    is_primary: false,
+    is_suspended: false,
+    disk: ReplicaDisk::UpToDate,
+    link: ReplicaLink::Connected { peer: ReplicaDisk::UpToDate, percent: None },
+    generation: Some(DataGeneration { current: SHARED, base: None }),
+    fault: None,
+};
+
+pub(super) struct EmulatedReplica {
+    pub(super) watches: Vec<ReplicaWatch>,
+    state: Replica,
+}
+
+impl Default for EmulatedReplica {
+    fn default() -> EmulatedReplica {
+        EmulatedReplica { watches: vec![], state: IN_SYNC }
+    }
+}
+
+impl EmulatedReplica {
+    pub(super) fn script(&mut self, words: &[&str]) -> Result<(), String> {
+        let disconnected = Replica { link: ReplicaLink::Connecting, ..IN_SYNC };
+        let resynchronizing = |peer| ReplicaLink::Connected { peer, percent: Some(40) };
+
+        self.state = match words {
+            ["in", "sync"] => IN_SYNC,
+            ["disconnected"] => disconnected,
+            ["suspended"] => Replica { is_suspended: true, ..disconnected },
+            ["alone", "in", "generation", current] => {
+                let current = current.parse().map_err(|_| *current)?;
+                Replica { generation: Some(DataGeneration { current, base: Some(SHARED) }), ..disconnected }
+            }
+            ["consistent"] => Replica { disk: ReplicaDisk::Consistent, ..disconnected },
+            ["diskless"] => Replica { disk: ReplicaDisk::Diskless, generation: None, ..IN_SYNC },
+            ["the", "source"] => Replica { link: resynchronizing(ReplicaDisk::Inconsistent), ..IN_SYNC },
+            ["the", "target"] => Replica {
+                disk: ReplicaDisk::Inconsistent,
+                link: resynchronizing(ReplicaDisk::UpToDate),
+                ..IN_SYNC
+            },
+            ["misconfigured"] => {
+                Replica { fault: Some("DRBD resource db uses protocol A".to_owned()), ..IN_SYNC }
+            }
+            _ => return Err(words.join(" ")),
+        };
+        Ok(())
+    }
+
+    pub(super) fn reports(&self, is_primary: bool) -> Vec<ReplicaReport> {
+        let report = |watch: &ReplicaWatch| ReplicaReport {
+            instance: watch.instance.clone(),
+            volume: watch.volume.clone(),
+            version: watch.version,
+            reading: ReplicaReading::Up(Replica { is_primary, ..self.state.clone() }),
+        };
+        self.watches.iter().map(report).collect()
+    }
+}
