@@ -14,7 +14,7 @@ use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 /// A world with more transitions is not small. Far above the largest of ours, so that none ends here unnoticed.
-const STEPS_MAX: usize = 400_000;
+pub(crate) const STEPS_MAX: usize = 400_000;
 
 /// A world to explore, and the transitions that were found.
 struct Exploration {

@@ -19,6 +19,7 @@
 )]
 
 mod cluster;
+mod copies;
 mod events;
 mod explore;
 mod ground_truth;
@@ -30,6 +31,7 @@ mod spec;
 mod world;
 pub mod worlds;
 
+pub use copies::{CopyKind, CopyShortcut, CopyWorld};
 pub use explore::{ExplorationReport, explore};
 pub use invariants::Invariant;
 pub use spec::WorldSpec;
