@@ -46,7 +46,7 @@ impl Lab {
         .await
     }
 
-    /// And the local disk is filled.
+    /// And the local disk is filled, or after a restart compared.
     pub(in crate::lab) async fn whole(&self) -> Result<(), HarnessError> {
         // An emulated processor takes minutes for it, so only a standstill counts as late.
         for step in (10..100).step_by(10) {
@@ -54,7 +54,15 @@ impl Lab {
                 |copy: &DiskCopy| copy.percent.map_or(copy.stage == CopyStage::Whole, |it| it >= step);
             self.copy(&format!("at {step} %"), is_past).await?;
         }
-        self.copy("whole", |copy| copy.stage == CopyStage::Whole && copy.percent.is_none()).await
+        self.copy("whole", |copy| copy.stage == CopyStage::Whole && copy.percent.is_none()).await?;
+
+        for step in (10..=100).step_by(10) {
+            let is_past = |copy: &DiskCopy| {
+                !copy.is_uncompared || copy.verifying.and_then(|it| it.percent) >= Some(step)
+            };
+            self.copy(&format!("compared to {step} %"), is_past).await?;
+        }
+        self.copy("compared", |copy| !copy.is_uncompared).await
     }
 
     pub(super) async fn behind(&self) -> Result<(), HarnessError> {

@@ -66,6 +66,8 @@ pub enum Trial {
     PressMemory,
     /// node-1's disk fails, and returns at a restart that finds the storage gone. Run it before any failover
     FailedDisk,
+    /// node-1 loses the mirrored disk of its RAID 1, runs from the other without its guard, and is enabled again. Run it before any failover
+    FirstDiskRemoved,
     /// The server is repaired without its guard
     Rescue,
     /// Disk and copy are compared by `hactl instance verify-disk`
@@ -178,7 +180,18 @@ impl Trial {
                 Offer,
                 Rounds,
             ],
-            Install::Ubuntu | Install::Encrypted | Install::Rhel | Install::Hetzner => {
+            Install::Hetzner => &[
+                UpgradeKernel,
+                PressMemory,
+                FailedDisk,
+                Rescue,
+                Verify,
+                Disable,
+                FirstDiskRemoved,
+                BesideVolume,
+                RestartSpare,
+            ],
+            Install::Ubuntu | Install::Encrypted | Install::Rhel => {
                 &[UpgradeKernel, PressMemory, FailedDisk, Rescue, Verify, Disable, BesideVolume, RestartSpare]
             }
         }
@@ -217,6 +230,7 @@ impl Trial {
             Trial::UpgradeKernel => server::upgrade_kernel(lab, &moving).await,
             Trial::PressMemory => server::press_memory(lab, &moving).await,
             Trial::FailedDisk => server::failed_disk(lab, &moving).await,
+            Trial::FirstDiskRemoved => server::first_disk_removed(lab, &moving).await,
             Trial::Rescue => server::rescue(lab, &moving).await,
             Trial::Verify => server::verify(lab).await,
             Trial::Disable => server::disable(lab, &moving, print).await,

@@ -2,7 +2,7 @@
 
 use super::checks::sent;
 use super::ensure;
-use super::setup::{self, Firmware};
+use super::setup::{self, Firmware, Install};
 use crate::lab::at;
 use crate::lab::lab::Lab;
 use crate::lab::moves::PendingMove;
@@ -12,7 +12,7 @@ use demo::harness::error::HarnessError;
 use demo::harness::process::answer;
 use demo::harness::wait::{WaitStatus, until_every};
 use demo::rack::Fault;
-use policies::{Epoch, Millis};
+use policies::{CopyStage, Epoch, Millis};
 use std::path::Path;
 use std::time::Duration;
 
@@ -151,6 +151,36 @@ pub(super) async fn failed_disk(lab: &Lab, before: &PendingMove) -> Result<Strin
     lab.stayed(before)
         .await
         .map(|()| format!("it waited for the volume, which had {stale} counts more than the disk"))
+}
+
+/// The disk that is left has no label, so nothing on the server tells the leader. Only its heartbeats show that the guard is missing.
+pub(super) async fn first_disk_removed(lab: &Lab, before: &PendingMove) -> Result<String, HarnessError> {
+    let has_raid = lab.local_disks()?.install == Install::Hetzner && before.epoch == Epoch(1);
+    ensure(has_raid, || {
+        "only node-1 of the install hetzner has a RAID 1; run this trial earlier".to_owned()
+    })?;
+
+    lab.task(1, "turn-guard-off").await?;
+    lab.maintenance(1, "on").await?;
+    lab.shut_down().await?;
+    setup::remove_first_disk(&lab.dir, lab.local_disks()?)?;
+    lab.start_server(1).await?;
+
+    lab.task(1, "work-without-guard").await?;
+    lab.copy("void", |copy| copy.stage == CopyStage::Apart && !copy.was_whole).await?;
+    lab.counts().await?;
+    let lacking = lab.lacking(1, before.epoch)?;
+    ensure(lacking > 1, || "the copy still gets the writes".to_owned())?;
+
+    lab.task(1, "turn-guard-on").await?;
+    lab.shut_down().await?;
+    lab.start_server(1).await?;
+    lab.task(1, "has-new-guard").await?;
+    lab.task(1, "is-repaired").await?;
+    lab.end_maintenance(1).await?;
+    lab.stayed(before)
+        .await
+        .map(|()| format!("the copy was void while it lacked {lacking} counts, and is made anew"))
 }
 
 pub(super) async fn rescue(lab: &Lab, before: &PendingMove) -> Result<String, HarnessError> {

@@ -8,6 +8,7 @@ use demo::harness::error::{HarnessError, system};
 use demo::harness::process::run;
 use demo::rack::description::MachineDescription;
 use std::fs::{self, File};
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use test_support::qemu::{BootOrder, Bus, Disk, Machine};
@@ -90,6 +91,9 @@ const SPARE_EXTRA_MIB: u64 = 168;
 const SPARE_FURTHER_MIB: u64 = 64;
 /// With these and a plain processor, Debian starts in half the time. QEMU translates a program anew for each address it is loaded at.
 const FAST_EMULATION: &str = "norandmaps mitigations=off cryptomgr.notests";
+/// As `chaos-tests/system/lab/debian/build` places the EFI partition.
+const EFI_AT: u64 = 1 << 20;
+const EFI_BYTES: usize = 40 << 20;
 const OVMF: &str = "/usr/share/OVMF";
 
 pub(super) fn layout(disks: LocalDisks) -> Layout {
@@ -220,6 +224,23 @@ pub(in crate::lab) fn install(
 pub(in crate::lab) fn kernel_args(instance: u8) -> String {
     let (mac, address) = (at::instance_mac(instance), at::instance(instance));
     format!("{FAST_EMULATION} systemd.show_status=1 unknown_nmi_panic lab.mac={mac} lab.address={address}/24")
+}
+
+/// Leaves node-1 of [`Install::Hetzner`] with the second member of its RAID 1, in the place of the first, and a blank replacement.
+/// That member gets the EFI partition, which an owner would have copied beforehand.
+pub(super) fn remove_first_disk(lab: &Path, disks: LocalDisks) -> Result<(), HarnessError> {
+    let (first, second) = (disk_file(lab, 1), further_file(lab, 1));
+    let replace = || {
+        let mut efi_partition = vec![0; EFI_BYTES];
+        File::open(&first)?.read_exact_at(&mut efi_partition, EFI_AT)?;
+        File::options().write(true).open(&second)?.write_all_at(&efi_partition, EFI_AT)?;
+
+        fs::rename(&second, &first)?;
+        File::create(&second)?.set_len(disks.mib << 20)
+    };
+
+    replace().map_err(system("remove node-1's first disk"))?;
+    set_firmware(lab, 1, Firmware::Uefi)
 }
 
 /// As an operator does before a node becomes a spare again. Only BIOS starts the lab's machines from the network.
