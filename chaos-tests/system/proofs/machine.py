@@ -72,6 +72,7 @@ class Machine(VirtualMachine):
         self.address, self.storage_address = f"{LAN}.{number}", f"{SAN}.{number}"
         self.files = self.dir / "initrd/files"
         self.options: list[str] = []
+        self.clock_options: list[str] = []
         shell(f"""mkdir -p {self.files}/etc {self.dir}/initrd/early
             for net in lan san; do ip tuntap add {name}-$net mode tap; ip link set {name}-$net up master $net; done""")
 
@@ -92,7 +93,7 @@ class Machine(VirtualMachine):
             initrd=self.dir / "initrd.cpio",
             kernel_options=f"{KERNEL_OPTIONS} number={self.number}",
             memory_mb=768,
-            hardware=[*cards, *self.options],
+            hardware=[*cards, *self.options, *self.clock_options],
             console=self.console,
         )
 

@@ -1,0 +1,1 @@
+"""docs/own-disks.md in QEMU, and the faults of docs/devices/drbd.md."""

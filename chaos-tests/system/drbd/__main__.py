@@ -1,0 +1,60 @@
+"""Plays the guide, and then the trials. `run` starts this in new namespaces, whose end also ends the machines."""
+
+import os
+import shutil
+import signal
+import sys
+from collections.abc import Callable
+from contextlib import closing
+from functools import partial
+from pathlib import Path
+
+from proofs.machine import WORK
+from rig import wait
+from rig.checks import Failed, require
+from rig.commands import shell
+from service.client import Client
+from service.site import REPOSITORY
+
+from . import trials
+from .pair import Pair
+from .reader import Reader, commands_of
+
+LOGS = REPOSITORY / "target/drbd"
+
+
+def main(programs: str, failovers: str, *names: str) -> None:
+    every_trial: dict[str, Callable[[Pair, Client], None]] = {
+        "lvm": trials.add_logical_volume,
+        "settings": trials.wrong_settings,
+        "faults": partial(trials.fail_over, count=int(failovers)),
+        "pause": trials.compare_pauses,
+        "loss": trials.accept_loss,
+    }
+    require(os.getpid() == 1, "this needs its own namespaces; start it with chaos-tests/system/drbd/run")
+    require(set(names) <= every_trial.keys(), f"the trials are: {' '.join(every_trial)}")
+    chosen = [trial for name, trial in every_trial.items() if name in names or not names]
+
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    wait.USUAL.seconds = 900
+    if LOGS.exists():
+        shutil.rmtree(LOGS)
+    shell(f"ip link set lo up; mount -t tmpfs -o mode=755 none /run; mkdir {WORK} {LOGS}")
+
+    pair = Pair(Path(programs), LOGS)
+    try:
+        Reader(pair).follow(commands_of("own-disks.md"))
+        print("ok: the guide works as written")
+
+        trials.prepare(pair)
+        with closing(Client(connect_seconds=1, answer_seconds=10, pause_seconds=0.2)) as client:
+            for trial in chosen:
+                trial(pair, client)
+    except Failed:
+        print(pair.hactl("status", check=False), pair.hactl("events --limit 30", check=False), sep="\n")
+        raise
+    finally:
+        pair.save_logs()
+
+
+main(*sys.argv[1:])

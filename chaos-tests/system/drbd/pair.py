@@ -1,0 +1,139 @@
+"""The guide's three machines and two BMCs, and what the trials read of them."""
+
+import json
+import shlex
+import time
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import Any
+
+from proofs.machine import WORK, create_networks
+from rig.bmc import Bmc
+from rig.checks import Failed, require
+from rig.commands import shell
+from rig.wait import until
+from sites.server import Server
+from two_servers.machines import pack
+
+INSTANCE = "orders"
+# The GPT name and size of each partition on a server's second disk. Each is the backing device of the resource with its name.
+PARTITIONS = {"orders": "256MiB", "files": "32MiB"}
+CLOCKS_BEGAN = time.time()
+
+
+class Machine(Server):
+    """It has the packages in root's home, and SSH."""
+
+    def __init__(self, name: str, number: int, logs: Path, home: Path) -> None:
+        super().__init__(name, number, logs)
+        # Its member has the same number as its address, except on the third machine.
+        self.member = min(number, 3)
+        shell(f"""cp -r {home} {self.files}/root
+            ln -s /lib/systemd/system/ssh.service {self.files}/etc/systemd/system/multi-user.target.wants""")
+
+    def add_disk(self) -> None:
+        disk = self.dir / "data.img"
+        table = "".join(f"name={name}, size={size}\n" for name, size in PARTITIONS.items())
+        shell(f"truncate --size 300M {disk}; echo '{table}' | sfdisk --quiet --label gpt {disk}")
+        self.options += ["-drive", f"file={disk},format=raw,if=virtio,cache=unsafe"]
+
+    def power_on(self) -> None:
+        """Its clock begins at the time of the other machines, whose slowed clocks lag behind the host's."""
+        common_time = CLOCKS_BEGAN + (time.time() - CLOCKS_BEGAN) / self.slowdown
+        self.clock_options = ["-rtc", time.strftime("base=%Y-%m-%dT%H:%M:%S", time.gmtime(common_time))]
+        super().power_on()
+
+    def drbd(self, question: str, resource: str = INSTANCE) -> str:
+        """`role`, `cstate` or `dstate`, as its kernel has it."""
+        return self.run(f"drbdadm {question} {resource}").strip()
+
+
+class Pair:
+    def __init__(self, programs: Path, logs: Path) -> None:
+        self.logs = logs
+        create_networks()
+        shell("ip address add 10.0.0.254/24 dev lan")
+        home = pack(programs, WORK)
+
+        self.nodes = [Machine(f"node-{number}", number, logs, home) for number in (1, 2)]
+        self.third = Machine("third", 9, logs, home)
+        self.machines = {it.name: it for it in [*self.nodes, self.third]}
+        for node in self.nodes:
+            node.add_disk()
+        self.bmcs = {node.name: Bmc(node, f"10.0.0.{100 + node.number}") for node in self.nodes}
+
+        for machine in self.machines.values():
+            machine.power_on()
+        for machine in self.machines.values():
+            machine.wait_for_boot()
+            # Later boots need no copy of the packages.
+            shell(f"rm -r {machine.files}/root")
+
+    def hactl(self, arguments: str, check: bool = True) -> str:
+        return self.third.run(f"hactl --timeout 1m {arguments}" + ("" if check else " || true"))
+
+    def read(self, arguments: str) -> Any:
+        return json.loads(self.hactl(f"{arguments} -o json 2> /dev/null"))
+
+    def on_both(self, script: str) -> list[str]:
+        with ThreadPoolExecutor() as pool:
+            return list(pool.map(lambda node: node.run(script), self.nodes))
+
+    def wait_for_text(self, arguments: str, wanted: str) -> str:
+        """Until that `hactl` command shows it, however it is spaced. Returns the output."""
+
+        def output_if_shown() -> str:
+            output = self.hactl(arguments, check=False)
+            require(wanted in " ".join(output.split()), output)
+            return output
+
+        return until(f"`hactl {arguments}` shows {shlex.quote(wanted)}", output_if_shown, every=2)
+
+    def wait_until_protected(self) -> tuple[Machine, Machine]:
+        """Returns the active node and the spare, once the cluster and both kernels agree that the spare could take over."""
+        self.wait_for_text("status", ": 1 of 1 instance can fail over")
+        [instance] = self.read("instance list")
+        [spare] = (node for node in self.nodes if node.name != instance["node"])
+        active = self.machines[instance["node"]]
+
+        self.wait_for_text("status", f"{INSTANCE} {active.name} healthy {spare.name}")
+        for node, roles in ((active, "Primary/Secondary"), (spare, "Secondary/Primary")):
+            lines = [line for line in node.run("cat /proc/drbd").splitlines() if " cs:" in line]
+            is_in_sync = lines and all(f"cs:Connected ro:{roles} ds:UpToDate/UpToDate" in line for line in lines)
+            require(is_in_sync, f"the cluster says protected, and {node.name} has {lines}")
+        return active, spare
+
+    def make_leader(self, machine: Machine) -> None:
+        def leads() -> bool:
+            if any(it["leader"] and it["id"] == machine.member for it in self.read("member list")["members"]):
+                return True
+            self.hactl(f"member transfer {machine.member}")
+            return False
+
+        until(f"the member on {machine.name} leads", leads, every=2)
+
+    def cut_replication(self) -> None:
+        """The servers keep their carrier, and every other path."""
+        for node in self.nodes:
+            shell(f"bridge link set dev {node.name}-san isolated on")
+
+    def mend_replication(self) -> None:
+        for node in self.nodes:
+            shell(f"bridge link set dev {node.name}-san isolated off")
+
+    def release(self, node: Machine) -> None:
+        """Makes a fenced node a spare again. The cluster powers it on."""
+        until("the failover is done", lambda: all(it["phase"] == "done" for it in self.read("failover list")), every=2)
+        node.reconnect()
+        self.hactl(f"node release {node.name} --reason test --wait=3m")
+        node.wait_for_boot()
+
+    def save_logs(self) -> None:
+        commands = {f"{name}.log": (it, "journalctl --merge --output short-precise") for name, it in self.machines.items()}
+        commands["events.log"] = (self.third, "hactl events --limit 10000 -o wide")
+        for file, (machine, command) in commands.items():
+            try:
+                text = machine.run(command) if machine.is_on() else "It is off.\n"
+            except Failed as error:
+                text = f"{error}\n"
+            (self.logs / file).write_text(text)

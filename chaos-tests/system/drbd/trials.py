@@ -1,0 +1,119 @@
+"""What is played after the guide."""
+
+import statistics
+import time
+from itertools import cycle, islice
+
+from proofs.cluster import POLICY
+from rig.checks import require
+from rig.wait import until
+from service.client import Client, query
+
+from . import faults
+from .faults import FAST_RESYNC, RESOURCE_FILE
+from .pair import INSTANCE, Machine, Pair
+from .reader import Reader, commands_of
+
+HANDLER = "/usr/bin/ha-agent drbd fence-peer"
+PAUSES_OF_EACH, PAUSE_RATIO_MAX = 3, 1.25
+
+
+def prepare(pair: Pair) -> None:
+    """Lets the client in, and shortens the waits for a real BMC and for DRBD."""
+    active, _ = pair.wait_until_protected()
+    pair.hactl(f"policy set cautious {POLICY} fencing.isolation_alone=1s spares.strikes_within=1m --reason test")
+    pair.on_both(f"sed -i 's/disk {{ /&c-plan-ahead 0; c-min-rate 0; {FAST_RESYNC} /' {RESOURCE_FILE}; drbdadm adjust {INSTANCE}")
+    pair.on_both("""cd /etc/postgresql/15/main; echo 'host all all 192.0.2.0/24 trust' >> pg_hba.conf
+        printf '%s\\n' "cluster_name = '$HOSTNAME'" "max_wal_size = 64MB" "min_wal_size = 32MB" > conf.d/test.conf; sync""")
+    active.run("systemctl restart postgresql@15-main")
+    query("create table rows (n int primary key)")
+
+
+def add_logical_volume(pair: Pair, client: Client) -> None:
+    """A second resource, which stays for the later trials."""
+    active, _ = pair.wait_until_protected()
+    pair.on_both(f"""sed 's/orders/files/; s/drbd0/drbd1/; s/7789/7790/' {RESOURCE_FILE} > /etc/drbd.d/files.res
+        echo 'devices {{ global_filter = [ "r|/dev/disk/by-partlabel/files|" ] }}' > /etc/lvm/lvmlocal.conf
+        drbdadm create-md files; systemctl enable --now drbd@files.target; ha-agent allow --path /srv/files; sync""")
+    active.run("""drbdadm wait-connect files; drbdadm primary --force files
+        vgcreate --setautoactivation n files /dev/drbd1; lvcreate --name data --extents 100%FREE files
+        mkfs.ext4 -q /dev/files/data; vgchange --activate n files; drbdadm wait-sync files; drbdadm secondary files""")
+
+    pair.hactl("provider add-volume disks files --drbd files")
+    pair.hactl(f"instance set {INSTANCE} volumes=disks/orders,disks/files mounts=orders:/srv/orders,files/files/data:/srv/files --force")
+    until("the logical volume is mounted", lambda: active.run("mountpoint /srv/files"), every=1)
+    active.run("echo kept > /srv/files/note; sync")
+
+    faults.play(pair, client, faults.planned_move)
+    new, _ = pair.wait_until_protected()
+    require(new.run("cat /srv/files/note") == "kept\n", "the file on the logical volume is lost")
+    print("ok: a logical volume on a second resource moves with the instance")
+
+
+def wrong_settings(pair: Pair, _client: Client) -> None:
+    for right, wrong, reason in (
+        ("protocol C", "protocol A", "uses protocol A"),
+        (HANDLER, "/usr/lib/drbd/crm-fence-peer.sh", "lacks the cluster's handler"),
+        ("resource-and-stonith", "resource-only", "set `fencing resource-and-stonith`"),
+    ):
+        pair.wait_until_protected()
+        pair.on_both(f"sed -i 's|{right}|{wrong}|' {RESOURCE_FILE}; drbdadm adjust {INSTANCE}")
+        pair.wait_for_text("coverage", reason)
+        pair.on_both(f"sed -i 's|{wrong}|{right}|' {RESOURCE_FILE}; drbdadm adjust {INSTANCE}; sync")
+        print(f"ok: coverage says: {reason}")
+
+
+def fail_over(pair: Pair, client: Client, count: int) -> None:
+    for number, fault in enumerate(islice(cycle(faults.FAULTS), count), 1):
+        faults.play(pair, client, fault)
+        print(f"ok: fault {number}, {fault.__name__.replace('_', ' ')}: all {len(client.commits)} committed rows are there")
+
+
+def pause_when_spare_dies(pair: Pair, client: Client, handler: str) -> float:
+    """The longest time without a commit, in seconds of the machines' clocks."""
+    active, spare = pair.wait_until_protected()
+    pair.make_leader(pair.third)
+    began = client.next_commit()
+
+    active.run(f"sed -i 's|{HANDLER}|{handler}|' {RESOURCE_FILE}")
+    spare.power_off()
+    faults.write_alone(active, client)
+    active.run(f"sed -i 's|{handler}|{HANDLER}|' {RESOURCE_FILE}; sync")
+
+    pause = max(client.outage_before(it) for it in client.commits[:] if it.at > began.at)
+    spare.power_on()
+    spare.wait_for_boot()
+    return pause / Machine.slowdown
+
+
+def compare_pauses(pair: Pair, client: Client) -> None:
+    rounds = [[pause_when_spare_dies(pair, client, it) for it in (HANDLER, "exit 4")] for _ in range(PAUSES_OF_EACH)]
+    ours, floor = (statistics.median(pauses) for pauses in zip(*rounds, strict=True))
+    print(f"when the spare dies, writes pause for {ours:.1f} s, and for {floor:.1f} s with a handler that answers at once")
+    print(f"that is {ours / floor:.2f} times as long; the goal is {PAUSE_RATIO_MAX}; all pairs of pauses: {rounds}")
+
+
+def accept_loss(pair: Pair, client: Client) -> None:
+    """It comes last, because it loses rows."""
+    old, new = pair.wait_until_protected()
+    last_shared, cut_at = client.next_commit(), time.time()
+    pair.cut_replication()
+    faults.write_alone(old, client)
+    old.power_off()
+
+    faults.expect_no_start(pair, new, "may lack what was written after")
+    pair.hactl(f"failover approve {INSTANCE} --reason test --wait")
+    first = client.next_commit(cut_at, not_on=old.name)
+    lost = client.lost_rows()
+    require(lost and last_shared.row < lost[0] and lost[-1] < first.row, f"only the rows since the cut should be lost: {lost}")
+    print(f"ok: an operator starts from the copy that is behind, which lacks the {len(lost)} rows since the cut")
+
+    pair.mend_replication()
+    pair.release(old)
+    pair.wait_for_text("status", "has a split brain")
+    require(old.drbd("dstate").endswith("DUnknown"), f"{old.name} has connected, so its writes are discarded")
+
+    Reader(pair, active=new, spare=old).follow(commands_of("devices/drbd.md", "A split brain"))
+    pair.wait_until_protected()
+    require(client.lost_rows() == lost, "resolving the split brain has lost further rows")
+    print("ok: the split brain is named, and ends with the commands of the page")
