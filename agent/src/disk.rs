@@ -11,6 +11,7 @@ mod boot_files;
 pub mod client;
 pub(crate) mod device;
 pub mod enable;
+mod fstab;
 pub mod guard;
 mod offer;
 pub mod rules;

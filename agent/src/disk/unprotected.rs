@@ -7,8 +7,9 @@
 use super::device::layout::Disk;
 use super::device::stack::{self, SystemMount};
 use super::start::below;
-use super::udev;
+use super::{fstab, udev};
 use crate::node::file::{entries, number, text};
+use crate::node::mountinfo;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
@@ -34,7 +35,7 @@ impl Unprotected<'_> {
 pub(crate) struct Survey<'a> {
     /// Where `/sys`, `/proc` and `/run` are.
     pub(crate) root: &'a Path,
-    /// Where the system's `/dev` is, with udev's links.
+    /// Where the system's `/etc` is, and its `/dev` with udev's links.
     pub(crate) system: &'a Path,
     pub(crate) mounts: &'a [SystemMount],
     /// Which devices a spare would have.
@@ -84,6 +85,21 @@ impl<'a> Survey<'a> {
         stack::lacking(device, self.is_mirrored).is_empty()
             || mounts.any(|it| self.is_given_up(it))
             || self.is_swap(device)
+            || self.is_given_up_in_fstab(device)
+    }
+
+    /// An expendable file system or swap space is not always in use: not early in a start, and not late in a shutdown.
+    fn is_given_up_in_fstab(&self, device: &Path) -> bool {
+        fstab::entries(&self.system.join("etc/fstab")).iter().any(|[source, point, kind, _]| {
+            let is_given_up =
+                kind == "swap" || stack::is_expendable(&mountinfo::unescaped(point), self.expendable);
+
+            // A device's name may have come to hold other data. These two name its content.
+            let names_content = source.starts_with("UUID=") || source.starts_with("LABEL=");
+            is_given_up
+                && names_content
+                && fstab::device_file(source).is_some_and(|file| leads_to(self.system, &file, device))
+        })
     }
 
     fn is_swap(&self, device: &Path) -> bool {
@@ -111,10 +127,13 @@ impl<'a> Survey<'a> {
 
 /// True if one of `paths` is the disk's device file below `system`, or a link to it.
 pub(crate) fn is_named(system: &Path, disk: &Disk, paths: &[PathBuf]) -> bool {
-    paths.iter().filter(|it| it.starts_with("/dev")).any(|path| {
-        let target = below(system, path).read_link().unwrap_or_else(|_| path.clone());
-        target.file_name() == disk.0.file_name()
-    })
+    paths.iter().filter(|it| it.starts_with("/dev")).any(|path| leads_to(system, path, &disk.0))
+}
+
+/// `device` is a directory of sysfs.
+fn leads_to(system: &Path, file: &Path, device: &Path) -> bool {
+    let target = below(system, file).read_link().unwrap_or_else(|_| file.to_owned());
+    target.file_name() == device.file_name()
 }
 
 fn is_boot_partition(device: &Path) -> bool {

@@ -15,8 +15,8 @@ use vocabulary::*;
 const NAME_PART_MAX: usize = 16;
 /// The delay before retrying the failed backup that begins a round of disk copying.
 const BACKUP_RETRY: Millis = Millis(10_000);
-const UNGUARDED: &str =
-    "the system runs without its guard, so the mirror copy lacks its writes; restart it with the guard";
+const UNGUARDED: &str = "the system runs without its guard, so the mirror copy lacks its writes, at most since it was last seen to \
+                         equal the disk; restart it with the guard";
 
 impl ClusterState {
     pub(super) fn apply_disk_report(
@@ -41,8 +41,9 @@ impl ClusterState {
         let Some(record) = self.instance_with_guard(node) else { return Ok(()) };
         let Some(copy) = record.copy.as_deref().filter(|it| it.version == version) else { return Ok(()) };
 
+        // The system may have written for hours before a leader heard it.
         let older = match copy.stage {
-            CopyStage::Whole => Some(RecoveryPoint { as_of: events.at, snapshot: None }),
+            CopyStage::Whole => Some(RecoveryPoint { as_of: copy.last_seen_equal(), snapshot: None }),
             CopyStage::Apart | CopyStage::Copying => copy.older,
         };
         let trouble = Some(UNGUARDED.to_owned());
@@ -274,6 +275,12 @@ impl ClusterState {
 }
 
 impl DiskCopy {
+    /// When a whole copy became whole, or a later comparison found no difference.
+    fn last_seen_equal(&self) -> Wall {
+        let comparison = self.verified.filter(|it| it.is_identical());
+        comparison.map_or(self.since, |it| it.at.max(self.since))
+    }
+
     /// The copy after the system has started from its own disk, without the guard.
     fn voided(&self, epoch: Epoch, index: LogIndex, at: Wall) -> DiskCopy {
         DiskCopy {

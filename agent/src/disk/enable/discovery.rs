@@ -4,6 +4,7 @@ use crate::config::disk::DiskConfig;
 use crate::disk::device::layout::{DATA, DISKS_MAX, Disk, label};
 use crate::disk::device::stack::{self, SystemMount};
 use crate::disk::device::view;
+use crate::disk::fstab;
 use crate::disk::start::below;
 use crate::disk::udev;
 use crate::disk::unprotected::{self, Survey, Unprotected};
@@ -161,7 +162,7 @@ impl SystemInspector<'_> {
         let mounts = stack::mounts(self.root, &self.read("proc/self/mountinfo"));
         let root = mounts.iter().rfind(|it| it.point == Path::new("/")).and_then(|it| it.device.as_ref());
 
-        for [name, _, key, _] in self.table("etc/crypttab") {
+        for [name, _, key, _] in fstab::entries(&self.root.join("etc/crypttab")) {
             if is_key_file(&key) && root.is_some_and(|device| stack::lies_on_mapping(device, &name)) {
                 return Err(format!(
                     "dracut would leave out {key:?}, the key of the root file system; use Tang, or a passphrase"
@@ -265,7 +266,7 @@ impl SystemInspector<'_> {
     }
 
     fn check_fstab(&self, selection: &mut DiskSelection, expendable: &[PathBuf]) -> Result<(), String> {
-        for [source, point, kind, options] in self.table("etc/fstab") {
+        for [source, point, kind, options] in fstab::entries(&self.root.join("etc/fstab")) {
             let (point, has_option) =
                 (mountinfo::unescaped(&point), |name| options.split(',').any(|it| it == name));
             let is_optional = has_option("nofail") || has_option("noauto");
@@ -294,7 +295,7 @@ impl SystemInspector<'_> {
     }
 
     fn check_crypttab(&self, selection: &mut DiskSelection, expendable: &[PathBuf]) -> Result<(), String> {
-        for [name, source, key, options] in self.table("etc/crypttab") {
+        for [name, source, key, options] in fstab::entries(&self.root.join("etc/crypttab")) {
             let device = self.device(&source);
             if device.as_ref().is_some_and(|it| !selection.lacking(it).is_empty()) {
                 continue;
@@ -341,22 +342,9 @@ impl SystemInspector<'_> {
         String::from_utf8_lossy(&std::fs::read(self.root.join(file)).unwrap_or_default()).into_owned()
     }
 
-    /// Reads a table such as fstab, and returns the first four fields of each entry.
-    fn table(&self, file: &str) -> Vec<[String; 4]> {
-        let fields = |line: &str| {
-            let mut command = line.split_whitespace().take_while(|word| !word.starts_with('#')).fuse();
-            [(); 4].map(|()| command.next().unwrap_or_default().to_owned())
-        };
-        self.read(file).lines().map(fields).filter(|[first, ..]| !first.is_empty()).collect()
-    }
-
     /// The sysfs directory of the device that fstab or crypttab calls `source`.
     fn device(&self, source: &str) -> Option<PathBuf> {
-        let file = match source.split_once('=') {
-            Some((tag, value)) => format!("dev/disk/by-{}/{}", tag.to_lowercase(), value.trim_matches('"')),
-            None => format!("dev/{}", source.strip_prefix("/dev/")?),
-        };
-        let node = self.root.join(file).canonicalize().ok()?;
+        let node = below(self.root, &fstab::device_file(source)?).canonicalize().ok()?;
         self.root.join("sys/class/block").join(node.file_name()?).canonicalize().ok()
     }
 

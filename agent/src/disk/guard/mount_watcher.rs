@@ -4,7 +4,7 @@ use crate::disk::KernelLog;
 use crate::disk::device::layout::Disk;
 use crate::disk::device::{stack, view};
 use crate::disk::start::SYSTEM;
-use crate::disk::unprotected::Survey;
+use crate::disk::unprotected::{Survey, Unprotected};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -16,7 +16,7 @@ use vocabulary::MOUNTS_REPORTED_MAX;
 const POLL_EVERY: Duration = Duration::from_secs(2);
 /// For a disk without partitions and users. Higher: data that is written straight onto it is reported later.
 const READ_BLANK_DISK_EVERY: Duration = Duration::from_secs(30);
-/// An empty result is ignored for this long after boot, because not everything is mounted yet.
+/// For this long after boot, not everything is assembled and mounted yet. Only an unprotected mount is certain then.
 const START_GRACE: Duration = Duration::from_secs(60);
 /// Maximum length of a mount point in a report, which must fit into one message.
 const CHARACTERS_MAX: usize = 100;
@@ -36,10 +36,10 @@ impl MountWatcher {
             let blank_disks = BlankDisks::default();
             loop {
                 thread::sleep(POLL_EVERY);
-                let points = find_unprotected(&expendable, &blank_disks)
+                let has_started = began.elapsed() >= START_GRACE;
+                let points = find_unprotected(&expendable, &blank_disks, has_started)
                     .map_err(|error| log.print(format_args!("cannot read the mounts: {error}")));
-                *found.lock().unwrap_or_else(PoisonError::into_inner) =
-                    points.ok().filter(|points| !points.is_empty() || began.elapsed() >= START_GRACE);
+                *found.lock().unwrap_or_else(PoisonError::into_inner) = points.ok().flatten();
             }
         };
         thread::Builder::new().name("mounts".into()).spawn(watch).map(drop)
@@ -58,7 +58,12 @@ impl BlankDisks {
     }
 }
 
-fn find_unprotected(expendable: &[PathBuf], blank_disks: &BlankDisks) -> io::Result<Vec<String>> {
+/// `None` if it is too early to tell.
+fn find_unprotected(
+    expendable: &[PathBuf],
+    blank_disks: &BlankDisks,
+    has_started: bool,
+) -> io::Result<Option<Vec<String>>> {
     let root = Path::new("/");
     let mounts = stack::mounts(root, &String::from_utf8_lossy(&fs::read("/proc/1/mountinfo")?));
     let is_blank = |disk: &Disk| blank_disks.contains(disk);
@@ -71,6 +76,11 @@ fn find_unprotected(expendable: &[PathBuf], blank_disks: &BlankDisks) -> io::Res
         expendable,
     };
 
-    let unprotected = survey.unprotected().into_iter().take(MOUNTS_REPORTED_MAX);
-    Ok(unprotected.map(|it| it.path().to_string_lossy().chars().take(CHARACTERS_MAX).collect()).collect())
+    let unprotected = survey.unprotected();
+    if !has_started && !unprotected.iter().any(|it| matches!(it, Unprotected::Mount(_))) {
+        return Ok(None);
+    }
+
+    let name = |it: &Unprotected| it.path().to_string_lossy().chars().take(CHARACTERS_MAX).collect();
+    Ok(Some(unprotected.iter().take(MOUNTS_REPORTED_MAX).map(name).collect()))
 }

@@ -152,7 +152,11 @@ impl ClusterState {
         node: &NodeId,
         epochs: impl Iterator<Item = Epoch>,
     ) -> Option<LogIndex> {
-        let record = self.instance_with_guard(node).filter(|_| self.level.has(LevelRule::CopyEvidence))?;
+        if !self.level.has(LevelRule::CopyEvidence) {
+            return None;
+        }
+
+        let record = self.instance_with_guard(node)?;
         let copy = record.copy.as_ref().filter(|copy| !copy.is_void() || self.loss_max(record).is_none())?;
 
         // Whatever system runs from that disk, it is not the instance.

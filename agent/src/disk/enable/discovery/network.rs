@@ -78,8 +78,8 @@ impl SystemInspector<'_> {
             return Ok(());
         }
         Err(format!(
-            "{source} on {link} is a static address, so the RAM disk would have none; add ip={source}::GATEWAY:NETMASK::{link}:off to the \
-             kernel's command line, or ip=dhcp if a DHCP server answers there, and restart"
+            "{source} on {link} is a static address, so the RAM disk would have no address; add ip={source}::GATEWAY:NETMASK::{link}:off to \
+             the kernel's command line, or ip=dhcp if a DHCP server answers there, and restart"
         ))
     }
 

@@ -148,6 +148,22 @@ fn a_mount_on_another_disk_is_protected_or_expendable() {
 }
 
 #[test]
+fn an_expendable_file_system_and_swap_space_need_not_be_in_use() {
+    let mut machine = Machine::with_two_disks();
+    machine.settings = "expendable = ['/scratch']";
+    machine.put("etc/fstab", "/dev/sdb1 /scratch ext4 noauto");
+    machine.is_refused("/dev/sdb holds data");
+
+    for line in ["UUID=sdb1 /scratch ext4 nofail", "UUID=sdb1 none swap nofail"] {
+        machine.put("etc/fstab", line);
+        assert_eq!(machine.summary(false), "/dev/sda", "{line}");
+    }
+
+    machine.mount(&[("sda2", "/"), ("sdb1", "/srv")]);
+    machine.is_refused("\"/srv\" lies on /dev/sdb");
+}
+
+#[test]
 fn a_mount_that_only_fstab_has_counts_too() {
     let machine = Machine::with_two_disks();
     machine.put("etc/fstab", "UUID=\"sdb1\" /my\\040data ext4");
