@@ -21,6 +21,11 @@ groups:
         annotations:
           summary: "{{ $labels.node }} is fenced, but has lost its blocklist entry and may write again."
           action: "`hactl status` says why the entry is not back yet, and what to do."
+      - alert: HaSplitBrain
+        expr: max by (severity, name) (ha_problem{code="split_brain",severity!="info"})
+        annotations:
+          summary: "Both copies of a DRBD volume of {{ $labels.name }} have writes that the other lacks."
+          action: "`hactl status` names the copy that is not in use, and says how to discard it."
       - alert: HaFailoverStuck
         expr: max by (severity, about, name) (ha_problem{code="failover_stuck",severity!="info"})
         for: 1m
@@ -130,7 +135,7 @@ groups:
           action: "`hactl instance show {{ $labels.name }}` says why."
       # Every code that has no alert of its own.
       - alert: HaProblem
-        expr: max by (severity, code, about) (ha_problem{code!~"strays|volume_claimed|not_blocklisted|failover_stuck|instance_down|dependency_failed|service_failed|service_unknown|disarmed|unverified|unprotected|unfenceable|fencing_at_risk|unjudged|never_heard|drill_failed|hardware_mismatch|unclean|member_silent|member_unheard|quarantined|not_isolated|quarantined_running|agent_silent|degraded|user_expiring|backup_failed|certificate_expiring|untold",severity!="info"})
+        expr: max by (severity, code, about) (ha_problem{code!~"strays|volume_claimed|not_blocklisted|split_brain|failover_stuck|instance_down|dependency_failed|service_failed|service_unknown|disarmed|unverified|unprotected|unfenceable|fencing_at_risk|unjudged|never_heard|drill_failed|hardware_mismatch|unclean|member_silent|member_unheard|quarantined|not_isolated|quarantined_running|agent_silent|degraded|user_expiring|backup_failed|certificate_expiring|untold",severity!="info"})
         for: 10m
         annotations:
           summary: "{{ $labels.about }} has the problem {{ $labels.code }}."

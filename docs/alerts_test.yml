@@ -338,6 +338,18 @@ tests:
             exp_annotations:
               summary: "n1 is fenced, but has lost its blocklist entry and may write again."
               action: "`hactl status` says why the entry is not back yet, and what to do."
+  # A DRBD volume has a split brain.
+  - interval: 15s
+    input_series:
+      - {series: 'ha_problem{instance="m1",code="split_brain",severity="critical",about="instance/a",name="a",node="n1"}', values: '1+0x20'}
+    alert_rule_test:
+      - eval_time: 15s
+        alertname: HaSplitBrain
+        exp_alerts:
+          - exp_labels: {severity: critical, name: "a"}
+            exp_annotations:
+              summary: "Both copies of a DRBD volume of a have writes that the other lacks."
+              action: "`hactl status` names the copy that is not in use, and says how to discard it."
   # Services fail or are not reported. n3 and n4 are in maintenance.
   - interval: 15s
     input_series:

@@ -32,9 +32,15 @@ pub(crate) fn why_not_up(status: &Status, DrbdVolume { resource, volume }: &Drbd
             format!("DRBD resource {resource} has no volume {volume}; see `drbdadm status {resource}`")
         }
         None => {
-            format!("DRBD resource {resource} is not up; run `systemctl enable --now drbd@{resource}.target`")
+            let unit = unit_stem(resource);
+            format!("DRBD resource {resource} is not up; run `systemctl enable --now '{unit}.target'`")
         }
     }
+}
+
+/// The name of the resource's units, without their type. They unescape it, and would read a plain hyphen as a slash.
+pub(crate) fn unit_stem(resource: &DrbdResource) -> String {
+    format!("drbd@{}", resource.as_str().replace('-', r"\x2d"))
 }
 
 /// The volume must have a disk.
@@ -64,6 +70,11 @@ pub(crate) fn demote(resource: &DrbdResource) -> Result<(), String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_hyphen_is_escaped_in_the_name_of_a_unit() {
+        assert_eq!(unit_stem(&"pg-data_1.a".parse().unwrap()), r"drbd@pg\x2ddata_1.a");
+    }
 
     #[test]
     fn a_primary_and_its_secondary_have_one_generation() {

@@ -21,7 +21,7 @@
 //! * `storage NAME`: a provider of kind `iscsi`, for copies of local disks.
 //! * `nas`: a provider of kind `shared`, with the volumes of the instances `db`, `web` and `mail`.
 //! * `san`, `ceph`: the same with reservations; a provider that fences by blocklist.
-//! * `drbd`: a provider of kind `drbd`, with the volume of the instance `db`. Every holder has a replica of it.
+//! * `drbd`: a provider of kind `drbd`, with the resources `db` and `logs` for the instance `db`. Every holder has replicas of them.
 //! * `level N`: the initial cluster level; default: the newest.
 //! * `disarmed`: the cluster starts disarmed.
 //! * `commit TIME`: the commit latency; default: 2ms.
@@ -78,8 +78,8 @@
 //! * `n1 holder polls`: its pause ends now, so that the next one begins at a known time.
 //! * `n1 reboots`, `http fails`, `http works`: it is back at once, and has nothing; its `probe.http`.
 //! * `n1 reboots without its guard`: its heartbeats then have the epoch 0.
-//! * `n1 holder replica is in sync`, `disconnected`, `suspended`, `alone in generation 4`, `consistent`, `the source`,
-//!   `the target`, `diskless`, `misconfigured`: what it reads of DRBD from now on.
+//! * `n1 holder replica [logs] is in sync`, `disconnected`, `suspended`, `alone in generation 4`, `consistent`, `the source`,
+//!   `the target`, `diskless [and disconnected]`, `outdated`, `standalone`, `misconfigured`: what it reads of DRBD from now on.
 //! * `n1 will not boot`, `will boot`, `will not kexec`: the result of later starts.
 //! * `n1 bmc dies`, `bmc recovers`, `bmc lies`, `bmc reads off`: a lying BMC reports off without cutting the
 //!   power.
@@ -136,7 +136,7 @@
 //! check PROVIDER WHY
 //! offer-disk NODE ADDRESS
 //! guard NODE MIRROR                  a report of its disk's guard: ready, in_sync, stalled ...
-//! write-alone NODE primary|DISK      DRBD's handler, on a primary or before a promotion: up_to_date, consistent
+//! write-alone NODE primary|DISK [RESOURCE]   DRBD's handler, on a primary or before a promotion: up_to_date, consistent
 //! cancel|abort PLAN WHY
 //! confirm-step PLAN ACTION           its latest step with this prefix
 //! withdraw evacuate|move|drain|fence|release NAME WHY

@@ -13,6 +13,7 @@
 use super::mounts;
 use super::systemd::{self, Group, SystemdError};
 use crate::hold::run_dir::{self, device_link, permit_file};
+use crate::node::drbd;
 use holder::units_and_check;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -164,7 +165,7 @@ fn with_unbound_mounts(
 /// The units of drbd-utils that may have brought the volume up, each after a space. They can take it down only once it is unused.
 fn drbd_units(wanted: &ServiceMount) -> String {
     match &wanted.source {
-        VolumeSource::Drbd(volume) => format!(" drbd.service drbd@{}.service", volume.resource),
+        VolumeSource::Drbd(volume) => format!(" drbd.service {}.service", drbd::unit_stem(&volume.resource)),
         VolumeSource::Shared(_) | VolumeSource::Provider => String::new(),
     }
 }

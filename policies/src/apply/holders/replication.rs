@@ -12,7 +12,7 @@ use vocabulary::*;
 /// Why a node may not write without its peer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 enum WriteAloneRefusal {
-    #[error("the cluster's records may be out of date; run `hactl verify`")]
+    #[error("the cluster's records may be out of date; run `hactl verify`, then `hactl arm`")]
     Unverified,
     #[error("it belongs to {instance}, which is on {node}")]
     OtherNode { instance: InstanceId, node: NodeId },
@@ -41,9 +41,8 @@ impl ClusterState {
             return Err(WriteAloneRefusal::Unverified);
         }
 
-        let is_asked_for = |it: &&Replication| it.location.resource == request.resource;
-        let owner =
-            self.instances.values().find(|record| record.replications.values().any(|it| is_asked_for(&it)));
+        let is_asked_for = |it: &Replication| it.location.resource == request.resource;
+        let owner = self.instances.values().find(|record| record.replications.values().any(is_asked_for));
         let Some(record) = owner else {
             // The peer can then not be promoted, so one primary is all there can be.
             return if request.is_primary { Ok(()) } else { Err(WriteAloneRefusal::Unmanaged) };
@@ -53,20 +52,27 @@ impl ClusterState {
             let (instance, node) = (record.instance.name.clone(), record.node.clone());
             return Err(WriteAloneRefusal::OtherNode { instance, node });
         }
-        if self.is_leaving(node) && !(request.is_primary && self.is_releasing(node)) {
+        let may_write = if request.is_primary { self.may_keep_writing(node) } else { !self.is_leaving(node) };
+        if !may_write {
             return Err(WriteAloneRefusal::Leaving);
         }
 
+        // The instance needs all its resources. If only one were promoted, each node would have the newer copy of another.
         let may_start = |it: &Replication| match it.own {
             OwnCopy::Accepted => true,
-            OwnCopy::Current => request.disk == ReplicaDisk::UpToDate,
+            OwnCopy::Current => !is_asked_for(it) || request.disk == ReplicaDisk::UpToDate,
             OwnCopy::Unproven => false,
         };
-        if request.is_primary || record.replications.values().filter(is_asked_for).all(may_start) {
+        if request.is_primary || record.replications.values().all(may_start) {
             Ok(())
         } else {
             Err(WriteAloneRefusal::MayBeStale)
         }
+    }
+
+    /// Whether the instance's node, if it is primary, gets the permission when it loses its peer.
+    fn may_keep_writing(&self, node: &NodeId) -> bool {
+        !self.is_leaving(node) || self.is_releasing(node)
     }
 
     /// True once a failover from the node is decided, or the node is fenced.
@@ -136,12 +142,19 @@ impl ClusterState {
         let old = record.replications.get(volume).filter(|it| it.current_peer().is_some())?;
         let own = self.nodes.get(&record.node)?.replica(&record.instance.name, volume)?;
 
-        // A primary that waits for a permission which it will never get acknowledges nothing.
-        let gets_permission = !self.is_leaving(&record.node) || self.is_releasing(&record.node);
-        let stays_suspended = own.is_suspended && !gets_permission;
+        // With neither a usable disk nor its peer, DRBD fails every write.
+        let cannot_write_alone = own.disk <= ReplicaDisk::Inconsistent && own.fault.is_none();
+        if !own.is_primary || own.is_in_sync() || cannot_write_alone {
+            return None;
+        }
 
-        let writes_alone = own.is_primary && !own.is_in_sync() && !stays_suspended;
-        writes_alone.then(|| old.clone().with_peer_behind(at))
+        // It has not asked, and its holder may have been silent, so nobody knows since when the peer lacks writes.
+        if !own.is_suspended {
+            return Some(old.clone().with_peer_unknown());
+        }
+
+        // A primary that waits for a permission which it will never get acknowledges nothing.
+        self.may_keep_writing(&record.node).then(|| old.clone().with_peer_behind(at))
     }
 
     /// The volume's new record, if the instance's node has read both copies as in sync after the newest permission.
@@ -177,10 +190,7 @@ impl ClusterState {
         if !own.is_connected() || is_peer_connected {
             return None;
         }
-        Some(Replication {
-            peer: Some(PeerCopy { node: node.clone(), state: PeerState::Unknown }),
-            ..old.clone()
-        })
+        Some(old.clone().with_peer_unknown())
     }
 
     /// The connected spare whose replica has the same data generation as `own`. A resource's name alone proves nothing.
@@ -268,6 +278,13 @@ impl Replication {
     fn with_peer_behind(mut self, now: Wall) -> Replication {
         if let Some(peer) = self.peer.as_mut().filter(|it| it.state == PeerState::Current) {
             peer.state = PeerState::BehindSince(now);
+        }
+        self
+    }
+
+    fn with_peer_unknown(mut self) -> Replication {
+        if let Some(peer) = &mut self.peer {
+            peer.state = PeerState::Unknown;
         }
         self
     }

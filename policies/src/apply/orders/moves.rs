@@ -1,6 +1,7 @@
 //! Orders that move an instance, and the approval of a failover.
 
 use crate::apply::events::{Events, about_instance, about_node};
+use crate::apply::instance_key;
 use crate::event::EventKind;
 use crate::model::{Rejected, Verdict, Waiting};
 use crate::state::{ClusterState, Destination, Evacuation, NodeState, Order, not_found, wrong_state};
@@ -95,11 +96,21 @@ impl ClusterState {
         order: Order,
     ) -> Result<(), Rejected> {
         let record = self.instances.get(name).ok_or_else(|| not_found("instance", name))?;
-        let (node, is_behind) = (record.node.clone(), self.rollback(record).is_err());
+        let (node, obstacle) = (record.node.clone(), self.rollback(record).err());
+
+        // The approval would do nothing now, and later accept a loss that nobody has named.
+        if let Some(no_copy) = obstacle.as_ref().filter(|it| !it.is_data_loss())
+            && self.level.has(LevelRule::CopyEvidence)
+        {
+            let why = format!("an approval cannot start it: {no_copy}");
+            return Err(Rejected::BadValue { what: instance_key(name), why });
+        }
+
         let home = self.node_mut(&node)?;
 
         // A data loss can be approved whatever the verdict, because a move that an operator ordered also waits for this approval.
-        let awaits_data_loss = is_behind && home.withheld.as_ref().is_some_and(Waiting::is_data_loss);
+        let awaits_data_loss =
+            obstacle.is_some() && home.withheld.as_ref().is_some_and(Waiting::is_data_loss);
         let has_failed = matches!(home.verdict, Verdict::Failed(_)) || home.has_failed_service();
         if !has_failed && !awaits_data_loss {
             let (found, wanted) = (format!("judged {}", home.verdict), "failed".to_owned());

@@ -18,7 +18,8 @@ impl ProblemContext<'_> {
                 all.extend(self.backing_up(record));
             }
             all.extend(disk_copy(record, home));
-            all.extend(self.split_brain(record).or_else(|| self.own_replica(record)));
+            all.extend(self.split_brain(record));
+            all.extend(self.suspended_replica(record).or_else(|| self.own_replica(record)));
             all.extend(self.service_warnings(record));
         }
         let warning = |code, name: &InstanceId, text| {
@@ -130,10 +131,30 @@ impl ProblemContext<'_> {
             "DRBD resource {resource} has a split brain: {home} and {peer} each have writes that the other lacks"
         );
         let next = format!(
-            "save what you need from the copy on {peer}; to discard it, run there `drbdadm disconnect {resource}` and \
-             `drbdadm connect --discard-my-data {resource}`, then on {home} `drbdadm adjust {resource}`"
+            "save what you need from the copy on {peer}; to discard it, run there `drbdadm disconnect {resource}; \
+             drbdadm connect --discard-my-data {resource}`, then on {home} `drbdadm adjust {resource}`"
         );
         Some(about(record, ProblemCode::SplitBrain, Severity::Critical, text).next(Advice::manual(next)))
+    }
+
+    /// The kernel calls the handler only once. If that fails, the writes wait until the peer is back or an operator resumes them.
+    fn suspended_replica(&self, record: &InstanceRecord) -> Option<Problem> {
+        let replication = self.state.suspended_replica(record)?;
+        let (home, resource) = (&record.node, &replication.location.resource);
+
+        let stays_on_node = self.state.unverified().is_none() && self.state.plan_of_node(home).is_none();
+        let next = if stays_on_node && replication.current_peer().is_none() {
+            format!(
+                "see `journalctl -k` on {home}; if the fence-peer handler has failed, run `drbdadm resume-io {resource}` there"
+            )
+        } else {
+            format!(
+                "see `journalctl -k` on {home}; do not resume the writes by hand, because the other node may take over"
+            )
+        };
+
+        let text = format!("DRBD has suspended the writes to resource {resource} on {home}");
+        Some(about(record, ProblemCode::DiskCopyFault, Severity::Critical, text).next(Advice::manual(next)))
     }
 
     fn own_replica(&self, record: &InstanceRecord) -> Option<Problem> {

@@ -5,11 +5,11 @@
 //! fenced. The copy is current again once the instance's node has read it as in sync, after the newest permission.
 //!
 //! DRBD asks nobody when a disk fails. A disk that was detached comes back as `Consistent`, so a replica in that state never starts by
-//! itself without its peer.
+//! itself without its peer. Nor does it ask when a secondary disconnects cleanly, because that first marks its own disk `Outdated`.
 
 mod trouble;
 
-use crate::model::{Rollback, Waiting};
+use crate::model::{Rollback, Verdict, Waiting};
 use crate::policy::window::second;
 use crate::state::{ClusterState, InstanceRecord, NodeRecord, NodeState};
 use serde::{Deserialize, Serialize};
@@ -101,10 +101,12 @@ impl ClusterState {
         self.providers.get(&volume.provider)?.kind.drbd_volumes()?.get(&volume.volume)
     }
 
-    /// The replicas that the node's holder process reads: those of its instance, or of the instances that it may get.
+    /// The replicas that the node's holder process reads: those of its instance, or those whose peer it is or may be.
     pub fn replica_watches(&self, node: &NodeId) -> Vec<ReplicaWatch> {
-        let has_drbd = self.providers.values().any(|it| it.kind.drbd_volumes().is_some());
-        let Some(record) = self.nodes.get(node).filter(|_| has_drbd) else { return vec![] };
+        let Some(record) = self.nodes.get(node) else { return vec![] };
+        if self.providers.values().all(|it| it.kind.drbd_volumes().is_none()) {
+            return vec![];
+        }
 
         let instances = match record.state {
             NodeState::Spare | NodeState::Reserved { .. } => self.instances_visible_to(record).collect(),
@@ -112,15 +114,28 @@ impl ClusterState {
             NodeState::Quarantined { .. } | NodeState::Cleaning { .. } => vec![],
         };
 
-        let watches = instances.into_iter().flat_map(|instance| {
-            instance.replications.iter().map(move |(volume, it)| ReplicaWatch {
-                instance: instance.instance.name.clone(),
-                volume: volume.clone(),
-                location: it.location.clone(),
-                version: if instance.node == *node { it.version } else { LogIndex(0) },
-            })
-        });
-        watches.take(REPLICAS_MAX).collect()
+        let (mut known, mut possible) = (vec![], vec![]);
+        for instance in instances {
+            let is_home = instance.node == *node;
+            for (volume, replication) in &instance.replications {
+                let is_peer = replication.peer.as_ref().is_some_and(|it| it.node == *node);
+                let watch = || ReplicaWatch {
+                    instance: instance.instance.name.clone(),
+                    volume: volume.clone(),
+                    location: replication.location.clone(),
+                    version: if is_home { replication.version } else { LogIndex(0) },
+                };
+
+                if is_home || is_peer {
+                    known.push(watch());
+                } else if replication.current_peer().is_none() {
+                    possible.push(watch());
+                }
+            }
+        }
+
+        // A volume beyond the limit has its turn when earlier ones have found their peers. Until then, `coverage` says that it has none.
+        known.into_iter().chain(possible).take(REPLICAS_MAX).collect()
     }
 
     /// Why the instance would not move to its DRBD peer by itself. A copy that is of no use comes before one that only lacks writes.
@@ -155,9 +170,38 @@ impl ClusterState {
         &'a self,
         record: &'a InstanceRecord,
     ) -> Option<(&'a Replication, &'a NodeId)> {
-        let mut replications = record.replications.iter();
-        let (_, split) = replications.find(|(volume, it)| self.replicas(record, volume, it).is_split())?;
-        Some((split, &split.peer.as_ref()?.node))
+        record.replications.iter().find_map(|(volume, it)| Some((it, self.split_peer(record, volume, it)?)))
+    }
+
+    /// A resource that was split before it was added has no recorded peer, so any spare may have the other copy.
+    fn split_peer(
+        &self,
+        record: &InstanceRecord,
+        volume: &VolumeId,
+        replication: &Replication,
+    ) -> Option<&NodeId> {
+        let generation = |node: &NodeRecord| node.replica(&record.instance.name, volume)?.generation;
+        let own = generation(self.nodes.get(&record.node)?)?;
+        let is_split = |node: &&NodeRecord| generation(node).is_some_and(|other| own.is_split_from(other));
+
+        let peer = match &replication.peer {
+            Some(peer) => self.nodes.get(&peer.node).filter(is_split),
+            None => self.nodes.spares().find(is_split),
+        };
+        peer.map(|it| &it.node.name)
+    }
+
+    /// The first volume on which DRBD completes no writes, while the instance's node lives.
+    pub(crate) fn suspended_replica<'a>(&self, record: &'a InstanceRecord) -> Option<&'a Replication> {
+        let home = self.nodes.get(&record.node)?;
+        if !home.has_current_report() || matches!(home.verdict, Verdict::Failed(_)) {
+            return None;
+        }
+
+        let is_suspended = |volume| {
+            home.replica(&record.instance.name, volume).is_some_and(|it| it.is_primary && it.is_suspended)
+        };
+        record.replications.iter().find(|(volume, _)| is_suspended(volume)).map(|(_, it)| it)
     }
 
     /// What is wrong with a replica on the instance's node, although a failover could start from the other.
@@ -183,6 +227,7 @@ impl ClusterState {
             volume,
             replication,
             home: &record.node,
+            is_split: self.split_peer(record, volume, replication).is_some(),
             own: reading(&record.node),
             peer: replication.peer.as_ref().and_then(|it| reading(&it.node)),
         }

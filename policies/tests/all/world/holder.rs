@@ -150,7 +150,8 @@ impl Holder {
             ["restarts"] => self.restart(now),
             ["recovers"] => self.recover(now),
             ["polls"] => self.exchange.poll_at = 0,
-            ["replica", "is", state @ ..] => self.replica.script(state)?,
+            ["replica", "is", state @ ..] => self.replica.script("db", state)?,
+            ["replica", resource, "is", state @ ..] => self.replica.script(resource, state)?,
             ["is", "old"] => self.is_old = true,
             ["lies", "about", instance] => {
                 self.lies_about = Some(instance.parse().map_err(|it: BadName| it.to_string())?);
@@ -349,10 +350,12 @@ pub(super) fn san() -> Result<Provider, String> {
     .map_err(|it| it.to_string())
 }
 
-/// Has the volume of the instance `db`, in the resource `db`.
+/// Has two volumes for the instance `db`, in the resources `db` and `logs`.
 pub(super) fn drbd() -> Result<Provider, String> {
-    toml::from_str("name = 'drbd'\nkind = 'drbd'\nvolumes.vol-db.resource = 'db'")
-        .map_err(|it| it.to_string())
+    toml::from_str(
+        "name = 'drbd'\nkind = 'drbd'\nvolumes.vol-db.resource = 'db'\nvolumes.vol-db-2.resource = 'logs'",
+    )
+    .map_err(|it| it.to_string())
 }
 
 /// Storage that fences by blocklist.

@@ -19,7 +19,7 @@ const NOT_ACTED_ON: AlertRule = ("HaFailedNodeNotActedOn", Millis::secs(60));
 const OTHER: AlertRule = ("HaProblem", Millis::secs(600));
 
 /// Each rule with its codes and a description. The description is fixed, because a problem's text may quote a device.
-const RULES: [(AlertRule, &[ProblemCode], &str); 20] = [
+const RULES: [(AlertRule, &[ProblemCode], &str); 21] = [
     (
         ("HaSecondWriter", Millis(0)),
         &[ProblemCode::Strays, ProblemCode::VolumeClaimed],
@@ -30,6 +30,7 @@ const RULES: [(AlertRule, &[ProblemCode], &str); 20] = [
         &[ProblemCode::NotBlocklisted],
         "is fenced, but has lost its blocklist entry",
     ),
+    (("HaSplitBrain", Millis(0)), &[ProblemCode::SplitBrain], "has a DRBD volume with a split brain"),
     (("HaFailoverStuck", Millis::secs(60)), &[ProblemCode::FailoverStuck], "is stuck"),
     (NOT_ACTED_ON, &[ProblemCode::InstanceDown], "has failed, but its failover is blocked"),
     (

@@ -46,7 +46,9 @@ fn why_refused(name: &DrbdResource, resource: &Resource) -> Option<String> {
         disk @ (ReplicaDisk::Diskless | ReplicaDisk::Inconsistent) => {
             Some(format!("it is {disk}; connect the peer, which has the data"))
         }
-        ReplicaDisk::UpToDate => None,
+        ReplicaDisk::UpToDate => {
+            Some("it has neither its peer nor the leader's permission; connect the peer, or see why in `journalctl -k`".to_owned())
+        }
     }
 }
 

@@ -10,6 +10,7 @@ pub(super) struct Replicas<'a> {
     pub(super) volume: &'a VolumeId,
     pub(super) replication: &'a Replication,
     pub(super) home: &'a NodeId,
+    pub(super) is_split: bool,
     pub(super) own: Option<&'a ReplicaReading>,
     pub(super) peer: Option<&'a ReplicaReading>,
 }
@@ -33,11 +34,6 @@ impl Replicas<'_> {
         };
         let (instance, volume, node) = (self.instance.clone(), self.volume.clone(), node.clone());
         Some(Waiting::ReplicaBehind { instance, volume, node, as_of, why })
-    }
-
-    pub(super) fn is_split(&self) -> bool {
-        let generation = |reading: Option<&ReplicaReading>| reading?.replica()?.generation;
-        generation(self.own).zip(generation(self.peer)).is_some_and(|(own, peer)| own.is_split_from(peer))
     }
 
     pub(super) fn own_trouble(&self) -> Option<String> {
@@ -70,6 +66,19 @@ impl Replicas<'_> {
         }
     }
 
+    /// A node that has stopped trying to connect.
+    fn standalone_node(&self) -> Option<&NodeId> {
+        let is_standalone = |reading: Option<&ReplicaReading>| {
+            reading.and_then(ReplicaReading::replica).is_some_and(|it| it.link == ReplicaLink::StandAlone)
+        };
+        if is_standalone(self.own) {
+            return Some(self.home);
+        }
+
+        let peer = self.replication.peer.as_ref()?;
+        is_standalone(self.peer).then_some(&peer.node)
+    }
+
     /// What the instance's node sees.
     fn state_of_link(&self) -> String {
         let (home, resource) = (self.home, &self.replication.location.resource);
@@ -82,13 +91,13 @@ impl Replicas<'_> {
         };
 
         match own.link {
-            _ if self.is_split() => format!("resource {resource} has a split brain"),
-            ReplicaLink::Connecting => format!("resource {resource} is disconnected"),
-            ReplicaLink::StandAlone => {
-                format!(
-                    "resource {resource} is disconnected until `drbdadm connect {resource}` is run on {home}"
-                )
-            }
+            _ if self.is_split => format!("resource {resource} has a split brain"),
+            ReplicaLink::Connecting | ReplicaLink::StandAlone => match self.standalone_node() {
+                Some(node) => format!(
+                    "resource {resource} is disconnected until `drbdadm connect {resource}` is run on {node}"
+                ),
+                None => format!("resource {resource} is disconnected"),
+            },
             ReplicaLink::Connected { percent: Some(percent), .. } => {
                 format!("resource {resource} is resynchronizing, {percent} %")
             }

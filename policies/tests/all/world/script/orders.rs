@@ -93,13 +93,14 @@ pub(super) fn command(world: &mut World, verb: &str, rest: &[&str]) -> Result<Co
         }
         // In the name of the node's `fence-peer` handler.
         "write-alone" => {
-            let (is_primary, disk) = match reason.as_str() {
+            let (state, resource) = reason.split_once(' ').unwrap_or((&reason, "db"));
+            let (is_primary, disk) = match state {
                 "primary" => (true, ReplicaDisk::UpToDate),
                 disk => (false, serde_json::from_value(disk.into()).map_err(|error| error.to_string())?),
             };
             Command::WriteAlone {
                 node: node()?,
-                request: WriteAloneRequest { resource: parse("db")?, is_primary, disk },
+                request: WriteAloneRequest { resource: parse(resource)?, is_primary, disk },
             }
         }
         "evacuate" => Command::Evacuate { instance: parse(first)?, reason },
