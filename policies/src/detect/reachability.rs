@@ -78,6 +78,15 @@ impl TargetState {
     fn fails(&self) -> bool {
         matches!(self.contact, Some((Contact::Failed | Contact::Overdue, _)))
     }
+
+    /// A working device is tried less often, so that it stays free for the leader. So is a provider that fails for every member: it may be
+    /// overloaded, and checks that come faster than they time out would keep it so.
+    fn needs_quick_retry(&self, target: &ReachTarget) -> bool {
+        match target {
+            ReachTarget::Provider(_) => self.contradicted.is_some(),
+            ReachTarget::FenceDevice(_) | ReachTarget::Heartbeats | ReachTarget::Holders => self.fails(),
+        }
+    }
 }
 
 /// The targets that fail for this member, or that another member reports as failing.
@@ -160,8 +169,7 @@ impl Targets {
                 false => timing.retry,
             };
             let waits = has_agent && self.agent_tried.is_some_and(|at| now.since(at) < AGENT_PAUSE);
-            // Try a working device less often, so that it stays free for the leader.
-            let pause = if entry.fails() { pause } else { pause.max(NORMAL.retry) };
+            let pause = if entry.needs_quick_retry(target) { pause } else { pause.max(NORMAL.retry) };
             if target.is_device() && !waits && entry.tried.is_none_or(|at| now.since(at) >= pause) {
                 entry.tried = Some(now);
                 self.agent_tried = if has_agent { Some(now) } else { self.agent_tried };

@@ -260,3 +260,28 @@ fn a_second_sender_is_shown_while_it_sends_and_while_it_stands_in_for_the_node()
     assert_eq!(after(vec![second(), heartbeat(BootId(2))], 100), Some(true));
     assert_eq!(after(vec![heartbeat(BootId(3))], 2), None);
 }
+
+/// How often a member tries a failing provider in the first 30 s after a node has failed, if another member reports this of it.
+fn attempts_on_failing_provider(elsewhere: Reachability) -> usize {
+    let mut trio = Trio::new();
+    let documents = toml::from_str(crate::query::coverage::tests::PROVIDER).unwrap();
+    trio.commit(&Command::ApplyInventory(Box::new(documents)));
+    trio.fail("a");
+
+    let provider = ReachTarget::Provider("sw".parse().unwrap());
+    let others = [(provider.clone(), elsewhere)];
+    let (mut targets, mut attempts) = (Targets::default(), 0);
+    for second in 0..=30 {
+        let now = Mono(second * 1000);
+        targets.record(provider.clone(), Contact::Failed, now);
+        let (_, due) = targets.compare(trio.engines[&1].state(), others.iter(), true, now);
+        attempts += due.len();
+    }
+    attempts
+}
+
+#[test]
+fn a_provider_that_fails_for_all_is_not_flooded_during_a_failover() {
+    assert_eq!(attempts_on_failing_provider(Reachability::Unreached), 3);
+    assert_eq!(attempts_on_failing_provider(Reachability::Reached), 30);
+}
