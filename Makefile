@@ -29,6 +29,8 @@ RELEASE_DIR = "$(or $(PROGRAMS),target/release)"
 WITH_RELEASE = $(if $(PROGRAMS),,build)
 # If PROGRAMS is a build without the program `cluster`, this tree's starts its members.
 WITH_CLUSTER = $(if $(PROGRAMS),$(if $(wildcard $(PROGRAMS)/cluster),,programs),rig-cluster+demo)
+# The lab takes the programs beside it. With local disks, only an optimised ha-agent fits on a machine's disk.
+WITH_LAB = tools $(if $(PROGRAMS),,rig-lab)
 
 SYSTEM = chaos-tests/system
 SUITES = python3 -B chaos-tests/support/suites/run.py

@@ -62,7 +62,8 @@ impl Lab {
             };
             self.copy(&format!("compared to {step} %"), is_past).await?;
         }
-        self.copy("compared", |copy| !copy.is_uncompared).await
+        self.copy("compared", |copy| !copy.is_uncompared).await?;
+        self.copy("of all mounts and disks", |copy| copy.unprotected.is_empty()).await
     }
 
     pub(super) async fn behind(&self) -> Result<(), HarnessError> {

@@ -69,8 +69,15 @@ pub(super) async fn restart(lab: &Lab, before: &PendingMove) -> Result<String, H
     lab.fault(before.from, Fault::PowerOff).await?;
     let count = lab.local_ledger(before.from)?.last().map_or(0, |entry| entry.count);
     // From another page than the next count, whose write would repair it.
-    lab.drop_from_copy(count.saturating_sub(8))?;
+    let dropped = count.saturating_sub(8);
+    lab.drop_from_copy(dropped)?;
     lab.fault(before.from, Fault::PowerOn).await?;
+
+    // The repair that follows the comparison would hide a mirror that has not copied it.
+    lab.copy("under comparison", |copy| copy.verifying.is_some()).await?;
+    let is_copied = lab.ledger(1)?.iter().any(|entry| entry.count == dropped);
+    ensure(is_copied, || format!("the mirror is in sync, and the copy lacks count {dropped}"))?;
+
     lab.served(1, |served| served.count > count + COUNTS_AFTER_MIN).await?;
     lab.await_health().await?;
     lab.members.cluster.hactl(["arm", "--reason", "a trial"]).await?;

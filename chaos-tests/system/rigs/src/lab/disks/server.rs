@@ -12,7 +12,7 @@ use demo::harness::error::HarnessError;
 use demo::harness::process::answer;
 use demo::harness::wait::{WaitStatus, until_every};
 use demo::rack::Fault;
-use policies::{CopyStage, Epoch, Millis};
+use policies::{CopyStage, Epoch, InstanceRecord, Millis};
 use std::path::Path;
 use std::time::Duration;
 
@@ -200,7 +200,9 @@ pub(super) async fn rescue(lab: &Lab, before: &PendingMove) -> Result<String, Ha
 
 pub(super) async fn verify(lab: &Lab) -> Result<String, HarnessError> {
     lab.members.cluster.hactl(["instance", "verify-disk", "web-1", "--reason", "a trial"]).await?;
-    let verified = lab.record("the comparison", |record| record.copy.as_ref()?.verified).await?;
+    // The result of an earlier comparison stays until this one has ended.
+    let result = |record: &InstanceRecord| record.copy.as_ref().filter(|it| it.verifying.is_none())?.verified;
+    let verified = lab.record("the comparison", result).await?;
     ensure(verified.is_identical(), || verified.to_string()).map(|()| verified.to_string())
 }
 
