@@ -149,7 +149,7 @@ impl ProblemContext<'_> {
             )
         } else {
             format!(
-                "see `journalctl -k` on {home}; do not resume the writes by hand, because the other node may take over"
+                "see `journalctl -k` on {home}; do not resume the writes yourself, because the other node may take over"
             )
         };
 
