@@ -4,6 +4,7 @@ import contextlib
 import io
 import os
 import re
+import signal
 import subprocess
 import sys
 import tempfile
@@ -105,6 +106,10 @@ class Runner(unittest.TestCase):
         self.assertRegex(self.printed, r"leaves +passed earlier .*\n    not run, left to")
 
     def test_a_failed_build_or_an_interrupt_ends_a_full_run(self) -> None:
+        # A script's background job begins with SIGINT ignored.
+        inherited = signal.signal(signal.SIGINT, signal.default_int_handler)
+        self.addCleanup(signal.signal, signal.SIGINT, inherited)
+
         for first in [Suite("bad", Selection.TEST, is_build=True), *suites("interrupted")]:
             self.assertEqual(self.play([first, *suites("good")], Selection.ALL), 1)
             self.assertRegex(self.printed, r"good +not reached")
