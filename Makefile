@@ -230,20 +230,20 @@ test-proofs: $(WITH_DEBUG) ## Fail PostgreSQL over while the BMC is dead and the
 test-sites: $(WITH_DEBUG) ## Play the recipes for LVM, NFS and ZFS, and fail them over ## ONLY="mariadb lvm daily claims nfs", or "zfs pacemaker"; FAILOVERS=4; PROGRAMS=DIR
 	@$(SYSTEM)/sites/run $(DEBUG_DIR) $(if $(filter file,$(origin FAILOVERS)),4,$(FAILOVERS)) $(ONLY)
 
-test-drbd: $(WITH_DEBUG) ## Play docs/own-disks.md as written, then faults under a writing client ## ONLY="lvm settings faults pause loss"; FAILOVERS=20; PROGRAMS=DIR
+test-drbd: $(WITH_DEBUG) ## Play docs/own-disks.md as written, then faults under a writing client ## ONLY="lvm settings handler disk faults pause loss"; FAILOVERS=20; PROGRAMS=DIR
 	@$(SYSTEM)/drbd/run $(DEBUG_DIR) $(if $(filter file,$(origin FAILOVERS)),20,$(FAILOVERS)) $(ONLY)
 
 test-lvm: ## Which Cinder call cuts a writer off, with real LVM, tgt and LIO (Debian 12)
 	@ONLY=lvm $(SYSTEM)/openstack/run
 
-test-lab: tools rig-lab ## Failovers of machines that boot from the network, with third-party BMCs and storage ## TRIALS="hang thaw"
-	@target/release/lab test $(if $(TRIALS),$(TRIALS),--all)
+test-lab: $(WITH_LAB) ## Failovers of machines that boot from the network, with third-party BMCs and storage ## TRIALS="hang thaw"; PROGRAMS=DIR
+	@$(RELEASE_DIR)/lab test $(if $(TRIALS),$(TRIALS),--all)
 
-test-lab-inside: tools rig-lab ## The same machines with the members inside the instances ## TRIALS="power-cut"
-	@target/release/lab inside $(TRIALS)
+test-lab-inside: $(WITH_LAB) ## The same machines with the members inside the instances ## TRIALS="power-cut"; PROGRAMS=DIR
+	@$(RELEASE_DIR)/lab inside $(TRIALS)
 
-test-lab-disks: tools rig-lab ## A machine with Debian on its own disk ## TRIALS="hang"; INSTALL=ubuntu, encrypted, rhel or hetzner
-	@target/release/lab disks $(TRIALS) $(if $(INSTALL),--install $(INSTALL)) $(if $(FIRST_AGENT),--first-agent $(FIRST_AGENT))
+test-lab-disks: $(WITH_LAB) ## A machine with Debian on its own disk ## TRIALS="hang"; INSTALL=ubuntu, encrypted, rhel or hetzner; PROGRAMS=DIR
+	@$(RELEASE_DIR)/lab disks $(TRIALS) $(if $(INSTALL),--install $(INSTALL)) $(if $(FIRST_AGENT),--first-agent $(FIRST_AGENT))
 
 ##@ The lab, to play with (root)
 

@@ -27,6 +27,8 @@ def main(programs: str, failovers: str, *names: str) -> None:
     every_trial: dict[str, Callable[[Pair, Client], None]] = {
         "lvm": trials.add_logical_volume,
         "settings": trials.wrong_settings,
+        "handler": trials.failing_handler,
+        "disk": trials.failed_disk,
         "faults": partial(trials.fail_over, count=int(failovers)),
         "pause": trials.compare_pauses,
         "loss": trials.accept_loss,

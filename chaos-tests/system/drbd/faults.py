@@ -31,7 +31,7 @@ def expect_no_start(pair: Pair, spare: Machine, reason: str) -> None:
 
 def write_alone(active: Machine, client: Client) -> None:
     """Until the client has commits that only the active node has stored."""
-    until(f"{active.name} has lost its peer", lambda: active.drbd("cstate") == "WFConnection", every=1)
+    until(f"{active.name} writes alone to all resources", lambda: set(active.drbd("dstate", "all").split()) == {"UpToDate/Outdated"}, every=1)
     client.keep_writing(2)
 
 

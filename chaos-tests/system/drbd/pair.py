@@ -16,7 +16,7 @@ from sites.server import Server
 from two_servers.machines import pack
 
 INSTANCE = "orders"
-# The GPT name and size of each partition on a server's second disk. Each is the backing device of the resource with its name.
+# The GPT name and size of each partition on a server's second disk. Each is the backing device of a resource.
 PARTITIONS = {"orders": "256MiB", "files": "32MiB"}
 CLOCKS_BEGAN = time.time()
 

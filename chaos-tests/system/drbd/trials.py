@@ -2,6 +2,8 @@
 
 import statistics
 import time
+from dataclasses import replace
+from functools import partial
 from itertools import cycle, islice
 
 from proofs.cluster import POLICY
@@ -30,16 +32,16 @@ def prepare(pair: Pair) -> None:
 
 
 def add_logical_volume(pair: Pair, client: Client) -> None:
-    """A second resource, which stays for the later trials."""
+    """A second resource, which stays for the later trials. Its name has a hyphen, which systemd needs escaped."""
     active, _ = pair.wait_until_protected()
-    pair.on_both(f"""sed 's/orders/files/; s/drbd0/drbd1/; s/7789/7790/' {RESOURCE_FILE} > /etc/drbd.d/files.res
+    pair.on_both(f"""sed 's/resource orders/resource my-files/; s/orders/files/; s/drbd0/drbd1/; s/7789/7790/' {RESOURCE_FILE} > /etc/drbd.d/files.res
         echo 'devices {{ global_filter = [ "r|/dev/disk/by-partlabel/files|" ] }}' > /etc/lvm/lvmlocal.conf
-        drbdadm create-md files; systemctl enable --now drbd@files.target; ha-agent allow --path /srv/files; sync""")
-    active.run("""drbdadm wait-connect files; drbdadm primary --force files
+        drbdadm create-md my-files; systemctl enable --now drbd@$(systemd-escape my-files).target; ha-agent allow --path /srv/files; sync""")
+    active.run("""drbdadm wait-connect my-files; drbdadm primary --force my-files
         vgcreate --setautoactivation n files /dev/drbd1; lvcreate --name data --extents 100%FREE files
-        mkfs.ext4 -q /dev/files/data; vgchange --activate n files; drbdadm wait-sync files; drbdadm secondary files""")
+        mkfs.ext4 -q /dev/files/data; vgchange --activate n files; drbdadm wait-sync my-files; drbdadm secondary my-files""")
 
-    pair.hactl("provider add-volume disks files --drbd files")
+    pair.hactl("provider add-volume disks files --drbd my-files")
     pair.hactl(f"instance set {INSTANCE} volumes=disks/orders,disks/files mounts=orders:/srv/orders,files/files/data:/srv/files --force")
     until("the logical volume is mounted", lambda: active.run("mountpoint /srv/files"), every=1)
     active.run("echo kept > /srv/files/note; sync")
@@ -61,6 +63,34 @@ def wrong_settings(pair: Pair, _client: Client) -> None:
         pair.wait_for_text("coverage", reason)
         pair.on_both(f"sed -i 's|{wrong}|{right}|' {RESOURCE_FILE}; drbdadm adjust {INSTANCE}; sync")
         print(f"ok: coverage says: {reason}")
+
+
+def failing_handler(pair: Pair, client: Client) -> None:
+    """Follows the advice of `hactl`, first for the suspended writes and then for the spare that no longer connects."""
+    active, spare = pair.wait_until_protected()
+    active.run(f"sed -i 's|{HANDLER}|exit 1|' {RESOURCE_FILE}")
+    spare.run(f"drbdadm disconnect --force {INSTANCE}")
+    pair.wait_for_text("status", f"run `drbdadm resume-io {INSTANCE}` there")
+
+    active.run(f"sed -i 's|exit 1|{HANDLER}|' {RESOURCE_FILE}; drbdadm resume-io {INSTANCE}; sync")
+    client.next_commit()
+
+    pair.wait_for_text("coverage", f"until `drbdadm connect {INSTANCE}` is run on {spare.name}")
+    spare.run(f"drbdadm connect {INSTANCE}")
+    pair.wait_until_protected()
+    print("ok: status says how to resume the writes after a handler has failed, and coverage how to connect the spare")
+
+
+def failed_disk(pair: Pair, client: Client) -> None:
+    active, _ = pair.wait_until_protected()
+    active.run(f"drbdadm detach --force {INSTANCE}")
+    pair.wait_for_text("status", f"on {active.name}, its disk has failed")
+    client.next_commit()
+
+    active.run(f"drbdadm attach {INSTANCE}")
+    until(f"the disk of {active.name} has caught up", lambda: active.drbd("dstate") == "UpToDate/UpToDate", every=1)
+    pair.wait_until_protected()
+    print("ok: status names the failed disk of the active node, which writes on to its peer")
 
 
 def fail_over(pair: Pair, client: Client, count: int) -> None:
@@ -93,6 +123,10 @@ def compare_pauses(pair: Pair, client: Client) -> None:
     print(f"that is {ours / floor:.2f} times as long; the goal is {PAUSE_RATIO_MAX}; all pairs of pauses: {rounds}")
 
 
+def is_refused(pair: Pair, resource: str) -> bool:
+    return any(node.drbd("cstate", resource) == "StandAlone" for node in pair.nodes)
+
+
 def accept_loss(pair: Pair, client: Client) -> None:
     """It comes last, because it loses rows."""
     old, new = pair.wait_until_protected()
@@ -111,9 +145,11 @@ def accept_loss(pair: Pair, client: Client) -> None:
     pair.mend_replication()
     pair.release(old)
     pair.wait_for_text("status", "has a split brain")
-    require(old.drbd("dstate").endswith("DUnknown"), f"{old.name} has connected, so its writes are discarded")
 
-    Reader(pair, active=new, spare=old).follow(commands_of("devices/drbd.md", "A split brain"))
+    for resource in old.run("drbdadm sh-resources").split():
+        until("DRBD refuses to connect", partial(is_refused, pair, resource), every=1)
+        lines = [replace(it, command=it.command.replace(INSTANCE, resource)) for it in commands_of("devices/drbd.md", "A split brain")]
+        Reader(pair, active=new, spare=old).follow(lines)
     pair.wait_until_protected()
     require(client.lost_rows() == lost, "resolving the split brain has lost further rows")
     print("ok: the split brain is named, and ends with the commands of the page")
