@@ -11,7 +11,6 @@ mod boot_files;
 pub mod client;
 pub(crate) mod device;
 pub mod enable;
-mod fstab;
 pub mod guard;
 mod offer;
 pub mod rules;

@@ -7,9 +7,9 @@
 use super::device::layout::Disk;
 use super::device::stack::{self, SystemMount};
 use super::start::below;
-use super::{fstab, udev};
+use super::udev;
 use crate::node::file::{entries, number, text};
-use crate::node::mountinfo;
+use crate::node::{fstab, mountinfo};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 

@@ -3,10 +3,12 @@
 pub(crate) mod child;
 pub(crate) mod drbd;
 pub(crate) mod file;
+pub(crate) mod fstab;
 pub mod hardware;
 pub(crate) mod iscsi;
 pub(crate) mod kernel_log;
 pub mod kexec;
 pub(crate) mod mountinfo;
 pub(crate) mod program;
+pub(crate) mod unit_name;
 pub mod watched;

@@ -76,11 +76,30 @@ fn find_unprotected(
         expendable,
     };
 
-    let unprotected = survey.unprotected();
+    Ok(names_to_report(&survey.unprotected(), has_started))
+}
+
+fn names_to_report(unprotected: &[Unprotected], has_started: bool) -> Option<Vec<String>> {
     if !has_started && !unprotected.iter().any(|it| matches!(it, Unprotected::Mount(_))) {
-        return Ok(None);
+        return None;
     }
 
     let name = |it: &Unprotected| it.path().to_string_lossy().chars().take(CHARACTERS_MAX).collect();
-    Ok(Some(unprotected.iter().take(MOUNTS_REPORTED_MAX).map(name).collect()))
+    Some(unprotected.iter().take(MOUNTS_REPORTED_MAX).map(name).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_mount_is_certain_while_the_system_starts() {
+        let mounts = stack::mounts(Path::new("/nonexistent"), "36 35 8:33 / /srv rw - ext4 /dev/sdc1 rw\n");
+        let mount = [Unprotected::Mount(&mounts[0])];
+        let disk = [Unprotected::Disk(Disk("/sys/block/sdb".into()))];
+
+        assert_eq!(names_to_report(&mount, false), Some(vec!["/srv".to_owned()]));
+        assert_eq!(names_to_report(&disk, false), None);
+        assert_eq!(names_to_report(&disk, true), Some(vec!["/dev/sdb".to_owned()]));
+    }
 }

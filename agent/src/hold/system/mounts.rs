@@ -2,6 +2,7 @@
 
 use crate::node::file::entries;
 use crate::node::mountinfo::{self, MountLine};
+use crate::node::{fstab, unit_name};
 use holder::{MountReading, MountSource, VolumeConnection};
 use nix::sys::stat::major;
 use std::collections::BTreeSet;
@@ -150,33 +151,23 @@ pub(crate) fn connection(source: MountSource) -> Result<VolumeConnection, String
     }
 }
 
-/// As `systemd-escape --path --suffix=mount`; see systemd.unit(5).
+/// As `systemd-escape --path --suffix=mount`.
 pub(crate) fn unit_name(path: &MountPath) -> String {
-    let escape = |(at, sign): (usize, char)| match sign {
-        '/' => "-".to_owned(),
-        '.' if at > 0 => sign.to_string(),
-        _ if sign == '_' || sign.is_ascii_alphanumeric() => sign.to_string(),
-        _ => format!("\\x{:02x}", u32::from(sign)),
-    };
-    path.as_str().chars().skip(1).enumerate().map(escape).chain([".mount".to_owned()]).collect()
+    format!("{}.mount", unit_name::escape(path.as_str().trim_start_matches('/')))
 }
 
 /// Returns a warning if a boot would mount the path without an order from the leader.
 pub(crate) fn mounted_at_boot(path: &MountPath) -> Option<String> {
-    let is_listed = is_in_fstab(&fs::read_to_string("/etc/fstab").ok()?, path);
+    let is_listed = is_in_fstab(&fstab::entries(Path::new("/etc/fstab")), path);
     is_listed
         .then(|| format!("/etc/fstab mounts {path} at boot, even if another node holds it; remove that line"))
 }
 
-fn is_in_fstab(fstab: &str, path: &MountPath) -> bool {
-    fstab.lines().any(|line| match Vec::from_iter(line.split_whitespace()).as_slice() {
-        [source, point, rest @ ..]
-            if !source.starts_with('#') && point.trim_end_matches('/') == path.as_str() =>
-        {
-            let has = |option| rest.get(1).is_some_and(|options| options.split(',').any(|it| it == option));
-            !has("noauto") || has("x-systemd.automount")
-        }
-        _ => false,
+fn is_in_fstab(entries: &[[String; 4]], path: &MountPath) -> bool {
+    entries.iter().any(|[_, point, _, options]| {
+        let has = |option| options.split(',').any(|it| it == option);
+        let mounts_by_itself = !has("noauto") || has("x-systemd.automount");
+        point.trim_end_matches('/') == path.as_str() && mounts_by_itself
     })
 }
 
@@ -217,7 +208,7 @@ mod tests {
             ("#/dev/sdb /srv ext4 defaults", false),
             ("/dev/sdb /srv2 ext4 defaults", false),
         ] {
-            assert_eq!(is_in_fstab(line, &path("/srv")), counts, "{line}");
+            assert_eq!(is_in_fstab(&fstab::parse(line), &path("/srv")), counts, "{line}");
         }
     }
 }

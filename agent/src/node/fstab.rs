@@ -4,13 +4,16 @@ use std::path::{Path, PathBuf};
 
 /// The first four fields of each entry. A file that cannot be read has none.
 pub(crate) fn entries(file: &Path) -> Vec<[String; 4]> {
+    parse(&String::from_utf8_lossy(&std::fs::read(file).unwrap_or_default()))
+}
+
+pub(crate) fn parse(text: &str) -> Vec<[String; 4]> {
     let fields = |line: &str| {
         let mut words = line.split_whitespace().take_while(|word| !word.starts_with('#')).fuse();
         [(); 4].map(|()| words.next().unwrap_or_default().to_owned())
     };
 
-    let bytes = std::fs::read(file).unwrap_or_default();
-    String::from_utf8_lossy(&bytes).lines().map(fields).filter(|[first, ..]| !first.is_empty()).collect()
+    text.lines().map(fields).filter(|[first, ..]| !first.is_empty()).collect()
 }
 
 /// The file below `/dev` that a source such as `UUID=...` stands for.
