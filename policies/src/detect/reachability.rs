@@ -65,6 +65,7 @@ struct TargetState {
     contact: Option<(Contact, Mono)>,
     since: Mono,
     tried: Option<Mono>,
+    awaits_result: bool,
     /// Since when another member has been reaching the target while this member cannot.
     contradicted: Option<Mono>,
     is_cut_off: bool,
@@ -72,18 +73,25 @@ struct TargetState {
 
 impl TargetState {
     fn new(now: Mono) -> TargetState {
-        TargetState { contact: None, since: now, tried: None, contradicted: None, is_cut_off: false }
+        TargetState {
+            contact: None,
+            since: now,
+            tried: None,
+            awaits_result: false,
+            contradicted: None,
+            is_cut_off: false,
+        }
     }
 
     fn fails(&self) -> bool {
         matches!(self.contact, Some((Contact::Failed | Contact::Overdue, _)))
     }
 
-    /// A working device is tried less often, so that it stays free for the leader. So is a provider that fails for every member: it may be
-    /// overloaded, and checks that come faster than they time out would keep it so.
+    /// A working device is tried less often, so that it stays free for the leader. So is a provider that fails for every member, or whose
+    /// last check is still running: it may be overloaded, and checks that come faster than they time out would keep it so.
     fn needs_quick_retry(&self, target: &ReachTarget) -> bool {
         match target {
-            ReachTarget::Provider(_) => self.contradicted.is_some(),
+            ReachTarget::Provider(_) => self.contradicted.is_some() && !self.awaits_result,
             ReachTarget::FenceDevice(_) | ReachTarget::Heartbeats | ReachTarget::Holders => self.fails(),
         }
     }
@@ -106,6 +114,7 @@ impl Targets {
             *entry = TargetState { tried: entry.tried, ..TargetState::new(now) };
         }
         entry.contact = Some((contact, now));
+        entry.awaits_result = false;
     }
 
     /// Records a success only if the target is already tracked; most are not.
@@ -172,6 +181,7 @@ impl Targets {
             let pause = if entry.needs_quick_retry(target) { pause } else { pause.max(NORMAL.retry) };
             if target.is_device() && !waits && entry.tried.is_none_or(|at| now.since(at) >= pause) {
                 entry.tried = Some(now);
+                entry.awaits_result = true;
                 self.agent_tried = if has_agent { Some(now) } else { self.agent_tried };
                 due.push(target.clone());
             }

@@ -262,7 +262,7 @@ fn a_second_sender_is_shown_while_it_sends_and_while_it_stands_in_for_the_node()
 }
 
 /// How often a member tries a failing provider in the first 30 s after a node has failed, if another member reports this of it.
-fn attempts_on_failing_provider(elsewhere: Reachability) -> usize {
+fn attempts_on_failing_provider(elsewhere: Reachability, check_seconds: u64) -> usize {
     let mut trio = Trio::new();
     let documents = toml::from_str(crate::query::coverage::tests::PROVIDER).unwrap();
     trio.commit(&Command::ApplyInventory(Box::new(documents)));
@@ -270,18 +270,26 @@ fn attempts_on_failing_provider(elsewhere: Reachability) -> usize {
 
     let provider = ReachTarget::Provider("sw".parse().unwrap());
     let others = [(provider.clone(), elsewhere)];
-    let (mut targets, mut attempts) = (Targets::default(), 0);
+    let (mut targets, mut attempts) = (Targets::default(), vec![]);
     for second in 0..=30 {
         let now = Mono(second * 1000);
-        targets.record(provider.clone(), Contact::Failed, now);
+        if second == 0 || attempts.iter().any(|began| began + check_seconds == second) {
+            targets.record(provider.clone(), Contact::Failed, now);
+        }
+
         let (_, due) = targets.compare(trio.engines[&1].state(), others.iter(), true, now);
-        attempts += due.len();
+        attempts.extend(due.iter().map(|_| second));
     }
-    attempts
+    attempts.len()
 }
 
 #[test]
 fn a_provider_that_fails_for_all_is_not_flooded_during_a_failover() {
-    assert_eq!(attempts_on_failing_provider(Reachability::Unreached), 3);
-    assert_eq!(attempts_on_failing_provider(Reachability::Reached), 30);
+    assert_eq!(attempts_on_failing_provider(Reachability::Unreached, 1), 3);
+    assert_eq!(attempts_on_failing_provider(Reachability::Reached, 1), 30);
+}
+
+#[test]
+fn a_slow_provider_gets_one_check_at_a_time() {
+    assert_eq!(attempts_on_failing_provider(Reachability::Reached, 5), 6);
 }
