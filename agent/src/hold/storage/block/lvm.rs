@@ -46,11 +46,7 @@ impl Lvm {
 
     /// Whether this node could activate the volume. Only reads, and needs only one of the group's disks.
     pub(in crate::hold::storage) fn expect_usable(&self, volume: &LogicalVolume) -> Result<(), StorageError> {
-        let group = self.read_usable_group(volume)?;
-        if !group.system_id.is_empty() {
-            own_system_id(volume)?;
-        }
-        Ok(())
+        self.read_usable_group(volume).map(drop)
     }
 
     /// Returns the volume's device. A volume that is active and in use is left as it is.
@@ -63,15 +59,22 @@ impl Lvm {
             let reason = "lacks some of its physical volumes; list all of them in the instance's `volumes`";
             return Err(self.group_fault(volume, reason));
         }
-        if !group.system_id.is_empty() {
-            self.take_ownership(volume, &group)?;
+
+        let access = self.gain_access(volume, &group)?;
+        let change = |command, arguments: &[&str]| {
+            let config = access.iter().flat_map(|settings| ["--config", settings]);
+            self.change(command, &Vec::from_iter(config.chain(arguments.iter().copied())))
+        };
+        // Or its last owner would activate it at its next boot.
+        if group.is_autoactivated {
+            change("vgchange", &["--setautoactivation", "n", volume.group()])?;
         }
 
         let earlier = BlockDevice::at(&Path::new("/dev/mapper").join(volume.mapped_name()));
-        self.change("lvchange", &["--activate", "y", "--activationmode", "complete", volume.as_str()])?;
+        change("lvchange", &["--activate", "y", "--activationmode", "complete", volume.as_str()])?;
         // After a new login, its table still names the devices that have gone.
         if earlier.is_some_and(|it| it.open(nix::libc::O_EXCL).is_ok()) {
-            self.change("lvchange", &["--refresh", volume.as_str()])?;
+            change("lvchange", &["--refresh", volume.as_str()])?;
         }
 
         let mut active = self.disks.iter().flat_map(active_on);
@@ -113,17 +116,24 @@ impl Lvm {
         Err(self.group_fault(volume, &reason))
     }
 
-    /// Does what Pacemaker's `LVM-activate` does. Without autoactivation, the last owner does not activate the group when it boots.
-    fn take_ownership(&self, volume: &LogicalVolume, group: &Group) -> Result<(), StorageError> {
-        let own = own_system_id(volume)?;
-        if group.system_id != own {
-            let access = format!("local/extra_system_ids=[\"{}\"]", group.system_id);
+    /// Gives a group that has a system ID this node's, as Pacemaker's `LVM-activate` does.
+    ///
+    /// A node without one acts under the group's, with the settings that this returns. To refuse would end a failover after the fence,
+    /// because a spare cannot read every volume in advance.
+    fn gain_access(&self, volume: &LogicalVolume, group: &Group) -> Result<Option<String>, StorageError> {
+        let owner = &group.system_id;
+        if owner.is_empty() {
+            return Ok(None);
+        }
+        let Some(own) = own_system_id()? else {
+            return Ok(Some(format!(r#"global/system_id_source="lvmlocal" local/system_id="{owner}""#)));
+        };
+
+        if own != *owner {
+            let access = format!(r#"local/extra_system_ids=["{owner}"]"#);
             self.change("vgchange", &["--yes", "--config", &access, "--systemid", &own, volume.group()])?;
         }
-        if group.is_autoactivated {
-            self.change("vgchange", &["--setautoactivation", "n", volume.group()])?;
-        }
-        Ok(())
+        Ok(None)
     }
 
     fn run(&self, command: &str, arguments: &[&str]) -> Result<ProcessOutput, StorageError> {
@@ -170,16 +180,10 @@ fn parse_group(report: &str, volume: &LogicalVolume) -> Option<Group> {
     })
 }
 
-fn own_system_id(volume: &LogicalVolume) -> Result<String, StorageError> {
+fn own_system_id() -> Result<Option<String>, StorageError> {
     let said = program::run("lvm", ["systemid"], program::LOCAL_MAX).map_err(StorageError::Lvm)?;
     let own = said.split_once("system ID:").map(|(_, id)| id.trim()).filter(|id| !id.is_empty());
-
-    own.map(str::to_owned).ok_or_else(|| {
-        StorageError::Lvm(format!(
-            "group {} has a system ID, and this node has none; set system_id_source = \"uname\" in /etc/lvm/lvm.conf",
-            volume.group()
-        ))
-    })
+    Ok(own.map(str::to_owned))
 }
 
 fn mapped_name(device: &BlockDevice) -> String {
