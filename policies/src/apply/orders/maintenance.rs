@@ -114,12 +114,7 @@ impl ClusterState {
             return;
         }
 
-        if let Some(record) = self.known_instance_mut(&name) {
-            record.evacuate = None;
-        }
-        if let Some(record) = self.known_node_mut(node) {
-            record.withheld = None;
-        }
+        self.forget_pending_move(&name);
 
         let kind =
             EventKind::OrderCancelled { by: None, request: Request::Drain(node.clone()), reason: None };

@@ -105,12 +105,26 @@ impl ClusterState {
                     let text = format!("{node} stays cordoned until `hactl node uncordon {node}`");
                     events.push(&about, EventKind::StillCordoned { node: node.clone() }, text);
                 }
-                if let Some(record) = instance.and_then(|name| self.known_instance_mut(&name)) {
-                    record.evacuate = None;
+                if let Some(name) = instance {
+                    self.forget_pending_move(&name);
                 }
             }
         }
         Ok(())
+    }
+
+    /// A loss that was approved for the move goes with it. It would otherwise cover all that the node writes until some later move.
+    pub(super) fn forget_pending_move(&mut self, name: &InstanceId) {
+        let Some(record) = self.known_instance_mut(name) else { return };
+        record.evacuate = None;
+
+        let node = record.node.clone();
+        let ends_approval = self.level.has(LevelRule::CopyEvidence);
+        let Some(home) = self.known_node_mut(&node) else { return };
+        home.withheld = None;
+        if ends_approval {
+            home.approved = None;
+        }
     }
 
     /// Rejects a failover decision whose order is no longer pending. A leader may have decided to execute the order just as it was

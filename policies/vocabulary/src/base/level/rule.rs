@@ -101,7 +101,7 @@ pub enum LevelRule {
     /// Removing a member withdraws all open join codes.
     RetireEndsJoinCodes,
     /// A mirror copy is current only with evidence: its guard sends the heartbeats, and no comparison is due or has found a difference.
-    /// Without a copy to start from, an approval is refused.
+    /// Without a copy to start from, an approval is refused. An approval ends when its move is withdrawn.
     CopyEvidence,
 }
 
