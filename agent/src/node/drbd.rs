@@ -4,7 +4,9 @@ pub(crate) mod settings;
 pub(crate) mod status;
 
 use super::program::{self, LOCAL_MAX};
-use status::Status;
+use super::unit_name;
+use status::{Resource, Status};
+use std::fs;
 use std::path::Path;
 use std::time::Duration;
 use vocabulary::{DataGeneration, DrbdResource, DrbdVolume};
@@ -40,7 +42,7 @@ pub(crate) fn why_not_up(status: &Status, DrbdVolume { resource, volume }: &Drbd
 
 /// The name of the resource's units, without their type. They unescape it, and would read a plain hyphen as a slash.
 pub(crate) fn unit_stem(resource: &DrbdResource) -> String {
-    format!("drbd@{}", resource.as_str().replace('-', r"\x2d"))
+    format!("drbd@{}", unit_name::escape(resource.as_str()))
 }
 
 /// The volume must have a disk.
@@ -50,21 +52,39 @@ pub(crate) fn generation(volume: &DrbdVolume) -> Result<DataGeneration, String> 
         .ok_or_else(|| format!("cannot read the output of `drbdadm get-gi {volume}`"))
 }
 
-/// Reads `CURRENT:BITMAP:HISTORY:...` (`dt_print_uuids` in drbd-utils). The lowest bit of an identifier is set on a primary.
+/// Reads `CURRENT:BITMAP:HISTORY:HISTORY:...` (`dt_print_uuids` in drbd-utils). The lowest bit of an identifier is set on a primary.
 fn parse_generation(text: &str) -> Option<DataGeneration> {
     let mut identifiers = text.trim().split(':').map(|it| u64::from_str_radix(it, 16).ok().map(|it| it & !1));
     let (current, bitmap) = (identifiers.next()??, identifiers.next()??);
-    Some(DataGeneration { current, base: (bitmap != 0).then_some(bitmap) })
+    let history = [identifiers.next()??, identifiers.next()??];
+    Some(DataGeneration { current, base: (bitmap != 0).then_some(bitmap), history })
 }
 
 /// Without a connection, the kernel first asks the `fence-peer` handler.
-pub(crate) fn promote(resource: &DrbdResource) -> Result<(), String> {
-    program::run("drbdadm", ["primary", resource.as_str()], ROLE_CHANGE_MAX).map(drop)
+pub(crate) fn promote(name: &DrbdResource, resource: &Resource) -> Result<(), String> {
+    change_role("primary", name, resource)
 }
 
 /// The kernel refuses while anything has a volume of the resource open.
-pub(crate) fn demote(resource: &DrbdResource) -> Result<(), String> {
-    program::run("drbdadm", ["secondary", resource.as_str()], ROLE_CHANGE_MAX).map(drop)
+pub(crate) fn demote(name: &DrbdResource, resource: &Resource) -> Result<(), String> {
+    change_role("secondary", name, resource)
+}
+
+/// Does without `drbdadm`, which an error in any resource's file stops. A demotion that fails ends in a fence.
+fn change_role(role: &str, name: &DrbdResource, resource: &Resource) -> Result<(), String> {
+    let version =
+        fs::read_to_string(PROC_FILE).map_err(|error| format!("cannot read {PROC_FILE}: {error}"))?;
+    let has_role_per_device = version.starts_with("version: 8.");
+    let objects = if has_role_per_device {
+        resource.devices.values().map(|it| it.minor.to_string()).collect()
+    } else {
+        vec![name.to_string()]
+    };
+
+    for object in objects {
+        program::run("drbdsetup", [role, &object], ROLE_CHANGE_MAX)?;
+    }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -89,5 +109,23 @@ mod tests {
                 .map(Option::unwrap);
         assert!(alone.is_split_from(other) && !alone.is_split_from(waiting));
         assert_eq!(parse_generation("No response from the DRBD driver!"), None);
+    }
+
+    /// The identifiers are those of Linux 6.1, which refused the forced copy "by rule 100".
+    #[test]
+    fn a_forced_promotion_forgets_the_generation_of_its_peer() {
+        let read = |newest: &str| {
+            parse_generation(&format!("{newest}:338D0EF9DA91AC08:338C0EF9DA91AC08:1:1:0:0:0:0:0")).unwrap()
+        };
+        let peer = read("5688E447B847A982:0000000000000000");
+
+        assert!(read("C6E6772AB11D7615:B6833451B74B809F").shares_only_history_with(peer));
+        for connects in [
+            "B6833451B74B809F:5688E447B847A982",
+            "338C0EF9DA91AC08:0000000000000000",
+            "0000000000000004:0000000000000000",
+        ] {
+            assert!(!read(connects).shares_only_history_with(peer), "{connects}");
+        }
     }
 }

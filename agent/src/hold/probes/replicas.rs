@@ -103,21 +103,29 @@ impl Reader {
 
     fn replica(&mut self, status: &Status, volume: &DrbdVolume) -> Result<Replica, String> {
         let (resource, device) = status.volume(volume).ok_or_else(|| drbd::why_not_up(status, volume))?;
-        let details = self.details(volume, resource, device)?;
+        let replica = Replica {
+            is_primary: resource.is_primary,
+            is_suspended: resource.is_suspended,
+            disk: device.disk,
+            link: resource.link(device),
+            generation: None,
+            fault: None,
+        };
 
         let name = &volume.resource;
         let difference = device.differs_from_peer().then(|| {
             format!("the copies of DRBD resource {name} differ; run `drbdadm disconnect {name}` and `drbdadm connect {name}`")
         });
 
-        Ok(Replica {
-            is_primary: resource.is_primary,
-            is_suspended: resource.is_suspended,
-            disk: device.disk,
-            link: resource.link(device),
-            generation: details.generation,
-            fault: details.fault.clone().or(difference),
-        })
+        match self.details(volume, resource, device) {
+            Ok(Details { generation, fault, .. }) => {
+                Ok(Replica { generation: *generation, fault: fault.clone().or(difference), ..replica })
+            }
+            // A fault would void the peer's copy, just when this node may be about to fail.
+            Err(error) if replica.is_in_sync() && difference.is_none() => Err(error),
+            // The leader must learn that the peer may lack writes.
+            Err(error) => Ok(Replica { fault: Some(error), ..replica }),
+        }
     }
 
     fn details(

@@ -24,7 +24,7 @@ pub(crate) struct Resource {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Device {
-    minor: u32,
+    pub(super) minor: u32,
     pub(crate) disk: ReplicaDisk,
     kib: u64,
     /// Set while data is replicated.

@@ -263,8 +263,8 @@ impl ClusterState {
         for name in Vec::from_iter(replicated.map(|it| it.instance.name.clone())) {
             let records = self.known_instance_mut(&name).into_iter();
             for replication in records.flat_map(|it| it.replications.values_mut()) {
-                (replication.own, replication.version) = (OwnCopy::Unproven, index);
-                replication.peer.iter_mut().for_each(|peer| peer.state = PeerState::Unknown);
+                let unproven = Replication { own: OwnCopy::Unproven, version: index, ..replication.clone() };
+                *replication = unproven.with_peer_unknown();
             }
         }
     }

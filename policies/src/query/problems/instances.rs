@@ -128,7 +128,7 @@ impl ProblemContext<'_> {
         let (home, resource) = (&record.node, &replication.location.resource);
 
         let text = format!(
-            "DRBD resource {resource} has a split brain: {home} and {peer} each have writes that the other lacks"
+            "DRBD resource {resource} has a split brain: {home} and {peer} may each have writes that the other lacks"
         );
         let next = format!(
             "save what you need from the copy on {peer}; to discard it, run there `drbdadm disconnect {resource}; \

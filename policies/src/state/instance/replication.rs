@@ -180,9 +180,10 @@ impl ClusterState {
         volume: &VolumeId,
         replication: &Replication,
     ) -> Option<&NodeId> {
-        let generation = |node: &NodeRecord| node.replica(&record.instance.name, volume)?.generation;
-        let own = generation(self.nodes.get(&record.node)?)?;
-        let is_split = |node: &&NodeRecord| generation(node).is_some_and(|other| own.is_split_from(other));
+        let instance = &record.instance.name;
+        let own = self.nodes.get(&record.node)?.replica(instance, volume)?;
+        let is_split =
+            |node: &&NodeRecord| node.replica(instance, volume).is_some_and(|it| own.is_split_from(it));
 
         let peer = match &replication.peer {
             Some(peer) => self.nodes.get(&peer.node).filter(is_split),

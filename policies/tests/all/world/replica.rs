@@ -11,7 +11,7 @@ const IN_SYNC: Replica = Replica {
     is_suspended: false,
     disk: ReplicaDisk::UpToDate,
     link: ReplicaLink::Connected { peer: ReplicaDisk::UpToDate, percent: None },
-    generation: Some(DataGeneration { current: SHARED, base: None }),
+    generation: Some(DataGeneration { current: SHARED, base: None, history: [0; 2] }),
     fault: None,
 };
 
@@ -33,8 +33,15 @@ impl EmulatedReplica {
             ["suspended"] => Replica { is_suspended: true, ..disconnected },
             ["alone", "in", "generation", current] => {
                 let current = current.parse().map_err(|_| *current)?;
-                Replica { generation: Some(DataGeneration { current, base: Some(SHARED) }), ..disconnected }
+                Replica {
+                    generation: Some(DataGeneration { current, base: Some(SHARED), history: [0; 2] }),
+                    ..disconnected
+                }
             }
+            ["forced"] => Replica {
+                generation: Some(DataGeneration { current: 8, base: Some(6), history: [0; 2] }),
+                ..disconnected
+            },
             ["consistent"] => Replica { disk: ReplicaDisk::Consistent, ..disconnected },
             ["diskless"] => Replica { disk: ReplicaDisk::Diskless, generation: None, ..IN_SYNC },
             ["diskless", "and", "disconnected"] => {

@@ -60,6 +60,16 @@ impl Replica {
         matches!(self.link, ReplicaLink::Connected { peer: ReplicaDisk::UpToDate, .. })
             && self.fault.is_none()
     }
+
+    /// True if DRBD does not connect the two until an operator discards one.
+    pub fn is_split_from(&self, other: &Replica) -> bool {
+        let (Some(own), Some(theirs)) = (self.generation, other.generation) else { return false };
+
+        // Two readings from before and after the start of a resynchronization also share only their history.
+        let has_given_up = [self.link, other.link].contains(&ReplicaLink::StandAlone);
+        let is_refused = has_given_up && !self.is_connected() && !other.is_connected();
+        own.is_split_from(theirs) || (is_refused && own.shares_only_history_with(theirs))
+    }
 }
 
 /// DRBD's disk states, the worst first.
@@ -95,19 +105,37 @@ pub enum ReplicaLink {
     StandAlone,
 }
 
-/// The first two of DRBD's generation identifiers, without the bit that shows the role.
+/// DRBD's generation identifiers, without the bit that shows the role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct DataGeneration {
     /// Two replicas that are in sync have the same.
     pub current: u64,
     /// Set if this replica has gone on without its peer: the generation that they last shared.
     pub base: Option<u64>,
+    /// Earlier generations, the newer first.
+    #[serde(default)]
+    pub history: [u64; 2],
 }
 
+/// The rules are those of `drbd_uuid_compare` in `drbd_receiver.c`.
 impl DataGeneration {
+    /// The generation of new metadata, which every other replaces.
+    const JUST_CREATED: u64 = 4;
+
     /// True if both have gone on from one generation, each without the other.
     pub fn is_split_from(self, other: DataGeneration) -> bool {
         self.base.is_some() && self.base == other.base && self.current != other.current
+    }
+
+    /// True if neither follows from the other, although they have a common past. `drbdadm primary --force` can leave them so.
+    pub fn shares_only_history_with(self, other: DataGeneration) -> bool {
+        let has_common_past = self.history.iter().any(|it| other.history.contains(it));
+        has_common_past && !self.follows_from(other) && !other.follows_from(self)
+    }
+
+    fn follows_from(self, earlier: DataGeneration) -> bool {
+        let mut known = [self.current, Self::JUST_CREATED].into_iter().chain(self.base).chain(self.history);
+        known.any(|it| it == earlier.current)
     }
 }
 

@@ -16,21 +16,20 @@ pub(in crate::hold::storage) fn device(status: &Status, volume: &DrbdVolume) -> 
 
 pub(in crate::hold::storage) fn promote(volume: &DrbdVolume) -> Result<BlockDevice, StorageError> {
     let status = drbd::status().map_err(StorageError::Client)?;
-    let device =
-        device(&status, volume).ok_or_else(|| StorageError::Client(drbd::why_not_up(&status, volume)))?;
+    let name = &volume.resource;
+    let (Some(resource), Some(device)) = (status.resource(name), device(&status, volume)) else {
+        return Err(StorageError::Client(drbd::why_not_up(&status, volume)));
+    };
 
     let mut error = String::new();
     for _ in 0..PROMOTION_ATTEMPTS {
-        match drbd::promote(&volume.resource) {
+        match drbd::promote(name, resource) {
             Ok(()) => return Ok(device),
             Err(refusal) => error = refusal,
         }
     }
 
-    let (name, resource) = (&volume.resource, status.resource(&volume.resource));
-    let reason = resource
-        .and_then(|it| why_refused(name, it))
-        .unwrap_or_else(|| format!("see `journalctl -k` ({error})"));
+    let reason = why_refused(name, resource).unwrap_or_else(|| format!("see `journalctl -k` ({error})"));
     Err(StorageError::Client(format!("cannot promote DRBD resource {name}: {reason}")))
 }
 
@@ -46,9 +45,10 @@ fn why_refused(name: &DrbdResource, resource: &Resource) -> Option<String> {
         disk @ (ReplicaDisk::Diskless | ReplicaDisk::Inconsistent) => {
             Some(format!("it is {disk}; connect the peer, which has the data"))
         }
-        ReplicaDisk::UpToDate => {
-            Some("it has neither its peer nor the leader's permission; connect the peer, or see why in `journalctl -k`".to_owned())
-        }
+        ReplicaDisk::UpToDate => Some(format!(
+            "it has neither its peer nor the leader's permission (see `journalctl -k`); connect the peer, or if that is lost for good, \
+             give its data up with `drbdadm primary --force {name}`"
+        )),
     }
 }
 
@@ -63,7 +63,7 @@ pub(in crate::hold::storage) fn demote(volume: &DrbdVolume) -> Result<(), Storag
         return Ok(());
     }
 
-    drbd::demote(&volume.resource).map_err(|error| {
+    drbd::demote(&volume.resource, resource).map_err(|error| {
         StorageError::Client(format!(
             "cannot demote DRBD resource {}; see `journalctl -k` ({error})",
             volume.resource

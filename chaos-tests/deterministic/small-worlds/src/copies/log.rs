@@ -184,7 +184,7 @@ fn replica(is_primary: bool, reading: Reading) -> Replica {
         is_suspended: reading.link == Link::Broken && !reading.is_alone,
         disk: ReplicaDisk::UpToDate,
         link,
-        generation: Some(DataGeneration { current: 2, base: None }),
+        generation: Some(DataGeneration { current: 2, base: None, history: [0; 2] }),
         fault: None,
     }
 }
