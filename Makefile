@@ -230,8 +230,9 @@ test-proofs: $(WITH_DEBUG) ## Fail PostgreSQL over while the BMC is dead and the
 test-sites: $(WITH_DEBUG) ## Play the recipes for LVM, NFS and ZFS, and fail them over ## ONLY="mariadb lvm daily claims nfs", or "zfs pacemaker"; FAILOVERS=4; PROGRAMS=DIR
 	@$(SYSTEM)/sites/run $(DEBUG_DIR) $(if $(filter file,$(origin FAILOVERS)),4,$(FAILOVERS)) $(ONLY)
 
-test-drbd: $(WITH_DEBUG) ## Play docs/own-disks.md as written, then faults under a writing client ## ONLY="lvm settings handler disk faults pause loss"; FAILOVERS=20; PROGRAMS=DIR
-	@$(SYSTEM)/drbd/run $(DEBUG_DIR) $(if $(filter file,$(origin FAILOVERS)),20,$(FAILOVERS)) $(ONLY)
+# Unoptimised, a member takes most of an emulated processor, and starves the holder and systemd beside it.
+test-drbd: $(WITH_RELEASE) ## Play docs/own-disks.md as written, then faults under a writing client ## ONLY="lvm settings handler file disk alone faults pause loss"; FAILOVERS=20; PROGRAMS=DIR
+	@$(SYSTEM)/drbd/run $(RELEASE_DIR) $(if $(filter file,$(origin FAILOVERS)),20,$(FAILOVERS)) $(ONLY)
 
 test-lvm: ## Which Cinder call cuts a writer off, with real LVM, tgt and LIO (Debian 12)
 	@ONLY=lvm $(SYSTEM)/openstack/run

@@ -19,6 +19,7 @@ INSTANCE = "orders"
 # The GPT name and size of each partition on a server's second disk. Each is the backing device of a resource.
 PARTITIONS = {"orders": "256MiB", "files": "32MiB"}
 CLOCKS_BEGAN = time.time()
+CONTEXT = WORK / "context/hactl.toml"
 
 
 class Machine(Server):
@@ -37,11 +38,13 @@ class Machine(Server):
         shell(f"truncate --size 300M {disk}; echo '{table}' | sfdisk --quiet --label gpt {disk}")
         self.options += ["-drive", f"file={disk},format=raw,if=virtio,cache=unsafe"]
 
-    def power_on(self) -> None:
+    def clock_options(self) -> list[str]:
         """Its clock begins at the time of the other machines, whose slowed clocks lag behind the host's."""
         common_time = CLOCKS_BEGAN + (time.time() - CLOCKS_BEGAN) / self.slowdown
-        self.clock_options = ["-rtc", time.strftime("base=%Y-%m-%dT%H:%M:%S", time.gmtime(common_time))]
-        super().power_on()
+        return ["-rtc", time.strftime("base=%Y-%m-%dT%H:%M:%S", time.gmtime(common_time))]
+
+    def resources(self) -> list[str]:
+        return self.run("drbdadm sh-resources").split()
 
     def drbd(self, question: str, resource: str = INSTANCE) -> str:
         """`role`, `cstate` or `dstate`, as its kernel has it."""
@@ -50,7 +53,7 @@ class Machine(Server):
 
 class Pair:
     def __init__(self, programs: Path, logs: Path) -> None:
-        self.logs = logs
+        self.programs, self.logs = programs, logs
         create_networks()
         shell("ip address add 10.0.0.254/24 dev lan")
         home = pack(programs, WORK)
@@ -69,8 +72,17 @@ class Pair:
             # Later boots need no copy of the packages.
             shell(f"rm -r {machine.files}/root")
 
+    def copy_context(self) -> None:
+        """From now on `hactl` runs on this host. In an emulated machine, each look at the cluster costs more than a second."""
+        CONTEXT.parent.mkdir()
+        for name in ("ca.pem", "member.pem", "member.key", CONTEXT.name):
+            CONTEXT.with_name(name).write_text(self.third.run(f"cat /var/lib/ha/{name}"))
+
     def hactl(self, arguments: str, check: bool = True) -> str:
-        return self.third.run(f"hactl --timeout 1m {arguments}" + ("" if check else " || true"))
+        command = f"hactl --timeout 1m {arguments}" + ("" if check else " || true")
+        if CONTEXT.exists():
+            return shell(f"exec 2>&1; HACTL_CONFIG={CONTEXT} {self.programs}/{command}")
+        return self.third.run(command)
 
     def read(self, arguments: str) -> Any:
         return json.loads(self.hactl(f"{arguments} -o json 2> /dev/null"))
@@ -125,7 +137,7 @@ class Pair:
         """Makes a fenced node a spare again. The cluster powers it on."""
         until("the failover is done", lambda: all(it["phase"] == "done" for it in self.read("failover list")), every=2)
         node.reconnect()
-        self.hactl(f"node release {node.name} --reason test --wait=3m")
+        self.hactl(f"node release {node.name} --reason test --wait=10m")
         node.wait_for_boot()
 
     def save_logs(self) -> None:

@@ -17,11 +17,14 @@ from .pair import INSTANCE, Machine, Pair
 from .reader import Reader, commands_of
 
 HANDLER = "/usr/bin/ha-agent drbd fence-peer"
+DRAFT_FILE = "/etc/drbd.d/draft.res"
 PAUSES_OF_EACH, PAUSE_RATIO_MAX = 3, 1.25
 
 
 def prepare(pair: Pair) -> None:
-    """Lets the client in, and shortens the waits for a real BMC and for DRBD."""
+    """Lets the client in, and shortens the waits for a real BMC, for DRBD and for a boot."""
+    pair.copy_context()
+    pair.on_both("rm /etc/systemd/system/*.wants/{ssh,rpcbind,nfs-client}.*")
     active, _ = pair.wait_until_protected()
     pair.hactl(f"policy set cautious {POLICY} fencing.isolation_alone=1s spares.strikes_within=1m --reason test")
     pair.on_both(f"sed -i 's/disk {{ /&c-plan-ahead 0; c-min-rate 0; {FAST_RESYNC} /' {RESOURCE_FILE}; drbdadm adjust {INSTANCE}")
@@ -37,9 +40,11 @@ def add_logical_volume(pair: Pair, client: Client) -> None:
     pair.on_both(f"""sed 's/resource orders/resource my-files/; s/orders/files/; s/drbd0/drbd1/; s/7789/7790/' {RESOURCE_FILE} > /etc/drbd.d/files.res
         echo 'devices {{ global_filter = [ "r|/dev/disk/by-partlabel/files|" ] }}' > /etc/lvm/lvmlocal.conf
         drbdadm create-md my-files; systemctl enable --now drbd@$(systemd-escape my-files).target; ha-agent allow --path /srv/files; sync""")
+    # The group gets a system ID, and the spare has none.
+    active.run("""echo 'global { system_id_source = "uname" }' >> /etc/lvm/lvmlocal.conf""")
     active.run("""drbdadm wait-connect my-files; drbdadm primary --force my-files
         vgcreate --setautoactivation n files /dev/drbd1; lvcreate --name data --extents 100%FREE files
-        mkfs.ext4 -q /dev/files/data; vgchange --activate n files; drbdadm wait-sync my-files; drbdadm secondary my-files""")
+        mkfs.ext4 -q /dev/files/data; vgchange --activate n files; drbdsetup wait-sync 1; drbdadm secondary my-files""")
 
     pair.hactl("provider add-volume disks files --drbd my-files")
     pair.hactl(f"instance set {INSTANCE} volumes=disks/orders,disks/files mounts=orders:/srv/orders,files/files/data:/srv/files --force")
@@ -54,7 +59,7 @@ def add_logical_volume(pair: Pair, client: Client) -> None:
 
 def wrong_settings(pair: Pair, _client: Client) -> None:
     for right, wrong, reason in (
-        ("protocol C", "protocol A", "uses protocol A"),
+        ("protocol C", "protocol B", "uses protocol B"),
         (HANDLER, "/usr/lib/drbd/crm-fence-peer.sh", "lacks the cluster's handler"),
         ("resource-and-stonith", "resource-only", "set `fencing resource-and-stonith`"),
     ):
@@ -81,6 +86,27 @@ def failing_handler(pair: Pair, client: Client) -> None:
     print("ok: status says how to resume the writes after a handler has failed, and coverage how to connect the spare")
 
 
+def broken_file(pair: Pair, client: Client) -> None:
+    """An error in any resource's file stops `drbdadm`, through which the kernel calls the handler."""
+    write_draft = f"echo 'resource draft {{ devise /dev/drbd9; }}' > {DRAFT_FILE}"
+    old, new = pair.wait_until_protected()
+    old.run(write_draft)
+    faults.planned_move(pair, client, old, new)
+    old.run(f"rm {DRAFT_FILE}; sync")
+
+    pair.wait_until_protected()
+    new.run(write_draft)
+    old.run(f"drbdadm disconnect --force {INSTANCE}")
+    pair.wait_for_text("status", "has suspended the writes")
+    pair.wait_for_text("status", ": 0 of 1 instance can fail over")
+
+    new.run(f"rm {DRAFT_FILE}; drbdadm resume-io {INSTANCE}; sync")
+    old.run(f"drbdadm connect {INSTANCE}")
+    client.next_commit()
+    pair.wait_until_protected()
+    print("ok: with an error in another resource's file, a move fences nobody, and status reports suspended writes")
+
+
 def failed_disk(pair: Pair, client: Client) -> None:
     active, _ = pair.wait_until_protected()
     active.run(f"drbdadm detach --force {INSTANCE}")
@@ -100,19 +126,23 @@ def fail_over(pair: Pair, client: Client, count: int) -> None:
 
 
 def pause_when_spare_dies(pair: Pair, client: Client, handler: str) -> float:
-    """The longest time without a commit, in seconds of the machines' clocks."""
+    """The longest time without a commit, in seconds of the machines' clocks.
+
+    The spare only loses all its links. The primary cannot tell that from its death, and it saves a boot.
+    """
     active, spare = pair.wait_until_protected()
     pair.make_leader(pair.third)
     began = client.next_commit()
 
     active.run(f"sed -i 's|{HANDLER}|{handler}|' {RESOURCE_FILE}")
-    spare.power_off()
+    spare.cut_off()
+    pair.cut_replication()
     faults.write_alone(active, client)
     active.run(f"sed -i 's|{handler}|{HANDLER}|' {RESOURCE_FILE}; sync")
 
     pause = max(client.outage_before(it) for it in client.commits[:] if it.at > began.at)
-    spare.power_on()
-    spare.wait_for_boot()
+    spare.reconnect()
+    pair.mend_replication()
     return pause / Machine.slowdown
 
 
@@ -125,6 +155,36 @@ def compare_pauses(pair: Pair, client: Client) -> None:
 
 def is_refused(pair: Pair, resource: str) -> bool:
     return any(node.drbd("cstate", resource) == "StandAlone" for node in pair.nodes)
+
+
+def resolve_split_brain(pair: Pair, active: Machine, spare: Machine) -> None:
+    pair.wait_for_text("status", "has a split brain")
+    for resource in spare.resources():
+        until("DRBD refuses to connect", partial(is_refused, pair, resource), every=1)
+        lines = [replace(it, command=it.command.replace(INSTANCE, resource)) for it in commands_of("devices/drbd.md", "A split brain")]
+        Reader(pair, active=active, spare=spare).follow(lines)
+    pair.wait_until_protected()
+
+
+def start_alone(pair: Pair, client: Client) -> None:
+    """Only the instance's node comes back. DRBD is restarted instead of the machines."""
+    active, spare = pair.wait_until_protected()
+    pair.hactl(f"instance shutdown {INSTANCE} --reason test --yes {INSTANCE} --wait=10m")
+    until(f"{active.name} is demoted", lambda: "Primary" not in active.drbd("role", "all"), every=1)
+    spare.run("drbdadm disconnect --force all; drbdadm down all")
+    active.run("drbdadm down all; drbdadm up all")
+
+    pair.hactl(f"instance start {INSTANCE} --reason test")
+    pair.wait_for_text("status", "drbdadm primary --force")
+    active.run("drbdadm primary --force all")
+    client.next_commit()
+
+    # It is a race in the kernel whether a forced promotion forgets the peer's generation. A further generation makes sure of it.
+    active.run("drbdadm disconnect all; drbdadm new-current-uuid all; drbdadm connect all")
+    spare.run("drbdadm up all")
+    resolve_split_brain(pair, active, spare)
+    client.check_rows()
+    print("ok: a node that is back alone starts once it is forced, and the split brain that follows is named")
 
 
 def accept_loss(pair: Pair, client: Client) -> None:
@@ -144,12 +204,6 @@ def accept_loss(pair: Pair, client: Client) -> None:
 
     pair.mend_replication()
     pair.release(old)
-    pair.wait_for_text("status", "has a split brain")
-
-    for resource in old.run("drbdadm sh-resources").split():
-        until("DRBD refuses to connect", partial(is_refused, pair, resource), every=1)
-        lines = [replace(it, command=it.command.replace(INSTANCE, resource)) for it in commands_of("devices/drbd.md", "A split brain")]
-        Reader(pair, active=new, spare=old).follow(lines)
-    pair.wait_until_protected()
+    resolve_split_brain(pair, new, old)
     require(client.lost_rows() == lost, "resolving the split brain has lost further rows")
     print("ok: the split brain is named, and ends with the commands of the page")

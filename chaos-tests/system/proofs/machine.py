@@ -72,7 +72,6 @@ class Machine(VirtualMachine):
         self.address, self.storage_address = f"{LAN}.{number}", f"{SAN}.{number}"
         self.files = self.dir / "initrd/files"
         self.options: list[str] = []
-        self.clock_options: list[str] = []
         shell(f"""mkdir -p {self.files}/etc {self.dir}/initrd/early
             for net in lan san; do ip tuntap add {name}-$net mode tap; ip link set {name}-$net up master $net; done""")
 
@@ -93,12 +92,16 @@ class Machine(VirtualMachine):
             initrd=self.dir / "initrd.cpio",
             kernel_options=f"{KERNEL_OPTIONS} number={self.number}",
             memory_mb=768,
-            hardware=[*cards, *self.options, *self.clock_options],
+            hardware=[*cards, *self.options, *self.clock_options()],
             console=self.console,
         )
 
         slow_clock = {"LD_PRELOAD": str(FAKETIME), "FAKETIME": f"+0 x{1 / self.slowdown}"}
         self.boot(qemu, environment=slow_clock if self.slowdown > 1 else {})
+
+    def clock_options(self) -> list[str]:
+        """QEMU's options for the time at which its clock begins. By default that is the host's."""
+        return []
 
     def write(self, path: str, text: str) -> None:
         """For its next boot."""
