@@ -4,7 +4,9 @@ use crate::apply::events::{Events, about_instance, about_node};
 use crate::apply::instance_key;
 use crate::event::EventKind;
 use crate::model::{Rejected, Verdict, Waiting};
-use crate::state::{ClusterState, Destination, Evacuation, NodeState, Order, not_found, wrong_state};
+use crate::state::{
+    ClusterState, Destination, Evacuation, NodeRecord, NodeState, Order, not_found, wrong_state,
+};
 use vocabulary::*;
 
 impl ClusterState {
@@ -111,8 +113,7 @@ impl ClusterState {
         // A data loss can be approved whatever the verdict, because a move that an operator ordered also waits for this approval.
         let awaits_data_loss =
             obstacle.is_some() && home.withheld.as_ref().is_some_and(Waiting::is_data_loss);
-        let has_failed = matches!(home.verdict, Verdict::Failed(_)) || home.has_failed_service();
-        if !has_failed && !awaits_data_loss {
+        if !home.has_failure_to_approve() && !awaits_data_loss {
             let (found, wanted) = (format!("judged {}", home.verdict), "failed".to_owned());
             return Err(Rejected::WrongState { node, found, wanted });
         }
@@ -124,5 +125,11 @@ impl ClusterState {
         let text = format!("{by} approved the failover of {name} from {node}: {reason}");
         events.push(&about, EventKind::Approved { by, instance: name.clone(), node, reason }, text);
         Ok(())
+    }
+}
+
+impl NodeRecord {
+    pub(super) fn has_failure_to_approve(&self) -> bool {
+        matches!(self.verdict, Verdict::Failed(_)) || self.has_failed_service()
     }
 }

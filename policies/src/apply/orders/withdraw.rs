@@ -114,6 +114,7 @@ impl ClusterState {
     }
 
     /// A loss that was approved for the move goes with it. It would otherwise cover all that the node writes until some later move.
+    /// On a node that has failed, the approval is for that failure and stays.
     pub(super) fn forget_pending_move(&mut self, name: &InstanceId) {
         let Some(record) = self.known_instance_mut(name) else { return };
         record.evacuate = None;
@@ -122,7 +123,7 @@ impl ClusterState {
         let ends_approval = self.level.has(LevelRule::CopyEvidence);
         let Some(home) = self.known_node_mut(&node) else { return };
         home.withheld = None;
-        if ends_approval {
+        if ends_approval && !home.has_failure_to_approve() {
             home.approved = None;
         }
     }
