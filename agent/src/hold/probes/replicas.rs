@@ -16,6 +16,8 @@ use vocabulary::{
 const READ_EVERY: Duration = Duration::from_secs(1);
 /// How long the settings and the generation of a replica are used while its state stays the same. Reading them starts three programs.
 const DETAILS_KEPT_FOR: Duration = Duration::from_secs(15);
+/// How long a failure to read them stands. Higher: a repaired file is noticed later.
+const FAILURE_KEPT_FOR: Duration = Duration::from_secs(5);
 
 pub(in crate::hold) struct ReplicaWatcher {
     watches: Vec<ReplicaWatch>,
@@ -68,15 +70,35 @@ fn keep_reading(changes: &Receiver<Vec<ReplicaWatch>>, publish: impl Fn(Vec<Repl
 }
 
 #[derive(Default)]
-struct Reader(BTreeMap<DrbdVolume, Details>);
+struct Reader(BTreeMap<DrbdVolume, LastReading>);
+
+struct LastReading {
+    read_at: Instant,
+    /// The replica's role, its disk and its peer's disk at that time.
+    state: (bool, ReplicaDisk, Option<ReplicaDisk>),
+    details: Result<Details, String>,
+}
+
+impl LastReading {
+    fn is_recent(&self) -> bool {
+        let kept_for = if self.details.is_ok() { DETAILS_KEPT_FOR } else { FAILURE_KEPT_FOR };
+        self.read_at.elapsed() < kept_for
+    }
+}
 
 /// What the status does not show of a replica.
 struct Details {
-    read_at: Instant,
-    /// Its role, its disk and its peer's disk at that time.
-    state: (bool, ReplicaDisk, Option<ReplicaDisk>),
     generation: Option<DataGeneration>,
     fault: Option<String>,
+}
+
+impl Details {
+    fn read(volume: &DrbdVolume, resource: &Resource, device: &Device) -> Result<Details, String> {
+        let has_disk = device.disk != ReplicaDisk::Diskless;
+        let generation = has_disk.then(|| drbd::generation(volume)).transpose()?;
+
+        Ok(Details { generation, fault: settings::fault(&volume.resource, resource)? })
+    }
 }
 
 impl Reader {
@@ -106,7 +128,7 @@ impl Reader {
         let replica = Replica {
             is_primary: resource.is_primary,
             is_suspended: resource.is_suspended,
-            disk: device.disk,
+            disk: resource.effective_disk(device),
             link: resource.link(device),
             generation: None,
             fault: None,
@@ -118,7 +140,7 @@ impl Reader {
         });
 
         match self.details(volume, resource, device) {
-            Ok(Details { generation, fault, .. }) => {
+            Ok(Details { generation, fault }) => {
                 Ok(Replica { generation: *generation, fault: fault.clone().or(difference), ..replica })
             }
             // A fault would void the peer's copy, just when this node may be about to fail.
@@ -140,21 +162,12 @@ impl Reader {
         };
         let state = (resource.is_primary, device.disk, peer);
 
-        let known =
-            self.0.remove(volume).filter(|it| it.state == state && it.read_at.elapsed() < DETAILS_KEPT_FOR);
-        let details = match known {
-            Some(details) => details,
-            None => {
-                let has_disk = device.disk != ReplicaDisk::Diskless;
-                let generation = has_disk.then(|| drbd::generation(volume)).transpose()?;
-                Details {
-                    read_at: Instant::now(),
-                    state,
-                    generation,
-                    fault: settings::fault(&volume.resource, resource)?,
-                }
-            }
-        };
-        Ok(self.0.entry(volume.clone()).or_insert(details))
+        let known = self.0.remove(volume).filter(|it| it.state == state && it.is_recent());
+        let reading = known.unwrap_or_else(|| LastReading {
+            read_at: Instant::now(),
+            state,
+            details: Details::read(volume, resource, device),
+        });
+        self.0.entry(volume.clone()).or_insert(reading).details.as_ref().map_err(String::clone)
     }
 }

@@ -109,6 +109,11 @@ impl Resource {
         self.devices.values().map(|it| it.disk).min().unwrap_or(ReplicaDisk::Diskless)
     }
 
+    /// The state that counts for the device. A secondary can take over only if all volumes of the resource can, even unused ones.
+    pub(crate) fn effective_disk(&self, device: &Device) -> ReplicaDisk {
+        if self.is_primary { device.disk } else { self.worst_disk() }
+    }
+
     pub(crate) fn link(&self, device: &Device) -> ReplicaLink {
         match &device.peer {
             Some(peer) => ReplicaLink::Connected {
@@ -211,6 +216,28 @@ mod tests {
         ] {
             assert_eq!(read(connection, peer), expected, "{peer}");
         }
+    }
+
+    #[test]
+    fn a_secondary_is_only_as_good_as_the_worst_volume_of_its_resource() {
+        let disk_of_second_volume = |role: &str, first: &str| {
+            let text = format!(
+                "exists resource name:r0 role:{role} suspended:no\n\
+                 exists device name:r0 volume:0 minor:0 disk:{first}\n\
+                 exists device name:r0 volume:1 minor:1 disk:UpToDate\n\
+                 exists -\n"
+            );
+            let status = Status::parse(&text).unwrap();
+            let (resource, device) = status.volume(&"r0/1".parse().unwrap()).unwrap();
+            resource.effective_disk(device)
+        };
+
+        assert_eq!(disk_of_second_volume("Secondary", "UpToDate"), ReplicaDisk::UpToDate);
+        assert_eq!(disk_of_second_volume("Secondary", "Inconsistent"), ReplicaDisk::Inconsistent);
+        assert_eq!(disk_of_second_volume("Secondary", "Diskless"), ReplicaDisk::Diskless);
+
+        // A primary goes on writing to its good volume, which the leader must know.
+        assert_eq!(disk_of_second_volume("Primary", "Diskless"), ReplicaDisk::UpToDate);
     }
 
     #[test]
