@@ -89,8 +89,7 @@ impl ClusterState {
             events.push(&[about_instance(&name), about_node(node)], kind, text);
         }
         if is_staged || is_other_loss {
-            // Drop the operator's approval, which was given for a different data loss.
-            self.node_mut(node)?.approved = None;
+            self.end_approval(events, &name, "the state of its mirror copy has changed");
         }
         Ok(())
     }

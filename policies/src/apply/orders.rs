@@ -4,6 +4,7 @@
 //! undoes anything past the point of no return (R6).
 
 mod abort;
+mod approval;
 mod arming;
 mod backup;
 mod clean;

@@ -88,6 +88,7 @@ pub enum EventKind {
     MoveRequested { by: Actor, instance: InstanceId, node: NodeId, to: Option<NodeId>, reason: String },
     RestoreRequested { by: Actor, instance: InstanceId, node: NodeId, backup: BackupId, in_place: bool, reason: String },
     Approved { by: Actor, instance: InstanceId, node: NodeId, reason: String },
+    ApprovalEnded { instance: InstanceId, node: NodeId },
     OrderCancelled {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         by: Option<Actor>,

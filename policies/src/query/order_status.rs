@@ -35,8 +35,6 @@ pub struct OrderTracker {
     end: Option<OrderStatus>,
     /// The last log entry that withdrew another order on the same node.
     other_withdrawn: Option<LogIndex>,
-    /// The text of the last event that may have ended an approved loss. Only the state shows whether it has.
-    possible_end: Option<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -131,7 +129,6 @@ impl OrderTracker {
             failovers: vec![],
             end: Some(OrderStatus::Done),
             other_withdrawn: None,
-            possible_end: None,
         };
         let switches_power = events.iter().any(|it| it.code() == Some(EventCode::StepBegun));
 
@@ -194,10 +191,6 @@ impl OrderTracker {
         }
         if let Some(failover) = self.failover_begun_for_it(&kind) {
             return self.failovers.push(failover);
-        }
-
-        if matches!(kind, EventKind::OrderCancelled { .. } | EventKind::ReplicaChanged { .. }) {
-            self.possible_end = Some(event.text.clone());
         }
 
         let end = self.end_by_failover(event, &kind).or_else(|| self.end_by(event, &kind));
@@ -323,7 +316,8 @@ impl OrderTracker {
     fn end_of_approval(&self, kind: &EventKind) -> Option<End> {
         let clears_approval = matches!(
             kind,
-            EventKind::NodeJudged { .. }
+            EventKind::ApprovalEnded { .. }
+                | EventKind::NodeJudged { .. }
                 | EventKind::ProtectionPaused { .. }
                 | EventKind::FailoverBegun { .. }
         );
@@ -395,8 +389,7 @@ impl OrderTracker {
         match self.goal {
             Goal::Immediate => Some(Done),
             Goal::Move { .. } => is_own(&instance?.evacuate.as_ref()?.order).then_some(Waiting),
-            Goal::Approve if node?.approved.is_some() => Some(Waiting),
-            Goal::Approve => self.possible_end.clone().map(OrderStatus::Ended),
+            Goal::Approve => node?.approved.is_some().then_some(Waiting),
             Goal::Fence => is_own(node?.fence_order.as_ref()?).then_some(Waiting),
             Goal::Release => matches!(node?.state, NodeState::Cleaning { .. } | NodeState::Fencing { .. })
                 .then_some(Running),

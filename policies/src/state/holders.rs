@@ -13,7 +13,7 @@ mod spare_tasks;
 pub(crate) mod strays;
 mod trust;
 
-use crate::model::{Phase, Plan};
+use crate::model::{Phase, Plan, Verdict};
 use crate::policy::Policy;
 use crate::state::holders::report::OLD_HOLDER;
 use crate::state::{ClusterState, HolderBinding, InstanceRecord, NodeRecord, NodeState};
@@ -64,6 +64,10 @@ impl NodeRecord {
             matches!(it.state, ServiceState::Failed { .. })
                 || it.faults.iter().any(|fault| fault.is_confirmed)
         })
+    }
+
+    pub(crate) fn has_failure_to_approve(&self) -> bool {
+        matches!(self.verdict, Verdict::Failed(_)) || self.has_failed_service()
     }
 
     /// True unless the holder process is known to be newer than release 0.3, which reports no inspections.

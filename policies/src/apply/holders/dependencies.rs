@@ -28,7 +28,7 @@ impl ClusterState {
 
         match (has_episode, self.faults(record).is_empty()) {
             (false, false) => self.open_episode(events, &name),
-            (true, true) => self.close_episode(&name, OutageKind::of(known)),
+            (true, true) => self.close_episode(events, &name, OutageKind::of(known)),
             (false, true) | (true, false) => {}
         }
     }
@@ -41,7 +41,7 @@ impl ClusterState {
         }
     }
 
-    fn close_episode(&mut self, name: &InstanceId, kind: OutageKind) {
+    fn close_episode(&mut self, events: &mut Events, name: &InstanceId, kind: OutageKind) {
         let Some(record) = self.known_instance(name) else { return };
         let node = record.node.clone();
 
@@ -60,7 +60,8 @@ impl ClusterState {
             record.dependencies.episode = None;
         }
         if let Some(home) = self.nodes.get_mut(&node).filter(|it| !matches!(it.verdict, Verdict::Failed(_))) {
-            (home.withheld, home.approved) = (None, None);
+            home.withheld = None;
+            self.end_approval(events, name, "its node no longer reports a fault");
         }
     }
 

@@ -213,7 +213,6 @@ impl ClusterState {
         new: &Replication,
     ) {
         let Some(record) = self.known_instance_mut(name) else { return };
-        let home = record.node.clone();
         let old = record.replications.insert(volume.clone(), new.clone());
         let Some(peer) = new.peer.as_ref() else { return };
         if old.is_some_and(|old| old.peer.as_ref() == Some(peer)) {
@@ -229,10 +228,7 @@ impl ClusterState {
             text,
         );
 
-        // An operator's approval was given for another loss.
-        if let Some(home) = self.known_node_mut(&home) {
-            home.approved = None;
-        }
+        self.end_approval(events, name, "the state of its DRBD copy has changed");
     }
 
     /// Gives each DRBD volume of an instance its record. A volume that is new there, or names another resource, starts without evidence.

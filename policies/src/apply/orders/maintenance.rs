@@ -114,11 +114,14 @@ impl ClusterState {
             return;
         }
 
-        self.forget_pending_move(&name);
-
         let kind =
             EventKind::OrderCancelled { by: None, request: Request::Drain(node.clone()), reason: None };
         let text = format!("the pending move of {name} off {node} is cancelled");
         events.push(&[about_instance(&name), about_node(node)], kind, text);
+
+        self.forget_pending_move(events, &name);
+        if let Some(record) = self.known_node_mut(node) {
+            record.withheld = None;
+        }
     }
 }

@@ -1,12 +1,9 @@
-//! Orders that move an instance, and the approval of a failover.
+//! Orders that move an instance.
 
 use crate::apply::events::{Events, about_instance, about_node};
-use crate::apply::instance_key;
 use crate::event::EventKind;
-use crate::model::{Rejected, Verdict, Waiting};
-use crate::state::{
-    ClusterState, Destination, Evacuation, NodeRecord, NodeState, Order, not_found, wrong_state,
-};
+use crate::model::Rejected;
+use crate::state::{ClusterState, Destination, Evacuation, NodeState, Order, not_found, wrong_state};
 use vocabulary::*;
 
 impl ClusterState {
@@ -89,47 +86,5 @@ impl ClusterState {
         let kind = EventKind::MoveRequested { by, instance: name.clone(), node, to: to.cloned(), reason };
         events.push(&about, kind, text);
         Ok(())
-    }
-
-    pub(in crate::apply) fn approve(
-        &mut self,
-        events: &mut Events,
-        name: &InstanceId,
-        order: Order,
-    ) -> Result<(), Rejected> {
-        let record = self.instances.get(name).ok_or_else(|| not_found("instance", name))?;
-        let (node, obstacle) = (record.node.clone(), self.rollback(record).err());
-
-        // The approval would do nothing now, and later accept a loss that nobody has named.
-        if let Some(no_copy) = obstacle.as_ref().filter(|it| !it.is_data_loss())
-            && self.level.has(LevelRule::CopyEvidence)
-        {
-            let why = format!("an approval cannot start it: {no_copy}");
-            return Err(Rejected::BadValue { what: instance_key(name), why });
-        }
-
-        let home = self.node_mut(&node)?;
-
-        // A data loss can be approved whatever the verdict, because a move that an operator ordered also waits for this approval.
-        let awaits_data_loss =
-            obstacle.is_some() && home.withheld.as_ref().is_some_and(Waiting::is_data_loss);
-        if !home.has_failure_to_approve() && !awaits_data_loss {
-            let (found, wanted) = (format!("judged {}", home.verdict), "failed".to_owned());
-            return Err(Rejected::WrongState { node, found, wanted });
-        }
-
-        let (by, reason) = (order.by.clone(), order.reason.clone());
-        home.approved = Some(order);
-
-        let about = [about_instance(name), about_node(&node)];
-        let text = format!("{by} approved the failover of {name} from {node}: {reason}");
-        events.push(&about, EventKind::Approved { by, instance: name.clone(), node, reason }, text);
-        Ok(())
-    }
-}
-
-impl NodeRecord {
-    pub(super) fn has_failure_to_approve(&self) -> bool {
-        matches!(self.verdict, Verdict::Failed(_)) || self.has_failed_service()
     }
 }

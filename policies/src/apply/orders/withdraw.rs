@@ -5,7 +5,7 @@ use crate::apply::not_found;
 use crate::event::EventKind;
 use crate::model::{Cause, Decision, Rejected, Request};
 use crate::state::orders::ORDER_WAIT_MAX;
-use crate::state::{ClusterState, Evacuation, NodeState, Order};
+use crate::state::{ClusterState, Evacuation, NodeRecord, NodeState, Order};
 use vocabulary::*;
 
 impl ClusterState {
@@ -106,7 +106,7 @@ impl ClusterState {
                     events.push(&about, EventKind::StillCordoned { node: node.clone() }, text);
                 }
                 if let Some(name) = instance {
-                    self.forget_pending_move(&name);
+                    self.forget_pending_move(events, &name);
                 }
             }
         }
@@ -115,16 +115,14 @@ impl ClusterState {
 
     /// A loss that was approved for the move goes with it. It would otherwise cover all that the node writes until some later move.
     /// On a node that has failed, the approval is for that failure and stays.
-    pub(super) fn forget_pending_move(&mut self, name: &InstanceId) {
+    pub(super) fn forget_pending_move(&mut self, events: &mut Events, name: &InstanceId) {
         let Some(record) = self.known_instance_mut(name) else { return };
         record.evacuate = None;
 
         let node = record.node.clone();
-        let ends_approval = self.level.has(LevelRule::CopyEvidence);
-        let Some(home) = self.known_node_mut(&node) else { return };
-        home.withheld = None;
-        if ends_approval && !home.has_failure_to_approve() {
-            home.approved = None;
+        let has_failed = self.nodes.get(&node).is_some_and(NodeRecord::has_failure_to_approve);
+        if self.level.has(LevelRule::CopyEvidence) && !has_failed {
+            self.end_approval(events, name, "its move is cancelled");
         }
     }
 

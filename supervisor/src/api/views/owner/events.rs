@@ -6,6 +6,7 @@ use policies::*;
 /// The events whose text and values quote no device and no holder.
 const SHOWN: &[EventCode] = &[
     EventCode::Adopted,
+    EventCode::ApprovalEnded,
     EventCode::Approved,
     EventCode::BackupFinished,
     EventCode::BackupRequested,
