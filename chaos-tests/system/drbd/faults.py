@@ -87,6 +87,7 @@ def active_dies_in_resynchronization(pair: Pair, client: Client, active: Machine
     active.run("dd if=/dev/zero of=/srv/orders/bulk bs=1M count=16 conv=fsync; rm /srv/orders/bulk")
 
     spare.power_on()
+    until("the resynchronization begins", lambda: active.drbd("cstate") == "SyncSource", every=2)
     pair.wait_for_text("coverage", "is resynchronizing,")
     require(active.drbd("cstate") == "SyncSource", "the resynchronization has ended too soon")
     client.next_commit()
@@ -98,11 +99,16 @@ def active_dies_in_resynchronization(pair: Pair, client: Client, active: Machine
     change_rate(pair.nodes, SLOW_RESYNC, FAST_RESYNC)
 
 
-def both_lose_power(pair: Pair, _client: Client, _active: Machine, _spare: Machine) -> None:
+def both_lose_power(pair: Pair, client: Client, active: Machine, _spare: Machine) -> None:
     for node in pair.nodes:
         node.power_off()
     for node in pair.nodes:
         node.power_on()
+
+    # If the spare is ready before the active node has sent a heartbeat, the instance fails over.
+    client.next_commit()
+    if not active.is_on():
+        pair.release(active)
 
 
 Fault = Callable[[Pair, Client, Machine, Machine], None]
