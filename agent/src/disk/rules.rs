@@ -106,7 +106,8 @@ pub fn start(
             "neither a local disk nor the volume has the instance's data; restore it from a backup",
         ),
         (Some(DiskContent::Filling) | None, _) => StartMode::Refuse(
-            "this disk does not have the instance's newest data; boot from the network, or run `hactl instance evacuate`",
+            "this disk is not known to have the instance's newest data. If the instance last ran from it without the guard, boot once with \
+             ha.disk=off and let ha-agent.service run; otherwise boot from the network, or run `hactl instance evacuate`",
         ),
     }
 }

@@ -53,6 +53,24 @@ impl ClusterState {
         self.change_copy(events, node, CopyChange::Copy(is_wanted.then(|| Box::new(void))))
     }
 
+    /// Makes a failover wait for an approval until the guard is back and has compared the disk with its copy.
+    pub(super) fn note_guard_absent(&mut self, events: &mut Events, node: &NodeId) -> Result<(), Rejected> {
+        let Some((name, copy)) = self.copy_that_needs_guard(node) else { return Ok(()) };
+
+        let text = format!(
+            "the mirror copy of {name}'s disk may lack writes: {node} may be running without its guard"
+        );
+        let kind = EventKind::DiskCopyChanged {
+            instance: name.clone(),
+            node: node.clone(),
+            stage: Some(copy.stage),
+        };
+        events.push(&[about_instance(name), about_node(node)], kind, text);
+
+        let uncompared = DiskCopy { is_uncompared: true, ..copy.clone() };
+        self.change_copy(events, node, CopyChange::Copy(Some(Box::new(uncompared))))
+    }
+
     fn change_copy(
         &mut self,
         events: &mut Events,
@@ -170,7 +188,13 @@ impl ClusterState {
             report.trouble.as_deref().map(|text| printable(&text.chars().take(TEXT_MAX).collect::<String>()));
         let mut seen = DiskCopy { percent: None, trouble, ..copy.clone() };
         let policy = self.policies.get(&record.policy).map(|it| &it.policy.disks);
-        seen.record_checks(report, policy.map_or(&[], |it| &it.verify_windows), index, at);
+        seen.record_checks(
+            report,
+            policy.map_or(&[], |it| &it.verify_windows),
+            &self.nodes.get(node)?.verdict,
+            index,
+            at,
+        );
         let enter = |stage, older| DiskCopy { stage, older, version: index, since: at, ..seen.clone() };
         let until_now = Some(RecoveryPoint { as_of: at, snapshot: None });
         let splits = self.rounds(record).is_some() && record.evacuate.is_none() && seen.verifying.is_none();

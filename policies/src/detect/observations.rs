@@ -36,7 +36,7 @@ pub(crate) struct LocalObservation {
 enum ObservedState {
     Alive { epoch: Epoch, write_stale: Option<Millis>, few_paths: Option<FewPaths> },
     Silent { since: Mono, never: bool },
-    ReportedDown(DownReport),
+    ReportedDown { report: DownReport, silent_since: Option<Mono> },
 }
 
 impl LocalObservation {
@@ -67,10 +67,12 @@ impl LocalObservation {
                 | WatchChange::WriteFresh
                 | WatchChange::PathsFew(_)
                 | WatchChange::PathsEnough,
-                ObservedState::Silent { .. } | ObservedState::ReportedDown(_),
+                ObservedState::Silent { .. } | ObservedState::ReportedDown { .. },
             ) => {}
             // Silence is expected after a down report.
-            (WatchChange::Silent { .. }, ObservedState::ReportedDown(_)) => {}
+            (WatchChange::Silent { since }, ObservedState::ReportedDown { silent_since, .. }) => {
+                *silent_since = Some(*since);
+            }
             (
                 WatchChange::Silent { since },
                 state @ (ObservedState::Alive { .. } | ObservedState::Silent { .. }),
@@ -80,7 +82,9 @@ impl LocalObservation {
             (WatchChange::NeverSeen { since }, state) => {
                 *state = ObservedState::Silent { since: *since, never: true }
             }
-            (WatchChange::DownReport(report), state) => *state = ObservedState::ReportedDown(*report),
+            (WatchChange::DownReport(report), state) => {
+                *state = ObservedState::ReportedDown { report: *report, silent_since: None };
+            }
         }
         let silent = matches!(self.state, ObservedState::Silent { .. });
         if silent {
@@ -113,7 +117,7 @@ impl LocalObservation {
                 let lasting = coarse(now.since(*since));
                 Observation::Silent { lasting, never: *never, probe: self.probe }
             }
-            ObservedState::ReportedDown(report) => Observation::ReportedDown(*report),
+            ObservedState::ReportedDown { report, .. } => Observation::ReportedDown(*report),
         }
     }
 }
@@ -178,7 +182,7 @@ impl Observations {
     pub(crate) fn alive_epoch(&self, node: &NodeId) -> Option<Epoch> {
         match self.nodes.get(node).map(|local| &local.state) {
             Some(ObservedState::Alive { epoch, .. }) => Some(*epoch),
-            Some(ObservedState::Silent { .. } | ObservedState::ReportedDown(_)) | None => None,
+            Some(ObservedState::Silent { .. } | ObservedState::ReportedDown { .. }) | None => None,
         }
     }
 
@@ -186,7 +190,16 @@ impl Observations {
     pub(crate) fn silent_for(&self, node: &NodeId, now: Mono) -> Millis {
         match self.nodes.get(node).map(|local| &local.state) {
             Some(ObservedState::Silent { since, .. }) => now.since(*since),
-            Some(ObservedState::Alive { .. } | ObservedState::ReportedDown(_)) | None => Millis(0),
+            Some(ObservedState::Alive { .. } | ObservedState::ReportedDown { .. }) | None => Millis(0),
+        }
+    }
+
+    /// Like `silent_for`, but also after a down report. `None` if this member has never heard the node.
+    pub(crate) fn unheard_for(&self, node: &NodeId, now: Mono) -> Option<Millis> {
+        match self.nodes.get(node)?.state {
+            ObservedState::Alive { .. } => Some(Millis(0)),
+            ObservedState::Silent { since, never } => (!never).then(|| now.since(since)),
+            ObservedState::ReportedDown { silent_since, .. } => Some(now.since(silent_since.unwrap_or(now))),
         }
     }
 

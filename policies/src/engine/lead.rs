@@ -1,6 +1,8 @@
 //! What only the leader does: poll, judge, plan, propose, act.
 
 use super::*;
+use crate::policy::Mode;
+use crate::rules::absent_guard::GuardEvidence;
 use crate::rules::judge::{has_started, is_settled, judge};
 use crate::state::Order;
 
@@ -73,6 +75,12 @@ impl Engine {
         let judged = self.judge_pending(leader, now, &mut waiting);
         let rejudged = judged.iter().flat_map(topics).map(|(_, node)| node.clone()).collect();
         self.propose_all(judged, leader, outputs);
+
+        let unsettled = self.leader_state.unjudged.iter().filter_map(|node| self.state.nodes.get(node));
+        let absent_guards =
+            unsettled.filter_map(|home| self.guard_absent_step(home, Now { mono: now, wall }));
+        self.propose_all(absent_guards.map(|step| Command::Lead { leader, step }).collect(), leader, outputs);
+
         for (token, outcome) in self.leader_state.in_flight.clone() {
             if let Some(outcome) = outcome {
                 let outcome = self.state.recordable(token, outcome);
@@ -241,6 +249,26 @@ impl Engine {
         });
         let version = self.state.unguarded_copy(node, epochs)?;
         Some(Step::Unguarded { node: node.clone(), version })
+    }
+
+    /// The step that makes the node's mirror copy wait for a comparison, if a system that sends no heartbeats may be using its disk.
+    fn guard_absent_step(&self, home: &NodeRecord, Now { mono: now, wall }: Now) -> Option<Step> {
+        let node = &home.node.name;
+        self.state.copy_that_needs_guard(node)?;
+
+        let policy = &self.state.policy_of_node(node)?.1.policy;
+        let is_shadow = policy.acting.mode_in(&policy.acting.hour(wall)) == Mode::Shadow;
+        let has_polled_bmc = is_polled(home) && !home.node.is_power_cached();
+
+        let evidence = GuardEvidence {
+            home,
+            observations: self.leader_state.fresh_observations(node, now).collect(),
+            unheard_for: self.observations.unheard_for(node, now),
+            failed_for: self.leader_state.failed_for(node, now),
+            polled_power: has_polled_bmc.then(|| self.leader_state.presence(node, now).power),
+            is_protection_off: !self.state.armed.armed || is_shadow || self.state.may_be_silent(home),
+        };
+        evidence.may_run_without_guard(&policy.detection).then(|| Step::GuardAbsent { node: node.clone() })
     }
 
     /// Judges a node. Returns `None` if the node is exempt from judgement until its record changes.

@@ -229,6 +229,7 @@ impl Engine {
             | Step::TestDependencies { .. }
             | Step::EndRecovery { .. }
             | Step::HttpProbed { .. }
+            | Step::GuardAbsent { .. }
             | Step::Started { .. }
             | Step::ExpireOrder { .. }
             | Step::Expire { .. } => {}

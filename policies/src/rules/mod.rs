@@ -1,5 +1,6 @@
 //! The leader's rules: verdicts, gates, fencing limits and the choice of a spare.
 
+pub(crate) mod absent_guard;
 pub(crate) mod gates;
 pub(crate) mod holder_contacts;
 pub(crate) mod judge;

@@ -4,8 +4,8 @@
 use crate::apply::events::{Events, about_instance, about_node};
 use crate::apply::{instance_key, not_found};
 use crate::event::EventKind;
-use crate::model::Rejected;
 use crate::model::disk_verification::{PendingVerification, VerificationResult};
+use crate::model::{Rejected, Verdict};
 use crate::policy::window::Window;
 use crate::state::{ClusterState, DiskCopy, Order};
 use crate::util::text::printable;
@@ -18,6 +18,7 @@ impl DiskCopy {
         &mut self,
         report: &DiskReport,
         windows: &[Window],
+        verdict: &Verdict,
         index: LogIndex,
         at: Wall,
     ) {
@@ -26,7 +27,10 @@ impl DiskCopy {
         let is_in_sync = self.stage == CopyStage::Whole && report.mirror == Mirror::InSync;
         let is_due = |open_for: Millis| self.verified.is_none_or(|last| at.since(last.at) > open_for);
         let is_window_due = windows.iter().filter_map(|window| window.open_for(at)).any(is_due);
-        let is_due = is_in_sync && (self.is_uncompared || is_window_due);
+
+        // If only the guard's heartbeats are blocked, each comparison would be followed by the next.
+        let is_guard_back = self.is_uncompared && !matches!(verdict, Verdict::Failed(_));
+        let is_due = is_in_sync && (is_guard_back || is_window_due);
         let scheduled =
             PendingVerification { order: VerifyOrder { id: index, repair: false }, percent: None };
         let checks = report.checks.as_ref();

@@ -105,6 +105,10 @@ pub enum Step {
         node: NodeId,
         version: LogIndex,
     },
+    /// No member hears the node's disk guard, and another system may be writing to the disk.
+    GuardAbsent {
+        node: NodeId,
+    },
     /// The plan needs an operator, or no longer does (`None`).
     #[serde(rename = "stick")]
     MarkStuck {

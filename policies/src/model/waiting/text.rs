@@ -179,10 +179,10 @@ impl fmt::Display for Waiting {
             Waiting::CopyUncompared { instance, percent } => {
                 write!(
                     f,
-                    "its local disk has not been compared with the mirror copy since the node's start"
+                    "its local disk has not been compared with the mirror copy since its guard was absent"
                 )?;
                 percent.map_or(Ok(()), |percent| write!(f, " ({percent} % done)"))?;
-                write!(f, ", so a spare may lack what a rescue system wrote")?;
+                write!(f, ", so a spare may lack what was written without the guard")?;
                 advise_approval(f, instance)
             }
             Waiting::CopyDiffers { instance, size } => {

@@ -257,7 +257,7 @@ impl ProblemContext<'_> {
             Waiting::UnprotectedMounts { .. } => {
                 format!("on {home}, run `ha-agent disk enable --dry-run`; it says what to correct")
             }
-            Waiting::CopyUncompared { .. } => "wait; the comparison ends by itself".to_owned(),
+            Waiting::CopyUncompared { .. } => format!("wait; the comparison ends by itself while {home} runs with its guard"),
             Waiting::CopyDiffers { .. } => {
                 format!("hactl instance verify-disk {name} --repair --reason TEXT")
             }

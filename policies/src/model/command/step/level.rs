@@ -10,9 +10,10 @@ impl Step {
             Step::Holder { sender: Some(_), .. } | Step::SecondHolder { .. } => Level::INSPECTIONS,
             Step::Holder { status, .. } if **status != status_at_level_3(status) => Level::INSPECTIONS,
             Step::Operate { action: Action::Block { .. }, .. } => Level::INSPECTIONS,
-            Step::TestDependencies { .. } | Step::EndRecovery { .. } | Step::Unguarded { .. } => {
-                Level::INSPECTIONS
-            }
+            Step::TestDependencies { .. }
+            | Step::EndRecovery { .. }
+            | Step::Unguarded { .. }
+            | Step::GuardAbsent { .. } => Level::INSPECTIONS,
             Step::Withhold {
                 why:
                     Waiting::Strays { .. }
