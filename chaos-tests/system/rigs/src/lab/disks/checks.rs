@@ -10,7 +10,7 @@ use crate::lab::trial::{go_on, stop};
 use demo::harness::error::{HarnessError, system};
 use demo::harness::wait::WaitStatus;
 use ha_api::types::InstanceDetail;
-use policies::{CopyStage, DiskCopy, Epoch, InstanceRecord, causes};
+use policies::{CopyStage, DiskCopy, Epoch, InstanceRecord, Waiting, causes};
 use std::fs::File;
 use std::io::{Read, Seek, SeekFrom};
 use std::os::unix::fs::FileExt;
@@ -64,6 +64,17 @@ impl Lab {
         }
         self.copy("compared", |copy| !copy.is_uncompared).await?;
         self.copy("of all mounts and disks", |copy| copy.unprotected.is_empty()).await
+    }
+
+    /// Returns once the leader has refused the machine's failover, because its copy has not been compared.
+    pub(super) async fn waits_for_comparison(&self, machine: u8) -> Result<(), HarnessError> {
+        let look = async || {
+            Ok(match self.node(machine).await?.record.withheld {
+                Some(Waiting::CopyUncompared { .. }) => WaitStatus::There(()),
+                other => WaitStatus::NotYet(format!("{other:?}")),
+            })
+        };
+        self.members.look("the failover to wait for an approval", look).await
     }
 
     pub(super) async fn behind(&self) -> Result<(), HarnessError> {

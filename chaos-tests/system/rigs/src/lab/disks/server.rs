@@ -166,7 +166,14 @@ pub(super) async fn first_disk_removed(lab: &Lab, before: &PendingMove) -> Resul
     setup::remove_first_disk(&lab.dir, lab.local_disks()?)?;
     lab.start_server(1).await?;
 
+    // No disk has a label and no agent runs, so nothing on the server tells the members.
     lab.task(1, "work-without-guard").await?;
+    lab.copy("in need of a comparison", |copy| copy.is_uncompared).await?;
+    lab.maintenance(1, "off").await?;
+    lab.waits_for_comparison(1).await?;
+    lab.maintenance(1, "on").await?;
+
+    lab.task(1, "start-agent").await?;
     lab.copy("void", |copy| copy.stage == CopyStage::Apart && !copy.was_whole).await?;
     lab.counts().await?;
     let lacking = lab.lacking(1, before.epoch)?;

@@ -5,16 +5,12 @@
 use super::{Lab, node, number};
 use crate::lab::client::{InstanceResponse, ask_until};
 use crate::lab::ledger::{self, CounterRecord};
-use crate::trials::observed_cluster::format_nodes;
+use crate::trials::observed_cluster::{PATIENCE, format_nodes};
 use demo::harness::error::{HarnessError, system, tail};
 use demo::harness::wait::WaitStatus;
 use ha_api::types::{NodeDetail, SpareLine};
 use policies::{Epoch, NodeState, Verdict, causes};
-use std::time::Duration;
 use tokio::time::timeout;
-
-/// A machine that has lost a disk waits for it twice: in the guard, and in mdadm.
-const BOOT_MAX: Duration = Duration::from_secs(600);
 
 impl Lab {
     pub(crate) async fn node(&self, machine: u8) -> Result<NodeDetail, HarnessError> {
@@ -70,12 +66,12 @@ impl Lab {
         condition: impl Fn(&InstanceResponse) -> bool,
     ) -> Result<InstanceResponse, HarnessError> {
         let mut seen = Err("nothing".to_owned());
-        match timeout(BOOT_MAX, ask_until(instance, self.layout.ask_every, condition, &mut seen)).await {
+        match timeout(PATIENCE, ask_until(instance, self.layout.ask_every, condition, &mut seen)).await {
             Ok(served) => Ok(served),
             Err(_) => {
                 let (what, log) = (format!("web-{instance} to serve"), self.members.log());
                 let seen = format!("{seen:?}; {}", self.members.under_way().await);
-                Err(HarnessError::Late { what, within: BOOT_MAX, seen, tail: tail(&log), log })
+                Err(HarnessError::Late { what, within: PATIENCE, seen, tail: tail(&log), log })
             }
         }
     }
