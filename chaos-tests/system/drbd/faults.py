@@ -29,6 +29,16 @@ def expect_no_start(pair: Pair, spare: Machine, reason: str) -> None:
     require(all(it["phase"] == "done" for it in pair.read("failover list")), "a failover has begun")
 
 
+def require_fence_for_silence(pair: Pair, node: Machine) -> None:
+    """The newest failover has left this node, and no member had heard the node when that was decided."""
+    newest = max(it["id"] for it in pair.read("failover list"))
+    decision = pair.read(f"failover show {newest}")["plan"]["decision"]
+    observations = decision["evidence"]["members"].values()
+
+    was_silent = bool(observations) and all("silent" in it for it in observations)
+    require(decision["from"] == node.name and was_silent, f"{node.name} was not fenced for its silence: {decision}")
+
+
 def write_alone(active: Machine, client: Client) -> None:
     """Until the client has commits that only the active node has stored."""
     until(f"{active.name} writes alone to all resources", lambda: set(active.drbd("dstate", "all").split()) == {"UpToDate/Outdated"}, every=1)
@@ -108,6 +118,7 @@ def both_lose_power(pair: Pair, client: Client, active: Machine, _spare: Machine
     # If the spare is ready before the active node has sent a heartbeat, the instance fails over.
     client.next_commit()
     if not active.is_on():
+        require_fence_for_silence(pair, active)
         pair.release(active)
 
 
