@@ -1,6 +1,7 @@
 //! Applies the reports of disk guards, and refuses what would leave a local disk unprotected.
 
 mod checks;
+mod evidence;
 
 use crate::apply::events::{Events, about_instance, about_node};
 use crate::apply::{instance_key, not_found};
@@ -51,24 +52,6 @@ impl ClusterState {
 
         let is_wanted = self.loss_max(record).is_some();
         self.change_copy(events, node, CopyChange::Copy(is_wanted.then(|| Box::new(void))))
-    }
-
-    /// Makes a failover wait for an approval until the guard is back and has compared the disk with its copy.
-    pub(super) fn note_guard_absent(&mut self, events: &mut Events, node: &NodeId) -> Result<(), Rejected> {
-        let Some((name, copy)) = self.copy_that_needs_guard(node) else { return Ok(()) };
-
-        let text = format!(
-            "the mirror copy of {name}'s disk may lack writes: {node} may be running without its guard"
-        );
-        let kind = EventKind::DiskCopyChanged {
-            instance: name.clone(),
-            node: node.clone(),
-            stage: Some(copy.stage),
-        };
-        events.push(&[about_instance(name), about_node(node)], kind, text);
-
-        let uncompared = DiskCopy { is_uncompared: true, ..copy.clone() };
-        self.change_copy(events, node, CopyChange::Copy(Some(Box::new(uncompared))))
     }
 
     fn change_copy(

@@ -46,7 +46,7 @@ impl ClusterState {
             }
             Step::HttpProbed { node, answers } => self.apply_http_probe(events, node, *answers)?,
             Step::Unguarded { node, version } => self.note_unguarded(events, node, *version)?,
-            Step::GuardAbsent { node } => self.note_guard_absent(events, node)?,
+            Step::GuardAbsent { node } => self.note_guard_absent(events, node),
             Step::Started { node } => self.started(events, node)?,
             Step::Cleaned { node } => self.finish_cleaning(events, node)?,
             Step::Drill { node, step } => self.drill_step(events, node, step)?,

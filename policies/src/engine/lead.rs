@@ -254,7 +254,7 @@ impl Engine {
     /// The step that makes the node's mirror copy wait for a comparison, if a system that sends no heartbeats may be using its disk.
     fn guard_absent_step(&self, home: &NodeRecord, Now { mono: now, wall }: Now) -> Option<Step> {
         let node = &home.node.name;
-        self.state.copy_that_needs_guard(node)?;
+        self.state.instance_that_needs_guard(node)?;
 
         let policy = &self.state.policy_of_node(node)?.1.policy;
         let is_shadow = policy.acting.mode_in(&policy.acting.hour(wall)) == Mode::Shadow;

@@ -165,7 +165,7 @@ pub enum Waiting {
     DiskBehind { instance: InstanceId, as_of: Wall },
     /// The copy of the local disk lacks the data of these mount points or disks.
     UnprotectedMounts { instance: InstanceId, mounts: Vec<String> },
-    /// The node's guard was absent, and its local disk has not been compared with the copy since. Another system may have written to it.
+    /// The local disk may have writes that the leader knows nothing of, and has not been compared with its copy yet.
     CopyUncompared { instance: InstanceId, percent: Option<u8> },
     /// The last comparison of the local disk with its copy has found differences.
     CopyDiffers { instance: InstanceId, size: Bytes },

@@ -29,6 +29,7 @@ impl ClusterState {
             self.withdraw(events, &request, &order)?;
         }
         self.forget_replications(events.index);
+        self.forget_mirror_evidence(events);
         if self.level.has(LevelRule::UnverifiedEndsDrills) {
             self.end_drills(events, "the cluster's records may be out of date");
         }

@@ -179,10 +179,10 @@ impl fmt::Display for Waiting {
             Waiting::CopyUncompared { instance, percent } => {
                 write!(
                     f,
-                    "its local disk has not been compared with the mirror copy since its guard was absent"
+                    "its local disk may have been written to unobserved, and has not been compared with the mirror copy since"
                 )?;
                 percent.map_or(Ok(()), |percent| write!(f, " ({percent} % done)"))?;
-                write!(f, ", so a spare may lack what was written without the guard")?;
+                write!(f, ", so a spare may lack those writes")?;
                 advise_approval(f, instance)
             }
             Waiting::CopyDiffers { instance, size } => {

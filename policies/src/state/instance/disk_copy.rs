@@ -168,13 +168,13 @@ impl ClusterState {
         (!epochs.is_empty() && !epochs.contains(&record.epoch)).then_some(copy.version)
     }
 
-    /// The node's instance and its mirror copy, if the copy counts only because the guard is believed to have seen every write.
-    pub(crate) fn copy_that_needs_guard(&self, node: &NodeId) -> Option<(&InstanceId, &DiskCopy)> {
+    /// The node's instance, if its mirror copy counts only because the guard is believed to have seen every write.
+    pub(crate) fn instance_that_needs_guard(&self, node: &NodeId) -> Option<&InstanceId> {
         let record = self.instance_with_guard(node).filter(|_| self.level.has(LevelRule::CopyEvidence))?;
         let copy = record.copy.as_deref()?;
 
         let needs_guard = copy.was_whole && !copy.is_uncompared && !copy.fills_local_disk();
-        needs_guard.then_some((&record.instance.name, copy))
+        needs_guard.then_some(&record.instance.name)
     }
 
     /// The node's instance, unless the state of its copy must not change now.
@@ -217,7 +217,7 @@ pub struct DiskCopy {
     /// The start of the system in which the disk guard has last reported.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub boot: Option<BootId>,
-    /// Since the last comparison, the node has restarted or its guard was absent. Another system may have written, and told nobody.
+    /// The disk may have writes that the leader knows nothing of: the node has restarted, its guard was absent, or the cluster was restored.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_uncompared: bool,
 }
@@ -254,7 +254,7 @@ impl fmt::Display for DiskCopy {
                 write!(f, "in use, but differs from the disk")
             }
             (CopyStage::Whole, _) if self.is_uncompared => {
-                write!(f, "not compared since its guard was absent")
+                write!(f, "waiting for a comparison with the disk")
             }
             (CopyStage::Whole, _) => write!(f, "in sync"),
             (CopyStage::Apart, Some(older)) => write!(f, "behind since {}", second(older.as_of)),
