@@ -6,6 +6,7 @@ mod capability;
 pub(crate) mod delays;
 mod dependencies;
 mod finality;
+mod guards;
 mod holder_boots;
 mod input;
 mod lead;
