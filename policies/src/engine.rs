@@ -3,6 +3,7 @@
 
 mod audit;
 mod capability;
+mod checks;
 pub(crate) mod delays;
 mod dependencies;
 mod finality;
