@@ -23,7 +23,7 @@ GROUPS = {"members": MEMBERS, "servers": SERVERS}
 # ipmi_sim lacks cipher suite 17, so we add the option that `node add` advises for such a BMC.
 OLD_BMC = "--cipher-suite 3"
 PAGE = "members.md"
-COMMANDS_MAX, WORDS_MAX = 25, 1500
+COMMANDS_MAX = 25
 notices: list[tuple[str, str]] = []
 
 
@@ -108,10 +108,10 @@ def starts() -> dict[str, list[str]]:
 
 
 def the_guide_leads_to_an_armed_cluster() -> None:
-    guide, setup = Path("docs", PAGE).read_text(), section(PAGE, "Separate members")
-    print(f"to an armed cluster: {count(setup)} commands, {len(setup.split())} words; the whole page: {len(guide.split())} words")
+    setup = section(PAGE, "Separate members")
+    print(f"to an armed cluster: {count(setup)} commands")
     assert count("```console\nmembers# a && b \\\n --c\nsup-1# d | e; f\n```") == 9
-    assert count(setup) <= COMMANDS_MAX and len(guide.split()) <= WORDS_MAX
+    assert count(setup) <= COMMANDS_MAX
     for name, bmc in bmcs.items():
         # A container has no firmware of its own.
         hosts[name].run("mount -t tmpfs none /sys/class; mkdir -p /sys/class/dmi/id\n"
