@@ -1,27 +1,26 @@
 //! The engine: it takes inputs from the runtime and returns outputs for the runtime to execute. Each member has an engine, but only the
 //! leader's proposes and acts. The engine owns the member's observations and its copy of the committed state, and does no I/O.
 
+mod agenda;
 mod audit;
 mod capability;
 mod checks;
 pub(crate) mod delays;
 mod dependencies;
-mod finality;
-mod guards;
-mod holder_boots;
 mod input;
 mod lead;
 mod learn;
 mod outlets;
 mod output;
 mod partners;
+mod polls;
 mod report;
 mod senders;
 mod services;
 pub mod view;
 
 pub use capability::IncapableReason;
-pub use input::Input;
+pub use input::{HeardHolder, Input};
 pub use output::{Output, ProbeRequest, WatchedBy};
 pub use report::pace::ReportPace;
 
@@ -39,6 +38,7 @@ use crate::rules::judge::{Judgement, without_probe_after};
 use crate::rules::leader_state::{LeaderState, PowerReading};
 use crate::rules::outlet_checks::OutletChecks;
 use crate::rules::quorum::Quorum;
+use crate::state::execution_target::SpareNames;
 use crate::state::ledger::Operation;
 use crate::state::{ClusterState, NodeRecord, NodeState};
 use crate::util::pace::{RateLimit, pause_after};
@@ -48,11 +48,8 @@ use vocabulary::*;
 
 /// How often each member reports, even if nothing changed: a third of the age at which a report expires.
 pub const REPORT_EVERY: Millis = Millis(1000);
-/// How often a leader reads each BMC's power. Slow enough for BMCs that take a second to answer.
+/// How often a leader reads a BMC's power; `polls.rs` has the exceptions. Slow enough for BMCs that take a second to answer.
 pub const POWER_POLL: Millis = Millis(10_000);
-/// The power poll interval for a fenced node that could reach its volumes if it were powered on. The interval is far shorter than a firmware
-/// boot, and is the shortest pause that Ironic recommends between commands to a BMC (`min_command_interval`).
-const POWER_POLL_UNISOLATED: Millis = Millis(5_000);
 
 /// The delay before retrying a shutdown that could not be sent.
 const SEND_AGAIN: Millis = Millis(1_000);
@@ -87,13 +84,12 @@ pub struct Engine {
     polls: Schedule,
     /// Keeps the polls that fell due during a stall from all beginning at once. The largest cluster needs 2,000 a second.
     poll_rate: RateLimit<100, 30>,
+    spare_names: SpareNames,
     services: services::ServiceTracker,
     dependencies: dependencies::DependencyTracker,
     capability: capability::Capability,
     second_senders: senders::SecondSenders,
-    /// After an expensive pass, observations trigger no further pass until this time (`pace.rs`).
-    next_pass: Mono,
-    has_urgent_input: bool,
+    agenda: agenda::Agenda,
     audit: audit::Audit,
     waiting: BTreeMap<Subject, Vec<Waiting>>,
 }
@@ -120,12 +116,12 @@ impl Engine {
             outlets: OutletChecks::default(),
             polls: Schedule::default(),
             poll_rate: RateLimit::default(),
+            spare_names: SpareNames::default(),
             services: services::ServiceTracker::default(),
             dependencies: dependencies::DependencyTracker::default(),
             capability: capability::Capability::default(),
             second_senders: senders::SecondSenders::default(),
-            next_pass: Mono(0),
-            has_urgent_input: false,
+            agenda: agenda::Agenda::default(),
             audit: audit::Audit::default(),
             waiting: BTreeMap::new(),
         }
@@ -141,8 +137,10 @@ impl Engine {
         self.leads
     }
 
+    /// Records an input and acts on it, even if it could wait for the next tick.
     pub fn handle(&mut self, now: Now, input: Input) -> Vec<Output> {
         let mut outputs = self.observe(now, input);
+        self.agenda.note(agenda::Urgency::News);
         outputs.extend(self.decide(now));
         outputs
     }
@@ -152,7 +150,12 @@ impl Engine {
         let mut outputs = vec![];
         self.assess(now.mono, &mut outputs);
         self.report(now.mono, &mut outputs);
-        let passes = std::mem::take(&mut self.has_urgent_input) || now.mono >= self.next_pass;
+
+        let passes = match self.agenda.take(now.mono) {
+            agenda::Work::Pass => true,
+            agenda::Work::Steps(plans) => self.advance_alone(&plans, now, &mut outputs).is_err(),
+            agenda::Work::Nothing => false,
+        };
         if passes {
             self.reconcile_outlets(now, &mut outputs);
         }
@@ -166,7 +169,7 @@ impl Engine {
     /// Records an input and leaves the decision to the next [`Engine::decide`], so that inputs that arrive together share one pass.
     pub fn observe(&mut self, now: Now, input: Input) -> Vec<Output> {
         let mut outputs = vec![];
-        self.has_urgent_input |= input.is_urgent();
+        self.agenda.note(self.urgency(&input));
         self.record_input(now, input, &mut outputs);
         outputs
     }
@@ -224,7 +227,7 @@ impl Engine {
                     self.probe(&node, now, outputs);
                 }
                 self.update_liveness(&node, now);
-                self.await_holder(&node, &change, now);
+                self.await_holder(&node, now);
                 if let WatchChange::Silent { .. } | WatchChange::DownReport(_) = change
                     && let Some(member) = self.state.member_on(&node).filter(|member| *member != self.me)
                 {
@@ -262,6 +265,7 @@ impl Engine {
                 }
                 self.leader_state.checks.record_finding(&check, finding, now);
             }
+            Input::BatchChecked { provider, results } => self.batch_checked(&provider, results, now),
             Input::FenceCheckOrdered { node } => self.leader_state.fences.order(&node),
             Input::FenceChecked { node, levels } => self.fence_checked(clocks, &node, levels),
             Input::HardwareReported { node, found } => {
@@ -275,8 +279,9 @@ impl Engine {
             }
             Input::Holder { node, report } => {
                 self.capability.holder_polled = Some(now);
-                self.holder_reported(node, *report, now);
+                self.holder_reported(node, report, now);
             }
+            Input::HoldersHeard(holders) => self.holders_heard(holders, now),
             Input::HttpProbed { node, answers } => self.http_probed(node, answers, now),
             Input::Report(report) => {
                 if self.leader_state.voters.contains(&report.member) && report.member != self.me {
@@ -317,14 +322,6 @@ impl Engine {
             urgent: may_have_failed || is_awaited,
             ..ProbeRequest::urgent(&record.node, &policy.policy.detection)
         }));
-    }
-
-    fn read_power(&mut self, node: &NodeId, now: Mono, outputs: &mut Vec<Output>) {
-        if let Some(record) = self.state.nodes.get(node).filter(|record| is_polled(record)) {
-            let pause = if record.must_stay_off() { POWER_POLL_UNISOLATED } else { POWER_POLL };
-            self.polls.set(node, Some(now + pause));
-            outputs.push(Output::ReadPower(self.state.fence_level(&record.node, 0)));
-        }
     }
 
     /// Stores the outcome until it is in the log, because a proposal may be lost.
@@ -434,7 +431,7 @@ impl Engine {
     }
 
     /// The verdicts that this member would propose now if it were the leader.
-    pub(crate) fn judge_now(&mut self, now: Mono) -> Vec<Command> {
+    pub(crate) fn judge_now(&mut self, now: Now) -> Vec<Command> {
         self.leader_state.unjudged = self.state.nodes.keys().cloned().collect();
         self.judge_pending(self.leads.unwrap_or_default(), now, &mut BTreeMap::new())
     }

@@ -26,11 +26,11 @@ mod rules;
 pub mod state;
 pub mod util;
 
-pub use apply::committed::CommittedState;
+pub use apply::committed::{CommittedState, StateChange};
 pub use apply::policy_versions::{POLICIES_MAX, VERSIONS_RETAINED_MAX};
 pub use engine::delays::Delays;
 pub use engine::view::*;
-pub use engine::{Engine, IncapableReason, Input, Output, ProbeRequest, ReportPace, WatchedBy};
+pub use engine::{Engine, HeardHolder, IncapableReason, Input, Output, ProbeRequest, ReportPace, WatchedBy};
 pub use event::{Applied, Event, EventCode, EventKind, EventSubject, RestartFailure};
 pub use model::actor::Actor;
 pub use model::command::*;

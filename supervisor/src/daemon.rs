@@ -12,6 +12,7 @@ use crate::detect::ingest::{Counters, Echoes, Ingest, IngestError, IngestHandle}
 use crate::detect::{roster, witnesses};
 use crate::execute::drivers::Devices;
 use crate::execute::executor::Executor;
+use crate::execute::holders::Holders;
 use crate::metrics::{Metrics, MetricsError};
 use crate::runtime::{Runtime, RuntimeError, RuntimeQuery, VIEW_EVERY};
 use crate::security::auth::{AuthError, Tokens};
@@ -124,10 +125,14 @@ pub async fn run(home: &Home, config: Config, stop: watch::Receiver<bool>) -> Re
         cache: Arc::default(),
     };
     let tls = secrets.credentials.api_server(store.clone()).map_err(DaemonError::Tls)?;
-    let mut member = Member { home, state, requests: &requests, devices: &devices, tasks: JoinSet::new() };
+    // The other half of the connections is for reports and logins.
+    let holders =
+        Arc::new(Holders::new(store.clone(), api_ends.reports, state.config.api.connections_max / 2));
+    let mut member =
+        Member { home, state, holders, requests: &requests, devices: &devices, tasks: JoinSet::new() };
 
     member.spawn_tasks();
-    let servers = member.serve(ports, tls, joins, api_ends.reports, &stop)?;
+    let servers = member.serve(ports, tls, joins, &stop)?;
     if let Err(error) = notify::ready() {
         tracing::warn!(%error, "cannot notify systemd of start-up");
     }
@@ -240,6 +245,7 @@ fn channels(me: MemberId) -> (ApiEnds, RuntimeEnds) {
 struct Member<'a> {
     home: &'a Home,
     state: ApiState,
+    holders: Arc<Holders>,
     requests: &'a Pool,
     devices: &'a Pool,
     /// The member stops as soon as one of these ends.
@@ -269,7 +275,6 @@ impl Member<'_> {
         ports: Ports,
         tls: Arc<rustls::ServerConfig>,
         joins: Joins,
-        reports: mpsc::Sender<Input>,
         stop: &watch::Receiver<bool>,
     ) -> Result<JoinHandle<()>, DaemonError> {
         let (state, limits) = (&self.state, self.state.config.api);
@@ -279,7 +284,7 @@ impl Member<'_> {
         self.tasks.spawn_on(without_end(joins), &self.requests.handle);
 
         let boot = ports.boot.map(|listener| api::serve_boot(listener, state.clone(), stop.clone()));
-        let holders = api::serve_holders(ports.holders, state.clone(), reports, stop.clone());
+        let holders = api::serve_holders(ports.holders, state.clone(), self.holders.clone(), stop.clone());
         let router = api::router_with(state.clone(), lock);
         let console = match ports.console {
             Some(listener) => {
@@ -305,15 +310,20 @@ impl Member<'_> {
         ends: RuntimeEnds,
     ) -> Runtime<Devices> {
         let ApiState { store, seal, metrics, config, .. } = &self.state;
-        let Heartbeats { ingest, counters, echoes, flight_writer } = heartbeats;
+        let Heartbeats { mut ingest, counters, echoes, flight_writer } = heartbeats;
 
         let drivers = Arc::new(Devices::new(seal.clone(), self.home.providers()));
         let executor = Executor::new(store.clone(), Arc::clone(&drivers));
 
+        let hellos = ingest.enable_hellos();
         let ingest = IngestHandle::spawn(|commands, batches| ingest.run(commands, batches));
         let own_address = config.member.heartbeat_addr.clone();
         self.tasks.spawn(without_end(roster::run(store.clone(), own_address, ingest.commands.clone())));
         self.tasks.spawn(without_end(witnesses::run(store.clone(), ingest.commands.clone(), echoes)));
+
+        let (holders, commands) = (self.holders.clone(), ingest.commands.clone());
+        self.tasks
+            .spawn_on(without_end(async move { holders.run(hellos, commands).await }), &self.requests.handle);
 
         Runtime {
             store: store.clone(),

@@ -7,6 +7,8 @@
 //! Holder::scope    which parts to look for; the executor inspects the machine
 //! Holder::decide   the status to report and the actions to start; the executor saves the record first
 //! ```
+//!
+//! [`Link`] decides in the same way what to send to the members.
 
 #![deny(clippy::wildcard_enum_match_arm)]
 
@@ -17,6 +19,7 @@ mod holder;
 mod inspection;
 mod instance;
 mod lifecycle;
+mod link;
 mod record;
 mod round;
 mod strays;
@@ -31,6 +34,7 @@ pub use inspection::{
     AddressReading, DependencyReading, Device, Inspection, LinkProbe, MountReading, Observation, Presence,
     Probes, Scope, VolumeProbe,
 };
+pub use link::{Link, Outgoing, PollResult, RESPONSE_MAX, SentPoll, TaggedOrder, sequence_at};
 pub use record::{HoldRecord, MountSource, PlacedAddress, VolumeConnection, units_and_check};
 pub use round::{CONFIRMED_FOR, Instructions, Round};
 pub use tasks::TaskId;

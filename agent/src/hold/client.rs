@@ -1,35 +1,30 @@
-//! Polls the members for the leader's orders to this node, and reports the holder's status to them.
+//! Sends the members the polls and hellos that the holder's [`Link`](holder::Link) asks for, and requests logins.
 //!
-//! Each member has its own polling threads, so a dead leader delays nothing and a new leader is reached at once.
+//! Each request has its own thread, so a dead member delays no other.
 
 pub(super) mod fence_peer;
+mod hellos;
 
-use super::exchange::{HolderExchange, PollRequest};
-use super::{log_line, spawn};
+use super::exchange::HolderExchange;
+use super::{log_line, now, spawn};
 use crate::config::Config;
 use crate::heartbeat::learner::read_roster;
+use crate::protocol::heartbeat::NodeTag;
 use crate::protocol::key::Key;
 use crate::protocol::sealed::{HOLDER, RequestNumber};
+use hellos::HelloSockets;
+use holder::{RESPONSE_MAX, SentPoll};
 use serde::de::DeserializeOwned;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError, Weak, mpsc};
+use std::sync::{Arc, Mutex, PoisonError, mpsc};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
-use vocabulary::{HOLDER_POLL, HolderRequest, HolderResponse, LoginResponse, NodeId, StorageLogin, Volume};
+use vocabulary::{HolderRequest, HolderResponse, LoginResponse, NodeId, StorageLogin, Volume};
 
-/// Response timeout. Lower: a busy leader never responds in time. Higher: a dead connection is noticed later.
-const RESPONSE_MAX: Duration = Duration::from_millis(HOLDER_POLL.0 + 2_000);
 /// Timeout for a login request, for which the leader queries the storage.
 const LOGIN_MAX: Duration = Duration::from_secs(10);
-/// Minimum time between the starts of two polls that return no change. It doubles with each consecutive error.
-const PAUSE_MIN: Duration = Duration::from_millis(50);
-/// Upper limit of the doubling pause, unless the leader has asked for longer ones. Higher: a member that has just started and become leader is reached later.
-const PAUSE_MAX: Duration = Duration::from_secs(1);
-/// After a pause, the member that answered last is polled this much earlier than the others. If it answers again, they are not polled.
-/// The leader's deadlines allow for one [`HOLDER_POLL`].
-const LEADER_HEAD_START: Duration = Duration::from_millis(HOLDER_POLL.0);
 const ROSTER_EVERY: Duration = Duration::from_secs(5);
 /// A missing leader is logged after this long. An election takes less.
 const NO_LEADER_AFTER: Duration = Duration::from_secs(5);
@@ -72,6 +67,9 @@ impl Client {
         let (node, key, addresses) = (config.node.clone(), config.key.clone(), MemberAddresses::of(config));
         let client = Arc::new(Client { node, key, exchange, members: Mutex::default() });
         let own = client.clone();
+        spawn("sender", move || own.keep_sending());
+
+        let own = client.clone();
         spawn("members", move || {
             let mut had_leader = true;
             loop {
@@ -99,28 +97,44 @@ impl Client {
         self.members().keys().map(SocketAddr::ip).collect()
     }
 
-    /// Replaces the set of polled members. The threads of a removed member end by themselves.
     fn set_members(&self, addresses: &BTreeSet<SocketAddr>) {
         let mut members = self.members.lock().unwrap_or_else(PoisonError::into_inner);
         members.retain(|address, _| addresses.contains(address));
         for address in addresses {
-            members.entry(*address).or_insert_with(|| {
-                let member = Arc::new(MemberClient::new(*address, &self.node, &self.key));
-                for (name, work) in [("poll", keep_polling as fn(&_, &_)), ("report", keep_reporting)] {
-                    let (member, exchange) = (Arc::downgrade(&member), self.exchange.clone());
-                    spawn(name, move || work(&member, &exchange));
-                }
-                member
-            });
+            members
+                .entry(*address)
+                .or_insert_with(|| Arc::new(MemberClient::new(*address, &self.node, &self.key)));
+        }
+        self.exchange.set_members(addresses);
+    }
+
+    fn keep_sending(&self) {
+        let mut sockets =
+            HelloSockets::new(NodeTag::of(self.node.as_str()), self.key.clone(), self.exchange.clone());
+        loop {
+            let outgoing = self.exchange.next_outgoing();
+            let members = self.members();
+
+            if let Some(hello) = outgoing.hello {
+                members.keys().for_each(|address| sockets.send(&hello, *address));
+            }
+            for sent in outgoing.polls {
+                let (member, exchange) = (members.get(&sent.to).cloned(), self.exchange.clone());
+                spawn("poll", move || exchange.finish(&sent, member.and_then(|it| it.poll(&sent))));
+            }
         }
     }
 
-    /// Returns each member's last error, if no member has responded recently.
+    /// Returns each member's last error, if the holder has been polling and no member has responded.
     fn errors_without_leader(&self) -> Option<String> {
-        let pause = self.exchange.pause();
+        let polling_for = Duration::from_millis(now().0.saturating_sub(self.exchange.quiet_until().0));
+        if polling_for < NO_LEADER_AFTER {
+            return None;
+        }
+
         let error = |(address, member): (SocketAddr, Arc<MemberClient>)| {
             let (responded, error) = member.contact.lock().unwrap_or_else(PoisonError::into_inner).clone();
-            let is_silent = responded.is_none_or(|at| at.elapsed() > NO_LEADER_AFTER + pause);
+            let is_silent = responded.is_none_or(|at| error.is_some() && at.elapsed() > NO_LEADER_AFTER);
             is_silent.then(|| format!("{address}: {}", error.as_deref().unwrap_or("no answer")))
         };
         Some(self.members().into_iter().map(error).collect::<Option<Vec<_>>>()?.join("; "))
@@ -164,47 +178,14 @@ impl MemberClient {
             .map_err(|error| error.to_string())
     }
 
-    /// Returns whether the response has a different log index than the request, or `None` if there is no response.
-    fn poll(&self, exchange: &HolderExchange, request: &PollRequest, known: Option<String>) -> Option<bool> {
-        let poll = HolderRequest::Poll { report: request.report.clone(), known };
-        let number = RequestNumber { boot: request.report.boot, sequence: request.report.sequence };
-        let response = self.send::<HolderResponse>(&poll, number, RESPONSE_MAX);
+    fn poll(&self, sent: &SentPoll<SocketAddr>) -> Option<HolderResponse> {
+        let number = RequestNumber { boot: sent.poll.report.boot, sequence: sent.poll.report.sequence };
+        let request = HolderRequest::Poll(sent.poll.clone());
+        let response = self.send(&request, number, Duration::from_millis(RESPONSE_MAX.0));
+
         let mut contact = self.contact.lock().unwrap_or_else(PoisonError::into_inner);
         let response = response.map_err(|error| contact.1 = Some(error)).ok()?;
         *contact = (Some(Instant::now()), None);
-        let has_changed = response.index != request.report.seen;
-        exchange.accept(request, response);
-        Some(has_changed)
-    }
-}
-
-/// Keeps one long poll open, except while the leader has asked for a pause.
-fn keep_polling(member: &Weak<MemberClient>, exchange: &HolderExchange) {
-    let (mut pause, mut has_answered) = (PAUSE_MIN, false);
-    loop {
-        if exchange.wait_out_pause(if has_answered { Duration::ZERO } else { LEADER_HEAD_START }) {
-            pause = PAUSE_MIN;
-        }
-        let Some(member) = member.upgrade() else { return };
-        let (request, start) = (exchange.request(None), Instant::now());
-        let has_changed = member.poll(exchange, &request, request.known.as_ref().map(|it| it.tag.clone()));
-        has_answered = has_changed.is_some();
-        let requested = exchange.pause();
-        pause = match has_changed {
-            Some(true) => Duration::ZERO,
-            Some(false) => PAUSE_MIN,
-            None => (pause * 2).clamp(PAUSE_MIN, PAUSE_MAX.max(requested)),
-        };
-        exchange.back_off(pause.saturating_sub(start.elapsed()), requested);
-    }
-}
-
-/// Sends each new status at once. If that fails, the next long poll carries it.
-fn keep_reporting(member: &Weak<MemberClient>, exchange: &HolderExchange) {
-    let mut request = exchange.request(None);
-    loop {
-        request = exchange.request(Some(&request.report.status));
-        let Some(member) = member.upgrade() else { return };
-        member.poll(exchange, &request, None);
+        Some(response)
     }
 }

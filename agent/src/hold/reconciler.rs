@@ -159,7 +159,7 @@ impl HoldReconciler {
 
         // The record and the status name what an action may acquire before it starts.
         let saved = self.run_dir.save(self.holder.record()).inspect_err(|error| self.node.log_once(error));
-        let is_in_force = self.node.exchange.publish_under(order, status);
+        let is_in_force = self.node.exchange.publish_under(order, status, self.holder.record());
         for (task, action) in actions {
             let result = match &saved {
                 _ if !is_in_force => Ok(Outcome::NotStarted),

@@ -5,6 +5,7 @@
 //! a replay can make a node look alive or shut down to that member. A verdict still needs a majority of the members.
 
 pub mod heartbeat;
+pub mod hello;
 pub(crate) mod http;
 pub mod inventory;
 pub mod key;

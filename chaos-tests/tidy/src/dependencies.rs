@@ -60,6 +60,8 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "demo",
         &[
+            "holder",
+            "emulated-node",
             "policies",
             "transport",
             "fencing",

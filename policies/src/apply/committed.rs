@@ -1,7 +1,7 @@
 //! The state that a member has committed, as the store and the engine keep it.
 
 use crate::event::Applied;
-use crate::model::{Proposal, Rejected};
+use crate::model::{Command, Proposal, Rejected, Step};
 use crate::state::ClusterState;
 use std::collections::BTreeSet;
 use std::ops::Deref;
@@ -17,6 +17,22 @@ use vocabulary::{LogIndex, NodeId};
 #[derive(Clone, Debug, Default)]
 pub struct CommittedState(ClusterState);
 
+/// Whose orders a log entry may have changed.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct StateChange {
+    /// The nodes whose record, instance or plan it wrote, and the spares that test those instances.
+    pub nodes: BTreeSet<NodeId>,
+    /// It may also have changed what all orders rest on, such as a policy or a provider.
+    pub is_general: bool,
+}
+
+impl StateChange {
+    /// For a reader that has missed some changes.
+    pub fn everything() -> StateChange {
+        StateChange { nodes: BTreeSet::new(), is_general: true }
+    }
+}
+
 impl CommittedState {
     /// Starts from a snapshot.
     pub fn new(mut state: ClusterState) -> CommittedState {
@@ -30,6 +46,23 @@ impl CommittedState {
     /// [`Rejected`] if the command does not fit the state.
     pub fn apply(&mut self, index: LogIndex, proposal: &Proposal) -> Result<Applied, Rejected> {
         self.0.apply(index, proposal)
+    }
+
+    /// Like `apply`, and says what has changed.
+    pub fn apply_with_change(
+        &mut self,
+        index: LogIndex,
+        proposal: &Proposal,
+    ) -> (Result<Applied, Rejected>, StateChange) {
+        let (result, mut nodes) = self.apply_and_list_nodes(index, proposal);
+
+        let instances = nodes.iter().filter_map(|node| self.instances.on(node));
+        let testers = Vec::from_iter(instances.flat_map(|it| it.dependencies.testers()).cloned());
+        nodes.extend(testers);
+
+        let is_about_nodes =
+            matches!(&proposal.command, Command::Lead { step, .. } if !matches!(step, Step::Raise { .. }));
+        (result, StateChange { nodes, is_general: !is_about_nodes })
     }
 
     /// Saves memory: records that are equal in both states are kept once.

@@ -5,6 +5,8 @@ use crate::detect::reachability::{Targets, is_needed_now};
 use vocabulary::{Abstention, HOLDER_POLL, Observation, Reachability};
 
 const ASSESS_EVERY: Millis = Millis(250);
+/// Some holder polls every member within this time, even if all of them rest.
+const POLL_GAP_MAX: Millis = Millis(REST_MIN.0 + 1_000);
 /// How long a leader keeps the leadership after the other members' reports have expired. After a stall of all members, new reports take two
 /// rounds to arrive.
 const NO_REPORTS_MAX: Millis = Millis(2 * REPORT_EVERY.0);
@@ -52,13 +54,6 @@ pub(super) struct Capability {
     elected: Option<Mono>,
     /// The times at which this member lost the leadership while unable to lead.
     handovers: Vec<Mono>,
-}
-
-/// Holders that pause poll a follower only if the leader does not answer. Those of running spares always poll it.
-fn only_leader_is_polled(state: &ClusterState) -> bool {
-    let polls =
-        |it: &NodeRecord| it.verdict == Verdict::Healthy && it.holder.is_some() && !it.has_silent_holder();
-    state.holder_pause_max() > Millis(0) && !state.nodes.spares().any(polls)
 }
 
 impl Engine {
@@ -115,12 +110,11 @@ impl Engine {
         );
         // Holder processes poll the members at different moments. After the polls stop, record no result for one interval, so that a stopped
         // holder does not appear to reach some members but not others.
-        match self.capability.holder_polled.map(|at| now.since(at).0 / HOLDER_POLL.0) {
-            Some(0 | 1) => targets.record(ReachTarget::Holders, Contact::Answered, now),
-            Some(2) => targets.forget(&ReachTarget::Holders),
-            _ if self.leader != Some(self.me) && only_leader_is_polled(&self.state) => {
-                targets.forget(&ReachTarget::Holders);
+        match self.capability.holder_polled {
+            Some(at) if now < at + POLL_GAP_MAX => {
+                targets.record(ReachTarget::Holders, Contact::Answered, now)
             }
+            Some(at) if now < at + POLL_GAP_MAX + HOLDER_POLL => targets.forget(&ReachTarget::Holders),
             Some(_) | None => targets.record(ReachTarget::Holders, Contact::Failed, now),
         }
         let others =

@@ -2,7 +2,6 @@
 
 use crate::detect::watch::WatchChange;
 use crate::model::Proposal;
-use crate::model::proposals::topics;
 use crate::state::ClusterState;
 use vocabulary::*;
 
@@ -80,6 +79,11 @@ pub enum Input {
         check: Check,
         finding: Finding,
     },
+    /// The result of [`Output::CheckBatch`]: each check with its finding, unless the provider has left it out.
+    BatchChecked {
+        provider: ProviderId,
+        results: Vec<(Check, Option<Finding>)>,
+    },
     /// An operator has requested a check of a node's fence devices.
     FenceCheckOrdered {
         node: NodeId,
@@ -99,6 +103,8 @@ pub enum Input {
         node: NodeId,
         report: Box<HolderReport>,
     },
+    /// Resting holder processes have sent hellos.
+    HoldersHeard(Vec<HeardHolder>),
     /// The result of [`Output::ProbeHttp`]. Not sent if this member could not run the probe.
     HttpProbed {
         node: NodeId,
@@ -119,11 +125,10 @@ pub enum Input {
     },
 }
 
-impl Input {
-    /// Whether the input advances a failover or an operator's order, and so triggers a decision pass at once. Such inputs are rare: the
-    /// fencing limits (`brakes`) and the number of operators' orders bound their rate.
-    pub(super) fn is_urgent(&self) -> bool {
-        matches!(self, Input::Applied { proposal, .. } if topics(&proposal.command).next().is_none())
-            || matches!(self, Input::Ended { .. } | Input::Installed(_) | Input::Leader { .. })
-    }
+/// A node whose bound holder process has sent an authentic hello.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct HeardHolder {
+    pub node: NodeId,
+    /// The hello stands for the report that the log has. If not, it only shows that the holder runs.
+    pub repeats_log: bool,
 }

@@ -1,12 +1,14 @@
 //! What the leader learns about services, and commits when it changes: the reports of the nodes' holder processes, a holder's silence, and
 //! the `probe.http` results of nodes that have an agent.
 
-use super::holder_boots::{HolderBoots, Listening};
+mod boots;
+
 use super::report::pace::ReportPace;
 use super::*;
 use crate::model::command::status_at_level_3;
 use crate::state::HolderIdentity;
 use crate::util::schedule::spread;
+use boots::{HolderBoots, Listening};
 use vocabulary::HOLDER_POLL;
 
 /// A holder process counts as silent after five poll intervals. Lower: an upgrade of the agent raises an alert. Higher: a spare that cannot
@@ -38,7 +40,7 @@ pub(super) struct ServiceTracker {
 
 #[derive(Clone, Debug)]
 struct PendingReport {
-    report: HolderReport,
+    report: Box<HolderReport>,
     /// The entry that had bound the node's holder process when the report was admitted.
     bound_at: Option<LogIndex>,
     /// The report shows a placement that the state does not know.
@@ -100,7 +102,7 @@ impl ServiceTracker {
 impl Engine {
     /// Records a holder process's report. Ignores a report that may be a replay or out of date, or that comes from a boot that gets no
     /// orders.
-    pub(super) fn holder_reported(&mut self, node: NodeId, mut report: HolderReport, now: Mono) {
+    pub(super) fn holder_reported(&mut self, node: NodeId, mut report: Box<HolderReport>, now: Mono) {
         let Some(record) = self.state.nodes.get(&node) else { return };
         let is_current = self.leads.is_some_and(|leader| report.seen.0 >= leader.0);
         let is_newer =
@@ -119,13 +121,11 @@ impl Engine {
         let is_ahead = self.state.is_behind(&report.status);
         let lease = &self.leader_state.lease;
         let (heard, now) = (lease.is_running(now).then_some(now), lease.read(now));
-        let silent_at = silent_at(&self.state, &node, now);
         if self.state.level.has(LevelRule::BoundHolders) {
             let reading = self.leader_state.powers.get(&node);
             let listening = Listening {
                 now,
                 since: lease.read(self.leader_state.took_over),
-                silent_after: silent_at.since(now),
                 power: reading.and_then(|it| Some((it.power?, lease.read(it.requested)))),
             };
             if !self.services.boots.admit(&self.state, record, &report, listening) {
@@ -133,36 +133,39 @@ impl Engine {
             }
             self.state.confine_report(record, &mut report.status);
             report.status.signed = None;
-            self.leader_state.holders.record(&node, &report.status, heard, self.state.holder_pause_max());
+            self.leader_state.holders.record(&node, &report.status, heard);
         } else {
             report.status = status_at_level_3(&report.status);
         }
 
         self.services.newest.insert(node.clone(), (report.boot, report.sequence, report.seen));
         self.services.silent.remove(&node);
-        self.services.silent_at.set(&node, Some(silent_at));
+        self.services.silent_at.set(&node, Some(now + HOLDER_SILENT_AFTER));
         let bound_at = record.binding().map(|binding| binding.since);
         let due_at = self.services.due_at(record, &report, now);
         self.services.reports.insert(node, PendingReport { report, bound_at, is_ahead, due_at });
     }
 
+    /// Records hellos. There are thousands a second, so a silence timer looks at them only when it runs out.
+    pub(super) fn holders_heard(&mut self, holders: Vec<HeardHolder>, now: Mono) {
+        if self.leads.is_none() {
+            return;
+        }
+
+        let lease = &self.leader_state.lease;
+        let (heard, lease_time) = (lease.is_running(now).then_some(now), lease.read(now));
+        for HeardHolder { node, repeats_log } in holders {
+            if repeats_log {
+                self.leader_state.holders.record_hello(&self.state, &node, heard);
+            }
+            self.services.boots.note_hello(node, lease_time);
+        }
+    }
+
     /// Restarts the silence timer of the node's holder process, so that a node that has just started gets the full timeout.
-    pub(super) fn await_holder(&mut self, node: &NodeId, change: &WatchChange, now: Mono) {
+    pub(super) fn await_holder(&mut self, node: &NodeId, now: Mono) {
         if self.services.silent_at.contains(node) {
-            let now = self.leader_state.lease.read(now);
-            // A holder that starts with its node has not been told to pause.
-            let known = self.services.newest.get(node).map(|(boot, ..)| boot);
-            let has_rebooted =
-                matches!(change, WatchChange::Alive { boot, .. } if known.is_some_and(|it| it != boot));
-            // A boot on an unknown machine is bound only after the full timeout.
-            let binding = self.state.nodes.get(node).and_then(NodeRecord::binding);
-            let is_bound_soon = binding.is_none_or(|it| !it.identity.machine.is_unknown());
-            let at = if has_rebooted && is_bound_soon {
-                now + HOLDER_SILENT_AFTER
-            } else {
-                silent_at(&self.state, node, now)
-            };
-            self.services.silent_at.set(node, Some(at));
+            self.services.silent_at.set(node, Some(self.leader_state.lease.read(now) + HOLDER_SILENT_AFTER));
         }
     }
 
@@ -205,9 +208,7 @@ impl Engine {
         }
         self.services.boots.sync(record, under_lease);
         if record.holder.is_some() && !record.has_silent_holder() && !self.services.silent_at.contains(node) {
-            self.services
-                .silent_at
-                .set(node, Some(silent_at(&self.state, node, self.leader_state.lease.read(now))));
+            self.services.silent_at.set(node, Some(under_lease + HOLDER_SILENT_AFTER));
         }
         if service_url(record).is_some() && !self.services.probe_at.contains(node) {
             self.services.probe_at.set(node, Some(now + spread(node.as_str(), HTTP_EVERY)));
@@ -232,10 +233,16 @@ impl Engine {
         }
         let lease_time = self.leader_state.lease.read(now);
         for node in services.silent_at.take_due(lease_time) {
+            let after_hello = services.boots.last_hello(&node).map(|at| at + HOLDER_SILENT_AFTER);
+            if after_hello > Some(lease_time) {
+                services.silent_at.set(&node, after_hello);
+                continue;
+            }
+
             // Report a silent holder process only if its node is seen alive.
             match (state.nodes.contains_key(&node), self.leader_state.is_seen(&node, now)) {
                 (true, true) => drop(services.silent.insert(node)),
-                (true, false) => services.silent_at.set(&node, Some(silent_at(state, &node, lease_time))),
+                (true, false) => services.silent_at.set(&node, Some(lease_time + HOLDER_SILENT_AFTER)),
                 (false, _) => {}
             }
         }
@@ -289,14 +296,6 @@ impl Engine {
     }
 }
 
-/// When a holder that is heard now counts as silent, on the lease clock. That of an active node may lose one poll between two pauses.
-fn silent_at(state: &ClusterState, node: &NodeId, now: Mono) -> Mono {
-    let is_active = state.nodes.get(node).is_some_and(|it| matches!(it.state, NodeState::Active { .. }));
-    // After a restore, a node that is recorded as a spare may be active.
-    let may_pause = is_active || state.unverified().is_some();
-    now + HOLDER_SILENT_AFTER + Millis(if may_pause { 2 * state.holder_pause_max().0 } else { 0 })
-}
-
 /// The URL at which the node's service is probed. A node without an agent has none, because `probe.http` serves as its heartbeat.
 fn service_url(record: &NodeRecord) -> Option<&HttpUrl> {
     let is_watched = record.node.agent_key.is_some() && matches!(record.state, NodeState::Active { .. });
@@ -329,7 +328,7 @@ mod tests {
         let mut tracker = ServiceTracker::default();
         let mut waits = |report: HolderReport| {
             let due_at = tracker.due_at(&state.nodes[&node], &report, now);
-            let pending = PendingReport { report, bound_at: None, is_ahead: false, due_at };
+            let pending = PendingReport { report: report.into(), bound_at: None, is_ahead: false, due_at };
             tracker.reports.insert(node.clone(), pending);
             due_at > now
         };

@@ -36,10 +36,6 @@ impl PlanContext<'_> {
         }
         let trouble = |check: &Check| self.leader_state.checks.trouble(check, self.now);
         let needs_fence = !is_clean || !self.state.can_release(record);
-        // Without the holder's report of the instance, the move would shut the node down.
-        if is_clean && needs_fence && self.reports_after_pause(from) {
-            return Err(Waiting::ServiceStarting { node: node.clone(), reached: None, trouble: None });
-        }
         let checks_max = CHECKS_MAX.max(Millis(self.state.nodes.len() as u64 * CHECKS_PER_NODE_MAX.0));
         let levels = needs_fence.then(|| self.fence_levels(from));
         match (failing_step(self.state, record, from, levels.as_deref(), &trouble), &from.withheld) {
@@ -81,19 +77,6 @@ impl PlanContext<'_> {
         let other_user = || from.other_user().map(str::to_owned);
         let why = from.holder_fault().or_else(|| from.failed_stop_with_remedy()).or_else(other_user);
         why.map_or(Ok(()), |why| Err(Waiting::WouldPowerOff { node: from.node.name.clone(), why }))
-    }
-
-    /// Whether the node's holder process pauses, and will report the node's instance once it has heard its order. A holder that cannot give
-    /// up an earlier instance never does.
-    fn reports_after_pause(&self, from: &NodeRecord) -> bool {
-        let node = &from.node.name;
-        let is_stuck =
-            from.holding().is_some_and(|it| matches!(it.state, ServiceState::Stopping { trouble: Some(_) }));
-        self.state.holder_pause(node).is_some()
-            && !is_stuck
-            && from.holder.as_ref().is_some_and(|it| {
-                !it.is_silent && matches!(self.state.holder_order(node, &it.status), HolderOrder::Hold(_))
-            })
     }
 
     /// Plans while the state is unverified: only operators' own device commands run.

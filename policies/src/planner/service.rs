@@ -46,6 +46,13 @@ impl StopProgress {
     }
 }
 
+/// A holder that first finishes a file system check begins its stop this much later, and must still get the whole time.
+fn stop_delay(stop: &Intent, from: &NodeRecord) -> Millis {
+    let is_stopping = from.holding().is_some_and(|it| matches!(it.state, ServiceState::Stopping { .. }));
+    let began_after = from.holder.as_ref().map_or(Millis(0), |it| it.since.since(stop.at));
+    if is_stopping && began_after > HOLDER_POLL { began_after } else { Millis(0) }
+}
+
 impl PlanContext<'_> {
     /// The first step of a planned move, until it has ended.
     pub(super) fn pending_stop(&self, plan: &Plan) -> Option<Action> {
@@ -134,7 +141,7 @@ impl PlanContext<'_> {
 
     fn stop_progress(&self, plan: &Plan, policy: &Policy, stop: &Intent, from: &NodeRecord) -> StopProgress {
         let waited = self.since_orders(self.leader_state.age_under_lease(stop.token, self.now));
-        let delay = self.stop_delay(stop, from);
+        let delay = stop_delay(stop, from);
         let max = Millis((SHUT_DOWN.limit)(plan, policy).0.saturating_add(delay.0));
 
         let fault = self.fault_that_blocks_stop(plan, policy, from, Millis(waited.0.saturating_sub(delay.0)));
@@ -176,22 +183,6 @@ impl PlanContext<'_> {
             shared.into_node_fault(&from.node.name)?;
         }
         Ok(())
-    }
-
-    /// A holder that pauses, or first finishes a file system check, begins its stop this much later and must still get the whole time.
-    fn stop_delay(&self, stop: &Intent, from: &NodeRecord) -> Millis {
-        let is_stopping = from.holding().is_some_and(|it| matches!(it.state, ServiceState::Stopping { .. }));
-        let pause_max = self.state.holder_pause_max();
-        if !is_stopping {
-            return pause_max;
-        }
-
-        let heard_after = from.holder.as_ref().map(|it| it.since.since(stop.at));
-        match heard_after {
-            Some(after) if after > HOLDER_POLL => after,
-            Some(after) => after.min(pause_max),
-            None => pause_max,
-        }
     }
 
     /// Has the spare's holder process take the old node's reservations, and reports what keeps it from that.

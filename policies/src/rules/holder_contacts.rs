@@ -3,10 +3,11 @@
 //! The log says that a holder is silent only after some seconds, and says nothing while there is no leader. So before a fault moves a
 //! service or cuts a node's power, the holders concerned must have just repeated to this leader what the log says.
 
+use crate::state::{ClusterState, NodeRecord};
 use std::collections::BTreeMap;
-use vocabulary::{HOLDER_POLL, HolderStatus, Millis, Mono, NodeId};
+use vocabulary::{HOLDER_POLL, HolderStatus, Holding, Millis, Mono, NodeId};
 
-/// A holder that does not pause reports within this time. Lower: a decision waits for the next poll. Higher: a node that has just
+/// A holder polls or sends a hello within this time. Lower: a decision waits for the next poll. Higher: a node that has just
 /// recovered is fenced.
 const REPORT_GAP_MAX: Millis = Millis(HOLDER_POLL.0 + 1_000);
 
@@ -24,24 +25,32 @@ struct HolderContact {
     has_missed_onset: bool,
 }
 
-impl HolderContacts {
-    /// Notes a report. `heard` is `None` if the report may have waited while this member had no lease. `pause_max` is the longest pause that
-    /// the holder may have taken.
-    pub(crate) fn record(
-        &mut self,
-        node: &NodeId,
-        status: &HolderStatus,
-        heard: Option<Mono>,
-        pause_max: Millis,
-    ) {
-        let contact = self.0.entry(node.clone()).or_default();
-        let gap = heard.zip(contact.heard).map(|(now, before)| now.since(before));
-        let follows_gap = gap.is_none_or(|gap| gap.0 > REPORT_GAP_MAX.0 + pause_max.0);
-        let has_confirmed_fault = status.holding.iter().flat_map(|it| &it.faults).any(|it| it.is_confirmed);
+impl HolderContact {
+    fn hear(&mut self, heard: Option<Mono>, has_confirmed_fault: impl FnOnce() -> bool) {
+        let gap = heard.zip(self.heard).map(|(now, before)| now.since(before));
+        let follows_gap = gap.is_none_or(|gap| gap > REPORT_GAP_MAX);
 
-        contact.has_missed_onset = has_confirmed_fault && (follows_gap || contact.has_missed_onset);
-        contact.heard = heard;
+        self.has_missed_onset = (follows_gap || self.has_missed_onset) && has_confirmed_fault();
+        self.heard = heard;
+    }
+}
+
+fn has_confirmed_fault(holding: Option<&Holding>) -> bool {
+    holding.is_some_and(|it| it.faults.iter().any(|fault| fault.is_confirmed))
+}
+
+impl HolderContacts {
+    /// Notes a report. `heard` is `None` if the report may have waited while this member had no lease.
+    pub(crate) fn record(&mut self, node: &NodeId, status: &HolderStatus, heard: Option<Mono>) {
+        let contact = self.0.entry(node.clone()).or_default();
+        contact.hear(heard, || has_confirmed_fault(status.holding.as_ref()));
         contact.is_ahead = true;
+    }
+
+    /// Likewise for a hello that repeats what the log says.
+    pub(crate) fn record_hello(&mut self, state: &ClusterState, node: &NodeId, heard: Option<Mono>) {
+        let contact = self.0.entry(node.clone()).or_default();
+        contact.hear(heard, || has_confirmed_fault(state.nodes.get(node).and_then(NodeRecord::holding)));
     }
 
     pub(crate) fn note_committed(&mut self, node: &NodeId) {

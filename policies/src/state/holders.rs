@@ -7,8 +7,8 @@
 pub(crate) mod binding;
 pub(crate) mod claims;
 pub(crate) mod leftovers;
-pub(crate) mod pause;
 pub(crate) mod report;
+mod rest;
 mod spare_tasks;
 pub(crate) mod strays;
 mod trust;

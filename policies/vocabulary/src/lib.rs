@@ -38,6 +38,7 @@ pub use message::check::*;
 pub use message::dependency::*;
 pub use message::disk::*;
 pub use message::fence_check::*;
+pub use message::hello::*;
 pub use message::holder::*;
 pub use message::initiators::Initiators;
 pub use message::replica::*;

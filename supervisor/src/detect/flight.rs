@@ -154,6 +154,7 @@ impl Recorder {
             | Input::CannotCommit
             | Input::Contact { .. }
             | Input::HolderPolled
+            | Input::HoldersHeard(_)
             | Input::SecondSender { .. }
             | Input::Supported(_)
             | Input::Report(_)
@@ -161,6 +162,7 @@ impl Recorder {
             | Input::Holder { .. }
             | Input::HttpProbed { .. }
             | Input::ProviderChecked { .. }
+            | Input::BatchChecked { .. }
             | Input::OutletsRead { .. }
             | Input::FenceCheckOrdered { .. }
             | Input::FenceChecked { .. }

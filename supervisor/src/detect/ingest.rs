@@ -4,6 +4,7 @@
 //! 1 µs of CPU time each, and only changes are passed on. The ingest makes no verdicts and has no per-node tasks. It replies only to a valid
 //! heartbeat that requests a reply (`reply.rs`), and occasionally sends the member list (`roster.rs`) or a watermark
 //! (`detect/ingest/watermarks.rs`). An invalid datagram only increments a counter, except that the first few may get a watermark query.
+//! The hellos of resting holders, and their replies, use the same socket (`hellos.rs`).
 //!
 //! Replay protection: a heartbeat counts only if its sequence number is above the newest one from the same boot. All network paths share one
 //! sequence, so the copy on a second path has the *same* number (an expected duplicate, which only shows that this path works). Anything
@@ -11,6 +12,7 @@
 //! knows no sequence numbers, so recorded datagrams can fake a live node, or the clean shutdown of a node that the member has not seen yet.
 //! However, a verdict needs a majority of the members.
 
+mod hellos;
 pub(crate) mod join;
 mod reply;
 mod roster;
@@ -25,6 +27,7 @@ use ha_agent::protocol::heartbeat::{BEAT_BYTES, NodeTag, WireError, peek_tag, ve
 use ha_agent::protocol::inventory::{self, BadInventory};
 use ha_agent::protocol::key::Key;
 use ha_agent::protocol::watermark::MemberWatermark;
+pub use hellos::{AddressedReply, ReceivedHello};
 use policies::detect::watch::{ReceivedHeartbeat, Watch, WatchChange, WatchLimits, WatchSlot};
 use policies::{Capabilities, MemberId, Millis, Mono, NodeId};
 use raft_store::FlightWriter;
@@ -70,6 +73,7 @@ pub enum Command {
     Roster(ha_agent::protocol::roster::Roster),
     /// Send this watermark to agents from now on.
     Watermark(MemberWatermark),
+    ReplyToHellos(Vec<AddressedReply>),
     /// Return each node's last heartbeat; `None` for a node that was never seen.
     Snapshot(oneshot::Sender<BTreeMap<NodeId, Option<ReceivedHeartbeat>>>),
 }
@@ -106,13 +110,15 @@ pub struct Counters {
     pub inventories: AtomicU64,
     /// Watermarks of this member that agents echoed.
     pub watermarks: AtomicU64,
+    /// Authentic hellos of resting holders.
+    pub hellos: AtomicU64,
     /// Counts of replies, which are separate from the counts above.
     pub replies: ReplyCounters,
 }
 
 impl Counters {
     /// Returns each counter's name and value.
-    pub fn totals(&self) -> [(&'static str, u64); 9] {
+    pub fn totals(&self) -> [(&'static str, u64); 10] {
         [
             ("accepted", &self.accepted),
             ("duplicate", &self.duplicate),
@@ -123,6 +129,7 @@ impl Counters {
             ("malformed", &self.malformed),
             ("inventory", &self.inventories),
             ("mark", &self.watermarks),
+            ("hello", &self.hellos),
         ]
         .map(|(name, counter)| (name, counter.load(Relaxed)))
     }
@@ -227,6 +234,8 @@ impl Ingest {
                 }
                 ready = self.socket.read_when_ready(&mut self.table), if has_room => ready.map_err(read)?,
             }
+            self.table.pass_hellos_on();
+            self.socket.send_hello_replies(&mut self.table);
             if let Some(batch) = self.table.take_batch() {
                 waiting.push_back(batch);
             }
@@ -271,6 +280,7 @@ pub struct IngestTable {
     old_tags: BTreeMap<NodeId, NodeTag>,
     counters: Arc<Counters>,
     replies: Replier,
+    hellos: hellos::HelloQueues,
     rosters: roster::Rosters,
     watermarks: Option<watermarks::WatermarkExchange>,
     /// The key of join codes, and the queue for join requests.
@@ -295,6 +305,7 @@ impl IngestTable {
             old_tags: BTreeMap::new(),
             counters,
             replies: Replier::default(),
+            hellos: hellos::HelloQueues::default(),
             rosters: roster::Rosters::default(),
             watermarks: None,
             joins: None,
@@ -324,6 +335,7 @@ impl IngestTable {
             Command::Watermark(watermark) => {
                 self.watermarks.iter_mut().for_each(|marks| marks.set(watermark));
             }
+            Command::ReplyToHellos(replies) => self.sign_hello_replies(replies),
             Command::Snapshot(reply) => {
                 let peers = (0..).map(WatchSlot).zip(&self.peers);
                 let seen = peers
@@ -333,6 +345,10 @@ impl IngestTable {
                 reply.send(seen).ok();
             }
         }
+    }
+
+    fn enrolled(&self, tag: NodeTag) -> Option<&EnrolledNode> {
+        self.peers.get(self.slots.get(&tag)?.0 as usize)?.as_ref()
     }
 
     fn tag_of(&self, node: &NodeId) -> NodeTag {
@@ -345,7 +361,7 @@ impl IngestTable {
             self.forget(&node);
         }
         // A renamed node may be enrolled before its old name is forgotten.
-        let holder = self.slots.get(&tag).and_then(|slot| self.peers.get(slot.0 as usize)?.as_ref());
+        let holder = self.enrolled(tag);
         if let Some(old) =
             holder.filter(|it| it.agent_name == agent_name && it.node != node).map(|it| it.node.clone())
         {

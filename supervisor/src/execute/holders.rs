@@ -1,29 +1,34 @@
-//! Handles the long poll of a node's holder process.
+//! A member's side of its exchange with the holder processes: it answers their polls, and wakes those that rest.
 //!
-//! Only a leader with a lease replies, so an order sent to a holder reflects every committed change. A holder polls all members at once;
-//! followers keep its request open, so that the next leader can reply as soon as it has taken over.
+//! Only a leader with a lease answers, so an order sent to a holder reflects every committed change. A holder polls all members at once;
+//! followers keep its request open, so that the next leader can answer as soon as it has taken over.
+
+mod order;
+mod resting;
 
 use super::assignments::AssignmentKey;
+use super::open_polls::OpenPolls;
 use crate::base::clock;
+use crate::detect::ingest::{self, ReceivedHello};
+use order::{rest_digest, tagged_order};
+use parking_lot::Mutex;
 use policies::{
-    ClusterState, HOLDER_POLL, HolderOrder, HolderReport, HolderResponse, Input, LeaderEpoch, Millis, NodeId,
-    ServiceState,
+    ClusterState, HOLDER_POLL, HolderOrder, HolderPoll, HolderReport, HolderResponse, HolderStatus, Input,
+    LeaderEpoch, Millis, NodeId, RestOffer, StateChange,
 };
 use raft_store::Store;
+use resting::{RestingHolders, SCAN_EVERY};
 use std::time::Duration;
-use tokio::sync::{broadcast, mpsc};
-use tokio::time::{Instant, timeout_at};
+use tokio::sync::broadcast::error::RecvError;
+use tokio::sync::{Semaphore, broadcast, mpsc};
+use tokio::time::{Instant, sleep, timeout_at};
 
 /// How often a member without a lease checks for one; a lease can begin without a new log entry.
 const LEASE_POLL: Duration = Duration::from_millis(200);
-/// A spare's order lists the services that it may get. A longer list than this is built only at the end of a poll, not after each event.
+/// A spare's order lists the services that it may get. A longer list than this is built only at the end of a poll, not after each change.
 const PROMPT_LIST_MAX: usize = 20;
-/// A holder that has work to do takes this fraction of its pause: 6 s at most, and it acts for 10 s on a confirmed order.
-const BUSY_PAUSE_PARTS: u64 = 5;
-/// The pause before a holder repeats its report to a new leader. Without one, it would repeat it to every member.
-const REPEAT_PAUSE: Millis = Millis(1);
-/// The pause after a holder has reported that its service failed: long enough to commit the order to stop it.
-const FAILED_PAUSE: Millis = Millis(200);
+/// Maximum number of hellos judged in one reading of the state. Higher: a log entry waits longer to be applied.
+const HELLOS_AT_ONCE_MAX: usize = 256;
 
 /// Returns the leadership epoch if this member holds the lease now.
 pub(crate) fn leadership(store: &Store) -> Option<LeaderEpoch> {
@@ -31,196 +36,183 @@ pub(crate) fn leadership(store: &Store) -> Option<LeaderEpoch> {
     store.lease_end_of(leader).filter(|end| clock::mono() < *end).map(|_| leader)
 }
 
-/// Forwards the holder process's report to the engine, and waits until its order has a tag other than `known`. `events` signals state
-/// changes. Returns `None` if this member does not lead. A holder that may pause is answered at once.
-pub async fn poll(
-    store: &Store,
-    reports: &mpsc::Sender<Input>,
-    mut events: broadcast::Receiver<impl Clone>,
-    (node, key): (&NodeId, &AssignmentKey),
-    mut report: HolderReport,
-    known: Option<String>,
-) -> Option<HolderResponse> {
-    report.status.signed.take_if(|it| !key.has_signed(it));
-    let report = &report;
+pub struct Holders {
+    store: Store,
+    to_engine: mpsc::Sender<Input>,
+    open_polls: OpenPolls,
+    /// One permit for each poll that may be kept open. Those that a failover may need are kept open without one.
+    places: Semaphore,
+    /// Locked inside a reading of the state, never around one.
+    resting: Mutex<RestingHolders>,
+}
 
-    let until = Instant::now() + Duration::from_millis(HOLDER_POLL.0);
-    let mut is_forwarded = None;
-    loop {
-        let pause = store.read(|state| state.holder_pause(node));
-        let is_over = pause.is_some() || Instant::now() >= until;
-        let Some(leader) = leadership(store) else {
-            if is_over || known.is_none() {
-                // The engine needs to hear of only one of the many polls, so this input may be dropped if the queue is full.
-                reports.try_send(Input::HolderPolled).ok();
-                return None;
+impl Holders {
+    pub fn new(store: Store, to_engine: mpsc::Sender<Input>, open_polls_max: usize) -> Holders {
+        let places = Semaphore::new(open_polls_max);
+        Holders { store, to_engine, open_polls: OpenPolls::default(), places, resting: Mutex::default() }
+    }
+
+    /// Follows the log and the hellos, until the ingest or the store ends.
+    pub async fn run(&self, hellos: mpsc::Receiver<ReceivedHello>, ingest: mpsc::Sender<ingest::Command>) {
+        tokio::select! {
+            () = self.open_polls.follow(self.store.changes()) => {}
+            () = self.serve_resting(hellos, ingest) => {}
+        }
+    }
+
+    /// Forwards the holder's report to the engine, and waits until the holder has a new order or may rest. Returns `None` if this member
+    /// does not lead.
+    pub async fn poll(
+        &self,
+        node: &NodeId,
+        key: &AssignmentKey,
+        mut poll: HolderPoll,
+    ) -> Option<HolderResponse> {
+        poll.report.status.signed.take_if(|it| !key.has_signed(it));
+        self.resting.lock().note_poll(node, &poll.report);
+
+        let place = self.places.try_acquire();
+        let is_crowded_out = place.is_err() && !self.store.read(|state| state.may_need_holder_soon(node));
+        let may_wait = poll.known.is_some() && !is_crowded_out;
+        let until = Instant::now() + Duration::from_millis(if may_wait { HOLDER_POLL.0 } else { 0 });
+
+        let mut changes = self.open_polls.subscribe(Some(node));
+        let mut is_forwarded = false;
+        loop {
+            let is_over = Instant::now() >= until;
+            let Some(leader) = leadership(&self.store) else {
+                if is_over {
+                    // The engine needs to hear of only one of the many polls, so this input may be dropped if the queue is full.
+                    self.to_engine.try_send(Input::HolderPolled).ok();
+                    return None;
+                }
+                next_change(&mut changes, until.min(Instant::now() + LEASE_POLL)).await;
+                continue;
+            };
+            if !std::mem::replace(&mut is_forwarded, true) {
+                self.forward(node, &poll.report);
             }
-            next_change(&mut events, until.min(Instant::now() + LEASE_POLL)).await;
-            continue;
-        };
-        // Do not wait for room in the queue: the state must be read right after the lease check. The next poll repeats a dropped report.
-        let is_forwarded = *is_forwarded.get_or_insert_with(|| {
-            let sent =
-                reports.try_send(Input::Holder { node: node.clone(), report: Box::new(report.clone()) });
-            sent.inspect_err(|error| tracing::warn!(%node, %error, "a holder's report is dropped")).is_ok()
-        });
-        let must_repeat = report.seen.0 < leader.0;
-        let may_wait = !is_over && !must_repeat && report.status.prepared.len() > PROMPT_LIST_MAX;
-        let (index, mut order, tag, (watch, replicas)) = store.read(|state| {
-            let skips_list = may_wait || state.applied == report.seen;
-            let (order, tag) = tagged_order(state, node, report, known.as_deref().filter(|_| skips_list));
-            let gets_watch = known.as_ref() != Some(&tag) && state.check_holder_bound(node, report).is_ok();
-            let watches = if gets_watch {
-                (state.holder_watch(node), state.replica_watches(node))
-            } else {
-                (None, vec![])
-            };
-            (state.applied, order, tag, watches)
-        });
-        let is_new = known.as_ref() != Some(&tag);
-        if is_new || is_over || must_repeat {
-            let has_failed = report
-                .status
-                .holding
-                .as_ref()
-                .is_some_and(|it| matches!(it.state, ServiceState::Failed { .. }));
-            let pause = match pause {
-                Some(_) if must_repeat => REPEAT_PAUSE,
-                Some(_) if is_new && has_failed => FAILED_PAUSE,
-                Some(pause) if !is_new && is_forwarded && is_settled(&order, report) => pause,
-                Some(pause) => Millis(pause.0 / BUSY_PAUSE_PARTS),
-                None => Millis(0),
-            };
-            if let HolderOrder::Hold(assignment) = &mut order {
+
+            // The engine ignores a report from before this leadership.
+            let must_repeat = poll.report.seen.0 < leader.0;
+            let must_answer = is_over || must_repeat;
+            let mut response = self.store.read(|state| self.response(state, node, &poll, must_answer));
+            let has_news = response.order.is_some() || response.rest.is_some();
+            if !has_news && !must_answer {
+                next_change(&mut changes, until).await;
+                continue;
+            }
+
+            if is_crowded_out && !has_news && !must_repeat {
+                response.retry_after = HOLDER_POLL;
+            }
+            if let Some(HolderOrder::Hold(assignment)) = &mut response.order {
                 assignment.signed.iter_mut().for_each(|it| key.sign(it));
             }
-            return Some(HolderResponse {
-                index,
-                tag,
-                order: is_new.then_some(order),
-                pause,
-                watch,
-                replicas,
-            });
+            return Some(response);
         }
-        drop(order);
-        next_change(&mut events, until).await;
-    }
-}
-
-/// The node's order and its tag. The first half of a tag covers the revision of the watch list, the replicas, and all of the order but a
-/// spare's list of services. If that half matches `known`, the spare's list is taken to be unchanged, and is left out.
-fn tagged_order(
-    state: &ClusterState,
-    node: &NodeId,
-    report: &HolderReport,
-    known: Option<&str>,
-) -> (HolderOrder, String) {
-    if let Err(why) = state.check_holder_bound(node, report) {
-        let order = HolderOrder::Wait { why };
-        let tag = digest(&order);
-        return (order, tag);
     }
 
-    let without_list = state.holder_order_without_list(node, &report.status);
-    let revision = state.holder_watch_revision(node).map(|it| format!("{:016x}", it.0));
-    let replicas = state.replica_watches(node);
-    let replicas = if replicas.is_empty() { String::new() } else { digest(&replicas) };
-    let first_half = format!("{}{}{replicas}.", digest(&without_list), revision.unwrap_or_default());
-    if !matches!(without_list, HolderOrder::Release { .. }) {
-        return (without_list, first_half);
-    }
-    if let Some(known) = known.filter(|known| known.starts_with(&first_half)) {
-        return (without_list, known.to_owned());
-    }
-    let order = state.holder_order(node, &report.status);
-    let tag = first_half + &digest(&order);
-    (order, tag)
-}
-
-/// Whether the holder has carried its order out. Until then it needs the order confirmed every few seconds.
-fn is_settled(order: &HolderOrder, report: &HolderReport) -> bool {
-    match (order, &report.status.holding) {
-        (HolderOrder::Hold(assignment), Some(holding)) => {
-            holding.epoch == assignment.epoch && holding.state == ServiceState::Running
+    /// Does not wait for room in the queue: the state must be read right after the lease check. The next poll repeats a dropped report.
+    fn forward(&self, node: &NodeId, report: &HolderReport) {
+        let input = Input::Holder { node: node.clone(), report: Box::new(report.clone()) };
+        if let Err(error) = self.to_engine.try_send(input) {
+            tracing::warn!(%node, %error, "a holder's report is dropped");
         }
-        (HolderOrder::Release { .. }, None) => true,
-        (HolderOrder::Hold(_), None)
-        | (HolderOrder::Release { .. }, Some(_))
-        | (HolderOrder::Wait { .. }, _) => false,
+    }
+
+    fn response(
+        &self,
+        state: &ClusterState,
+        node: &NodeId,
+        poll: &HolderPoll,
+        must_answer: bool,
+    ) -> HolderResponse {
+        let report = &poll.report;
+        let known = poll.known.as_deref().or(poll.cached.as_deref());
+        let at_rest = if poll.wants_rest {
+            state.report_at_rest(node).filter(|it| says_the_same(it, report))
+        } else {
+            None
+        };
+
+        let postpones_list = !must_answer && report.status.prepared.len() > PROMPT_LIST_MAX;
+        let skips_list = at_rest.is_none() && (postpones_list || state.applied == report.seen);
+        let (order, tag) = tagged_order(state, node, report, if skips_list { known } else { None });
+
+        let mut response = HolderResponse {
+            index: state.applied,
+            tag,
+            order: None,
+            retry_after: Millis(0),
+            rest: None,
+            watch: None,
+            replicas: vec![],
+        };
+        if known != Some(response.tag.as_str()) {
+            response.order = Some(order);
+            if state.check_holder_bound(node, report).is_ok() {
+                (response.watch, response.replicas) = (state.holder_watch(node), state.replica_watches(node));
+            }
+        } else if let Some(digest) = at_rest.and_then(|it| rest_digest(state, &it, &order, &response.tag)) {
+            response.rest =
+                Some(RestOffer { digest, length: state.rest_length(node, self.resting.lock().count()) });
+        }
+        response
+    }
+
+    async fn serve_resting(
+        &self,
+        mut hellos: mpsc::Receiver<ReceivedHello>,
+        ingest: mpsc::Sender<ingest::Command>,
+    ) {
+        let (mut changes, mut received) = (self.store.changes(), vec![]);
+        loop {
+            let has_timers = self.store.is_leader() && self.resting.lock().count() > 0;
+            tokio::select! {
+                count = hellos.recv_many(&mut received, HELLOS_AT_ONCE_MAX) => {
+                    if count == 0 {
+                        return;
+                    }
+                }
+                change = changes.recv() => {
+                    let change = match change {
+                        Ok(change) => change,
+                        Err(RecvError::Lagged(_)) => StateChange::everything().into(),
+                        Err(RecvError::Closed) => return,
+                    };
+                    self.resting.lock().note_change(&change);
+                }
+                () = sleep(Duration::from_millis(SCAN_EVERY.0)), if has_timers => {}
+            }
+
+            let (leads, now) = (leadership(&self.store).is_some(), clock::mono());
+            let output =
+                self.store.read(|state| self.resting.lock().step(state, leads, received.drain(..), now));
+
+            if !output.replies.is_empty()
+                && ingest.send(ingest::Command::ReplyToHellos(output.replies)).await.is_err()
+            {
+                return;
+            }
+            if !output.heard.is_empty()
+                && self.to_engine.send(Input::HoldersHeard(output.heard)).await.is_err()
+            {
+                return;
+            }
+        }
     }
 }
 
-fn digest(value: &(impl serde::Serialize + std::fmt::Debug)) -> String {
-    // JSON is several times faster to write than the debug form, which cannot fail.
-    let bytes = serde_json::to_vec(value).unwrap_or_else(|_| format!("{value:?}").into_bytes());
-    blake3::hash(&bytes).to_hex().chars().take(32).collect()
+/// The log keeps no signatures.
+fn says_the_same(committed: &HolderReport, report: &HolderReport) -> bool {
+    let is_same_sender = committed.boot == report.boot && committed.machine == report.machine;
+    is_same_sender && committed.status == HolderStatus { signed: None, ..report.status.clone() }
 }
 
-/// Waits for an event or until `until`, and skips the events that are queued behind it.
-async fn next_change(events: &mut broadcast::Receiver<impl Clone>, until: Instant) {
-    // Ignore the result: an event, a lagged receiver and a timeout all lead to another check.
-    timeout_at(until, events.recv()).await.ok();
-    *events = events.resubscribe();
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use policies::{BootId, Command, HolderStatus, LogIndex, Proposal, Step, Wall};
-
-    fn apply(state: &mut ClusterState, command: Command) {
-        let proposal = Proposal { at: Wall(0), by: "test".into(), command };
-        state.apply(LogIndex(state.applied.0 + 1), &proposal).unwrap();
-    }
-
-    fn add_service(state: &mut ClusterState, name: &str) {
-        let text = format!("[[node]]\nname = '{name}'\nagent_key = 'sealed:a'\n");
-        let text = format!("{text}[[instance]]\nname = '{name}'\nnode = '{name}'\nunits = ['a.service']");
-        apply(state, Command::ApplyInventory(toml::from_str(&text).unwrap()));
-    }
-
-    #[test]
-    fn a_known_tag_skips_only_the_list_of_services() {
-        let (mut state, spare) = (ClusterState::default(), "spare".parse::<NodeId>().unwrap());
-        let lead = |step| Command::Lead { leader: LeaderEpoch(0), step };
-        let (seen, status) = (LogIndex(0), HolderStatus::default());
-        apply(&mut state, lead(Step::Raise { level: policies::Level::SERVICES }));
-        apply(&mut state, Command::ApplyInventory(toml::from_str("[[node]]\nname = 'spare'").unwrap()));
-        apply(
-            &mut state,
-            lead(Step::Holder { node: spare.clone(), seen, status: status.clone().into(), sender: None }),
-        );
-        let report = HolderReport { boot: BootId(1), machine: Default::default(), sequence: 1, seen, status };
-        let (_, known) = tagged_order(&state, &spare, &report, None);
-
-        add_service(&mut state, "db");
-        assert_eq!(tagged_order(&state, &spare, &report, Some(&known)).1, known);
-        let (order, tag) = tagged_order(&state, &spare, &report, None);
-        assert!(matches!(order, HolderOrder::Release { prepare, .. } if prepare.len() == 1) && tag != known);
-
-        apply(&mut state, Command::MarkUnverified { reason: "restored".to_owned() });
-        let (order, tag) = tagged_order(&state, &spare, &report, Some(&known));
-        assert!(matches!(order, HolderOrder::Wait { .. }) && tag != known);
-    }
-
-    #[test]
-    fn only_the_bound_boot_gets_the_order_and_its_tag_follows_the_watch_list() {
-        let (mut state, node) = (ClusterState::default(), "db".parse::<NodeId>().unwrap());
-        let lead = |step| Command::Lead { leader: LeaderEpoch(0), step };
-        let (seen, status) = (LogIndex(0), HolderStatus::default());
-        let report = HolderReport { boot: BootId(1), machine: Default::default(), sequence: 1, seen, status };
-        let sender = Some(policies::HolderIdentity::of(&report));
-        apply(&mut state, lead(Step::Raise { level: policies::Level::INSPECTIONS }));
-        add_service(&mut state, "db");
-        apply(&mut state, lead(Step::Holder { node: node.clone(), seen, status: Box::default(), sender }));
-
-        let (order, known) = tagged_order(&state, &node, &report, None);
-        assert!(matches!(order, HolderOrder::Hold(_)));
-        let copy = HolderReport { boot: BootId(2), ..report.clone() };
-        assert!(matches!(tagged_order(&state, &node, &copy, None).0, HolderOrder::Wait { .. }));
-
-        add_service(&mut state, "web");
-        assert_ne!(tagged_order(&state, &node, &report, Some(&known)).1, known);
-    }
+/// Waits for a change or until `until`, and skips the changes that are queued behind it.
+async fn next_change(changes: &mut broadcast::Receiver<()>, until: Instant) {
+    // Ignore the result: a change, a lagged receiver and a timeout all lead to another check.
+    timeout_at(until, changes.recv()).await.ok();
+    *changes = changes.resubscribe();
 }

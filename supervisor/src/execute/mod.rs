@@ -8,3 +8,4 @@ pub(crate) mod drift;
 pub mod drivers;
 pub mod executor;
 pub mod holders;
+pub(crate) mod open_polls;

@@ -6,7 +6,6 @@
 
 use super::{MemberAddresses, MemberClient};
 use crate::config::Config;
-use crate::hold::exchange::sequence_of_clock;
 use crate::hold::{log_line, spawn};
 use crate::node::drbd;
 use crate::node::kernel_log::KernelLog;
@@ -93,7 +92,7 @@ fn ask_members(config: &Config, request: WriteAloneRequest) -> WriteAloneRespons
     let (responded, responses) = mpsc::channel();
     let (request, number) = (
         HolderRequest::WriteAlone(request),
-        RequestNumber { boot: config.boot, sequence: sequence_of_clock() },
+        RequestNumber { boot: config.boot, sequence: holder::sequence_at(crate::hold::now()) },
     );
 
     for address in MemberAddresses::of(config).read(&config.key) {

@@ -104,7 +104,7 @@ fn ask_leader(config: &Config, record: &HoldRecord<StorageTarget>) -> Result<Arc
     status.stale = Some("it is stopped for `ha-agent forget`; start ha-agent-hold afterwards".to_owned());
 
     let exchange = Arc::new(HolderExchange::new(config.boot, crate::node::hardware::machine_id()));
-    exchange.publish_under(None, status);
+    exchange.publish_under(None, status, None);
     let _client = Client::start(config, exchange.clone());
 
     exchange.wait(ORDER_MAX);

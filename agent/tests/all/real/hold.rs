@@ -180,7 +180,7 @@ fn a_unit_that_has_used_up_its_restarts_is_failed_and_still_tried_again() {
 }
 
 #[test]
-fn a_holder_that_pauses_still_restarts_its_service_and_reports_that() {
+fn a_holder_that_must_poll_later_still_restarts_its_service_and_reports_that() {
     let Some(rig) = Rig::holding(&db()) else { return };
     rig.leader.pause(Millis::secs(60));
     let began = std::time::Instant::now();
@@ -363,7 +363,8 @@ fn a_late_order_of_an_old_leader_is_ignored() {
         index: LogIndex(0),
         tag: "old".into(),
         order,
-        pause: Millis(0),
+        retry_after: Millis(0),
+        rest: None,
         watch: None,
     }));
     assert!(rig.leader.statuses_since(count).iter().all(|it| it.released.is_some()));

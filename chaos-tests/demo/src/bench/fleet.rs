@@ -17,10 +17,10 @@ use devices::Devices;
 use fencing::ipmi::{codec::DATAGRAM_MAX, crypto};
 use ha_agent::protocol::heartbeat::NodeTag;
 use ha_agent::protocol::key::Key;
-pub(crate) use inventory::{Layout, RACK_NODES};
+pub(crate) use inventory::{Layout, RACK_NODES, instance};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use parking_lot::Mutex;
-use policies::{Epoch, InstanceId, LogIndex, Power};
+use policies::{Epoch, InstanceId, Power};
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -46,7 +46,8 @@ pub(crate) struct EmulatedFleet {
     pub(crate) inventory: String,
     site: Arc<Site>,
     tasks: JoinSet<io::Result<()>>,
-    holders: JoinSet<io::Result<()>>,
+    /// The source of all heartbeats and hellos.
+    socket: std::net::UdpSocket,
     /// Every node's probe address. Connections time out, as they do at a dead server.
     _probe: TcpListener,
     /// Keeps the port of dead devices from being used for anything else.
@@ -59,8 +60,8 @@ struct Site {
     devices: Arc<Devices>,
     /// When each instance last started, and on which node.
     starts: Mutex<BTreeMap<InstanceId, (Instant, usize)>>,
-    /// The member that answered a holder last, and its log index.
-    last_response: Mutex<Option<(SocketAddr, LogIndex)>>,
+    /// Hellos that go to all members with the next heartbeats.
+    hellos: Mutex<Vec<holder::Datagram>>,
     /// The longest delay of a heartbeat.
     worst_lag: Mutex<Duration>,
 }
@@ -74,7 +75,15 @@ struct Server {
     epoch: Epoch,
     /// Its holder has done what it was told, and has reported that.
     is_settled: bool,
+    /// When its holder last got a new order.
+    ordered_at: Option<Instant>,
     last_sent: Instant,
+}
+
+impl Site {
+    fn with_server<T>(&self, number: usize, work: impl FnOnce(&mut Server) -> T) -> Option<T> {
+        self.servers.lock().get_mut(number).map(work)
+    }
 }
 
 impl Server {
@@ -109,8 +118,8 @@ impl EmulatedFleet {
         api.bind((Ipv4Addr::LOCALHOST, 0).into())?;
         let (mut inventory, mut tasks) = (layout.providers(api.local_addr()?), JoinSet::new());
         let devices = Arc::new(Devices::new(layout)?);
-        let (servers, starts, last_response, worst_lag) = Default::default();
-        let site = Arc::new(Site { members, servers, devices, starts, last_response, worst_lag });
+        let (servers, starts, hellos, worst_lag) = Default::default();
+        let site = Arc::new(Site { members, servers, devices, starts, hellos, worst_lag });
         for (n, ip) in (0..layout.nodes).zip(FIRST_BMC..) {
             let (secrets, bmc) = (inventory::Secrets::draw(), SocketAddr::from((ip, bmc_port)));
             inventory += &layout.documents(n, &secrets, bmc, probe.local_addr()?);
@@ -121,6 +130,7 @@ impl EmulatedFleet {
                 is_hung: false,
                 epoch: Epoch(0),
                 is_settled: false,
+                ordered_at: None,
                 last_sent: Instant::now(),
             });
             if state == DeviceState::Live {
@@ -138,21 +148,32 @@ impl EmulatedFleet {
                 None
             }
         };
-        let weak = Arc::downgrade(&site);
-        tasks.spawn_blocking(move || heartbeats::send(&weak));
-        let holders = JoinSet::new();
-        Ok(EmulatedFleet { layout, inventory, site, tasks, holders, _probe: probe, _dead_port: dead_port })
+
+        let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await?.into_std()?;
+        let (weak, sender) = (Arc::downgrade(&site), socket.try_clone()?);
+        tasks.spawn_blocking(move || heartbeats::send(&weak, &sender));
+        Ok(EmulatedFleet { layout, inventory, site, tasks, socket, _probe: probe, _dead_port: dead_port })
     }
 
     /// Starts the holders one after the other, the spares' last.
-    pub(crate) fn start_holders(&mut self, distance: Duration) {
-        for (n, turn) in (0..self.layout.nodes).zip(0..) {
-            self.holders.spawn(holder::run(self.site.clone(), n, distance * turn));
+    pub(crate) fn start_holders(&mut self, distance: Duration) -> Result<(), HarnessError> {
+        let mut inboxes = BTreeMap::new();
+        for (server, number) in self.site.servers.lock().iter().zip(0..) {
+            let (inbox, replies) = tokio::sync::mpsc::unbounded_channel();
+            inboxes.insert(server.tag, inbox);
+
+            let holder = holder::FleetHolder::new(self.site.clone(), number, server.tag, server.key.clone());
+            self.tasks.spawn(holder.run(distance * number, replies));
         }
+
+        let socket =
+            self.socket.try_clone().and_then(UdpSocket::from_std).map_err(system("listen for wake-ups"))?;
+        self.tasks.spawn(holder::deliver_replies(socket, inboxes));
+        Ok(())
     }
 
-    pub(crate) fn stop_holders(&mut self) {
-        self.holders = JoinSet::new();
+    pub(crate) fn ordered_at(&self, node: usize) -> Option<Instant> {
+        self.site.with_server(node, |it| it.ordered_at)?
     }
 
     pub(crate) fn settled_holders(&self) -> usize {
@@ -197,7 +218,7 @@ impl EmulatedFleet {
 
     /// Fails if the heartbeats, a holder or a device have stopped.
     pub(crate) fn check(&mut self) -> Result<(), HarnessError> {
-        let Some(ended) = self.tasks.try_join_next().or_else(|| self.holders.try_join_next()) else {
+        let Some(ended) = self.tasks.try_join_next() else {
             return Ok(());
         };
         ended.map_err(io::Error::other).flatten().map_err(system("run the load generator"))
@@ -222,7 +243,7 @@ async fn serve_bmc(socket: UdpSocket, mut bmc: Bmc, site: Arc<Site>, node: usize
             None => {}
             Some(Control::Off) => {
                 power = Power::Off;
-                site.servers.lock().get_mut(node).into_iter().for_each(|server| server.power = power);
+                site.with_server(node, |server| server.power = power);
             }
             Some(other) => return Err(io::Error::other(format!("node-{node} got the command {other:?}"))),
         }

@@ -2,7 +2,7 @@
 
 mod rack_loss;
 
-use super::fleet::{DeviceState, EmulatedFleet, Layout};
+use super::fleet::{DeviceState, EmulatedFleet, Layout, instance};
 use crate::harness::cluster::{CLUSTER_NAME, Cluster};
 use crate::harness::environment::RigEnvironment;
 use crate::harness::error::{HarnessError, system};
@@ -12,7 +12,7 @@ use crate::harness::table::{say, seconds, spread};
 use crate::harness::wait::{WaitStatus, until_every};
 use crate::harness::work_dir::WorkDir;
 use ha_api::client::Client;
-use ha_api::types::{EventList, NodeDetail, NodeLine};
+use ha_api::types::{Committed, EventList, NodeDetail, NodeLine, RestartRequest};
 use nix::time::ClockId;
 use nix::unistd::Pid;
 use policies::{MemberId, Verdict, Wall, causes};
@@ -29,10 +29,11 @@ const REST: Duration = Duration::from_secs(30);
 /// Enough for two racks and some single failovers.
 const SPARES: usize = 100;
 /// Holders start at this distance. Any faster, and three members and the fleet need more than two cores.
-const HOLDER_START_EVERY: Duration = Duration::from_millis(22);
+const HOLDER_START_EVERY: Duration = Duration::from_millis(12);
 /// The cluster that loses a rack, unless that part is run alone. A larger one leaves the failovers almost nothing of two cores.
 const RACK_PART_NODES: usize = 1000;
-const VERDICTS: usize = 5;
+/// How often each time is measured.
+const RUNS: usize = 5;
 /// Longer heartbeat delays are reported. From 250 ms on, policy `quick` suspects healthy nodes.
 const LAG_MAX: Duration = Duration::from_millis(100);
 const AUDIT: &str = "ha_audit_differences_total";
@@ -140,7 +141,7 @@ impl Bench {
         self.count("BMCs tried", nodes, applied, is_read).await?;
         let started = Instant::now();
         let within = HOLDER_START_EVERY * u32::try_from(nodes).unwrap_or(u32::MAX);
-        self.fleet.start_holders(HOLDER_START_EVERY);
+        self.fleet.start_holders(HOLDER_START_EVERY)?;
         let log = self.cluster.newest_log(MemberId(1));
         until_every(Duration::from_secs(1), "all holders to settle", within + WAIT_MAX, &log, async || {
             self.check()?;
@@ -157,19 +158,45 @@ impl Bench {
         let active = self.fleet.layout.active;
         self.rest().await?;
 
-        let began = Instant::now();
-        self.cluster.hactl_status().await?;
-        self.step("hactl status", &format!("{} s", seconds(began.elapsed())))?;
+        let (mut orders, mut statuses, mut verdicts) = (vec![], vec![], vec![]);
+        for node in (0..RUNS).map(|run| run * active / RUNS) {
+            orders.push(self.order(node + 1).await?);
+            verdicts.push(self.verdict(node).await?);
 
-        let mut times = vec![];
-        for run in 0..VERDICTS {
-            times.push(self.verdict(run * active / VERDICTS).await?);
+            // The state has just changed, so no earlier assessment answers this.
+            let began = Instant::now();
+            self.cluster.hactl_status().await?;
+            statuses.push(began.elapsed());
         }
-        let [median, least, most] = <[_; 3]>::from(spread(&times).unwrap_or_default()).map(seconds);
-        self.step(
-            "last heartbeat to verdict",
-            &format!("{median} s (median of {VERDICTS}; {least} to {most})"),
-        )
+
+        self.print_times("an order reaches its holder", &orders)?;
+        self.print_times("hactl status", &statuses)?;
+        self.print_times("last heartbeat to verdict", &verdicts).map(drop)
+    }
+
+    /// Returns the median.
+    fn print_times(&self, what: &str, times: &[Duration]) -> Result<Duration, HarnessError> {
+        let (median, least, most) = spread(times).unwrap_or_default();
+        let [text, least, most] = [median, least, most].map(seconds);
+        self.step(what, &format!("{text} s (median of {}; {least} to {most})", times.len()))?;
+        Ok(median)
+    }
+
+    /// The time from the request to restart a service until its holder has the order.
+    async fn order(&mut self, node: usize) -> Result<Duration, HarnessError> {
+        let leader = self.leader().await?;
+        let (client, log) = (Arc::clone(&leader.client), self.cluster.newest_log(leader.id));
+        let path = format!("/v1/instances/{}/restart", instance(node));
+        let request = RestartRequest { reason: "benchmark".to_owned(), unit: None };
+
+        let sent = Instant::now();
+        query(&path, client.order::<Committed>(reqwest::Method::POST, &path, &request)).await?;
+        until_every(Duration::from_millis(50), "a holder to get its order", WAIT_MAX, &log, async || {
+            self.check()?;
+            let took = self.fleet.ordered_at(node).and_then(|at| at.checked_duration_since(sent));
+            Ok(took.map_or_else(|| WaitStatus::NotYet("it has the old one".to_owned()), WaitStatus::There))
+        })
+        .await
     }
 
     /// Waits until `wanted` nodes match. The list of all nodes is expensive, so it is read once a second.
@@ -253,8 +280,6 @@ impl Bench {
     async fn totals(&mut self, since: Wall) -> Result<(), HarnessError> {
         self.report_lag()?;
         self.check()?;
-        // The queries below are expensive, and would time out beside the holders.
-        self.fleet.stop_holders();
         let mut takeovers = 0;
         for Member { id, client, .. } in &self.members {
             // The only events about a member are its takeovers.

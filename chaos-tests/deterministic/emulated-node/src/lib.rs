@@ -6,7 +6,7 @@ mod machine;
 
 pub use machine::{Fault, Machine, UnitState};
 
-use holder::{Action, ActionError, ActionResult, HoldRecord, Holder, Instructions, Round, TaskId};
+use holder::{Action, ActionError, ActionResult, HoldRecord, Holder, Instructions, Link, Round, TaskId};
 use std::collections::BTreeMap;
 use vocabulary::{BootId, Epoch, HolderOrder, HolderStatus, Millis, UnitName, Volume, WatchList};
 
@@ -20,6 +20,17 @@ pub struct Heard<'a> {
     pub watch: Option<&'a WatchList>,
     /// When the newest request was sent that a leader has answered. Never 0.
     pub confirmed_at: Option<Millis>,
+}
+
+impl Heard<'_> {
+    pub fn on<Member: Copy + Ord>(link: &Link<Member>) -> Heard<'_> {
+        let (order, confirmed_at) = (link.order(), link.confirmed_at());
+        Heard {
+            order: order.map(|it| &it.content),
+            watch: order.and_then(|it| it.watch.as_ref()),
+            confirmed_at,
+        }
+    }
 }
 
 /// The world around the node: the storage, the network and the passing of time.

@@ -123,35 +123,15 @@ impl Trio {
     }
 }
 
-/// The members that count as cut off from the holders, if only the leader is polled.
-fn cut_off_from_holders(nodes: usize, has_running_spare: bool) -> Vec<u64> {
-    let mut trio = Trio::new();
-    let state = ClusterState { level: Level::NEWEST, ..trio.engines[&1].state().clone() };
-    trio.feed_all(|| Input::Installed(Box::new(state.clone())));
-    trio.elect(1);
-    let spares: String = (2..nodes).map(|n| format!("[[node]]\nname = 'x{n}'\n")).collect();
-    trio.commit(&Command::ApplyInventory(Box::new(toml::from_str(&spares).unwrap())));
-    if has_running_spare {
-        let (leader, node) = (trio.engines[&1].leads().unwrap(), || "x2".parse().unwrap());
-        let healthy = Step::Judge { node: node(), verdict: Verdict::Healthy, evidence: Evidence::default() };
-        let report =
-            Step::Holder { node: node(), seen: LogIndex(trio.index), status: Box::default(), sender: None };
-        for step in [healthy, report] {
-            trio.commit(&Command::Lead { leader, step });
-        }
-    }
-    for _ in 0..20 {
-        trio.feed(1, Input::HolderPolled);
-        trio.run(1);
-    }
-    Vec::from_iter(trio.incapable.into_keys())
-}
-
 #[test]
-fn a_follower_that_no_holder_polls_is_cut_off_unless_all_holders_pause() {
-    assert_eq!(cut_off_from_holders(250, false), [2, 3]);
-    assert_eq!(cut_off_from_holders(251, false), [0; 0]);
-    assert_eq!(cut_off_from_holders(251, true), [2, 3]);
+fn a_follower_that_no_holder_polls_is_cut_off_even_if_the_holders_rest() {
+    let mut trio = Trio::new();
+    for _ in 0..4 {
+        trio.feed(1, Input::HolderPolled);
+        trio.feed(2, Input::HolderPolled);
+        trio.run(REST_MIN.0 / 1000);
+    }
+    assert_eq!(Vec::from_iter(trio.incapable.into_keys()), [3]);
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Binds a node's orders to one boot of one machine.
 //!
 //! A server that was installed from another's image has that node's name and key. Only the bound holder process gets orders, and only its
-//! reports are committed. The leader decides when another boot takes its place (`engine/holder_boots.rs`).
+//! reports are committed. The leader decides when another boot takes its place (`engine/services/boots.rs`).
 
 use crate::model::Verdict;
 use crate::model::holder_identity::HolderIdentity;

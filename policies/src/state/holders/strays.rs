@@ -4,8 +4,11 @@
 //! it up. Both hold a start back through [`ClusterState::held_elsewhere`]. Neither stops a service that runs.
 
 use crate::model::{Verdict, Waiting};
-use crate::state::{ClusterState, InstanceRecord, NodeRecord};
+use crate::state::{ClusterState, InstanceRecord, NodeRecord, NodeState};
 use vocabulary::*;
+
+/// Up to this many nodes, active nodes look for strays too. Higher: each change of an instance is sent to that many, and each reports back.
+const ALL_WATCH_NODES_MAX: usize = 250;
 
 impl NodeRecord {
     /// The strays that the node's holder process last reported, unless the node is proven off.
@@ -57,9 +60,13 @@ impl ClusterState {
         Some(WatchList { revision, services })
     }
 
-    /// `None` if the node gets no list. In a large cluster, an active node gets none: each change would be sent to thousands of them.
+    /// `None` if the node gets no list.
     pub fn holder_watch_revision(&self, node: &NodeId) -> Option<LogIndex> {
-        let gets_list = self.level.has(LevelRule::Strays) && self.holder_pause(node).is_none();
+        let is_active = self.nodes.get(node).is_some_and(|it| matches!(it.state, NodeState::Active { .. }));
+        let is_exempt =
+            self.nodes.len() > ALL_WATCH_NODES_MAX && is_active && self.plan_of_node(node).is_none();
+
+        let gets_list = self.level.has(LevelRule::Strays) && !is_exempt;
         gets_list.then_some(self.watch_revision)
     }
 

@@ -1,6 +1,4 @@
 //! A node's holder: the real decisions on an emulated machine. It polls the leader, and reports a new status at once.
-//!
-//! In a large cluster it pauses as `supervisor/src/execute/holders.rs` tells it to, and follows its last order meanwhile.
 
 use super::World;
 use super::replica::EmulatedReplica;
@@ -12,10 +10,6 @@ use std::collections::BTreeSet;
 
 /// The interval between polls, and the time from one milestone of a take-over to the next, in ms.
 const STEP: u64 = 100;
-/// The pause after a holder has reported that its service failed, in ms.
-const FAILED_PAUSE: u64 = 200;
-/// A holder that has work to do takes this fraction of its pause.
-const BUSY_PAUSE_PARTS: u64 = 5;
 /// The boot id and the machine id of a copy.
 const COPY: u32 = 1_000;
 
@@ -149,7 +143,6 @@ impl Holder {
             ["stops"] => self.is_stopped = true,
             ["restarts"] => self.restart(now),
             ["recovers"] => self.recover(now),
-            ["polls"] => self.exchange.poll_at = 0,
             ["replica", "is", state @ ..] => self.replica.script("db", state)?,
             ["replica", resource, "is", state @ ..] => self.replica.script(resource, state)?,
             ["is", "old"] => self.is_old = true,
@@ -276,28 +269,15 @@ impl Holder {
     /// Gets the leader's answer, follows it, and reports the result.
     fn poll(&mut self, node: &NodeId, state: &ClusterState, now: u64) -> HolderReport {
         let (order, watch) = state.answer_holder(node, &self.report(now));
-        let is_same_order = self.link.order() == Some(&order);
         self.link.hear((order, watch), Millis(now));
         self.replica.watches = state.replica_watches(node);
         self.exchange.seen = state.applied;
         self.run(Millis(now));
 
         let report = self.report(now);
-        let has_news = !is_same_order || report.status != self.exchange.reported;
         self.exchange.reported = report.status.clone();
-        let pause = state.holder_pause(node).map_or(0, |full| self.pause(full, has_news));
-        self.exchange.poll_at = now + pause.max(STEP);
+        self.exchange.poll_at = now + STEP;
         report
-    }
-
-    fn pause(&self, full: Millis, has_news: bool) -> u64 {
-        let state = self.exchange.reported.holding.as_ref().map(|it| &it.state);
-        match (self.link.order(), state, has_news) {
-            (_, Some(ServiceState::Failed { .. }), true) => FAILED_PAUSE,
-            (Some(HolderOrder::Hold(_)), Some(ServiceState::Running), false)
-            | (Some(HolderOrder::Release { .. }), None, false) => full.0,
-            (_, _, _) => full.0 / BUSY_PAUSE_PARTS,
-        }
     }
 }
 

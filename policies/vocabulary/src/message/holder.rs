@@ -14,6 +14,7 @@ use crate::message::dependency::{
     DEPENDENCY_TESTS_MAX, Dependency, DependencyFault, DependencyReport, FAULTS_MAX, FaultLimits,
 };
 use crate::message::disk::VolumeLogin;
+use crate::message::hello::RestOffer;
 use crate::message::replica::{REPLICAS_MAX, ReplicaReport, ReplicaWatch, WriteAloneRequest};
 use crate::message::reservation::{ReservationReport, ReservationTask};
 use crate::message::service_part::PartStatus;
@@ -42,17 +43,33 @@ pub const SENTENCE_MAX: usize = 300;
 #[expect(clippy::large_enum_variant, reason = "a request lives for one exchange, and nearly all are polls")]
 pub enum HolderRequest {
     /// The response is a [`HolderResponse`].
-    Poll {
-        report: HolderReport,
-        /// The [`HolderResponse::tag`] of the holder's current order. The member waits up to [`HOLDER_POLL`] for a different one.
-        known: Option<String>,
-    },
+    Poll(HolderPoll),
     /// Requests the location of a [`VolumeSource::Provider`]. The response is a [`LoginResponse`].
     Login(Volume),
     /// Like `Login`, when the holder is about to connect. Refused while another machine is seen to use the volume.
     Connect(Volume),
     /// From DRBD's `fence-peer` handler. The response is a [`WriteAloneResponse`](crate::WriteAloneResponse).
     WriteAlone(WriteAloneRequest),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HolderPoll {
+    pub report: HolderReport,
+    /// The [`HolderResponse::tag`] of the holder's current order. The member waits up to [`HOLDER_POLL`] for a different one.
+    pub known: Option<String>,
+    /// Like `known`, but the member answers at once.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cached: Option<String>,
+    /// The holder has carried its order out, and would take a [`RestOffer`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub wants_rest: bool,
+}
+
+impl HolderPoll {
+    /// The poll of a holder that has no order yet.
+    pub fn first(report: HolderReport) -> HolderPoll {
+        HolderPoll { report, known: None, cached: None, wants_rest: false }
+    }
 }
 
 pub type LoginResponse = Result<StorageLogin, String>;
@@ -94,11 +111,13 @@ pub struct HolderResponse {
     pub index: LogIndex,
     /// Changes whenever the order changes.
     pub tag: String,
-    /// `None` if the order is still the one that the request named in `known`.
+    /// `None` if the order is still the one that the request named.
     pub order: Option<HolderOrder>,
-    /// For this long the holder sends no request to any member, unless its status changes. Zero in a small cluster.
-    #[serde(default)]
-    pub pause: Millis,
+    /// The member has no room to keep this holder's poll open. The holder polls again after this long, or when its status changes.
+    #[serde(default, rename = "pause")]
+    pub retry_after: Millis,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rest: Option<RestOffer>,
     /// Sent whenever `order` is, and covered by `tag`. `None` from members below [`Level::INSPECTIONS`](crate::Level::INSPECTIONS).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub watch: Option<WatchList>,

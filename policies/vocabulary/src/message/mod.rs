@@ -5,6 +5,7 @@ pub(crate) mod check;
 pub(crate) mod dependency;
 pub(crate) mod disk;
 pub(crate) mod fence_check;
+pub(crate) mod hello;
 pub(crate) mod holder;
 pub(crate) mod initiators;
 pub(crate) mod replica;

@@ -81,8 +81,8 @@ impl Admission {
             let size = u32::try_from(body.len()).ok()?;
             let waiting = known.waiting_bytes.clone().try_acquire_many_owned(size).ok()?;
             let open = match request {
-                HolderRequest::Poll { report, .. } => {
-                    known.seen.note_poll(report, number).then(|| known.open_polls.clone())
+                HolderRequest::Poll(poll) => {
+                    known.seen.note_poll(&poll.report, number).then(|| known.open_polls.clone())
                 }
                 HolderRequest::Login(_) | HolderRequest::Connect(_) | HolderRequest::WriteAlone(_) => known
                     .seen
@@ -150,7 +150,7 @@ mod tests {
     fn poll(boot: u64, sequence: u64) -> HolderRequest {
         let (machine, status) = (MachineId::default(), HolderStatus::default());
         let report = HolderReport { boot: BootId(boot), machine, sequence, seen: LogIndex(0), status };
-        HolderRequest::Poll { report, known: None }
+        HolderRequest::Poll(policies::HolderPoll::first(report))
     }
 
     fn login() -> HolderRequest {

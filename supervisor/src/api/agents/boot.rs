@@ -5,8 +5,8 @@
 //! a disk guard can change state or read a secret, and it can read only the secret of its own volume.
 
 use super::admission::{Admission, during_turn};
-use super::wakeups::{Wakeups, serve_polls};
 use crate::api::{ApiState, limit_time, record_metrics};
+use crate::execute::open_polls::OpenPolls;
 use crate::security::seal::Secret;
 use axum::body::Bytes;
 use axum::extract::{DefaultBodyLimit, Path, Query, Request, State};
@@ -37,7 +37,13 @@ const WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// Serves until `stop`.
 pub async fn serve_boot(listener: TcpListener, state: ApiState, stop: watch::Receiver<bool>) {
-    serve_polls(listener, router(state.clone()), &state, stop).await;
+    let open_polls = OpenPolls::default();
+    let router = router(state.clone()).layer(Extension(open_polls.clone()));
+
+    tokio::select! {
+        () = crate::api::serve(listener, None, state.config.api, router, stop) => {}
+        () = open_polls.follow(state.store.changes()) => {}
+    }
 }
 
 fn router(state: ApiState) -> Router {
@@ -95,26 +101,26 @@ struct BootRoleQuery {
 
 async fn role_of_node(
     State(state): State<ApiState>,
-    Extension(wakeups): Extension<Wakeups>,
+    Extension(open_polls): Extension<OpenPolls>,
     Path(node): Path<NodeId>,
     Query(query): Query<BootRoleQuery>,
     headers: HeaderMap,
 ) -> Response {
-    let events = wakeups.subscribe(Some(&state.store.read(|state| current_name(state, &node))));
+    let changes = open_polls.subscribe(Some(&state.store.read(|state| current_name(state, &node))));
     let role = || state.store.read(|state| state.boot_role(&current_name(state, &node), query.epoch));
-    respond_with_role(&state, &headers, events, role).await
+    respond_with_role(&state, &headers, changes, role).await
 }
 
 async fn role_of_mac(
     State(state): State<ApiState>,
-    Extension(wakeups): Extension<Wakeups>,
+    Extension(open_polls): Extension<OpenPolls>,
     Path(mac): Path<Mac>,
     Query(query): Query<BootRoleQuery>,
     headers: HeaderMap,
 ) -> Response {
     let node = state.store.read(|state| state.node_with_mac(mac).cloned());
-    let events = wakeups.subscribe(node.as_ref());
-    respond_with_role(&state, &headers, events, || role(&state, mac, query.epoch)).await
+    let changes = open_polls.subscribe(node.as_ref());
+    respond_with_role(&state, &headers, changes, || role(&state, mac, query.epoch)).await
 }
 
 /// Responds with the boot role. If the client already has it (`If-None-Match`, RFC 9110 §13.1.2) and sends `Prefer: wait=N` (RFC 7240
@@ -122,7 +128,7 @@ async fn role_of_mac(
 async fn respond_with_role(
     state: &ApiState,
     headers: &HeaderMap,
-    mut events: broadcast::Receiver<()>,
+    mut changes: broadcast::Receiver<()>,
     role: impl Fn() -> BootRole,
 ) -> Response {
     let limit = Duration::from_millis(state.config.api.request_time_max.0) / 2;
@@ -141,7 +147,7 @@ async fn respond_with_role(
         }
 
         // Re-read the boot role after any wake-up, and also if some were missed.
-        if tokio::time::timeout_at(until, events.recv()).await.is_err() {
+        if tokio::time::timeout_at(until, changes.recv()).await.is_err() {
             return (StatusCode::NOT_MODIFIED, [(header::ETAG, etag)]).into_response();
         }
         // A newly committed role is valid only if this member is still the leader.

@@ -2,11 +2,10 @@
 
 use super::admission::{Admission, during_turn};
 use super::boot::{current_name, login, storage_error_for, wrong_key};
-use super::wakeups::{Wakeups, serve_polls};
 use crate::api::{ApiPeer, ApiState, listen};
 use crate::execute::assignments::AssignmentKey;
 use crate::execute::disks::permit_write_alone;
-use crate::execute::holders::{leadership, poll};
+use crate::execute::holders::{Holders, leadership};
 use crate::runtime::RuntimeQuery;
 use axum::body::Body;
 use axum::extract::{Path, State};
@@ -15,20 +14,18 @@ use axum::{Extension, Router};
 use ha_agent::protocol::key::Key;
 use ha_agent::protocol::sealed::HOLDER;
 use ha_api::{ErrorCode, Problem};
-use policies::{
-    Finding, HolderRequest, Initiators, Input, LoginResponse, NodeId, ProviderCapability, Volume,
-};
+use policies::{Finding, HolderRequest, Initiators, LoginResponse, NodeId, ProviderCapability, Volume};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::watch;
 
 const BIND_RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// What all requests to the port share.
 #[derive(Clone)]
 struct HolderPort {
-    reports: mpsc::Sender<Input>,
+    holders: Arc<Holders>,
     admission: Arc<Admission>,
 }
 
@@ -37,7 +34,7 @@ struct HolderPort {
 pub(crate) async fn serve_holders(
     address: SocketAddr,
     state: ApiState,
-    reports: mpsc::Sender<Input>,
+    holders: Arc<Holders>,
     mut stop: watch::Receiver<bool>,
 ) {
     let mut is_logged = false;
@@ -54,16 +51,15 @@ pub(crate) async fn serve_holders(
         }
     };
 
-    let port = HolderPort { reports, admission: Arc::default() };
+    let port = HolderPort { holders, admission: Arc::default() };
     let router = Router::new().route("/hold/{node}", post(handle_request)).layer(Extension(port));
-    serve_polls(listener, router.with_state(state.clone()), &state, stop).await;
+    crate::api::serve(listener, None, state.config.api, router.with_state(state), stop).await;
 }
 
 async fn handle_request(
     State(state): State<ApiState>,
     Extension(peer): Extension<ApiPeer>,
     Extension(port): Extension<HolderPort>,
-    Extension(wakeups): Extension<Wakeups>,
     Path(node): Path<NodeId>,
     body: Body,
 ) -> Result<Vec<u8>, Problem> {
@@ -82,9 +78,8 @@ async fn handle_request(
 
     let connects = matches!(request, HolderRequest::Connect(_));
     let response = match request {
-        HolderRequest::Poll { report, known } => {
-            let (events, holder) = (wakeups.subscribe(Some(&node)), (&node, &assignment_key));
-            let response = poll(&state.store, &port.reports, events, holder, report, known).await;
+        HolderRequest::Poll(poll) => {
+            let response = port.holders.poll(&node, &assignment_key, poll).await;
             reply.respond(&response.ok_or_else(not_leader)?)
         }
         HolderRequest::Login(volume) | HolderRequest::Connect(volume) => {
@@ -154,7 +149,7 @@ async fn check_unused(state: &ApiState, node: &NodeId, volume: &Volume) -> Resul
         state.nodes.get(node)?.node.name_at(provider).filter(|_| state.plan_of_node(node).is_none())
     });
     let Some(name) = name else { return Ok(()) };
-    let users = Initiators { active: Some((node.clone(), name)), spares: vec![] };
+    let users = Initiators { active: Some((node.clone(), name)), spares: [].into() };
     let found =
         state.query_runtime(|response| RuntimeQuery::CheckVolume(volume.clone(), users, response)).await;
     match found.map_err(|problem| problem.error)? {

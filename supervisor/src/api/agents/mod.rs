@@ -5,4 +5,3 @@ pub(crate) mod boot;
 pub(crate) mod holders;
 pub(crate) mod join;
 mod replays;
-mod wakeups;

@@ -1,5 +1,6 @@
 //! Takes join requests out of the stream of heartbeats. Another task replies to them, so they never delay the ingest.
 
+use super::socket::address_of;
 use super::{Ingest, IngestError, IngestTable};
 use crate::security::seal::Seal;
 use ha_agent::join::{Code, JoinMessageKind, JoinRequest, Ticket};
@@ -47,11 +48,11 @@ impl IngestTable {
         let code = Code::new(&seal.join_key(), ticket);
         let request = code.decode::<JoinRequest>(JoinMessageKind::Request, datagram);
         let request = request.filter(|request| NodeTag::of(request.node.as_str()) == ticket.node);
-        let Some((request, from)) = request.zip(from.and_then(address)) else {
+        let Some((request, from)) = request.zip(from.and_then(address_of)) else {
             self.counters.bad_mac.fetch_add(1, Relaxed);
             return true;
         };
-        let peer = self.slots.get(&ticket.node).and_then(|slot| self.peers.get(slot.0 as usize)?.as_ref());
+        let peer = self.enrolled(ticket.node);
         let peer = peer.filter(|peer| peer.key == code.agent_key(&request.nonce));
         let sequence = peer.and_then(|peer| peer.newest).map(|(_, sequence)| sequence);
         if queue.try_send(PendingJoin { ticket, code, request, from, sequence }).is_err() {
@@ -59,9 +60,4 @@ impl IngestTable {
         }
         true
     }
-}
-
-fn address(from: &SockaddrStorage) -> Option<SocketAddr> {
-    let v4 = from.as_sockaddr_in().map(|it| SocketAddr::V4((*it).into()));
-    v4.or_else(|| from.as_sockaddr_in6().map(|it| SocketAddr::V6((*it).into())))
 }

@@ -11,7 +11,7 @@ use nix::errno::Errno;
 use nix::sys::socket::{MsgFlags, MultiHeaders, SockaddrStorage, getsockopt, recvmmsg, setsockopt, sockopt};
 use policies::detect::watch::STEP_MS;
 use std::io::{self, IoSliceMut};
-use std::net::{IpAddr, SocketAddr, UdpSocket};
+use std::net::{SocketAddr, UdpSocket};
 use std::os::fd::AsRawFd;
 use std::time::Duration;
 use tokio::io::Interest;
@@ -69,6 +69,15 @@ impl Socket {
     /// Returns a non-blocking handle for sending replies.
     pub(super) fn sender(&self) -> io::Result<UdpSocket> {
         self.socket.try_clone()
+    }
+
+    /// A reply that cannot be sent is like one that the network loses.
+    pub(super) fn send_hello_replies(&self, table: &mut IngestTable) {
+        for (to, reply) in table.take_hello_replies() {
+            if let Err(error) = self.socket.send_to(&reply, to) {
+                tracing::debug!(%to, %error, "cannot reply to a hello");
+            }
+        }
     }
 
     /// Reads pending datagrams and returns the pause before the next call: until the timer wheel's next step, or less if the buffer
@@ -138,9 +147,10 @@ fn drain(
         read += received.len();
         for (buffer, (length, from)) in buffers.iter().zip(received) {
             let datagram = buffer.get(..length).unwrap_or(buffer);
-            if !table.divert_join(datagram, from.as_ref()) {
+            let source = || address_of(from.as_ref()?);
+            if !table.divert_hello(datagram, source) && !table.divert_join(datagram, from.as_ref()) {
                 table.datagram(datagram, now);
-                table.came_from(|| address_of(from.as_ref()?));
+                table.came_from(|| Some(source()?.ip().to_canonical()));
                 table.send_due(socket.as_raw_fd(), from.as_ref());
                 outbox.put(from, table.take_reply());
             }
@@ -150,9 +160,9 @@ fn drain(
     Ok((read, SocketQueue::NotEmpty))
 }
 
-fn address_of(from: &SockaddrStorage) -> Option<IpAddr> {
-    let v4 = from.as_sockaddr_in().map(|it| IpAddr::from(it.ip()));
-    v4.or_else(|| Some(from.as_sockaddr_in6()?.ip().to_canonical()))
+pub(super) fn address_of(from: &SockaddrStorage) -> Option<SocketAddr> {
+    let v4 = from.as_sockaddr_in().map(|it| SocketAddr::V4((*it).into()));
+    v4.or_else(|| from.as_sockaddr_in6().map(|it| SocketAddr::V6((*it).into())))
 }
 
 /// Calls `recvmmsg(2)` once, and returns the length and source of each filled buffer.

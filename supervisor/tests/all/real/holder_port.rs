@@ -90,7 +90,7 @@ impl Tenant {
             seen: self.seen,
             status: status.clone(),
         };
-        HolderRequest::Poll { report, known: None }
+        HolderRequest::Poll(policies::HolderPoll::first(report))
     }
 
     async fn poll(&mut self, status: &HolderStatus) -> HolderResponse {

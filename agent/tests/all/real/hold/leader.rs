@@ -75,7 +75,7 @@ impl Leader {
     }
 
     fn handle(&self, call: Call) {
-        let HolderRequest::Poll { report, known } = call.request.clone() else {
+        let HolderRequest::Poll(vocabulary::HolderPoll { report, known, .. }) = call.request.clone() else {
             return call.answer(Some(&LoginResponse::Err("the storage is down".into())));
         };
         let (state, changed) = &*self.0;
@@ -97,7 +97,8 @@ impl Leader {
             index: LogIndex(state.index),
             tag: state.index.to_string(),
             order: (!is_known(&state)).then_some(order),
-            pause,
+            retry_after: pause,
+            rest: None,
         });
         drop(state);
         call.answer(answer.as_ref());

@@ -1,11 +1,11 @@
-//! Sends the heartbeats of all servers from one thread.
+//! Sends the heartbeats and hellos of all servers from one thread.
 
 use super::Site;
 use ha_agent::protocol::heartbeat::{BEAT_BYTES, Beat, encode};
 use nix::sys::socket::{MsgFlags, MultiHeaders, SockaddrStorage, sendmmsg, setsockopt, sockopt};
 use policies::{BootId, Heartbeat};
 use std::io::{self, IoSlice};
-use std::net::Ipv4Addr;
+use std::net::UdpSocket;
 use std::os::fd::AsRawFd;
 use std::sync::Weak;
 use std::time::{Duration, Instant};
@@ -18,9 +18,8 @@ const SLOTS: u32 = 250;
 const SEGMENTS_MAX: usize = 64;
 
 /// Sends until the site is dropped. One system call takes a batch to all members; the kernel splits it into datagrams.
-pub(super) fn send(site: &Weak<Site>) -> io::Result<()> {
-    let socket = std::net::UdpSocket::bind((Ipv4Addr::LOCALHOST, 0))?;
-    setsockopt(&socket, sockopt::UdpGsoSegment, &i32::try_from(BEAT_BYTES).map_err(io::Error::other)?)?;
+pub(super) fn send(site: &Weak<Site>, socket: &UdpSocket) -> io::Result<()> {
+    setsockopt(socket, sockopt::UdpGsoSegment, &i32::try_from(BEAT_BYTES).map_err(io::Error::other)?)?;
     let members = site.upgrade().map(|site| site.members.clone()).unwrap_or_default();
     let to: Vec<_> = members.into_iter().map(|member| Some(SockaddrStorage::from(member))).collect();
     let mut headers = MultiHeaders::preallocate(to.len(), None);
@@ -44,6 +43,7 @@ pub(super) fn send(site: &Weak<Site>) -> io::Result<()> {
             batch.push(encode(&beat, &server.key));
         }
         drop((servers, worst_lag));
+        batch.append(&mut site.hellos.lock());
         for part in batch.chunks(SEGMENTS_MAX) {
             let message = [IoSlice::new(part.as_flattened())];
             let copies = std::iter::repeat_n(&message, to.len());

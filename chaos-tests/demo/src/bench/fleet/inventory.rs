@@ -31,7 +31,7 @@ pub(super) fn node(n: usize) -> String {
     format!("node-{n}")
 }
 
-pub(super) fn instance(n: usize) -> String {
+pub(crate) fn instance(n: usize) -> String {
     format!("db-{n}")
 }
 

@@ -3,7 +3,6 @@
 use super::{Bench, WAIT_MAX};
 use crate::bench::fleet::RACK_NODES;
 use crate::harness::error::HarnessError;
-use crate::harness::table::{seconds, spread};
 use crate::harness::wait::{WaitStatus, until_every};
 use policies::MemberId;
 use std::ops::Range;
@@ -44,10 +43,7 @@ impl Bench {
             tokio::time::sleep(QUIET + Duration::from_millis(rand::random_range(0..250))).await;
             times.push(self.outage(nodes).await?);
         }
-        let (median, least, most) = spread(&times).unwrap_or_default();
-        let [text, least, most] = [median, least, most].map(seconds);
-        self.step(what, &format!("{text} s (median of {}; {least} to {most})", times.len()))?;
-        Ok(median)
+        self.print_times(what, &times)
     }
 
     /// The time from the hang until the last of these nodes' instances runs on a spare.

@@ -4,12 +4,13 @@
 
 use super::holder_actions::NodeSurroundings;
 use super::holder_faults::{HolderFaults, STRAY_PATH};
-use super::holder_link::HolderLink;
+use super::holder_link::{HolderLink, hello_address};
 use super::machine::SystemState;
 use super::services::vlan_of;
 use super::world::WorldState;
 use checkers::{Fact, HeldResource};
 use emulated_node::EmulatedNode;
+use ha_agent::protocol::heartbeat::NodeTag;
 use policies::{
     BootId, HolderOrder, HolderStatus, Holding, InstanceId, MachineId, Millis, NodeId, ReservationReport,
     ServiceState, VolumeId,
@@ -24,6 +25,7 @@ pub(super) const STEP: (u64, u64) = (20_000, 200_000);
 #[derive(Debug, Default)]
 pub struct Holders {
     pub(super) nodes: BTreeMap<NodeId, SimHolder>,
+    pub(super) by_address: BTreeMap<core::net::SocketAddr, NodeId>,
     /// Services that fail: on which node, or on all, and until when.
     pub(super) broken: BTreeMap<InstanceId, (Option<NodeId>, u64)>,
     /// Until when each volume fails its file system check.
@@ -36,7 +38,6 @@ pub struct Holders {
 pub(super) struct SimHolder {
     pub(super) node: EmulatedNode,
     pub(super) machine_id: MachineId,
-    pub(super) sequence: u64,
     /// Lost with the process.
     pub(super) link: HolderLink,
     pub(super) faults: HolderFaults,
@@ -53,7 +54,6 @@ impl Default for SimHolder {
         SimHolder {
             node: EmulatedNode::new(BootId(0), Millis(0)),
             machine_id: MachineId::default(),
-            sequence: 0,
             link: HolderLink::default(),
             faults: HolderFaults::default(),
             next_round: 0,
@@ -76,7 +76,6 @@ pub(super) fn address_part(ip: core::net::IpAddr) -> HeldResource {
 impl SimHolder {
     pub(super) fn lose_power(&mut self, now: u64) {
         self.node.reboot(BootId(self.node.boot().0 + 1), millis(now));
-        self.sequence = 0;
         self.faults.stray = None;
         self.end_process(now);
     }
@@ -84,7 +83,7 @@ impl SimHolder {
     /// The next process starts from the saved record, and has no order.
     pub(super) fn end_process(&mut self, now: u64) {
         self.node.restart_holder(millis(now));
-        self.link.reset();
+        self.link.reset(self.node.boot(), &self.machine_id);
         self.reservations.clear();
         (self.next_round, self.watched_at) = (0, 0);
     }
@@ -129,7 +128,11 @@ impl WorldState {
 
     pub(super) fn start_holder(&mut self, node: NodeId) {
         let number = self.holders.nodes.len() as u32;
-        self.holder(&node).machine_id = MachineId([number].into());
+        let holder = self.holder(&node);
+        holder.machine_id = MachineId([number].into());
+        holder.link.reset(holder.node.boot(), &holder.machine_id);
+
+        self.holders.by_address.insert(hello_address(NodeTag::of(node.as_str())), node.clone());
         self.hold_for_ever(node);
     }
 
@@ -166,7 +169,7 @@ impl WorldState {
             if is_round_due || has_new_results {
                 self.publish_status(node, &mut holder);
             }
-            self.send_polls(node, &mut holder);
+            self.send_due(node, &mut holder);
         }
         *self.holder(node) = holder;
     }
@@ -218,7 +221,7 @@ impl WorldState {
     fn publish_status(&mut self, node: &NodeId, holder: &mut SimHolder) {
         let Some(decided) = holder.node.status() else { return };
         let status = HolderStatus { reservations: holder.reservations.clone(), ..decided.clone() };
-        let before = holder.link.status();
+        let before = holder.link.core.status();
 
         if let Some(token) = status.released
             && before.is_none_or(|old| old.released != Some(token))
@@ -230,7 +233,7 @@ impl WorldState {
         {
             self.fact(Fact::GaveUp { node: node.clone(), instance: instance.clone() });
         }
-        holder.link.publish(status);
+        holder.link.core.publish(status, holder.node.saved_record(), millis(self.now));
     }
 }
 

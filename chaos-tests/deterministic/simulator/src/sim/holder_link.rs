@@ -1,179 +1,148 @@
-//! Polls between a holder and the members: open requests, network faults, and which response counts (as `agent/src/hold/exchange.rs`).
+//! The network between a holder's real [`Link`] and the members: polls, hellos and their faults.
 
 use super::holder::{SimHolder, millis};
 use super::member::ClientCall;
-use super::world::WorldState;
+use super::world::{Datagram, WorldState};
 use checkers::{Fact, Impairment, StrayStage};
+use core::net::{Ipv6Addr, SocketAddr};
 use emulated_node::Heard;
+use ha_agent::protocol::heartbeat::NodeTag;
+use ha_agent::protocol::hello;
+use holder::{Link, Outgoing, PollResult, RESPONSE_MAX, SentPoll};
 use policies::{
-    HOLDER_POLL, HolderOrder, HolderReport, HolderResponse, HolderStatus, LogIndex, MemberId, NodeId,
-    WatchList,
+    BootId, HOLDER_POLL, Hello, HelloReply, HolderOrder, HolderResponse, MachineId, MemberId, NodeId,
 };
-use std::collections::BTreeMap;
-use std::sync::Arc;
 
 /// A holder gives a poll up after this, in µs. Unlike the agent, it still takes the answer.
-const ANSWER_MAX: u64 = (HOLDER_POLL.0 + 2_000) * 1000;
-/// After a poll without an answer, in µs.
-const PAUSE: u64 = 400_000;
+const ANSWER_MAX: u64 = RESPONSE_MAX.0 * 1000;
+/// Of 1,000 hellos or replies, this many are lost even on a sound network.
+const DATAGRAM_LOSS: u64 = 50;
 /// The shortest and the longest way of a message that is not delayed, in µs.
 const LATENCY: (u64, u64) = (200, 3_000);
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct HolderLink {
+    pub(super) core: Link<MemberId>,
     /// Counts the holder's processes.
     life: u64,
-    order: Option<Arc<TaggedOrder>>,
-    seen: LogIndex,
-    /// When the answer with the index `seen` was read.
-    seen_at: Option<u64>,
-    /// When the last answer was read before the index went backwards.
-    restored_at: Option<u64>,
-    /// When the newest request was sent that a leader has answered.
-    confirmed: Option<u64>,
-    /// `None` until the holder has looked at its node.
-    status: Option<HolderStatus>,
-    is_reported: bool,
-    polls: BTreeMap<MemberId, OpenPoll>,
+    open: Vec<SimPoll>,
     /// Answers in its sockets; `None` from a member that does not lead.
-    unread: Vec<(SentPoll, Option<HolderResponse>)>,
-}
-
-#[derive(Debug, PartialEq, Eq)]
-struct TaggedOrder {
-    tag: String,
-    content: HolderOrder,
-    watch: Option<WatchList>,
-}
-
-/// The long poll at one member.
-#[derive(Debug)]
-struct OpenPoll {
-    sequence: u64,
-    /// The connection ends with this life of the member.
-    member_life: u64,
-    next_due: u64,
+    unread: Vec<(SimPoll, Option<HolderResponse>)>,
+    unread_replies: Vec<HelloReply>,
 }
 
 /// A request, as it was sent.
 #[derive(Clone, Debug)]
-pub struct SentPoll {
+pub struct SimPoll {
     pub(super) node: NodeId,
-    pub(super) report: HolderReport,
-    pub(super) known: Option<String>,
-    order: Option<Arc<TaggedOrder>>,
-    member: MemberId,
+    pub(super) sent: SentPoll<MemberId>,
     life: u64,
-    sent: u64,
+    /// The connection ends with this life of the member.
+    member_life: u64,
+    sent_at: u64,
     /// When the holder had last looked for strays.
     watched_at: u64,
 }
 
-impl HolderLink {
-    /// The process ends.
-    pub(super) fn reset(&mut self) {
-        *self = HolderLink { life: self.life + 1, ..HolderLink::default() };
-    }
-
-    pub(super) fn order(&self) -> Option<&HolderOrder> {
-        self.order.as_ref().map(|it| &it.content)
-    }
-
-    pub(super) fn heard(&self) -> Heard<'_> {
-        let watch = self.order.as_ref().and_then(|it| it.watch.as_ref());
-        Heard { order: self.order(), watch, confirmed_at: self.confirmed.map(millis) }
-    }
-
-    pub(super) fn status(&self) -> Option<&HolderStatus> {
-        self.status.as_ref()
-    }
-
-    pub(super) fn publish(&mut self, status: HolderStatus) {
-        if self.status.as_ref() != Some(&status) {
-            (self.status, self.is_reported) = (Some(status), false);
-        }
-    }
-
-    /// True if a newer answer has been read since the poll was sent.
-    fn is_overtaken(&self, poll: &SentPoll, index: LogIndex) -> bool {
-        let was_sent_before = |read: Option<u64>| read.is_some_and(|at| poll.sent <= at);
-        was_sent_before(self.restored_at) || (index < self.seen && was_sent_before(self.seen_at))
-    }
-
-    /// Returns true if the order has changed.
-    fn accept(&mut self, poll: &SentPoll, answer: HolderResponse, now: u64) -> bool {
-        let HolderResponse { index, tag, order, watch, .. } = answer;
-        let known = poll.order.clone().filter(|known| known.tag == tag);
-        let Some(order) = order.map(|content| Arc::new(TaggedOrder { tag, content, watch })).or(known) else {
-            return false;
-        };
-
-        if index < self.seen {
-            self.restored_at = self.seen_at;
-        }
-        (self.seen, self.seen_at) = (index, Some(now));
-        self.confirmed = self.confirmed.max(Some(poll.sent));
-
-        let is_new = self.order.as_ref() != Some(&order);
-        self.order = Some(order);
-        is_new
+impl Default for HolderLink {
+    fn default() -> HolderLink {
+        let core = Link::new(BootId(0), MachineId::default());
+        HolderLink { core, life: 0, open: vec![], unread: vec![], unread_replies: vec![] }
     }
 }
 
+impl HolderLink {
+    /// A new process begins.
+    pub(super) fn reset(&mut self, boot: BootId, machine: &MachineId) {
+        *self = HolderLink {
+            core: Link::new(boot, machine.clone()),
+            life: self.life + 1,
+            ..HolderLink::default()
+        };
+    }
+
+    pub(super) fn order(&self) -> Option<&HolderOrder> {
+        self.core.order().map(|it| &it.content)
+    }
+
+    pub(super) fn heard(&self) -> Heard<'_> {
+        Heard::on(&self.core)
+    }
+}
+
+/// Stands for the address of a node's holder.
+pub(super) fn hello_address(node: NodeTag) -> SocketAddr {
+    (Ipv6Addr::from_bits(node.0.into()), 1).into()
+}
+
+pub(super) fn hello_source(datagram: &Datagram) -> Option<SocketAddr> {
+    hello::peek_tag(datagram).map(hello_address)
+}
+
 impl WorldState {
-    /// Keeps a long poll open at every member, and sends each new status at once.
-    pub(super) fn send_polls(&mut self, node: &NodeId, holder: &mut SimHolder) {
-        let link = &mut holder.link;
-        let Some(status) = &link.status else { return };
-        let is_news = !std::mem::replace(&mut link.is_reported, true);
+    pub(super) fn send_due(&mut self, node: &NodeId, holder: &mut SimHolder) {
+        holder.link.core.set_members(&self.processes.keys().copied().collect());
+        let Outgoing { polls, hello } = holder.link.core.take_due(millis(self.now));
 
+        for sent in polls {
+            self.send_poll(node, holder, sent);
+        }
+        if let Some(hello) = hello
+            && self.now >= holder.faults.requests_lost
+        {
+            self.send_hello(node, &hello);
+        }
+    }
+
+    fn send_poll(&mut self, node: &NodeId, holder: &mut SimHolder, mut sent: SentPoll<MemberId>) {
+        if holder.faults.is_lying {
+            self.falsify(&mut sent.poll.report.status);
+        }
+        let member = sent.to;
+        let poll = SimPoll {
+            node: node.clone(),
+            sent,
+            life: holder.link.life,
+            member_life: self.process(member).life,
+            sent_at: self.now,
+            watched_at: holder.watched_at,
+        };
+
+        if !self.process(member).is_up() {
+            // The connection is refused.
+            return holder.link.unread.push((poll, None));
+        }
+        for delay in self.delays(&poll, holder.faults.requests_lost, holder.faults.erratic) {
+            let poll = Box::new(poll.clone());
+            self.after(delay, move |inner| inner.call(member, ClientCall::Hold(poll)));
+        }
+        holder.link.open.push(poll);
+    }
+
+    fn send_hello(&mut self, node: &NodeId, hello: &Hello) {
+        let datagram = hello::encode(NodeTag::of(node.as_str()), hello, &self.machine(node).key);
         for member in Vec::from_iter(self.processes.keys().copied()) {
-            let (now, member_life) = (self.now, self.process(member).life);
-            let is_due =
-                link.polls.get(&member).is_none_or(|it| now >= it.next_due || it.member_life != member_life);
-            if !is_due && !is_news {
-                continue;
-            }
-
-            holder.sequence += 1;
-            let sequence = holder.sequence;
-            if is_due {
-                link.polls.insert(member, OpenPoll { sequence, member_life, next_due: now + ANSWER_MAX });
-            }
-            let mut status = status.clone();
-            if holder.faults.is_lying {
-                self.falsify(&mut status);
-            }
-            let poll = SentPoll {
-                node: node.clone(),
-                report: HolderReport {
-                    boot: holder.node.boot(),
-                    machine: holder.machine_id.clone(),
-                    sequence,
-                    seen: link.seen,
-                    status,
-                },
-                known: link.order.as_ref().filter(|_| is_due).map(|it| it.tag.clone()),
-                order: link.order.clone(),
-                member,
-                life: link.life,
-                sent: now,
-                watched_at: holder.watched_at,
-            };
-
-            if !self.process(member).is_up() {
-                // The connection is refused.
-                link.unread.push((poll, None));
-                continue;
-            }
-            for delay in self.delays(&poll, holder.faults.requests_lost, holder.faults.erratic) {
-                let poll = Box::new(poll.clone());
-                self.after(delay, move |inner| inner.call(member, ClientCall::Hold(poll)));
+            if !self.dice.chance(DATAGRAM_LOSS) {
+                self.send_beat(node, member, datagram);
             }
         }
     }
 
-    pub(super) fn answer_holder(&mut self, poll: &SentPoll, answer: Option<&HolderResponse>) {
+    pub(super) fn reply_to_hello(&mut self, member: MemberId, to: SocketAddr, datagram: Datagram) {
+        let node = self.holders.by_address[&to].clone();
+        let is_cut = self.now < self.holder(&node).faults.answers_lost || self.is_node_cut(&node, member);
+        if is_cut || self.dice.chance(DATAGRAM_LOSS + self.net.loss) {
+            return;
+        }
+
+        let delay = self.dice.between(LATENCY.0, LATENCY.1);
+        self.after(delay, move |inner| {
+            let reply = hello::verify_reply(&datagram, &inner.machine(&node).key);
+            inner.holder(&node).link.unread_replies.extend(reply);
+        });
+    }
+
+    pub(super) fn answer_holder(&mut self, poll: &SimPoll, answer: Option<&HolderResponse>) {
         if let Some(answer) = answer {
             self.tell_of_start(poll, answer);
             self.tell_of_stray(poll, answer);
@@ -193,12 +162,13 @@ impl WorldState {
     }
 
     /// Tells the checkers if the answer orders an instance that the holder has not begun to take.
-    fn tell_of_start(&mut self, poll: &SentPoll, answer: &HolderResponse) {
+    fn tell_of_start(&mut self, poll: &SimPoll, answer: &HolderResponse) {
         let Some(HolderOrder::Hold(assignment)) = &answer.order else { return };
         let instance = assignment.service.instance.clone();
 
         // A late poll does not show what the node has by now.
-        let holdings = [poll.report.status.holding.as_ref(), self.holders.nodes[&poll.node].holding()];
+        let holdings =
+            [poll.sent.poll.report.status.holding.as_ref(), self.holders.nodes[&poll.node].holding()];
         let has_begun =
             holdings.iter().flatten().any(|it| it.instance == instance && it.epoch == assignment.epoch);
         if !has_begun {
@@ -206,19 +176,22 @@ impl WorldState {
         }
     }
 
-    /// A leader can know of a stray once it has kept a poll open for the whole time, whose report rests on a later inspection.
-    fn tell_of_stray(&mut self, poll: &SentPoll, answer: &HolderResponse) {
+    /// A leader can know of a stray from a report of a later inspection, once it has kept that poll open for the whole time or offered a rest.
+    fn tell_of_stray(&mut self, poll: &SimPoll, answer: &HolderResponse) {
         let leadership = self.checkers.scene.state.leadership;
-        let is_current =
-            leadership.is_some_and(|it| it.member == poll.member && poll.report.seen.0 >= it.epoch.0);
-        let was_kept_open = answer.order.is_none() && self.now - poll.sent >= HOLDER_POLL.0 * 980;
+        let is_current = leadership
+            .is_some_and(|it| it.member == poll.sent.to && poll.sent.poll.report.seen.0 >= it.epoch.0);
+        let was_kept_open = answer.order.is_none()
+            && poll.sent.poll.known.is_some()
+            && self.now - poll.sent_at >= HOLDER_POLL.0 * 980;
+        let was_read = was_kept_open || answer.rest.is_some();
 
         let Some(stray) = &mut self.holder(&poll.node).faults.stray else { return };
         // A node does not look for strays of the instance that it holds.
-        let is_own = poll.report.status.holding.iter().any(|it| it.volumes.contains(&stray.volume));
+        let is_own = poll.sent.poll.report.status.holding.iter().any(|it| it.volumes.contains(&stray.volume));
         let stage = if is_own {
             StrayStage::Mounted
-        } else if is_current && was_kept_open && poll.watched_at > stray.since {
+        } else if is_current && was_read && poll.watched_at > stray.since {
             StrayStage::Knowable
         } else {
             return;
@@ -231,8 +204,8 @@ impl WorldState {
     }
 
     /// After how many µs each copy of a message arrives.
-    fn delays(&mut self, poll: &SentPoll, lost_until: u64, erratic_until: u64) -> Vec<u64> {
-        if self.now < lost_until || self.is_node_cut(&poll.node, poll.member) {
+    fn delays(&mut self, poll: &SimPoll, lost_until: u64, erratic_until: u64) -> Vec<u64> {
+        if self.now < lost_until || self.is_node_cut(&poll.node, poll.sent.to) {
             return vec![];
         }
         let is_erratic = self.now < erratic_until;
@@ -244,7 +217,7 @@ impl WorldState {
         let delays = Vec::from_iter((0..copies).map(&mut delay));
 
         let scene = &mut self.checkers.scene;
-        let is_with_leader = scene.state.leadership.is_some_and(|it| it.member == poll.member);
+        let is_with_leader = scene.state.leadership.is_some_and(|it| it.member == poll.sent.to);
         if let Some(late) = delays.iter().min().filter(|it| is_with_leader && **it > LATENCY.1) {
             scene.truth.impair(&poll.node, Impairment::Unheard, self.now + ANSWER_MAX.min(*late));
         }
@@ -252,20 +225,28 @@ impl WorldState {
     }
 
     pub(super) fn read_answers(&self, holder: &mut SimHolder) {
-        let link = &mut holder.link;
-        for (poll, answer) in std::mem::take(&mut link.unread) {
-            if let Some(open) =
-                link.polls.get_mut(&poll.member).filter(|it| it.sequence == poll.report.sequence)
-            {
-                open.next_due = self.now + if answer.is_some() { 0 } else { PAUSE };
-            }
+        let (link, now) = (&mut holder.link, millis(self.now));
+        for reply in link.unread_replies.drain(..) {
+            link.core.hear(reply);
+        }
 
-            let Some(answer) = answer else { continue };
-            if link.is_overtaken(&poll, answer.index) {
-                self.checkers.scene.sometimes("a holder ignores an overtaken answer");
-            } else if link.accept(&poll, answer, self.now) {
-                holder.next_round = 0;
+        for (poll, answer) in link.unread.drain(..) {
+            link.open.retain(|it| it.sent.poll.report.sequence != poll.sent.poll.report.sequence);
+            match link.core.finish(&poll.sent, answer, now) {
+                PollResult::Overtaken => {
+                    self.checkers.scene.sometimes("a holder ignores an overtaken answer")
+                }
+                PollResult::NewOrder => holder.next_round = 0,
+                PollResult::SameOrder | PollResult::Failed => {}
             }
+        }
+
+        let has_failed = |poll: &mut SimPoll| {
+            let is_reset = self.processes.get(&poll.sent.to).is_none_or(|it| it.life != poll.member_life);
+            is_reset || self.now >= poll.sent_at + ANSWER_MAX
+        };
+        for poll in link.open.extract_if(.., has_failed) {
+            link.core.finish(&poll.sent, None, now);
         }
     }
 }

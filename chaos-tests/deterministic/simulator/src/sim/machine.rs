@@ -213,7 +213,7 @@ impl WorldState {
         if let Some(waker) = process.ingest_waker.take() {
             waker.wake();
         }
-        if !datagram.starts_with(&ha_agent::protocol::watermark::HEAD) {
+        if ha_agent::protocol::heartbeat::peek_tag(&datagram).is_ok() {
             self.checkers.heard(now, self.names.described(node), member);
         }
     }

@@ -7,13 +7,13 @@
 
 use super::disk::SimDisk;
 use super::drivers::SimDrivers;
-use super::holder_link::SentPoll as HolderPoll;
+use super::holder_link::{SimPoll, hello_source};
 use super::libc::{self, Clock};
 use super::net::SimWire;
 use super::setup::SimSetup;
 use super::world::{ExitCause, World};
 use checkers::{ClientResponse, Fact};
-use policies::{DiskReport, DiskResponse, HolderResponse, Input, Level, MemberId, NodeId, Proposal, View};
+use policies::{DiskReport, DiskResponse, HolderResponse, Level, MemberId, NodeId, Proposal, View};
 use raft_store::base::environment::Environment;
 use raft_store::{FlightWriter, Member, ProposeError, Store, StoreEvent, StoreSettings};
 use std::sync::Arc;
@@ -23,10 +23,11 @@ use supervisor::base::clock;
 use supervisor::detect::ingest::{Batch, Command, Counters, IngestError, IngestHandle, IngestTable};
 use supervisor::execute::assignments::AssignmentKey;
 use supervisor::execute::executor::Executor;
+use supervisor::execute::holders::Holders;
 use supervisor::metrics::Metrics;
 use supervisor::runtime::Runtime;
 use supervisor::security::seal::Seal;
-use tokio::sync::{broadcast, mpsc, watch};
+use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior};
 
 /// How often silence is looked for: twice the product's step, which costs 20 ms of detection and halves the work.
@@ -37,6 +38,8 @@ const VIEW_EVERY: Duration = Duration::from_secs(1);
 
 /// Holders' reports that wait for the engine.
 const REPORTS_MAX: usize = 256;
+/// As with the default `api.connections_max`.
+const OPEN_POLLS_MAX: usize = 256;
 
 /// A client's request to a member.
 #[derive(Debug)]
@@ -48,7 +51,7 @@ pub enum ClientCall {
     /// A question of a disk's guard, which left it at `asked`.
     Disk { node: NodeId, asked: u64, report: Option<DiskReport> },
     /// A poll of a node's holder.
-    Hold(Box<HolderPoll>),
+    Hold(Box<SimPoll>),
     /// Let this member learn, then vote.
     Admit(MemberId),
     /// Remove a member, once its successor votes.
@@ -182,9 +185,9 @@ impl MemberTask {
         {
             return policies::causes(&error);
         }
-        let ((reporter, reports), applied) = (mpsc::channel(REPORTS_MAX), broadcast::Sender::new(1));
-        let for_holders =
-            HolderChannels { reports: reporter, applied: applied.clone(), seal: self.setup.seal.clone() };
+        let (reporter, reports) = mpsc::channel(REPORTS_MAX);
+        let holders = Arc::new(Holders::new(store.clone(), reporter, OPEN_POLLS_MAX));
+        let for_holders = HolderPort { holders: holders.clone(), seal: self.setup.seal.clone() };
         tokio::spawn(self.answer(store.clone(), for_holders, calls));
         if self.setup.reconciles_issues {
             tokio::spawn(supervisor::tasks::member_issues::run(store.clone()));
@@ -200,8 +203,11 @@ impl MemberTask {
         let ingest_counters = Arc::new(Counters::default());
         let mut table = IngestTable::new(clock::mono(), Arc::clone(&ingest_counters)).replying_as(me);
         let echoes = self.setup.reconciles_issues.then(|| table.enable_watermarks(self.setup.seal.clone()));
+        let hellos = table.enable_hellos();
         let ingest =
             IngestHandle::spawn(|commands, batches| listen(world.clone(), member, commands, batches, table));
+        let commands = ingest.commands.clone();
+        tokio::spawn(async move { holders.run(hellos, commands).await });
         if let Some(echoes) = echoes {
             tokio::spawn(supervisor::detect::witnesses::run(store.clone(), ingest.commands.clone(), echoes));
         }
@@ -215,7 +221,7 @@ impl MemberTask {
             queries,
             reports,
             store: store.clone(),
-            events: self.overhear(events, applied),
+            events: self.overhear(events),
             ingest,
             ingest_counters,
             executor: Executor::new(store, Arc::clone(&drivers)),
@@ -239,7 +245,6 @@ impl MemberTask {
     fn overhear(
         &self,
         mut events: mpsc::UnboundedReceiver<StoreEvent>,
-        applied: broadcast::Sender<()>,
     ) -> mpsc::UnboundedReceiver<StoreEvent> {
         let (to, overheard) = mpsc::unbounded_channel();
         let (world, member, life) = (self.world.clone(), self.member, self.life);
@@ -247,8 +252,6 @@ impl MemberTask {
             while let Some(event) = events.recv().await {
                 let fact = match &event {
                     StoreEvent::Applied { index, proposal } => {
-                        // No poll may be open.
-                        applied.send(()).ok();
                         Some(Fact::Applied { member, index: *index, proposal: Arc::clone(proposal) })
                     }
                     StoreEvent::Installed(state) => {
@@ -273,7 +276,7 @@ impl MemberTask {
     fn answer(
         &self,
         store: Store,
-        for_holders: HolderChannels,
+        for_holders: HolderPort,
         mut calls: mpsc::UnboundedReceiver<ClientCall>,
     ) -> impl Future<Output = ()> + Send + 'static {
         let (world, member, life) = (self.world.clone(), self.member, self.life);
@@ -332,21 +335,19 @@ async fn show(world: World, mut viewed: watch::Receiver<Arc<View>>) {
 }
 
 #[derive(Clone)]
-struct HolderChannels {
-    reports: mpsc::Sender<Input>,
-    /// Wakes open polls, in place of the history.
-    applied: broadcast::Sender<()>,
+struct HolderPort {
+    holders: Arc<Holders>,
     seal: Seal,
 }
 
 enum CallResult {
-    Hold(Box<HolderPoll>, Option<HolderResponse>),
+    Hold(Box<SimPoll>, Option<HolderResponse>),
     Answer { request: u64, answer: ClientResponse },
     Removed(MemberId),
     Disk { node: NodeId, asked: u64, answer: Option<DiskResponse> },
 }
 
-async fn serve(store: &Store, for_holders: &HolderChannels, call: ClientCall) -> Option<CallResult> {
+async fn serve(store: &Store, for_holders: &HolderPort, call: ClientCall) -> Option<CallResult> {
     match call {
         ClientCall::Propose { request, proposal } => {
             let answer = match store.propose((*proposal).clone()).await {
@@ -373,18 +374,13 @@ async fn serve(store: &Store, for_holders: &HolderChannels, call: ClientCall) ->
             Some(CallResult::Disk { node, asked, answer })
         }
         ClientCall::Hold(poll) => {
-            let (reports, news, known) =
-                (&for_holders.reports, for_holders.applied.subscribe(), poll.known.clone());
             let sealed = store.read(|state| state.nodes.get(&poll.node)?.node.agent_key.clone());
             let Some(key) = sealed.and_then(|it| AssignmentKey::of(&for_holders.seal, &poll.node, &it))
             else {
                 return Some(CallResult::Hold(poll, None));
             };
 
-            let report = poll.report.clone();
-            let answer =
-                supervisor::execute::holders::poll(store, reports, news, (&poll.node, &key), report, known)
-                    .await;
+            let answer = for_holders.holders.poll(&poll.node, &key, poll.sent.poll.clone()).await;
             Some(CallResult::Hold(poll, answer))
         }
         ClientCall::Admit(member) => {
@@ -439,10 +435,17 @@ async fn listen(
         };
         // As in the product: what has arrived comes before silence.
         for datagram in world.with(|inner| std::mem::take(&mut inner.process(member).inbox)) {
+            if table.divert_hello(&datagram, || hello_source(&datagram)) {
+                continue;
+            }
             table.datagram(&datagram, clock::mono());
             for mark in table.take_watermarks() {
                 world.with(|inner| inner.send_mark(member, &datagram, marked_at, mark));
             }
+        }
+        table.pass_hellos_on();
+        for (to, reply) in table.take_hello_replies() {
+            world.with(|inner| inner.reply_to_hello(member, to, reply));
         }
         if ticked {
             table.tick(clock::mono());

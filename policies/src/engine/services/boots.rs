@@ -2,28 +2,33 @@
 //!
 //! | the other boot runs on | it replaces the bound boot |
 //! | --- | --- |
-//! | the same machine | once the bound boot has missed one poll |
+//! | the same machine | once the bound boot has missed one poll, or three hellos |
 //! | an unknown machine | once the bound boot has been silent |
 //! | another machine | once the bound boot has been silent, and is known to hold nothing |
 //!
 //! A boot that reports while the BMC of a cold spare reads "off" runs on a copy, and is not bound: no fence would reach it. The BMC may
 //! have been wrong, though. So that ends once the spare has been on for long enough to report by itself, and has not.
 
+use super::HOLDER_SILENT_AFTER;
 use crate::model::Step;
 use crate::state::{ClusterState, NodeRecord, NodeState};
 use std::collections::BTreeMap;
-use vocabulary::{BootId, HOLDER_POLL, HolderReport, Millis, Mono, NodeId, Power};
+use vocabulary::{BootId, HELLO_EVERY, HOLDER_POLL, HolderReport, Millis, Mono, NodeId, Power};
 
 /// A boot that runs reports within this time. Lower: a copy of a virtual machine with the same hardware ids replaces the original.
 /// Higher: a service returns later after a fast reboot.
 const POLL_MISSED_AFTER: Millis = Millis(HOLDER_POLL.0 + 1_000);
-/// A second holder is forgotten after this long without a report. It must be longer than the pause of a holder that waits, 6 s.
+/// The same for a boot that rests. Nothing repeats a lost hello, so one is not enough.
+const HELLOS_MISSED_AFTER: Millis = Millis(3 * HELLO_EVERY.0 + 500);
+/// A second holder is forgotten after this long without a report. Lower: its alert comes and goes on a bad network.
 const FORGET_AFTER: Millis = Millis::secs(15);
 
 /// When the boots were heard, on the lease clock. It is lost with the leadership.
 #[derive(Clone, Debug, Default)]
 pub(super) struct HolderBoots {
     bound_heard: BTreeMap<NodeId, Mono>,
+    /// The bound boot's newest hello.
+    hellos: BTreeMap<NodeId, Mono>,
     waiting: BTreeMap<NodeId, WaitingBoot>,
     heard_while_off: BTreeMap<NodeId, BootHeardWhileOff>,
 }
@@ -53,8 +58,6 @@ pub(super) struct Listening {
     pub(super) now: Mono,
     /// When the leader took over.
     pub(super) since: Mono,
-    /// After this long, the node's holder process counts as silent.
-    pub(super) silent_after: Millis,
     /// The node's latest power reading, and when it was requested.
     pub(super) power: Option<(Power, Mono)>,
 }
@@ -69,9 +72,10 @@ impl HolderBoots {
         listening: Listening,
     ) -> bool {
         let (node, now) = (&record.node.name, listening.now);
-        let bound_heard = self.bound_heard.get(node).copied();
+        let (last_poll, last_hello) = (self.bound_heard.get(node).copied(), self.last_hello(node));
+        let bound_heard = last_poll.max(last_hello);
         let quiet_for = now.since(bound_heard.unwrap_or_default().max(listening.since));
-        let is_silent = quiet_for >= listening.silent_after;
+        let is_silent = quiet_for >= HOLDER_SILENT_AFTER;
 
         let is_bound = record.binding().is_some_and(|it| it.identity.has_sent(report));
         if !is_bound && self.may_be_copy(state, record, report, listening) {
@@ -101,7 +105,8 @@ impl HolderBoots {
         let was_replaced = binding.replaced == Some(report.boot);
         let is_reboot = binding.identity.machine.is_same_as(&report.machine) && !was_replaced;
         let replaces = if is_reboot {
-            quiet_for >= POLL_MISSED_AFTER
+            let may_rest = last_hello >= last_poll;
+            quiet_for >= if may_rest { HELLOS_MISSED_AFTER } else { POLL_MISSED_AFTER }
         } else if is_other_machine {
             is_silent && !state.may_hold_parts(record)
         } else {
@@ -119,6 +124,14 @@ impl HolderBoots {
         let is_second_machine = is_other_machine || was_replaced || both_run;
         self.waiting.insert(node.clone(), WaitingBoot { heard: now, is_second_machine });
         false
+    }
+
+    pub(super) fn note_hello(&mut self, node: NodeId, now: Mono) {
+        self.hellos.insert(node, now);
+    }
+
+    pub(super) fn last_hello(&self, node: &NodeId) -> Option<Mono> {
+        self.hellos.get(node).copied()
     }
 
     /// True if the boot runs although the spare is off, or has done so.
@@ -174,6 +187,7 @@ impl HolderBoots {
 
     pub(super) fn forget(&mut self, node: &NodeId) {
         self.bound_heard.remove(node);
+        self.hellos.remove(node);
         self.heard_while_off.remove(node);
         self.waiting.remove(node);
     }

@@ -1,0 +1,107 @@
+//! A holder that has carried its order out rests: it sends hellos instead of polls, until the leader wakes it.
+//!
+//! It stops polling only while the leader's datagrams are known to arrive. So behind a firewall that drops them, it keeps its long polls.
+
+use crate::record::{HoldRecord, HoldStage};
+use crate::time::after;
+use vocabulary::{
+    BootId, HELLO_EVERY, Hello, HolderOrder, HolderStatus, Milestone, Millis, Owners, RestOffer, Service,
+    ServiceAssignment,
+};
+
+/// The longest rest that a holder takes, whatever a member offers.
+const LENGTH_MAX: Millis = Millis::secs(600);
+/// Polls resume if the first hello is not acknowledged within this time. Higher: where datagrams are dropped, an order can be that late.
+const FIRST_ACKNOWLEDGEMENT_MAX: Millis = Millis(250);
+/// How long an acknowledgement shows that the holder can be woken. Lower: more replies. Higher: orders wait longer if that stops being true.
+const ACKNOWLEDGED_FOR: Millis = Millis::secs(25);
+/// The hellos in this last part of that time ask for the next acknowledgement, so that two may be lost.
+const RENEW_WITHIN: Millis = Millis(3 * HELLO_EVERY.0);
+/// Without a leader, an idle holder polls at most this many times in the length of a rest. Higher: thousands of them hinder the election.
+const RETRIES_PER_REST_MAX: u64 = 50;
+
+#[derive(Debug)]
+pub(super) struct Rest {
+    offer: RestOffer,
+    ends_at: Millis,
+    wakeable_until: Millis,
+    /// The last sequence that was used before this rest.
+    began_after: u64,
+    /// The sequence and the time of the newest hello.
+    last_hello: Option<(u64, Millis)>,
+}
+
+impl Rest {
+    pub(super) fn begin(offer: RestOffer, began_after: u64, now: Millis) -> Rest {
+        let offer = RestOffer { length: offer.length.min(LENGTH_MAX), ..offer };
+        let wakeable_until = after(now, FIRST_ACKNOWLEDGEMENT_MAX);
+        Rest { offer, ends_at: after(now, offer.length), wakeable_until, began_after, last_hello: None }
+    }
+
+    pub(super) fn is_over(&self, now: Millis) -> bool {
+        now >= self.ends_at
+    }
+
+    pub(super) fn quiet_until(&self) -> Millis {
+        self.ends_at.min(self.wakeable_until)
+    }
+
+    pub(super) fn retry_min(&self) -> Millis {
+        Millis(self.offer.length.0 / RETRIES_PER_REST_MAX)
+    }
+
+    pub(super) fn next_hello(&self) -> Option<Millis> {
+        let due = self.last_hello.map_or(Millis(0), |(_, at)| after(at, HELLO_EVERY));
+        (due < self.ends_at).then_some(due)
+    }
+
+    pub(super) fn hello(&mut self, boot: BootId, sequence: u64, now: Millis) -> Hello {
+        self.last_hello = Some((sequence, now));
+        let wants_acknowledgement = after(now, RENEW_WITHIN) >= self.wakeable_until;
+        Hello { boot, sequence, digest: self.offer.digest, wants_acknowledgement }
+    }
+
+    pub(super) fn has_sent(&self, sequence: u64) -> bool {
+        sequence > self.began_after
+    }
+
+    /// Only the newest hello counts, and from the time of its sending, so that a replay extends nothing.
+    pub(super) fn acknowledge(&mut self, sequence: u64) {
+        if let Some((newest, sent_at)) = self.last_hello
+            && newest == sequence
+        {
+            self.wakeable_until = after(sent_at, ACKNOWLEDGED_FOR);
+        }
+    }
+}
+
+/// True if the holder has no step ahead for which a leader must confirm the order ([`CONFIRMED_FOR`](crate::CONFIRMED_FOR)).
+pub(super) fn is_idle<Target>(
+    order: &HolderOrder,
+    record: Option<&HoldRecord<Target>>,
+    status: &HolderStatus,
+) -> bool {
+    match order {
+        HolderOrder::Hold(assignment) => record.is_some_and(|record| has_set_up(assignment, record, status)),
+        HolderOrder::Release { reservations, .. } => reservations.is_empty(),
+        HolderOrder::Wait { .. } => true,
+    }
+}
+
+fn has_set_up<Target>(
+    assignment: &ServiceAssignment,
+    record: &HoldRecord<Target>,
+    status: &HolderStatus,
+) -> bool {
+    let Some(holding) = &status.holding else { return false };
+
+    let ordered = Service { owners: Owners::default(), ..assignment.service.clone() };
+    let has_accepted = record.is_of(assignment) && record.service == ordered;
+    let has_begun_restart = assignment.restart.as_ref().is_none_or(|it| holding.restarted == Some(it.token));
+    let has_all_parts =
+        record.stage == HoldStage::Holding && record.additions.is_empty() && holding.unreserved.is_empty();
+
+    // A service that fails later is repaired without a confirmation.
+    let has_started = record.reached >= Some(Milestone::UnitsStarted);
+    has_accepted && has_begun_restart && has_all_parts && has_started
+}

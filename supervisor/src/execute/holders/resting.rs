@@ -1,0 +1,315 @@
+//! Decides which resting holders to wake. No I/O: the state, the time and the hellos are arguments.
+//!
+//! A hello has the digest of the holder's order and status. The leader compares it with the state when an entry names the node, and at the
+//! next hello after any other entry that could matter. It wakes the holder if they differ, or if a hello is overdue. Followers only keep
+//! the hellos, so that the next leader can go on without a poll from anybody.
+
+use super::order::{rest_digest, tagged_order};
+use crate::detect::ingest::{AddressedReply, ReceivedHello};
+use policies::{
+    ClusterState, HELLO_EVERY, HeardHolder, Hello, HelloReplyKind, HolderOrder, HolderReport, Millis, Mono,
+    NodeId, NodeRecord, StateChange,
+};
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+
+/// How often the leader looks for wake-ups to send or to repeat.
+pub(super) const SCAN_EVERY: Millis = Millis(50);
+/// Maximum number of queued holders that one scan wakes. Higher: a new policy for thousands of them fills the leader with polls.
+const WAKE_UPS_PER_SCAN_MAX: usize = 25;
+/// How often a wake-up is sent, at doubling intervals. After that, the holder's next hello causes another.
+const ATTEMPTS_MAX: u32 = 4;
+/// A holder is woken if it has sent no hello for this long. Its poll then arrives before any rule misses it, which takes 3 s.
+const OVERDUE_AFTER: Millis = Millis(HELLO_EVERY.0 + 400);
+/// Up to this many holders are all compared after each entry.
+const UNPACED_MAX: usize = 16;
+/// If an entry names more nodes than this, as a new inventory does, each is compared at its next hello.
+const NAMED_MAX: usize = 200;
+
+#[derive(Default)]
+pub(super) struct RestingHolders {
+    holders: BTreeMap<NodeId, Holder>,
+    /// To be compared as soon as this member leads.
+    named: BTreeSet<NodeId>,
+    changes: ChangeCounts,
+    next_scan: Mono,
+}
+
+#[derive(Default)]
+pub(super) struct StepOutput {
+    pub(super) replies: Vec<AddressedReply>,
+    pub(super) heard: Vec<HeardHolder>,
+}
+
+#[derive(Clone, Copy, Default)]
+struct ChangeCounts {
+    all: u64,
+    general: u64,
+}
+
+/// The bound boot of a node.
+struct Holder {
+    newest: Hello,
+    address: SocketAddr,
+    heard_at: Mono,
+    /// The sequence of its newest hello or poll.
+    sequence: u64,
+    /// Set if the digest has been found to match the state.
+    matched: Option<Match>,
+    stage: Stage,
+}
+
+/// For how long a match holds, with the count of such changes at the time.
+#[derive(Clone, Copy)]
+enum Match {
+    /// The order to hold an instance depends on no other node.
+    UntilGeneralChange(u64),
+    UntilAnyChange(u64),
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Stage {
+    Resting,
+    /// It waits for its turn to be woken.
+    Queued,
+    Woken {
+        attempts: u32,
+        again_at: Mono,
+    },
+    Polling,
+}
+
+impl RestingHolders {
+    /// The number of nodes whose holder has rested.
+    pub(super) fn count(&self) -> usize {
+        self.holders.len()
+    }
+
+    pub(super) fn note_poll(&mut self, node: &NodeId, report: &HolderReport) {
+        if let Some(holder) = self.holders.get_mut(node)
+            && holder.newest.boot == report.boot
+            && holder.sequence < report.sequence
+        {
+            (holder.sequence, holder.stage) = (report.sequence, Stage::Polling);
+        }
+    }
+
+    pub(super) fn note_change(&mut self, change: &StateChange) {
+        self.changes.all += 1;
+        self.changes.general += u64::from(change.is_general);
+
+        for node in &change.nodes {
+            let Some(holder) = self.holders.get_mut(node) else { continue };
+            holder.matched = None;
+            if change.nodes.len() <= NAMED_MAX {
+                self.named.insert(node.clone());
+            }
+        }
+        if self.holders.len() <= UNPACED_MAX {
+            self.named.extend(self.holders.keys().cloned());
+        }
+    }
+
+    /// `leads`: this member has the lease.
+    pub(super) fn step(
+        &mut self,
+        state: &ClusterState,
+        leads: bool,
+        hellos: impl Iterator<Item = ReceivedHello>,
+        now: Mono,
+    ) -> StepOutput {
+        let mut step = Step { state, leads, changes: self.changes, now, output: StepOutput::default() };
+
+        if leads {
+            for node in std::mem::take(&mut self.named) {
+                if let Some(holder) = self.holders.get_mut(&node) {
+                    step.judge_named(&node, holder);
+                }
+            }
+        }
+        for received in hellos {
+            self.take_hello(received, &mut step);
+        }
+
+        if now >= self.next_scan {
+            self.next_scan = now + SCAN_EVERY;
+            self.drop_deleted(state);
+            if leads {
+                self.scan(&mut step);
+            }
+        }
+        step.output
+    }
+
+    fn take_hello(&mut self, ReceivedHello { node, from, hello }: ReceivedHello, step: &mut Step<'_>) {
+        let holder = match self.holders.get_mut(&node).filter(|it| it.newest.boot == hello.boot) {
+            // A replay, or the copy from another path.
+            Some(known) if hello.sequence <= known.sequence => return,
+            Some(known) => {
+                known.renew(hello, from, step.now);
+                known
+            }
+            None if step.is_bound(&node, &hello) => {
+                self.holders.entry(node.clone()).insert_entry(Holder::new(hello, from, step.now)).into_mut()
+            }
+            None => {
+                // Only a poll can bind a boot, or show that a second one runs.
+                if step.leads {
+                    step.output.replies.push(AddressedReply {
+                        node,
+                        to: from,
+                        reply: hello.reply(HelloReplyKind::WakeUp),
+                    });
+                }
+                return;
+            }
+        };
+
+        if step.leads {
+            step.judge_hello(node, holder);
+        } else {
+            // The leader judges this hello.
+            holder.stage = Stage::Resting;
+            self.named.remove(&node);
+        }
+    }
+
+    fn drop_deleted(&mut self, state: &ClusterState) {
+        let may_have_deleted = self.holders.len() > state.nodes.len();
+        if may_have_deleted {
+            self.holders.retain(|node, _| state.nodes.contains_key(node));
+            self.named.retain(|node| state.nodes.contains_key(node));
+        }
+    }
+
+    fn scan(&mut self, step: &mut Step<'_>) {
+        let mut turns = WAKE_UPS_PER_SCAN_MAX;
+
+        for (node, holder) in &mut self.holders {
+            if holder.stage == Stage::Resting && step.now.since(holder.heard_at) >= OVERDUE_AFTER {
+                holder.stage = Stage::Queued;
+            }
+
+            match holder.stage {
+                Stage::Queued if turns > 0 => {
+                    turns -= 1;
+                    step.wake(node, holder, 0);
+                }
+                Stage::Woken { attempts, again_at } if attempts < ATTEMPTS_MAX && step.now >= again_at => {
+                    step.wake(node, holder, attempts);
+                }
+                Stage::Resting | Stage::Queued | Stage::Woken { .. } | Stage::Polling => {}
+            }
+        }
+    }
+}
+
+impl Holder {
+    fn new(hello: Hello, address: SocketAddr, now: Mono) -> Holder {
+        Holder {
+            newest: hello,
+            address,
+            heard_at: now,
+            sequence: hello.sequence,
+            matched: None,
+            stage: Stage::Resting,
+        }
+    }
+
+    fn renew(&mut self, hello: Hello, address: SocketAddr, now: Mono) {
+        let matched = if hello.digest == self.newest.digest { self.matched } else { None };
+        *self = Holder { matched, stage: self.stage, ..Holder::new(hello, address, now) };
+    }
+}
+
+/// One call of [`RestingHolders::step`].
+struct Step<'a> {
+    state: &'a ClusterState,
+    leads: bool,
+    changes: ChangeCounts,
+    now: Mono,
+    output: StepOutput,
+}
+
+impl Step<'_> {
+    fn judge_named(&mut self, node: &NodeId, holder: &mut Holder) {
+        let is_unaware = matches!(holder.stage, Stage::Resting | Stage::Queued);
+        if is_unaware && !self.matches(node, holder) {
+            self.wake(node, holder, 0);
+        }
+    }
+
+    fn judge_hello(&mut self, node: NodeId, holder: &mut Holder) {
+        if self.matches(&node, holder) {
+            holder.stage = Stage::Resting;
+            if holder.newest.wants_acknowledgement {
+                self.reply(&node, holder, HelloReplyKind::Acknowledgement);
+            }
+            self.output.heard.push(HeardHolder { node, repeats_log: true });
+            return;
+        }
+
+        // A holder that has been woken and does not poll can get no order, and must come to count as silent.
+        let was_woken = matches!(holder.stage, Stage::Woken { .. });
+        if was_woken || !self.is_bound(&node, &holder.newest) {
+            return self.wake(&node, holder, 0);
+        }
+
+        holder.stage = Stage::Queued;
+        if self.state.may_need_holder_soon(&node) {
+            self.wake(&node, holder, 0);
+        }
+        self.output.heard.push(HeardHolder { node, repeats_log: false });
+    }
+
+    fn is_bound(&self, node: &NodeId, hello: &Hello) -> bool {
+        self.state
+            .nodes
+            .get(node)
+            .and_then(NodeRecord::binding)
+            .is_some_and(|it| it.identity.boot == hello.boot)
+    }
+
+    fn matches(&self, node: &NodeId, holder: &mut Holder) -> bool {
+        let still_holds = match holder.matched {
+            Some(Match::UntilGeneralChange(count)) => count == self.changes.general,
+            Some(Match::UntilAnyChange(count)) => count == self.changes.all,
+            None => false,
+        };
+        if !still_holds {
+            holder.matched = self.compare(node, &holder.newest);
+        }
+        holder.matched.is_some()
+    }
+
+    fn compare(&self, node: &NodeId, hello: &Hello) -> Option<Match> {
+        let report = self.state.report_at_rest(node).filter(|it| it.boot == hello.boot)?;
+        let (order, tag) = tagged_order(self.state, node, &report, None);
+        if rest_digest(self.state, &report, &order, &tag)? != hello.digest {
+            return None;
+        }
+
+        // A watch list names other nodes' instances.
+        let is_independent =
+            matches!(order, HolderOrder::Hold(_)) && self.state.holder_watch_revision(node).is_none();
+        Some(if is_independent {
+            Match::UntilGeneralChange(self.changes.general)
+        } else {
+            Match::UntilAnyChange(self.changes.all)
+        })
+    }
+
+    fn wake(&mut self, node: &NodeId, holder: &mut Holder, earlier_attempts: u32) {
+        let again_at = self.now + Millis(SCAN_EVERY.0 << earlier_attempts);
+        holder.stage = Stage::Woken { attempts: earlier_attempts + 1, again_at };
+        self.reply(node, holder, HelloReplyKind::WakeUp);
+    }
+
+    fn reply(&mut self, node: &NodeId, holder: &Holder, kind: HelloReplyKind) {
+        let reply = holder.newest.reply(kind);
+        self.output.replies.push(AddressedReply { node: node.clone(), to: holder.address, reply });
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,173 @@
+use super::*;
+use policies::{
+    BootId, Command, CommittedState, HolderIdentity, HolderStatus, LeaderEpoch, Level, LogIndex, MachineId,
+    Proposal, Wall,
+};
+
+/// So many that active nodes get no watch list.
+const NODES: usize = 300;
+
+/// A leader whose holders have all begun to rest, each with an instance.
+struct Rig {
+    state: CommittedState,
+    table: RestingHolders,
+    leads: bool,
+    now: Mono,
+    hellos: Vec<Hello>,
+}
+
+fn node(number: usize) -> NodeId {
+    format!("n{number}").parse().unwrap()
+}
+
+fn instance(number: usize, unit: &str) -> String {
+    format!("[[instance]]\nname = 'i{number}'\nnode = 'n{number}'\nunits = ['{unit}.service']\n")
+}
+
+fn report(boot: u64, sequence: u64) -> HolderReport {
+    let (machine, status) = (MachineId::default(), HolderStatus::default());
+    HolderReport { boot: BootId(boot), machine, sequence, seen: LogIndex(0), status }
+}
+
+fn woken(output: &StepOutput) -> Vec<&str> {
+    let wake_ups = output.replies.iter().filter(|it| it.reply.kind == HelloReplyKind::WakeUp);
+    wake_ups.map(|it| it.node.as_str()).collect()
+}
+
+impl Rig {
+    fn new() -> Rig {
+        let (state, table, hellos) = Default::default();
+        let mut rig = Rig { state, table, leads: true, now: Mono(0), hellos };
+
+        rig.lead(policies::Step::Raise { level: Level::INSPECTIONS });
+        let documents = |n| format!("[[node]]\nname = 'n{n}'\nagent_key = 'sealed:a'\n{}", instance(n, "a"));
+        rig.describe(&(0..NODES).map(documents).collect::<String>());
+
+        for number in 0..NODES {
+            rig.commit_report(number, report(1, 0));
+            let report = rig.state.report_at_rest(&node(number)).unwrap();
+            let (order, tag) = tagged_order(&rig.state, &node(number), &report, None);
+            let digest = rest_digest(&rig.state, &report, &order, &tag).unwrap();
+            rig.hellos.push(Hello { boot: report.boot, sequence: 0, digest, wants_acknowledgement: false });
+        }
+        rig.hear(0..NODES);
+        rig
+    }
+
+    fn commit(&mut self, command: Command) {
+        let proposal = Proposal { at: Wall(0), by: "test".into(), command };
+        let (result, change) = self.state.apply_with_change(LogIndex(self.state.applied.0 + 1), &proposal);
+        result.unwrap();
+        self.table.note_change(&change);
+    }
+
+    fn lead(&mut self, step: policies::Step) {
+        self.commit(Command::Lead { leader: LeaderEpoch(0), step });
+    }
+
+    fn describe(&mut self, text: &str) {
+        self.commit(Command::ApplyInventory(toml::from_str(text).unwrap()));
+    }
+
+    fn commit_report(&mut self, number: usize, report: HolderReport) {
+        let (sender, seen) = (Some(HolderIdentity::of(&report)), self.state.applied);
+        self.lead(policies::Step::Holder { node: node(number), seen, status: report.status.into(), sender });
+    }
+
+    fn hear(&mut self, numbers: std::ops::Range<usize>) -> StepOutput {
+        let hellos = numbers.map(|number| {
+            self.hellos[number].sequence += 10;
+            ReceivedHello { node: node(number), from: ([127, 0, 0, 1], 1).into(), hello: self.hellos[number] }
+        });
+        self.table.step(&self.state, self.leads, hellos, self.now)
+    }
+
+    fn after(&mut self, millis: u64) -> StepOutput {
+        self.now = self.now + Millis(millis);
+        self.hear(0..0)
+    }
+}
+
+#[test]
+fn a_hello_shows_life_and_gets_a_reply_only_if_it_asks() {
+    let mut rig = Rig::new();
+    rig.hellos[7].wants_acknowledgement = true;
+    rig.commit(Command::Note { text: "changes no order".into() });
+
+    let output = rig.hear(0..NODES);
+    assert_eq!(output.heard.iter().filter(|it| it.repeats_log).count(), NODES);
+    let replies = Vec::from_iter(output.replies.iter().map(|it| it.reply));
+    assert_eq!(replies, [rig.hellos[7].reply(HelloReplyKind::Acknowledgement)]);
+}
+
+#[test]
+fn a_new_order_wakes_its_holder_at_once_and_again_until_it_polls() {
+    let mut rig = Rig::new();
+    rig.describe(&instance(7, "b"));
+    assert_eq!(woken(&rig.after(0)), ["n7"]);
+    assert_eq!(woken(&rig.after(50)), ["n7"]);
+
+    rig.table.note_poll(&node(7), &report(1, rig.hellos[7].sequence + 1));
+    assert!(rig.after(1_000).replies.is_empty());
+}
+
+#[test]
+fn a_holder_that_ignores_its_wake_up_is_no_longer_heard() {
+    let mut rig = Rig::new();
+    rig.describe(&instance(7, "b"));
+    rig.after(0);
+
+    let output = rig.hear(7..8);
+    assert_eq!((woken(&output), output.heard.len()), (vec!["n7"], 0));
+}
+
+#[test]
+fn a_holder_is_woken_if_the_log_says_anything_else_of_it() {
+    let mut rig = Rig::new();
+    let late = HolderStatus { released: Some(LogIndex(1)), ..HolderStatus::default() };
+    rig.commit_report(1, HolderReport { status: late, ..report(1, 0) });
+    rig.commit_report(2, report(2, 0));
+    rig.lead(policies::Step::HolderSilent { node: node(3) });
+    assert_eq!(woken(&rig.after(0)), ["n1", "n2", "n3"]);
+}
+
+#[test]
+fn a_change_of_all_orders_wakes_them_in_turns_and_none_falls_silent_meanwhile() {
+    let mut rig = Rig::new();
+    rig.commit(Command::MarkUnverified { reason: "restored".into() });
+
+    let output = rig.hear(0..NODES);
+    assert_eq!(output.heard.iter().filter(|it| !it.repeats_log).count(), NODES);
+    assert_eq!(woken(&output).len() + woken(&rig.after(50)).len(), WAKE_UPS_PER_SCAN_MAX);
+}
+
+#[test]
+fn a_lost_hello_is_made_up_for_by_a_poll() {
+    let mut rig = Rig::new();
+    rig.after(HELLO_EVERY.0);
+    rig.hear(1..NODES);
+    assert_eq!(woken(&rig.after(400)), ["n0"]);
+}
+
+#[test]
+fn neither_a_replay_nor_another_boot_shows_life() {
+    let mut rig = Rig::new();
+    rig.hellos[0].sequence = 0;
+    rig.hellos[1].boot = BootId(2);
+
+    let output = rig.hear(0..2);
+    assert_eq!((woken(&output), output.heard.len()), (vec!["n1"], 0));
+}
+
+#[test]
+fn a_follower_is_quiet_and_as_leader_wakes_only_those_with_new_orders() {
+    let mut rig = Rig::new();
+    (rig.table, rig.leads) = (RestingHolders::default(), false);
+    assert!(rig.hear(0..NODES).heard.is_empty());
+    rig.describe(&instance(7, "b"));
+    assert!(rig.after(50).replies.is_empty());
+
+    rig.leads = true;
+    assert_eq!(woken(&rig.after(0)), ["n7"]);
+    assert_eq!(rig.hear(0..NODES).heard.len(), NODES - 1);
+}
