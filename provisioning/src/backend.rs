@@ -5,8 +5,8 @@
 use crate::inventory::CloudInventory;
 use crate::kind::{ClusterContext, ProviderConfig, Unseal, find};
 use crate::{
-    ChangeStage, CheckContext, DesiredBoot, DesiredNode, DesiredPort, DesiredState, DesiredVolume, Provider,
-    ProviderError, ProviderReading, no_inventory, no_login, unsupported,
+    ChangeStage, CheckContext, DesiredBoot, DesiredNode, DesiredPort, DesiredState, DesiredVolume, Findings,
+    Provider, ProviderError, ProviderReading, no_inventory, no_login, unsupported,
 };
 use async_trait::async_trait;
 use std::fmt::{Debug, Display};
@@ -42,6 +42,15 @@ pub(crate) trait Volumes: Debug + Send + Sync {
         configured: &Initiators,
         deadline: Instant,
     ) -> Result<Finding, ProviderError>;
+
+    /// Checks the volumes for [`VolumePurpose::Failover`].
+    async fn check_batch(
+        &self,
+        _volumes: &[(&Volume, &Initiators)],
+        _deadline: Instant,
+    ) -> Result<Findings, ProviderError> {
+        Ok(Findings::new())
+    }
 
     async fn login(
         &self,
@@ -93,6 +102,15 @@ pub(crate) trait Ports: Debug + Send + Sync {
         networks: &[Vlans],
         deadline: Instant,
     ) -> Result<Finding, ProviderError>;
+
+    /// Only for a kind whose check does not depend on the networks.
+    async fn check_batch(
+        &self,
+        _ports: &[&SwitchPort],
+        _deadline: Instant,
+    ) -> Result<Findings, ProviderError> {
+        Ok(Findings::new())
+    }
 }
 
 /// What decides what a node boots.
@@ -227,6 +245,34 @@ impl Provider for Backend {
             Some(found) => found.await,
             None => Ok(Finding::Absent(format!("this kind of provider has no {objects}; use another"))),
         }
+    }
+
+    async fn check_batch(
+        &self,
+        checks: &[(Check, Initiators)],
+        deadline: Instant,
+    ) -> Result<Findings, ProviderError> {
+        let (mut volumes, mut ports) = (vec![], vec![]);
+        for (check, configured) in checks {
+            match check {
+                Check::Volume(volume) => volumes.push((volume, configured)),
+                Check::Port(port) => ports.push(port),
+                Check::Boot(_)
+                | Check::Snapshot(_)
+                | Check::Backup(_)
+                | Check::Free(_)
+                | Check::Blocked(_) => {}
+            }
+        }
+
+        let mut findings = Findings::new();
+        if let Some(part) = self.volumes.as_ref().filter(|_| !volumes.is_empty()) {
+            findings.append(&mut part.check_batch(&volumes, deadline).await?);
+        }
+        if let Some(part) = self.ports.as_ref().filter(|_| !ports.is_empty()) {
+            findings.append(&mut part.check_batch(&ports, deadline).await?);
+        }
+        Ok(findings)
     }
 
     async fn login(

@@ -4,7 +4,8 @@
 //! Why it exists: to find missing objects while there is still time to repair them.
 //! What it never does: change anything, retry, or treat a missing response as a yes or a no.
 
-use crate::{Initiators, Provider};
+use crate::{Initiators, Provider, ProviderError};
+use std::collections::BTreeMap;
 use tokio::time::Instant;
 use vocabulary::{Check, Finding, Vlans, causes};
 
@@ -37,4 +38,26 @@ pub async fn check_against(
 ) -> Finding {
     let found = provider.check_against(check, context, deadline).await;
     found.unwrap_or_else(|error| Finding::Inconclusive(causes(&error)))
+}
+
+/// The findings of a batch, without the checks that the provider has left out.
+pub type Findings = BTreeMap<Check, Finding>;
+
+/// Queries the provider once for many objects. Returns a result for each check, in their order; `None` means that it must be asked again.
+pub async fn check_batch(
+    provider: &impl Provider,
+    checks: &[(Check, Initiators)],
+    deadline: Instant,
+) -> Vec<Option<Finding>> {
+    match provider.check_batch(checks, deadline).await {
+        Ok(mut findings) => checks.iter().map(|(check, _)| findings.remove(check)).collect(),
+        Err(error @ ProviderError::Unreachable { .. }) => {
+            vec![Some(Finding::Inconclusive(causes(&error))); checks.len()]
+        }
+        // The batch itself may be the cause, as with an `ha-storage` that lacks the route. Single checks will report any other.
+        Err(error) => {
+            tracing::debug!(error = causes(&error), "a batch of checks failed; checking one by one");
+            vec![None; checks.len()]
+        }
+    }
 }

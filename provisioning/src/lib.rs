@@ -19,7 +19,7 @@ pub mod storage;
 
 pub use backend::Backend;
 pub use carry_out::carry_out;
-pub use check::{CheckContext, check, check_against};
+pub use check::{CheckContext, Findings, check, check_against, check_batch};
 pub use desired_state::{DesiredBoot, DesiredNode, DesiredPort, DesiredState, DesiredVolume};
 pub use kind::{ClusterContext, addresses, kind_names, validate};
 pub use providers::{ceph, rack};
@@ -68,6 +68,19 @@ pub trait Provider: Send + Sync {
         deadline: Instant,
     ) -> impl Future<Output = Result<Finding, ProviderError>> + Send {
         self.check(check, deadline)
+    }
+
+    /// Checks many ports or volumes in one request or connection. Each finding is the one that [`Provider::check_against`] would give. The
+    /// provider leaves out whatever it cannot check in this way.
+    ///
+    /// # Errors
+    /// As [`Provider::check`].
+    fn check_batch(
+        &self,
+        _checks: &[(Check, Initiators)],
+        _deadline: Instant,
+    ) -> impl Future<Output = Result<Findings, ProviderError>> + Send {
+        async { Ok(Findings::new()) }
     }
 
     /// Lists the nodes and their resources. Changes nothing. Only clouds support it.

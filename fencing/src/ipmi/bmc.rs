@@ -36,7 +36,7 @@ use ipmi_rs_core::connection::{CompletionErrorCode, IpmiCommand, Message};
 use ipmi_rs_core::storage::sel::GetSelInfo;
 use parking_lot::Mutex;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 use std::{fmt, io};
 use tokio::sync::Mutex as Queue;
@@ -125,8 +125,8 @@ pub(super) struct BmcInner {
     session: Queue<Option<LiveSession>>,
     /// The sensors that a diagnosis reads; `None`: not known yet.
     sensors: Mutex<Option<SensorCache>>,
-    /// The console output that this member has received.
-    console: Arc<Console>,
+    /// The console output that this member has received. Most BMCs never need it.
+    console: LazyLock<Arc<Console>>,
     /// The task that reads the console, while enabled.
     listening: Mutex<JoinSet<()>>,
 }
@@ -141,7 +141,7 @@ impl Bmc {
     /// Creates a handle. Nothing is sent until the first request.
     pub fn new(settings: Settings, port: &Arc<Port>) -> Bmc {
         let (session, sensors) = (Queue::new(None), Mutex::new(None));
-        let (console, listening, ours) = (Arc::default(), Mutex::default(), Arc::clone(port));
+        let (console, listening, ours) = (LazyLock::default(), Mutex::default(), Arc::clone(port));
         let backoff = Backoff::default();
         let shared =
             Arc::new(BmcInner { settings, backoff, port: ours, session, sensors, console, listening });

@@ -8,14 +8,14 @@
 use super::bmc;
 use super::codec::{self, DATAGRAM_MAX, Datagram, Payload};
 use parking_lot::Mutex;
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::net::UdpSocket;
-use tokio::sync::mpsc;
+use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use vocabulary::{Permit, Refusal};
 
@@ -64,7 +64,14 @@ struct Routes {
 
 struct SessionRoute {
     from: SocketAddr,
-    inbox: mpsc::Sender<Vec<u8>>,
+    inbox: Arc<DatagramInbox>,
+}
+
+/// The datagrams that a channel has not read yet. Each BMC has one, and an empty `mpsc` channel would take over 1 kB.
+#[derive(Default)]
+struct DatagramInbox {
+    datagrams: Mutex<VecDeque<Vec<u8>>>,
+    arrived: Notify,
 }
 
 impl Port {
@@ -110,7 +117,7 @@ impl Port {
     /// Opens a channel to one BMC, with a new local session id.
     pub(super) fn channel(&self, to: SocketAddr) -> io::Result<BmcChannel> {
         let socket = self.socket(to)?;
-        let (inbox_of_route, inbox) = mpsc::channel(INBOX_MAX);
+        let inbox = Arc::<DatagramInbox>::default();
         let mut routes = self.demux.routes.lock();
         // Random, so that datagrams meant for an earlier run of this process do not match.
         let id = loop {
@@ -119,7 +126,7 @@ impl Port {
                 break id;
             }
         };
-        routes.by_session.insert(id, SessionRoute { from: to, inbox: inbox_of_route });
+        routes.by_session.insert(id, SessionRoute { from: to, inbox: Arc::clone(&inbox) });
         routes.newest.insert(to, id);
         drop(routes);
         Ok(BmcChannel { id, to, socket, inbox, demux: Arc::clone(&self.demux) })
@@ -191,7 +198,12 @@ impl Demultiplexer {
             tracing::debug!(%from, "datagram dropped: unknown session or wrong source address");
             return;
         };
-        if inbox.try_send(datagram.to_vec()).is_err() {
+
+        let mut datagrams = inbox.datagrams.lock();
+        if datagrams.len() < INBOX_MAX {
+            datagrams.push_back(datagram.to_vec());
+            inbox.arrived.notify_one();
+        } else {
             tracing::debug!(%from, "datagram dropped: the queue for this BMC is full");
         }
     }
@@ -234,7 +246,7 @@ pub(super) struct BmcChannel {
     id: u32,
     to: SocketAddr,
     socket: Arc<UdpSocket>,
-    inbox: mpsc::Receiver<Vec<u8>>,
+    inbox: Arc<DatagramInbox>,
     demux: Arc<Demultiplexer>,
 }
 
@@ -275,10 +287,13 @@ impl BmcChannel {
 
     /// The next datagram with our session id from the BMC's address. It is not yet authenticated.
     pub(super) async fn receive(&mut self) -> Vec<u8> {
-        match self.inbox.recv().await {
-            Some(datagram) => datagram,
-            // Unreachable: the route owns the sender and lives as long as this channel.
-            None => std::future::pending().await,
+        // A flood of datagrams must not keep the caller from seeing its deadline.
+        tokio::task::coop::consume_budget().await;
+        loop {
+            if let Some(datagram) = self.inbox.datagrams.lock().pop_front() {
+                return datagram;
+            }
+            self.inbox.arrived.notified().await;
         }
     }
 }

@@ -116,7 +116,7 @@ impl IpmiSession {
         }
         let (completion, data) =
             reply.data.split_first().ok_or(malformed(Malformed::Short { what: "reply" }))?;
-        self.sent_at = self.numbers.used.get(usize::from(reply.sequence)).copied().flatten();
+        self.sent_at = self.numbers.used_at(reply.sequence);
         Ok(IpmiResponse { completion: *completion, data: data.to_vec() })
     }
 
@@ -173,20 +173,15 @@ impl IpmiSession {
 
 /// Which of the 64 request numbers (6 bits, IPMI 2.0 §13.8) are taken. A number that was never answered is not used
 /// again in its session: its answer may still come.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct RequestNumbers {
     /// Bit `n` is set while number `n` waits for its answer, however late.
     unanswered: u64,
     /// The bits of `unanswered` that belong to the request in flight.
     current: u64,
-    used: [Option<Instant>; 64],
+    /// When numbers were used, oldest first. Only those of the request in flight and those within [`REUSE_AFTER`] are kept.
+    used: Vec<(u8, Instant)>,
     next: u8,
-}
-
-impl Default for RequestNumbers {
-    fn default() -> Self {
-        RequestNumbers { unanswered: 0, current: 0, used: [None; 64], next: 0 }
-    }
 }
 
 impl RequestNumbers {
@@ -198,15 +193,21 @@ impl RequestNumbers {
         let numbers = (0..64).map(|ahead| (self.next + ahead) & 63);
         let free = numbers.into_iter().find(|number| self.unanswered & Self::bit(*number) == 0);
         let number = free.ok_or(SequenceError::Exhausted)?;
-        let used = self.used.get_mut(usize::from(number)).ok_or(SequenceError::Exhausted)?;
-        if let Some(again) = used.map(|at| at + REUSE_AFTER).filter(|again| *again > now) {
-            return Err(SequenceError::Wait(again));
+
+        self.used.retain(|(used, at)| self.current & Self::bit(*used) != 0 || now < *at + REUSE_AFTER);
+        if let Some(at) = self.used_at(number) {
+            return Err(SequenceError::Wait(at + REUSE_AFTER));
         }
-        *used = Some(now);
+
+        self.used.push((number, now));
         self.next = (number + 1) & 63;
         self.unanswered |= Self::bit(number);
         self.current |= Self::bit(number);
         Ok(number)
+    }
+
+    fn used_at(&self, number: u8) -> Option<Instant> {
+        self.used.iter().find(|(used, _)| *used == number).map(|(_, at)| *at)
     }
 
     fn is_current(&self, number: u8) -> bool {
@@ -286,6 +287,18 @@ mod tests {
         let first = reply(&mut session, &keys, &mut request, 1, &[1]);
         session.pack(&mut request, Instant::now()).unwrap();
         assert!(session.accept(&first, &request).is_ok());
+    }
+
+    #[test]
+    fn a_slow_answer_is_timed_from_its_own_transmission() {
+        let (mut session, keys) = pair();
+        let (mut request, began) = (status(), Instant::now());
+        session.pack(&mut request, began).unwrap();
+        let first = codec::seal(&keys, CONSOLE, 1, [0; 16], &request.response(0, &[1]));
+        session.pack(&mut request, began + REUSE_AFTER * 2).unwrap();
+
+        session.accept(&first, &request).unwrap();
+        assert_eq!(session.round_trip(began + REUSE_AFTER * 3), REUSE_AFTER * 3);
     }
 
     #[test]

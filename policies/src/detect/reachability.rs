@@ -145,16 +145,23 @@ impl Targets {
         }
         let timing = CheckTiming::of(state);
         let own = self.own_failures(state, timing);
-        let is_shown =
-            |target: &ReachTarget| own.contains(target) || queried.contains(target) || !target.is_device();
+        let always = [ReachTarget::Heartbeats, ReachTarget::Holders];
+        let shown = BTreeSet::from_iter(own.iter().chain(queried.iter().copied()).chain(&always));
+
         // Looking every failing device up would be slow. Entries of deleted devices go when they are shown, or when there are too many.
         let is_crowded = self.entries.len() > state.nodes.len() + state.providers.len() + 2;
-        self.entries.retain(|target, entry| match is_shown(target) {
-            true => exists(state, target),
-            false => leads && entry.fails() && (!is_crowded || exists(state, target)),
+        self.entries.retain(|target, entry| {
+            let is_remembered = leads && entry.fails() && (!is_crowded || exists(state, target));
+            is_remembered || shown.contains(target)
         });
+
         let (mut report, mut due) = (vec![], vec![]);
-        for (target, entry) in self.entries.iter_mut().filter(|(target, _)| is_shown(target)) {
+        for target in shown {
+            if !exists(state, target) {
+                self.entries.remove(target);
+            }
+            let Some(entry) = self.entries.get_mut(target) else { continue };
+
             entry.contradicted =
                 (entry.fails() && reached.contains(target)).then(|| entry.contradicted.unwrap_or(now));
             let failed_at =
@@ -198,15 +205,19 @@ impl Targets {
             }
             Some((Contact::Answered, _)) | None => false,
         };
-        let mut failing =
-            Vec::from_iter(self.entries.iter().filter(|(it, entry)| it.is_device() && counts(it, entry)));
         let involved = state.nodes.to_reconcile().map(|it| &it.node.name);
         let involved = BTreeSet::from_iter(involved.chain(state.running().flat_map(Plan::nodes)));
-        failing.sort_by_cached_key(|(it, entry)| {
-            let is_idle = matches!(it, ReachTarget::FenceDevice(node) if !involved.contains(node));
-            Reverse((!is_idle && is_needed_now(state, it), entry.contradicted.is_some(), entry.since))
-        });
-        failing.into_iter().take(REPORTED_MAX).map(|(target, _)| target.clone()).collect()
+        let urgency = |target: &ReachTarget, entry: &TargetState| {
+            let is_idle = matches!(target, ReachTarget::FenceDevice(node) if !involved.contains(node));
+            (!is_idle && is_needed_now(state, target), entry.contradicted.is_some(), entry.since)
+        };
+
+        let failing = self.entries.iter().filter(|(it, entry)| it.is_device() && counts(it, entry));
+        let mut failing = Vec::from_iter(failing.map(|(it, entry)| (Reverse(urgency(it, entry)), it)));
+        if failing.len() > REPORTED_MAX {
+            failing.select_nth_unstable(REPORTED_MAX);
+        }
+        failing.into_iter().take(REPORTED_MAX).map(|(_, target)| target.clone()).collect()
     }
 }
 

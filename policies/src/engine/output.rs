@@ -47,6 +47,11 @@ pub enum Output {
         /// For a spare's port: what a failover may open it in.
         networks: Vec<Vlans>,
     },
+    /// Like [`Output::Check`], for many ports or volumes of one provider. The runtime must always reply.
+    CheckBatch {
+        provider: Box<Provider>,
+        checks: Vec<(Check, Initiators)>,
+    },
     /// Try the node's fence devices without switching anything.
     CheckFence {
         node: NodeId,

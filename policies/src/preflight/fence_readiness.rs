@@ -28,6 +28,8 @@ const IN_FLIGHT_MAX: usize = 32;
 const AGENTS_IN_FLIGHT_MAX: usize = 2;
 /// Shortest time between two comparisons of all nodes' results.
 const COMPARE_EVERY: Millis = Millis(250);
+/// The weight of one reason in [`pause_after`]. Up to four are always current, and the longest list is computed ten times a second.
+const REASON_WEIGHT: usize = 25;
 /// Default GUIDs that many machines share: the values for "unset" (DSP0134 7.2.1), and the default of AMI firmware.
 const PLACEHOLDER_GUIDS: [&str; 3] = [
     "00000000000000000000000000000000",
@@ -94,6 +96,8 @@ pub(crate) struct FenceChecks {
     checks: PeriodicChecks<NodeId, IN_FLIGHT_MAX>,
     /// Nodes that have no working fencing level.
     blocked: Vec<NodeId>,
+    /// The reasons of the blocked nodes, and until when they are used.
+    reasons: Option<(Mono, Vec<(NodeId, Waiting)>)>,
     /// When the nodes' results are next compared; `None` if no result has changed.
     compare_at: Option<Mono>,
     /// Lower: a new leader knows the devices later. Higher: the logins of its first checks delay failovers.
@@ -105,8 +109,8 @@ struct FenceCheckEntry {
     node: Arc<Node>,
     progress: CheckProgress,
     /// The devices' raw results, and when they arrived.
-    result: (Vec<DeviceCheck>, Mono),
-    /// The results plus the findings from the comparison with other nodes.
+    result: (Arc<[DeviceCheck]>, Mono),
+    /// The results plus the findings from the comparison with other nodes. Without such findings, it shares their memory.
     levels: Arc<[DeviceCheck]>,
 }
 
@@ -142,7 +146,8 @@ impl FenceChecks {
             if !self.nodes.contains_key(name) {
                 let (node, progress) =
                     (Arc::clone(&record.node), CheckProgress::Requested { by_operator: false });
-                let entry = FenceCheckEntry { node, progress, result: (vec![], now), levels: Arc::default() };
+                let entry =
+                    FenceCheckEntry { node, progress, result: (Arc::default(), now), levels: Arc::default() };
                 self.nodes.insert(name.clone(), entry);
                 self.schedule(name, now);
             }
@@ -221,13 +226,14 @@ impl FenceChecks {
             CheckProgress::AwaitingComparison | CheckProgress::Done => {}
         }
 
-        let is_new = entry.progress == CheckProgress::AwaitingComparison || entry.result.0 != levels;
+        let has_changed = *entry.result.0 != *levels;
+        let is_new = has_changed || entry.progress == CheckProgress::AwaitingComparison;
         let is_fine = levels.iter().all(|level| level.findings.is_empty());
         // Fence agents cannot detect a wrong password, so they do not back off. If their findings are unchanged, use the normal interval.
         let is_same = entry.result.0.iter().map(|it| &it.findings).eq(levels.iter().map(|it| &it.findings));
         let rests = is_fine || (entry.has_agents() && is_same);
 
-        entry.result = (levels, now);
+        entry.result = (if has_changed { levels.into() } else { Arc::clone(&entry.result.0) }, now);
         if is_new {
             self.compare_soon(now);
         }
@@ -250,12 +256,17 @@ impl FenceChecks {
                 let same = from.iter().take_while(|(it, _)| it == identifier);
                 same.map(|(_, owner)| *owner).find(|owner| *owner != name)
             };
-            let mut levels = entry.result.0.clone();
-            for (number, level) in levels.iter_mut().enumerate() {
-                level.findings.extend(deadlines.missed(name, number, level));
-                level.findings.extend(shared(&entry.node, level, other));
+            let mut levels = Arc::clone(&entry.result.0);
+            for (number, level) in entry.result.0.iter().enumerate() {
+                let mut findings = deadlines.missed(name, number, level);
+                findings.extend(shared(&entry.node, level, other));
+                if !findings.is_empty()
+                    && let Some(copy) = Arc::make_mut(&mut levels).get_mut(number)
+                {
+                    copy.findings.extend(findings);
+                }
             }
-            if *entry.levels == *levels { Arc::clone(&entry.levels) } else { levels.into() }
+            levels
         });
         for (levels, entry) in Vec::from_iter(compared).into_iter().zip(self.nodes.values_mut()) {
             entry.levels = levels;
@@ -265,6 +276,7 @@ impl FenceChecks {
         }
         let blocked = self.nodes.iter().filter(|(_, entry)| blocker(&entry.levels).is_some());
         self.blocked = blocked.map(|(name, _)| name.clone()).take(REASONS_MAX).collect();
+        self.reasons = None;
     }
 
     pub(crate) fn levels(&self, node: &NodeId) -> &[DeviceCheck] {
@@ -280,14 +292,29 @@ impl FenceChecks {
 
     /// The instances that would not fail over. A running failover gives its own reasons.
     pub(crate) fn reasons(
-        &self,
+        &mut self,
         state: &ClusterState,
         trouble: TroubleLookup,
-    ) -> impl Iterator<Item = (Subject, Waiting)> {
-        self.blocked.iter().filter(|node| state.plan_of_node(node).is_none()).filter_map(move |node| {
-            let reason = unfenceable(state, node, self.levels(node), trouble)?;
-            Some((Subject::Instance(state.instance_on(node)?.instance.name.clone()), reason))
-        })
+        now: Mono,
+    ) -> Vec<(Subject, Waiting)> {
+        let known = self.reasons.take().filter(|(until, _)| now < *until);
+        let (until, reasons) = known.unwrap_or_else(|| {
+            let reason =
+                |node: &NodeId| Some((node.clone(), unfenceable(state, node, self.levels(node), trouble)?));
+            (
+                now + pause_after(self.blocked.len() * REASON_WEIGHT),
+                self.blocked.iter().filter_map(reason).collect(),
+            )
+        });
+
+        let of_instance = |(node, reason): &(NodeId, Waiting)| {
+            let record = state.instance_on(node).filter(|_| state.plan_of_node(node).is_none())?;
+            Some((Subject::Instance(record.instance.name.clone()), reason.clone()))
+        };
+        let of_instances = reasons.iter().filter_map(of_instance).collect();
+
+        self.reasons = (now < until).then_some((until, reasons));
+        of_instances
     }
 }
 

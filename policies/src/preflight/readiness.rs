@@ -7,14 +7,14 @@
 //! An unknown result rules out no spare: one unreachable switch controller would then stop all failovers.
 
 mod blocklists;
+mod queues;
 
 pub(crate) use blocklists::blocklist_check;
 
 use crate::model::{Subject, Waiting};
 use crate::state::{ClusterState, InstanceRecord, NodeState};
-use crate::util::pace::{RateLimit, pause_after};
-use crate::util::periodic::PeriodicChecks;
-use crate::util::schedule::spread;
+use crate::util::pace::pause_after;
+use queues::{CheckQueues, DueChecks};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -24,12 +24,6 @@ use vocabulary::*;
 /// Mean interval between checks of one object. Each object uses 0.5 to 1.5 times this, which spreads the load. Lower: more load on storage
 /// and switches (10,000 objects are 170 requests a second). Higher: a lost object is noticed later, possibly only by a failover.
 pub const CHECK_EVERY: Millis = Millis(60_000);
-/// Pause after a negative result. Lower: a provider that has just restarted gets all checks at once. Higher: a repaired or wrongly
-/// reported fault excludes a spare longer.
-const RECHECK_AFTER: Millis = Millis(10_000);
-/// Maximum concurrent checks per provider. Lower: a slow provider is checked too rarely. Higher: a slow provider is even slower when a
-/// failover needs it.
-const CHECKS_IN_FLIGHT_MAX: usize = 4;
 /// How often the wait reasons are recomputed from the check results. Lower: an unavailable provider causes repeated passes over all its
 /// objects. Higher: the displayed reasons are staler.
 const REASONS_EVERY: Millis = Millis(1000);
@@ -37,14 +31,6 @@ const REASONS_EVERY: Millis = Millis(1000);
 pub(crate) const REASONS_MAX: usize = 100;
 /// Maximum stored length of a provider's message, in characters.
 const MESSAGE_CHARS_MAX: usize = 300;
-
-/// This object's check interval. It varies by object so that checks do not coincide.
-fn pause(check: &Check) -> Millis {
-    if let Check::Blocked(_) = check {
-        return blocklists::READ_EVERY;
-    }
-    spread(&check.to_string(), CHECK_EVERY)
-}
 
 fn clipped(finding: Finding) -> Finding {
     let clip = |message: String| match message.char_indices().nth(MESSAGE_CHARS_MAX) {
@@ -191,7 +177,7 @@ pub(crate) fn unusable_ports(node: &Node, trouble: TroubleLookup) -> Vec<(usize,
 /// The leader's checks and their results. Lost with the leadership; a new leader checks everything again.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Checks {
-    queues: BTreeMap<ProviderId, CheckQueue>,
+    queues: CheckQueues,
     objects: BTreeMap<Arc<Check>, CheckedObject>,
     /// The checks whose latest finding is not fine.
     troubled: BTreeSet<Arc<Check>>,
@@ -201,42 +187,6 @@ pub(crate) struct Checks {
     blocklists: BTreeSet<Arc<Check>>,
     /// Cached reasons why spares are unusable and instances not ready, with the time of computation.
     reasons: Option<(Mono, Vec<(Subject, Waiting)>)>,
-    /// Across all providers. Lower: a new leader knows the objects later. Higher: its first checks delay failovers.
-    rate: RateLimit<100, 100>,
-}
-
-#[derive(Clone, Debug)]
-struct CheckQueue {
-    /// The provider's configuration. If it changes, all checks are repeated.
-    kind: ProviderKind,
-    checks: PeriodicChecks<Arc<Check>, CHECKS_IN_FLIGHT_MAX>,
-}
-
-impl CheckQueue {
-    /// The due time of the check that has waited longest.
-    fn due_since(&self, now: Mono) -> Option<Mono> {
-        self.checks.due(now).next().map(|(at, _)| *at)
-    }
-
-    /// Begins up to `max` checks. Those of blocklist entries go first: a fence rests on an entry now, while the other checks only prepare
-    /// a failover. Without `has_entries`, the queue is not searched for any.
-    fn begin(&mut self, now: Mono, max: usize, has_entries: bool) -> Vec<Arc<Check>> {
-        let room = self.checks.room().min(max);
-        let due = || self.checks.due(now).map(|(_, check)| check);
-        let is_entry = |check: &Check| matches!(check, Check::Blocked(_));
-
-        let mut begun = vec![];
-        if has_entries {
-            begun.extend(due().filter(|it| is_entry(it)).take(room).cloned());
-        }
-        let others_max = room - begun.len();
-        begun.extend(due().filter(|it| !is_entry(it)).take(others_max).cloned());
-
-        for check in &begun {
-            self.checks.begin(check);
-        }
-        begun
-    }
 }
 
 #[derive(Clone, Debug, Default)]
@@ -256,9 +206,15 @@ impl Checks {
     /// Updates the set of checks to match the inventory. New checks are due at once.
     pub(crate) fn sync_inventory(&mut self, state: &ClusterState, now: Mono) {
         let mut wanted: BTreeMap<Arc<Check>, CheckedObject> = BTreeMap::new();
-        let mut want = |check: Check, owner: Subject| match wanted.get_mut(&check) {
-            Some(object) => object.owners.push(owner),
-            None => drop(wanted.insert(Arc::new(check), CheckedObject { owners: vec![owner], latest: None })),
+        let mut want = |check: Check, owner: Subject| {
+            // The queues keep the key of a known check, so a new key would store it twice.
+            let known = self.objects.get_key_value(&check).map(|(known, _)| Arc::clone(known));
+            let owners = &mut wanted.entry(known.unwrap_or_else(|| Arc::new(check))).or_default().owners;
+            if owners.is_empty() {
+                // Nearly every object has one owner.
+                owners.reserve_exact(1);
+            }
+            owners.push(owner);
         };
         for (name, record) in &state.nodes {
             ports(&record.node).for_each(|check| want(check, Subject::Node(name.clone())));
@@ -272,16 +228,7 @@ impl Checks {
             checks.for_each(|check| want(check, Subject::Instance(name.clone())));
         }
 
-        self.queues.retain(|name, queue| state.providers.get(name).is_some_and(|it| it.kind == queue.kind));
-        let unchanged: BTreeSet<ProviderId> = self.queues.keys().cloned().collect();
-        for (name, provider) in &state.providers {
-            let new = || CheckQueue { kind: provider.kind.clone(), checks: PeriodicChecks::default() };
-            self.queues.entry(name.clone()).or_insert_with(new);
-        }
-        for queue in self.queues.values_mut() {
-            queue.checks.retain(|check| wanted.contains_key(check));
-        }
-
+        let unchanged = self.queues.sync(state, |check| wanted.contains_key(check));
         for (check, object) in &mut wanted {
             if unchanged.contains(check.provider())
                 && let Some(known) = self.objects.get_mut(check)
@@ -320,11 +267,10 @@ impl Checks {
     }
 
     pub(crate) fn user_of(&self, check: &Check) -> Option<&InstanceId> {
-        let owner = self.first_owner(check)?;
-        if let (Check::Volume(_), Subject::Instance(instance)) = (check, owner) {
-            Some(instance)
-        } else {
-            None
+        let Check::Volume(_) = check else { return None };
+        match self.first_owner(check)? {
+            Subject::Instance(instance) => Some(instance),
+            Subject::Node(_) | Subject::Plan(_) => None,
         }
     }
 
@@ -356,32 +302,35 @@ impl Checks {
 
     /// The number of checks that are due or in flight, for each provider that has any.
     pub(crate) fn pending(&self, now: Mono) -> BTreeMap<ProviderId, usize> {
-        let count = |queue: &CheckQueue| queue.checks.in_flight().len() + queue.checks.due(now).count();
         self.queues
             .iter()
-            .map(|(name, queue)| (name.clone(), count(queue)))
+            .map(|(name, queue)| {
+                (name.clone(), queue.checks.in_flight().len() + queue.checks.due(now).count())
+            })
             .filter(|(_, count)| *count > 0)
             .collect()
     }
 
-    /// Returns the checks to send now. If the rate limit does not allow all, the providers that have waited longest go first.
-    pub(crate) fn due(&mut self, now: Mono) -> Vec<Check> {
-        let (mut due, available) = (vec![], self.rate.available(now));
-        if available == 0 {
-            return due;
-        }
+    /// Returns the checks to send now.
+    pub(crate) fn due(&mut self, now: Mono) -> DueChecks {
+        self.queues.begin(now, !self.blocklists.is_empty())
+    }
 
-        let mut queues = Vec::from_iter(self.queues.values_mut().filter(|it| it.due_since(now).is_some()));
-        if queues.len() * CHECKS_IN_FLIGHT_MAX > available {
-            queues.sort_by_key(|queue| queue.due_since(now));
-        }
+    /// Records the results of a batch. The checks that the provider has left out are due again at once.
+    pub(crate) fn record_batch(
+        &mut self,
+        provider: &ProviderId,
+        results: Vec<(Check, Option<Finding>)>,
+        now: Mono,
+    ) {
+        let Some(queue) = self.queues.get_mut(provider) else { return };
+        queue.end_batch(&results, now);
 
-        for queue in queues {
-            let begun = queue.begin(now, available - due.len(), !self.blocklists.is_empty());
-            due.extend(begun.iter().map(|check| Check::clone(check)));
+        for (check, finding) in results {
+            if let Some(finding) = finding {
+                self.record_finding(&check, finding, now);
+            }
         }
-        self.rate.record(due.len());
-        due
     }
 
     /// Records a result. An unexpected result is dropped: its object has been reconfigured since the check began.
@@ -392,10 +341,8 @@ impl Checks {
         };
         let kind = std::mem::discriminant(&finding);
         let last = object.latest.take().filter(|last| std::mem::discriminant(&last.finding) == kind);
-        let pause = match &finding {
-            Finding::Fine | Finding::Unprovable(_) | Finding::Inconclusive(_) => pause(&check),
-            Finding::Absent(_) | Finding::Faulty(_) | Finding::Unclaimed => RECHECK_AFTER,
-        };
+        queue.schedule_next(&check, &finding, now);
+
         match finding {
             Finding::Fine => drop(self.troubled.remove(&check)),
             Finding::Absent(_)
@@ -412,7 +359,6 @@ impl Checks {
         };
         let since = last.map_or(now, |last| last.since);
         object.latest = Some(TimedFinding { finding: clipped(finding), at: now, since });
-        queue.checks.schedule(&check, now + pause);
     }
 
     pub(crate) fn all(&self, now: Mono) -> Vec<CheckResult> {
@@ -447,13 +393,21 @@ impl Checks {
     }
 
     fn reasons_now(&self, state: &ClusterState, now: Mono) -> Vec<(Subject, Waiting)> {
-        let objects = self.troubled.iter().filter_map(|check| self.objects.get(check));
+        if self.troubled.is_empty() {
+            return vec![];
+        }
+
         // Dead devices make all their objects inconclusive. Those give no reason at first, and later more than are kept.
-        let (inconclusive, others): (Vec<_>, Vec<_>) = objects
-            .filter_map(|object| Some((object, object.latest.as_ref()?)))
-            .partition(|(_, latest)| matches!(latest.finding, Finding::Inconclusive(_)));
-        let lasting = inconclusive.into_iter().filter(|(_, it)| now.since(it.since) > INCONCLUSIVE_MAX);
-        let owners = others.into_iter().chain(lasting.take(10 * REASONS_MAX)).map(|(object, _)| object);
+        let mut inconclusive = 0;
+        let owners = self.objects.values().filter(|object| match &object.latest {
+            None | Some(TimedFinding { finding: Finding::Fine, .. }) => false,
+            Some(TimedFinding { finding: Finding::Inconclusive(_), since, .. }) => {
+                let is_lasting = now.since(*since) > INCONCLUSIVE_MAX;
+                inconclusive += usize::from(is_lasting);
+                is_lasting && inconclusive <= 10 * REASONS_MAX
+            }
+            Some(_) => true,
+        });
         let subjects: BTreeSet<Subject> =
             owners.flat_map(|object| &object.owners).map(|owner| affected_subject(owner, state)).collect();
         let trouble = |check: &Check| self.trouble(check, now);
@@ -492,168 +446,4 @@ fn affected_subject(owner: &Subject, state: &ClusterState) -> Subject {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::model::{Command, Documents, Proposal};
-    use crate::query::coverage::tests::{PROVIDER, instance, node};
-
-    fn apply_inventory(state: &mut ClusterState, text: &str) {
-        let documents: Documents = toml::from_str(text).unwrap();
-        let command = Command::ApplyInventory(Box::new(documents));
-        let proposal = Proposal { at: Wall(0), by: "test".into(), command };
-        state.apply(LogIndex(state.applied.0 + 1), &proposal).unwrap();
-    }
-
-    fn cluster(text: &str) -> ClusterState {
-        let mut state = ClusterState::default();
-        apply_inventory(&mut state, &[PROVIDER, text].concat());
-        state
-    }
-
-    fn names(checks: &[Check]) -> Vec<String> {
-        checks.iter().map(ToString::to_string).collect()
-    }
-
-    /// Responds to checks at once, until none is due.
-    fn respond(checks: &mut Checks, now: Mono, finding: impl Fn(&Check) -> Finding) -> usize {
-        let mut entry = 0;
-        loop {
-            let due = checks.due(now);
-            if due.is_empty() {
-                return entry;
-            }
-            assert!(due.len() <= CHECKS_IN_FLIGHT_MAX);
-            entry += due.len();
-            due.iter().for_each(|check| checks.record_finding(check, finding(check), now));
-        }
-    }
-
-    #[test]
-    fn what_is_new_is_asked_at_once_and_then_about_once_a_minute_each_at_its_own_time() {
-        let nodes: String = (10..40).map(|i| node(&format!("n{i}"), "r1")).collect();
-        let (mut checks, mut state) = (Checks::default(), cluster(&nodes));
-        checks.sync_inventory(&state, Mono(0));
-        assert_eq!(respond(&mut checks, Mono(0), |_| Finding::Fine), 30);
-        let mut at_once = vec![];
-        for second in 1..=600 {
-            at_once.push(respond(&mut checks, Mono(second * 1000), |_| Finding::Fine));
-        }
-        let all: usize = at_once.iter().sum();
-        assert!((240..400).contains(&all), "{all} questions in ten minutes for 30 objects");
-        assert!(at_once.iter().all(|entry| *entry < 8), "they are spread: {at_once:?}");
-        apply_inventory(&mut state, &node("s1", "r1"));
-        checks.sync_inventory(&state, Mono(600_000));
-        assert_eq!(names(&checks.due(Mono(600_000))), ["port s1 at sw"], "the others have been asked");
-    }
-
-    #[test]
-    fn a_new_leader_begins_a_thousand_checks_a_second_and_reaches_every_object() {
-        let nodes: String = (0..250).map(|i| node(&format!("n{i}"), "r1")).collect();
-        let mut checks = Checks::default();
-        checks.sync_inventory(&cluster(&nodes), Mono(0));
-        let begun = [0, 99, 100, 200].map(|at| respond(&mut checks, Mono(at), |_| Finding::Fine));
-        assert_eq!(begun, [100, 0, 100, 50]);
-    }
-
-    #[test]
-    fn an_operators_check_goes_ahead_of_the_backlog() {
-        let volumes = "volumes = [{ provider = \"z\", volume = \"v1\" }]";
-        let documents = [PROVIDER.replace("sw", "z"), node("n1", "r1"), instance("web", "n1", volumes)];
-        let mut checks = Checks::default();
-        checks.sync_inventory(&cluster(&documents.concat()), Mono(1));
-        checks.rate.record(99);
-        checks.recheck_provider(&"z".parse().unwrap());
-        assert_eq!(names(&checks.due(Mono(1))), ["volume v1 at z"]);
-    }
-
-    #[test]
-    fn a_provider_that_hangs_is_asked_four_things_at_a_time() {
-        let other = PROVIDER.replace("sw", "array");
-        let volumes = "volumes = [{ provider = \"array\", volume = \"v1\" }]";
-        let nodes: String = (0..9).map(|i| node(&format!("n{i}"), "r1")).collect();
-        let state = cluster(&[other, nodes, instance("web", "n1", volumes)].concat());
-        let mut checks = Checks::default();
-        checks.sync_inventory(&state, Mono(0));
-        assert_eq!(checks.due(Mono(0)).len(), CHECKS_IN_FLIGHT_MAX + 1, "each provider by itself");
-        assert_eq!(names(&checks.due(Mono(60_000))), Vec::<String>::new());
-        let volume = Check::Volume(state.instances.values().next().unwrap().instance.volumes[0].clone());
-        checks.record_finding(&volume, Finding::Fine, Mono(60_000));
-        assert_eq!(names(&checks.due(Mono(160_000))), ["volume v1 at array"]);
-    }
-
-    #[test]
-    fn for_snapshots_is_asked_where_the_policy_wants_them_and_nothing_lacks_them() {
-        let volumes = "volumes = [{ provider = \"sw\", volume = \"v1\" }]";
-        let mut state = cluster(&[node("n1", "r1"), instance("web", "n1", volumes)].concat());
-        let mut checks = Checks::default();
-        checks.sync_inventory(&state, Mono(0));
-        assert_eq!(respond(&mut checks, Mono(0), |_| Finding::Fine), 2, "the port and the volume");
-        let policies = state.policies.values_mut();
-        policies.for_each(|record| record.policy.takeover.snapshot_max = Millis(1000));
-        checks.sync_inventory(&state, Mono(1));
-        let policies = state.policies.values_mut();
-        policies.for_each(|record| record.policy.backups.kept = 1);
-        checks.sync_inventory(&state, Mono(1));
-        let due = checks.due(Mono(1));
-        assert_eq!(names(&due), ["snapshots of volume v1 at sw", "backups of volume v1 at sw"]);
-        for due in &due {
-            checks.record_finding(due, Finding::Absent("it cannot".to_owned()), Mono(1));
-            assert!(checks.trouble(due, Mono(1)).is_some(), "it is told");
-        }
-        assert!(checks.reasons_now(&state, Mono(1)).is_empty(), "and keeps nothing from coming back");
-    }
-
-    #[test]
-    fn only_what_was_asked_and_is_still_described_so_is_learned() {
-        let mut state = cluster(&node("s1", "r1"));
-        let mut checks = Checks::default();
-        checks.sync_inventory(&state, Mono(0));
-        let port = Check::Port(state.nodes.values().next().unwrap().node.ports[0].clone());
-        let absent = || Finding::Absent("x".repeat(1000));
-        checks.record_finding(&port, absent(), Mono(0));
-        assert!(checks.trouble(&port, Mono(0)).is_none(), "nobody had asked");
-        respond(&mut checks, Mono(0), |_| absent());
-        let trouble = checks.trouble(&port, Mono(5)).unwrap();
-        assert!(trouble.finding.to_string().len() < MESSAGE_CHARS_MAX + 10);
-        assert_eq!(checks.reasons_now(&state, Mono(5)).len(), 1);
-        // The provider is reconfigured, so its results are dropped and it is checked again.
-        let anew = PROVIDER.replace("http://h", "http://other");
-        apply_inventory(&mut state, &anew);
-        checks.sync_inventory(&state, Mono(10));
-        assert!(checks.trouble(&port, Mono(10)).is_none() && checks.reasons_now(&state, Mono(10)).is_empty());
-        assert_eq!(names(&checks.due(Mono(10))), ["port s1 at sw"]);
-        apply_inventory(&mut state, &node("s1", "r1").replace("port = \"s1\"", "port = \"s1-2\""));
-        checks.sync_inventory(&state, Mono(20));
-        checks.record_finding(&port, absent(), Mono(20));
-        assert!(checks.trouble(&port, Mono(20)).is_none(), "that port is nobody's any more");
-    }
-
-    #[test]
-    fn how_long_nobody_could_tell_counts_from_the_first_time() {
-        let state = cluster(&(node("n1", "r1") + &instance("web", "n1", "")));
-        let mut checks = Checks::default();
-        checks.sync_inventory(&state, Mono(0));
-        let unknown = |_: &Check| Finding::Inconclusive("no answer".to_owned());
-        let mut now = 0;
-        while now <= INCONCLUSIVE_MAX.0 {
-            respond(&mut checks, Mono(now), unknown);
-            let reasons = checks.reasons_now(&state, Mono(now));
-            assert!(reasons.is_empty(), "not yet: {now} {reasons:?}");
-            now += 10_000;
-        }
-        respond(&mut checks, Mono(now + CHECK_EVERY.0 * 2), unknown);
-        let reasons = checks.reasons_now(&state, Mono(now + CHECK_EVERY.0 * 2));
-        let reason = "not ready for a failover; port n1 at sw: status unknown for more than 5m: no answer";
-        assert_eq!(reasons.iter().map(|(_, reason)| reason.to_string()).collect::<Vec<_>>(), [reason]);
-        checks.recheck(&state.nodes.values().next().unwrap().node, Mono(now + CHECK_EVERY.0 * 2 + 1));
-        assert_eq!(names(&checks.due(Mono(now + CHECK_EVERY.0 * 2 + 1))), ["port n1 at sw"]);
-        let port = Check::Port(state.nodes.values().next().unwrap().node.ports[0].clone());
-        checks.record_finding(
-            &port,
-            Finding::Inconclusive("no answer".to_owned()),
-            Mono(now + CHECK_EVERY.0 * 3),
-        );
-        respond(&mut checks, Mono(now + CHECK_EVERY.0 * 5), |_| Finding::Fine);
-        assert!(checks.reasons_now(&state, Mono(now + CHECK_EVERY.0 * 5)).is_empty());
-    }
-}
+mod tests;

@@ -51,6 +51,11 @@ impl<Key: Ord + Clone, const IN_FLIGHT_MAX: usize, Time: Ord + Copy>
         self.schedule.due(now).filter(|(_, key)| !self.in_flight.contains(key))
     }
 
+    /// No check can begin before this time; `None` if none is scheduled, or if one has to end first.
+    pub(crate) fn next_begin(&self) -> Option<Time> {
+        self.schedule.earliest().filter(|_| self.room() > 0)
+    }
+
     /// How many more checks may begin.
     pub(crate) fn room(&self) -> usize {
         IN_FLIGHT_MAX.saturating_sub(self.in_flight.len())

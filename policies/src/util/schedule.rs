@@ -14,6 +14,11 @@ pub(crate) fn spread(name: &str, mean: Millis) -> Millis {
     Millis(mean.0 / 2 + hash % mean.0)
 }
 
+/// How far `now` is into a repeating `period`. Where the period begins is determined by `name`.
+pub(crate) fn phase(name: &str, period: Millis, now: Mono) -> Millis {
+    Millis((now + spread(name, period)).0 % period.0)
+}
+
 #[derive(Clone)]
 pub struct Schedule<Key = NodeId, Time = Mono> {
     by_key: BTreeMap<Key, Time>,
@@ -63,6 +68,10 @@ impl<Key: Ord + Clone, Time: Ord + Copy> Schedule<Key, Time> {
 
     pub(crate) fn keys(&self) -> impl Iterator<Item = &Key> {
         self.by_key.keys()
+    }
+
+    pub(crate) fn earliest(&self) -> Option<Time> {
+        self.by_time.first().map(|(at, _)| *at)
     }
 
     /// The deadlines that have passed, earliest first. Equal ones come in the order of their keys.

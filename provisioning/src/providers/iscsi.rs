@@ -7,7 +7,8 @@
 use crate::backend::{VolumePurpose, Volumes};
 use crate::kind::{self, Kind, ProviderConfig};
 use crate::storage::StorageClient;
-use crate::{Backend, DesiredVolume, Initiators, ProviderError, ProviderReading};
+use crate::storage::protocol::VolumeState;
+use crate::{Backend, DesiredVolume, Findings, Initiators, ProviderError, ProviderReading};
 use async_trait::async_trait;
 use parking_lot::Mutex;
 use reqwest::Url;
@@ -16,7 +17,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
-use vocabulary::{Finding, LogIndex, Permit, ProviderKind, StorageLogin, Volume, VolumeId};
+use vocabulary::{Check, Finding, LogIndex, Permit, ProviderKind, StorageLogin, Volume, VolumeId};
 
 pub(super) const KIND: Kind = Kind { name: "iscsi", capabilities: &[], addresses, build };
 
@@ -89,22 +90,31 @@ impl Volumes for Iscsi {
         configured: &Initiators,
         deadline: Instant,
     ) -> Result<Finding, ProviderError> {
-        let found = self.client.check(volume, purpose, configured, deadline).await?;
-        let is_usable =
-            purpose == VolumePurpose::Failover && matches!(found, Finding::Fine | Finding::Unprovable(_));
-        if !is_usable || configured.spares.is_empty() {
-            return Ok(found);
+        let mut found = self.client.check(volume, purpose, configured, deadline).await?;
+        if purpose == VolumePurpose::Failover {
+            self.check_spares(vec![(&mut found, configured)], deadline).await?;
         }
-        let has_all = |(at, known): &(Instant, _)| {
-            at.elapsed() < INITIATORS_AGE_MAX && configured.unknown_spare(known).is_none()
-        };
-        if self.initiators.lock().as_ref().is_some_and(has_all) {
-            return Ok(found);
+        Ok(found)
+    }
+
+    async fn check_batch(
+        &self,
+        volumes: &[(&Volume, &Initiators)],
+        deadline: Instant,
+    ) -> Result<Findings, ProviderError> {
+        let names = Vec::from_iter(volumes.iter().map(|(it, _)| it.volume.as_str()));
+        let mut states = self.client.read_many::<VolumeState>("volumes", &names, deadline).await?;
+
+        let mut checked = vec![];
+        for &(volume, configured) in volumes {
+            if let Some(state) = states.remove(volume.volume.as_str()) {
+                checked.push((Check::Volume(volume.clone()), state.finding(configured), configured));
+            }
         }
-        let Some(known) = self.client.initiators(deadline).await? else { return Ok(found) };
-        let unknown = configured.unknown_spare(&known);
-        *self.initiators.lock() = Some((Instant::now(), known));
-        Ok(unknown.unwrap_or(found))
+
+        let findings = checked.iter_mut().map(|(_, found, configured)| (found, *configured)).collect();
+        self.check_spares(findings, deadline).await?;
+        Ok(checked.into_iter().map(|(check, found, _)| (check, found)).collect())
     }
 
     async fn login(
@@ -114,5 +124,35 @@ impl Volumes for Iscsi {
         deadline: Instant,
     ) -> Result<StorageLogin, ProviderError> {
         self.client.login(volume, deadline).await.map(StorageLogin::Iscsi)
+    }
+}
+
+impl Iscsi {
+    /// Replaces the finding of each usable volume with a fault if the storage host does not know one of its spares.
+    async fn check_spares(
+        &self,
+        mut volumes: Vec<(&mut Finding, &Initiators)>,
+        deadline: Instant,
+    ) -> Result<(), ProviderError> {
+        volumes.retain(|(found, configured)| {
+            matches!(found, Finding::Fine | Finding::Unprovable(_)) && !configured.spares.is_empty()
+        });
+        if let Some((at, known)) = &*self.initiators.lock()
+            && at.elapsed() < INITIATORS_AGE_MAX
+        {
+            volumes.retain(|(_, configured)| configured.unknown_spare(known).is_some());
+        }
+        if volumes.is_empty() {
+            return Ok(());
+        }
+
+        let Some(known) = self.client.initiators(deadline).await? else { return Ok(()) };
+        for (found, configured) in volumes {
+            if let Some(fault) = configured.unknown_spare(&known) {
+                *found = fault;
+            }
+        }
+        *self.initiators.lock() = Some((Instant::now(), known));
+        Ok(())
     }
 }

@@ -18,7 +18,7 @@ mod wire;
 
 use crate::backend::Ports;
 use crate::kind::{self, Kind, ProviderConfig};
-use crate::{Backend, DesiredPort, ProviderError, ProviderReading, unsupported};
+use crate::{Backend, DesiredPort, Findings, ProviderError, ProviderReading, unsupported};
 use async_trait::async_trait;
 use bridge::{Bridge, OPENFLOW_PORT, PortInterface};
 use openflow::OpenFlowChannel;
@@ -38,6 +38,9 @@ use wire::{OvsdbConnection, Stream, map, rows, set, uuid};
 
 /// Longest time for a connection, TLS included. A database on the management network answers in a millisecond.
 const CONNECT_MAX: Duration = Duration::from_secs(2);
+/// After this time, a batch of checks leaves out its remaining ports. Lower: more connections. Higher: the last port has so little time that a
+/// working OpenFlow channel seems dead.
+const BATCH_TIME_MAX: Duration = Duration::from_millis(500);
 /// Key in a port's `external_ids`: the newest fencing token that was written. The highest token wins (R8).
 const TOKEN_KEY: &str = "ha-token";
 /// Key in `external_ids` of a port that we have ever blocked. Only OpenFlow can confirm that such a port is open.
@@ -190,27 +193,25 @@ impl Ports for Ovsdb {
         _networks: &[Vlans],
         deadline: Instant,
     ) -> Result<Finding, ProviderError> {
-        let (doing, name) = (format!("check {}", Check::Port(port.clone())), &port.port);
+        let doing = format!("check {}", Check::Port(port.clone()));
         let mut connection = self.connect(&doing, deadline).await?;
-        let (port, is_applied) = match PortRow::read(&mut connection, &doing, name).await {
-            Err(ProviderError::Refused { reason: Refusal::NotConfigured(missing), .. }) => {
-                return Ok(Finding::Absent(missing));
-            }
-            read => read?,
-        };
-        if let Some(reason) = trial::refusal(&mut connection, &doing, name, &port, &self.parked()).await? {
-            return Ok(Finding::Absent(reason));
-        }
-        if !is_applied {
-            let reason = "the switch has not applied its database's latest change; check ovs-vswitchd";
-            return Ok(Finding::Inconclusive(reason.to_owned()));
-        }
+        self.check_port(&mut connection, &doing, &port.port, deadline).await
+    }
 
-        let bridge = Bridge::read(&mut connection, &doing, &port.uuid, &port.links).await?;
-        Ok(match self.channel(&bridge, deadline).await {
-            Err(reason) if port.protected && port.may_be_blocked() => Finding::Faulty(reason),
-            channel => bridge.blocking_caveat().or(channel.err()).map_or(Finding::Fine, Finding::Unprovable),
-        })
+    /// Checks the ports in turn, on one connection.
+    async fn check_batch(&self, ports: &[&SwitchPort], deadline: Instant) -> Result<Findings, ProviderError> {
+        let (doing, began) = ("check ports", Instant::now());
+        let mut connection = self.connect(doing, deadline).await?;
+
+        let mut findings = Findings::new();
+        for &port in ports {
+            let found = self.check_port(&mut connection, doing, &port.port, deadline).await?;
+            findings.insert(Check::Port(port.clone()), found);
+            if began.elapsed() >= BATCH_TIME_MAX {
+                break;
+            }
+        }
+        Ok(findings)
     }
 
     async fn act(
@@ -271,6 +272,34 @@ impl Ports for Ovsdb {
 }
 
 impl Ovsdb {
+    async fn check_port(
+        &self,
+        connection: &mut OvsdbConnection,
+        doing: &str,
+        name: &str,
+        deadline: Instant,
+    ) -> Result<Finding, ProviderError> {
+        let (port, is_applied) = match PortRow::read(connection, doing, name).await {
+            Err(ProviderError::Refused { reason: Refusal::NotConfigured(missing), .. }) => {
+                return Ok(Finding::Absent(missing));
+            }
+            read => read?,
+        };
+        if let Some(reason) = trial::refusal(connection, doing, name, &port, &self.parked()).await? {
+            return Ok(Finding::Absent(reason));
+        }
+        if !is_applied {
+            let reason = "the switch has not applied its database's latest change; check ovs-vswitchd";
+            return Ok(Finding::Inconclusive(reason.to_owned()));
+        }
+
+        let bridge = Bridge::read(connection, doing, &port.uuid, &port.links).await?;
+        Ok(match self.channel(&bridge, deadline).await {
+            Err(reason) if port.protected && port.may_be_blocked() => Finding::Faulty(reason),
+            channel => bridge.blocking_caveat().or(channel.err()).map_or(Finding::Fine, Finding::Unprovable),
+        })
+    }
+
     /// Whether a transaction whose response was lost has been applied.
     async fn has_token(&self, doing: &str, name: &str, token: LogIndex, deadline: Instant) -> bool {
         let Ok(mut connection) = self.connect(doing, deadline).await else { return false };

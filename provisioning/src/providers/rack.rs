@@ -7,7 +7,8 @@ use crate::backend::{BootSources, Ports, VolumePurpose, Volumes};
 use crate::kind::{self, Kind, ProviderConfig};
 use crate::storage::StorageClient;
 use crate::{
-    Backend, DesiredBoot, DesiredPort, DesiredVolume, Initiators, ProviderError, ProviderReading, unsupported,
+    Backend, DesiredBoot, DesiredPort, DesiredVolume, Findings, Initiators, ProviderError, ProviderReading,
+    unsupported,
 };
 use async_trait::async_trait;
 use reqwest::Url;
@@ -191,6 +192,15 @@ impl Ports for Rack {
         let doing = format!("check {}", Check::Port(port.clone()));
         let state = self.0.find(&doing, ["ports", &port.port], deadline).await?;
         Ok(state.map_or_else(|missing| Finding::Absent(missing.error), |port| link_found(&port)))
+    }
+
+    async fn check_batch(&self, ports: &[&SwitchPort], deadline: Instant) -> Result<Findings, ProviderError> {
+        let names = Vec::from_iter(ports.iter().map(|it| it.port.as_str()));
+        let states = self.0.read_many::<PortState>("ports", &names, deadline).await?;
+
+        let found =
+            |port: &SwitchPort| Some((Check::Port(port.clone()), link_found(states.get(&port.port)?)));
+        Ok(ports.iter().copied().filter_map(found).collect())
     }
 }
 

@@ -4,7 +4,7 @@
 
 use super::protocol::{
     Conflict, NewVolume, NotFoundResponse, RestoreChange, RestoreState, SnapshotChange, SnapshotState,
-    VolumeChange, VolumeState,
+    StatesByName, VolumeChange, VolumeState,
 };
 use crate::backend::VolumePurpose;
 use crate::http::{parse, send, summarize_response};
@@ -111,10 +111,7 @@ impl StorageClient {
         let read = match purpose {
             VolumePurpose::Failover => {
                 let state = self.find(&doing, ["volumes", volume.volume.as_str()], deadline).await?;
-                state.map(|state: VolumeState| {
-                    let unexpected = configured.foreign_initiator(state.users());
-                    unexpected.or(state.unprovable.map(Finding::Unprovable)).unwrap_or(Finding::Fine)
-                })
+                state.map(|state: VolumeState| state.finding(configured))
             }
             VolumePurpose::Snapshot => {
                 let state = self.find(&doing, ["snapshots", volume.volume.as_str()], deadline).await?;
@@ -214,6 +211,24 @@ impl StorageClient {
         match self.get(doing, path, deadline).await? {
             (StatusCode::OK, body) => parse(doing, &body),
             (status, body) => Err(not_ok(doing, LogIndex(0), status, &body)),
+        }
+    }
+
+    /// Reads many objects of one kind in one request.
+    pub(crate) async fn read_many<T: DeserializeOwned>(
+        &self,
+        kind: &str,
+        names: &[&str],
+        deadline: Instant,
+    ) -> Result<StatesByName<T>, ProviderError> {
+        let doing = format!("check {kind}");
+        let body =
+            to_vec(names).map_err(|error| ProviderError::Configuration(format!("{doing}: {error}")))?;
+        let request = self.request(Method::POST, ["readings", kind], body);
+
+        match send(&self.http, &doing, request, None, deadline).await? {
+            (StatusCode::OK, body) => parse(&doing, &body),
+            (status, body) => Err(not_ok(&doing, LogIndex(0), status, &body)),
         }
     }
 

@@ -3,8 +3,12 @@
 //! The emulated rack serves its volumes and snapshots with the same messages.
 
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
-use vocabulary::{Bytes, LogIndex, SnapshotName};
+use std::collections::{BTreeMap, BTreeSet};
+use vocabulary::{Bytes, Finding, Initiators, LogIndex, SnapshotName};
+
+/// The answer to `POST /v1/readings/KIND`, whose body is a list of names: the state of each object, by name. The server may leave out any
+/// object, so a missing name proves nothing.
+pub type StatesByName<State> = BTreeMap<String, State>;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VolumeState {
@@ -29,6 +33,12 @@ impl VolumeState {
     /// All initiators with an access right or a session. Either counts as access (R3).
     pub(super) fn users(&self) -> BTreeSet<&String> {
         self.holders.iter().chain(&self.sessions).collect()
+    }
+
+    /// What this state means for a failover.
+    pub(crate) fn finding(self, configured: &Initiators) -> Finding {
+        let unexpected = configured.foreign_initiator(self.users());
+        unexpected.or(self.unprovable.map(Finding::Unprovable)).unwrap_or(Finding::Fine)
     }
 }
 

@@ -20,12 +20,13 @@ use super::config::{Config, ConfigError, InitiatorConfig, VolumeConfig};
 use super::disk::DiskResolver;
 use super::protocol::{
     Conflict, NewVolume, NotFoundResponse, RestoreChange, RestoreState, SnapshotChange, SnapshotState,
-    VolumeChange, VolumeState,
+    StatesByName, VolumeChange, VolumeState,
 };
 use super::record::{Generation, RecordError, RecordStore, VolumeRecord};
 use super::show::TgtTarget;
 use super::snapshots::{SnapshotError, SnapshotProgram};
 use super::tgt::{LUN, Tgt, TgtError};
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 use tokio::sync::Mutex;
@@ -161,6 +162,37 @@ impl Reconciler {
             Some(new) => VolumeState { address: Some(url(new.portal)), ..state },
             None => VolumeState { configured_address: self.config.portal().map(url), ..state },
         })
+    }
+
+    /// The states of many volumes, without their addresses, from one query of tgt. Changes nothing, and leaves out a volume that is unknown,
+    /// faulty or not reconciled: [`Reconciler::look`] repairs that one, or says what is wrong with it.
+    ///
+    /// # Errors
+    /// [`ReconcileError`] if tgt or a record cannot be read.
+    pub async fn look_many(
+        &self,
+        names: BTreeSet<String>,
+    ) -> Result<StatesByName<VolumeState>, ReconcileError> {
+        let volumes = Vec::from_iter(names.iter().filter_map(|name| self.config.volume(name)));
+
+        let store = self.store.lock().await;
+        let records: Result<Vec<_>, _> = volumes.iter().map(|volume| store.read(&volume.name)).collect();
+        let records = records.map_err(ReconcileError::Record)?;
+        let targets = self.tgt.targets().await.map_err(ReconcileError::Query)?;
+        drop(store);
+
+        let (mut readings, mut disks) = (StatesByName::new(), DiskResolver::default());
+        for (volume, record) in volumes.iter().zip(&records) {
+            let target = targets.iter().find(|target| target.name == volume.target);
+            if let Ok(None) = self.next_step(volume, record, &targets, target, &mut disks)
+                && let Ok(caveat) = check_sole_export(volume, &targets, &mut disks)
+            {
+                readings.insert(volume.name.to_string(), state(record, target, caveat));
+            }
+            // Each volume is compared with every export, and a revocation must not wait for all of them.
+            tokio::task::yield_now().await;
+        }
+        Ok(readings)
     }
 
     /// Creates a volume if it does not exist, and attaches it.

@@ -11,7 +11,7 @@ use axum::extract::{DefaultBodyLimit, Path, Request, State};
 use axum::http::{StatusCode, header};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
-use axum::routing::{get, put};
+use axum::routing::{get, post, put};
 use axum::{Json, Router};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
@@ -212,6 +212,7 @@ fn router(api: StorageApi) -> Router {
         .route("/v1/snapshots/{name}", get(get_snapshots).put(make_snapshot))
         .route("/v1/new-volumes/{name}", put(create))
         .route("/v1/restores/{name}", get(get_restores).put(restore))
+        .route("/v1/readings/volumes", post(read_volumes))
         .route("/v1/config/initiators", get(initiators))
         .layer(middleware::from_fn_with_state(api.clone(), admit))
         .layer(DefaultBodyLimit::max(BODY_MAX))
@@ -237,6 +238,11 @@ async fn get_volume(
     Path(name): Path<String>,
 ) -> Result<Response, StorageApiError> {
     Ok(Json(api.reconciler.look(&name).await?).into_response())
+}
+
+async fn read_volumes(State(api): State<StorageApi>, body: Bytes) -> Result<Response, StorageApiError> {
+    let readings = api.reconciler.look_many(read_body(&body)?).await.map_err(ChangeError::Unknown)?;
+    Ok(Json(readings).into_response())
 }
 
 async fn change(

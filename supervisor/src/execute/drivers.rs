@@ -13,7 +13,8 @@ use fencing::{Bmc, Driver, PowerDriver, ipmi};
 use openstack::NodeUuid;
 use parking_lot::Mutex;
 use policies::{
-    ClusterState, FenceDevice, FenceLevel, NodeId, Probe, Provider, ProviderId, ProviderKind, Refusal, Sealed,
+    ClusterState, FenceDevice, FenceLevel, Node, NodeId, Probe, Provider, ProviderId, ProviderKind, Refusal,
+    Sealed,
 };
 use provisioning::{Backend, ClusterContext};
 use std::collections::BTreeMap;
@@ -71,8 +72,8 @@ pub struct Devices {
     programs: PathBuf,
 }
 
-/// Each BMC driver with the configuration that it was built from; it is rebuilt when that changes.
-type Bmcs = BTreeMap<(NodeId, usize), (FenceDevice, Arc<Bmc>)>;
+/// Each BMC driver with the node that it was built for; it is rebuilt when the BMC's configuration changes.
+type Bmcs = BTreeMap<(NodeId, usize), (Arc<Node>, Arc<Bmc>)>;
 /// Each provider client with the configuration that it was built from; it is rebuilt when that changes.
 type Backends = BTreeMap<ProviderId, (ProviderKind, Backend)>;
 
@@ -92,19 +93,28 @@ impl Devices {
         }
     }
 
-    fn bmc(&self, node: &NodeId, level: usize, device: &FenceDevice) -> Result<Arc<Bmc>, Refusal> {
+    fn bmc(&self, at: &FenceLevel, device: &FenceDevice) -> Result<Arc<Bmc>, Refusal> {
+        let (node, level) = (&at.node.name, at.level);
         let mut bmcs = self.bmcs.lock();
         if let Some((cached, bmc)) = bmcs.get(&(node.clone(), level))
-            && cached == device
+            && has_same_bmc(cached, &at.node, level)
         {
             return Ok(bmc.clone());
         }
         let open = |password| self.seal.open(Secret::BmcPassword(node), password).map_err(not_configured);
         let password = device.password().map(open).transpose()?.unwrap_or_default();
         let bmc = Arc::new(Bmc::from(device, &password, &self.port)?);
-        bmcs.insert((node.clone(), level), (device.clone(), bmc.clone()));
+        bmcs.insert((node.clone(), level), (Arc::clone(&at.node), bmc.clone()));
         Ok(bmc)
     }
+}
+
+fn has_same_bmc(one: &Arc<Node>, other: &Arc<Node>, level: usize) -> bool {
+    if Arc::ptr_eq(one, other) {
+        return true;
+    }
+    let [one, other] = [one, other].map(|node| node.fencing.get(level).and_then(FenceDevice::bmc));
+    one == other
 }
 
 fn not_configured(error: impl std::error::Error) -> Refusal {
@@ -128,7 +138,7 @@ impl Drivers for Devices {
         let device = at.node.fencing.get(level);
         let device =
             device.ok_or_else(|| Refusal::NotConfigured(format!("fencing level {} of {name}", level + 1)))?;
-        let bmc = device.bmc().map(|bmc| self.bmc(name, level, bmc)).transpose()?;
+        let bmc = device.bmc().map(|bmc| self.bmc(at, bmc)).transpose()?;
         let driver = match (device, bmc) {
             (FenceDevice::Agent { devices }, _) => {
                 let agents = devices.iter().map(|device| self.agents.of_node(name, device));
@@ -152,8 +162,10 @@ impl Drivers for Devices {
     fn release_sessions(&self, state: &ClusterState, leads: bool) {
         self.port.keep_sessions(leads);
         self.bmcs.lock().retain(|(node, level), (cached, _)| {
-            let device = state.nodes.get(node).and_then(|record| record.node.fencing.get(*level));
-            device.and_then(FenceDevice::bmc) == Some(cached)
+            let Some(record) = state.nodes.get(node) else { return false };
+            // Keep no old copy of the node in memory.
+            let built_for = std::mem::replace(cached, Arc::clone(&record.node));
+            has_same_bmc(&built_for, &record.node, *level)
         });
     }
 

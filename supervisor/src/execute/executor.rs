@@ -209,6 +209,24 @@ impl<O: Drivers> Executor<O> {
         }
     }
 
+    /// Checks many objects of one provider together. Returns each check with its finding, if it has one. Read-only.
+    pub fn check_batch(
+        &self,
+        provider: &Provider,
+        checks: Vec<(Check, Initiators)>,
+    ) -> impl Future<Output = Vec<(Check, Option<Finding>)>> + Send + use<O> {
+        let provider = self.drivers.provider(provider);
+        async move {
+            let findings = match provider {
+                Ok(provider) => {
+                    provisioning::check_batch(&provider, &checks, Instant::now() + CHECK_MAX).await
+                }
+                Err(refusal) => vec![Some(Finding::Inconclusive(refusal.to_string())); checks.len()],
+            };
+            checks.into_iter().map(|(check, _)| check).zip(findings).collect()
+        }
+    }
+
     /// Checks a volume outside the leader's schedule. Read-only.
     pub fn check_volume(
         &self,

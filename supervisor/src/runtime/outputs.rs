@@ -2,8 +2,8 @@
 
 use super::*;
 use policies::{
-    Actor, Contact, Effect, ExecutionTarget, FenceLevel, Outcome, Probe, ReachTarget, Step, UnknownReason,
-    WatchedBy,
+    Actor, Check, Contact, Effect, ExecutionTarget, FenceLevel, Outcome, Probe, Provider, ReachTarget, Step,
+    UnknownReason, WatchedBy,
 };
 use std::pin::Pin;
 
@@ -101,6 +101,7 @@ impl<O: Drivers> Loop<O> {
                     failed.into_iter().chain([TaskResult::Input(Input::ProviderChecked { check, finding })])
                 });
             }
+            Output::CheckBatch { provider, checks } => self.check_batch(&provider, checks),
             Output::Broadcast(report) => {
                 self.recorder.set_abstains(clock::now(), report.abstention.is_some());
                 match serde_json::to_vec(&report) {
@@ -197,6 +198,14 @@ impl<O: Drivers> Loop<O> {
             };
             let ended = TaskResult::Input(Input::Ended { token: effect.token, outcome });
             [ended].into_iter().chain(target.map(|it| contact(it, result)))
+        });
+    }
+
+    fn check_batch(&mut self, provider: &Provider, checks: Vec<(Check, Initiators)>) {
+        let results = self.executor.check_batch(provider, checks);
+        let provider = provider.name.clone();
+        self.spawn_device_task(async {
+            Some(TaskResult::Input(Input::BatchChecked { provider, results: results.await }))
         });
     }
 

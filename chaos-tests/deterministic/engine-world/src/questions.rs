@@ -37,6 +37,13 @@ impl<Event> Cluster<Event> {
                 let finding = self.providers.finding(&check.to_string());
                 Input::ProviderChecked { check, finding }
             }
+            Output::CheckBatch { provider, checks } => {
+                let results = checks.into_iter().map(|(check, _)| {
+                    let finding = self.providers.finding(&check.to_string());
+                    (check, Some(finding))
+                });
+                Input::BatchChecked { provider: provider.name, results: results.collect() }
+            }
             Output::Propose { .. }
             | Output::Execute { .. }
             | Output::HandOver(_)

@@ -172,6 +172,7 @@ impl World {
             | Output::ReadOutlets { .. }
             | Output::CheckFence { .. }
             | Output::Check { .. }
+            | Output::CheckBatch { .. }
             | Output::Probe { .. }
             | Output::HandOver(_)
             | Output::Resign

@@ -311,7 +311,7 @@ impl World {
             Output::ProbeHttp { .. } => self.answer_after(MESSAGE, id, output),
             Output::CheckFence { .. } | Output::ReadPower(_) => self.answer_after(BMC_READ, id, output),
             Output::ReadOutlets { .. } => self.answer_after(OUTLETS_READ.0, id, output),
-            Output::Check { .. } => self.checks.push((id, output)),
+            Output::Check { .. } | Output::CheckBatch { .. } => self.checks.push((id, output)),
             Output::Broadcast(report) => self.broadcast(id, report),
             Output::Watch { node, limits, .. } => {
                 let now = self.clock(id).mono;

@@ -7,14 +7,15 @@
 use crate::base::primitives::NodeId;
 use crate::message::check::Finding;
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 /// A volume's users according to the inventory: nodes with their initiator names, or their UUIDs in a cloud.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Initiators {
     /// The node that runs the volume's instance; absent during a failover.
     pub active: Option<(NodeId, String)>,
-    /// The spares that the volume could be attached to.
-    pub spares: Vec<(NodeId, String)>,
+    /// The spares that the volume could be attached to. Many volumes share one list.
+    pub spares: Arc<[(NodeId, String)]>,
 }
 
 impl Initiators {

@@ -72,7 +72,7 @@ impl TransactionError {
     }
 }
 
-/// A connection for a single read or a single change.
+/// A connection for one read, one change or one batch of checks.
 pub(super) struct OvsdbConnection {
     stream: Box<dyn Stream>,
     read: Vec<u8>,

@@ -88,3 +88,44 @@ async fn a_storage_host_is_asked_for_volumes_only_and_trusted_by_its_authority_o
     );
     assert!(!format!("{backend:?}").contains("sesame"));
 }
+
+async fn found_in_batch(device: &Device, asked: &[Check]) -> Vec<Option<Finding>> {
+    let batch = Vec::from_iter(asked.iter().map(|it| (it.clone(), provisioning::Initiators::default())));
+    provisioning::check_batch(&backend(device), &batch, Instant::now() + PATIENCE).await
+}
+
+#[tokio::test]
+async fn a_batch_of_ports_has_the_findings_of_single_checks() {
+    let port = |name: &str| {
+        Check::Port(vocabulary::SwitchPort { provider: "sw".parse().unwrap(), port: name.to_owned() })
+    };
+    let ports = ["sw1/4", "missing", "sw1/3"].map(port);
+
+    for script in [Script::Obey, Script::CannotProve] {
+        let device = Device::start(DeviceKind::Ovsdb, script).await;
+        for (port, finding) in ports.iter().zip(found_in_batch(&device, &ports).await) {
+            // A slow machine leaves out the later ports.
+            if finding.is_some() || *port == ports[0] {
+                assert_eq!(finding, Some(found(&device, port, PATIENCE).await), "{script:?}, {port}");
+            }
+        }
+        assert_eq!(device.changes(), 0);
+    }
+}
+
+#[tokio::test]
+async fn a_storage_host_without_the_route_for_batches_leaves_all_checks_out() {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let kind = iscsi_kind(&format!("http://{}", listener.local_addr().unwrap()), None);
+    tokio::spawn(async { axum::serve(listener, axum::Router::new()).await });
+
+    let host = backend_with_secret(&kind, b"token", ClusterContext::placeholder()).unwrap();
+    let batch = [(volume_check(), provisioning::Initiators::default())];
+    assert_eq!(provisioning::check_batch(&host, &batch, Instant::now() + PATIENCE).await, [None]);
+}
+
+#[tokio::test]
+async fn a_batch_that_cannot_connect_is_inconclusive() {
+    let findings = found_in_batch(&Device::gone(DeviceKind::Iscsi), &[volume_check()]).await;
+    assert!(matches!(findings[..], [Some(Finding::Inconclusive(_))]), "{findings:?}");
+}

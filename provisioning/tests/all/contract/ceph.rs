@@ -107,7 +107,7 @@ async fn a_check_finds_what_would_defeat_a_fence() {
     let [_, volume, _, snapshot, backup] = checks();
     for (spare, changes, expected) in table {
         let device = showing(&[vec![("/blocklist", json!([]))], changes].concat()).await;
-        let nodes = Initiators { active: Some(named("n1", NODE)), spares: vec![named("n2", spare)] };
+        let nodes = Initiators { active: Some(named("n1", NODE)), spares: [named("n2", spare)].into() };
         let finding =
             check_against(&backend(&device), &volume, &nodes.into(), Instant::now() + PATIENCE).await;
         assert!(format!("{finding:?}").starts_with(expected), "{finding:?}");

@@ -37,7 +37,7 @@ async fn check_and_revoke(device: &Device, volume: &str, holder: &str) -> (Findi
     let (backend, deadline) = (backend(device), Instant::now() + PATIENCE);
     let node: NodeId = "n1".parse().unwrap();
     let volume = Volume { provider: "cloud".parse().unwrap(), volume: volume.parse().unwrap() };
-    let described = Initiators { active: Some((node.clone(), holder.to_owned())), spares: vec![] };
+    let described = Initiators { active: Some((node.clone(), holder.to_owned())), spares: [].into() };
     let finding = check_against(&backend, &Check::Volume(volume.clone()), &described.into(), deadline).await;
     let revoke = Action::Revoke { node, provider: volume.provider, volume: volume.volume };
     (finding, carry_out(&backend, &effect(&revoke, 7), Some(holder), &AlwaysPermit, deadline).await)

@@ -45,7 +45,8 @@ async fn a_volume_held_under_another_name_is_reported_beforehand_and_never_reads
         let (backend, end) = (backend(&device), Instant::now() + PATIENCE);
         for (name, is_right) in [(INITIATOR, true), ("iqn.node1", false)] {
             let node = |node: &str, name: &str| (node.parse().unwrap(), name.to_owned());
-            let described = Initiators { active: Some(node("n1", name)), spares: vec![node("s1", "iqn.s1")] };
+            let described =
+                Initiators { active: Some(node("n1", name)), spares: [node("s1", "iqn.s1")].into() };
             let finding = check_against(&backend, &volume_check(), &described.into(), end).await;
             assert!(
                 matches!((&finding, is_right), (Finding::Fine, true) | (Finding::Faulty(_), false)),

@@ -5,13 +5,13 @@ use crate::rack::api::ApiError;
 use crate::rack::array::Array;
 use crate::rack::switch::Switch;
 use axum::extract::{Path, State};
-use axum::routing::get;
+use axum::routing::{get, post};
 use axum::serve::ListenerExt;
 use axum::{Json, Router};
 use parking_lot::Mutex;
 use policies::{BadName, VolumeId};
 use provisioning::rack::{PortChange, PortSetting, PortState};
-use provisioning::storage::protocol::{VolumeChange, VolumeState};
+use provisioning::storage::protocol::{StatesByName, VolumeChange, VolumeState};
 use std::io;
 use std::sync::Arc;
 use tokio::net::TcpListener;
@@ -58,6 +58,8 @@ pub(super) async fn serve(listener: TcpListener, devices: Arc<Devices>) -> io::R
     let router = Router::new()
         .route("/v1/volumes/{volume}", get(volume).put(change_volume))
         .route("/v1/ports/{port}", get(port).put(change_port))
+        .route("/v1/readings/volumes", post(volumes))
+        .route("/v1/readings/ports", post(ports))
         .route("/v1/config/initiators", get(async |State(it): Shared| it.initiators.clone()))
         .with_state(devices);
     // A failure only costs latency.
@@ -66,6 +68,11 @@ pub(super) async fn serve(listener: TcpListener, devices: Arc<Devices>) -> io::R
 
 async fn volume(State(devices): Shared, Path(id): Path<VolumeId>) -> Result<Json<VolumeState>, ApiError> {
     Ok(Json(devices.array.lock().state(&id)?))
+}
+
+async fn volumes(State(devices): Shared, Json(ids): Json<Vec<VolumeId>>) -> Json<StatesByName<VolumeState>> {
+    let array = devices.array.lock();
+    Json(ids.iter().filter_map(|id| Some((id.to_string(), array.state(id).ok()?))).collect())
 }
 
 async fn change_volume(
@@ -80,6 +87,11 @@ async fn change_volume(
 
 async fn port(State(devices): Shared, Path(name): Path<String>) -> Result<Json<PortState>, ApiError> {
     Ok(Json(devices.switch.lock().state(&name)?))
+}
+
+async fn ports(State(devices): Shared, Json(names): Json<Vec<String>>) -> Json<StatesByName<PortState>> {
+    let switch = devices.switch.lock();
+    Json(names.iter().filter_map(|name| Some((name.clone(), switch.state(name).ok()?))).collect())
 }
 
 async fn change_port(

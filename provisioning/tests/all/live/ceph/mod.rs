@@ -160,7 +160,7 @@ impl Site {
 async fn check_with(provider: &Backend, image: &str, active: &str, spare: &str) -> Finding {
     let nodes = Initiators {
         active: Some((name("n1"), active.to_owned())),
-        spares: vec![(name("n2"), spare.to_owned())],
+        spares: [(name("n2"), spare.to_owned())].into(),
     };
     let check = Check::Volume(Volume { provider: name("ceph"), volume: name(image) });
     check_against(provider, &check, &nodes.into(), Instant::now() + PATIENCE).await

@@ -44,7 +44,8 @@ impl Site {
     }
 
     async fn ask(&self, object: &Check) -> Finding {
-        let described = Initiators { active: Some(("n1".parse().unwrap(), N1.to_owned())), spares: vec![] };
+        let described =
+            Initiators { active: Some(("n1".parse().unwrap(), N1.to_owned())), spares: [].into() };
         check_against(&self.backend, object, &described.into(), Instant::now() + PATIENCE).await
     }
 }

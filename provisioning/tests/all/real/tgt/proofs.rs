@@ -1,7 +1,7 @@
 //! What the storage host says while the old node can still write.
 
 use super::*;
-use provisioning::{Initiators, check_against};
+use provisioning::{Initiators, check_against, check_batch};
 use std::os::unix::fs::symlink;
 use vocabulary::Confirmation;
 
@@ -77,7 +77,7 @@ async fn a_node_that_logs_in_under_another_name_is_not_revoked() {
     let volume = Check::Volume(Volume { provider: "stor".parse().unwrap(), volume: "v1".parse().unwrap() });
     let ask = async |active: &str, spare: &str| {
         let node = |name: &str| (name.parse().unwrap(), name_of(name));
-        let described = Initiators { active: Some(node(active)), spares: vec![node(spare)] };
+        let described = Initiators { active: Some(node(active)), spares: [node(spare)].into() };
         check_against(&host.backend(), &volume, &described.into(), Instant::now() + PATIENCE).await
     };
     assert_eq!(ask("n1", "n2").await, Finding::Fine);
@@ -129,4 +129,32 @@ fn the_manuals_first_attach_works_and_fails_aloud_with_a_wrong_token() {
     assert!(!wrong.status.success() && wrong.stdout.starts_with(b"wrong or missing token"), "{wrong:?}");
     assert!(run(TOKEN).status.success());
     assert_eq!(host.holder(), [N1]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_batch_finds_wrong_names_and_leaves_out_unknown_and_faulty_volumes() {
+    let host = Host::start();
+    done(host.carry(&attach(), N1, 5).await);
+    let volume = |name: &str| {
+        Check::Volume(Volume { provider: "stor".parse().unwrap(), volume: name.parse().unwrap() })
+    };
+    let ask = async |active: &str, spare: &str| {
+        let node = |name: &str| (name.parse().unwrap(), name_of(name));
+        let described = Initiators { active: Some(node(active)), spares: [node(spare)].into() };
+        let batch = ["missing", "v1"].map(|name| (volume(name), described.clone()));
+        check_batch(&host.backend(), &batch, Instant::now() + PATIENCE).await
+    };
+
+    assert_eq!(ask("n1", "n2").await, [None, Some(Finding::Fine)]);
+    assert!(matches!(&ask("node1", "n2").await[1], Some(Finding::Faulty(why)) if why.contains(N1)));
+    assert!(
+        matches!(&ask("n1", "node2").await[1], Some(Finding::Faulty(why)) if why.contains("spare node2"))
+    );
+
+    symlink("v1.img", host.path("alias")).unwrap();
+    host.export("alias");
+    assert_eq!(ask("n1", "n2").await, [None, None]);
+
+    fs::remove_file(host.path("alias")).unwrap();
+    assert!(matches!(ask("n1", "n2").await[1], Some(Finding::Unprovable(_))));
 }
