@@ -7,12 +7,12 @@ mod decision;
 mod dependencies;
 mod drill;
 mod failover;
-mod forensics;
 mod members;
 mod operations;
 mod power_on;
 mod preconditions;
 pub(crate) mod quarantine;
+pub(crate) mod round;
 mod service;
 mod start;
 mod steps;
@@ -85,6 +85,27 @@ pub(crate) fn plan_all(context: &PlanContext) -> PlanOutput {
     context.failure_counts.get_or_init(|| context.failure_counts_among(context.state.nodes.values()));
     let state = context.state;
     plan_for(context, &Vec::from_iter(state.nodes.values()), &Vec::from_iter(state.instances.values()))
+}
+
+/// Plans the next steps of these failovers alone. `None` if one needs more than its next step, such as another spare: that depends on the
+/// newest verdicts and on the other failovers.
+pub(crate) fn plan_steps(context: &PlanContext, plans: &BTreeSet<PlanId>) -> Option<PlanOutput> {
+    if context.state.unverified().is_some() {
+        return None;
+    }
+
+    let mut output = PlanOutput::default();
+    for plan in context.state.running().filter(|plan| plans.contains(&plan.id)) {
+        context.advance(plan, &mut output);
+    }
+
+    let is_next_step = |command: &Command| {
+        matches!(
+            command,
+            Command::Lead { step: Step::Operate { .. } | Step::Place { .. } | Step::Finish { .. }, .. }
+        )
+    };
+    (output.commands.iter().all(is_next_step) && output.successors.is_empty()).then_some(output)
 }
 
 fn plan_for(context: &PlanContext, nodes: &[&NodeRecord], instances: &[&InstanceRecord]) -> PlanOutput {
@@ -197,7 +218,10 @@ impl<'a> PlanContext<'a> {
 
         // A report or a probe arrives within moments. And the report that ends a fault clears the refusal, which must not be committed
         // after it.
-        let is_brief = matches!(reason, Waiting::HolderReport { .. } | Waiting::PartnerUnconfirmed { .. });
+        let is_brief = matches!(
+            reason,
+            Waiting::HolderReport { .. } | Waiting::PartnerUnconfirmed { .. } | Waiting::Probing
+        );
         let may_have_recovered = record.has_faults_on(from) && self.leader_state.holders.is_ahead(node);
         let may_be_over = is_brief || may_have_recovered;
 

@@ -4,6 +4,7 @@ use crate::apply::events::Events;
 use crate::event::{EventKind, EventSubject};
 use crate::model::*;
 use crate::state::*;
+use std::collections::BTreeSet;
 use vocabulary::*;
 
 impl ClusterState {
@@ -93,7 +94,15 @@ impl ClusterState {
     fn apply_batch(&mut self, events: &mut Events, steps: &[Step]) -> Result<(), Rejected> {
         // Check everything that could reject a step before changing the state. Working on a copy instead would mean copying one pointer per
         // node.
+        let mut resolved = BTreeSet::new();
         for step in steps {
+            if let Some(token) = step.resolves().filter(|token| self.plans.owner_of(*token).is_some()) {
+                if !self.is_open(token) || !resolved.insert(token) {
+                    return Err(Rejected::EndedAlready { token });
+                }
+                continue;
+            }
+
             let why = || "one of its steps needs an entry of its own".to_owned();
             let (_, node) = step
                 .topic()

@@ -1,6 +1,11 @@
 //! What only the leader does: poll, judge, plan, propose, act.
 
+mod finality;
+mod guards;
+mod outcomes;
+
 use super::*;
+use crate::planner::{plan_steps, round};
 use crate::rules::judge::{has_started, is_settled, judge};
 use crate::state::Order;
 
@@ -8,9 +13,8 @@ use crate::state::Order;
 /// most of the time. Higher: the failover waits longer after a failed attempt.
 const HAND_OVER_AGAIN: Millis = Millis(5_000);
 
-/// Failovers begin one at a time, so choosing spares for many more in one pass is wasted. Lower: an instance that cannot move gets its
-/// reason later.
-const BEGINS_MAX: usize = 3;
+/// What comes next cannot be decided for some failovers alone.
+pub(super) struct NeedsPass;
 
 impl Engine {
     /// The leadership epoch under which this member runs passes, if any.
@@ -42,35 +46,73 @@ impl Engine {
         let due = self.polls.take_first_due(now, self.poll_rate.available(now));
         self.poll_rate.record(due.len());
         for node in due {
-            self.read_power(&node, now, outputs);
+            self.poll(&node, now, outputs);
         }
         self.check(now, outputs);
         if passes {
             self.pass(leader, clocks, outputs);
+        } else {
+            self.propose_outcomes(leader, outputs);
         }
     }
 
-    fn pass(&mut self, leader: LeaderEpoch, Now { mono: now, wall }: Now, outputs: &mut Vec<Output>) {
+    /// Takes these failovers to their next steps between two passes.
+    pub(super) fn advance_alone(
+        &mut self,
+        plans: &BTreeSet<PlanId>,
+        now: Now,
+        outputs: &mut Vec<Output>,
+    ) -> Result<(), NeedsPass> {
+        // Only a pass decides whether a fence agent's power-off counts.
+        let leader = self.acting_as().filter(|_| !self.outlets.holds_outcomes()).ok_or(NeedsPass)?;
+        let planned = plan_steps(&self.plan_context(leader, BTreeSet::new(), now), plans).ok_or(NeedsPass)?;
+
+        self.note_delays(&planned.waiting, now.mono);
+        self.carry_out(planned, leader, now, outputs);
+        Ok(())
+    }
+
+    fn pass(&mut self, leader: LeaderEpoch, clocks @ Now { mono: now, .. }: Now, outputs: &mut Vec<Output>) {
         let mut waiting = BTreeMap::new();
-        let judged = self.judge_pending(leader, now, &mut waiting);
+        let judged = self.judge_pending(leader, clocks, &mut waiting);
         let rejudged = judged.iter().flat_map(topics).map(|(_, node)| node.clone()).collect();
         self.propose_all(judged, leader, outputs);
+        self.propose_updates(leader, clocks, outputs);
 
-        let unsettled = self.leader_state.unjudged.iter().filter_map(|node| self.state.nodes.get(node));
-        let absent_guards =
-            unsettled.filter_map(|home| self.guard_absent_step(home, Now { mono: now, wall }));
-        self.propose_all(absent_guards.map(|step| Command::Lead { leader, step }).collect(), leader, outputs);
+        let context = self.plan_context(leader, rejudged, clocks);
+        let mut planned = plan(&context);
+        planned.commands = round::select(&context, planned.commands, self.proposals.is_round_open());
+        let work = context.work.get()
+            + self.leader_state.unjudged.len()
+            + self.leader_state.found.len()
+            + self.services.pending_reports()
+            + self.dependencies.work
+            + self.outlets.levels();
 
-        for (token, outcome) in self.leader_state.in_flight.clone() {
-            if let Some(outcome) = outcome {
-                let outcome = self.state.recordable(token, outcome);
-                self.propose(Command::Lead { leader, step: Step::Resolve { token, outcome } }, outputs);
-            }
+        self.note_delays(&planned.waiting, now);
+        self.add_check_reasons(&mut waiting, now);
+        for (subject, reasons) in std::mem::take(&mut planned.waiting) {
+            waiting.entry(subject).or_default().extend(reasons);
         }
+        self.agenda.next_pass = now + pause_after(work + waiting.len());
+        self.waiting = waiting;
+
+        self.carry_out(planned, leader, clocks, outputs);
+    }
+
+    /// Proposes what this leader has learned, other than verdicts, and what has expired.
+    fn propose_updates(
+        &mut self,
+        leader: LeaderEpoch,
+        Now { mono: now, wall }: Now,
+        outputs: &mut Vec<Output>,
+    ) {
+        self.propose_outcomes(leader, outputs);
         for step in expiry_steps(&self.state, wall) {
             self.propose(Command::Lead { leader, step }, outputs);
         }
         self.finalize(leader, now, outputs);
+
         let started = starting(&self.state).filter(|record| {
             let is_watched = self.watched.contains_key(&record.node.name);
             has_started(&self.state, record, is_watched, &self.leader_state, Now { mono: now, wall })
@@ -78,6 +120,7 @@ impl Engine {
         for node in Vec::from_iter(started.map(|record| record.node.name.clone())) {
             self.propose(Command::Lead { leader, step: Step::Started { node } }, outputs);
         }
+
         let hardware = self.leader_state.hardware_updates(&self.state, now).into_iter();
         self.propose_all(hardware.map(|step| Command::Lead { leader, step }).collect(), leader, outputs);
         let services = self.service_updates(leader, now, outputs);
@@ -88,45 +131,52 @@ impl Engine {
             leader,
             outputs,
         );
-        let context = self.plan_context(leader, rejudged, Now { mono: now, wall });
-        let PlanOutput { commands, effects, refused, skipped, successors, waiting: planned } = plan(&context);
-        let work = context.work.get()
-            + self.leader_state.unjudged.len()
-            + self.leader_state.found.len()
-            + self.services.pending_reports()
-            + self.dependencies.work
-            + self.outlets.levels();
+    }
+
+    /// Remembers when fencing was last suspended, and when each failover was last paused.
+    fn note_delays(&mut self, planned: &BTreeMap<Subject, Vec<Waiting>>, now: Mono) {
         let holds = |reason: &Waiting| matches!(reason, Waiting::Hold { .. });
         if planned.values().flatten().any(holds) {
             self.leader_state.held = Some(now);
         }
+
         let pauses = |it: &Waiting| {
             matches!(
                 it,
                 Waiting::NotBlocklisted { .. } | Waiting::BlocklistUnread { .. } | Waiting::OldNodeOn { .. }
             )
         };
-        for (subject, reasons) in &planned {
+        for (subject, reasons) in planned {
             if let Subject::Plan(plan) = subject
                 && reasons.iter().any(pauses)
             {
                 self.leader_state.paused.insert(*plan, now);
             }
         }
+    }
+
+    fn add_check_reasons(&mut self, waiting: &mut BTreeMap<Subject, Vec<Waiting>>, now: Mono) {
         for (subject, reason) in self.leader_state.checks.reasons(&self.state, now) {
             waiting.entry(subject.clone()).or_default().push(reason.clone());
         }
+
         let trouble = |check: &Check| self.leader_state.checks.trouble(check, now);
-        for (subject, reason) in self.leader_state.fences.reasons(&self.state, &trouble) {
+        for (subject, reason) in self.leader_state.fences.reasons(&self.state, &trouble, now) {
             waiting.entry(subject).or_default().push(reason);
         }
-        for (subject, reasons) in planned {
-            waiting.entry(subject).or_insert_with(Vec::new).extend(reasons);
-        }
-        self.next_pass = now + pause_after(work + waiting.len());
-        self.waiting = waiting;
+    }
+
+    fn carry_out(
+        &mut self,
+        planned: PlanOutput,
+        leader: LeaderEpoch,
+        Now { mono: now, wall }: Now,
+        outputs: &mut Vec<Output>,
+    ) {
+        let PlanOutput { commands, effects, refused, skipped, successors, waiting: _ } = planned;
         self.propose_all(commands, leader, outputs);
         self.hand_over(&self.prefer_capable(successors), now, outputs);
+
         for (token, refusal) in refused {
             self.leader_state.in_flight.insert(token, Some(Outcome::Refused(refusal)));
         }
@@ -181,7 +231,7 @@ impl Engine {
             failure_counts: counts,
             candidates,
             work,
-            begins_max: BEGINS_MAX,
+            begins_max: round::begins_max(self.proposals.is_round_open()),
         }
     }
 
@@ -189,14 +239,14 @@ impl Engine {
     pub(super) fn judge_pending(
         &mut self,
         leader: LeaderEpoch,
-        now: Mono,
+        clocks @ Now { mono: now, .. }: Now,
         waiting: &mut BTreeMap<Subject, Vec<Waiting>>,
     ) -> Vec<Command> {
         let (mut commands, mut first_verdicts) = (vec![], vec![]);
         let mut nodes = self.leader_state.take_unjudged(&self.state, now);
         nodes.retain(|name| {
             let Some(record) = self.state.nodes.get(name) else { return false };
-            let unguarded = self.unguarded_step(name, now);
+            let unguarded = self.guard_step(record, clocks);
             let is_unguarded = unguarded.is_some();
             commands.extend(unguarded.map(|step| Command::Lead { leader, step }));
 

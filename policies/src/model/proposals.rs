@@ -81,6 +81,26 @@ impl Proposals {
         others
     }
 
+    /// True until each proposed failover has begun, or has failed to and has had its pause (`planner/round.rs`).
+    pub(crate) fn is_round_open(&self) -> bool {
+        self.open_steps().any(Step::creates_plan)
+    }
+
+    /// The operations whose outcomes are proposed.
+    pub(crate) fn resolving(&self) -> BTreeSet<LogIndex> {
+        self.open_steps().filter_map(Step::resolves).collect()
+    }
+
+    /// The number of entries with outcomes that are on their way to the log.
+    pub(crate) fn outcome_entries(&self) -> usize {
+        let in_flight = self.open.values().filter(|open| open.status == ProposalStatus::InFlight);
+        in_flight.filter(|open| steps(&open.command).iter().any(|it| it.resolves().is_some())).count()
+    }
+
+    fn open_steps(&self) -> impl Iterator<Item = &Step> {
+        self.open.values().flat_map(|open| steps(&open.command))
+    }
+
     /// Records the store's response: the entry's index, or `None` if it was lost. `applied` is this member's applied index.
     pub(crate) fn on_response(&mut self, ticket: u64, index: Option<LogIndex>, applied: LogIndex, now: Mono) {
         let Some(open) = self.open.get_mut(&ticket) else { return };
@@ -139,8 +159,6 @@ pub(crate) fn topics(command: &Command) -> impl Iterator<Item = (Topic, &NodeId)
 fn same_subject(a: &Command, b: &Command) -> bool {
     match (a, b) {
         (Command::Lead { step: a, .. }, Command::Lead { step: b, .. }) => match (a, b) {
-            // Begin one plan at a time, so that each decision accounts for the fences and spares that the previous plan uses.
-            (Step::Begin(_) | Step::Replace { .. }, Step::Begin(_) | Step::Replace { .. }) => true,
             // Propose one drill step at a time, so that policies never begin two drills at once.
             (Step::Drill { .. }, Step::Drill { .. }) => true,
             // One node at a time is powered on.

@@ -25,9 +25,8 @@ impl PlanContext<'_> {
 
     /// Makes the plan wait while a former node of its instance has lost its entry.
     pub(super) fn unblocked_writer(&self, plan: &Plan) -> Option<Waiting> {
-        let instance = plan.decision.instance.as_ref()?;
-        let mut former = blocked_nodes(self.state).filter(|(left, _)| *left == instance);
-        former.find_map(|(_, record)| {
+        let former = self.plans_of_same_instance(plan).filter_map(|it| blocked_node(self.state, it));
+        former.map(|(_, record)| record).find_map(|record| {
             let provider = self.lost_entries(record).next()?.clone();
             Some(Waiting::NotBlocklisted { node: record.node.name.clone(), provider })
         })
@@ -100,10 +99,12 @@ impl PlanContext<'_> {
 
 /// The fenced nodes that only a blocklist stops, each with the instance that has left it.
 pub(crate) fn blocked_nodes(state: &ClusterState) -> impl Iterator<Item = (&InstanceId, &NodeRecord)> {
-    state.plans.values().filter(|plan| plan.proof.is_some()).filter_map(move |plan| {
-        let record = state.old_node_of(plan)?;
-        let is_watched = state.watched_blocklists(record).next().is_some();
-        let instance = plan.decision.instance.as_ref()?;
-        (is_watched && !has_run_another_instance(state, plan)).then_some((instance, record))
-    })
+    state.plans.values().filter_map(move |plan| blocked_node(state, plan))
+}
+
+fn blocked_node<'a>(state: &'a ClusterState, plan: &'a Plan) -> Option<(&'a InstanceId, &'a NodeRecord)> {
+    let instance = plan.decision.instance.as_ref().filter(|_| plan.proof.is_some())?;
+    let record = state.old_node_of(plan)?;
+    let is_watched = state.watched_blocklists(record).next().is_some();
+    (is_watched && !has_run_another_instance(state, plan)).then_some((instance, record))
 }

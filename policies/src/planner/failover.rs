@@ -1,5 +1,7 @@
 //! Takes a running failover through its phases.
 
+mod forensics;
+
 use crate::model::*;
 use crate::planner::{PlanContext, PlanOutput};
 use crate::policy::Policy;

@@ -71,8 +71,8 @@ impl PlanContext<'_> {
     /// therefore cannot lead to a second writer.
     pub(super) fn second_writer(&self, plan: &Plan) -> Option<Waiting> {
         let presence = |node: &NodeId| self.leader_state.presence(node, self.now);
-        let mut running = unisolated_and_running(self.state, presence);
-        let (_, record) = running.find(|(it, _)| it.decision.instance == plan.decision.instance)?;
+        let record =
+            self.plans_of_same_instance(plan).find_map(|it| running_old_node(self.state, it, &presence))?;
         let node = record.node.name.clone();
         // A healthy node still appears alive for a moment after its power-off.
         let mut steps = plan.proof.iter().flat_map(FenceProof::rests_on);
@@ -80,6 +80,11 @@ impl PlanContext<'_> {
             .any(|token| self.leader_state.ended_within(token, self.settle_time(&node), self.now))
             && self.leader_state.presence(&node, self.now).power == LastPower::Read(Power::Off);
         Some(if is_fading { Waiting::StillRunning { node } } else { Waiting::OldNodeOn { node } })
+    }
+
+    /// The plan itself, and the others on record that have moved its instance.
+    pub(super) fn plans_of_same_instance(&self, plan: &Plan) -> impl Iterator<Item = &Plan> {
+        self.state.plans.values().filter(move |it| it.decision.instance == plan.decision.instance)
     }
 
     /// Powers a fenced node off again, whoever powered it on. If the node would become a second writer, this happens even while the cluster
@@ -179,13 +184,22 @@ pub(crate) fn unisolated_and_running(
     state: &ClusterState,
     presence: impl Fn(&NodeId) -> Presence,
 ) -> impl Iterator<Item = (&Plan, &NodeRecord)> {
-    let unisolated =
-        state.plans.values().filter(|it| it.proof.as_ref().is_some_and(FenceProof::holds_only_while_off));
-    unisolated.filter_map(move |plan| {
-        let record = state.old_node_of(plan).filter(|it| it.must_stay_off())?;
-        let may_run = presence(&record.node.name).may_be_on() || has_unconfirmed_power_off(record);
-        (may_run && !has_run_another_instance(state, plan)).then_some((plan, record))
-    })
+    state.plans.values().filter_map(move |plan| Some((plan, running_old_node(state, plan, &presence)?)))
+}
+
+/// The plan's old node, if it is not isolated and may be on.
+fn running_old_node<'a>(
+    state: &'a ClusterState,
+    plan: &Plan,
+    presence: &impl Fn(&NodeId) -> Presence,
+) -> Option<&'a NodeRecord> {
+    if !plan.proof.as_ref().is_some_and(FenceProof::holds_only_while_off) {
+        return None;
+    }
+
+    let record = state.old_node_of(plan).filter(|it| it.must_stay_off())?;
+    let may_run = presence(&record.node.name).may_be_on() || has_unconfirmed_power_off(record);
+    (may_run && !has_run_another_instance(state, plan)).then_some(record)
 }
 
 /// True if another instance has left the plan's old node since. That node was then released in between, so its quarantine is a later one.

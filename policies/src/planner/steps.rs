@@ -90,8 +90,8 @@ impl<'a> PlanContext<'a> {
     /// The first matching intent of any plan that may still take effect.
     pub(super) fn undrained(&self, concerns: impl Fn(&Plan, &Intent) -> bool) -> Option<Waiting> {
         for plan in self.state.plans.values() {
-            let Some(record) = self.state.policy_even_if_deleted(&plan.decision.policy.0) else { continue };
             for intent in plan.intents.iter().filter(|intent| concerns(plan, intent)) {
+                let Some(record) = self.state.policy_even_if_deleted(&plan.decision.policy.0) else { break };
                 let open = intent.end.is_none()
                     && StepRule::of(plan, &intent.action).is_some_and(|row| row.phase == plan.phase);
                 if open || !self.leader_state.is_drained(intent, self.leader, &record.policy, self.now) {

@@ -138,7 +138,7 @@ fn with_policy(
 /// Judges and plans as a leader would, as if its verdicts were committed.
 fn project(mut engine: Engine, now: Now) -> Projection {
     let mut judged = engine.state().clone();
-    for command in engine.judge_now(now.mono) {
+    for command in engine.judge_now(now) {
         let Command::Lead { step: Step::Judge { node, verdict, evidence }, .. } = command else {
             continue;
         };

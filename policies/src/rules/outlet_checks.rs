@@ -242,6 +242,10 @@ impl OutletChecks {
         None
     }
 
+    pub(crate) fn holds_outcomes(&self) -> bool {
+        !self.held.is_empty()
+    }
+
     /// Returns the held-back power-off outcomes that can now be decided. A power-off counts as done only if the fencing level's wiring is
     /// confirmed and the node is silent.
     pub(crate) fn release(

@@ -115,10 +115,12 @@ pub(crate) fn candidates<'a>(
     trouble: TroubleLookup,
     now: Wall,
 ) -> Vec<SpareCandidate<'a>> {
+    let plans: BTreeMap<&NodeId, PlanId> =
+        state.running().flat_map(|plan| plan.nodes().map(|node| (node, plan.id))).collect();
     let candidate = |record| SpareCandidate {
         record,
         presence: presence(&record.node.name),
-        plan: state.plan_of_node(&record.node.name).map(|plan| plan.id),
+        plan: plans.get(&record.node.name).copied(),
         capabilities: record.capabilities(),
         mismatch: record.mismatch(),
         ports_out: unusable_ports(&record.node, trouble),

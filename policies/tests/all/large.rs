@@ -1,12 +1,14 @@
 //! Three engines and more nodes than a scenario has: batches, partial reports, paced passes, documents in pieces.
 
+mod rack;
+
 use policies::detect::watch::WatchChange;
 use policies::*;
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
 
-const NODES: usize = 400;
+const NODES: usize = 440;
 /// The nodes after these are spares, and off.
 const ACTIVE: usize = 390;
 const MEMBERS: [MemberId; 3] = [MemberId(0), MemberId(1), MemberId(2)];
@@ -31,6 +33,10 @@ fn proposal(command: Command) -> Proposal {
     Proposal { at: Wall(0), by: "test".into(), command }
 }
 
+fn seen_off() -> Outcome {
+    Outcome::Done(Confirmation::OffTwice { already: false, took: Millis(10) })
+}
+
 /// The first member leads. Reports and entries take one tick.
 #[derive(Default)]
 struct Cluster {
@@ -41,6 +47,12 @@ struct Cluster {
     reports: Vec<Report>,
     polls: Vec<u64>,
     loses_whole_reports: bool,
+    /// The leader's proposals.
+    steps: Vec<Step>,
+    /// The first proposal to fail this node over stays in flight. Its ticket is then in `stalled`.
+    stalls: Option<NodeId>,
+    stalled: Option<u64>,
+    devices_obey: bool,
 }
 
 impl Cluster {
@@ -96,7 +108,20 @@ impl Cluster {
 
     fn carry_out(&mut self, output: Output) {
         match output {
+            Output::Propose { ticket, command: Command::Lead { step: Step::Begin(decision), .. } }
+                if self.stalls.as_ref() == Some(&decision.from) =>
+            {
+                (self.stalls, self.stalled) = (None, Some(ticket));
+            }
+            Output::Execute { effect: Effect { token, action: Action::PowerOff { .. }, .. }, .. }
+                if self.devices_obey =>
+            {
+                self.queue.push_back((0, Input::Ended { token, outcome: seen_off() }));
+            }
             Output::Propose { ticket, command } => {
+                if let Command::Lead { step, .. } = &command {
+                    self.steps.push(step.clone());
+                }
                 assert!(command.required_level() <= self.engines[0].state().level);
                 let index = Some(self.commit(command));
                 self.queue.push_back((0, Input::ProposalDone { ticket, index }));

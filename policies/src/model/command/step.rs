@@ -17,7 +17,7 @@ pub enum Step {
     Raise {
         level: Level,
     },
-    /// Steps that each have a [`Step::topic`], in one entry. All are applied, or none.
+    /// Several steps in one entry. Each has a [`Step::topic`], or is the outcome of a failover's operation. All are applied, or none.
     Batch(Vec<Step>),
     /// The verdict on a node has changed.
     Judge {
@@ -234,6 +234,15 @@ impl Step {
             }
             _ => None,
         }
+    }
+
+    pub(crate) fn creates_plan(&self) -> bool {
+        matches!(self, Step::Begin(_) | Step::Replace { .. })
+    }
+
+    /// The token of the operation whose outcome this step records.
+    pub(crate) fn resolves(&self) -> Option<LogIndex> {
+        if let Step::Resolve { token, .. } = self { Some(*token) } else { None }
     }
 
     /// The steps of a batch, or this step alone.

@@ -50,6 +50,7 @@ impl Step {
             | Step::Holder { .. }
             | Step::HolderSilent { .. }
             | Step::HttpProbed { .. } => Level::SERVICES,
+            Step::Batch(steps) if steps.iter().any(|it| it.resolves().is_some()) => Level::INSPECTIONS,
             Step::Batch(steps) => steps.iter().map(Step::required_level).fold(Level::PROOFS, Level::max),
             Step::Resolve { outcome: Outcome::Done(Confirmation::Asked(_)), .. }
             | Step::Operate { .. }

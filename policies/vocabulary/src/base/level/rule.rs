@@ -98,11 +98,17 @@ pub enum LevelRule {
     StuckOnce,
     /// A cordon has a reason.
     CordonReason,
+    /// The outcomes of failovers' operations can share an entry.
+    SharedOutcomes,
     /// Removing a member withdraws all open join codes.
     RetireEndsJoinCodes,
-    /// A mirror copy is current only with evidence: its guard sends the heartbeats, and no comparison is due or has found a difference.
-    /// Without a copy to start from, an approval is refused. An approval ends when its move is withdrawn.
+    /// A mirror copy is current only with evidence. Heartbeats that are not its guard's void it. It must be compared after a restart of its
+    /// node, a long absence of its guard, or a restore of the cluster, and it records that its node was left to an operator.
+    ///
+    /// An approval, also for a DRBD volume, is refused without a copy to start from, and ends when its move is withdrawn.
     CopyEvidence,
+    /// A member stores its snapshot in rows, which older releases cannot read.
+    SnapshotRows,
 }
 
 impl LevelRule {
@@ -155,8 +161,10 @@ impl LevelRule {
             | LevelRule::LinkedVolumes
             | LevelRule::StuckOnce
             | LevelRule::CordonReason
+            | LevelRule::SharedOutcomes
             | LevelRule::RetireEndsJoinCodes
-            | LevelRule::CopyEvidence => Level::INSPECTIONS,
+            | LevelRule::CopyEvidence
+            | LevelRule::SnapshotRows => Level::INSPECTIONS,
         }
     }
 }

@@ -7,8 +7,8 @@
 //! The diagnosis precedes the power-off because some BMCs clear their state then. The wait for a dump lasts
 //! the whole `crash_dump_max`, because BMCs do not show when a dump is complete.
 
-use super::{PlanContext, PlanOutput};
 use crate::model::{Intent, Plan, Subject, Waiting};
+use crate::planner::{PlanContext, PlanOutput};
 use crate::policy::Policy;
 use crate::state::steps::failover::{CRASH_DUMP, DIAGNOSE, SNAPSHOT};
 use vocabulary::{Action, Millis, Outcome};
