@@ -73,7 +73,9 @@ impl ClusterState {
             Command::Forced { order, gaps } => self.apply_forced(events, by, order, gaps)?,
 
             // The inventory and policies
-            Command::ApplyInventory(documents) => self.apply_documents(events, by, documents)?,
+            Command::ApplyInventory(documents) => {
+                self.apply_documents(events, by, &Documents::clone(documents).into())?;
+            }
             Command::Chunk { after, documents, last } => {
                 self.apply_chunk(events, by, *after, documents, *last)?;
             }
@@ -173,7 +175,7 @@ impl ClusterState {
         &mut self,
         events: &mut Events,
         by: &Actor,
-        documents: &Documents,
+        documents: &SharedDocuments,
     ) -> Result<(), Rejected> {
         let mut next = self.clone();
         events.list = next.apply_inventory(events.index, events.at, by, documents)?;
@@ -191,14 +193,14 @@ impl ClusterState {
         events: &mut Events,
         by: &Actor,
         after: Option<LogIndex>,
-        documents: &Arc<Documents>,
+        documents: &Arc<SharedDocuments>,
         is_last: bool,
     ) -> Result<(), Rejected> {
         let mut staged = self.staged_with(after, (events.index, documents.clone()))?;
         if is_last {
-            let mut all = Documents::default();
+            let mut all = SharedDocuments::default();
             for (_, chunk) in staged.drain(..) {
-                all.append(Documents::clone(&chunk));
+                all.append(&chunk);
             }
             self.apply_documents(events, by, &all)?;
         }

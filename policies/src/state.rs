@@ -20,7 +20,7 @@ mod verification;
 use crate::model::access::Access;
 pub use crate::model::holder_identity::HolderIdentity;
 use crate::model::webhook::Webhook;
-use crate::model::{Documents, Phase, Plan, Rejected, *};
+use crate::model::{Phase, Plan, Rejected, SharedDocuments, *};
 use crate::policy::Policy;
 use crate::util::records::{Indexed, Records};
 pub use dependencies::{
@@ -76,7 +76,7 @@ pub struct ClusterState {
     pub epochs_gone: Epoch,
     /// Inventory chunks that are not applied yet, each with its log index.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub staged: Vec<(LogIndex, Arc<Documents>)>,
+    pub staged: Vec<(LogIndex, Arc<SharedDocuments>)>,
     #[serde(default, skip_serializing_if = "Verification::was_never_due")]
     pub verification: Verification,
     /// When an operator last verified the state. What nodes know of a rollback before that time is settled.

@@ -94,7 +94,8 @@ pub struct NodeProfile {
     pub has_probe: bool,
     /// Whether the node has an agent. Without an agent, its kernel is probed at the active policy's interval.
     pub has_agent: bool,
-    pub domains: BTreeMap<String, String>,
+    /// The kind and name of each failure domain, sorted by kind. A map would take 500 bytes more for each node.
+    pub domains: Vec<(String, String)>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -290,7 +291,8 @@ impl NodeProfile {
             return Err(BadFlightEntry::Value("a number of domains"));
         }
         let pairs = (0..count).map(|_| Ok((take_text(bytes)?, take_text(bytes)?)));
-        let domains = pairs.collect::<Result<_, BadFlightEntry>>()?;
+        // Two long kinds may have been cut to the same text, which counts once.
+        let domains = Vec::from_iter(pairs.collect::<Result<BTreeMap<_, _>, BadFlightEntry>>()?);
         Ok(NodeProfile { role, has_probe: bits & 4 != 0, has_agent: bits & 8 != 0, domains })
     }
 }

@@ -5,7 +5,7 @@ mod level;
 mod rejected;
 mod step;
 
-pub use documents::{Documents, PolicyDocument};
+pub use documents::{Documents, PolicyDocument, SharedDocuments};
 pub use rejected::Rejected;
 pub(crate) use step::level::status_at_level_3;
 pub use step::{DrillResult, DrillStep, OperationOwner, Step, Topic};
@@ -46,7 +46,7 @@ pub enum Command {
     Chunk {
         /// The log index of the previous chunk. `None` discards the staged chunks and starts again.
         after: Option<LogIndex>,
-        documents: Arc<Documents>,
+        documents: Arc<SharedDocuments>,
         last: bool,
     },
     /// `hactl policy set`.

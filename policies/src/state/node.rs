@@ -167,9 +167,9 @@ impl NodeRecord {
         vocabulary::capability_mismatch(&self.node.capabilities, self.found.as_deref()?)
     }
 
-    pub(crate) fn new(node: Node) -> Self {
+    pub(crate) fn new(node: Arc<Node>) -> Self {
         NodeRecord {
-            node: Arc::new(node),
+            node,
             state: NodeState::Spare,
             verdict: Verdict::Unknown,
             evidence: Evidence::default(),

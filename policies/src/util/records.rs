@@ -251,7 +251,13 @@ impl<'de, K: Ord + Clone + Deserialize<'de>, V: Indexed + Deserialize<'de>> Dese
     for Records<K, V>
 {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        BTreeMap::<K, V>::deserialize(deserializer).map(Records::from_iter)
+        let mut records = Records::default();
+        for (key, record) in BTreeMap::<K, Arc<V>>::deserialize(deserializer)? {
+            records.touch(&key).insert(key, record);
+        }
+
+        records.reindex();
+        Ok(records)
     }
 }
 

@@ -23,7 +23,7 @@ use identity::Identity;
 use network::Network;
 use provider::{Provider, ProviderCapability};
 use requirement::Requirements;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 use service::{Address, LinkName, Mount, UnitName};
 use service_check::{ServiceCheck, ServiceChecks};
 use std::collections::{BTreeMap, BTreeSet};
@@ -45,13 +45,13 @@ pub struct Node {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub labels: BTreeMap<String, String>,
     /// Fencing topology: level 1 first. A node without levels cannot be fenced by power.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(default, deserialize_with = "exact_vec", skip_serializing_if = "Vec::is_empty")]
     pub fencing: Vec<FenceDevice>,
     /// The switch ports that its NICs are connected to; port `i` carries network `i` of an instance.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(default, deserialize_with = "exact_vec", skip_serializing_if = "Vec::is_empty")]
     pub ports: Vec<SwitchPort>,
     /// Permanent MAC addresses of its boot NICs, by which the boot service identifies it.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(default, deserialize_with = "exact_vec", skip_serializing_if = "Vec::is_empty")]
     pub boot_macs: Vec<Mac>,
     /// The image that the node boots while it has no instance: an in-memory system that runs its agent. While on, the node is a hot spare.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -183,10 +183,10 @@ pub struct Instance {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub labels: BTreeMap<String, String>,
     /// Volumes that must be attached to its node and to no other.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(default, deserialize_with = "exact_vec", skip_serializing_if = "Vec::is_empty")]
     pub volumes: Vec<Volume>,
     /// Networks, in the order of the node's ports.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(default, deserialize_with = "exact_vec", skip_serializing_if = "Vec::is_empty")]
     pub networks: Vec<Network>,
     /// Its boot source, if a provider must supply one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -204,13 +204,13 @@ pub struct Instance {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk: Option<DiskVolume>,
     /// IP addresses that move with it.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(default, deserialize_with = "exact_vec", skip_serializing_if = "Vec::is_empty")]
     pub addresses: Vec<Address>,
     /// File systems on its volumes. A volume that is not mounted itself is linked at `/run/ha/volumes/NAME`.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(default, deserialize_with = "exact_vec", skip_serializing_if = "Vec::is_empty")]
     pub mounts: Vec<Mount>,
     /// The systemd units of its service.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(default, deserialize_with = "exact_vec", skip_serializing_if = "Vec::is_empty")]
     pub units: Vec<UnitName>,
     /// One of its units. The addresses are added after that unit has started, and removed before it stops. Absent: before all units.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -374,6 +374,11 @@ pub struct Boot {
     pub provider: ProviderId,
     /// The image's name at the provider.
     pub image: String,
+}
+
+/// Reads a list without spare capacity. Most lists have one item and would get room for four, which adds 2 kB to a node with its instance.
+fn exact_vec<'de, D: Deserializer<'de>, T: Deserialize<'de>>(deserializer: D) -> Result<Vec<T>, D::Error> {
+    Box::<[T]>::deserialize(deserializer).map(Vec::from)
 }
 
 #[cfg(test)]

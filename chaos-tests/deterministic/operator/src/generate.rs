@@ -64,7 +64,9 @@ pub(crate) fn in_short(command: &Command) -> String {
     };
     match command.unforced() {
         Command::ApplyInventory(documents) => format!("Describe {}", of(documents)),
-        Command::Chunk { documents, last, .. } => format!("Piece (last: {last}) {}", of(documents)),
+        Command::Chunk { documents, last, .. } => {
+            format!("Piece (last: {last}) {}", of(&documents.as_ref().clone().into()))
+        }
         Command::SetPolicy { name, .. } => format!("SetPolicy {name}"),
         Command::Rename { node, to, .. } => format!("Rename {node} to {}", to.name),
         other => format!("{other:?}"),
@@ -108,7 +110,7 @@ pub(crate) fn aim(state: &ClusterState, command: &Command) -> Option<InstanceId>
             of_plan(state.plans.get(plan)?)
         }
         Command::ApplyInventory(documents) => described(documents),
-        Command::Chunk { documents, .. } => described(documents),
+        Command::Chunk { documents, .. } => described(&documents.as_ref().clone().into()),
         _ => on(named_node(command)?),
     }
 }
@@ -155,7 +157,7 @@ impl<'a> OrderGenerator<'a> {
             Kind::Describe => Command::ApplyInventory(Box::new(self.documents()?)),
             Kind::Piece => Command::Chunk {
                 after: None,
-                documents: Arc::new(self.documents()?),
+                documents: Arc::new(self.documents()?.into()),
                 last: self.dice.chance(500),
             },
             Kind::SetPolicy => self.policy()?,

@@ -6,6 +6,7 @@ use crate::state::holders::leftovers::held_by;
 use crate::state::{ClusterState, NodeRecord, NodeState};
 use core::net::IpAddr;
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use vocabulary::{Holding, Instance, LogIndex, NodeId, Volume};
 
 type Parts = (BTreeSet<Volume>, BTreeSet<IpAddr>);
@@ -53,7 +54,7 @@ impl ClusterState {
     }
 
     /// Rejects an instance that is configured with a volume or address that another node may still hold.
-    pub(in crate::apply) fn check_leftovers(&self, configured: &[Instance]) -> Result<(), Rejected> {
+    pub(in crate::apply) fn check_leftovers(&self, configured: &[Arc<Instance>]) -> Result<(), Rejected> {
         let nodes = Vec::from_iter(self.nodes.values().filter(|record| record.leftovers.is_some()));
         for record in configured.iter().filter_map(|it| self.instances.get(&it.name)) {
             if let Some(why) = held_by(nodes.iter().copied(), record) {

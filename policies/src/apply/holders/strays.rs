@@ -2,7 +2,7 @@
 
 use crate::apply::events::{Events, about_instance, about_node};
 use crate::event::EventKind;
-use crate::model::Documents;
+use crate::model::SharedDocuments;
 use crate::state::holders::strays::{has_all_parts, stray_parts};
 use crate::state::{ClusterState, InstanceRecord, NodeRecord};
 use std::collections::BTreeMap;
@@ -20,7 +20,7 @@ impl NodeRecord {
 
 impl ClusterState {
     /// True if the documents may change a service on some node's list.
-    pub(in crate::apply) fn changes_watch_lists(&self, documents: &Documents) -> bool {
+    pub(in crate::apply) fn changes_watch_lists(&self, documents: &SharedDocuments) -> bool {
         // With a new key, a node is trusted with other projects' instances again.
         let changes_own_list = |node: &Node| {
             self.nodes.get(&node.name).is_some_and(|old| {
@@ -30,7 +30,7 @@ impl ClusterState {
         };
         !documents.instances.is_empty()
             || !documents.providers.is_empty()
-            || documents.nodes.iter().any(changes_own_list)
+            || documents.nodes.iter().any(|node| changes_own_list(node))
     }
 
     /// Has every holder process get its list again, and inspect its node.

@@ -6,6 +6,7 @@ use crate::model::Rejected;
 use crate::state::ClusterState;
 use core::net::{IpAddr, Ipv6Addr, SocketAddrV6};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use vocabulary::{FenceDevice, Node, NodeId};
 
 /// IPMI 2.0 §13.1.2.
@@ -16,8 +17,8 @@ const NAME_MAX: usize = 253;
 impl ClusterState {
     /// The nodes whose fence devices or identity these documents change. Only these nodes are checked, because a mistake that is already in
     /// the state must not block other changes.
-    pub(in crate::apply) fn with_changed_bmcs<'a>(&self, nodes: &'a [Node]) -> BTreeSet<&'a NodeId> {
-        let is_changed = |node: &&Node| {
+    pub(in crate::apply) fn with_changed_bmcs<'a>(&self, nodes: &'a [Arc<Node>]) -> BTreeSet<&'a NodeId> {
+        let is_changed = |node: &&Arc<Node>| {
             let old = self.nodes.get(&node.name);
             old.is_none_or(|old| old.node.fencing != node.fencing || old.node.identity != node.identity)
         };

@@ -3,7 +3,7 @@
 use crate::apply::events::{Events, about_instance, about_node};
 use crate::apply::not_found;
 use crate::event::{Event, EventKind, EventSubject};
-use crate::model::{Actor, Documents, Rejected, Verdict};
+use crate::model::{Actor, Documents, Rejected, SharedDocuments, Verdict};
 use crate::rules::placement::port_mismatch;
 use crate::state::node::document::check_node;
 use crate::state::*;
@@ -22,7 +22,7 @@ impl ClusterState {
         index: LogIndex,
         at: Wall,
         by: &Actor,
-        documents: &Documents,
+        documents: &SharedDocuments,
     ) -> Result<Vec<Event>, Rejected> {
         self.check_sizes(documents)?;
         self.drop_ended_claims(&documents.providers);
@@ -57,7 +57,7 @@ impl ClusterState {
         let changed_bmcs = self.with_changed_bmcs(&documents.nodes);
         let checked_later = self.checked_against_new_nodes(documents);
         for node in &documents.nodes {
-            let keys = self.nodes.get(&node.name).map(|old| changed_keys(&*old.node, node));
+            let keys = self.nodes.get(&node.name).map(|old| changed_keys(&old.node, node));
             self.apply_node(node, &checked_later)?;
             push_event(about_node(&node.name), keys);
         }
@@ -66,7 +66,7 @@ impl ClusterState {
             let merged = |old: &Instance| Instance {
                 node: old.node.clone(),
                 disk: old.disk.clone(),
-                ..instance.clone()
+                ..Instance::clone(instance)
             };
             let keys = self
                 .instances
@@ -111,14 +111,18 @@ impl ClusterState {
 
     /// The instances whose stored networks need not fit their node's new ports. Only the result counts: `apply_instance` replaces those
     /// networks, and compares the new ones with the new ports.
-    fn checked_against_new_nodes<'a>(&self, documents: &'a Documents) -> BTreeSet<&'a InstanceId> {
+    fn checked_against_new_nodes<'a>(&self, documents: &'a SharedDocuments) -> BTreeSet<&'a InstanceId> {
         if !self.level.has(LevelRule::InventoryConflicts) {
             return BTreeSet::new();
         }
         documents.instances.iter().map(|it| &it.name).collect()
     }
 
-    fn apply_node(&mut self, node: &Node, checked_later: &BTreeSet<&InstanceId>) -> Result<(), Rejected> {
+    fn apply_node(
+        &mut self,
+        node: &Arc<Node>,
+        checked_later: &BTreeSet<&InstanceId>,
+    ) -> Result<(), Rejected> {
         check_node(node)?;
         for port in &node.ports {
             if !self.providers.contains_key(&port.provider) {
@@ -150,7 +154,7 @@ impl ClusterState {
             if record.node.agent_key != node.agent_key {
                 (record.agent_name, record.key_known_to) = (None, BTreeSet::new());
             }
-            if *record.node != *node && !is_in_failover {
+            if record.node != *node && !is_in_failover {
                 record.check_no_drill()?;
                 // The node's addresses may have changed, so earlier observations no longer apply.
                 record.verdict = Verdict::Unknown;
@@ -162,10 +166,10 @@ impl ClusterState {
                 holder.is_silent = true;
             }
             record.wirings = record.wirings_for(node);
-            record.node = Arc::new(node.clone());
+            record.node = Arc::clone(node);
             return Ok(());
         }
-        self.nodes.insert(node.name.clone(), NodeRecord::new(node.clone()));
+        self.nodes.insert(node.name.clone(), NodeRecord::new(Arc::clone(node)));
         Ok(())
     }
 
@@ -230,7 +234,7 @@ impl ClusterState {
         Ok(())
     }
 
-    fn apply_instance(&mut self, instance: &Instance, index: LogIndex) -> Result<(), Rejected> {
+    fn apply_instance(&mut self, instance: &Arc<Instance>, index: LogIndex) -> Result<(), Rejected> {
         let what = format!("instance/{}", instance.name);
         let bad = |why: String| Rejected::BadValue { what: what.clone(), why };
         let tables = [&instance.needs, &instance.labels].map(BTreeMap::len);
@@ -305,7 +309,7 @@ impl ClusterState {
             return Err(Rejected::InUse { what, why });
         }
         if let Some(record) = self.instances.get_mut(&instance.name) {
-            let new = Arc::new(Instance { disk: record.instance.disk.clone(), ..instance.clone() });
+            let new = with_disk(instance, record.instance.disk.clone());
             let (old, node) = (std::mem::replace(&mut record.instance, new), record.node.clone());
             // A failover renews the key itself, and counts on the old one until then.
             if old.volumes != instance.volumes && is_active {
@@ -322,7 +326,7 @@ impl ClusterState {
             record.state = NodeState::Active { instance: instance.name.clone() };
         }
         let mut record = InstanceRecord {
-            instance: Arc::new(Instance { disk: None, ..instance.clone() }),
+            instance: with_disk(instance, None),
             node: instance.node.clone(),
             epoch,
             evacuate: None,
@@ -402,10 +406,17 @@ impl ClusterState {
     /// # Errors
     /// The first error found.
     pub fn check_documents(&self, documents: &Documents) -> Result<(), Rejected> {
-        self.clone()
-            .apply_inventory(LogIndex(self.applied.0.saturating_add(1)), Wall(0), &Actor::Cluster, documents)
-            .map(|_| ())
+        let index = LogIndex(self.applied.0.saturating_add(1));
+        self.clone().apply_inventory(index, Wall(0), &Actor::Cluster, &documents.clone().into()).map(|_| ())
     }
+}
+
+/// Copies the instance only if it has another disk.
+fn with_disk(instance: &Arc<Instance>, disk: Option<DiskVolume>) -> Arc<Instance> {
+    if instance.disk == disk {
+        return Arc::clone(instance);
+    }
+    Arc::new(Instance { disk, ..Instance::clone(instance) })
 }
 
 fn changed_keys<T: serde::Serialize>(old: &T, new: &T) -> Vec<String> {

@@ -3,7 +3,7 @@
 use crate::apply::events::{Events, about_node};
 use crate::apply::node_key;
 use crate::event::EventKind;
-use crate::model::{Documents, Intent, Rejected};
+use crate::model::{Intent, Rejected, SharedDocuments};
 use crate::state::{ClusterState, DependencyRecord, Destination, Order};
 use std::sync::Arc;
 use vocabulary::*;
@@ -67,7 +67,7 @@ impl ClusterState {
             events.index,
             events.at,
             by,
-            &Documents { nodes: vec![new.clone()], ..Documents::default() },
+            &SharedDocuments { nodes: vec![Arc::new(new.clone())], ..SharedDocuments::default() },
         )?;
 
         let text = format!("{by} renamed {old} to {name}: {reason}");

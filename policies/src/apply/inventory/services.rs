@@ -6,6 +6,7 @@ use crate::model::Rejected;
 use crate::state::{ClusterState, NodeRecord};
 use core::net::{IpAddr, SocketAddr};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use vocabulary::{
     DrbdVolume, Instance, LIST_MAX, LevelRule, Milestone, Mount, Node, Provider, ProviderCapability,
     ProviderId, ProviderKind, SharedVolume, Volume, VolumeId, VolumeUrl, check_service,
@@ -199,7 +200,7 @@ impl ClusterState {
     pub(in crate::apply) fn check_volumes_stay(
         &self,
         new: &Provider,
-        instances: &[Instance],
+        instances: &[Arc<Instance>],
     ) -> Result<(), Rejected> {
         let old = self.providers.get(&new.name).and_then(|old| old.kind.shared_volumes());
         for (name, old) in old.into_iter().flatten() {

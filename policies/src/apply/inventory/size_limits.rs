@@ -3,7 +3,7 @@
 //! The check walks the serialized form, so new keys are covered automatically. The limits apply from cluster level 3 on, and never to a
 //! value that is already stored.
 
-use crate::model::{Documents, Rejected};
+use crate::model::{Rejected, SharedDocuments};
 use crate::state::ClusterState;
 use crate::util::text::{HINT_BYTES_MAX, shortened};
 use serde::Serialize;
@@ -22,7 +22,7 @@ const ITEMS_MAX: usize = 4096;
 impl ClusterState {
     /// # Errors
     /// [`Rejected::BadValue`] with the first key that is over its limit.
-    pub fn check_sizes(&self, documents: &Documents) -> Result<(), Rejected> {
+    pub(super) fn check_sizes(&self, documents: &SharedDocuments) -> Result<(), Rejected> {
         if !self.level.has(LevelRule::SizeLimits) {
             return Ok(());
         }
@@ -30,10 +30,10 @@ impl ClusterState {
             check("provider", new.name.as_str(), new, self.providers.get(&new.name))?;
         }
         for new in &documents.nodes {
-            check("node", new.name.as_str(), new, self.nodes.get(&new.name).map(|it| &*it.node))?;
+            check("node", new.name.as_str(), new, self.nodes.get(&new.name).map(|it| &it.node))?;
         }
         for new in &documents.instances {
-            check("instance", new.name.as_str(), new, self.instances.get(&new.name).map(|it| &*it.instance))?;
+            check("instance", new.name.as_str(), new, self.instances.get(&new.name).map(|it| &it.instance))?;
         }
         for new in &documents.policies {
             check(

@@ -2,6 +2,9 @@
 
 mod chunks;
 mod level;
+mod shared;
+
+pub use shared::SharedDocuments;
 
 use crate::policy::addresses::Addresses;
 use crate::policy::applies::Applies;

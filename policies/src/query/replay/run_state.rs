@@ -105,7 +105,7 @@ impl ReplayNode {
             members.iter().zip(domains).map(|(member, domain)| (*member, (report(*member, domain), Mono(0))));
         let leader_state =
             LeaderState { voters: voters.clone(), reports: reports.collect(), ..LeaderState::default() };
-        let record = NodeRecord::new(stub_node(name.clone()));
+        let record = NodeRecord::new(stub_node(name.clone()).into());
         ReplayNode {
             record,
             leader_state,

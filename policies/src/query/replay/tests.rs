@@ -188,8 +188,7 @@ fn a_more_careful_policy_is_later_by_what_it_waits() {
         ]
     );
     // A node that was actually fenced is judged by the observations until then.
-    let standing =
-        NodeProfile { role: NodeRole::Fenced, has_probe: true, has_agent: true, domains: BTreeMap::new() };
+    let standing = NodeProfile { role: NodeRole::Fenced, has_probe: true, has_agent: true, domains: vec![] };
     let replay = scenario()
         .record_for_all(2, 22_300, &NodeFact::Profile(standing))
         .play(&cautious(&[("detection.suspect_after", "3500ms")]));
@@ -308,8 +307,7 @@ fn arbitrary_scenario(signs: Vec<(u64, u64, u64, u8, u64)>) -> ReplayScenario {
     let mut scenario = ReplayScenario::new(5, 200_000);
     for (member, number, at, kind, length) in signs {
         let lasting = Millis(length);
-        let standing =
-            |role| NodeProfile { role, has_probe: true, has_agent: true, domains: BTreeMap::new() };
+        let standing = |role| NodeProfile { role, has_probe: true, has_agent: true, domains: vec![] };
         let sign = match kind {
             0 | 1 => NodeFact::Alive { epoch: Epoch(1) },
             2 => NodeFact::Gap { lasting: Millis(length % 2000) },

@@ -142,7 +142,12 @@ impl WorldState {
         #[expect(clippy::wildcard_enum_match_arm, reason = "no other command has a description")]
         let needs_manual_step = match &mut command {
             Command::ApplyInventory(documents) => prepare(documents),
-            Command::Chunk { documents, .. } => prepare(Arc::make_mut(documents)),
+            Command::Chunk { documents: chunk, .. } => {
+                let mut documents = Documents::from(chunk.as_ref().clone());
+                let adds_instance = prepare(&mut documents);
+                *chunk = Arc::new(documents.into());
+                adds_instance
+            }
             Command::Rename { to, .. } => {
                 person.seal_key(to);
                 false

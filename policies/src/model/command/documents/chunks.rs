@@ -1,44 +1,58 @@
 //! Splits documents that are too large for one log entry, and joins them again.
 
-use super::Documents;
+use super::{Documents, SharedDocuments};
 use serde::Serialize;
+use std::sync::Arc;
 
 impl Documents {
     pub fn objects(&self) -> usize {
         self.providers.len() + self.nodes.len() + self.instances.len() + self.policies.len()
     }
 
-    pub fn append(&mut self, Documents { providers, nodes, instances, policies }: Documents) {
-        self.providers.extend(providers);
-        self.nodes.extend(nodes);
-        self.instances.extend(instances);
-        self.policies.extend(policies);
-    }
-
     /// Splits the documents into chunks of about `bytes` of JSON each. An object is never split.
-    pub fn into_chunks(self, bytes: usize) -> Vec<Documents> {
+    pub fn into_chunks(self, bytes: usize) -> Vec<SharedDocuments> {
         let mut chunker = Chunker { chunks: vec![], room: 0, bytes };
         chunker.add(self.providers, |chunk| &mut chunk.providers);
-        chunker.add(self.nodes, |chunk| &mut chunk.nodes);
-        chunker.add(self.instances, |chunk| &mut chunk.instances);
+        chunker.add(self.nodes.into_iter().map(Arc::new), |chunk| &mut chunk.nodes);
+        chunker.add(self.instances.into_iter().map(Arc::new), |chunk| &mut chunk.instances);
         chunker.add(self.policies, |chunk| &mut chunk.policies);
         chunker.chunks
     }
 }
 
+impl SharedDocuments {
+    pub(crate) fn objects(&self) -> usize {
+        self.providers.len() + self.nodes.len() + self.instances.len() + self.policies.len()
+    }
+
+    pub(crate) fn append(
+        &mut self,
+        SharedDocuments { providers, nodes, instances, policies }: &SharedDocuments,
+    ) {
+        self.providers.extend_from_slice(providers);
+        self.nodes.extend_from_slice(nodes);
+        self.instances.extend_from_slice(instances);
+        self.policies.extend_from_slice(policies);
+    }
+}
+
 struct Chunker {
-    chunks: Vec<Documents>,
+    chunks: Vec<SharedDocuments>,
     /// Bytes left in the last chunk.
     room: usize,
     bytes: usize,
 }
 
 impl Chunker {
-    fn add<T: Serialize>(&mut self, objects: Vec<T>, list: impl Fn(&mut Documents) -> &mut Vec<T>) {
+    fn add<T: Serialize>(
+        &mut self,
+        objects: impl IntoIterator<Item = T>,
+        list: impl Fn(&mut SharedDocuments) -> &mut Vec<T>,
+    ) {
         for object in objects {
             let size = serde_json::to_vec(&object).map_or(usize::MAX, |json| json.len());
             if size > self.room {
-                self.chunks.push(Documents::default());
+                self.chunks.push(SharedDocuments::default());
                 self.room = self.bytes;
             }
             self.room = self.room.saturating_sub(size);

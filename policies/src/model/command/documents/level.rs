@@ -1,34 +1,59 @@
-//! The cluster level that an inventory's documents need.
+//! The cluster level that an inventory's documents need: the lowest that supports all their keys and values.
 
-use super::Documents;
-use vocabulary::{FenceDevice, Level};
+use super::{Documents, PolicyDocument, SharedDocuments};
+use std::borrow::Borrow;
+use vocabulary::{AgentDevice, FenceDevice, Instance, Level, Node, Provider};
 
 impl Documents {
-    /// The lowest cluster level that supports every key and value of these documents.
     pub(crate) fn required_level(&self) -> Level {
-        let has_agents = self
-            .nodes
-            .iter()
-            .flat_map(|node| &node.fencing)
-            .any(|device| device.is_agent() || device.bmc().is_some_and(FenceDevice::is_agent));
-        let has_new_keys = self.instances.iter().any(|it| it.member.is_some() || it.disk.is_some());
-        let has_services = self.instances.iter().any(|it| it.is_held() || it.check.is_some())
-            || self
-                .nodes
-                .iter()
-                .any(|it| it.member.is_some() || !it.links.is_empty() || !it.storage_addresses.is_empty());
-        let mut agents = self.nodes.iter().flat_map(|node| &node.fencing).flat_map(FenceDevice::agents);
-        let has_new_checks = self.instances.iter().any(|it| !it.all_checks().fit_level_3());
-        let level = if has_new_checks || self.instances.iter().any(vocabulary::Instance::needs_newer_holder) {
-            Level::INSPECTIONS
-        } else if has_services || agents.any(vocabulary::AgentDevice::needs_level_3) {
-            Level::SERVICES
-        } else if has_agents || has_new_keys {
-            Level::PROOFS
-        } else {
-            Level::FIRST
-        };
-        let providers = self.providers.iter().map(|it| it.kind.required_level());
-        self.policies.iter().map(|it| it.policy.required_level()).chain(providers).fold(level, Level::max)
+        highest_level(&self.providers, &self.nodes, &self.instances, &self.policies)
+    }
+}
+
+impl SharedDocuments {
+    pub(crate) fn required_level(&self) -> Level {
+        highest_level(&self.providers, &self.nodes, &self.instances, &self.policies)
+    }
+}
+
+fn highest_level(
+    providers: &[Provider],
+    nodes: &[impl Borrow<Node>],
+    instances: &[impl Borrow<Instance>],
+    policies: &[PolicyDocument],
+) -> Level {
+    let providers = providers.iter().map(|it| it.kind.required_level());
+    let nodes = nodes.iter().map(|it| node_level(it.borrow()));
+    let instances = instances.iter().map(|it| instance_level(it.borrow()));
+    let policies = policies.iter().map(|it| it.policy.required_level());
+
+    providers.chain(nodes).chain(instances).chain(policies).fold(Level::FIRST, Level::max)
+}
+
+fn node_level(node: &Node) -> Level {
+    let has_service_keys =
+        node.member.is_some() || !node.links.is_empty() || !node.storage_addresses.is_empty();
+    let mut agents = node.fencing.iter().flat_map(FenceDevice::agents);
+    let uses_agent =
+        |device: &FenceDevice| device.is_agent() || device.bmc().is_some_and(FenceDevice::is_agent);
+
+    if has_service_keys || agents.any(AgentDevice::needs_level_3) {
+        Level::SERVICES
+    } else if node.fencing.iter().any(uses_agent) {
+        Level::PROOFS
+    } else {
+        Level::FIRST
+    }
+}
+
+fn instance_level(instance: &Instance) -> Level {
+    if !instance.all_checks().fit_level_3() || instance.needs_newer_holder() {
+        Level::INSPECTIONS
+    } else if instance.is_held() || instance.check.is_some() {
+        Level::SERVICES
+    } else if instance.member.is_some() || instance.disk.is_some() {
+        Level::PROOFS
+    } else {
+        Level::FIRST
     }
 }

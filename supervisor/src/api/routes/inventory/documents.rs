@@ -320,7 +320,7 @@ async fn stage(state: &ApiState, caller: &Caller, command: &mut Command) -> Resu
         }
     }
     *command = match after {
-        None => Command::ApplyInventory(Box::new(last)),
+        None => Command::ApplyInventory(Box::new(last.into())),
         Some(_) => Command::Chunk { after, documents: Arc::new(last), last: true },
     };
     Ok(())
