@@ -35,7 +35,7 @@ use openraft::error::{InitializeError, RaftError};
 use openraft::metrics::RaftMetrics;
 use openraft::{Raft, ServerState, SnapshotPolicy};
 use parking_lot::Mutex;
-use policies::{ClusterState, LeaderEpoch, Level, LogIndex, MemberId, Mono, causes};
+use policies::{ClusterState, LeaderEpoch, Level, LogIndex, MemberId, Mono, StateChange, causes};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -44,7 +44,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::net::TcpListener;
-use tokio::sync::{RwLock, mpsc};
+use tokio::sync::{RwLock, broadcast, mpsc};
 use tokio::task::JoinSet;
 
 /// Maximum size of a proposal, as JSON. It is far above the size of any command, and far below the frame limit.
@@ -138,6 +138,7 @@ pub(crate) struct StoreInner {
     inbox: Arc<Inbox>,
     disk: Arc<RaftDisk>,
     state: SharedState,
+    changes: broadcast::Sender<Arc<StateChange>>,
     took_over: LatestLeadership,
     history: EventHistory,
     local: SocketAddr,
@@ -225,7 +226,7 @@ impl Store {
         let disk = Arc::new(store_dir.disk);
         let damaged = |error| identity::damaged(&dir, me, &error);
         let machine = StateMachine::open(Arc::clone(&disk), events.clone(), recorder).map_err(damaged)?;
-        let (state, took_over) = (machine.shared(), machine.took_over());
+        let (state, changes, took_over) = (machine.shared(), machine.changes(), machine.took_over());
         let gate =
             Arc::new(VoteGate::new(store_dir.fresh, started, timing.election_max.max(timing.startup_grace)));
         let startup_grace = Duration::from_millis(if store_dir.fresh { 0 } else { timing.startup_grace.0 });
@@ -298,6 +299,7 @@ impl Store {
             inbox,
             disk,
             state,
+            changes,
             took_over,
             history,
             local,
@@ -335,6 +337,11 @@ impl Store {
     /// Reads the state as of the last entry applied here. Keep `inspect` short, because it blocks applying.
     pub fn read<T>(&self, inspect: impl FnOnce(&ClusterState) -> T) -> T {
         inspect(&self.inner.state.read())
+    }
+
+    /// Whose orders each applied entry may have changed. It is sent once the state can be read, and waits for no disk.
+    pub fn changes(&self) -> broadcast::Receiver<Arc<StateChange>> {
+        self.inner.changes.subscribe()
     }
 
     /// The end of this leader's lease: the time, on CLOCK_BOOTTIME, until which no other member can be leader, so that we may act (R5). It

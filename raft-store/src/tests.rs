@@ -12,7 +12,7 @@ use crate::storage::machine::StateMachine;
 use openraft::storage::RaftLogStorage;
 use openraft::testing::{StoreBuilder, Suite};
 use openraft::{RaftLogReader, StorageError};
-use policies::{Command, MemberId, Millis, Proposal, Wall};
+use policies::{Command, Level, MemberId, Millis, Proposal, Wall};
 use redb::ReadableTable;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -67,7 +67,7 @@ async fn everything_is_there_after_reopening() {
     let entries: Vec<_> = (0..6).map(|index| entry(index, &format!("note {index}"))).collect();
     home.disk.append(&entries).await.unwrap();
     home.disk.save_vote(vote).await.unwrap();
-    home.disk.save_snapshot(&head, data.clone()).await.unwrap();
+    home.disk.save_snapshot(&head, Level::FIRST, data.clone().into()).await.unwrap();
     home.disk.purge(id(1, 1)).await.unwrap();
     home.disk.truncate(5).await.unwrap();
     home.disk.save_committed(Some(id(1, 3))).unwrap();
@@ -112,11 +112,11 @@ async fn an_older_snapshot_does_not_replace_a_newer_one() {
         members: members(),
         id: "s".into(),
     };
-    home.disk.save_snapshot(&head(7), b"installed".to_vec()).await.unwrap();
+    home.disk.save_snapshot(&head(7), Level::NEWEST, b"installed".to_vec().into()).await.unwrap();
     home.disk.purge(id(1, 7)).await.unwrap();
-    home.disk.save_snapshot(&head(4), b"built".to_vec()).await.unwrap();
+    home.disk.save_snapshot(&head(4), Level::NEWEST, b"built".to_vec().into()).await.unwrap();
     assert_eq!(home.disk.snapshot().unwrap(), Some((head(7), b"installed".to_vec())));
-    home.disk.save_snapshot(&head(9), b"next".to_vec()).await.unwrap();
+    home.disk.save_snapshot(&head(9), Level::NEWEST, b"next".to_vec().into()).await.unwrap();
     assert_eq!(home.disk.snapshot().unwrap(), Some((head(9), b"next".to_vec())));
 }
 

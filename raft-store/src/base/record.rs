@@ -6,7 +6,7 @@
 //! The format is JSON because an operator can read it with just `strings`, and because unknown fields survive a downgrade. JSON is fast
 //! enough, since the log takes at most tens of entries per second. The checksum covers the version byte.
 
-use policies::ClusterState;
+use policies::{ClusterState, Level};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -42,6 +42,11 @@ pub(crate) fn encode<T: Serialize>(value: &T) -> Result<Vec<u8>, serde_json::Err
 
 pub(crate) fn encode_state(state: &ClusterState) -> Result<Vec<u8>, serde_json::Error> {
     encode_as(if state.level.is_first() { VERSION } else { VERSION_RAISED }, state)
+}
+
+/// Encodes only the field `level` of a state above the first cluster level.
+pub(crate) fn encode_level(level: Level) -> Result<Vec<u8>, serde_json::Error> {
+    encode_as(VERSION_RAISED, &serde_json::json!({ "level": level }))
 }
 
 fn encode_as<T: Serialize>(version: u8, value: &T) -> Result<Vec<u8>, serde_json::Error> {

@@ -8,6 +8,7 @@ use openraft::{CommittedLeaderId, EntryPayload};
 use policies::{Applied, MemberId, Proposal, Rejected};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 openraft::declare_raft_types!(
     /// The types that openraft works with.
@@ -17,11 +18,13 @@ openraft::declare_raft_types!(
         NodeId = u64,
         Node = MemberAddress,
         Entry = openraft::Entry<Types>,
-        SnapshotData = Vec<u8>,
+        SnapshotData = SnapshotData,
         AsyncRuntime = openraft::TokioRuntime,
 );
 
 pub(crate) type Entry = openraft::Entry<Types>;
+/// An encoded state. openraft and the disk's writer share it, because it can have tens of megabytes.
+pub(crate) type SnapshotData = Arc<Vec<u8>>;
 pub(crate) type SnapshotMeta = openraft::SnapshotMeta<u64, MemberAddress>;
 
 /// The result of applying an entry; `None` for openraft's own entries.

@@ -416,7 +416,7 @@ impl PeerSession<'_> {
             return self.newest_vote().await;
         }
         let _guard = self.service.campaign_lock.read().await;
-        let snapshot = Box::new(std::mem::take(&mut self.receiving));
+        let snapshot = Box::new(Arc::new(std::mem::take(&mut self.receiving)));
         let snapshot = Snapshot { meta: chunk.head.into(), snapshot };
         let response = self.service.raft.install_full_snapshot(chunk.vote.into(), snapshot).await;
         Ok(response.map_err(core)?.vote.into())

@@ -16,7 +16,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 /// Maximum number of open days: today, yesterday around midnight, and two for a query. Each costs a cache and a thread.
 const OPEN_MAX: usize = 4;
 /// Cache size per day, in bytes. sled's default of 1 GiB assumes a single database per process.
-const CACHE_BYTES: u64 = 8 << 20;
+const CACHE_BYTES: u64 = 2 << 20;
 /// How often sled writes to the kernel. Unwritten data is lost if the process dies.
 const FLUSH_EVERY_MS: u64 = 500;
 

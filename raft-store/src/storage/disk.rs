@@ -8,14 +8,18 @@
 //! (`Durability::Immediate`), and only then completes them. Writes reach the disk in queue order, so a vote never overtakes an append.
 //! Readers use redb's snapshots and never wait for the writer.
 
+mod snapshot;
+
 use crate::base::environment::{BlockStore, RedbBackend, Workers};
 use crate::base::record::{self, DecodeError};
-use crate::base::types::{LogEntry, LogId, SnapshotHead, Vote};
+use crate::base::types::{LogEntry, LogId, SnapshotData, SnapshotHead, Vote};
 use crate::storage::identity::StoreIdentity;
 use parking_lot::{Mutex, RwLock};
+use policies::Level;
 use redb::{Database, Durability, ReadableDatabase, ReadableTable, TableDefinition, WriteTransaction};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use snapshot::{EncodedSnapshot, HEAD, SNAPSHOT};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
@@ -27,8 +31,6 @@ use tokio::time::Instant;
 const LOG: TableDefinition<'_, [u8; 8], &[u8]> = TableDefinition::new("log");
 /// Encoded records by name.
 const META: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("meta");
-/// The encoded `head` and `data` of the current snapshot.
-const SNAPSHOT: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("snapshot");
 
 const IDENTITY: &str = "identity";
 const VOTE: &str = "vote";
@@ -36,12 +38,10 @@ const COMMITTED: &str = "committed";
 const PURGED: &str = "purged";
 const PEER_STORES: &str = "acquaintances";
 const INCARNATIONS: &str = "past";
-const HEAD: &str = "head";
-const DATA: &str = "data";
 
 /// Size of redb's cache. It is small because only the newest entries are read often. redb's default of 1 GiB would keep every snapshot and
 /// large document in memory.
-const CACHE_BYTES: usize = 8 << 20;
+const CACHE_BYTES: usize = 2 << 20;
 /// Maximum number of queued writes per transaction. Bounds memory use; safety does not depend on it.
 const BATCH_MAX: usize = 1024;
 /// A transaction that takes longer than this counts as hung. With a lower value, a disk that is only busy is reported. With a higher one,
@@ -115,7 +115,7 @@ enum DiskWrite {
     Truncate { from: u64 },
     Purge { upto: u64, record: Vec<u8> },
     Meta { key: &'static str, record: Vec<u8> },
-    Snapshot { last: Option<LogId>, head: Vec<u8>, data: Vec<u8> },
+    Snapshot(EncodedSnapshot),
 }
 
 /// The commit position that is not written yet. It is only a hint, so nothing waits for it: it is written with the next write or on
@@ -305,10 +305,15 @@ impl RaftDisk {
     }
 
     /// Replaces the stored snapshot, unless the stored one is newer. It is newer if the leader's snapshot was installed while ours was being
-    /// built. Ours must then be discarded, because the log may be purged up to the leader's snapshot. `data` is already encoded.
-    pub(crate) async fn save_snapshot(&self, head: &SnapshotHead, data: Vec<u8>) -> Result<(), DiskError> {
-        let record = encode("the snapshot's header", head)?;
-        self.write(DiskWrite::Snapshot { last: head.last, head: record, data }).await
+    /// built. Ours must then be discarded, because the log may be purged up to the leader's snapshot.
+    /// `level` is that of the state in `data`.
+    pub(crate) async fn save_snapshot(
+        &self,
+        head: &SnapshotHead,
+        level: Level,
+        data: SnapshotData,
+    ) -> Result<(), DiskError> {
+        self.write(DiskWrite::Snapshot(EncodedSnapshot::new(head, level, data)?)).await
     }
 
     fn write(&self, write: DiskWrite) -> impl Future<Output = Result<(), DiskError>> + use<> {
@@ -431,10 +436,7 @@ impl RaftDisk {
 
     /// The head and encoded data of the current snapshot.
     pub(crate) fn snapshot(&self) -> Result<Option<(SnapshotHead, Vec<u8>)>, DiskError> {
-        let Some(head) = self.snapshot_head()? else { return Ok(None) };
-        let data = self.bytes(SNAPSHOT, DATA)?;
-        let missing = || DiskError::Inconsistent("the snapshot has a header but no data".to_owned());
-        data.map(|data| Some((head, data))).ok_or_else(missing)
+        self.read(snapshot::read)
     }
 
     /// Reads and verifies every record, because openraft trusts the store unchecked.
@@ -512,17 +514,7 @@ fn write(transaction: &WriteTransaction, write: DiskWrite) -> Result<(), DiskErr
             let mut meta = transaction.open_table(META).map_err(engine("open the records"))?;
             meta.insert(key, record.as_slice()).map_err(engine("write a record"))?;
         }
-        DiskWrite::Snapshot { last, head, data } => {
-            let mut snapshot = transaction.open_table(SNAPSHOT).map_err(engine("open the snapshot"))?;
-            let existing = snapshot.get(HEAD).map_err(engine("read the snapshot's header"))?;
-            let existing = existing
-                .map(|head| decode::<SnapshotHead>(head.value(), || "the snapshot's header".to_owned()));
-            if existing.transpose()?.is_some_and(|existing| existing.last > last) {
-                return Ok(());
-            }
-            snapshot.insert(HEAD, head.as_slice()).map_err(engine("write the snapshot's header"))?;
-            snapshot.insert(DATA, data.as_slice()).map_err(engine("write the snapshot's data"))?;
-        }
+        DiskWrite::Snapshot(snapshot) => snapshot.write(transaction)?,
     }
     Ok(())
 }

@@ -7,7 +7,7 @@
 use crate::base::event::StoreEvent;
 use crate::base::record;
 use crate::base::record::DecodeError;
-use crate::base::types::{ApplyReply, Entry, MemberAddress, SnapshotHead, SnapshotMeta, Types};
+use crate::base::types::{ApplyReply, Entry, MemberAddress, SnapshotData, SnapshotHead, SnapshotMeta, Types};
 use crate::storage::disk::{DiskError, RaftDisk};
 use crate::storage::history::HistoryWriter;
 use openraft::storage::{RaftStateMachine, Snapshot};
@@ -15,10 +15,14 @@ use openraft::{
     AnyError, EntryPayload, LogId, OptionalSend, RaftSnapshotBuilder, StorageError, StorageIOError,
 };
 use parking_lot::{Mutex, RwLock};
-use policies::{ClusterState, Command, CommittedState, LeaderEpoch, LogIndex, Proposal, causes};
+use policies::{ClusterState, Command, CommittedState, LeaderEpoch, LogIndex, Proposal, StateChange, causes};
 use std::sync::Arc;
+use tokio::sync::broadcast;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::task::JoinError;
+
+/// Maximum number of changes by which a subscriber may lag before it gets a lag error.
+const CHANGES_LAG_MAX: usize = 1024;
 
 type IoError = StorageIOError<u64>;
 type StoredMembership = openraft::StoredMembership<u64, MemberAddress>;
@@ -37,6 +41,7 @@ pub(crate) struct StateMachine {
     applied: Option<LogId<u64>>,
     membership: StoredMembership,
     events: UnboundedSender<StoreEvent>,
+    changes: broadcast::Sender<Arc<StateChange>>,
     history: HistoryWriter,
 }
 
@@ -60,6 +65,7 @@ impl StateMachine {
             applied: meta.last_log_id,
             membership: meta.last_membership,
             events,
+            changes: broadcast::Sender::new(CHANGES_LAG_MAX),
             history,
         };
         machine.replace(state);
@@ -68,6 +74,10 @@ impl StateMachine {
 
     pub(crate) fn shared(&self) -> SharedState {
         Arc::clone(&self.state)
+    }
+
+    pub(crate) fn changes(&self) -> broadcast::Sender<Arc<StateChange>> {
+        self.changes.clone()
     }
 
     /// The newest leadership, for the lease.
@@ -84,6 +94,11 @@ impl StateMachine {
         drop(self.events.send(event));
     }
 
+    fn publish(&self, change: StateChange) {
+        // There may be no subscribers.
+        drop(self.changes.send(Arc::new(change)));
+    }
+
     fn replace(&self, state: ClusterState) {
         let mut current = self.state.write();
         *current = CommittedState::new(state.clone());
@@ -91,6 +106,9 @@ impl StateMachine {
         // take over again before it gets a lease.
         self.remember_leadership(None);
         self.announce(StoreEvent::Installed(Arc::new(state)));
+        drop(current);
+
+        self.publish(StateChange::everything());
     }
 
     async fn apply_one(&mut self, entry: Entry) -> Result<ApplyReply, JoinError> {
@@ -125,22 +143,26 @@ impl StateMachine {
         ) {
             let mut next = self.state.read().clone();
             let proposal = Arc::clone(&proposal);
-            precomputed = Some(self.disk.workers.run(move || (next.apply(index, &proposal), next)).await?);
+            precomputed =
+                Some(self.disk.workers.run(move || (next.apply_with_change(index, &proposal), next)).await?);
         }
         // Send the event under the state lock, so that whoever reads the new state finds the event already queued. Neither recording nor
         // sending blocks.
         let mut state = self.state.write();
-        let result = match precomputed {
-            Some((result, next)) => {
+        let (result, change) = match precomputed {
+            Some((applied, next)) => {
                 *state = next;
-                result
+                applied
             }
-            None => state.apply(index, &proposal),
+            None => state.apply_with_change(index, &proposal),
         };
         if let Ok(applied) = &result {
             self.history.record(&applied.events);
         }
         self.announce(StoreEvent::Applied { index, proposal });
+        drop(state);
+
+        self.publish(change);
         Ok(ApplyReply(Some(result)))
     }
 }
@@ -183,19 +205,22 @@ impl RaftStateMachine<Types> for StateMachine {
         }
     }
 
-    async fn begin_receiving_snapshot(&mut self) -> Result<Box<Vec<u8>>, StorageError<u64>> {
+    async fn begin_receiving_snapshot(&mut self) -> Result<Box<SnapshotData>, StorageError<u64>> {
         Ok(Box::default())
     }
 
     async fn install_snapshot(
         &mut self,
         meta: &SnapshotMeta,
-        snapshot: Box<Vec<u8>>,
+        snapshot: Box<SnapshotData>,
     ) -> Result<(), StorageError<u64>> {
         let data = *snapshot;
-        let state = record::decode(&data).map_err(|error| bad_snapshot(&error))?;
+        let state: ClusterState = record::decode(&data).map_err(|error| bad_snapshot(&error))?;
         let head = SnapshotHead::from(meta);
-        self.disk.save_snapshot(&head, data).await.map_err(|error| unwritten_snapshot(&error))?;
+        self.disk
+            .save_snapshot(&head, state.level, data)
+            .await
+            .map_err(|error| unwritten_snapshot(&error))?;
         self.applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();
         self.replace(state);
@@ -207,7 +232,7 @@ impl RaftStateMachine<Types> for StateMachine {
             source: IoError::read_snapshot(None, AnyError::error(causes(&error))),
         };
         let snapshot = self.disk.snapshot().map_err(read)?;
-        Ok(snapshot.map(|(head, data)| Snapshot { meta: head.into(), snapshot: Box::new(data) }))
+        Ok(snapshot.map(|(head, data)| Snapshot { meta: head.into(), snapshot: Box::new(data.into()) }))
     }
 }
 
@@ -233,9 +258,11 @@ impl RaftSnapshotBuilder<Types> for SnapshotWriter {
         let encode_error =
             |error: AnyError| StorageError::IO { source: IoError::write_snapshot(None, error) };
         let encoded = encoded.map_err(|error| encode_error(AnyError::error(causes(&error))))?;
-        let data = encoded.map_err(|error| encode_error(AnyError::error(causes(&error))))?;
+        let data = Arc::new(encoded.map_err(|error| encode_error(AnyError::error(causes(&error))))?);
+
         let head = SnapshotHead::from(&meta);
-        self.disk.save_snapshot(&head, data.clone()).await.map_err(|error| unwritten_snapshot(&error))?;
+        let saved = self.disk.save_snapshot(&head, self.state.level, Arc::clone(&data)).await;
+        saved.map_err(|error| unwritten_snapshot(&error))?;
         Ok(Snapshot { meta, snapshot: Box::new(data) })
     }
 }

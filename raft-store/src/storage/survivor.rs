@@ -113,7 +113,7 @@ impl Survivor {
         let data = record::encode_state(&self.state);
         let data = data.map_err(|source| DiskError::Encode { what: "the state", source: source.into() })?;
         disk.save_vote(Vote { term, member, committed: false }).await?;
-        disk.save_snapshot(&head, data).await?;
+        disk.save_snapshot(&head, self.state.level, data.into()).await?;
         disk.purge(last).await?;
         // Also append `MarkUnverified` as a log entry, so that it appears in the event history.
         let id = LogId { index: index.saturating_add(1), ..last };

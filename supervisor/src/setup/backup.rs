@@ -6,7 +6,7 @@
 use crate::base::config::Cluster;
 use crate::security::seal::Seal;
 use chacha20poly1305::XNonce;
-use chacha20poly1305::aead::{Aead, Payload};
+use chacha20poly1305::aead::{Aead, AeadInPlace, Payload};
 use ha_api::security::secrets::BACKUP_HEADER;
 use policies::{ClusterState, Wall};
 use raft_store::Member;
@@ -42,12 +42,20 @@ pub enum BackupError {
 
 impl Backup {
     pub fn seal(&self, seal: &Seal) -> Result<Vec<u8>, BackupError> {
-        let json = serde_json::to_vec(self).map_err(BackupError::Content)?;
         let mut nonce = [0; NONCE_BYTES];
         rand::rngs::OsRng.try_fill_bytes(&mut nonce).map_err(BackupError::Random)?;
-        let payload = Payload { msg: &json, aad: BACKUP_HEADER };
-        let sealed = seal.keys().current.backups.encrypt(XNonce::from_slice(&nonce), payload);
-        Ok([BACKUP_HEADER, &nonce, &sealed.map_err(|_| BackupError::Encrypt)?].concat())
+
+        // Encrypt in place, because the state can have tens of megabytes.
+        let mut file = serde_json::to_vec(self).map_err(BackupError::Content)?;
+        let sealed = seal.keys().current.backups.encrypt_in_place(
+            XNonce::from_slice(&nonce),
+            BACKUP_HEADER,
+            &mut file,
+        );
+        sealed.map_err(|_| BackupError::Encrypt)?;
+
+        file.splice(..0, [BACKUP_HEADER, &nonce].concat());
+        Ok(file)
     }
 
     pub fn open(file: &[u8], seal: &Seal) -> Result<Backup, BackupError> {
