@@ -16,6 +16,7 @@ use vocabulary::*;
 const NAME_PART_MAX: usize = 16;
 /// The delay before retrying the failed backup that begins a round of disk copying.
 const BACKUP_RETRY: Millis = Millis(10_000);
+const COPY_CHANGED: &str = "the state of its mirror copy has changed";
 const UNGUARDED: &str = "the system runs without its guard, so the mirror copy lacks its writes, at most since it was last seen to \
                          equal the disk; restart it with the guard";
 
@@ -83,14 +84,10 @@ impl ClusterState {
             copy.unprotected != before.unprotected || (needs_evidence && is_less_certain)
         });
         if is_staged {
-            let stage = record.copy.as_ref().map(|copy| copy.stage);
-
-            let text = format!("the mirror copy of {name}'s disk is {description}");
-            let kind = EventKind::DiskCopyChanged { instance: name.clone(), node: node.clone(), stage };
-            events.push(&[about_instance(&name), about_node(node)], kind, text);
+            push_copy_event(events, record, &format!("is {description}"));
         }
         if is_staged || is_other_loss {
-            self.end_approval(events, &name, "the state of its mirror copy has changed");
+            self.end_approval(events, &name, COPY_CHANGED);
         }
         Ok(())
     }
@@ -169,7 +166,8 @@ impl ClusterState {
         }
         let trouble =
             report.trouble.as_deref().map(|text| printable(&text.chars().take(TEXT_MAX).collect::<String>()));
-        let mut seen = DiskCopy { percent: None, trouble, ..copy.clone() };
+        let was_left_to_operator = self.records_left_to_operator(node, at);
+        let mut seen = DiskCopy { percent: None, trouble, was_left_to_operator, ..copy.clone() };
         let policy = self.policies.get(&record.policy).map(|it| &it.policy.disks);
         seen.record_checks(
             report,
@@ -235,6 +233,7 @@ impl ClusterState {
             verified: None,
             boot: None,
             is_uncompared: false,
+            was_left_to_operator: false,
         })
     }
 
@@ -278,6 +277,15 @@ impl ClusterState {
             }
         }
     }
+}
+
+fn push_copy_event(events: &mut Events, record: &InstanceRecord, predicate: &str) {
+    let (name, node) = (&record.instance.name, &record.node);
+    let stage = record.copy.as_ref().map(|copy| copy.stage);
+
+    let text = format!("the mirror copy of {name}'s disk {predicate}");
+    let kind = EventKind::DiskCopyChanged { instance: name.clone(), node: node.clone(), stage };
+    events.push(&[about_instance(name), about_node(node)], kind, text);
 }
 
 impl DiskCopy {

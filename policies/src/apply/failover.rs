@@ -148,6 +148,11 @@ impl ClusterState {
         self.check_still_valid(decision)?;
         self.check_spare_still_free(decision)?;
         self.check_faults_allow(decision, events.at)?;
+
+        if decision.instance.is_none() {
+            self.end_approval_on(events, &decision.from, "an operator has ordered the node to be fenced");
+        }
+
         let id = PlanId(events.index.0);
         let record = self.node_mut(&decision.from)?;
         record.withheld = None;

@@ -62,7 +62,8 @@ impl ClusterState {
                 .filter(|old| stage(&old.status).is_some_and(|(_, condition, _)| condition == expected))
         };
         if was(ServiceCondition::Failed).is_some() && !record.has_failed_service() {
-            (record.withheld, record.approved) = (None, None);
+            record.withheld = None;
+            self.end_approval_on(events, node, "its service is no longer reported as failed");
         }
         if was(ServiceCondition::Running).is_some_and(|old| events.at.since(old.since) >= MOVE_AGAIN)
             && let Some(holding) = &status.holding

@@ -27,10 +27,16 @@ impl ClusterState {
             self.policies.insert(name, PolicyRecord { policy, version: LogIndex(0), order });
         }
         let reaches_level_3 = self.level < Level::SERVICES && level >= Level::SERVICES;
+        let begins_copy_evidence =
+            !self.level.has(LevelRule::CopyEvidence) && level.has(LevelRule::CopyEvidence);
+
         self.level = level;
         self.revise_watch_lists(events.index);
         if reaches_level_3 {
             self.migrate_to_level_3(events);
+        }
+        if begins_copy_evidence {
+            self.migrate_mirror_copies(events);
         }
 
         let text = format!("cluster level raised to {level}: every member supports it");
@@ -63,6 +69,14 @@ impl ClusterState {
 
         if self.unverified().is_some() {
             self.end_drills(events, "the cluster's records may be out of date");
+        }
+    }
+
+    /// Lower levels record neither a restore of the cluster nor a maintenance in a mirror copy.
+    fn migrate_mirror_copies(&mut self, events: &mut Events) {
+        self.note_all_left_to_operator(events.at);
+        if self.unverified().is_some() {
+            self.forget_mirror_evidence(events);
         }
     }
 

@@ -55,7 +55,6 @@ impl ClusterState {
         record.awaits_power_on = false;
         if has_changed {
             record.withheld = None;
-            record.approved = None;
 
             let kind = EventKind::NodeJudged {
                 node: node.clone(),
@@ -63,6 +62,7 @@ impl ClusterState {
                 evidence: evidence.clone(),
             };
             events.push(&[about_node(node)], kind, format!("{node} is judged {verdict} ({evidence})"));
+            self.end_approval_on(events, node, &format!("{node} is judged {verdict}"));
         }
 
         self.note_running(node);
@@ -97,6 +97,7 @@ impl ClusterState {
         why: &Waiting,
     ) -> Result<(), Rejected> {
         self.node_mut(node)?.withheld = Some(why.clone());
+        self.note_left_to_operator(node, events.at);
 
         let record = self.node(node)?;
         let kind = EventKind::ActionWithheld {

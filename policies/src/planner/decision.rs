@@ -10,6 +10,7 @@ use super::PlanContext;
 use crate::model::{Cause, Decision, Gate, GateLabel, GateName, Rollback, StartMethod, Verdict, Waiting};
 use crate::policy::Policy;
 use crate::policy::relaxation::format_relaxations;
+use crate::rules::absent_guard::{UnguardedWrites, unguarded_writes};
 use crate::rules::gates;
 use crate::rules::gates::{GateInput, Passage, Trigger};
 use crate::rules::placement::{Choice, PlacementRequest};
@@ -189,7 +190,7 @@ impl PlanContext<'_> {
             GateName::NotCancelled => check_not_cancelled(candidate.from).map(no_findings),
             GateName::Dependencies => candidate.working_spares().map(drop).map(no_findings),
             GateName::Starting => self.check_has_started(candidate).map(no_findings),
-            GateName::Disk => check_data(candidate),
+            GateName::Disk => self.check_data(candidate),
             GateName::Finish => self.check_would_finish(candidate).map(no_findings),
             GateName::Instance => Ok(self.describe_instance(candidate)),
             GateName::Spare => self.check_spare(candidate),
@@ -214,6 +215,19 @@ impl PlanContext<'_> {
             return Err(Waiting::FirstHeartbeat { node: record.node.clone(), epoch: record.epoch });
         }
         Ok(())
+    }
+
+    fn check_data(&self, candidate: &Candidate) -> Passage {
+        let rollback = candidate.rollback.clone()?;
+
+        // A suspicion is not in the log yet, so `rollback` knows nothing of it.
+        let now = Now { mono: self.now, wall: self.wall };
+        match unguarded_writes(self.state, self.leader_state, self.observations, candidate.from, now) {
+            UnguardedWrites::Undecided | UnguardedWrites::Suspected => Err(Waiting::Probing),
+            UnguardedWrites::NotSuspected => {
+                Ok(Vec::from_iter(rollback.map(|it| Gate::new(GateLabel::Data, it.to_string()))))
+            }
+        }
     }
 
     fn check_would_finish(&self, candidate: &Candidate) -> Result<(), Waiting> {
@@ -251,7 +265,7 @@ impl PlanContext<'_> {
         let Choice { spare, start, gives_up, risk, .. } = self.choice(candidate)?;
         if candidate.stays_stopped && *start == StartMethod::Deploy {
             let reason = "its cloud would start the instance, which is stopped; start that first".to_owned();
-            return Err(Waiting::NoFittingSpare { missing: vec![(spare.clone(), reason)] });
+            return Err(Waiting::NoFittingSpare { missing: [(spare.clone(), reason)].into() });
         }
 
         // The spare may have restarted since the log's reading of its replicas.
@@ -279,7 +293,7 @@ impl PlanContext<'_> {
             let kexecs = self.state.kexecs(instance, policy) && !stays_stopped;
             let request = PlacementRequest { instance, spares: &policy.spares, from, kexecs };
             let choice = self.choose_spare(record, &request, cause, shutdown.is_some(), working_spares);
-            choice.map_err(|missing| Waiting::NoFittingSpare { missing })
+            choice.map_err(|missing| Waiting::NoFittingSpare { missing: missing.into() })
         });
         choice.as_ref().map_err(Waiting::clone)
     }
@@ -354,11 +368,6 @@ fn check_not_cancelled(from: &NodeRecord) -> Result<(), Waiting> {
         Some(cancelled @ Waiting::CalledOff { .. }) => Err(cancelled.clone()),
         Some(_) | None => Ok(()),
     }
-}
-
-fn check_data(candidate: &Candidate) -> Passage {
-    let rollback = candidate.rollback.clone()?;
-    Ok(Vec::from_iter(rollback.map(|it| Gate::new(GateLabel::Data, it.to_string()))))
 }
 
 /// How long the old node has to stop cleanly, if the move is planned and the node may still respond.

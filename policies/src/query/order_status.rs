@@ -277,7 +277,7 @@ impl OrderTracker {
             }
             Goal::Move { .. } | Goal::Approve | Goal::Start(_) if has_failover => None,
             Goal::Move { .. } => self.end_of_waiting_move(kind),
-            Goal::Approve => self.end_of_approval(kind),
+            Goal::Approve => matches!(kind, EventKind::ApprovalEnded { .. }).then_some(End::Unfinished),
             Goal::Start(instance_kind) => self.end_of_start(kind, instance_kind),
             Goal::Stop => self.end_of_stop(kind),
             Goal::Release => end_of_release(kind),
@@ -311,19 +311,6 @@ impl OrderTracker {
         let is_other_move = matches!(goal, Goal::Move { .. }) && goal != self.goal;
 
         (is_other_move && instance == self.instance).then_some(End::Unfinished)
-    }
-
-    fn end_of_approval(&self, kind: &EventKind) -> Option<End> {
-        let clears_approval = matches!(
-            kind,
-            EventKind::ApprovalEnded { .. }
-                | EventKind::NodeJudged { .. }
-                | EventKind::ProtectionPaused { .. }
-                | EventKind::FailoverBegun { .. }
-        );
-        let has_recovered = self.service_change(kind).is_some_and(|it| it != ServiceCondition::Failed);
-
-        (clears_approval || has_recovered).then_some(End::Unfinished)
     }
 
     #[expect(clippy::wildcard_enum_match_arm, reason = "the other events leave the order open")]

@@ -3,50 +3,95 @@
 //! The guard's heartbeats are the evidence that a mirror copy is current. A rescue system, or a start without guard and agent, sends none.
 //! Silence alone cannot count against the copy, because every failover begins with it.
 
-use crate::model::{Verdict, Waiting};
-use crate::policy::Detection;
-use crate::rules::leader_state::LastPower;
-use crate::state::NodeRecord;
+use crate::detect::observations::Observations;
+use crate::model::Verdict;
+use crate::rules::leader_state::{LastPower, LeaderState};
+use crate::state::{ClusterState, NodeRecord};
 use vocabulary::*;
 
 /// How long the guard may be absent, in multiples of `detection.gray_after`. Lower: the failover of a degraded node needs an approval if a
 /// change of leader has restarted its timer. Higher: another system can write for longer, and an automatic failover loses those writes.
 const ABSENCE_MAX_FACTOR: u64 = 3;
 
+/// Whether a system without the guard may be writing to a node's mirrored disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum UnguardedWrites {
+    NotSuspected,
+    /// A new leader still lacks its first power reading.
+    Undecided,
+    Suspected,
+}
+
+pub(crate) fn unguarded_writes(
+    state: &ClusterState,
+    leader_state: &LeaderState,
+    own_observations: &Observations,
+    home: &NodeRecord,
+    Now { mono: now, wall }: Now,
+) -> UnguardedWrites {
+    let node = &home.node.name;
+
+    // Members that have just started have not heard a healthy node yet.
+    if !matches!(home.verdict, Verdict::Degraded | Verdict::Failed(_)) {
+        return UnguardedWrites::NotSuspected;
+    }
+    let Some(record) = state.instance_that_needs_guard(node) else { return UnguardedWrites::NotSuspected };
+    let Some(policy) = state.policy_of(record) else { return UnguardedWrites::NotSuspected };
+
+    let has_bmc = home.node.fencing.first().is_some_and(|device| device.bmc().is_some());
+    let was_left_to_operator = record.copy.as_ref().is_some_and(|copy| copy.was_left_to_operator);
+    let evidence = GuardEvidence {
+        observations: leader_state.fresh_observations(node, now).collect(),
+        unheard_for: own_observations.unheard_for(node, now),
+        failed_for: leader_state.failed_for(node, now),
+        power: has_bmc.then(|| leader_state.presence(node, now).power),
+        was_left_to_operator: was_left_to_operator || state.is_left_to_operator(home, wall),
+    };
+
+    evidence.conclude(Millis(policy.policy.detection.gray_after.0.saturating_mul(ABSENCE_MAX_FACTOR)))
+}
+
 /// What the leader knows of a node that has a mirror copy.
-pub(crate) struct GuardEvidence<'a> {
-    pub(crate) home: &'a NodeRecord,
+struct GuardEvidence<'a> {
     /// One for each member that reports.
-    pub(crate) observations: Vec<&'a Observation>,
+    observations: Vec<&'a Observation>,
     /// The age of the last heartbeat that the leader has received itself; `None` if it has received none.
-    pub(crate) unheard_for: Option<Millis>,
-    pub(crate) failed_for: Millis,
-    /// `None` if no BMC of the node is read regularly.
-    pub(crate) polled_power: Option<LastPower>,
-    /// The cluster is disarmed, the policy is in shadow mode, the node is in maintenance, or its instance is stopped or starting.
-    pub(crate) is_protection_off: bool,
+    unheard_for: Option<Millis>,
+    failed_for: Millis,
+    /// `None` behind a fence agent, which is not read regularly, and behind a cloud, which answers from its database.
+    power: Option<LastPower>,
+    /// Now, or at any time since the guard's last report.
+    was_left_to_operator: bool,
 }
 
 impl GuardEvidence<'_> {
-    pub(crate) fn may_run_without_guard(&self, rules: &Detection) -> bool {
-        let absence_max = Millis(rules.gray_after.0.saturating_mul(ABSENCE_MAX_FACTOR));
+    fn conclude(&self, absence_max: Millis) -> UnguardedWrites {
         if !self.is_absent_for(absence_max) {
-            return false;
+            return UnguardedWrites::NotSuspected;
         }
 
         let is_reply =
             |it: &&Observation| matches!(it, Observation::Silent { probe: ProbeResult::Replied, .. });
         if self.observations.iter().any(is_reply) {
-            return true;
+            return UnguardedWrites::Suspected;
         }
 
         // No reply proves little: nobody probes after a down report, and an operator's rescue system need not have the node's address.
         let is_unprobed = self.observations.iter().any(|it| matches!(it, Observation::ReportedDown(_)));
-        (is_unprobed || self.is_left_to_operator()) && self.may_have_power()
+        if !is_unprobed && !self.was_left_to_operator {
+            return UnguardedWrites::NotSuspected;
+        }
+
+        match self.power {
+            Some(LastPower::Read(Power::Off)) => UnguardedWrites::NotSuspected,
+            Some(LastPower::NeverRead) => UnguardedWrites::Undecided,
+            Some(LastPower::NoReply | LastPower::Read(Power::On)) | None => UnguardedWrites::Suspected,
+        }
     }
 
+    /// True unless a member has heard the guard within `limit`.
     fn is_absent_for(&self, limit: Millis) -> bool {
-        let is_absent = |observation: &&Observation| match observation {
+        self.observations.iter().all(|observation| match observation {
             Observation::Alive { .. } => false,
             Observation::Silent { lasting, never, .. } => *never || *lasting >= limit,
             // A down report has no age. After a shutdown, an operator may have started the node while there was no leader to judge it.
@@ -54,22 +99,6 @@ impl GuardEvidence<'_> {
                 self.unheard_for.is_none_or(|age| age >= limit)
             }
             Observation::ReportedDown(DownReport::Panic) => self.failed_for >= limit,
-        };
-
-        // Members that have just started have not heard a healthy node yet.
-        let is_missed = matches!(self.home.verdict, Verdict::Degraded | Verdict::Failed(_));
-        is_missed && !self.observations.is_empty() && self.observations.iter().all(is_absent)
-    }
-
-    fn is_left_to_operator(&self) -> bool {
-        self.is_protection_off || matches!(self.home.withheld, Some(Waiting::CalledOff { .. }))
-    }
-
-    fn may_have_power(&self) -> bool {
-        match self.polled_power {
-            // A new leader's first reading is under way.
-            Some(LastPower::NeverRead | LastPower::Read(Power::Off)) => false,
-            Some(LastPower::NoReply | LastPower::Read(Power::On)) | None => true,
-        }
+        })
     }
 }

@@ -44,15 +44,21 @@ impl ClusterState {
         Ok(())
     }
 
-    /// Ends the instance's approval, if it has one. This is for causes whose own event does not tell whether an approval ends.
     pub(in crate::apply) fn end_approval(&mut self, events: &mut Events, name: &InstanceId, why: &str) {
-        let Some(node) = self.known_instance(name).map(|record| record.node.clone()) else { return };
-        if self.known_node_mut(&node).and_then(|home| home.approved.take()).is_none() {
+        if let Some(node) = self.known_instance(name).map(|record| record.node.clone()) {
+            self.end_approval_on(events, &node, why);
+        }
+    }
+
+    /// Ends the node's approval, if it has one. Every unused approval ends here, unless its instance is deleted or adopted.
+    pub(in crate::apply) fn end_approval_on(&mut self, events: &mut Events, node: &NodeId, why: &str) {
+        if self.known_node_mut(node).and_then(|home| home.approved.take()).is_none() {
             return;
         }
+        let Some(name) = self.instance_on(node).map(|record| &record.instance.name) else { return };
 
-        let about = [about_instance(name), about_node(&node)];
+        let about = [about_instance(name), about_node(node)];
         let text = format!("the approval to fail over {name} from {node} has ended: {why}");
-        events.push(&about, EventKind::ApprovalEnded { instance: name.clone(), node }, text);
+        events.push(&about, EventKind::ApprovalEnded { instance: name.clone(), node: node.clone() }, text);
     }
 }

@@ -31,6 +31,7 @@ impl ClusterState {
         let kind = EventKind::Disarmed { by: by.clone(), reason: reason.clone(), until: *until };
         events.push(&[], kind, format!("{by} disarmed the cluster: {reason}"));
         self.armed = Armed { armed: false, order };
+        self.note_all_left_to_operator(events.at);
     }
 
     pub(in crate::apply) fn expire_disarm(&mut self, events: &mut Events) -> Result<(), Rejected> {
@@ -45,11 +46,7 @@ impl ClusterState {
 
         // Do not reword this text: it is replicated state, so every software release must write the same bytes.
         let reason = format!("the time is over for which {by} disarmed it ({reason})");
-        let disarm = order.clone();
         self.armed = Armed { armed: true, order: Order::own(&reason, events.at) };
-
-        let nodes = Vec::from_iter(self.nodes.keys().cloned());
-        self.note_expiry(events, &disarm, &nodes);
         Ok(())
     }
 }

@@ -64,11 +64,15 @@ impl ClusterState {
             self.instances.get_mut(name).into_iter().for_each(|record| record.pause.clone_from(&old));
             return Err(error);
         }
-        let record = self.node_mut(&node)?;
-        (record.withheld, record.approved) = (None, None);
+
+        self.node_mut(&node)?.withheld = None;
+        self.note_left_to_operator(&node, events.at);
+
         let held = self.instances.get(name).filter(|record| record.instance.is_held());
         let service = held.and_then(|record| self.service_health(record)).map(|health| health.condition);
         push_pause_event(events, (name, &node), pause, service, order);
+
+        self.end_approval(events, name, "the instance is stopped or starting");
         if pause == Pause::ShutDown {
             self.end_restart(events, name, RestartFailure::ShutDown);
         }

@@ -38,6 +38,7 @@ impl ClusterState {
     ) -> Result<(), Rejected> {
         let Order { by, reason, until, .. } = order.clone();
         self.node_mut(node)?.maintenance = Some(order);
+        self.note_left_to_operator(node, events.at);
 
         let text = format!("{by} put {node} into maintenance: {reason}");
         let kind = EventKind::MaintenanceBegun { by, node: node.clone(), reason: Some(reason), until };
@@ -70,7 +71,6 @@ impl ClusterState {
         let maintenance = self.node_mut(node)?.maintenance.take_if(|order| is_over(order));
         let order = maintenance.or_else(|| self.end_pause(node, is_over)).ok_or(Rejected::NothingLapsed)?;
         let stopped = self.stop_unstarted(node, &order);
-        self.note_expiry(events, &order, std::slice::from_ref(node));
 
         let Order { by, reason, pause, .. } = order;
         let text = match (pause, stopped) {
@@ -80,7 +80,7 @@ impl ClusterState {
             ),
             (Some(_), None) => {
                 format!(
-                    "{node} has not come up in time, and its instance may fail over (started by {by}: {reason})"
+                    "{node} has not come up in time, and its instance no longer counts as starting (started by {by}: {reason})"
                 )
             }
         };

@@ -5,6 +5,7 @@
 
 use crate::model::disk_verification::{PendingVerification, VerificationResult};
 use crate::model::{Phase, RecoveryPoint, Rollback, Verdict, Waiting};
+use crate::policy::Mode;
 use crate::policy::window::second;
 use crate::state::{ClusterState, InstanceRecord, NodeRecord, NodeState};
 use serde::{Deserialize, Serialize};
@@ -115,14 +116,23 @@ impl ClusterState {
             return Ok(Some(Rollback::Backup(backup)));
         }
         let from = self.nodes.get(&record.node);
-        let failed = from.filter(|from| matches!(from.verdict, Verdict::Failed(_))).map(|from| from.judged);
-        let fallback = self.fallback(record, failed)?;
+        let fallback = self.fallback(record, self.failed_at(record))?;
         let loss = match fallback {
             Some((older, false)) => Some(behind(record, older)),
             None | Some((_, true)) => self.copy_defect(record),
         };
         let unapproved = loss.filter(|_| from.is_none_or(|from| from.approved.is_none()));
         unapproved.map_or_else(|| Ok(fallback.map(|(older, _)| Rollback::Disk(older))), Err)
+    }
+
+    /// True if the copy is older than the policy accepts, so that an approval gives up every later write.
+    pub(crate) fn is_copy_too_old(&self, record: &InstanceRecord) -> bool {
+        matches!(self.fallback(record, self.failed_at(record)), Ok(Some((_, false))))
+    }
+
+    fn failed_at(&self, record: &InstanceRecord) -> Option<Wall> {
+        let home = self.nodes.get(&record.node)?;
+        matches!(home.verdict, Verdict::Failed(_)).then_some(home.judged)
     }
 
     /// What a copy may lack although it is recent enough.
@@ -169,12 +179,25 @@ impl ClusterState {
     }
 
     /// The node's instance, if its mirror copy counts only because the guard is believed to have seen every write.
-    pub(crate) fn instance_that_needs_guard(&self, node: &NodeId) -> Option<&InstanceId> {
-        let record = self.instance_with_guard(node).filter(|_| self.level.has(LevelRule::CopyEvidence))?;
+    pub(crate) fn instance_that_needs_guard(&self, node: &NodeId) -> Option<&InstanceRecord> {
+        if !self.level.has(LevelRule::CopyEvidence) {
+            return None;
+        }
+
+        let record = self.instance_with_guard(node)?;
         let copy = record.copy.as_deref()?;
 
         let needs_guard = copy.was_whole && !copy.is_uncompared && !copy.fills_local_disk();
-        needs_guard.then_some(&record.instance.name)
+        needs_guard.then_some(record)
+    }
+
+    /// True if the cluster would not act on the node's silence, so that an operator may start another system there.
+    pub(crate) fn is_left_to_operator(&self, home: &NodeRecord, now: Wall) -> bool {
+        let acting = self.policy_of_node(&home.node.name).map(|(_, it)| &it.policy.acting);
+        let is_shadow = acting.is_some_and(|it| it.mode_in(&it.hour(now)) == Mode::Shadow);
+        let is_cancelled = matches!(home.withheld, Some(Waiting::CalledOff { .. }));
+
+        !self.armed.armed || is_shadow || is_cancelled || self.may_be_silent(home)
     }
 
     /// The node's instance, unless the state of its copy must not change now.
@@ -220,6 +243,9 @@ pub struct DiskCopy {
     /// The disk may have writes that the leader knows nothing of: the node has restarted, its guard was absent, or the cluster was restored.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_uncompared: bool,
+    /// Automatic failover was off at the disk guard's last report, or has been off since.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub was_left_to_operator: bool,
 }
 
 impl DiskCopy {

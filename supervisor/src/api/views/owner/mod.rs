@@ -94,6 +94,7 @@ fn disk_copy(copy: &DiskCopy) -> DiskCopy {
         verified: copy.verified,
         boot: None,
         is_uncompared: copy.is_uncompared,
+        was_left_to_operator: false,
     }
 }
 

@@ -66,11 +66,15 @@ impl Lab {
         self.copy("of all mounts and disks", |copy| copy.unprotected.is_empty()).await
     }
 
-    /// Returns once the leader has refused the machine's failover, because its copy has not been compared.
-    pub(super) async fn waits_for_comparison(&self, machine: u8) -> Result<(), HarnessError> {
+    /// Returns once the leader has refused the machine's failover, for a reason that `is_expected` accepts.
+    pub(super) async fn waits_for_approval(
+        &self,
+        machine: u8,
+        is_expected: fn(&Waiting) -> bool,
+    ) -> Result<(), HarnessError> {
         let look = async || {
             Ok(match self.node(machine).await?.record.withheld {
-                Some(Waiting::CopyUncompared { .. }) => WaitStatus::There(()),
+                Some(reason) if is_expected(&reason) => WaitStatus::There(()),
                 other => WaitStatus::NotYet(format!("{other:?}")),
             })
         };

@@ -5,15 +5,13 @@ use super::ensure;
 use super::setup::disk_file;
 use crate::field::inject::control;
 use crate::lab::at;
-use crate::lab::lab::{COUNTS_AFTER_MIN, Lab, node};
+use crate::lab::lab::{COUNTS_AFTER_MIN, Lab};
 use crate::lab::moves::PendingMove;
 use crate::lab::phases::seconds;
 use crate::trials::observed_cluster::PATIENCE;
 use demo::harness::clock::now;
 use demo::harness::error::{HarnessError, system};
-use demo::harness::wait::WaitStatus;
 use demo::rack::{BehaviorChange, Fault};
-use ha_api::types::NodeDetail;
 use nix::sys::signal::Signal;
 use policies::{CopyStage, Epoch, MemberId, Waiting};
 
@@ -197,17 +195,14 @@ pub(super) async fn behind(lab: &Lab, moving: &PendingMove) -> Result<String, Ha
         lab.fault(moving.from, Fault::Hang).await
     };
     lab.without_storage(alone).await?;
-    let look = async || {
-        let path = format!("/v1/nodes/{}", node(moving.from)?);
-        let detail: NodeDetail = lab.members.cluster.get("query the node", &path).await?;
-        Ok(match detail.record.withheld {
-            Some(
-                Waiting::DiskBehind { .. } | Waiting::UnprotectedMounts { .. } | Waiting::Approval { .. },
-            ) => WaitStatus::There(()),
-            other => WaitStatus::NotYet(format!("{other:?}")),
-        })
+
+    let is_expected = |reason: &Waiting| {
+        matches!(
+            reason,
+            Waiting::DiskBehind { .. } | Waiting::UnprotectedMounts { .. } | Waiting::Approval { .. }
+        )
     };
-    lab.members.look("the failover to wait for approval", look).await?;
+    lab.waits_for_approval(moving.from, is_expected).await?;
     lab.stayed(moving).await?;
     lab.members.cluster.hactl(["failover", "approve", "web-1", "--reason", "a trial"]).await?;
     let from = lab.goes_back(moving).await?;

@@ -12,7 +12,7 @@ use demo::harness::error::HarnessError;
 use demo::harness::process::answer;
 use demo::harness::wait::{WaitStatus, until_every};
 use demo::rack::Fault;
-use policies::{CopyStage, Epoch, InstanceRecord, Millis};
+use policies::{CopyStage, Epoch, InstanceRecord, Millis, Waiting};
 use std::path::Path;
 use std::time::Duration;
 
@@ -170,7 +170,7 @@ pub(super) async fn first_disk_removed(lab: &Lab, before: &PendingMove) -> Resul
     lab.task(1, "work-without-guard").await?;
     lab.copy("in need of a comparison", |copy| copy.is_uncompared).await?;
     lab.maintenance(1, "off").await?;
-    lab.waits_for_comparison(1).await?;
+    lab.waits_for_approval(1, |it| matches!(it, Waiting::CopyUncompared { .. })).await?;
     lab.maintenance(1, "on").await?;
 
     lab.task(1, "start-agent").await?;
