@@ -13,7 +13,6 @@ mod learn;
 mod outlets;
 mod output;
 mod partners;
-mod polls;
 mod report;
 mod senders;
 mod services;
@@ -48,7 +47,7 @@ use vocabulary::*;
 
 /// How often each member reports, even if nothing changed: a third of the age at which a report expires.
 pub const REPORT_EVERY: Millis = Millis(1000);
-/// How often a leader reads a BMC's power; `polls.rs` has the exceptions. Slow enough for BMCs that take a second to answer.
+/// How often a leader reads a BMC's power; `checks/polls.rs` has the exceptions. Slow enough for BMCs that take a second to answer.
 pub const POWER_POLL: Millis = Millis(10_000);
 
 /// The delay before retrying a shutdown that could not be sent.

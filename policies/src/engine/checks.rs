@@ -1,5 +1,7 @@
 //! Starts the advance checks of providers and fence devices that are due.
 
+mod polls;
+
 use super::*;
 
 impl Engine {

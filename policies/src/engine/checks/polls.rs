@@ -17,7 +17,7 @@ const FULLY_POLLED_MAX: usize = 1000;
 
 impl Engine {
     /// Reads the power of a node whose poll is due, unless this poll can be skipped.
-    pub(super) fn poll(&mut self, node: &NodeId, now: Mono, outputs: &mut Vec<Output>) {
+    pub(in crate::engine) fn poll(&mut self, node: &NodeId, now: Mono, outputs: &mut Vec<Output>) {
         let is_large = self.state.nodes.len() > FULLY_POLLED_MAX;
         if is_large && self.has_turn_to_skip(node, now) && self.is_in_steady_service(node) {
             self.polls.set(node, Some(now + POWER_POLL));
@@ -26,7 +26,7 @@ impl Engine {
         }
     }
 
-    pub(super) fn read_power(&mut self, node: &NodeId, now: Mono, outputs: &mut Vec<Output>) {
+    pub(in crate::engine) fn read_power(&mut self, node: &NodeId, now: Mono, outputs: &mut Vec<Output>) {
         if let Some(record) = self.state.nodes.get(node).filter(|record| is_polled(record)) {
             let pause = if record.must_stay_off() { POWER_POLL_UNISOLATED } else { POWER_POLL };
             self.polls.set(node, Some(now + pause));
