@@ -14,7 +14,7 @@ use crate::execute::drivers::Devices;
 use crate::execute::executor::Executor;
 use crate::execute::holders::Holders;
 use crate::metrics::{Metrics, MetricsError};
-use crate::runtime::{Runtime, RuntimeError, RuntimeQuery, VIEW_EVERY};
+use crate::runtime::{Runtime, RuntimeError, RuntimeQuery};
 use crate::security::auth::{AuthError, Tokens};
 use crate::security::certificates::Certificates;
 use crate::security::clouds::Clouds;
@@ -25,7 +25,7 @@ use crate::tasks::{instance_backups, member_issues, notices, renewal};
 use crate::webhook;
 use futures::future::{FutureExt, OptionFuture};
 use ha_api::security::client_tls::TlsError;
-use policies::{Input, MemberId, Millis, View};
+use policies::{Input, MemberId, Millis};
 use raft_store::{
     BootstrapError, FlightReader, FlightWriter, MemberTls, OpenError, Store, StoreEvent, Timing,
 };
@@ -110,11 +110,10 @@ pub async fn run(home: &Home, config: Config, stop: watch::Receiver<bool>) -> Re
     let metrics = metrics.counting_after(store.read(|state| state.applied));
     tracing::info!(member = %config.me(), api = %api_addr, heartbeats = %heartbeat_addr, "member started");
 
-    let (api_ends, runtime_ends) = channels(config.me());
+    let (api_ends, runtime_ends) = channels();
     let state = ApiState {
         store: store.clone(),
         flight: flight.clone(),
-        view: api_ends.view,
         queries: api_ends.queries,
         seal: secrets.seal.clone(),
         metrics,
@@ -218,27 +217,20 @@ impl Ports {
 
 /// The API's ends of its channels to the runtime.
 struct ApiEnds {
-    view: watch::Receiver<Arc<View>>,
     queries: mpsc::Sender<RuntimeQuery>,
     reports: mpsc::Sender<Input>,
 }
 
 struct RuntimeEnds {
-    view: watch::Sender<Arc<View>>,
     queries: mpsc::Receiver<RuntimeQuery>,
     reports: mpsc::Receiver<Input>,
 }
 
-fn channels(me: MemberId) -> (ApiEnds, RuntimeEnds) {
-    let first_view = View { member: me, at: clock::wall(), ..View::default() };
-    let (view_tx, view_rx) = watch::channel(Arc::new(first_view));
+fn channels() -> (ApiEnds, RuntimeEnds) {
     let (query_tx, query_rx) = mpsc::channel(ENGINE_QUERIES_MAX);
     let (report_tx, report_rx) = mpsc::channel(REPORTS_MAX);
 
-    (
-        ApiEnds { view: view_rx, queries: query_tx, reports: report_tx },
-        RuntimeEnds { view: view_tx, queries: query_rx, reports: report_rx },
-    )
+    (ApiEnds { queries: query_tx, reports: report_tx }, RuntimeEnds { queries: query_rx, reports: report_rx })
 }
 
 /// A member whose store is open.
@@ -334,8 +326,6 @@ impl Member<'_> {
             drivers,
             seal: seal.clone(),
             metrics: metrics.clone(),
-            view: ends.view,
-            view_every: VIEW_EVERY,
             queries: ends.queries,
             reports: ends.reports,
             me: config.me(),

@@ -14,7 +14,7 @@ mod zero;
 use crate::webhook::failures::WebhookFailures;
 use ha_api::base::variant::variant_name;
 use parking_lot::Mutex;
-use policies::query::problems::{MemberFacts, Problem, problems};
+use policies::query::problems::{MemberFacts, Problem};
 use policies::{
     Action, ClusterState, Command, Coverage, LogIndex, MemberId, Millis, NodeState, OperationOwner, Outcome,
     PlanId, Proposal, ProviderId, Step, View,
@@ -113,8 +113,8 @@ pub struct ScrapeContext<'a> {
     pub progress: &'a LogProgress,
     pub view: &'a View,
     pub members: &'a MemberFacts,
-    /// The coverage, if this member leads.
-    pub coverage: Option<&'a Coverage>,
+    /// The coverage and the problems, if this member leads.
+    pub findings: Option<(&'a Coverage, &'a [Problem])>,
 }
 
 impl Metrics {
@@ -329,10 +329,11 @@ impl Metrics {
         health::describe(&gauges, context)?;
         describe_nodes(&gauges, context.state)?;
         readiness::describe_drills(&gauges, context.state)?;
-        if let Some(coverage) = context.coverage {
+        detection::describe(&gauges, context.view)?;
+        if let Some((coverage, problems)) = context.findings {
             describe_coverage(&gauges, coverage)?;
             readiness::describe_fences(&gauges, coverage)?;
-            describe_problems(&gauges, &problems(context.state, context.view, coverage, context.members))?;
+            describe_problems(&gauges, problems)?;
         }
         self.zero_nodes(context.state);
         let mut families = self.registry.gather();

@@ -36,11 +36,11 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 
 /// Interval of the engine's ticks. Deadlines are detected up to this late; a heartbeat interval is 250 ms.
 const TICK: Duration = Duration::from_millis(20);
-/// How often the operators' view is rebuilt. Each rebuild scans all nodes, and nobody reads faster.
-pub const VIEW_EVERY: Duration = Duration::from_millis(100);
+/// How often the flight record and the heartbeat counters are brought up to date.
+const RECORD_EVERY: Duration = Duration::from_millis(100);
 /// How often console capturing is reconciled. Each time scans all nodes.
 const LISTEN_EVERY: Duration = Duration::from_secs(1);
-/// Interval between view rebuilds in a large cluster, per node (4 s at 10,000 nodes). Consoles are reconciled half as often. Lower: each job
+/// Replaces [`RECORD_EVERY`] in a large cluster, per node (4 s at 10,000 nodes). Consoles are reconciled half as often. Lower: each job
 /// takes more than 1 % of a core.
 const PAUSE_PER_NODE: Duration = Duration::from_micros(400);
 /// Maximum number of log entries queued for the loop. Lower: the metrics counters miss some of the up to 5,000 entries replayed at start-up.
@@ -91,9 +91,6 @@ pub struct Runtime<O> {
     pub drivers: Arc<O>,
     pub seal: Seal,
     pub metrics: Metrics,
-    /// Publishes the operators' view.
-    pub view: watch::Sender<Arc<View>>,
-    pub view_every: Duration,
     pub queries: mpsc::Receiver<RuntimeQuery>,
     /// Reports from the nodes' holder processes.
     pub reports: mpsc::Receiver<Input>,
@@ -107,11 +104,13 @@ pub struct Runtime<O> {
 
 /// A query to the loop, with the channel for its reply.
 pub enum RuntimeQuery {
+    /// Build the engine's view, which takes a pass over all nodes.
+    View(oneshot::Sender<View>),
     /// Get a copy of the engine, to evaluate what it would do.
     Engine(oneshot::Sender<Engine>),
     /// Read a node's power state at each of its fencing levels. No reply if there is no such node.
     Power(NodeId, Instant, oneshot::Sender<Vec<Result<PowerStatus, Refusal>>>),
-    /// Check a node's fence devices. Replies once the view shows the check as pending.
+    /// Check a node's fence devices. Replies once the check is pending.
     CheckFence(NodeId, oneshot::Sender<()>),
     /// Read a cloud's inventory before the deadline.
     CloudInventory(ProviderId, Instant, oneshot::Sender<Result<CloudInventory, String>>),
@@ -136,7 +135,6 @@ struct Loop<O: Drivers> {
     seal: Seal,
     metrics: Metrics,
     ingest_counters: Arc<Counters>,
-    view: watch::Sender<Arc<View>>,
     me: MemberId,
     engine: Engine,
     has_new_inputs: bool,
@@ -150,8 +148,7 @@ struct Loop<O: Drivers> {
     capable: Vec<MemberId>,
     members_checked: Instant,
     supported: Level,
-    view_built_at: Instant,
-    view_every: Duration,
+    recorded_at: Instant,
     recorder: Recorder,
     consoles: Consoles<O::Power>,
     /// Nodes whose power is being polled. One poll at a time: more would pile up at a slow BMC, ahead of a fence.
@@ -177,7 +174,6 @@ impl<O: Drivers> Runtime<O> {
             drivers: outside,
             seal,
             metrics,
-            view,
             ..
         } = self;
         let Runtime { mut queries, mut reports, me, domain, flight_writer: tape, devices, .. } = self;
@@ -198,7 +194,6 @@ impl<O: Drivers> Runtime<O> {
             seal,
             metrics,
             ingest_counters: heard,
-            view,
             me,
             engine,
             has_new_inputs: false,
@@ -211,8 +206,7 @@ impl<O: Drivers> Runtime<O> {
             capable: vec![],
             members_checked: started,
             supported: Level::FIRST,
-            view_built_at: started,
-            view_every: self.view_every,
+            recorded_at: started,
             recorder,
             consoles: Consoles::default(),
             reading_power: BTreeSet::new(),
@@ -384,7 +378,7 @@ impl<O: Drivers> Loop<O> {
         if self.consoles_checked.elapsed() >= LISTEN_EVERY.max(2 * pause) {
             self.consoles_checked = Instant::now();
             self.feed(Input::MayPing(self.drivers.may_ping()));
-            self.metrics.detection.update(&self.view.borrow());
+            self.metrics.detection.count_bugs(self.engine.differences());
             self.reconcile_sessions();
             self.scan_clouds();
             self.finish_member_change();
@@ -394,8 +388,8 @@ impl<O: Drivers> Loop<O> {
             self.members_checked = Instant::now();
             self.check_members();
         }
-        if self.view_built_at.elapsed() >= self.view_every.max(pause) {
-            self.view_built_at = Instant::now();
+        if self.recorded_at.elapsed() >= RECORD_EVERY.max(pause) {
+            self.recorded_at = Instant::now();
             self.metrics.heartbeats(self.ingest_counters.totals());
             self.metrics.replies(self.ingest_counters.replies.totals());
             let now = clock::now();
@@ -403,7 +397,6 @@ impl<O: Drivers> Loop<O> {
             if let Some(flight_writer) = self.recorder.state() {
                 self.metrics.flight(flight_writer);
             }
-            self.view.send_replace(Arc::new(self.engine.view(now)));
         }
     }
 
@@ -491,11 +484,11 @@ impl<O: Drivers> Loop<O> {
 
     fn handle_query(&mut self, query: RuntimeQuery) {
         match query {
+            RuntimeQuery::View(response) => drop(response.send(self.engine.view(clock::now()))),
             RuntimeQuery::Engine(response) => drop(response.send(self.engine.clone())),
             RuntimeQuery::CheckFence(node, response) => {
                 self.feed(Input::FenceCheckOrdered { node });
                 self.decide();
-                self.view.send_replace(Arc::new(self.engine.view(clock::now())));
                 response.send(()).ok();
             }
             RuntimeQuery::Console(node, response) => {

@@ -152,6 +152,13 @@ impl NodeView {
         self.observations.values().filter_map(epoch).max()
     }
 
+    pub(crate) fn is_silent_for(&self, member: MemberId) -> bool {
+        match self.observations.get(&member) {
+            Some(Observation::Silent { .. } | Observation::ReportedDown(_)) => true,
+            Some(Observation::Alive { .. }) | None => false,
+        }
+    }
+
     /// True if any member sees the node waiting as a hot spare.
     pub fn is_hot_standby(&self) -> bool {
         self.observations.values().any(Observation::is_hot_spare)

@@ -6,6 +6,7 @@ use crate::policy::After;
 use crate::policy::window::WindowPosition;
 use serde::{Deserialize, Serialize};
 use std::fmt;
+use std::sync::Arc;
 use utoipa::ToSchema;
 use vocabulary::*;
 
@@ -176,7 +177,8 @@ pub enum Waiting {
     /// No spare fits.
     NoFittingSpare {
         /// Each spare that was considered, and what it lacks.
-        missing: Vec<(NodeId, String)>,
+        #[schema(value_type = Vec<(NodeId, String)>)]
+        missing: Arc<[(NodeId, String)]>,
     },
     /// A failover would begin but not finish: a provider lacks an object that the failover needs, or a check has been inconclusive for too
     /// long.

@@ -3,15 +3,17 @@
 //! Without a forecast, an unsuitable spare is discovered only when it is needed. This module runs the same checks as a failover and
 //! gives the same reasons. It reserves and guarantees nothing: the result can change at any time.
 
+mod classes;
+
 use crate::detect::abstention::is_mass_silence;
 use crate::engine::view::{NodeView, View};
 use crate::model::{Intent, Verdict, Waiting};
 use crate::planner::blocklist::blocked_nodes;
 use crate::planner::quarantine::unisolated_and_running;
+use crate::policy::Mode;
 use crate::policy::keys;
 use crate::policy::relaxation::Relaxation;
 use crate::policy::relaxation_levels::RelaxationLevel;
-use crate::policy::{Mode, Spares};
 use crate::preflight::failing_step::failing_step;
 use crate::preflight::fence_readiness::{FenceReadiness, start_blocker};
 use crate::preflight::power_need::{PowerNeed, power_needs};
@@ -22,15 +24,14 @@ use crate::rules::gates::{GateInput, Trigger};
 use crate::rules::leader_state::{BRAKE_WINDOW, LastPower, Presence};
 use crate::rules::limits::FailureCounts;
 use crate::rules::placement::{
-    PlacementRequest, Preference, SpareCandidate, candidates, choose, choose_named, in_other_failover,
-    location_misfit, misfit, preference,
+    PlacementRequest, Preference, SpareCandidate, candidates, choose, choose_named, location_misfit,
+    preference,
 };
 use crate::state::pairs::FailedNodes;
 use crate::state::{ClusterState, InstanceRecord, NodeRecord, NodeState};
+use classes::RequirementClasses;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
-use std::rc::Rc;
-use std::sync::Arc;
 use utoipa::ToSchema;
 use vocabulary::*;
 
@@ -199,8 +200,13 @@ impl Coverage {
         let blocked = paused.chain(unblocked).chain(view.needed.clone()).collect();
         let (relaxation_levels, troubles, candidates) =
             (&relaxation_levels, &troubles, candidates.as_slice());
-        CoverageBuilder { state, now: view.at, relaxation_levels, candidates, troubles, classes: vec![] }
-            .build(view.fence_faults(state), &blocked, counts, abstention)
+        let classes = RequirementClasses::new(candidates);
+        CoverageBuilder { state, now: view.at, relaxation_levels, candidates, troubles, classes }.build(
+            view.fence_faults(state),
+            &blocked,
+            counts,
+            abstention,
+        )
     }
 
     /// The spare that `hactl instance move` would take now.
@@ -213,7 +219,7 @@ impl Coverage {
         record: &InstanceRecord,
         to: Option<&NodeId>,
     ) -> Result<NodeId, Waiting> {
-        let none = |missing| Waiting::NoFittingSpare { missing };
+        let none = |missing: Vec<_>| Waiting::NoFittingSpare { missing: missing.into() };
         let (from, policy) =
             state.nodes.get(&record.node).zip(state.policies.get(&record.policy)).ok_or(none(vec![]))?;
         let (instance, policy) = (&record.instance, &policy.policy);
@@ -247,11 +253,11 @@ impl Coverage {
 }
 
 /// A view's provider checks that did not pass, indexed by check.
-pub(crate) struct FailedChecks(BTreeMap<Arc<Check>, CheckResult>);
+pub(crate) struct FailedChecks<'v>(BTreeMap<&'v Check, &'v CheckResult>);
 
-impl FailedChecks {
-    pub(crate) fn of(view: &View) -> Self {
-        FailedChecks(view.troubles().map(|it| (Arc::clone(&it.check), it.clone())).collect())
+impl<'v> FailedChecks<'v> {
+    pub(crate) fn of(view: &'v View) -> Self {
+        FailedChecks(view.troubles().map(|it| (&*it.check, it)).collect())
     }
 
     /// All spares, with the leader's power readings and check results for them.
@@ -260,7 +266,7 @@ impl FailedChecks {
     }
 
     fn get(&self, check: &Check) -> Option<CheckResult> {
-        self.0.get(check).cloned()
+        self.0.get(check).copied().cloned()
     }
 }
 
@@ -279,20 +285,13 @@ fn presence(view: &View, node: &NodeId) -> Presence {
     }
 }
 
-/// Instances with the same requirements, and the spares (in name order) that fit those instances wherever they currently run.
-struct RequirementClass<'a> {
-    instance: &'a Instance,
-    spares: &'a Spares,
-    fitting: Rc<[&'a SpareCandidate<'a>]>,
-}
-
 struct CoverageBuilder<'a> {
     state: &'a ClusterState,
     now: Wall,
     relaxation_levels: &'a BTreeMap<PolicyId, Vec<RelaxationLevel>>,
     candidates: &'a [SpareCandidate<'a>],
-    troubles: &'a FailedChecks,
-    classes: Vec<RequirementClass<'a>>,
+    troubles: &'a FailedChecks<'a>,
+    classes: RequirementClasses<'a>,
 }
 
 /// Kind and name of a failure domain.
@@ -316,7 +315,7 @@ impl<'a> CoverageBuilder<'a> {
         counts: &FailureCounts,
         abstention: Option<&Waiting>,
     ) -> Coverage {
-        let troubles = self.troubles.0.values().cloned().collect();
+        let troubles = self.troubles.0.values().copied().cloned().collect();
         let mut coverage = Coverage { troubles, fences, ..Coverage::default() };
         let mut domains: BTreeMap<Domain, Vec<(&'a InstanceRecord, &'a NodeRecord)>> = BTreeMap::new();
         for record in self.state.instances.values() {
@@ -416,13 +415,7 @@ impl<'a> CoverageBuilder<'a> {
     ) -> Cover {
         let instance = &record.instance;
         let Some(policy) = self.state.policies.get(&record.policy).map(|record| &record.policy) else {
-            return Cover::Uncovered(Waiting::NoFittingSpare { missing: vec![] });
-        };
-        let request = PlacementRequest {
-            instance,
-            spares: &policy.spares,
-            from,
-            kexecs: self.state.kexecs(instance, policy),
+            return Cover::Uncovered(Waiting::NoFittingSpare { missing: [].into() });
         };
         let hour = policy.acting.hour(self.now);
         let (best, mode) = (self.best(record, from, |_| true), policy.acting.mode_in(&hour));
@@ -441,7 +434,11 @@ impl<'a> CoverageBuilder<'a> {
                 Cover::Uncovered(shadow.during(&hour))
             }
             (None, _) => {
-                let missing = choose(self.state, self.candidates, &request).err().unwrap_or_default();
+                let most_relaxed =
+                    self.relaxation_levels.get(&record.policy).and_then(|levels| levels.last());
+                let spares = most_relaxed.map_or(&policy.spares, |level| &level.spares);
+                let kexecs = self.state.kexecs(instance, policy);
+                let missing = self.classes.misfits(&PlacementRequest { instance, spares, from, kexecs });
                 Cover::Uncovered(Waiting::NoFittingSpare { missing })
             }
         }
@@ -464,8 +461,8 @@ impl<'a> CoverageBuilder<'a> {
                 Some(Cover::Moving(_) | Cover::Uncovered(_)) | None => false,
             };
             let is_left = |spare: &NodeRecord| {
-                spare.node.domains.get(kind).is_none_or(|of_spare| of_spare != domain)
-                    && !used.contains(&spare.node.name)
+                !used.contains(&spare.node.name)
+                    && spare.node.domains.get(kind).is_none_or(|of_spare| of_spare != domain)
             };
             let spare = has_one.then(|| self.best(record, from, is_left)).flatten();
             if let Some((_, gives_up @ [_, ..])) = spare {
@@ -501,32 +498,21 @@ impl<'a> CoverageBuilder<'a> {
         is_left: &impl Fn(&NodeRecord) -> bool,
     ) -> Option<Preference<'a>> {
         let mut found: Option<Preference> = None;
-        for spare in self.fitting(request.instance, request.spares).iter() {
-            if !is_left(spare.record) || location_misfit(request, spare).is_some() {
+        for spare in self.classes.fitting(request).iter().filter(|spare| is_left(spare.record)) {
+            // The rank comes first, because it costs less to find than a misfit.
+            let preference = preference(request, spare);
+            let is_better = found.is_none_or(|best| preference < best);
+            if !is_better || location_misfit(request, spare).is_some() {
                 continue;
             }
-            let preference = preference(request, spare);
-            found = Some(found.map_or(preference, |best| best.min(preference)));
+
+            found = Some(preference);
             // Candidates are sorted hot first, then by name, so no later one is better.
             if preference.is_best() {
                 break;
             }
         }
         found
-    }
-
-    fn fitting(&mut self, instance: &'a Instance, spares: &'a Spares) -> Rc<[&'a SpareCandidate<'a>]> {
-        let same =
-            |class: &&RequirementClass| class.instance.needs_the_same_as(instance) && class.spares == spares;
-        if let Some(class) = self.classes.iter().find(same) {
-            return Rc::clone(&class.fitting);
-        }
-        let fits = |spare: &&SpareCandidate| {
-            misfit(instance, spares, spare).is_none() && in_other_failover(spare, None).is_none()
-        };
-        let fitting: Rc<[&SpareCandidate]> = self.candidates.iter().filter(fits).collect();
-        self.classes.push(RequirementClass { instance, spares, fitting: Rc::clone(&fitting) });
-        fitting
     }
 }
 

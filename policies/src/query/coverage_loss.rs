@@ -1,7 +1,7 @@
 //! Predicts the coverage that an operator's order would remove.
 //!
 //! A cordon, maintenance, drain or deletion takes a spare away, and the operator may not think of the instances that it protects.
-//! Coverage is computed twice, on copies of the state: without the order and with it. This module never rejects an order: the operator
+//! The order is applied to a copy of the state, and the coverage is compared. This module never rejects an order: the operator
 //! may still force it, and routine work needs no force.
 
 use crate::engine::view::View;
@@ -9,6 +9,8 @@ use crate::model::{Command, Proposal, Rejected, Verdict, Waiting};
 use crate::query::coverage::{Cover, Coverage, Loss};
 use crate::state::{ClusterState, NodeRecord, NodeState};
 use serde::{Deserialize, Serialize};
+use std::borrow::Cow;
+use std::cell::LazyCell;
 use std::collections::BTreeMap;
 use std::fmt;
 use vocabulary::NodeId;
@@ -67,6 +69,16 @@ fn is_out_of_service(state: &ClusterState, record: &NodeRecord) -> bool {
 ///
 /// An order that would be refused removes no coverage.
 pub fn coverage_losses(state: &ClusterState, view: &View, proposal: &Proposal) -> Vec<CoverageLoss> {
+    coverage_losses_from(state, view, None, proposal)
+}
+
+/// Like [`coverage_losses`]. `known` is the coverage of this state and view, if the caller has it already.
+pub fn coverage_losses_from(
+    state: &ClusterState,
+    view: &View,
+    known: Option<&Coverage>,
+    proposal: &Proposal,
+) -> Vec<CoverageLoss> {
     if state.instances.is_empty() {
         return vec![];
     }
@@ -78,24 +90,29 @@ pub fn coverage_losses(state: &ClusterState, view: &View, proposal: &Proposal) -
     if applied.is_err() {
         return vec![];
     }
-    let covered = Coverage::without_limits(&before, view);
+
+    // Computed only if something is uncovered afterwards. If every instance is covered, no limit, delay or unseen node had a part in it.
+    let covered = LazyCell::new(|| match known.filter(|it| it.uncovered().next().is_none()) {
+        Some(known) => Cow::Borrowed(known),
+        None => Cow::Owned(Coverage::without_limits(&before, view)),
+    });
     if let Command::Drain { node, .. } = proposal.command.unforced() {
         simulate_drain(&mut after, node, &covered);
     }
     assume_seen(&mut after, &before);
-    let (before, after) = (covered, Coverage::without_limits(&after, view));
+    let after = Coverage::without_limits(&after, view);
+
     let mut gaps = vec![];
     for (name, cover) in &after.instances {
-        let was_covered = before.instances.get(name).is_some_and(is_covered);
         if let Cover::Uncovered(why) = cover
-            && was_covered
             && !is_intended(cover)
+            && covered.instances.get(name).is_some_and(is_covered)
         {
             gaps.push(CoverageLoss { about: format!("instance/{name}"), why: why.to_string() });
         }
     }
-    let losses = after.losses.iter().filter_map(|(domain, loss)| {
-        let why = newly_uncovered(before.losses.get(domain)?, loss, &after.instances)?;
+    let losses = after.losses.iter().filter(|(_, loss)| !loss.is_covered()).filter_map(|(domain, loss)| {
+        let why = newly_uncovered(covered.losses.get(domain)?, loss, &after.instances)?;
         Some(CoverageLoss { about: domain.clone(), why })
     });
     gaps.extend(losses);
@@ -154,18 +171,23 @@ fn simulate_drain(state: &mut ClusterState, drained: &NodeId, before: &Coverage)
 
 /// A newly configured node has not been seen yet, which is temporary: assume its previous verdict, or healthy.
 fn assume_seen(state: &mut ClusterState, before: &ClusterState) {
-    for record in state.nodes.values_mut() {
-        let name = &record.node.name;
-        let is_active = matches!(record.state, NodeState::Active { .. });
-        if record.verdict == Verdict::Unknown && is_active {
-            let known = before.nodes.get(name).map(|known| &known.verdict);
-            let known = known.filter(|verdict| **verdict != Verdict::Unknown);
+    // A record that is written to is copied, so the others are only read.
+    let is_unseen =
+        |it: &&NodeRecord| it.verdict == Verdict::Unknown && matches!(it.state, NodeState::Active { .. });
+    for name in Vec::from_iter(state.nodes.values().filter(is_unseen).map(|it| it.node.name.clone())) {
+        let known = before.nodes.get(&name).map(|it| &it.verdict).filter(|it| **it != Verdict::Unknown);
+        if let Some(record) = state.nodes.get_mut(&name) {
             record.verdict = known.cloned().unwrap_or(Verdict::Healthy);
         }
     }
-    if state.instances.values().any(|record| record.is_new) {
-        state.instances.values_mut().for_each(|record| record.is_new = false);
+
+    let new = state.instances.values().filter(|it| it.is_new);
+    for name in Vec::from_iter(new.map(|it| it.instance.name.clone())) {
+        if let Some(record) = state.instances.get_mut(&name) {
+            record.is_new = false;
+        }
     }
+
     state.settle();
 }
 
@@ -196,7 +218,16 @@ mod tests {
     }
 
     fn loss_messages(state: &ClusterState, command: Command) -> Vec<String> {
-        coverage_losses(state, &View::default(), &proposal(command)).iter().map(ToString::to_string).collect()
+        let (view, proposal) = (View::default(), proposal(command));
+        let losses = coverage_losses(state, &view, &proposal);
+
+        let mut seen = state.clone();
+        assume_seen(&mut seen, state);
+        for state in [state, &seen] {
+            let known = Coverage::of(state, &view);
+            assert_eq!(coverage_losses_from(state, &view, Some(&known), &proposal), losses);
+        }
+        losses.iter().map(ToString::to_string).collect()
     }
 
     fn cordon(node: &str) -> Command {

@@ -203,7 +203,7 @@ fn protection(state: &ClusterState) -> BTreeMap<InstanceId, PolicyId> {
 }
 
 fn no_cover() -> Cover {
-    Cover::Uncovered(Waiting::NoFittingSpare { missing: vec![] })
+    Cover::Uncovered(Waiting::NoFittingSpare { missing: [].into() })
 }
 
 fn no_loss() -> LossSummary {
@@ -357,7 +357,7 @@ pub(crate) mod tests {
     fn a_policy_that_wants_another_rack_takes_the_spare_away() {
         let previewed = preview(&leader(), &[("spares.differs_in", "rack")]);
         let missing = vec![("s1".parse().unwrap(), "in the same rack as the failed node (r1)".to_owned())];
-        let after = Cover::Uncovered(Waiting::NoFittingSpare { missing });
+        let after = Cover::Uncovered(Waiting::NoFittingSpare { missing: missing.into() });
         let before = Cover::Spare("s1".parse().unwrap());
         assert_eq!(previewed.covers[&"web".parse().unwrap()], BeforeAfter { before, after });
         assert_eq!(previewed.instances, 1);

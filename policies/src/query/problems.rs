@@ -16,6 +16,7 @@ pub use crate::model::severity::Severity;
 pub use advice::{Advice, Remedy, last_resort_advice};
 pub use cluster::{MemberFacts, MemberFault, MemberSummary, webhook_faults};
 pub use failovers::ABORT_EFFECT;
+pub(crate) use nodes::expects_agent;
 pub use nodes::{expected_agents, holder_fault, is_silent};
 pub use services::{Outage, outage, service_advice};
 
@@ -209,7 +210,7 @@ impl ProblemCode {
     }
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Impact {
     /// The instance runs nowhere.
@@ -284,7 +285,8 @@ pub fn problems(
         }
     }
 
-    all.sort_by_key(|problem| (Reverse(problem.severity), problem.code));
+    // Cached, because this sort moves each of the large entries only once.
+    all.sort_by_cached_key(|problem| (Reverse(problem.severity), problem.code));
     all
 }
 

@@ -1,20 +1,18 @@
 //! Finds the nodes whose agents do not send heartbeats to every member, as after a change of the members.
 
-use crate::query::problems::expected_agents;
+use crate::query::problems::expects_agent;
 use crate::{ClusterState, MemberId, NodeId, Observation, View};
 use std::collections::BTreeMap;
 
 /// For each member, returns the active nodes whose heartbeats reach another member but have never reached that member.
 pub fn unseen_nodes<'a>(state: &'a ClusterState, view: &View) -> BTreeMap<MemberId, Vec<&'a NodeId>> {
     let mut unseen: BTreeMap<_, Vec<_>> = BTreeMap::new();
-    for node in expected_agents(state) {
-        if let Some(seen) = view.nodes.get(node).filter(|it| it.heartbeat_epoch().is_some()) {
-            for (member, _) in seen
-                .observations
-                .iter()
-                .filter(|(_, observation)| matches!(observation, Observation::Silent { never: true, .. }))
+    for (name, seen) in view.nodes.iter().filter(|(_, it)| it.heartbeat_epoch().is_some()) {
+        for (member, observation) in &seen.observations {
+            if matches!(observation, Observation::Silent { never: true, .. })
+                && let Some(record) = state.nodes.get(name).filter(|it| expects_agent(state, it))
             {
-                unseen.entry(*member).or_default().push(node);
+                unseen.entry(*member).or_default().push(&record.node.name);
             }
         }
     }

@@ -18,7 +18,7 @@ use vocabulary::*;
 /// Maximum number of other spares named in a decision. Bounds its log entry.
 const RUNNERS_UP_MAX: usize = 10;
 /// Maximum number of spares named in a refusal, each with what it lacks. Bounds its log entry.
-const MISFITS_MAX: usize = 20;
+pub(crate) const MISFITS_MAX: usize = 20;
 
 pub(crate) struct Choice {
     pub(crate) spare: NodeId,

@@ -1,16 +1,22 @@
 //! In-memory state that the API keeps between requests. Losing it at worst invalidates a sign-in link.
 
-use super::routes::dashboard::DashboardCache;
+pub(super) mod shared;
+
+use super::routes::dashboard::Dashboard;
+use super::views::assessment::Assessment;
 use super::web::sign_in_tracker::SignInTracker;
 use parking_lot::{Mutex, MutexGuard};
-use policies::MemberId;
+use policies::{MemberId, View};
+use shared::Shared;
 use std::collections::BTreeMap;
 
 #[derive(Default)]
 pub struct ApiCache {
     sign_ins: Mutex<SignInTracker>,
     own_webhooks: Mutex<BTreeMap<MemberId, bool>>,
-    pub(super) dashboards: DashboardCache,
+    pub(super) view: Shared<View>,
+    pub(super) assessment: Shared<Assessment>,
+    pub(super) dashboard: Shared<Dashboard>,
     /// Held from checking an instance owner's order until committing it, because the next order's check depends on that commit.
     pub(super) owner_order_lock: tokio::sync::Mutex<()>,
 }

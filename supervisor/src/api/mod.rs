@@ -4,6 +4,7 @@
 //! never act on devices or make decisions. Any state that a quorum has not confirmed is marked as such.
 
 pub(crate) mod agents;
+mod assess;
 mod cache;
 pub(crate) mod http;
 mod openapi;
@@ -19,7 +20,6 @@ pub(crate) use http::serve::listen;
 pub use http::serve::{ApiPeer, serve};
 pub use openapi::description;
 pub(crate) use routes::cluster::invitations::reconcile as reconcile_invitations;
-pub(crate) use routes::cluster::members::listed as listed_members;
 pub(crate) use routes::inventory::documents::WriteLock;
 pub use web::WebError;
 pub(crate) use web::console as web_console;
@@ -41,19 +41,16 @@ use axum::{Extension, Router};
 use ha_api::types::INVENTORY_TIME_MAX;
 use ha_api::{ErrorCode, Problem};
 use http::credential::PresentedCredential;
-use policies::View;
 use raft_store::{BarrierError, FlightReader, Store};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{mpsc, oneshot};
 
 #[derive(Clone)]
 pub struct ApiState {
     pub store: Store,
     /// What this member observed.
     pub flight: FlightReader,
-    /// The engine's latest view: this member's observations and its reasons for waiting.
-    pub view: watch::Receiver<Arc<View>>,
     /// Sends queries to the runtime loop.
     pub queries: mpsc::Sender<RuntimeQuery>,
     pub seal: Seal,

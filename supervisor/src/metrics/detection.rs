@@ -7,15 +7,12 @@ use prometheus::{IntCounter, IntGaugeVec, Opts, Registry};
 
 #[derive(Clone, Debug)]
 pub(crate) struct DetectionMetrics {
-    probe_faults: IntGaugeVec,
-    unjudged: IntGaugeVec,
     differences: IntCounter,
     broken_invariants: IntCounter,
 }
 
 impl DetectionMetrics {
     pub(super) fn new(registry: &Registry) -> Result<Self, MetricsError> {
-        let gauges = |name, help| add(registry, IntGaugeVec::new(Opts::new(name, help), &["node", "reason"]));
         Ok(DetectionMetrics {
             differences: add(
                 registry,
@@ -31,14 +28,6 @@ impl DetectionMetrics {
                     "Times that a record was missing which must exist. Anything but 0 is a bug: please report it with this member's log.",
                 ),
             )?,
-            probe_faults: gauges(
-                "ha_node_probe_fault",
-                "1 if this member cannot run one of the node's probes.",
-            )?,
-            unjudged: gauges(
-                "ha_node_unjudged",
-                "1 if the node is silent and the members cannot reach a verdict; reported by the leader.",
-            )?,
         })
     }
 
@@ -51,20 +40,31 @@ impl DetectionMetrics {
         self.broken_invariants.inc_by(count.saturating_sub(known));
     }
 
-    pub(crate) fn update(&self, view: &View) {
-        self.differences.inc_by(view.differences.saturating_sub(self.differences.get()));
+    /// `differences` is the engine's total.
+    pub(crate) fn count_bugs(&self, differences: u64) {
+        self.differences.inc_by(differences.saturating_sub(self.differences.get()));
         self.count_broken_invariants();
-        self.probe_faults.reset();
-        self.unjudged.reset();
-        for (name, node) in &view.nodes {
-            if let Some(fault) = node.probe_faults.get(&view.member) {
-                self.probe_faults.with_label_values(&[name.as_str(), &variant_name(fault)]).set(1);
-            }
-            for reason in node.waiting.iter().filter(|reason| reason.delays_verdict()) {
-                self.unjudged.with_label_values(&[name.as_str(), &variant_name(reason)]).set(1);
-            }
+    }
+}
+
+pub(super) fn describe(registry: &Registry, view: &View) -> Result<(), MetricsError> {
+    let gauges = |name, help| add(registry, IntGaugeVec::new(Opts::new(name, help), &["node", "reason"]));
+    let probe_faults =
+        gauges("ha_node_probe_fault", "1 if this member cannot run one of the node's probes.")?;
+    let unjudged = gauges(
+        "ha_node_unjudged",
+        "1 if the node is silent and the members cannot reach a verdict; reported by the leader.",
+    )?;
+
+    for (name, node) in &view.nodes {
+        if let Some(fault) = node.probe_faults.get(&view.member) {
+            probe_faults.with_label_values(&[name.as_str(), &variant_name(fault)]).set(1);
+        }
+        for reason in node.waiting.iter().filter(|reason| reason.delays_verdict()) {
+            unjudged.with_label_values(&[name.as_str(), &variant_name(reason)]).set(1);
         }
     }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -76,19 +76,18 @@ pub(super) mod tests {
         let (member, fault) = (MemberId(1), ProbeFault::NoRoute);
         let waiting = vec![Waiting::CannotProbe { fault, after: None }];
         let node = NodeView { probe_faults: [(member, fault)].into(), waiting, ..NodeView::default() };
-        View { member, nodes: [("n1".parse().unwrap(), node)].into(), ..View::default() }
+        View { member, nodes: [("n9".parse().unwrap(), node)].into(), ..View::default() }
     }
 
     #[test]
     fn a_fault_is_shown_until_it_ends() {
-        let registry = Registry::new();
-        let detection = DetectionMetrics::new(&registry).unwrap();
         let text = |view| {
-            detection.update(&view);
+            let registry = Registry::new();
+            describe(&registry, &view).unwrap();
             prometheus::TextEncoder::new().encode_to_string(&registry.gather()).unwrap()
         };
-        assert!(text(view()).contains(r#"ha_node_probe_fault{node="n1",reason="no_route"} 1"#));
-        assert!(text(view()).contains(r#"ha_node_unjudged{node="n1",reason="cannot_probe"} 1"#));
+        assert!(text(view()).contains(r#"ha_node_probe_fault{node="n9",reason="no_route"} 1"#));
+        assert!(text(view()).contains(r#"ha_node_unjudged{node="n9",reason="cannot_probe"} 1"#));
         assert!(!text(View::default()).contains("ha_node_"));
     }
 }

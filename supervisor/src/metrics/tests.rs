@@ -19,9 +19,20 @@ pub(super) fn text(metrics: &Metrics, state: &ClusterState) -> String {
     let (me, progress) = (MemberId(1), &progress);
     let all =
         [1, 2, 3].map(|id| problems::MemberSummary { id: MemberId(id), is_voter: true, level: None }).into();
-    let (view, members) = (&mid_failover().view, &MemberFacts { all, faults: vec![] });
+    let mut view = mid_failover().view;
+    view.nodes.extend(detection::tests::view().nodes);
+    let (view, members) = (&view, &MemberFacts { all, faults: vec![] });
+    let problems = problems::problems(state, view, coverage, members);
     metrics
-        .text(ScrapeContext { view, members, state, me, leader, progress, coverage: Some(coverage) })
+        .text(ScrapeContext {
+            view,
+            members,
+            state,
+            me,
+            leader,
+            progress,
+            findings: Some((coverage, &problems)),
+        })
         .unwrap()
 }
 
@@ -123,7 +134,6 @@ pub(super) fn everything() -> String {
     metrics.effect(&Action::PowerOn { node: n1 }, &Outcome::Done(Confirmation::On), Millis(300));
     metrics.heartbeats([("accepted", 1)]);
     metrics.replies([("sent", 1)]);
-    metrics.detection.update(&detection::tests::view());
     metrics.flight(&FlightStats::default());
     metrics.drift([(&"gone".parse().unwrap(), 7)]);
     metrics.drift([(&"cloud".parse().unwrap(), 2)]);

@@ -10,15 +10,15 @@ mod phases;
 mod problems;
 mod record;
 
-use crate::api::{ApiState, listed_members};
+use crate::api::ApiState;
 use crate::base::clock;
 use crate::base::config::Home;
 use crate::webhook::{Notice, NoticeStatus};
 use delivery::WebhookTarget;
 use ha_api::base::time;
 use phases::ReportedPhases;
+use policies::LeaderEpoch;
 use policies::model::webhook::SealedEndpoint;
-use policies::{Coverage, LeaderEpoch};
 use problems::AlertTracker;
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
@@ -27,10 +27,12 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 
 /// Polling interval, which bounds the delay of a notice. No failover phase is missed, because a plan records every phase that it entered.
 const POLL_EVERY: Duration = Duration::from_millis(500);
-/// How often the coverage is computed. Each computation runs placement for every instance.
-const COVERAGE_EVERY: Duration = Duration::from_secs(60);
 /// Pause between two scans for problems, per node (20 s at 10,000 nodes), because each scan visits all nodes.
 const PAUSE_PER_NODE: Duration = Duration::from_millis(2);
+/// The pause is also at least this multiple of the last scan's duration, because placement costs far more with some inventories. That
+/// lengthens it to at most [`SLOW_PAUSE_MAX`].
+const PAUSE_PER_SCAN_TIME: u32 = 20;
+const SLOW_PAUSE_MAX: Duration = Duration::from_secs(60);
 /// Maximum number of notices queued for a webhook. Further ones are only logged.
 const QUEUE_MAX: usize = 1024;
 
@@ -76,37 +78,21 @@ async fn observe(
     let store = &member.store;
     let mut phases = store.read(ReportedPhases::after);
     let (mut own, mut leading) = (AlertTracker::default(), None::<LeaderAlerts>);
-    let (mut coverage, mut covered_at) = (Coverage::default(), Instant::now());
     let mut tick = interval(POLL_EVERY);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tick.tick().await;
-        let (view, now) = (member.view.borrow().clone(), clock::now());
         let webhook = store.read(|state| state.webhook.clone());
         let mut notices = vec![];
         for entered in store.read(|state| phases.take_new(state)) {
             tracing::info!(failover = %entered.plan, phase = %entered.phase, "{}", entered.text);
             notices.extend(entered.notice().filter(|_| store.is_leader()));
         }
-        let mut changes = own.changes(own_problems(member), now);
-        leading = view.leads.map(|epoch| {
-            leading.take().filter(|it| it.epoch == epoch).unwrap_or_else(|| {
-                let problems = AlertTracker::inherit(webhook.iter().flat_map(|it| it.firing.values()), now);
-                LeaderAlerts { epoch, problems, next_scan: Instant::now() }
-            })
-        });
-        if let Some(LeaderAlerts { problems: cluster, next_scan: next_look, .. }) = &mut leading {
-            if covered_at.elapsed() >= COVERAGE_EVERY {
-                (coverage, covered_at) = (find_coverage(member).await?, Instant::now());
-            }
-            if Instant::now() >= *next_look {
-                let state = store.read(Clone::clone);
-                *next_look =
-                    Instant::now() + PAUSE_PER_NODE * u32::try_from(state.nodes.len()).unwrap_or(u32::MAX);
-                let members = listed_members(member, &state, &view);
-                let found = policies::query::problems::problems(&state, &view, &coverage, &members);
-                changes.extend(cluster.changes(problems::of_cluster(&found), now));
-            }
+        let mut changes = own.changes(own_problems(member), clock::now());
+        if !store.is_leader() {
+            leading = None;
+        } else if leading.as_ref().is_none_or(|it| Instant::now() >= it.next_scan) {
+            changes.extend(scan(member, &mut leading).await?);
         }
         for change in &changes {
             match change.status {
@@ -127,6 +113,32 @@ async fn observe(
             alerts.send_replace(current);
         }
     }
+}
+
+/// Brings the leader's alerts up to date with the assessment, and returns what has changed.
+async fn scan(member: &ApiState, leading: &mut Option<LeaderAlerts>) -> Result<Vec<Notice>, JoinError> {
+    let assessment = match member.assessment().await {
+        Ok(assessment) => assessment,
+        Err(problem) => {
+            tracing::info!(error = problem.error, "cannot scan for problems");
+            return Ok(vec![]);
+        }
+    };
+    let (leads, now) = (assessment.view.leads, clock::now());
+    leading.take_if(|it| Some(it.epoch) != leads);
+    let Some(epoch) = leads else { return Ok(vec![]) };
+
+    let began = Instant::now();
+    let alerts = leading.get_or_insert_with(|| {
+        let firing = assessment.state.webhook.iter().flat_map(|it| it.firing.values());
+        LeaderAlerts { epoch, problems: AlertTracker::inherit(firing, now), next_scan: began }
+    });
+    let pause = PAUSE_PER_NODE * u32::try_from(assessment.state.nodes.len()).unwrap_or(u32::MAX);
+    let found = tokio::task::spawn_blocking(move || problems::of_cluster(assessment.problems())).await?;
+
+    let slow_pause = (began.elapsed() * PAUSE_PER_SCAN_TIME).min(SLOW_PAUSE_MAX);
+    alerts.next_scan = began + pause.max(slow_pause);
+    Ok(alerts.problems.changes(found, now))
 }
 
 fn own_problems(member: &ApiState) -> problems::ActiveProblems {
@@ -158,9 +170,4 @@ fn enqueue(member: &ApiState, queues: &Queues<'_>, notices: &[Notice]) {
             member.metrics.health.notices("lost", lost);
         }
     }
-}
-
-async fn find_coverage(member: &ApiState) -> Result<Coverage, JoinError> {
-    let (state, view) = (member.store.read(Clone::clone), member.view.borrow().clone());
-    tokio::task::spawn_blocking(move || Coverage::of(&state, &view)).await
 }

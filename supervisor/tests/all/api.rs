@@ -4,11 +4,11 @@ use crate::daemon::*;
 use ha_api::ErrorCode;
 use ha_api::client::{Client, ClientError};
 use ha_api::types::{
-    AddMemberRequest, ApplyRequest, ClusterStatus, Committed, EventList, MemberList, NodeDetail,
+    AddMemberRequest, ApplyRequest, ClusterStatus, Committed, EventList, MemberList, NodeDetail, ProblemPage,
     ReasonRequest,
 };
 use policies::detect::flight::FlightEntry;
-use policies::{Documents, MemberId};
+use policies::{Documents, MemberId, NodeView, View};
 use reqwest::Method;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -324,5 +324,50 @@ async fn idle_strangers_make_room_for_an_operator() {
     daemon.client().get::<serde_json::Value>("/v1/members").await.unwrap();
     assert_eq!(unauthenticated[0].read(&mut [0]).await.unwrap(), 0);
     drop(unauthenticated);
+    daemon.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_status_shows_an_order_at_once_although_the_view_is_shared() {
+    let (_dir, daemon) = one_member().await;
+    let client = daemon.client();
+    // A view of this size is shared for seconds.
+    let nodes = (0..50_000).map(|it| (format!("n{it}").parse().unwrap(), NodeView::default())).collect();
+    daemon.view.send_replace(View { nodes, ..View::default() }.into());
+
+    for (order, is_armed) in [("/v1/arm", true), ("/v1/disarm", false)] {
+        client.order::<Committed>(Method::POST, order, &reason()).await.unwrap();
+        assert_eq!(client.get::<ClusterStatus>("/v1/status").await.unwrap().armed.armed, is_armed);
+    }
+    daemon.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_pages_have_the_problems_that_a_limited_status_leaves_out() {
+    let (_dir, daemon) = one_member().await;
+    let client = daemon.client();
+    for number in 1..=3 {
+        let text = NODE.replace("n1", &format!("n{number}")).replace(":623", &format!(":623{number}"));
+        client.order::<serde_json::Value>(Method::POST, "/v1/apply", &node(&text)).await.unwrap();
+    }
+    let silent_bmc = NodeView { power: Some((None, policies::Millis(0))), ..NodeView::default() };
+    let nodes = ["n1", "n2", "n3"].map(|it| (it.parse().unwrap(), silent_bmc.clone())).into();
+    daemon.view.send_replace(View { member: MemberId(1), nodes, ..View::default() }.into());
+
+    let whole: serde_json::Value = client.get("/v1/status").await.unwrap();
+    assert_eq!(whole.get("omitted"), None);
+    let limited: ClusterStatus = client.get("/v1/status?limit=1").await.unwrap();
+    let omitted = limited.omitted.problems.iter().map(|it| (it.code.as_str(), it.count));
+    assert_eq!(Vec::from_iter(omitted), [("device_fault", 2)]);
+
+    let first: ProblemPage = client.get("/v1/problems?limit=2").await.unwrap();
+    let rest: ProblemPage = client.get("/v1/problems?offset=2").await.unwrap();
+    assert_eq!((first.next, rest.next), (Some(2), None));
+    assert_eq!(serde_json::to_value([first.problems, rest.problems].concat()).unwrap(), whole["problems"]);
+
+    for path in ["/v1/status?limit=0", "/v1/problems?offset=x"] {
+        let refused = client.get::<serde_json::Value>(path).await.unwrap_err();
+        assert_eq!(code(&refused), Some(ErrorCode::BadRequest), "{path}");
+    }
     daemon.end().await;
 }

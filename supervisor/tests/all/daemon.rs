@@ -94,6 +94,7 @@ impl Daemon {
                 let state = Box::new(asked.read(Clone::clone));
                 engine.handle(clock::now(), Input::Installed(state));
                 match question {
+                    RuntimeQuery::View(answer) => drop(answer.send(View::clone(&view.borrow()))),
                     RuntimeQuery::Engine(answer) => drop(answer.send(engine)),
                     RuntimeQuery::Console(node, answer) => {
                         let console = fencing::Console::default();
@@ -141,7 +142,6 @@ impl Daemon {
         let state = ApiState {
             store: store.clone(),
             flight: flight.clone(),
-            view,
             queries,
             seal: seal.clone(),
             metrics: Metrics::new(&config.cluster.name, config.me()).unwrap(),

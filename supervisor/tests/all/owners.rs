@@ -305,7 +305,7 @@ fn view(plan: PlanId) -> View {
         Waiting::Retrying { step: "power off n1".to_owned(), last: text() },
         Waiting::NotReady { lacks: findings.iter().map(|it| (check.clone(), it.clone())).collect() },
         Waiting::CannotFinish {
-            why: Box::new(Waiting::NoFittingSpare { missing: vec![(name("n4"), text())] }),
+            why: Box::new(Waiting::NoFittingSpare { missing: [(name("n4"), text())].into() }),
         },
         Waiting::Unclean { why: text() },
         Waiting::WouldPowerOff { node: node(), why: text() },

@@ -4,6 +4,7 @@ use crate::policy::relaxation::format_relaxations;
 use crate::preflight::readiness::lacks;
 use crate::rules::placement::Choice;
 use proptest::prelude::*;
+use std::sync::Arc;
 use vocabulary::{Finding, INCONCLUSIVE_MAX, SwitchPort};
 
 /// A cluster whose nodes are all healthy: `n*` carry an instance each, `s*` are spares.
@@ -143,6 +144,22 @@ fn checked(node: &str, finding: u8) -> Option<CheckResult> {
     Some(CheckResult { check, finding, age: Millis(0), lasting })
 }
 
+#[test]
+fn instances_that_no_spare_fits_for_the_same_reasons_share_them() {
+    let nodes = ["n1", "n2", "n3", "s1"].map(|name| node(name, "r1")).concat();
+    let needing = |name, node, pool| instance(name, node, &format!("needs.pool = '{pool}'"));
+    let instances =
+        [needing("a", "n1", "gold"), needing("b", "n2", "iron"), needing("c", "n3", "gold")].concat();
+    let coverage = Coverage::of(&cluster(&format!("{PROVIDER}{nodes}{instances}")), &View::default());
+
+    let lists = Vec::from_iter(coverage.uncovered().map(|(_, reason)| {
+        let Waiting::NoFittingSpare { missing } = reason else { panic!("{reason}") };
+        missing
+    }));
+    assert!(Arc::ptr_eq(lists[0], lists[2]));
+    assert_eq!(lists[1][0].1, "label pool=iron is missing");
+}
+
 proptest! {
     /// The forecast matches what the planner would choose.
     #[test]
@@ -189,7 +206,7 @@ proptest! {
                 (Some(reason), _) => Cover::Uncovered(reason),
                 (None, Ok(Choice { spare, gives_up, .. })) if gives_up.is_empty() => Cover::Spare(spare),
                 (None, Ok(Choice { spare, gives_up, .. })) => Cover::Lesser { spare, gives_up },
-                (None, Err(missing)) => Cover::Uncovered(Waiting::NoFittingSpare { missing }),
+                (None, Err(missing)) => Cover::Uncovered(Waiting::NoFittingSpare { missing: missing.into() }),
             };
             prop_assert_eq!(&coverage.instances[&instance.name], &expected);
             let loss = &coverage.losses[&format!("rack/{}", from.node.domains["rack"])];

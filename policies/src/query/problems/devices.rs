@@ -20,8 +20,11 @@ impl ProblemContext<'_> {
 
         for record in self.state.nodes.values() {
             let is_in_use = matches!(record.state, NodeState::Spare | NodeState::Active { .. });
-            if is_in_use && !self.state.may_be_silent(record) {
-                all.extend(self.silent_bmc(record).or_else(|| faulty_port(record, &ports)));
+            if is_in_use
+                && let Some(problem) = self.silent_bmc(record).or_else(|| faulty_port(record, &ports))
+                && !self.state.may_be_silent(record)
+            {
+                all.push(problem);
             }
         }
     }

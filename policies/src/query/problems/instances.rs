@@ -45,19 +45,31 @@ impl ProblemContext<'_> {
     fn unprotected(&self, all: &mut Vec<Problem>) {
         let listed = all.iter().filter(|it| it.leaves_unprotected());
         let listed = BTreeSet::from_iter(listed.filter_map(|it| it.instance.clone()));
-        for (name, reason) in self.coverage.uncovered().filter(|(name, _)| !listed.contains(*name)) {
-            let Some(record) = self.state.instances.get(name) else { continue };
+
+        // In an outage, thousands of instances have the same long reason. It is shortened and formatted once for each run of them.
+        let uncovered = Vec::from_iter(self.coverage.uncovered().filter(|(name, _)| !listed.contains(*name)));
+        for run in uncovered.chunk_by(|(_, one), (_, other)| one == other) {
+            let Some(&(_, reason)) = run.first() else { continue };
+            let shortened = reason.shortened();
 
             // A cool-down follows most failovers and power commands, and ends by itself.
             let (severity, text) = if let Waiting::Draining { .. } = reason {
                 (Severity::Info, format!("a failover would be delayed: {}", self.text([reason], None)))
             } else {
-                (Severity::Warning, format!("{:#}", reason.shortened()))
+                (Severity::Warning, format!("{shortened:#}"))
             };
-            let problem =
-                about(record, ProblemCode::Unprotected, severity, text).because(Some(reason)).explained();
-            let next = self.advice_for_obstacle(record, reason).or(problem.next);
-            all.push(Problem { impact: Some(Impact::Unprotected), next, ..problem });
+
+            for record in run.iter().filter_map(|(name, _)| self.state.instances.get(name)) {
+                let problem = about(record, ProblemCode::Unprotected, severity, text.clone());
+                let next = self
+                    .advice_for_obstacle(record, reason)
+                    .unwrap_or_else(|| Advice::explain(&problem.subject));
+                all.push(Problem {
+                    impact: Some(Impact::Unprotected),
+                    reason: Some(shortened.clone()),
+                    ..problem.next(next)
+                });
+            }
         }
     }
 

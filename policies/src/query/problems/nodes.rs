@@ -2,41 +2,43 @@
 
 use super::advice::{check_agent, holder_journal};
 use super::{Advice, Impact, Problem, ProblemCode, ProblemContext, ProblemSubject, Remedy, Severity};
-use crate::engine::view::View;
+use crate::engine::view::{NodeView, View};
 use crate::model::{Intent, Plan, Request, Verdict, Waiting};
 use crate::policy::window::utc;
 use crate::query::coverage::Cover;
 use crate::state::{ClusterState, NodeRecord, NodeState, Order};
-use std::collections::BTreeSet;
-use vocabulary::{MemberId, NodeId, Observation, SecondSender};
+use vocabulary::{MemberId, NodeId, SecondSender};
 
 impl ProblemContext<'_> {
     pub(super) fn of_nodes(&self, all: &mut Vec<Problem>) {
         for record in self.state.nodes.values() {
+            let view = self.view.nodes.get(&record.node.name);
+            let is_in_use = !self.state.may_be_silent(record);
+
             all.extend(self.maintenance(record));
             all.extend(self.quarantine(record));
-            self.equipment(record, all);
+            self.equipment(record, view, is_in_use, all);
             all.extend(self.exposed_key(record));
-            if !self.state.may_be_silent(record) && !self.plans.contains_key(&record.node.name) {
-                all.extend(self.health(record));
+            if is_in_use && !self.plans.contains_key(&record.node.name) {
+                all.extend(self.health(record, view.map_or(&[], |it| &it.waiting)));
             }
+            all.extend(view.and_then(|view| self.silent_agent(record, view)));
         }
-        for name in expected_agents(self.state) {
-            let is_judged_alive =
-                |it: &NodeRecord| matches!(it.verdict, Verdict::Healthy | Verdict::Degraded);
-            let unreached = self
-                .view
-                .members
-                .keys()
-                .filter(|id| is_silent(self.view, name, **id) && self.view.is_up(**id));
-            let unreached = Vec::from_iter(unreached.map(ToString::to_string));
-            if !unreached.is_empty() && self.state.nodes.get(name).is_some_and(is_judged_alive) {
-                let text = format!("its heartbeats do not reach {}", unreached.join(", "));
-                let next =
-                    Advice::manual(format!("on {name}, check ha-agent, its key and its list of members"));
-                all.push(warning(ProblemCode::AgentSilent, name, text).next(next));
-            }
+    }
+
+    fn silent_agent(&self, record: &NodeRecord, view: &NodeView) -> Option<Problem> {
+        let unreached =
+            self.view.members.keys().filter(|id| view.is_silent_for(**id) && self.view.is_up(**id));
+        let unreached = Vec::from_iter(unreached.map(ToString::to_string));
+        let is_judged_alive = matches!(record.verdict, Verdict::Healthy | Verdict::Degraded);
+        if unreached.is_empty() || !is_judged_alive || !expects_agent(self.state, record) {
+            return None;
         }
+
+        let name = &record.node.name;
+        let text = format!("its heartbeats do not reach {}", unreached.join(", "));
+        let next = Advice::manual(format!("on {name}, check ha-agent, its key and its list of members"));
+        Some(warning(ProblemCode::AgentSilent, name, text).next(next))
     }
 
     fn maintenance(&self, record: &NodeRecord) -> Option<Problem> {
@@ -114,9 +116,12 @@ impl ProblemContext<'_> {
     }
 
     /// Checks a node that should be up and is not in a failover. An active node's failure is reported on its instance.
-    fn health(&self, record: &NodeRecord) -> Option<Problem> {
+    fn health(&self, record: &NodeRecord, reasons: &[Waiting]) -> Option<Problem> {
+        if record.verdict == Verdict::Healthy && reasons.is_empty() {
+            return None;
+        }
+
         let name = &record.node.name;
-        let reasons = self.node_reasons(name);
         let instance = self.state.instance_on(name).map(|it| &it.instance.name);
         let problem = |code, text| Problem { instance: instance.cloned(), ..warning(code, name, text) };
         let text = || self.text(reasons, Some(record));
@@ -167,9 +172,14 @@ impl ProblemContext<'_> {
     }
 
     /// Adds the faults of the node's hardware, holder process, fence devices and probes.
-    fn equipment(&self, record: &NodeRecord, all: &mut Vec<Problem>) {
+    fn equipment(
+        &self,
+        record: &NodeRecord,
+        view: Option<&NodeView>,
+        is_in_use: bool,
+        all: &mut Vec<Problem>,
+    ) {
         let name = &record.node.name;
-        let is_in_use = !self.state.may_be_silent(record);
         let mut add = |code, text, next| {
             let severity =
                 if code == ProblemCode::Unfenceable { Severity::Critical } else { Severity::Warning };
@@ -192,7 +202,7 @@ impl ProblemContext<'_> {
             let next = Advice::when("once it is repaired", Remedy::Drill(name.clone()));
             add(ProblemCode::DrillFailed, format!("drill failed: {reason}"), next);
         }
-        let Some(view) = self.view.nodes.get(name) else { return };
+        let Some(view) = view else { return };
         if let Some(fence) = view.fence.as_ref().filter(|_| is_in_use)
             && let Some(text) = fence.summary()
         {
@@ -250,16 +260,16 @@ fn needs_revoking(state: &ClusterState, record: &NodeRecord) -> bool {
 
 /// The nodes that should be sending heartbeats. Excludes spares that are already active but still booting.
 pub fn expected_agents(state: &ClusterState) -> impl Iterator<Item = &NodeId> {
-    let moving: BTreeSet<_> = state.running().filter_map(|plan| plan.decision.instance.as_ref()).collect();
-    state.nodes.iter().filter_map(move |(name, record)| {
-        let runs = matches!(&record.state, NodeState::Active { instance } if !moving.contains(instance));
-        (runs && record.node.agent_key.is_some() && !state.may_be_silent(record)).then_some(name)
-    })
+    state.nodes.values().filter(|record| expects_agent(state, record)).map(|record| &record.node.name)
+}
+
+pub(crate) fn expects_agent(state: &ClusterState, record: &NodeRecord) -> bool {
+    let NodeState::Active { instance } = &record.state else { return false };
+    record.node.agent_key.is_some()
+        && state.plan_of_instance(instance).is_none()
+        && !state.may_be_silent(record)
 }
 
 pub fn is_silent(view: &View, node: &NodeId, member: MemberId) -> bool {
-    match view.nodes.get(node).and_then(|node| node.observations.get(&member)) {
-        Some(Observation::Silent { .. } | Observation::ReportedDown(_)) => true,
-        Some(Observation::Alive { .. }) | None => false,
-    }
+    view.nodes.get(node).is_some_and(|node| node.is_silent_for(member))
 }

@@ -164,12 +164,15 @@ impl ProblemContext<'_> {
 
     /// The holder's warnings. While a dependency fails they are left out, because most then have that cause.
     pub(super) fn service_warnings(&self, record: &InstanceRecord) -> Vec<Problem> {
-        if self.state.dependency_outage(record).is_some() {
+        let warnings = self.state.service_health(record).map(|health| health.warnings).unwrap_or_default();
+        if warnings.is_empty() || self.state.dependency_outage(record).is_some() {
             return Vec::new();
         }
 
-        let warnings = self.state.service_health(record).into_iter().flat_map(|health| health.warnings);
-        warnings.map(|text| about(record, ProblemCode::ServiceWarning, Severity::Warning, text)).collect()
+        warnings
+            .into_iter()
+            .map(|text| about(record, ProblemCode::ServiceWarning, Severity::Warning, text))
+            .collect()
     }
 
     /// Adds the active nodes and spares whose holder would leave out some of an instance's checks, or their timing.

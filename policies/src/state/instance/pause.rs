@@ -28,8 +28,10 @@ impl NodeRecord {
 impl ClusterState {
     /// The order that has stopped the instance or is starting it.
     pub fn pause_of<'a>(&'a self, record: &'a InstanceRecord) -> Option<&'a Order> {
-        let of_node = || self.nodes.get(&record.node)?.maintenance.as_ref().filter(|it| it.pause.is_some());
-        record.pause.as_ref().or_else(|| of_node().filter(|_| !self.level.has(LevelRule::InstancePause)))
+        if record.pause.is_some() || self.level.has(LevelRule::InstancePause) {
+            return record.pause.as_ref();
+        }
+        self.nodes.get(&record.node)?.maintenance.as_ref().filter(|it| it.pause.is_some())
     }
 
     /// Like `pause_of`, for the node's instance.

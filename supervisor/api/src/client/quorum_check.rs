@@ -49,6 +49,6 @@ impl Client {
 }
 
 async fn own_status(member: Client) -> Option<(Client, ClusterStatus)> {
-    let status: ClusterStatus = member.get_once("/v1/status?local=true").await.ok()?;
+    let status: ClusterStatus = member.get_once("/v1/status?local=true&limit=1").await.ok()?;
     (!status.members.is_empty()).then_some((member, status))
 }

@@ -50,6 +50,44 @@ pub struct ClusterStatus {
     /// Summary of instances and recent failovers. Absent in older releases.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub overview: Option<Overview>,
+    /// What the request's `limit` has left out; absent if the lists are complete.
+    #[serde(default, skip_serializing_if = "Omitted::is_empty")]
+    pub omitted: Omitted,
+}
+
+/// How many entries are missing from the lists of the same names.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Omitted {
+    pub problems: Vec<ProblemCount>,
+    pub attention: usize,
+    pub unprotected: usize,
+    pub instances_uncovered: usize,
+    pub losses_uncovered: usize,
+}
+
+impl Omitted {
+    pub fn is_empty(&self) -> bool {
+        *self == Omitted::default()
+    }
+}
+
+/// A number of problems of one kind: they have the same code, severity and impact.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ProblemCount {
+    pub code: String,
+    pub severity: Severity,
+    pub impact: Option<Impact>,
+    pub count: usize,
+}
+
+/// A part of the list of problems, the most severe first. The list can change between two requests.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ProblemPage {
+    pub problems: Vec<ProblemLine>,
+    /// The number of problems on all pages.
+    pub total: usize,
+    /// The `offset` of the next page; `null` on the last one.
+    pub next: Option<usize>,
 }
 
 impl ClusterStatus {

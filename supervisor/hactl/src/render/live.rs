@@ -221,7 +221,8 @@ fn attention(status: &ClusterStatus, screen: &Screen, max: usize) -> Vec<Line<'s
         let about = Span::styled(item.about.clone(), style(Tone::Strong, screen));
         Line::from(vec![Span::raw("  "), about, Span::raw(format!(": {}", item.what))])
     }));
-    lines.extend(more(status.attention.len(), max, "hactl status"));
+    let listed = status.attention.len();
+    lines.extend(more(listed + status.omitted.attention, listed.min(max), "hactl status"));
     lines
 }
 

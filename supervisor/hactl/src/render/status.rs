@@ -1,17 +1,17 @@
 //! `hactl status`: outages, protection and next steps, followed by instance placement and recent failovers.
 
+mod problem_list;
+
 use super::layout::one_line;
 use super::list::health;
 use super::{Screen, Tone, counted, failovers, or_dash};
 use ha_api::base::time;
 use ha_api::base::variant::variant_name;
 use ha_api::types::{AttentionItem, ClusterStatus, InstancePlacement, MemberLine, Overview, ProblemLine};
+use policies::Millis;
 use policies::query::problems::{Impact, ProblemCode, Severity};
-use policies::{Millis, first_of};
+use problem_list::ProblemList;
 use std::collections::{BTreeMap, BTreeSet};
-
-/// Maximum number of problems shown without `-o wide`; the rest are counted.
-const ATTENTION_MAX: usize = 8;
 
 /// Maximum number of objects named for one message; the rest are counted.
 const NAMED_MAX: usize = 8;
@@ -28,15 +28,15 @@ pub(crate) fn status(status: &ClusterStatus, screen: &Screen) -> String {
     let already_reported =
         [ProblemCode::NotActing, ProblemCode::LeaseTooShort, ProblemCode::NotJudging, ProblemCode::Disarmed]
             .map(|code| variant_name(&code));
-    let (notes, faults): (Vec<_>, Vec<_>) = problems
-        .iter()
-        .filter(|it| !already_reported.contains(&it.code))
-        .partition(|it| it.severity == Severity::Info);
-    if faults.is_empty() && matches!(tone, Tone::Good | Tone::Strong) {
+    let notes = ProblemList::of(problems, &status.omitted, |_, severity| severity == Severity::Info);
+    let faults = ProblemList::of(problems, &status.omitted, |code, severity| {
+        severity > Severity::Info && !already_reported.iter().any(|it| it == code)
+    });
+    if faults.total() == 0 && matches!(tone, Tone::Good | Tone::Strong) {
         text.push_str("Nothing needs attention.\n");
     }
-    text.push_str(&section(&screen.tint(Tone::Warning, "Needs attention"), &faults, screen));
-    text.push_str(&section(&screen.tint(Tone::Strong, "Planned work and notes"), &notes, screen));
+    text.push_str(&faults.section(&screen.tint(Tone::Warning, "Needs attention"), screen));
+    text.push_str(&notes.section(&screen.tint(Tone::Strong, "Planned work and notes"), screen));
     text.push_str(&placements(status, &overview.placements, screen));
     let recent = [status.failovers.as_slice(), &overview.finished].concat();
     if !recent.is_empty() {
@@ -56,7 +56,7 @@ pub(crate) fn status(status: &ClusterStatus, screen: &Screen) -> String {
 /// `hactl status --check`: the exit code and output of a monitoring plug-in. The first line is self-contained.
 pub(crate) fn check(status: &ClusterStatus) -> (u8, String) {
     let (overview, problems) = &contents(status);
-    let count = |severity| problems.iter().filter(|it| it.severity == severity).count();
+    let count = |severity| ProblemList::of(problems, &status.omitted, |_, it| it == severity).total();
     let (critical, warning) = (count(Severity::Critical), count(Severity::Warning));
     let (code, result) = match (critical, warning) {
         _ if status.local => (2, "CRITICAL"),
@@ -69,9 +69,9 @@ pub(crate) fn check(status: &ClusterStatus) -> (u8, String) {
     let plain = |text: &str| one_line(text).replace('|', "/");
     let headline = plain(&headline(status, overview, problems).1);
     let mut text = format!("{result} - {headline} | critical={critical} warning={warning}\n");
-    let faults = Vec::from_iter(problems.iter().filter(|it| it.severity > Severity::Info));
-    for (first, about) in grouped(&faults).iter().take(ATTENTION_MAX) {
-        text.push_str(&format!("{}: {}\n", named(about), plain(&first.what)));
+    let faults = ProblemList::of(problems, &status.omitted, |_, severity| severity > Severity::Info);
+    for (about, what) in faults.first_messages() {
+        text.push_str(&format!("{about}: {}\n", plain(what)));
     }
     (code, text)
 }
@@ -137,20 +137,22 @@ fn headline<'a>(
     let (tone, label, text, next) = protection(status, overview, problems);
     let (unknown, starting) =
         (variant_name(&ProblemCode::ServiceUnknown), variant_name(&ProblemCode::ServiceStarting));
-    let kind = |it: &ProblemLine| match it.impact {
-        Some(Impact::Down | Impact::ServiceDown) if it.severity == Severity::Info => {
+    let kind = |code: &str, severity, impact| match impact {
+        Some(Impact::Down | Impact::ServiceDown) if severity == Severity::Info => {
             Some((3, "DOWN FOR PLANNED WORK"))
         }
         Some(Impact::Down) => Some((0, "DOWN")),
         Some(Impact::ServiceDown) => Some((1, "SERVICE DOWN")),
-        _ if it.code == unknown => Some((2, "SERVICE UNKNOWN")),
-        _ if it.code == starting => Some((4, "STARTING")),
+        _ if code == unknown => Some((2, "SERVICE UNKNOWN")),
+        _ if code == starting => Some((4, "STARTING")),
         _ => None,
     };
     let (mut outages, mut is_unplanned) = (BTreeMap::<_, BTreeSet<_>>::new(), false);
     // Report no outages from a status without a quorum: the instances may run elsewhere by now.
     for problem in problems.iter().filter(|_| !status.local) {
-        if let (Some(kind), Some(name)) = (kind(problem), &problem.instance) {
+        if let (Some(kind), Some(name)) =
+            (kind(&problem.code, problem.severity, problem.impact), &problem.instance)
+        {
             outages.entry(kind).or_default().insert(name);
             is_unplanned |= problem.severity > Severity::Info;
         }
@@ -158,8 +160,17 @@ fn headline<'a>(
     if outages.is_empty() {
         return (tone, format!("{}{text}", label.prefix()), next);
     }
-    let outages = outages.iter().map(|((_, label), names)| {
-        format!("{label}: {}; ", first_of(names.iter().map(ToString::to_string), NAMED_MAX).join(", "))
+    let outages = outages.iter().map(|(outage @ (_, label), names)| {
+        let omitted = status
+            .omitted
+            .problems
+            .iter()
+            .filter(|it| kind(&it.code, it.severity, it.impact) == Some(*outage));
+        let more = names.len().saturating_sub(NAMED_MAX) + omitted.map(|it| it.count).sum::<usize>();
+
+        let mut named = Vec::from_iter(names.iter().take(NAMED_MAX).map(ToString::to_string));
+        named.extend((more > 0).then(|| format!("and {more} more")));
+        format!("{label}: {}; ", named.join(", "))
     });
     // Omit the label "PROTECTED", which would contradict the outages listed before it.
     let prefix =
@@ -200,8 +211,8 @@ fn protection<'a>(
         let code = variant_name(&code);
         problems.iter().find(|it| it.code == code)?.line.next.as_deref()
     };
-    let (all, unprotected) =
-        (status.instances.saturating_sub(overview.stopped), overview.unprotected.len() as u64);
+    let all = status.instances.saturating_sub(overview.stopped);
+    let unprotected = (overview.unprotected.len() + status.omitted.unprotected) as u64;
     let mut ready =
         format!("{} of {} can fail over", all.saturating_sub(unprotected), counted(all, "instance"));
     ready.extend((overview.stopped > 0).then(|| format!(", {} stopped", overview.stopped)));
@@ -333,51 +344,4 @@ fn nodes(status: &ClusterStatus, screen: &Screen) -> String {
         }
     };
     format!("{all}: {}", order.iter().filter_map(part).collect::<Vec<_>>().join(", "))
-}
-
-fn section(title: &str, problems: &[&ProblemLine], screen: &Screen) -> String {
-    let mut text = if problems.is_empty() { String::new() } else { format!("\n{title}\n") };
-    let groups = grouped(problems);
-    let max = if screen.wide { groups.len() } else { ATTENTION_MAX };
-    for (first, about) in groups.iter().take(max) {
-        text.push_str(&format!(
-            "  {}: {}\n",
-            screen.tint(Tone::Strong, &named(about)),
-            one_line(&first.what)
-        ));
-        text.extend(first.next.iter().map(|next| format!("    Next:  {next}\n")));
-    }
-    let more: usize = groups.iter().skip(max).map(|(_, about)| about.len()).sum();
-    if more > 0 {
-        text.push_str(&format!("  and {more} more; `hactl status -o wide` shows them\n"));
-    }
-    text
-}
-
-/// Groups problems by message, in order of first appearance, each with its affected objects.
-fn grouped<'a>(problems: &[&'a ProblemLine]) -> Vec<(&'a AttentionItem, Vec<&'a str>)> {
-    let mut places: BTreeMap<&str, usize> = BTreeMap::new();
-    let mut groups: Vec<(&AttentionItem, Vec<&str>)> = vec![];
-    for item in problems.iter().map(|it| &it.line) {
-        let place = *places.entry(&item.what).or_insert(groups.len());
-        match groups.get_mut(place) {
-            Some((_, about)) => about.push(&item.about),
-            None => groups.push((item, vec![&item.about])),
-        }
-    }
-    groups
-}
-
-/// Joins object names without repeating the kind: `node/n3, n4, n7`.
-fn named(about: &[&str]) -> String {
-    let mut kind = "";
-    let mut names: Vec<String> = vec![];
-    for object in about.iter().take(NAMED_MAX) {
-        let (of_kind, name) = object.split_once('/').unwrap_or(("", object));
-        names.push(if of_kind == kind && !kind.is_empty() { name } else { object }.to_owned());
-        kind = of_kind;
-    }
-    let more = about.len().saturating_sub(NAMED_MAX);
-    names.extend((more > 0).then(|| format!("{more} more")));
-    names.join(", ")
 }

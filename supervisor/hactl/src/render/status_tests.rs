@@ -3,7 +3,7 @@
 use super::tests::{golden, members, screen, status_alone, status_of, status_with};
 use super::*;
 use crate::fixture::*;
-use ha_api::types::{ClusterStatus, MemberList};
+use ha_api::types::{AttentionItem, ClusterStatus, MemberList, ProblemLine};
 use policies::query::problems::{MemberFault, ProblemCode};
 use policies::*;
 
@@ -56,7 +56,7 @@ fn protected_is_said_only_if_nothing_stands_in_the_way() {
 fn a_leader_whose_lease_is_too_short_protects_nothing() {
     let (text, next) = ("too far".to_owned(), "raise the timers".to_owned());
     let fault = MemberFault { id: MemberId(1), code: ProblemCode::LeaseTooShort, text, next };
-    let found = healthy().facts().status(vec![members().remove(0)], vec![fault], Some(&cover()), None);
+    let found = healthy().status(vec![members().remove(0)], vec![fault], &cover(), usize::MAX);
 
     let text = status(&found, &screen());
     assert!(text.starts_with("NOT PROTECTED: too far\nNext:") && text.contains("raise the timers"), "{text}");
@@ -140,6 +140,25 @@ fn of_many_instances_the_unprotected_come_first_and_a_finished_failover_stays_in
 }
 
 #[test]
+fn a_limited_status_has_the_same_headline_and_counts_what_it_leaves_out() {
+    let mut fixture = healthy();
+    fixture.state.nodes.get_mut(&name("n1")).unwrap().verdict = Verdict::Failed(Cause::Silent);
+    let mut record = fixture.state.instances[&name::<InstanceId>("web")].clone();
+    for number in 10..40 {
+        std::sync::Arc::make_mut(&mut record.instance).name = name(&format!("db-{number}"));
+        fixture.state.instances.insert(record.instance.name.clone(), record.clone());
+    }
+    let coverage = Coverage { power_on_only: [name("web")].into(), ..cover() };
+    let [whole, limited] =
+        [usize::MAX, 10].map(|limit| fixture.status(vec![members().remove(0)], vec![], &coverage, limit));
+
+    assert!(whole.omitted.is_empty());
+    assert_eq!((limited.attention.len(), limited.omitted.attention), (10, 21));
+    assert_eq!(check(&limited).1.lines().next(), check(&whole).1.lines().next());
+    golden("status_limited", &status(&ClusterStatus { cluster: "demo".into(), ..limited }, &screen()));
+}
+
+#[test]
 fn screens_fit_80_columns_and_colours_move_nothing() {
     let mut fixture = mid_failover();
     fixture.view.nodes.entry(name("n2")).or_default().waiting = vec![Waiting::NeverHeard];
@@ -188,4 +207,23 @@ fn every_advised_order_is_a_command_line() {
         let line = Advice { condition: None, remedy }.to_string();
         crate::args::Cli::try_parse_from(line.split(' ')).unwrap_or_else(|error| panic!("{line}: {error}"));
     }
+}
+
+#[test]
+fn status_says_each_sentence_once() {
+    let mut found = status_of(&mid_failover());
+    let mut add = |about: String, what: &str| {
+        let (line, severity) =
+            (AttentionItem { about, what: what.into(), next: None }, query::problems::Severity::Warning);
+        let problem = ProblemLine { code: "later".into(), severity, line, instance: None, impact: None };
+        found.problems.get_or_insert_default().push(problem);
+    };
+    for number in 10..30 {
+        add(format!("node/n{number}"), "failed: silent and unreachable");
+        add(format!("instance/i{number}"), if number < 13 { "no spare left" } else { "no spare fits" });
+    }
+    for number in 10..20 {
+        add(format!("member/m{number}"), &format!("has not reported for {number}s"));
+    }
+    golden("status_grouped", &status(&found, &screen()));
 }

@@ -4,9 +4,9 @@
 use super::*;
 use crate::fixture::*;
 use ha_api::types::{
-    ApplyResponse, AttentionItem, ClusterStatus, Committed, LevelPower, MemberLine, MemberList, NodePower,
-    OperationLine, ProblemLine,
+    ApplyResponse, ClusterStatus, Committed, LevelPower, MemberLine, MemberList, NodePower, OperationLine,
 };
+use policies::query::problems::{MemberFault, problems};
 use policies::*;
 use std::path::Path;
 use supervisor::api::views::explain::explain;
@@ -15,6 +15,18 @@ use supervisor::api::views::facts::Facts;
 impl ClusterFixture {
     pub(crate) fn facts(&self) -> Facts<'_> {
         Facts { state: &self.state, view: &self.view, now: NOW }
+    }
+
+    pub(crate) fn status(
+        &self,
+        members: Vec<MemberLine>,
+        faults: Vec<MemberFault>,
+        coverage: &Coverage,
+        limit: usize,
+    ) -> ClusterStatus {
+        let problems =
+            problems(&self.state, &self.view, coverage, &MemberLine::with_faults(&members, faults));
+        self.facts().status(members, Some(coverage), &problems, limit)
     }
 }
 
@@ -48,7 +60,8 @@ pub(crate) fn status_with(
     members: Vec<MemberLine>,
     coverage: &Coverage,
 ) -> ClusterStatus {
-    let status = fixture.facts().status(members, vec![], Some(coverage), Some(Wall(NOW.0 - 50_000)));
+    let mut status = fixture.status(members, vec![], coverage, usize::MAX);
+    status.overview.as_mut().unwrap().last_event_at = Some(Wall(NOW.0 - 50_000));
     ClusterStatus { cluster: "demo".into(), answered_by: MemberId(1), ..status }
 }
 
@@ -82,25 +95,6 @@ fn an_owner_is_shown_by_name_and_tenant() {
 fn status_says_on_one_screen_what_is_wrong() {
     let fixture = mid_failover();
     golden("status", &status(&status_of(&fixture), &screen()));
-}
-
-#[test]
-fn status_says_each_sentence_once() {
-    let mut found = status_of(&mid_failover());
-    let mut add = |about: String, what: &str| {
-        let (line, severity) =
-            (AttentionItem { about, what: what.into(), next: None }, query::problems::Severity::Warning);
-        let problem = ProblemLine { code: "later".into(), severity, line, instance: None, impact: None };
-        found.problems.get_or_insert_default().push(problem);
-    };
-    for number in 10..30 {
-        add(format!("node/n{number}"), "failed: silent and unreachable");
-        add(format!("instance/i{number}"), if number < 13 { "no spare left" } else { "no spare fits" });
-    }
-    for number in 10..20 {
-        add(format!("member/m{number}"), &format!("has not reported for {number}s"));
-    }
-    golden("status_grouped", &status(&found, &screen()));
 }
 
 #[test]
@@ -408,7 +402,7 @@ fn what_would_happen() {
     let fixture = mid_failover();
     let (db, web): (InstanceId, InstanceId) = (name("db"), name("web"));
     let missing = vec![(name("n2"), "label pool=gold is missing (by the policy)".to_owned())];
-    let gap = Cover::Uncovered(Waiting::NoFittingSpare { missing });
+    let gap = Cover::Uncovered(Waiting::NoFittingSpare { missing: missing.into() });
     let mail: InstanceId = name("mail");
     let spares =
         [(db.clone(), Some(name("n2"))), (mail.clone(), Some(name("n3"))), (web.clone(), None)].into();

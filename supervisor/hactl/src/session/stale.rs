@@ -10,7 +10,7 @@ use crate::session::follow::wait::{is_refused_as, is_transient};
 use crate::session::{CliResult, Session};
 use ha_api::ErrorCode;
 use ha_api::client::{Client, ClientError, QUORUM_CHECK_AFTER};
-use ha_api::types::ClusterStatus;
+use ha_api::types::{ClusterStatus, Omitted};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::process::ExitCode;
@@ -18,6 +18,9 @@ use std::time::Duration;
 
 /// The default of `--timeout`. A longer one means that the user wants to wait for a quorum.
 pub(crate) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How many problems of each kind a screen asks for. The loss of a rack fits, and the answer stays near 100 kB.
+const PROBLEMS_PER_KIND_MAX: usize = 50;
 
 #[derive(Clone, PartialEq, Serialize)]
 #[serde(transparent)]
@@ -50,6 +53,7 @@ impl<A: Timeless> Timeless for MaybeStale<A> {
         let stale = self.stale.map(|status| ClusterStatus {
             attention: vec![],
             problems: None,
+            omitted: Omitted::default(),
             ..status.without_times()
         });
         MaybeStale { answer: self.answer.without_times(), stale }
@@ -76,14 +80,25 @@ impl Session {
         }
     }
 
-    /// Reads the status. It carries its own stale flag, so the fallback applies to every output format.
+    /// Reads as much of the status as the output shows. An older member ignores the limit, and sends everything.
     pub(crate) async fn read_status(&self) -> Result<ClusterStatus, ClientError> {
-        match self.read_with_fallback("/v1/status").await {
+        if self.printer.is_human_readable() && !self.printer.screen().wide {
+            self.read_status_at(&format!("/v1/status?limit={PROBLEMS_PER_KIND_MAX}")).await
+        } else {
+            self.read_whole_status().await
+        }
+    }
+
+    pub(crate) async fn read_whole_status(&self) -> Result<ClusterStatus, ClientError> {
+        self.read_status_at("/v1/status").await
+    }
+
+    /// The status carries its own stale flag, so the fallback applies to every output format.
+    async fn read_status_at(&self, path: &str) -> Result<ClusterStatus, ClientError> {
+        match self.read_with_fallback(path).await {
             // Ask for a member's local status instead. This case arises if the only members that respond have not joined yet, or were too
             // slow when all members were queried.
-            Err(error) if is_refused_as(&error, ErrorCode::NoQuorum) => {
-                self.client.get("/v1/status?local=true").await
-            }
+            Err(error) if is_refused_as(&error, ErrorCode::NoQuorum) => self.client.get(&local(path)).await,
             reading => Ok(reading?.answer),
         }
     }
@@ -102,7 +117,7 @@ impl Session {
             },
             found = self.until_all_are_cut_off(), if self.client.fails_fast() => found,
         };
-        match member.get(&format!("{path}?local=true")).await {
+        match member.get(&local(path)).await {
             // Report "no quorum" instead of "not found": only a quorum can say that something does not exist.
             Err(ClientError::Refused(mut problem)) if problem.code == ErrorCode::NotThere => {
                 problem.code = ErrorCode::NoQuorum;
@@ -122,4 +137,10 @@ impl Session {
             }
         }
     }
+}
+
+/// The same request, to be answered from the member's own state.
+fn local(path: &str) -> String {
+    let separator = if path.contains('?') { '&' } else { '?' };
+    format!("{path}{separator}local=true")
 }

@@ -12,7 +12,7 @@ use crate::security::seal::Secret;
 use ha_agent::join::{JoinMessageKind, JoinOutcome, JoinReply};
 use ha_api::base::{guid, time};
 use ha_api::{ErrorCode, Problem};
-use policies::{Command, Documents, LevelRule, Node, NodeRecord, NodeState, Observation, Verdict};
+use policies::{Command, Documents, LevelRule, Node, NodeRecord, NodeState, Observation, Verdict, View};
 use std::time::Duration;
 
 /// Replies to join requests until the heartbeat listener, which receives them, stops.
@@ -86,7 +86,7 @@ async fn redeem(state: &ApiState, lock: &WriteLock, joining: &PendingJoin) -> Re
         ));
     }
     verify_machine(&record.node, joining)?;
-    if armed && is_monitored(state, &record) {
+    if armed && is_monitored(state.view().await?.as_ref(), &record) {
         return Err(refused(
             format!("{name} is in service and could be fenced while its key changes"),
             format!("run `hactl node maintenance on {name} --reason TEXT`, then this command again"),
@@ -104,8 +104,7 @@ async fn redeem(state: &ApiState, lock: &WriteLock, joining: &PendingJoin) -> Re
 
 /// Whether a gap in the node's heartbeats would count as a failure. The members' observations are checked too, because the verdict lags a
 /// moment behind them.
-fn is_monitored(state: &ApiState, record: &NodeRecord) -> bool {
-    let view = state.view.borrow();
+fn is_monitored(view: &View, record: &NodeRecord) -> bool {
     let mut observations =
         view.nodes.get(&record.node.name).into_iter().flat_map(|node| node.observations.values());
     let was_seen = record.verdict != Verdict::Unknown

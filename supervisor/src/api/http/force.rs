@@ -56,7 +56,9 @@ pub(crate) async fn gated(
     command: Command,
     ForceQuery { force }: ForceQuery,
 ) -> Result<GatedOrder, Problem> {
-    let losses = coverage_losses(state, caller, &command).await?;
+    // The command is moved there and back, because it can hold a whole inventory.
+    let proposal = Proposal { at: clock::wall(), by: caller.actor(), command };
+    let (losses, command) = state.assess(move |it| (it.coverage_losses(&proposal), proposal.command)).await?;
     if losses.is_empty() {
         return Ok(GatedOrder { command, warnings: vec![] });
     }
@@ -87,20 +89,6 @@ fn routine_warnings(losses: &[CoverageLoss]) -> Vec<String> {
         format!("{about} is unprotected during this work: {why}")
     };
     first_of(losses.iter().map(warning), LOSSES_NAMED_MAX)
-}
-
-async fn coverage_losses(
-    state: &ApiState,
-    caller: &Caller,
-    command: &Command,
-) -> Result<Vec<CoverageLoss>, Problem> {
-    let proposal = Proposal { at: clock::wall(), by: caller.actor(), command: command.clone() };
-    let view = state.view.borrow().clone();
-    // Work on a copy, so that the state lock is not held during the computation.
-    let committed = state.store.read(Clone::clone);
-    let losses =
-        tokio::task::spawn_blocking(move || policies::coverage_losses(&committed, &view, &proposal)).await;
-    losses.map_err(|error| Problem::internal(format!("cannot compute the effect on coverage: {error}")))
 }
 
 fn format_losses(losses: &[CoverageLoss], max: usize) -> Vec<String> {

@@ -181,18 +181,22 @@ pub(crate) fn denied(cause: &TenantAuthError) -> Problem {
 }
 
 /// Calls `build` with the committed state and the latest view, restricted to what the caller may see.
-pub(crate) fn facts<T>(state: &ApiState, caller: &Caller, build: impl FnOnce(Facts<'_>) -> T) -> T {
-    let view = state.view.borrow().clone();
+pub(crate) async fn facts<T>(
+    state: &ApiState,
+    caller: &Caller,
+    build: impl FnOnce(Facts<'_>) -> T,
+) -> Result<T, Problem> {
+    let view = state.view().await?;
     let now = clock::wall();
     let mut committed = state.store.read(Clone::clone);
     if !caller.reads_consoles() {
         committed.hide_console_text();
     }
     match &caller.scope {
-        Scope::Cluster => build(Facts { state: &committed, view: &view, now }),
+        Scope::Cluster => Ok(build(Facts { state: &committed, view: &view, now })),
         Scope::Tenant { tenant, .. } => {
             let (own, view) = owner::part(&committed, &view, tenant);
-            build(Facts { state: &own, view: &view, now })
+            Ok(build(Facts { state: &own, view: &view, now }))
         }
     }
 }

@@ -19,7 +19,7 @@ async fn explanation(
     Call(state, caller): Call,
     Path(target): Path<String>,
 ) -> Result<Json<Explanation>, Problem> {
-    let found = facts(&state, &caller, |facts| explain(facts, &target));
+    let found = facts(&state, &caller, |facts| explain(facts, &target)).await?;
     let hint = "check the name with `hactl node list`, `hactl instance list` or `hactl failover list`";
     let mut found = found.map_err(|error| Problem::new(ErrorCode::NotThere, error.to_string(), hint))?;
     let lines = found.sections.iter_mut().flat_map(|section| &mut section.lines).map(|line| &mut line.text);

@@ -20,8 +20,8 @@ pub(super) fn register(table: &mut RouteTable) {
 
 /// Lists failovers, newest first.
 #[utoipa::path(get, path = "/v1/failovers", responses((status = 200, body = Vec<FailoverLine>)))]
-async fn failovers(Call(state, caller): Call) -> Json<Vec<FailoverLine>> {
-    Json(facts(&state, &caller, |facts| facts.failovers()))
+async fn failovers(Call(state, caller): Call) -> Result<Json<Vec<FailoverLine>>, Problem> {
+    Ok(Json(facts(&state, &caller, |facts| facts.failovers()).await?))
 }
 
 /// Returns a failover.
@@ -31,7 +31,7 @@ async fn failover(
     Path(id): Path<String>,
 ) -> Result<Json<FailoverDetail>, Problem> {
     let id: PlanId = parse(&id)?;
-    let found = facts(&state, &caller, |facts| facts.failover(id));
+    let found = facts(&state, &caller, |facts| facts.failover(id)).await?;
     found.map(Json).ok_or_else(|| Problem::not_found(&format!("failover {id}"), "failover list"))
 }
 

@@ -5,6 +5,7 @@ use crate::api::http::table::prelude::*;
 use crate::api::http::tenant::facts;
 use axum::Json;
 use axum::extract::Query;
+use ha_api::Problem;
 use ha_api::types::OperationLine;
 use serde::Deserialize;
 use utoipa::IntoParams;
@@ -25,6 +26,6 @@ pub(crate) struct OperationsQuery {
 async fn operations(
     Call(state, caller): Call,
     Query(OperationsQuery { limit }): Query<OperationsQuery>,
-) -> Json<Vec<OperationLine>> {
-    Json(facts(&state, &caller, |facts| OperationLine::newest(facts.state, limit.unwrap_or(100))))
+) -> Result<Json<Vec<OperationLine>>, Problem> {
+    Ok(Json(facts(&state, &caller, |facts| OperationLine::newest(facts.state, limit.unwrap_or(100))).await?))
 }

@@ -123,7 +123,7 @@ async fn read(Call(state, caller): Call, Path(index): Path<String>) -> Result<Js
             || Instant::now() >= until
             || timeout_at(until, live.recv()).await.is_err()
         {
-            let mut found = facts(&state, &caller, |facts| state_of(facts, event, &order, &status));
+            let mut found = facts(&state, &caller, |facts| state_of(facts, event, &order, &status)).await?;
             let texts = found.steps.iter_mut().chain(&mut found.trouble).chain([&mut found.order.text]);
             texts.for_each(|text| caller.shorten_names(text));
             return Ok(Json(found));
@@ -191,7 +191,7 @@ mod tests {
         let mut fixture = at_level_3();
         let order =
             fixture.apply(5, "admin", Command::Evacuate { instance: name("web"), reason: "fans".into() });
-        fixture.view.instances.insert(name("web"), vec![Waiting::NoFittingSpare { missing: vec![] }]);
+        fixture.view.instances.insert(name("web"), vec![Waiting::NoFittingSpare { missing: [].into() }]);
         let waits = state(&fixture, order);
         let withdraw = "the order expires at 2026-11-23T06:20:05Z; to withdraw it: hactl order cancel evacuate web --reason TEXT";
         assert!(waits.is_waiting);

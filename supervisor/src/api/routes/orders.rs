@@ -44,10 +44,10 @@ fn lines(facts: Facts<'_>) -> Vec<OrderLine> {
 
 /// Lists the orders that have not begun, oldest first. A tenant sees those that move its instances.
 #[utoipa::path(get, path = "/v1/orders", operation_id = "orders", responses((status = 200, body = Vec<OrderLine>)))]
-async fn list(Call(state, caller): Call) -> Json<Vec<OrderLine>> {
-    let mut lines = facts(&state, &caller, lines);
+async fn list(Call(state, caller): Call) -> Result<Json<Vec<OrderLine>>, Problem> {
+    let mut lines = facts(&state, &caller, lines).await?;
     lines.retain(|line| line.instance.is_some() || caller.scope == Scope::Cluster);
-    Json(lines)
+    Ok(Json(lines))
 }
 
 /// Cancels an order that has not begun. A tenant cannot cancel an operator's order.

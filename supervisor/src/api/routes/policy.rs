@@ -35,15 +35,15 @@ pub(super) fn register(table: &mut RouteTable) {
 
 /// Lists policies.
 #[utoipa::path(get, path = "/v1/policies", responses((status = 200, body = Vec<PolicyDetail>)))]
-async fn list(Call(state, caller): Call) -> Json<Vec<PolicyDetail>> {
-    Json(facts(&state, &caller, |facts| facts.policies()))
+async fn list(Call(state, caller): Call) -> Result<Json<Vec<PolicyDetail>>, Problem> {
+    Ok(Json(facts(&state, &caller, |facts| facts.policies()).await?))
 }
 
 /// Returns a policy.
 #[utoipa::path(get, path = "/v1/policies/{name}", params(("name" = String, Path)), responses((status = 200, body = PolicyDetail), (status = 404, body = Problem)))]
 async fn get(Call(state, caller): Call, Path(name): Path<String>) -> Result<Json<PolicyDetail>, Problem> {
     let id: PolicyId = parse(&name)?;
-    let found = facts(&state, &caller, |facts| facts.policy(&id));
+    let found = facts(&state, &caller, |facts| facts.policy(&id)).await?;
     found.map(Json).ok_or_else(|| Problem::not_found(&format!("policy {id}"), "policy list"))
 }
 
@@ -54,7 +54,7 @@ async fn history(
     Path(name): Path<String>,
 ) -> Result<Json<Vec<PolicyVersion>>, Problem> {
     let id: PolicyId = parse(&name)?;
-    let versions = facts(&state, &caller, |facts| facts.policy_versions(&id));
+    let versions = facts(&state, &caller, |facts| facts.policy_versions(&id)).await?;
     match versions.is_empty() {
         true => Err(Problem::not_found(&format!("policy {id}"), "policy list")),
         false => Ok(Json(versions)),
@@ -68,14 +68,14 @@ async fn effective(
     Path(name): Path<String>,
 ) -> Result<Json<EffectivePolicy>, Problem> {
     let id: InstanceId = parse(&name)?;
-    let found = facts(&state, &caller, |facts| facts.effective_policy(&id));
+    let found = facts(&state, &caller, |facts| facts.effective_policy(&id)).await?;
     found.map(Json).ok_or_else(|| Problem::not_found(&format!("instance {id}"), "instance list"))
 }
 
 /// Lists snapshots and backups that policies require but the storage does not support.
 #[utoipa::path(get, path = "/v1/lint", responses((status = 200, body = Vec<LintFinding>)))]
-async fn lint(Call(state, caller): Call) -> Json<Vec<LintFinding>> {
-    Json(facts(&state, &caller, |facts| LintFinding::all(facts.state, &facts.view.checks)))
+async fn lint(Call(state, caller): Call) -> Result<Json<Vec<LintFinding>>, Problem> {
+    Ok(Json(facts(&state, &caller, |facts| LintFinding::all(facts.state, &facts.view.checks)).await?))
 }
 
 /// What a policy change would do now.

@@ -1,5 +1,6 @@
 //! Builds responses from the committed state and the leader's view.
 
+pub(crate) mod assessment;
 pub mod compare;
 pub(crate) mod diff;
 pub mod explain;

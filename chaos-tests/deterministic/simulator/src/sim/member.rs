@@ -13,7 +13,7 @@ use super::net::SimWire;
 use super::setup::SimSetup;
 use super::world::{ExitCause, World};
 use checkers::{ClientResponse, Fact};
-use policies::{DiskReport, DiskResponse, HolderResponse, Level, MemberId, NodeId, Proposal, View};
+use policies::{DiskReport, DiskResponse, HolderResponse, Level, MemberId, NodeId, Proposal};
 use raft_store::base::environment::Environment;
 use raft_store::{FlightWriter, Member, ProposeError, Store, StoreEvent, StoreSettings};
 use std::sync::Arc;
@@ -25,9 +25,9 @@ use supervisor::execute::assignments::AssignmentKey;
 use supervisor::execute::executor::Executor;
 use supervisor::execute::holders::Holders;
 use supervisor::metrics::Metrics;
-use supervisor::runtime::Runtime;
+use supervisor::runtime::{Runtime, RuntimeQuery};
 use supervisor::security::seal::Seal;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, MissedTickBehavior};
 
 /// How often silence is looked for: twice the product's step, which costs 20 ms of detection and halves the work.
@@ -212,11 +212,9 @@ impl MemberTask {
             tokio::spawn(supervisor::detect::witnesses::run(store.clone(), ingest.commands.clone(), echoes));
         }
         let Ok(metrics) = Metrics::new("sim", member) else { return "no metrics".to_owned() };
-        let (view, viewed) = watch::channel(Arc::new(View::default()));
-        tokio::spawn(show(world.clone(), viewed));
         let (_stop, stop) = watch::channel(false);
-        // Nobody asks here what the brain would do.
-        let (_, queries) = mpsc::channel(1);
+        let (to_runtime, queries) = mpsc::channel(1);
+        tokio::spawn(show(world.clone(), to_runtime));
         let runtime = Runtime {
             queries,
             reports,
@@ -228,8 +226,6 @@ impl MemberTask {
             drivers,
             seal: self.setup.seal.clone(),
             metrics,
-            view,
-            view_every: VIEW_EVERY,
             me,
             domain: format!("room-{member}"),
             flight_writer: FlightWriter::none(),
@@ -317,10 +313,14 @@ async fn follow_time(world: World, member: MemberId, store: Store) {
     }
 }
 
-/// Shows the checkers each view of a leader.
-async fn show(world: World, mut viewed: watch::Receiver<Arc<View>>) {
-    while viewed.changed().await.is_ok() {
-        let view = Arc::clone(&viewed.borrow_and_update());
+/// Shows the checkers a leader's view, until the runtime ends.
+async fn show(world: World, queries: mpsc::Sender<RuntimeQuery>) {
+    loop {
+        tokio::time::sleep(VIEW_EVERY).await;
+        let (reply, view) = oneshot::channel();
+        let Ok(()) = queries.send(RuntimeQuery::View(reply)).await else { return };
+        let Ok(view) = view.await.map(Arc::new) else { return };
+
         if view.differences > 0 {
             let what = format!("a short pass of {} differs from the full one", view.member);
             world.with(|inner| inner.checkers.accuse(inner.now, "audit", what));

@@ -53,7 +53,7 @@ impl Session {
         }
         let mut bundle = Bundle::new(self.client.secrets());
         // Fail if no member responds. Without a quorum, fall back to one member's local state.
-        let status = self.read_status().await?;
+        let status = self.read_whole_status().await?;
         let source = if status.local { BundleSource::LocalState } else { BundleSource::Leader };
         add_response(&mut bundle, "status.json", Ok(encode::json_value(&status)))?;
         self.collect_lists(&mut bundle, source, events).await?;

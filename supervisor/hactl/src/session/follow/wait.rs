@@ -232,7 +232,7 @@ impl Session {
     }
 
     async fn leaders_status(&self) -> Result<ClusterStatus, ClientError> {
-        self.client.get("/v1/status").await
+        self.client.get("/v1/status?limit=1").await
     }
 }
 

@@ -33,7 +33,8 @@ async fn before_arming(
     // Wait for a read barrier. Other changes need only the leader's lease, which does not show that this member has applied its whole log.
     state.store.barrier().await.map_err(|_| Problem::no_quorum())?;
     let found =
-        facts(state, caller, |facts| facts.state.unverified().map(|_| differences(facts.state, facts.view)));
+        facts(state, caller, |facts| facts.state.unverified().map(|_| differences(facts.state, facts.view)))
+            .await?;
     let found = found.unwrap_or_default().into_iter().map(|it| format!("{} {}", it.about, it.what));
     let found = first_of(found, NAMED_MAX).join("; ");
     if found.is_empty() {
@@ -53,12 +54,15 @@ async fn before_arming(
 
 /// Compares the cluster's records with the servers.
 #[utoipa::path(get, path = "/v1/verify", operation_id = "verify", responses((status = 200, body = VerifyResponse)))]
-async fn compare(Call(state, caller): Call) -> Json<VerifyResponse> {
+async fn compare(Call(state, caller): Call) -> Result<Json<VerifyResponse>, Problem> {
     let item = |RecordDifference { about, what, next }| AttentionItem { about, what, next: Some(next) };
-    Json(facts(&state, &caller, |facts| VerifyResponse {
-        unverified: facts.state.unverified().map(|order| order.reason.clone()),
-        differences: differences(facts.state, facts.view).into_iter().map(item).collect(),
-    }))
+    Ok(Json(
+        facts(&state, &caller, |facts| VerifyResponse {
+            unverified: facts.state.unverified().map(|order| order.reason.clone()),
+            differences: differences(facts.state, facts.view).into_iter().map(item).collect(),
+        })
+        .await?,
+    ))
 }
 
 /// Records that an instance runs on another node, after a restore or recovery. Touches no server.
@@ -69,7 +73,7 @@ async fn adopt(
     JsonBody(AdoptRequest { node, reason }): JsonBody<AdoptRequest>,
 ) -> Result<Json<Committed>, Problem> {
     let (instance, node, reason) = (parse(&name)?, parse(&node)?, validate_reason(&reason)?);
-    let epoch = facts(&state, &caller, |facts| reported_epoch(facts.view, &node));
+    let epoch = facts(&state, &caller, |facts| reported_epoch(facts.view, &node)).await?;
     if epoch == Some(Epoch::STANDBY) {
         let error = format!("{node} waits as a hot spare and runs no instance; nothing was changed");
         return Err(Problem::new(ErrorCode::Rejected, error, "see `hactl verify`"));

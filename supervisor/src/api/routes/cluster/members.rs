@@ -42,8 +42,7 @@ pub(crate) struct AddMemberQuery {
 }
 
 /// Lists the members as seen by this member.
-pub(crate) fn lines(state: &ApiState) -> Vec<MemberLine> {
-    let view = state.view.borrow().clone();
+pub(crate) fn lines(state: &ApiState, view: &View) -> Vec<MemberLine> {
     let leader = state.store.leader().map(|leader| leader.id);
     let progress = state.store.progress();
     let behind = |id: MemberId| Some(progress.last?.0.saturating_sub(progress.replicated.get(&id)?.0));
@@ -72,11 +71,6 @@ const UPDATE_AGENTS_HINT: &str =
 
 fn format_nodes(nodes: &[&NodeId]) -> String {
     first_of(nodes.iter().map(ToString::to_string), 3).join(", ")
-}
-
-/// Returns the members as input for the problem list.
-pub(crate) fn listed(state: &ApiState, committed: &ClusterState, view: &View) -> problems::MemberFacts {
-    MemberLine::with_faults(&lines(state), faults(state, committed, view))
 }
 
 /// Returns the faults in the members' data, distances, clocks, agents, certificates and webhooks.
@@ -111,12 +105,13 @@ pub(crate) fn faults(state: &ApiState, committed: &ClusterState, view: &View) ->
 
 /// Lists the members and the open invitations, as seen by the responding member.
 #[utoipa::path(get, path = "/v1/members", responses((status = 200, body = MemberList)))]
-async fn list(State(state): State<ApiState>) -> Json<MemberList> {
-    Json(MemberList {
+async fn list(State(state): State<ApiState>) -> Result<Json<MemberList>, Problem> {
+    let view = state.view().await?;
+    Ok(Json(MemberList {
         answered_by: state.config.me(),
-        members: lines(&state),
+        members: lines(&state, &view),
         invitations: invitations::lines(&state),
-    })
+    }))
 }
 
 /// Adds a member that does not vote yet.
@@ -190,7 +185,8 @@ async fn remove(
         let voters = Vec::from_iter(voters);
         let nodes = facts(&state, &caller, |facts| {
             format_nodes(&would_appear_dead(facts.state, facts.view, &voters))
-        });
+        })
+        .await?;
         if !nodes.is_empty() {
             let error =
                 format!("refused: no majority of the remaining voters receives heartbeats from {nodes}");

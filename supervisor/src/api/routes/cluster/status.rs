@@ -1,24 +1,52 @@
-//! The health of a member, its metrics, and the status and coverage of the cluster.
+//! The health of a member, its metrics, and the status, problems and coverage of the cluster.
 
-use crate::api::http::request::Call;
 use crate::api::http::table::prelude::*;
-use crate::api::http::tenant::facts;
-use crate::api::routes::cluster::members;
+use crate::api::views::assessment::Assessment;
+use crate::api::views::facts::Facts;
 use crate::api::{ApiState, LocalRead};
+use crate::base::clock;
 use crate::metrics::ScrapeContext;
-use axum::extract::State;
+use axum::extract::rejection::QueryRejection;
+use axum::extract::{Query, State};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
 use ha_api::Problem;
-use ha_api::types::{ClusterStatus, HealthResponse};
+use ha_api::types::{ClusterStatus, HealthResponse, ProblemLine, ProblemPage};
 use policies::Coverage;
+use serde::Deserialize;
+use std::num::NonZeroUsize;
+use utoipa::IntoParams;
 
 pub(super) fn register(table: &mut RouteTable) {
     table.add(routes!(healthz), Reader, Closed, AnyMember);
     table.add(routes!(metrics), Reader, Closed, AnyMember);
     table.add(routes!(status), Reader, Closed, Leader);
+    table.add(routes!(problems), Reader, Closed, Leader);
     table.add(routes!(coverage), Reader, Closed, Leader);
+}
+
+/// Problems on one page, by default and at most. One takes up to about 1 kB.
+const PAGE_DEFAULT: usize = 100;
+const PAGE_MAX: usize = 1000;
+
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+struct StatusQuery {
+    /// Lists at most this many problems of each kind, and entries of the other long lists; `omitted` counts the rest. Default: all.
+    #[param(value_type = Option<usize>, minimum = 1)]
+    limit: Option<NonZeroUsize>,
+}
+
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+struct PageQuery {
+    /// The number of problems to skip.
+    #[serde(default)]
+    offset: usize,
+    /// The size of the page: 100 by default, and at most 1000.
+    #[param(value_type = Option<usize>, minimum = 1)]
+    limit: Option<NonZeroUsize>,
 }
 
 /// Reports whether this member sees a leader.
@@ -33,41 +61,48 @@ async fn healthz(State(state): State<ApiState>) -> Response {
 /// Returns this member's metrics in the Prometheus text format.
 #[utoipa::path(get, path = "/metrics", responses((status = 200, content_type = "text/plain", body = String)))]
 async fn metrics(State(state): State<ApiState>) -> Result<Response, Problem> {
-    let coverage = coverage_if_leader(&state).await?;
-    // Render on a blocking thread: each node has several series, so in a large cluster this takes longer than a Raft heartbeat interval.
-    let text = tokio::task::spawn_blocking(move || {
-        let (me, leader) = (state.config.me(), state.store.leader().map(|leader| leader.id));
-        let (progress, coverage) = (&state.store.progress(), coverage.as_ref());
-        let view = &state.view.borrow().clone();
-        let committed = &state.store.read(Clone::clone);
-        let members = &members::listed(&state, committed, view);
-        state.metrics.text(ScrapeContext { state: committed, me, leader, progress, coverage, view, members })
+    let (me, store, metrics) = (state.config.me(), state.store.clone(), state.metrics.clone());
+    let text = state.assess(move |assessment| {
+        metrics.text(ScrapeContext {
+            state: &assessment.state,
+            me,
+            leader: store.leader().map(|leader| leader.id),
+            progress: &store.progress(),
+            view: &assessment.view,
+            members: &assessment.member_facts,
+            findings: assessment.coverage_if_leader().map(|coverage| (coverage, assessment.problems())),
+        })
     });
-    let text =
-        text.await.map_err(|error| Problem::internal(format!("cannot collect the metrics: {error}")))?;
-    let text = text.map_err(|error| Problem::internal(policies::causes(&error)))?;
+    let text = text.await?.map_err(|error| Problem::internal(policies::causes(&error)))?;
     Ok(([(header::CONTENT_TYPE, "text/plain; version=0.0.4")], text).into_response())
 }
 
 /// Returns the cluster status.
-#[utoipa::path(get, path = "/v1/status", params(("local" = Option<bool>, Query)), responses((status = 200, body = ClusterStatus)))]
+#[utoipa::path(get, path = "/v1/status", params(("local" = Option<bool>, Query), StatusQuery), responses((status = 200, body = ClusterStatus)))]
 async fn status(
-    Call(state, caller): Call,
+    State(state): State<ApiState>,
     Extension(LocalRead(local)): Extension<LocalRead>,
+    query: Result<Query<StatusQuery>, QueryRejection>,
 ) -> Result<Json<ClusterStatus>, Problem> {
-    let members = members::lines(&state);
-    let coverage = coverage_if_leader(&state).await?;
-    let last_event_at = if local { last_event_at(&state).await } else { None };
-    let status = facts(&state, &caller, |facts| {
-        let faults = members::faults(&state, facts.state, facts.view);
-        facts.status(members, faults, coverage.as_ref(), last_event_at)
-    });
+    let query =
+        query.map_err(|error| Problem::bad_request(error.body_text(), "give limit as a number above 0"))?;
+    let limit = query.limit.map_or(usize::MAX, NonZeroUsize::get);
+
+    let mut status = state.assess(move |it| status_of(&it, limit)).await?;
+    if local && let Some(overview) = &mut status.overview {
+        overview.last_event_at = last_event_at(&state).await;
+    }
     Ok(Json(ClusterStatus {
         cluster: state.config.cluster.name.clone(),
         answered_by: state.config.me(),
         local,
         ..status
     }))
+}
+
+fn status_of(assessment: &Assessment, limit: usize) -> ClusterStatus {
+    let facts = Facts { state: &assessment.state, view: &assessment.view, now: clock::wall() };
+    facts.status(assessment.members.clone(), assessment.coverage_if_leader(), assessment.problems(), limit)
 }
 
 /// Returns the time of the newest event. Errors are only logged, so that the status still works with a damaged history.
@@ -85,19 +120,26 @@ async fn last_event_at(state: &ApiState) -> Option<policies::Wall> {
 /// Returns each instance's spare, and which failure domains can be lost without an outage.
 #[utoipa::path(get, path = "/v1/coverage", responses((status = 200, body = Coverage)))]
 async fn coverage(State(state): State<ApiState>) -> Result<Json<Coverage>, Problem> {
-    compute_coverage(&state).await.map(Json)
+    state.assess(|it| Json(it.coverage().clone())).await
 }
 
-async fn compute_coverage(state: &ApiState) -> Result<Coverage, Problem> {
-    let view = state.view.borrow().clone();
-    // Work on a copy, so that the state lock is not held during the computation.
-    let committed = state.store.read(Clone::clone);
-    let coverage = tokio::task::spawn_blocking(move || Coverage::of(&committed, &view)).await;
-    coverage.map_err(|error| Problem::internal(format!("cannot compute the coverage: {error}")))
+/// Lists the problems of the status, one page at a time.
+#[utoipa::path(get, path = "/v1/problems", params(PageQuery), responses((status = 200, body = ProblemPage)))]
+async fn problems(
+    State(state): State<ApiState>,
+    query: Result<Query<PageQuery>, QueryRejection>,
+) -> Result<Json<ProblemPage>, Problem> {
+    let hint = "give offset as a number, and limit as a number above 0";
+    let Query(query) = query.map_err(|error| Problem::bad_request(error.body_text(), hint))?;
+    state.assess(move |it| Json(page_of(&it, &query))).await
 }
 
-/// Computes the coverage only on the leader, because followers do not know which spares are off.
-async fn coverage_if_leader(state: &ApiState) -> Result<Option<Coverage>, Problem> {
-    let leads = state.view.borrow().leads.is_some();
-    if leads { compute_coverage(state).await.map(Some) } else { Ok(None) }
+fn page_of(assessment: &Assessment, query: &PageQuery) -> ProblemPage {
+    let all = assessment.problems();
+    let limit = query.limit.map_or(PAGE_DEFAULT, NonZeroUsize::get).min(PAGE_MAX);
+    ProblemPage {
+        problems: all.iter().skip(query.offset).take(limit).map(ProblemLine::of).collect(),
+        total: all.len(),
+        next: query.offset.checked_add(limit).filter(|next| *next < all.len()),
+    }
 }

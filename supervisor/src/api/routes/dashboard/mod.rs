@@ -1,6 +1,6 @@
 //! The web console's view of the cluster: one condition per node and instance, reasons as codes, and one entry per problem.
 //!
-//! A dashboard reflects a single log index and is cached, so open pages share the cost of computing coverage. It makes no decisions.
+//! A dashboard is an assessment with an index for searching, which open pages share. It makes no decisions.
 //! Like every response, a tenant's dashboard is built from the tenant's part of the state.
 
 mod problems;
@@ -10,20 +10,20 @@ pub(crate) mod search;
 pub(crate) mod summary;
 
 use crate::api::ApiState;
+use crate::api::cache::shared::Expires;
 use crate::api::http::table::RouteTable;
+use crate::api::views::assessment::Assessment;
 use crate::api::views::facts::Facts;
 use crate::api::views::owner;
 use crate::security::auth::{Caller, Scope};
 use ha_api::Problem;
-use parking_lot::RwLock;
-use policies::query::problems::{self as found, Impact, MemberFacts, ProblemSubject, Severity};
-use policies::{ClusterState, Cover, Coverage, InstanceId, LogIndex, NodeId, TenantId, View, Waiting};
+use policies::query::problems::{self as found, Impact, ProblemSubject, Severity};
+use policies::{Cover, InstanceId, NodeId, TenantId, Waiting};
 pub(crate) use rows::CodedReason;
 use rows::RowCondition;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use tokio::sync::Mutex;
 
 pub(super) fn register(table: &mut RouteTable) {
     refusals::register(table);
@@ -39,49 +39,12 @@ const AGE_MAX: Duration = Duration::from_secs(5);
 /// A search accepts an older dashboard, so that typing does not wait for a rebuild. Open pages trigger a rebuild every 5 s.
 const AGE_FOR_SEARCH_MAX: Duration = Duration::from_secs(10);
 
-#[derive(Default)]
-pub(crate) struct DashboardCache {
-    newest: RwLock<Option<CachedDashboard>>,
-    build_lock: Arc<Mutex<()>>,
-}
-
-struct CachedDashboard {
-    dashboard: Arc<Dashboard>,
-    built_at: Instant,
+pub(crate) struct Dashboard {
+    /// In a tenant's dashboard this has only the tenant's part, and its coverage and problems are never read.
+    assessment: Arc<Assessment>,
     ttl: Duration,
-}
-
-impl DashboardCache {
-    /// Returns the cached dashboard if it is at log index `applied` and is younger than its TTL or than `age_max`.
-    fn usable(&self, applied: LogIndex, age_max: Duration) -> Option<Arc<Dashboard>> {
-        let newest = self.newest.read();
-        let is_usable = |it: &&CachedDashboard| {
-            it.dashboard.state.applied == applied && it.built_at.elapsed() < it.ttl.max(age_max)
-        };
-        newest.as_ref().filter(is_usable).map(|cached| Arc::clone(&cached.dashboard))
-    }
-
-    fn build(&self, state: &ApiState) -> Arc<Dashboard> {
-        let (began, view) = (Instant::now(), state.view.borrow().clone());
-        let dashboard = Arc::new(Dashboard::for_cluster(state.store.read(Clone::clone), view));
-        let ttl = (began.elapsed() * TTL_PER_BUILD_TIME).min(AGE_MAX);
-        let cached = CachedDashboard { dashboard: Arc::clone(&dashboard), built_at: Instant::now(), ttl };
-        // Drop the old dashboard outside the lock.
-        let old = self.newest.write().replace(cached);
-        drop(old);
-        dashboard
-    }
-}
-
-struct Dashboard {
-    state: ClusterState,
-    view: Arc<View>,
-    /// Empty in a tenant's dashboard.
-    coverage: Coverage,
     /// Each instance's spare (hidden from tenants), or the reason why it has none. Instances that are moving have no entry.
     covers: Covers,
-    /// The warnings and critical problems of the problem list, most severe first. Empty in a tenant's dashboard: they name devices and spares.
-    problems: Vec<found::Problem>,
     /// Unhealthy entries first, then by name.
     nodes: Vec<SearchEntry<NodeId>>,
     instances: Vec<SearchEntry<InstanceId>>,
@@ -89,12 +52,19 @@ struct Dashboard {
     protected: usize,
 }
 
+impl Expires for Dashboard {
+    fn age_max(&self) -> Duration {
+        AGE_FOR_SEARCH_MAX
+    }
+}
+
 type Covers = BTreeMap<InstanceId, Result<Option<NodeId>, Waiting>>;
 
 struct SearchEntry<Id> {
     name: Id,
     condition: RowCondition,
-    /// Indices into the dashboard's `problems`. An instance also has those of its node.
+    /// Its warnings and critical problems, as indices into the assessment's. An instance also has those of its node. A tenant gets
+    /// none, because they name devices and spares.
     problems: Vec<usize>,
     /// The searchable text, in lower case.
     text: String,
@@ -134,21 +104,13 @@ fn natural_sort_key(name: &str) -> String {
 impl Dashboard {
     async fn of(state: &ApiState, caller: &Caller, age_max: Duration) -> Result<Arc<Dashboard>, Problem> {
         let failed = |error| Problem::internal(format!("cannot compute the overview: {error}"));
-        let usable =
-            move |state: &ApiState| state.cache.dashboards.usable(state.store.read(|it| it.applied), age_max);
-        let dashboard = match usable(state) {
-            Some(dashboard) => dashboard,
-            None => {
-                // The task owns the lock, so the dashboard is cached even if the request is dropped.
-                let (guard, state) =
-                    (Arc::clone(&state.cache.dashboards.build_lock).lock_owned().await, state.clone());
-                let make = move || {
-                    let _guard = guard;
-                    usable(&state).unwrap_or_else(|| state.cache.dashboards.build(&state))
-                };
-                tokio::task::spawn_blocking(make).await.map_err(failed)?
-            }
-        };
+        let applied = state.store.read(|it| it.applied);
+        let is_usable =
+            |it: &Dashboard, age| it.assessment.state.applied >= applied && age <= it.ttl.max(age_max);
+        let member = state.clone();
+        let build = async move { member.assess(|it| Dashboard::for_cluster(&it)).await };
+        let dashboard = state.cache.dashboard.get(is_usable, build).await?;
+
         match caller.scope.clone() {
             Scope::Cluster => Ok(dashboard),
             Scope::Tenant { tenant, .. } => {
@@ -159,39 +121,34 @@ impl Dashboard {
         }
     }
 
-    fn for_cluster(state: ClusterState, view: Arc<View>) -> Dashboard {
-        let coverage = Coverage::of(&state, &view);
-        let covers = coverage.instances.iter().filter_map(|(name, cover)| match cover {
+    fn for_cluster(assessment: &Arc<Assessment>) -> Dashboard {
+        let began = Instant::now();
+        let covers = assessment.coverage().instances.iter().filter_map(|(name, cover)| match cover {
             Cover::Spare(spare) | Cover::Lesser { spare, .. } => {
                 Some((name.clone(), Ok(Some(spare.clone()))))
             }
             Cover::Uncovered(reason) => Some((name.clone(), Err(reason.shortened()))),
             Cover::Moving(_) => None,
         });
-        let mut problems = found::problems(&state, &view, &coverage, &MemberFacts::default());
-        problems.retain(|problem| problem.severity > Severity::Info);
-        Dashboard::new(state, view, covers.collect(), coverage, problems)
+        let dashboard =
+            Dashboard::new(Arc::clone(assessment), covers.collect(), assessment.problems_with_coverage());
+        Dashboard { ttl: (began.elapsed() * TTL_PER_BUILD_TIME).min(AGE_MAX), ..dashboard }
     }
 
     fn for_tenant(&self, tenant: &TenantId) -> Dashboard {
-        let (state, view) = owner::part(&self.state, &self.view, tenant);
+        let (state, view) = owner::part(&self.assessment.state, &self.assessment.view, tenant);
         let covers = state.instances.keys().filter_map(|name| {
             Some((name.clone(), self.covers.get(name)?.clone().map(|_| None).map_err(owner::reason)))
         });
         let covers = covers.collect();
-        Dashboard::new(state, Arc::new(view), covers, Coverage::default(), vec![])
+        Dashboard::new(Arc::new(Assessment::new(state, Arc::new(view), vec![], vec![])), covers, &[])
     }
 
-    fn new(
-        state: ClusterState,
-        view: Arc<View>,
-        covers: Covers,
-        coverage: Coverage,
-        problems: Vec<found::Problem>,
-    ) -> Dashboard {
+    fn new(assessment: Arc<Assessment>, covers: Covers, problems: &[found::Problem]) -> Dashboard {
+        let Assessment { state, view, .. } = &*assessment;
         let (mut of_node, mut of_instance) =
             (BTreeMap::<_, Vec<usize>>::new(), BTreeMap::<_, Vec<usize>>::new());
-        for (at, problem) in problems.iter().enumerate() {
+        for (at, problem) in problems.iter().enumerate().filter(|(_, it)| it.severity > Severity::Info) {
             if let ProblemSubject::Node(name) = &problem.subject {
                 of_node.entry(name).or_default().push(at);
             } else if let Some(name) = &problem.instance {
@@ -203,18 +160,18 @@ impl Dashboard {
             }
         }
         let mut nodes = Vec::from_iter(state.nodes.iter().map(|(name, record)| {
-            rows::node_entry(&state, record, of_node.get(name).cloned().unwrap_or_default())
+            rows::node_entry(state, record, of_node.get(name).cloned().unwrap_or_default())
         }));
         let mut instances = Vec::from_iter(state.instances.iter().map(|(name, record)| {
             let both = of_instance.get(name).into_iter().chain(of_node.get(&record.node));
             let mut own = Vec::from_iter(both.flatten().copied());
             own.sort_unstable();
             own.dedup();
-            rows::instance_entry(&state, record, own, view.at)
+            rows::instance_entry(state, record, own, view.at)
         }));
         nodes.sort_by(|one, other| one.sort_key.cmp(&other.sort_key));
         instances.sort_by(|one, other| one.sort_key.cmp(&other.sort_key));
-        let dashboard = Dashboard { state, view, coverage, covers, problems, nodes, instances, protected: 0 };
+        let dashboard = Dashboard { assessment, ttl: Duration::ZERO, covers, nodes, instances, protected: 0 };
         Dashboard {
             protected: dashboard.instances.iter().filter(|entry| dashboard.is_protected(entry)).count(),
             ..dashboard
@@ -222,7 +179,7 @@ impl Dashboard {
     }
 
     fn facts(&self) -> Facts<'_> {
-        Facts { state: &self.state, view: &self.view, now: crate::base::clock::wall() }
+        Facts { state: &self.assessment.state, view: &self.assessment.view, now: crate::base::clock::wall() }
     }
 }
 

@@ -6,11 +6,9 @@ use super::search::counts;
 use super::{Dashboard, natural_sort_key};
 use crate::api::http::request::Call;
 use crate::api::http::table::prelude::*;
-use crate::api::routes::cluster::members;
 use axum::Json;
 use ha_api::Problem;
 use ha_api::types::MemberLine;
-use policies::query::problems::{MemberFault, problems};
 use policies::{Armed, HoldReason, LogIndex, MemberId, Wall};
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -69,18 +67,14 @@ struct LossRow {
 #[utoipa::path(get, path = "/v1/overview", params(("local" = Option<bool>, Query)), responses((status = 200, body = OverviewResponse)))]
 async fn overview(Call(state, caller): Call) -> Result<Json<OverviewResponse>, Problem> {
     let dashboard = Dashboard::of(&state, &caller, Duration::ZERO).await?;
-    let summary = move || {
-        dashboard.summary(members::lines(&state), members::faults(&state, &dashboard.state, &dashboard.view))
-    };
-    let summary = tokio::task::spawn_blocking(summary).await;
+    let summary = tokio::task::spawn_blocking(move || dashboard.summary()).await;
     summary.map(Json).map_err(|error| Problem::internal(format!("cannot compute the overview: {error}")))
 }
 
 impl Dashboard {
-    pub(super) fn summary(&self, members: Vec<MemberLine>, faults: Vec<MemberFault>) -> OverviewResponse {
-        let listed = MemberLine::with_faults(&members, faults);
-        let problems = self.issues(&problems(&self.state, &self.view, &self.coverage, &listed));
-        let mut losses = Vec::from_iter(&self.coverage.losses);
+    pub(super) fn summary(&self) -> OverviewResponse {
+        let problems = self.issues(self.assessment.problems_with_coverage());
+        let mut losses = Vec::from_iter(&self.assessment.coverage().losses);
         losses.sort_by_cached_key(|(domain, loss)| (loss.is_covered(), natural_sort_key(domain)));
         let losses_covered = losses.iter().filter(|(_, loss)| loss.is_covered()).count();
         let losses = losses.iter().take(LOSSES_MAX).map(|(domain, loss)| LossRow {
@@ -89,13 +83,13 @@ impl Dashboard {
             without_spare: loss.spares.values().filter(|spare| spare.is_none()).count(),
             held: loss.held.clone(),
         });
-        let last = self.state.plans.values().rev().take(FAILOVERS_MAX);
+        let last = self.assessment.state.plans.values().rev().take(FAILOVERS_MAX);
         OverviewResponse {
-            index: self.state.applied,
+            index: self.assessment.state.applied,
             now: self.facts().now,
-            answered_by: self.view.member,
-            armed: self.state.armed.clone(),
-            members,
+            answered_by: self.assessment.view.member,
+            armed: self.assessment.state.armed.clone(),
+            members: self.assessment.members.clone(),
             nodes: counts(&self.nodes),
             instances: counts(&self.instances),
             spares_usable: self.nodes.iter().filter(|entry| self.is_usable_spare(entry)).count(),
@@ -103,9 +97,11 @@ impl Dashboard {
             problems_total: problems.len(),
             problems: problems.into_iter().take(PROBLEMS_MAX).collect(),
             losses: losses.collect(),
-            losses_total: self.coverage.losses.len(),
+            losses_total: self.assessment.coverage().losses.len(),
             losses_covered,
-            failovers: last.map(|plan| failover_row(&self.state, &self.view, plan)).collect(),
+            failovers: last
+                .map(|plan| failover_row(&self.assessment.state, &self.assessment.view, plan))
+                .collect(),
         }
     }
 }

@@ -6,7 +6,12 @@ use policies::{Cause, Command, Documents, Event, Evidence, Level, MemberId, Step
 use serde_json::{Value, json};
 
 fn dashboard(fixture: &ClusterFixture) -> Dashboard {
-    Dashboard::for_cluster(fixture.state.clone(), Arc::new(fixture.view.clone()))
+    with_faults(fixture, vec![])
+}
+
+fn with_faults(fixture: &ClusterFixture, faults: Vec<MemberFault>) -> Dashboard {
+    let view = Arc::new(fixture.view.clone());
+    Dashboard::for_cluster(&Arc::new(Assessment::new(fixture.state.clone(), view, vec![], faults)))
 }
 
 fn problems(fixture: &ClusterFixture) -> Value {
@@ -14,7 +19,7 @@ fn problems(fixture: &ClusterFixture) -> Value {
 }
 
 fn all_problems(fixture: &ClusterFixture) -> Vec<Value> {
-    let summary = serde_json::to_value(dashboard(fixture).summary(vec![], vec![])).unwrap();
+    let summary = serde_json::to_value(dashboard(fixture).summary()).unwrap();
     let all = summary["problems"].as_array().unwrap().iter();
     all.filter(|it| it["problem"] != "loss_uncovered").cloned().collect()
 }
@@ -127,8 +132,7 @@ fn pages_hold_every_match_once_and_trouble_first() {
 #[test]
 fn a_problem_of_a_node_is_in_its_row_and_its_instances_and_makes_a_spare_unusable() {
     let mut fixture = larger();
-    let usable =
-        |fixture: &ClusterFixture| json!(dashboard(fixture).summary(vec![], vec![]))["spares_usable"].take();
+    let usable = |fixture: &ClusterFixture| json!(dashboard(fixture).summary())["spares_usable"].take();
     assert_eq!(usable(&fixture), 1, "n3 is cordoned");
     let findings = vec![policies::FenceFinding::blocking(policies::FenceFault::Password, "RAKP 2")];
     let levels = [policies::DeviceCheck { findings, ..Default::default() }].into();
@@ -161,12 +165,12 @@ fn a_spare_is_unusable_as_soon_as_its_bmc_is_silent_or_a_port_is_missing() {
     let (age, lasting) = Default::default();
     fixture.view.checks = [policies::CheckResult { check, finding, age, lasting }].into_iter().collect();
     let all = dashboard(&fixture);
-    assert_eq!(json!(all.summary(vec![], vec![]))["spares_usable"], 0);
+    assert_eq!(json!(all.summary())["spares_usable"], 0);
     let page = json!(all.page(&all.nodes, &SearchQuery::default(), Dashboard::node_row));
     assert_eq!(page["rows"][0]["problems"][0]["text"], "its BMC does not answer");
     assert_eq!(page["rows"][1]["problems"][0]["problem"], "device_fault");
 
-    let status = all.facts().status(vec![], vec![], Some(&all.coverage), None).problems.unwrap();
+    let status = all.facts().status(vec![], None, all.assessment.problems(), usize::MAX).problems.unwrap();
     let listed = status.iter().filter(|it| it.code == "device_fault").map(|it| it.line.about.as_str());
     assert_eq!(Vec::from_iter(listed), ["node/n2", "node/n3"]);
 }
@@ -186,7 +190,11 @@ fn what_a_spare_lacks_is_a_list() {
 #[test]
 fn a_tenant_learns_that_it_is_protected_and_not_by_what() {
     let mut fixture = larger();
-    fail(&mut fixture, "n4", Waiting::NoFittingSpare { missing: vec![(name("n2"), "kept for web".into())] });
+    fail(
+        &mut fixture,
+        "n4",
+        Waiting::NoFittingSpare { missing: [(name("n2"), "kept for web".into())].into() },
+    );
     let own = dashboard(&fixture).for_tenant(&name("shop"));
     let page =
         serde_json::to_value(own.page(&own.instances, &SearchQuery::default(), Dashboard::instance_row))
@@ -205,7 +213,7 @@ fn a_refusal_keeps_its_evidence_after_the_node_is_back() {
     fail(&mut fixture, "n1", hold());
     fixture.apply_step(
         61,
-        Step::Withhold { node: name("n1"), why: Waiting::NoFittingSpare { missing: vec![] } },
+        Step::Withhold { node: name("n1"), why: Waiting::NoFittingSpare { missing: [].into() } },
     );
     fixture.apply(62, "admin", Command::Note { text: "no action taken on n1: a note".into() });
     assert_eq!(refusals::records(&fixture.events)[0].end, None);
@@ -267,7 +275,7 @@ fn unverified_records_and_members_concerns_are_problems() {
         crate::api::views::member_issues::describe(MemberId(2), &raft_store::MemberIssue::OldCopy);
     let old_copy = MemberFault { id: MemberId(2), code: ProblemCode::MemberFault, text, next };
     let problems =
-        serde_json::to_value(dashboard(&fixture).summary(vec![], vec![old_copy])).unwrap()["problems"].take();
+        serde_json::to_value(with_faults(&fixture, vec![old_copy]).summary()).unwrap()["problems"].take();
     let [unverified, member, ..] = &problems.as_array().unwrap()[..] else { panic!("{problems}") };
     assert_eq!((&unverified["code"], &unverified["orders"]), (&json!("unverified"), &json!([])));
     assert_eq!((&member["code"], &member["about"][0]["member"]), (&json!("member"), &json!(2)));
@@ -283,7 +291,8 @@ fn the_console_lists_what_the_status_lists() {
         policies::model::access::User { role, project: None, credential, by, at: policies::Wall(0), until };
     Arc::make_mut(&mut fixture.state.access).users.insert(name("anna"), user);
     let dashboard = dashboard(&fixture);
-    let status = dashboard.facts().status(vec![], vec![], Some(&dashboard.coverage), None).problems.unwrap();
+    let status =
+        dashboard.facts().status(vec![], None, dashboard.assessment.problems(), usize::MAX).problems.unwrap();
     let status =
         Vec::from_iter(status.iter().map(|it| json!([it.code, it.line.about, it.line.what, it.line.next])));
     let console = all_problems(&fixture).into_iter();

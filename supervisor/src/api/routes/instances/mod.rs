@@ -34,8 +34,8 @@ pub(super) fn register(table: &mut RouteTable) {
 
 /// Lists instances.
 #[utoipa::path(get, path = "/v1/instances", responses((status = 200, body = Vec<InstanceLine>)))]
-async fn instances(Call(state, caller): Call) -> Json<Vec<InstanceLine>> {
-    Json(facts(&state, &caller, |facts| facts.instances()))
+async fn instances(Call(state, caller): Call) -> Result<Json<Vec<InstanceLine>>, Problem> {
+    Ok(Json(facts(&state, &caller, |facts| facts.instances()).await?))
 }
 
 /// Returns an instance.
@@ -45,7 +45,7 @@ async fn instance(
     Path(name): Path<String>,
 ) -> Result<Json<InstanceDetail>, Problem> {
     let id: InstanceId = parse(&name)?;
-    let found = facts(&state, &caller, |facts| facts.instance(&id));
+    let found = facts(&state, &caller, |facts| facts.instance(&id)).await?;
     found.map(Json).ok_or_else(|| Problem::not_found(&format!("instance {id}"), "instance list"))
 }
 

@@ -22,10 +22,7 @@ async fn move_instance(
     JsonBody(MoveRequest { reason, to }): JsonBody<MoveRequest>,
 ) -> Result<Json<Committed>, Problem> {
     let (instance, reason) = (parse(&name)?, validate_reason(&reason)?);
-    let (committed, view) = (state.store.read(Clone::clone), state.view.borrow().clone());
-    let command =
-        tokio::task::spawn_blocking(move || command(&committed, &view, instance, to.as_ref(), reason)).await;
-    let command = command.map_err(|error| Problem::internal(format!("cannot choose a spare: {error}")))?;
+    let command = state.assess(move |it| command(&it.state, &it.view, instance, to.as_ref(), reason)).await?;
     propose(&state, &caller, command?).await
 }
 

@@ -57,12 +57,13 @@ async fn order(
     let (name, reason) = (parse(name)?, validate_reason(reason)?);
     let _guard = state.cache.owner_order_lock.lock().await;
     state.store.barrier().await.map_err(|_| Problem::no_quorum())?;
+    let view = state.view().await?;
     let (node, commands) =
         state.store.read(|it| commands(it, caller, (&name, action, &reason), clock::wall()))?;
     // Skip the BMC check for stopping a service: the node's holder process does that without the BMC.
     let is_held = state.store.read(|it| it.instances.get(&name).is_some_and(|it| it.instance.is_held()));
     let bmc =
-        if is_held && action == InstanceAction::ShutDown { Ok(()) } else { require_own_bmc(state, &node) };
+        if is_held && action == InstanceAction::ShutDown { Ok(()) } else { require_own_bmc(&view, &node) };
     bmc.map_err(|problem| match caller.scope {
         Scope::Cluster => problem,
         Scope::Tenant { .. } => Problem::new(
@@ -168,6 +169,7 @@ async fn power_orders(
             orders: operations.filter_map(power_order).collect(),
         }))
     })
+    .await?
 }
 
 #[cfg(test)]

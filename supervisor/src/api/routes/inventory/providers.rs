@@ -30,8 +30,8 @@ pub(super) fn register(table: &mut RouteTable) {
 
 /// Lists providers.
 #[utoipa::path(get, path = "/v1/providers", responses((status = 200, body = Vec<ProviderLine>)))]
-async fn list(Call(state, caller): Call) -> Json<Vec<ProviderLine>> {
-    Json(facts(&state, &caller, |facts| facts.providers()))
+async fn list(Call(state, caller): Call) -> Result<Json<Vec<ProviderLine>>, Problem> {
+    Ok(Json(facts(&state, &caller, |facts| facts.providers()).await?))
 }
 
 /// Deletes an unused provider.
@@ -65,7 +65,7 @@ async fn checks(
     let Query(ChecksQuery { limit }) =
         query.map_err(|error| Problem::bad_request(error.body_text(), "give limit as a number"))?;
     let name: ProviderId = parse(&name)?;
-    let found = facts(&state, &caller, |facts| facts.provider_checks(&name));
+    let found = facts(&state, &caller, |facts| facts.provider_checks(&name)).await?;
     let missing = || {
         Problem::new(ErrorCode::NotThere, format!("there is no provider {name}"), "see `hactl provider list`")
     };

@@ -17,10 +17,6 @@ pub(super) fn register(table: &mut RouteTable) {
 /// Lists spares.
 #[utoipa::path(get, path = "/v1/spares", responses((status = 200, body = Vec<SpareLine>)))]
 async fn list(Call(state, caller): Call) -> Result<Json<Vec<SpareLine>>, Problem> {
-    let view = state.view.borrow().clone();
-    let committed = state.store.read(Clone::clone);
-    let uses = tokio::task::spawn_blocking(move || policies::spare_uses(&committed, &view)).await;
-    let uses =
-        uses.map_err(|error| Problem::internal(format!("cannot match spares to instances: {error}")))?;
-    Ok(Json(facts(&state, &caller, |facts| facts.spares(&uses))))
+    let uses = state.assess(|it| policies::spare_uses(&it.state, &it.view)).await?;
+    facts(&state, &caller, |facts| facts.spares(&uses)).await.map(Json)
 }

@@ -11,7 +11,7 @@ use axum::Json;
 use axum::extract::{Path, State};
 use ha_api::types::NodeCheck;
 use ha_api::{ErrorCode, Problem};
-use policies::{FenceDevice, FenceFault, FenceReadiness, Node, NodeId};
+use policies::{FenceDevice, FenceFault, FenceReadiness, Node, NodeId, View};
 
 pub(super) fn register(table: &mut RouteTable) {
     table.add(routes!(last_check), Reader, Closed, Leader);
@@ -31,7 +31,7 @@ async fn last_check(
     let node = state.store.read(|state| state.nodes.get(&name).map(|record| record.node.clone()));
     let node = node.ok_or_else(|| Problem::not_found(&format!("node {name}"), "node list"))?;
     let unchecked = || FenceReadiness { pending: !node.fencing.is_empty(), ..FenceReadiness::default() };
-    let fence = readiness(&state, &name).unwrap_or_else(unchecked);
+    let fence = readiness(state.view().await?.as_ref(), &name).unwrap_or_else(unchecked);
     let fenceable = !fence.levels.is_empty() && fence.blocker().is_none();
     let (guid, levels) = (node.identity.guid.clone(), fence.levels.to_vec());
     Ok(Json(NodeCheck { name, pending: fence.pending, fenceable, guid, levels }))
@@ -46,16 +46,17 @@ async fn start_check(
 ) -> Result<Json<NodeCheck>, Problem> {
     let node = parse(&name)?;
     state.query_runtime(|reply| RuntimeQuery::CheckFence(node, reply)).await?;
+    state.refresh_view().await?;
     last_check(State(state), Path(name)).await
 }
 
-fn readiness(state: &ApiState, node: &NodeId) -> Option<FenceReadiness> {
-    state.view.borrow().nodes.get(node)?.fence.clone()
+fn readiness(view: &View, node: &NodeId) -> Option<FenceReadiness> {
+    view.nodes.get(node)?.fence.clone()
 }
 
 /// Refuses a manual power command if the node shares its BMC address with another node, because the command could hit the wrong machine.
-pub(crate) fn require_own_bmc(state: &ApiState, node: &NodeId) -> Result<(), Problem> {
-    let fence = readiness(state, node).unwrap_or_default();
+pub(crate) fn require_own_bmc(view: &View, node: &NodeId) -> Result<(), Problem> {
+    let fence = readiness(view, node).unwrap_or_default();
     match fence.findings().find(|it| it.blocks && it.fault == FenceFault::SharedAddress) {
         Some(it) => Err(Problem::new(
             ErrorCode::Rejected,

@@ -39,8 +39,8 @@ pub(super) fn register(table: &mut RouteTable) {
 
 /// Lists nodes.
 #[utoipa::path(get, path = "/v1/nodes", responses((status = 200, body = Vec<NodeLine>)))]
-async fn nodes(Call(state, caller): Call) -> Json<Vec<NodeLine>> {
-    Json(facts(&state, &caller, |facts| facts.nodes()))
+async fn nodes(Call(state, caller): Call) -> Result<Json<Vec<NodeLine>>, Problem> {
+    Ok(Json(facts(&state, &caller, |facts| facts.nodes()).await?))
 }
 
 /// Returns a node.
@@ -48,6 +48,7 @@ async fn nodes(Call(state, caller): Call) -> Json<Vec<NodeLine>> {
 async fn node(Call(state, caller): Call, Path(name): Path<String>) -> Result<Json<NodeDetail>, Problem> {
     let id: NodeId = parse(&name)?;
     facts(&state, &caller, |facts| facts.node(&id))
+        .await?
         .map(Json)
         .ok_or_else(|| Problem::not_found(&format!("node {id}"), "node list"))
 }

@@ -71,7 +71,7 @@ async fn switch(
     JsonBody(PowerRequest { on, reason }): JsonBody<PowerRequest>,
 ) -> Result<Json<Committed>, Problem> {
     let (node, reason) = (parse(&name)?, validate_reason(&reason)?);
-    require_own_bmc(&state, &node)?;
+    require_own_bmc(state.view().await?.as_ref(), &node)?;
     let action = if on { PowerAction::PowerOn } else { PowerAction::PowerOff };
     propose(&state, &caller, Command::ManualPower { node, action, reason }).await
 }
@@ -84,7 +84,7 @@ async fn shut_down(
     order: OrderContext,
 ) -> Result<Json<Committed>, Problem> {
     let node = parse(&name)?;
-    require_own_bmc(&state, &node)?;
+    require_own_bmc(state.view().await?.as_ref(), &node)?;
     order.propose(|reason| Command::ManualPower { node, action: PowerAction::ShutDown, reason }).await
 }
 
@@ -96,7 +96,7 @@ async fn interrupt(
     order: OrderContext,
 ) -> Result<Json<Committed>, Problem> {
     let node = parse(&name)?;
-    require_own_bmc(&state, &node)?;
+    require_own_bmc(state.view().await?.as_ref(), &node)?;
     order.propose(|reason| Command::ManualPower { node, action: PowerAction::Interrupt, reason }).await
 }
 
@@ -108,7 +108,7 @@ async fn offer_disk(
     JsonBody(OfferDiskRequest { to, reason }): JsonBody<OfferDiskRequest>,
 ) -> Result<Json<Committed>, Problem> {
     let (node, reason) = (parse(&name)?, validate_reason(&reason)?);
-    require_own_bmc(&state, &node)?;
+    require_own_bmc(state.view().await?.as_ref(), &node)?;
     propose(&state, &caller, Command::OfferDisk { node, to: to.to_canonical(), reason }).await
 }
 

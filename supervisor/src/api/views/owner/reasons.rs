@@ -21,7 +21,7 @@ pub(crate) fn reason(waiting: Waiting) -> Waiting {
         Waiting::CannotFinish { why } => Waiting::CannotFinish { why: Box::new(reason(*why)) },
 
         // These name other nodes and failovers.
-        Waiting::NoFittingSpare { missing: _ } => Waiting::NoFittingSpare { missing: vec![] },
+        Waiting::NoFittingSpare { missing: _ } => Waiting::NoFittingSpare { missing: [].into() },
         Waiting::WouldHold { place, max, failed: _ } => Waiting::WouldHold { place, max, failed: vec![] },
         Waiting::Draining { token, older: _ } => {
             Waiting::Draining { older: "a step of an earlier failover".to_owned(), token }

@@ -19,8 +19,8 @@ pub(crate) fn two_tenants() -> (ClusterState, View) {
     let applies = &mut state.policies.get_mut(&name("quick")).unwrap().policy.applies;
     applies.tenants = [name("shop"), name("bank")].into();
     let missing = vec![(name("n3"), "it carries db".to_owned())];
-    view.instances.insert(name("web"), vec![Waiting::NoFittingSpare { missing: missing.clone() }]);
-    view.instances.insert(name("db"), vec![Waiting::NoFittingSpare { missing }]);
+    view.instances.insert(name("web"), vec![Waiting::NoFittingSpare { missing: missing.clone().into() }]);
+    view.instances.insert(name("db"), vec![Waiting::NoFittingSpare { missing: missing.into() }]);
     (state, view)
 }
 

@@ -2,7 +2,7 @@ use super::*;
 use crate::fixture::{ClusterFixture, NOW, healthy, held, mid_failover, moved, name};
 use ha_api::progress::OrderProgress;
 use ha_api::progress::from_state::evacuation;
-use policies::query::problems::{Impact, Severity};
+use policies::query::problems::{Impact, MemberFacts, Severity};
 use policies::{
     Cause, Command, DeviceCheck, Documents, Evidence, FenceFault, FenceFinding, FenceReadiness, Level,
     MemberId, NodeId, Pause, ServiceState, Step, Verdict, Waiting,
@@ -14,7 +14,14 @@ fn facts(fixture: &ClusterFixture) -> Facts<'_> {
 }
 
 fn status(fixture: &ClusterFixture) -> ClusterStatus {
-    facts(fixture).status(vec![], vec![], Some(&Coverage::of(&fixture.state, &fixture.view)), None)
+    let coverage = Coverage::of(&fixture.state, &fixture.view);
+    let problems = policies::query::problems::problems(
+        &fixture.state,
+        &fixture.view,
+        &coverage,
+        &MemberFacts::default(),
+    );
+    facts(fixture).status(vec![], Some(&coverage), &problems, usize::MAX)
 }
 
 fn faults(fixture: &ClusterFixture) -> Vec<String> {

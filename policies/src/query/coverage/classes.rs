@@ -1,0 +1,91 @@
+//! Groups instances by what they require of a spare, so that the forecast checks each spare once for a whole group.
+
+use crate::policy::Spares;
+use crate::rules::placement::{
+    MISFITS_MAX, PlacementRequest, SpareCandidate, in_other_failover, location_misfit, misfit,
+};
+use crate::state::pairs::is_of_other_pair;
+use std::rc::Rc;
+use std::sync::Arc;
+use vocabulary::{Instance, NodeId};
+
+/// Spares, each with what it lacks.
+type Misfits = Arc<[(NodeId, String)]>;
+
+pub(super) struct RequirementClasses<'a> {
+    candidates: &'a [SpareCandidate<'a>],
+    classes: Vec<RequirementClass<'a>>,
+}
+
+/// Instances with the same requirements.
+#[derive(Clone)]
+struct RequirementClass<'a> {
+    /// The first of them.
+    instance: &'a Instance,
+    spares: &'a Spares,
+    fitting: Rc<[&'a SpareCandidate<'a>]>,
+    /// The first [`MISFITS_MAX`] spares, if none of them fits wherever the instances run.
+    misfits: Option<Misfits>,
+}
+
+impl<'a> RequirementClasses<'a> {
+    pub(super) fn new(candidates: &'a [SpareCandidate<'a>]) -> Self {
+        RequirementClasses { candidates, classes: vec![] }
+    }
+
+    /// The spares that meet every requirement which does not depend on where the instance runs.
+    pub(super) fn fitting(&mut self, request: &PlacementRequest<'a>) -> Rc<[&'a SpareCandidate<'a>]> {
+        self.class_of(request).fitting
+    }
+
+    /// What the planner would list if no spare fits. In an outage all instances of a class usually share one list.
+    pub(super) fn misfits(&mut self, request: &PlacementRequest<'a>) -> Misfits {
+        let class = self.class_of(request);
+        let is_listed = |spare: &SpareCandidate| !is_of_other_pair(request.from, spare.record);
+
+        // A reason can name a VLAN, and those differ within a class.
+        let has_same_networks = class.instance.networks == request.instance.networks;
+        if let Some(shared) = class.misfits
+            && has_same_networks
+            && self.candidates.iter().take(MISFITS_MAX).all(is_listed)
+        {
+            return shared;
+        }
+
+        let with_reason = |spare: &SpareCandidate| {
+            let reason = misfit(request.instance, request.spares, spare)
+                .or_else(|| location_misfit(request, spare))
+                .or_else(|| in_other_failover(spare, None))?;
+            Some((spare.record.node.name.clone(), reason))
+        };
+        self.candidates
+            .iter()
+            .filter(|spare| is_listed(spare))
+            .filter_map(with_reason)
+            .take(MISFITS_MAX)
+            .collect()
+    }
+
+    fn class_of(&mut self, request: &PlacementRequest<'a>) -> RequirementClass<'a> {
+        let PlacementRequest { instance, spares, .. } = *request;
+        let is_same =
+            |class: &&RequirementClass| class.instance.needs_the_same_as(instance) && class.spares == spares;
+        if let Some(class) = self.classes.iter().find(is_same) {
+            return class.clone();
+        }
+
+        let fits = |spare: &&SpareCandidate| {
+            misfit(instance, spares, spare).is_none() && in_other_failover(spare, None).is_none()
+        };
+        let with_reason =
+            |spare: &SpareCandidate| Some((spare.record.node.name.clone(), misfit(instance, spares, spare)?));
+        let class = RequirementClass {
+            instance,
+            spares,
+            fitting: self.candidates.iter().filter(fits).collect(),
+            misfits: self.candidates.iter().take(MISFITS_MAX).map(with_reason).collect(),
+        };
+        self.classes.push(class.clone());
+        class
+    }
+}
