@@ -138,6 +138,7 @@ impl Engine {
             report.status = status_at_level_3(&report.status);
         }
 
+        self.leader_state.holders.note_poll(&node);
         self.services.newest.insert(node.clone(), (report.boot, report.sequence, report.seen));
         self.services.silent.remove(&node);
         self.services.silent_at.set(&node, Some(now + HOLDER_SILENT_AFTER));

@@ -76,7 +76,7 @@ impl PlanContext<'_> {
     ) {
         let Some(from) = self.state.old_node_of(plan) else { return };
         let Some(stop) = plan.service_stop() else {
-            return match self.check_first_step(plan) {
+            return match self.check_first_step(plan).and_then(|()| self.check_holder_awake(plan, from)) {
                 Ok(()) => self.run_step(plan, policy, action, output),
                 Err(reason) => output.wait(Subject::Plan(plan.id), reason),
             };
@@ -90,6 +90,24 @@ impl PlanContext<'_> {
                 );
             }
             Err(reason) => output.wait(Subject::Plan(plan.id), reason),
+        }
+    }
+
+    /// A stop that times out ends in a power-off. So it is ordered only once a resting holder has woken up, and can fetch the order.
+    fn check_holder_awake(&self, plan: &Plan, from: &NodeRecord) -> Result<(), Waiting> {
+        let node = &from.node.name;
+        let is_working = from.verdict == Verdict::Healthy && self.leader_state.is_seen(node, self.now);
+        if !is_working || self.leader_state.holders.is_polling(node) {
+            return Ok(());
+        }
+        if !from.has_silent_holder() {
+            return Err(Waiting::HolderReport { node: node.clone() });
+        }
+
+        let may_end_in_fence = plan.decision.fault.is_some() || plan.decision.is_giveback();
+        match self.state.carried(plan) {
+            Some(record) if !may_end_in_fence => self.check_keeps_power(record, from),
+            Some(_) | None => Ok(()),
         }
     }
 

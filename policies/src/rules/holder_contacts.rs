@@ -23,6 +23,8 @@ struct HolderContact {
     is_ahead: bool,
     /// A fault was already confirmed when the holder was heard again after a gap.
     has_missed_onset: bool,
+    /// The holder has polled since its last hello.
+    is_polling: bool,
 }
 
 impl HolderContact {
@@ -51,6 +53,16 @@ impl HolderContacts {
     pub(crate) fn record_hello(&mut self, state: &ClusterState, node: &NodeId, heard: Option<Mono>) {
         let contact = self.0.entry(node.clone()).or_default();
         contact.hear(heard, || has_confirmed_fault(state.nodes.get(node).and_then(NodeRecord::holding)));
+        contact.is_polling = false;
+    }
+
+    pub(crate) fn note_poll(&mut self, node: &NodeId) {
+        self.0.entry(node.clone()).or_default().is_polling = true;
+    }
+
+    /// False if the holder may be resting. Then nothing shows that an order would reach it.
+    pub(crate) fn is_polling(&self, node: &NodeId) -> bool {
+        self.0.get(node).is_some_and(|it| it.is_polling)
     }
 
     pub(crate) fn note_committed(&mut self, node: &NodeId) {

@@ -90,7 +90,9 @@ impl Holders {
                 continue;
             };
             if !std::mem::replace(&mut is_forwarded, true) {
-                self.forward(node, &poll.report);
+                // A holder that rests would not repeat its report.
+                poll.wants_rest &= self
+                    .tell_engine(Input::Holder { node: node.clone(), report: poll.report.clone().into() });
             }
 
             // The engine ignores a report from before this leadership.
@@ -113,12 +115,11 @@ impl Holders {
         }
     }
 
-    /// Does not wait for room in the queue: the state must be read right after the lease check. The next poll repeats a dropped report.
-    fn forward(&self, node: &NodeId, report: &HolderReport) {
-        let input = Input::Holder { node: node.clone(), report: Box::new(report.clone()) };
-        if let Err(error) = self.to_engine.try_send(input) {
-            tracing::warn!(%node, %error, "a holder's report is dropped");
-        }
+    /// False if the input is dropped; the holder's next poll or hello repeats it. This does not wait for room in the queue: the state must be
+    /// read right after the lease check, and wake-ups must go on.
+    fn tell_engine(&self, input: Input) -> bool {
+        let sent = self.to_engine.try_send(input);
+        sent.inspect_err(|error| tracing::warn!(%error, "a holder's report is dropped")).is_ok()
     }
 
     fn response(
@@ -195,10 +196,8 @@ impl Holders {
             {
                 return;
             }
-            if !output.heard.is_empty()
-                && self.to_engine.send(Input::HoldersHeard(output.heard)).await.is_err()
-            {
-                return;
+            if !output.heard.is_empty() {
+                self.tell_engine(Input::HoldersHeard(output.heard));
             }
         }
     }

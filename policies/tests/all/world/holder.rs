@@ -114,6 +114,8 @@ pub(super) struct Holder {
     exchange: Exchange,
     next_round: Millis,
     is_stopped: bool,
+    /// It sends only hellos, and no wake-up reaches it.
+    is_resting: bool,
     /// Like a holder of release 0.3, it reports no machine id, inspection, obstacle, fault or test.
     is_old: bool,
     /// It reports an epoch that it was never given, and strays of this instance.
@@ -132,6 +134,7 @@ impl Holder {
             exchange: Exchange::default(),
             next_round: Millis(0),
             is_stopped: false,
+            is_resting: false,
             is_old: false,
             lies_about: None,
             copy: None,
@@ -141,6 +144,7 @@ impl Holder {
     pub(super) fn script(&mut self, words: &[&str], now: Millis) -> Result<(), String> {
         match words {
             ["stops"] => self.is_stopped = true,
+            ["rests"] => self.is_resting = true,
             ["restarts"] => self.restart(now),
             ["recovers"] => self.recover(now),
             ["replica", "is", state @ ..] => self.replica.script("db", state)?,
@@ -181,7 +185,7 @@ impl Holder {
 
     /// An administrator ends the faults, resets failed stops and starts the units that have crashed.
     fn recover(&mut self, now: Millis) {
-        self.is_stopped = false;
+        (self.is_stopped, self.is_resting) = (false, false);
         self.storage.faults.clear();
 
         let machine = &mut self.link.node.machine;
@@ -255,7 +259,7 @@ impl Holder {
 
     /// One tick of the holder process. `leader` is the state of the leader that would answer it.
     fn tick(&mut self, node: &NodeId, leader: Option<&ClusterState>, now: u64) -> Option<HolderReport> {
-        if self.is_stopped {
+        if self.is_stopped || self.is_resting {
             return None;
         }
         if now >= self.next_round.0 {
@@ -351,7 +355,7 @@ impl World {
         let leader = self.leader.and_then(|id| self.members.get(&id));
         let leader = leader.filter(|it| it.up && it.engine.leads().is_some() && self.uncommitted.is_none());
 
-        let mut reports = vec![];
+        let (mut reports, mut hellos) = (vec![], vec![]);
         for (node, machine) in &mut self.machines {
             let (runs, boot) = (machine.server.kernel_answers(), BootId(machine.server.starts));
             let Some(holder) = &mut machine.holder else { continue };
@@ -361,6 +365,11 @@ impl World {
                 holder.follow_boot(boot, Millis(self.cluster.now));
                 reports.extend(holder.tick(node, state, self.cluster.now).map(|it| (node.clone(), it)));
             }
+            let is_hello_due = runs && holder.is_resting && self.cluster.now >= holder.exchange.poll_at;
+            if is_hello_due && state.is_some_and(|it| it.report_at_rest(node).is_some()) {
+                holder.exchange.poll_at = self.cluster.now + HELLO_EVERY.0;
+                hellos.push(HeardHolder { node: node.clone(), repeats_log: true });
+            }
             // A copy has its own power.
             if let Some(copy) = &mut holder.copy {
                 reports.extend(copy.tick(node, state, self.cluster.now).map(|it| (node.clone(), it)));
@@ -368,6 +377,9 @@ impl World {
         }
 
         let Some(id) = self.leader else { return };
+        if !hellos.is_empty() {
+            self.feed(id, Input::HoldersHeard(hellos));
+        }
         for (node, report) in reports {
             self.feed(id, Input::Holder { node, report: Box::new(report) });
         }

@@ -187,7 +187,7 @@ impl RestingHolders {
 
         for (node, holder) in &mut self.holders {
             if holder.stage == Stage::Resting && step.now.since(holder.heard_at) >= OVERDUE_AFTER {
-                holder.stage = Stage::Queued;
+                step.wake_in_turn(node, holder);
             }
 
             match holder.stage {
@@ -255,10 +255,7 @@ impl Step<'_> {
             return self.wake(&node, holder, 0);
         }
 
-        holder.stage = Stage::Queued;
-        if self.state.may_need_holder_soon(&node) {
-            self.wake(&node, holder, 0);
-        }
+        self.wake_in_turn(&node, holder);
         self.output.heard.push(HeardHolder { node, repeats_log: false });
     }
 
@@ -297,6 +294,14 @@ impl Step<'_> {
         } else {
             Match::UntilAnyChange(self.changes.all)
         })
+    }
+
+    fn wake_in_turn(&mut self, node: &NodeId, holder: &mut Holder) {
+        if self.state.may_need_holder_soon(node) {
+            self.wake(node, holder, 0);
+        } else {
+            holder.stage = Stage::Queued;
+        }
     }
 
     fn wake(&mut self, node: &NodeId, holder: &mut Holder, earlier_attempts: u32) {
