@@ -220,7 +220,7 @@ impl<'a> PlanContext<'a> {
         // after it.
         let is_brief = matches!(
             reason,
-            Waiting::HolderReport { .. } | Waiting::PartnerUnconfirmed { .. } | Waiting::Probing
+            Waiting::HolderReport { .. } | Waiting::PartnerUnconfirmed { .. } | Waiting::GuardUnheard
         );
         let may_have_recovered = record.has_faults_on(from) && self.leader_state.holders.is_ahead(node);
         let may_be_over = is_brief || may_have_recovered;

@@ -166,7 +166,7 @@ impl ClusterState {
         }
         let trouble =
             report.trouble.as_deref().map(|text| printable(&text.chars().take(TEXT_MAX).collect::<String>()));
-        let was_left_to_operator = self.records_left_to_operator(node, at);
+        let was_left_to_operator = self.must_note_left_to_operator(node, at);
         let mut seen = DiskCopy { percent: None, trouble, was_left_to_operator, ..copy.clone() };
         let policy = self.policies.get(&record.policy).map(|it| &it.policy.disks);
         seen.record_checks(

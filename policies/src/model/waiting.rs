@@ -166,6 +166,8 @@ pub enum Waiting {
     DiskBehind { instance: InstanceId, as_of: Wall },
     /// The copy of the local disk lacks the data of these mount points or disks.
     UnprotectedMounts { instance: InstanceId, mounts: Vec<String> },
+    /// No member hears the disk guard, and the log does not say yet whether its mirror copy still counts.
+    GuardUnheard,
     /// The local disk may have writes that the leader knows nothing of, and has not been compared with its copy yet.
     CopyUncompared { instance: InstanceId, percent: Option<u8> },
     /// The last comparison of the local disk with its copy has found differences.

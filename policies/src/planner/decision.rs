@@ -223,7 +223,7 @@ impl PlanContext<'_> {
         // A suspicion is not in the log yet, so `rollback` knows nothing of it.
         let now = Now { mono: self.now, wall: self.wall };
         match unguarded_writes(self.state, self.leader_state, self.observations, candidate.from, now) {
-            UnguardedWrites::Undecided | UnguardedWrites::Suspected => Err(Waiting::Probing),
+            UnguardedWrites::Undecided | UnguardedWrites::Suspected => Err(Waiting::GuardUnheard),
             UnguardedWrites::NotSuspected => {
                 Ok(Vec::from_iter(rollback.map(|it| Gate::new(GateLabel::Data, it.to_string()))))
             }

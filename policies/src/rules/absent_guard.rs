@@ -44,11 +44,17 @@ pub(crate) fn unguarded_writes(
         observations: leader_state.fresh_observations(node, now).collect(),
         unheard_for: own_observations.unheard_for(node, now),
         failed_for: leader_state.failed_for(node, now),
-        power: has_bmc.then(|| leader_state.presence(node, now).power),
+        power: has_bmc.then(|| power_in_this_leadership(leader_state, node)),
         was_left_to_operator: was_left_to_operator || state.is_left_to_operator(home, wall),
     };
 
     evidence.conclude(Millis(policy.policy.detection.gray_after.0.saturating_mul(ABSENCE_MAX_FACTOR)))
+}
+
+/// A member keeps the readings of its earlier leaderships, and the node may have been started since.
+fn power_in_this_leadership(leader_state: &LeaderState, node: &NodeId) -> LastPower {
+    let reading = leader_state.powers.get(node).filter(|it| it.requested >= leader_state.took_over);
+    reading.map_or(LastPower::NeverRead, |it| LastPower::of(it.power))
 }
 
 /// What the leader knows of a node that has a mirror copy.

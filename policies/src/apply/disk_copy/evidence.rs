@@ -21,7 +21,7 @@ impl ClusterState {
     /// next report clears the record.
     pub(in crate::apply) fn note_left_to_operator(&mut self, node: &NodeId, at: Wall) {
         let Some(record) = self.instance_on(node).filter(|it| it.copy.is_some()) else { return };
-        if !self.records_left_to_operator(node, at) {
+        if !self.must_note_left_to_operator(node, at) {
             return;
         }
 
@@ -38,7 +38,7 @@ impl ClusterState {
         }
     }
 
-    pub(super) fn records_left_to_operator(&self, node: &NodeId, at: Wall) -> bool {
+    pub(super) fn must_note_left_to_operator(&self, node: &NodeId, at: Wall) -> bool {
         self.level.has(LevelRule::CopyEvidence)
             && self.nodes.get(node).is_some_and(|home| self.is_left_to_operator(home, at))
     }

@@ -35,6 +35,7 @@ impl ClusterState {
         // Mark the failover as called off; otherwise the same failover would begin again at once.
         let record = self.node_mut(&from)?;
         record.withheld = Some(Waiting::CalledOff { by: by.to_string(), reason: reason.to_owned() });
+        self.note_left_to_operator(&from, events.at);
         Ok(())
     }
 

@@ -176,6 +176,9 @@ impl fmt::Display for Waiting {
                 )?;
                 advise_approval(f, instance)
             }
+            Waiting::GuardUnheard => {
+                write!(f, "checking whether its node may be running without the disk guard")
+            }
             Waiting::CopyUncompared { instance, percent } => {
                 write!(
                     f,

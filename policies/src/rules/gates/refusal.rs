@@ -127,6 +127,7 @@ fn closed_by(reason: &Waiting) -> Option<GateName> {
         Waiting::NoDiskCopy { .. }
         | Waiting::DiskBehind { .. }
         | Waiting::UnprotectedMounts { .. }
+        | Waiting::GuardUnheard
         | Waiting::CopyUncompared { .. }
         | Waiting::CopyDiffers { .. }
         | Waiting::NoReplica { .. }

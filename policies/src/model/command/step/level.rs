@@ -26,6 +26,7 @@ impl Step {
                     | Waiting::UnknownFault { .. }
                     | Waiting::FaultMovesOff { .. }
                     | Waiting::MovedRecently { .. }
+                    | Waiting::GuardUnheard
                     | Waiting::CopyUncompared { .. }
                     | Waiting::CopyDiffers { .. }
                     | Waiting::NoReplica { .. }

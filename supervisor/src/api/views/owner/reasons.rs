@@ -101,6 +101,7 @@ pub(crate) fn reason(waiting: Waiting) -> Waiting {
         | Waiting::Approval { instance: _, spare: _, unapproved_after: _ }
         | Waiting::NoDiskCopy { is_begun: _ }
         | Waiting::DiskBehind { instance: _, as_of: _ }
+        | Waiting::GuardUnheard
         | Waiting::CopyUncompared { instance: _, percent: _ }
         | Waiting::CopyDiffers { instance: _, size: _ }
         | Waiting::OldNodeOn { node: _ }
