@@ -152,7 +152,10 @@ impl Engine {
 
         let passes = match self.agenda.take(now.mono) {
             agenda::Work::Pass => true,
-            agenda::Work::Steps(plans) => self.advance_alone(&plans, now, &mut outputs).is_err(),
+            agenda::Work::Steps(plans) => match self.advance_alone(&plans, now, &mut outputs) {
+                Ok(()) => false,
+                Err(lead::NeedsPass) => true,
+            },
             agenda::Work::Nothing => false,
         };
         if passes {

@@ -78,6 +78,7 @@ impl Engine {
             Input::Ended { token, .. } => {
                 self.plan_of_token(*token).map_or(Urgency::Urgent, |plan| Urgency::Steps(vec![plan]))
             }
+            Input::Holder { report, .. } if self.reveals_rollback(&report.status) => Urgency::Urgent,
             Input::PowerRead { node, power, .. } if self.is_routine_reading(node, *power) => Urgency::Routine,
             Input::Report(report) if report.series.partial && report.observations.is_empty() => {
                 Urgency::Routine
@@ -110,6 +111,11 @@ impl Engine {
         };
         let plans: Option<Vec<PlanId>> = step.each().iter().map(plan_of).collect();
         plans.map_or(Urgency::Urgent, Urgency::Steps)
+    }
+
+    /// Only a pass marks the state as unverified, and failovers must not go on alone until then.
+    fn reveals_rollback(&self, status: &HolderStatus) -> bool {
+        self.state.unverified().is_none() && self.state.is_behind(status)
     }
 
     fn plan_of_token(&self, token: LogIndex) -> Option<PlanId> {

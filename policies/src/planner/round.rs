@@ -10,7 +10,7 @@
 use super::PlanContext;
 use crate::model::{Actor, Command, Decision, Proposal, Rejected, Step};
 use crate::state::ClusterState;
-use std::cell::OnceCell;
+use std::cell::{Cell, OnceCell};
 use vocabulary::LogIndex;
 
 /// Maximum number of failovers in a round. Lower: a rack needs several rounds. Higher: a pass takes longer, and decides more in vain
@@ -37,8 +37,14 @@ pub(crate) fn select(context: &PlanContext, mut commands: Vec<Command>, is_round
             return round.join(context, decision);
         }
 
+        if !step.creates_plan() {
+            return true;
+        }
+
         // A replacement also ends a failover. Others must not count on what that frees.
-        !step.creates_plan() || round.take_alone()
+        let is_first = matches!(round, Round::Empty);
+        round = Round::Closed;
+        is_first
     });
     commands
 }
@@ -54,10 +60,6 @@ enum Round {
 }
 
 impl Round {
-    fn take_alone(&mut self) -> bool {
-        matches!(std::mem::replace(self, Round::Closed), Round::Empty)
-    }
-
     /// Adds the failover, with another spare if need be. False if the earlier ones leave no room for it.
     fn join(&mut self, context: &PlanContext, decision: &mut Decision) -> bool {
         match self {
@@ -105,7 +107,8 @@ impl PlanContext<'_> {
             wall,
             failure_counts: OnceCell::new(),
             candidates: OnceCell::new(),
-            work: self.work.clone(),
+            // A round is not paced: its entries cause the next pass at once. `ROUND_MAX` bounds its work.
+            work: Cell::default(),
             begins_max,
         }
     }
