@@ -341,7 +341,7 @@ impl Checks {
         };
         let kind = std::mem::discriminant(&finding);
         let last = object.latest.take().filter(|last| std::mem::discriminant(&last.finding) == kind);
-        queue.schedule_next(&check, &finding, now);
+        queue.schedule_next(&check, &finding, last.is_none(), now);
 
         match finding {
             Finding::Fine => drop(self.troubled.remove(&check)),

@@ -34,7 +34,8 @@ impl Engine {
         }
     }
 
-    /// Half of the nodes skip each round, so that the load is even. None skips twice in a row, or after it has read off.
+    /// Half of the nodes skip each round, so that the load is even. None skips twice in a row, or after it has read off. A dead BMC
+    /// does skip: each attempt holds memory for 8 s, and no fence waits for a poll to find it working again.
     fn has_turn_to_skip(&self, node: &NodeId, now: Mono) -> bool {
         let is_recent = |last: &PowerReading| now.since(last.requested).0 < POWER_POLL.0 * 3 / 2;
         let allows_skip = |last: &PowerReading| is_recent(last) && last.power != Some(Power::Off);
@@ -62,7 +63,7 @@ impl Engine {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::apply::inventory::documents::tests::described;
+    use crate::apply::inventory::services::tests::site;
     use crate::state::holders::HolderRecord;
 
     /// A cluster of this many nodes, in which `n0` holds a service.
@@ -72,7 +73,7 @@ mod tests {
             fencing = [{ driver = 'ipmi', address = 'b', user = 'u', password = 'p' }]\n"
             .to_owned();
         text.extend((1..nodes).map(|n| format!("[[node]]\nname = 'n{n}'\n")));
-        let mut state = described(&text).unwrap();
+        let mut state = site(&text).unwrap();
         state.level = Level::NEWEST;
 
         let record = state.nodes.get_mut(&n0()).unwrap();

@@ -48,6 +48,7 @@ impl CheckQueues {
         self.queues.iter()
     }
 
+    /// The caller may make a check due, so the next [`CheckQueues::begin`] visits the queues again.
     pub(super) fn get_mut(&mut self, provider: &ProviderId) -> Option<&mut CheckQueue> {
         self.idle_until = Mono(0);
         self.queues.get_mut(provider)
@@ -112,12 +113,21 @@ pub(super) struct CheckQueue {
     /// The provider's configuration. If it changes, all checks are repeated.
     kind: ProviderKind,
     pub(super) checks: PeriodicChecks<Arc<Check>, CHECKS_IN_FLIGHT_MAX>,
-    /// True once a batch has had a finding. From then on, ports and volumes fall due together.
-    answers_batches: bool,
-    /// After a batch without any finding, checks are sent one by one until this time.
+    batching: Batching,
+    /// After a batch that was no faster than single checks, those are sent until this time.
     single_until: Mono,
     /// When the latest batch was due. The checks that it leaves out keep this place in the queue.
     batch_due: Mono,
+}
+
+/// What batches have shown of a provider. Unless it is unproven, the provider's ports and volumes fall due together.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Batching {
+    Unproven,
+    /// The latest batch was inconclusive as a whole, and none has worked yet.
+    Unreachable,
+    /// A batch has worked. A later failure does not undo this, because checks that have been spread never form a batch again.
+    Works,
 }
 
 impl CheckQueue {
@@ -125,7 +135,7 @@ impl CheckQueue {
         CheckQueue {
             kind: kind.clone(),
             checks: PeriodicChecks::default(),
-            answers_batches: false,
+            batching: Batching::Unproven,
             single_until: Mono(0),
             batch_due: Mono(0),
         }
@@ -170,9 +180,16 @@ impl CheckQueue {
 
     /// Puts back the checks that have no finding. The others end when their findings are recorded.
     pub(super) fn end_batch(&mut self, results: &[(Check, Option<Finding>)], now: Mono) {
-        if results.iter().any(|(_, finding)| finding.is_some()) {
-            self.answers_batches = true;
-        } else {
+        let findings = || results.iter().filter_map(|(_, finding)| finding.as_ref());
+        let was_useful = findings().count() > CHECKS_IN_FLIGHT_MAX;
+        let is_conclusive = findings().any(|it| !matches!(it, Finding::Inconclusive(_)));
+
+        self.batching = match self.batching {
+            Batching::Unproven | Batching::Unreachable if !was_useful => Batching::Unproven,
+            Batching::Unproven | Batching::Unreachable if !is_conclusive => Batching::Unreachable,
+            Batching::Unproven | Batching::Unreachable | Batching::Works => Batching::Works,
+        };
+        if !was_useful {
             self.single_until = now + Millis(CHECK_EVERY.0 / 2);
         }
 
@@ -183,13 +200,19 @@ impl CheckQueue {
         }
     }
 
-    /// Schedules the check that follows this finding.
-    pub(super) fn schedule_next(&mut self, check: &Arc<Check>, finding: &Finding, now: Mono) {
+    /// Schedules the check that follows this finding. `is_new` is false if the finding before it was of the same kind.
+    pub(super) fn schedule_next(&mut self, check: &Arc<Check>, finding: &Finding, is_new: bool, now: Mono) {
         let pause = match finding {
+            // One refused connection must not leave a whole provider unknown for a minute.
+            Finding::Inconclusive(_) if is_new && self.is_batched(check) => RECHECK_AFTER,
             Finding::Fine | Finding::Unprovable(_) | Finding::Inconclusive(_) => self.pause(check, now),
             Finding::Absent(_) | Finding::Faulty(_) | Finding::Unclaimed => RECHECK_AFTER,
         };
         self.checks.schedule(check, now + pause);
+    }
+
+    fn is_batched(&self, check: &Check) -> bool {
+        self.batching != Batching::Unproven && fits_in_batch(check)
     }
 
     /// The regular pause. Single checks are spread by object, and batches by provider.
@@ -197,10 +220,11 @@ impl CheckQueue {
         if let Check::Blocked(_) = check {
             return blocklists::READ_EVERY;
         }
-        if self.answers_batches && fits_in_batch(check) {
+        if self.is_batched(check) {
             // Whenever a check ends, this leads to the same moment of the minute.
             let elapsed = phase(check.provider().as_str(), CHECK_EVERY, now);
-            return Millis(CHECK_EVERY.0 * 3 / 2 - elapsed.0);
+            let longest = CHECK_EVERY.0 * 3 / 2;
+            return Millis(longest - elapsed.0);
         }
         spread(&check.to_string(), CHECK_EVERY)
     }

@@ -212,3 +212,17 @@ fn a_check_that_a_batch_leaves_out_is_sent_alone_and_then_joins_the_others() {
     let next = (1..=90).find_map(|second| checks.due(Mono(second * 1000)).batches.pop());
     assert_eq!(next, Some((provider, batch)));
 }
+
+#[test]
+fn an_unreachable_provider_is_soon_asked_again_and_one_that_answers_little_gets_single_checks() {
+    let mut checks = switch_with_ports(20);
+    let (provider, batch) = checks.due(Mono(0)).batches.remove(0);
+    let refused = batch.into_iter().map(|it| (it, Some(Finding::Inconclusive("refused".to_owned()))));
+    checks.record_batch(&provider, refused.collect(), Mono(0));
+
+    let again = Mono(10_000);
+    let (_, batch) = checks.due(again).batches.remove(0);
+    let only_first = batch.into_iter().enumerate().map(|(at, it)| (it, (at == 0).then_some(Finding::Fine)));
+    checks.record_batch(&provider, only_first.collect(), again);
+    assert_eq!(checks.due(again).single.len(), CHECKS_IN_FLIGHT_MAX);
+}
