@@ -72,7 +72,7 @@ pub enum DaemonError {
     Stopped(#[source] RuntimeError),
 }
 
-/// Maximum number of queued requests for a copy of the engine; further callers wait.
+/// Maximum number of queued queries to the loop; further callers wait.
 const ENGINE_QUERIES_MAX: usize = 4;
 /// Maximum number of reports from the nodes' holder processes that are queued for the next tick.
 const REPORTS_MAX: usize = 4096;

@@ -113,8 +113,9 @@ pub struct ScrapeContext<'a> {
     pub progress: &'a LogProgress,
     pub view: &'a View,
     pub members: &'a MemberFacts,
-    /// The coverage and the problems, if this member leads.
-    pub findings: Option<(&'a Coverage, &'a [Problem])>,
+    /// The coverage, if this member leads.
+    pub coverage: Option<&'a Coverage>,
+    pub problems: &'a [Problem],
 }
 
 impl Metrics {
@@ -330,11 +331,11 @@ impl Metrics {
         describe_nodes(&gauges, context.state)?;
         readiness::describe_drills(&gauges, context.state)?;
         detection::describe(&gauges, context.view)?;
-        if let Some((coverage, problems)) = context.findings {
+        if let Some(coverage) = context.coverage {
             describe_coverage(&gauges, coverage)?;
             readiness::describe_fences(&gauges, coverage)?;
-            describe_problems(&gauges, problems)?;
         }
+        describe_problems(&gauges, context.problems)?;
         self.zero_nodes(context.state);
         let mut families = self.registry.gather();
         families.extend(gauges.gather());

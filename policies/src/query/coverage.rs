@@ -200,7 +200,7 @@ impl Coverage {
         let blocked = paused.chain(unblocked).chain(view.needed.clone()).collect();
         let (relaxation_levels, troubles, candidates) =
             (&relaxation_levels, &troubles, candidates.as_slice());
-        let classes = RequirementClasses::new(candidates);
+        let classes = RequirementClasses::new(state, candidates);
         CoverageBuilder { state, now: view.at, relaxation_levels, candidates, troubles, classes }.build(
             view.fence_faults(state),
             &blocked,

@@ -31,7 +31,8 @@ pub(super) fn text(metrics: &Metrics, state: &ClusterState) -> String {
             me,
             leader,
             progress,
-            findings: Some((coverage, &problems)),
+            coverage: Some(coverage),
+            problems: &problems,
         })
         .unwrap()
 }

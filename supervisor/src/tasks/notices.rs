@@ -11,6 +11,7 @@ mod problems;
 mod record;
 
 use crate::api::ApiState;
+use crate::api::views::assessment::Assessment;
 use crate::base::clock;
 use crate::base::config::Home;
 use crate::webhook::{Notice, NoticeStatus};
@@ -20,6 +21,7 @@ use phases::ReportedPhases;
 use policies::LeaderEpoch;
 use policies::model::webhook::SealedEndpoint;
 use problems::AlertTracker;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinError;
@@ -32,7 +34,7 @@ const PAUSE_PER_NODE: Duration = Duration::from_millis(2);
 /// The pause is also at least this multiple of the last scan's duration, because placement costs far more with some inventories. That
 /// lengthens it to at most [`SLOW_PAUSE_MAX`].
 const PAUSE_PER_SCAN_TIME: u32 = 20;
-const SLOW_PAUSE_MAX: Duration = Duration::from_secs(60);
+const SLOW_PAUSE_MAX: Duration = Duration::from_secs(20);
 /// Maximum number of notices queued for a webhook. Further ones are only logged.
 const QUEUE_MAX: usize = 1024;
 
@@ -78,6 +80,7 @@ async fn observe(
     let store = &member.store;
     let mut phases = store.read(ReportedPhases::after);
     let (mut own, mut leading) = (AlertTracker::default(), None::<LeaderAlerts>);
+    let mut is_engine_silent = false;
     let mut tick = interval(POLL_EVERY);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
@@ -88,11 +91,20 @@ async fn observe(
             tracing::info!(failover = %entered.plan, phase = %entered.phase, "{}", entered.text);
             notices.extend(entered.notice().filter(|_| store.is_leader()));
         }
-        let mut changes = own.changes(own_problems(member), clock::now());
+        let mut found = own_problems(member);
+        found.extend(is_engine_silent.then(|| problems::of_silent_engine(store.me())));
+        let mut changes = own.changes(found, clock::now());
+
+        let began = Instant::now();
         if !store.is_leader() {
-            leading = None;
-        } else if leading.as_ref().is_none_or(|it| Instant::now() >= it.next_scan) {
-            changes.extend(scan(member, &mut leading).await?);
+            (leading, is_engine_silent) = (None, false);
+        } else if leading.as_ref().is_none_or(|it| began >= it.next_scan) {
+            let assessment = member.assessment().await;
+            is_engine_silent = assessment.is_err();
+            match assessment {
+                Ok(assessment) => changes.extend(scan(assessment, began, &mut leading).await?),
+                Err(problem) => tracing::info!(error = problem.error, "cannot scan for problems"),
+            }
         }
         for change in &changes {
             match change.status {
@@ -116,19 +128,15 @@ async fn observe(
 }
 
 /// Brings the leader's alerts up to date with the assessment, and returns what has changed.
-async fn scan(member: &ApiState, leading: &mut Option<LeaderAlerts>) -> Result<Vec<Notice>, JoinError> {
-    let assessment = match member.assessment().await {
-        Ok(assessment) => assessment,
-        Err(problem) => {
-            tracing::info!(error = problem.error, "cannot scan for problems");
-            return Ok(vec![]);
-        }
-    };
+async fn scan(
+    assessment: Arc<Assessment>,
+    began: Instant,
+    leading: &mut Option<LeaderAlerts>,
+) -> Result<Vec<Notice>, JoinError> {
     let (leads, now) = (assessment.view.leads, clock::now());
     leading.take_if(|it| Some(it.epoch) != leads);
     let Some(epoch) = leads else { return Ok(vec![]) };
 
-    let began = Instant::now();
     let alerts = leading.get_or_insert_with(|| {
         let firing = assessment.state.webhook.iter().flat_map(|it| it.firing.values());
         LeaderAlerts { epoch, problems: AlertTracker::inherit(firing, now), next_scan: began }

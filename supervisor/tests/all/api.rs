@@ -371,3 +371,15 @@ async fn the_pages_have_the_problems_that_a_limited_status_leaves_out() {
     }
     daemon.end().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_whose_engine_hangs_says_so_in_its_metrics() {
+    let (_dir, mut daemon) = one_member().await;
+    let client = daemon.client();
+    drop(std::mem::take(&mut daemon.view));
+
+    let metrics = client.get_text("/metrics").await.unwrap();
+    assert!(metrics.contains(r#"ha_problem{about="member/m1",code="not_acting""#), "{metrics}");
+    assert!(metrics.contains("ha_raft_is_leader 1") && !metrics.contains("ha_member_up"), "{metrics}");
+    daemon.end().await;
+}

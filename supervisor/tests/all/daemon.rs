@@ -94,6 +94,10 @@ impl Daemon {
                 let state = Box::new(asked.read(Clone::clone));
                 engine.handle(clock::now(), Input::Installed(state));
                 match question {
+                    // Without the sender, the engine hangs.
+                    RuntimeQuery::View(_answer) if view.has_changed().is_err() => {
+                        std::future::pending().await
+                    }
                     RuntimeQuery::View(answer) => drop(answer.send(View::clone(&view.borrow()))),
                     RuntimeQuery::Engine(answer) => drop(answer.send(engine)),
                     RuntimeQuery::Console(node, answer) => {

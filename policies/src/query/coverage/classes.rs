@@ -4,16 +4,19 @@ use crate::policy::Spares;
 use crate::rules::placement::{
     MISFITS_MAX, PlacementRequest, SpareCandidate, in_other_failover, location_misfit, misfit,
 };
+use crate::state::ClusterState;
 use crate::state::pairs::is_of_other_pair;
 use std::rc::Rc;
 use std::sync::Arc;
-use vocabulary::{Instance, NodeId};
+use vocabulary::{Instance, Network, NodeId};
 
 /// Spares, each with what it lacks.
 type Misfits = Arc<[(NodeId, String)]>;
 
 pub(super) struct RequirementClasses<'a> {
     candidates: &'a [SpareCandidate<'a>],
+    /// A switch behind a fence agent carries only one VLAN. Without one, VLANs are no requirement, and the classes are far fewer.
+    vlans_matter: bool,
     classes: Vec<RequirementClass<'a>>,
 }
 
@@ -29,8 +32,9 @@ struct RequirementClass<'a> {
 }
 
 impl<'a> RequirementClasses<'a> {
-    pub(super) fn new(candidates: &'a [SpareCandidate<'a>]) -> Self {
-        RequirementClasses { candidates, classes: vec![] }
+    pub(super) fn new(state: &ClusterState, candidates: &'a [SpareCandidate<'a>]) -> Self {
+        let vlans_matter = state.providers.values().any(|it| it.kind.agent_switch().is_some());
+        RequirementClasses { candidates, vlans_matter, classes: vec![] }
     }
 
     /// The spares that meet every requirement which does not depend on where the instance runs.
@@ -43,10 +47,7 @@ impl<'a> RequirementClasses<'a> {
         let class = self.class_of(request);
         let is_listed = |spare: &SpareCandidate| !is_of_other_pair(request.from, spare.record);
 
-        // A reason can name a VLAN, and those differ within a class.
-        let has_same_networks = class.instance.networks == request.instance.networks;
         if let Some(shared) = class.misfits
-            && has_same_networks
             && self.candidates.iter().take(MISFITS_MAX).all(is_listed)
         {
             return shared;
@@ -68,8 +69,11 @@ impl<'a> RequirementClasses<'a> {
 
     fn class_of(&mut self, request: &PlacementRequest<'a>) -> RequirementClass<'a> {
         let PlacementRequest { instance, spares, .. } = *request;
-        let is_same =
-            |class: &&RequirementClass| class.instance.needs_the_same_as(instance) && class.spares == spares;
+        let vlans = |instance: &'a Instance| instance.networks.iter().map(Network::vlans);
+        let is_same = |class: &&RequirementClass<'a>| {
+            let vlans_differ = self.vlans_matter && vlans(class.instance).ne(vlans(instance));
+            !vlans_differ && class.instance.needs_the_same_as(instance) && class.spares == spares
+        };
         if let Some(class) = self.classes.iter().find(is_same) {
             return class.clone();
         }

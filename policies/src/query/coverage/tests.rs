@@ -160,6 +160,19 @@ fn instances_that_no_spare_fits_for_the_same_reasons_share_them() {
     assert_eq!(lists[1][0].1, "label pool=iron is missing");
 }
 
+#[test]
+fn a_spare_whose_port_has_a_fixed_vlan_covers_only_instances_in_that_vlan() {
+    let nodes = ["n1", "n2", "s1"].map(|name| node(name, name)).concat();
+    let in_vlan = |name, node, vlan| instance(name, node, &format!("networks = [{{ vlan = {vlan} }}]"));
+    let mut state = cluster(&[PROVIDER, &nodes, &in_vlan("a", "n1", 10), &in_vlan("b", "n2", 20)].concat());
+    let fixed = "name = 'sw'\nkind = 'agent'\nagent = 'fence_ifmib'\nparameters.ip = '192.0.2.3'\nvlan = 10";
+    state.providers.insert("sw".parse().unwrap(), toml::from_str(fixed).unwrap());
+
+    let lines = summary(&Coverage::of(&state, &View::default()));
+    assert_eq!(lines[0], "a: s1");
+    assert!(lines[1].contains("s1: port s1 at sw is not in vlan 20"), "{lines:?}");
+}
+
 proptest! {
     /// The forecast matches what the planner would choose.
     #[test]

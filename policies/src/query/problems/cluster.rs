@@ -189,6 +189,19 @@ impl ProblemContext<'_> {
     }
 }
 
+impl Problem {
+    /// The only problem that a member can report without a view.
+    pub fn engine_silent(id: MemberId) -> Problem {
+        Problem::new(
+            ProblemCode::NotActing,
+            Severity::Critical,
+            ProblemSubject::Member(id),
+            "its engine does not answer",
+        )
+        .next(Advice::manual(format!("restart ha-supervisord on {id}")))
+    }
+}
+
 fn warning(code: ProblemCode, id: MemberId, text: String, next: String) -> Problem {
     Problem::new(code, Severity::Warning, ProblemSubject::Member(id), text).next(Advice::manual(next))
 }

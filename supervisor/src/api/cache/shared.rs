@@ -52,23 +52,26 @@ impl<T: Expires> Shared<T> {
         }
 
         // The task owns the lock, so a request that is dropped neither wastes its build nor lets a second one begin.
-        let newest = Arc::clone(&self.newest);
+        let shared = Shared { newest: Arc::clone(&self.newest), build_lock: Arc::clone(&self.build_lock) };
         let task = tokio::spawn(async move {
             let (_guard, began) = (guard, Instant::now());
             let value = Arc::new(build.await?);
 
             // Freeing a large value takes time, so that happens outside the lock.
-            let _replaced = newest.lock().replace(Entry { value: Arc::clone(&value), began });
-            tokio::spawn(expire(newest, began, value.age_max()));
+            let _replaced = shared.newest.lock().replace(Entry { value: Arc::clone(&value), began });
+            tokio::spawn(shared.expire(began, value.age_max()));
             Ok(value)
         });
         task.await.map_err(|error| Problem::internal(format!("cannot compute the answer: {error}")))?
     }
-}
 
-async fn expire<T>(newest: Arc<Mutex<Option<Entry<T>>>>, began: Instant, age_max: Duration) {
-    sleep_until(began + age_max).await;
-    let _expired = newest.lock().take_if(|entry| entry.began == began);
+    async fn expire(self, began: Instant, age_max: Duration) {
+        sleep_until(began + age_max).await;
+
+        // The lock is fair, so those who have waited for a slow build get its value first.
+        let _guard = self.build_lock.lock().await;
+        let _expired = self.newest.lock().take_if(|entry| entry.began == began);
+    }
 }
 
 #[cfg(test)]

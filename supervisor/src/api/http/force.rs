@@ -58,7 +58,8 @@ pub(crate) async fn gated(
 ) -> Result<GatedOrder, Problem> {
     // The command is moved there and back, because it can hold a whole inventory.
     let proposal = Proposal { at: clock::wall(), by: caller.actor(), command };
-    let (losses, command) = state.assess(move |it| (it.coverage_losses(&proposal), proposal.command)).await?;
+    let (losses, command) =
+        state.assess_order(move |it| (it.coverage_losses(&proposal), proposal.command)).await?;
     if losses.is_empty() {
         return Ok(GatedOrder { command, warnings: vec![] });
     }

@@ -122,6 +122,12 @@ pub(super) fn of_member(
     found
 }
 
+/// A leader whose engine does not answer is as bad as none.
+pub(super) fn of_silent_engine(me: MemberId) -> (AlertKey, (Severity, String)) {
+    let text = format!("member {me} leads, but its engine does not answer; restart ha-supervisord there");
+    ((NO_LEADER, format!("member/{me}")), (Severity::Critical, text))
+}
+
 /// A fault of the leader that other members report.
 pub(super) fn of_leader(MemberFault { id, text, next, .. }: &MemberFault) -> (AlertKey, (Severity, String)) {
     ((OTHER, format!("member/{id}")), (Severity::Warning, format!("member/{id} {text}; next: {next}")))

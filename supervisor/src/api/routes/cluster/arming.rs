@@ -56,13 +56,11 @@ async fn before_arming(
 #[utoipa::path(get, path = "/v1/verify", operation_id = "verify", responses((status = 200, body = VerifyResponse)))]
 async fn compare(Call(state, caller): Call) -> Result<Json<VerifyResponse>, Problem> {
     let item = |RecordDifference { about, what, next }| AttentionItem { about, what, next: Some(next) };
-    Ok(Json(
-        facts(&state, &caller, |facts| VerifyResponse {
-            unverified: facts.state.unverified().map(|order| order.reason.clone()),
-            differences: differences(facts.state, facts.view).into_iter().map(item).collect(),
-        })
-        .await?,
-    ))
+    let response = facts(&state, &caller, |facts| VerifyResponse {
+        unverified: facts.state.unverified().map(|order| order.reason.clone()),
+        differences: differences(facts.state, facts.view).into_iter().map(item).collect(),
+    });
+    response.await.map(Json)
 }
 
 /// Records that an instance runs on another node, after a restore or recovery. Touches no server.

@@ -1,19 +1,21 @@
 //! The health of a member, its metrics, and the status, problems and coverage of the cluster.
 
+use crate::api::assess::compute;
 use crate::api::http::table::prelude::*;
 use crate::api::views::assessment::Assessment;
 use crate::api::views::facts::Facts;
 use crate::api::{ApiState, LocalRead};
 use crate::base::clock;
-use crate::metrics::ScrapeContext;
+use crate::metrics::{MetricsError, ScrapeContext};
 use axum::extract::rejection::QueryRejection;
 use axum::extract::{Query, State};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
-use ha_api::Problem;
 use ha_api::types::{ClusterStatus, HealthResponse, ProblemLine, ProblemPage};
-use policies::Coverage;
+use ha_api::{ErrorCode, Problem};
+use policies::query::problems::MemberFacts;
+use policies::{Coverage, View};
 use serde::Deserialize;
 use std::num::NonZeroUsize;
 use utoipa::IntoParams;
@@ -61,20 +63,39 @@ async fn healthz(State(state): State<ApiState>) -> Response {
 /// Returns this member's metrics in the Prometheus text format.
 #[utoipa::path(get, path = "/metrics", responses((status = 200, content_type = "text/plain", body = String)))]
 async fn metrics(State(state): State<ApiState>) -> Result<Response, Problem> {
-    let (me, store, metrics) = (state.config.me(), state.store.clone(), state.metrics.clone());
-    let text = state.assess(move |assessment| {
-        metrics.text(ScrapeContext {
-            state: &assessment.state,
-            me,
-            leader: store.leader().map(|leader| leader.id),
-            progress: &store.progress(),
-            view: &assessment.view,
-            members: &assessment.member_facts,
-            findings: assessment.coverage_if_leader().map(|coverage| (coverage, assessment.problems())),
-        })
-    });
+    let assessment = match state.assessment().await {
+        Err(problem) if problem.code == ErrorCode::NotYet => None,
+        assessment => Some(assessment?),
+    };
+    let text = compute(move || scrape(&state, assessment.as_deref()));
     let text = text.await?.map_err(|error| Problem::internal(policies::causes(&error)))?;
     Ok(([(header::CONTENT_TYPE, "text/plain; version=0.0.4")], text).into_response())
+}
+
+/// Without an assessment the engine does not answer. The metrics then say so, and have all that needs no view.
+fn scrape(state: &ApiState, assessment: Option<&Assessment>) -> Result<String, MetricsError> {
+    let me = state.config.me();
+    let without_view = ScrapeContext {
+        state: &state.store.read(Clone::clone),
+        me,
+        leader: state.store.leader().map(|leader| leader.id),
+        progress: &state.store.progress(),
+        view: &View::default(),
+        members: &MemberFacts::default(),
+        coverage: None,
+        problems: &[policies::query::problems::Problem::engine_silent(me)],
+    };
+    let Some(assessment) = assessment else { return state.metrics.text(without_view) };
+
+    let coverage = assessment.coverage_if_leader();
+    state.metrics.text(ScrapeContext {
+        state: &assessment.state,
+        view: &assessment.view,
+        members: &assessment.member_facts,
+        coverage,
+        problems: if coverage.is_some() { assessment.problems() } else { &[] },
+        ..without_view
+    })
 }
 
 /// Returns the cluster status.

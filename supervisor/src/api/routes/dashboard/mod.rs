@@ -18,7 +18,7 @@ use crate::api::views::owner;
 use crate::security::auth::{Caller, Scope};
 use ha_api::Problem;
 use policies::query::problems::{self as found, Impact, ProblemSubject, Severity};
-use policies::{Cover, InstanceId, NodeId, TenantId, Waiting};
+use policies::{ClusterState, Cover, InstanceId, NodeId, TenantId, View, Waiting};
 pub(crate) use rows::CodedReason;
 use rows::RowCondition;
 use std::collections::BTreeMap;
@@ -136,7 +136,7 @@ impl Dashboard {
     }
 
     fn for_tenant(&self, tenant: &TenantId) -> Dashboard {
-        let (state, view) = owner::part(&self.assessment.state, &self.assessment.view, tenant);
+        let (state, view) = owner::part(self.state(), self.view(), tenant);
         let covers = state.instances.keys().filter_map(|name| {
             Some((name.clone(), self.covers.get(name)?.clone().map(|_| None).map_err(owner::reason)))
         });
@@ -178,8 +178,16 @@ impl Dashboard {
         }
     }
 
+    fn state(&self) -> &ClusterState {
+        &self.assessment.state
+    }
+
+    fn view(&self) -> &View {
+        &self.assessment.view
+    }
+
     fn facts(&self) -> Facts<'_> {
-        Facts { state: &self.assessment.state, view: &self.assessment.view, now: crate::base::clock::wall() }
+        Facts { state: self.state(), view: self.view(), now: crate::base::clock::wall() }
     }
 }
 

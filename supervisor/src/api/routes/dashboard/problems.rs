@@ -182,9 +182,9 @@ impl Dashboard {
             );
             let position = *positions.entry(key).or_insert(all.len());
             if position == all.len() {
-                all.push(Issue::new(&self.assessment.state, problem));
+                all.push(Issue::new(self.state(), problem));
             }
-            let node = problem.node.as_ref().and_then(|name| self.assessment.state.nodes.get(name));
+            let node = problem.node.as_ref().and_then(|name| self.state().nodes.get(name));
             if let Some(issue) = all.get_mut(position) {
                 issue.add(problem, node, self.since(problem, node));
             }
@@ -196,14 +196,9 @@ impl Dashboard {
     /// Returns when a problem began. An outage counts from the node's last heartbeat, as on the console's other pages.
     fn since(&self, problem: &Problem, node: Option<&NodeRecord>) -> Option<Wall> {
         match (&problem.subject, problem.code) {
-            (ProblemSubject::Failover(id), _) => Some(
-                failover_row(
-                    &self.assessment.state,
-                    &self.assessment.view,
-                    self.assessment.state.plans.get(id)?,
-                )
-                .down_since,
-            ),
+            (ProblemSubject::Failover(id), _) => {
+                Some(failover_row(self.state(), self.view(), self.state().plans.get(id)?).down_since)
+            }
             (_, ProblemCode::InstanceDown | ProblemCode::Degraded) => {
                 node.map(|it| last_heartbeat(&it.evidence, it.judged))
             }

@@ -279,10 +279,10 @@ pub(super) fn failover_row(state: &ClusterState, view: &View, plan: &Plan) -> Fa
 
 impl Dashboard {
     pub(super) fn node_row(&self, entry: &SearchEntry<NodeId>) -> Option<NodeRow> {
-        let (name, record) = self.assessment.state.nodes.get_key_value(&entry.name)?;
-        let plan = self.assessment.state.plan_of_node(name);
-        let own = self.assessment.state.instance_on(name).map(|record| &record.instance.name);
-        let fence = self.assessment.view.nodes.get(name).and_then(|node| node.fence.as_ref());
+        let (name, record) = self.state().nodes.get_key_value(&entry.name)?;
+        let plan = self.state().plan_of_node(name);
+        let own = self.state().instance_on(name).map(|record| &record.instance.name);
+        let fence = self.view().nodes.get(name).and_then(|node| node.fence.as_ref());
         let mut fixes = Vec::from_iter(fence.iter().flat_map(|it| it.findings()).map(|it| it.fault.fix()));
         fixes.dedup();
         Some(NodeRow {
@@ -303,29 +303,24 @@ impl Dashboard {
     }
 
     pub(super) fn instance_row(&self, entry: &SearchEntry<InstanceId>) -> Option<InstanceRow> {
-        let (name, record) = self.assessment.state.instances.get_key_value(&entry.name)?;
-        let last = self
-            .assessment
-            .state
-            .plans
-            .values()
-            .rev()
-            .find(|plan| plan.decision.instance.as_ref() == Some(name));
-        let disarmed = Waiting::Disarmed { reason: self.assessment.state.armed.order.reason.clone() };
+        let (name, record) = self.state().instances.get_key_value(&entry.name)?;
+        let last =
+            self.state().plans.values().rev().find(|plan| plan.decision.instance.as_ref() == Some(name));
+        let disarmed = Waiting::Disarmed { reason: self.state().armed.order.reason.clone() };
         let reasons =
-            self.blockers(entry).into_iter().chain((!self.assessment.state.armed.armed).then_some(&disarmed));
+            self.blockers(entry).into_iter().chain((!self.state().armed.armed).then_some(&disarmed));
         Some(InstanceRow {
             name: name.clone(),
             condition: entry.condition,
             node: record.node.clone(),
-            since: self.assessment.state.nodes.get(&record.node)?.judged,
+            since: self.state().nodes.get(&record.node)?.judged,
             protected: self.is_protected(entry),
             spare: self.spare_of(name),
             reasons: reasons.take(1).map(CodedReason::of).collect(),
             project: record.instance.tenant.clone(),
             policy: record.policy.clone(),
-            failover: last.map(|plan| failover_row(&self.assessment.state, &self.assessment.view, plan)),
-            service: self.assessment.state.service_health(record),
+            failover: last.map(|plan| failover_row(self.state(), self.view(), plan)),
+            service: self.state().service_health(record),
             problems: self.issues(self.problems_of(entry)),
         })
     }
@@ -359,33 +354,27 @@ impl Dashboard {
     }
 
     pub(super) fn is_protected(&self, entry: &SearchEntry<InstanceId>) -> bool {
-        let is_watched =
-            entry.condition != RowCondition::Unknown && self.assessment.view.not_acting.is_none();
-        self.assessment.state.armed.armed && is_watched && self.has_spare(entry)
+        let is_watched = entry.condition != RowCondition::Unknown && self.view().not_acting.is_none();
+        self.state().armed.armed && is_watched && self.has_spare(entry)
     }
 
     fn node_wait_reasons<'a>(&'a self, record: &'a NodeRecord) -> &'a [Waiting] {
-        let from_view =
-            self.assessment.view.nodes.get(&record.node.name).map_or(&[][..], |node| &node.waiting);
+        let from_view = self.view().nodes.get(&record.node.name).map_or(&[][..], |node| &node.waiting);
         if record.withheld.is_some() { record.withheld.as_slice() } else { from_view }
     }
 
     /// Returns what blocks, or would block, this instance's failover, most relevant first. Ignores whether the cluster is disarmed.
     pub(super) fn blockers(&self, entry: &SearchEntry<InstanceId>) -> Vec<&Waiting> {
-        if let Some(plan) = self.assessment.state.plan_of_instance(&entry.name) {
-            return self.assessment.view.plans.get(&plan.id).into_iter().flatten().collect();
+        if let Some(plan) = self.state().plan_of_instance(&entry.name) {
+            return self.view().plans.get(&plan.id).into_iter().flatten().collect();
         }
-        let node = self
-            .assessment
-            .state
-            .instances
-            .get(&entry.name)
-            .and_then(|record| self.assessment.state.nodes.get(&record.node));
+        let node =
+            self.state().instances.get(&entry.name).and_then(|record| self.state().nodes.get(&record.node));
         let is_unhealthy =
             matches!(entry.condition, RowCondition::Down | RowCondition::Degraded | RowCondition::Unknown);
         let of_node = node.filter(|_| is_unhealthy).into_iter().flat_map(|node| self.node_wait_reasons(node));
         let of_instance =
-            self.assessment.view.instances.get(&entry.name).filter(|_| is_unhealthy).into_iter().flatten();
+            self.view().instances.get(&entry.name).filter(|_| is_unhealthy).into_iter().flatten();
         let of_cover = self.covers.get(&entry.name).and_then(|cover| cover.as_ref().err());
         of_node.filter(|reason| **reason != Waiting::Quarantined).chain(of_instance).chain(of_cover).collect()
     }

@@ -145,7 +145,7 @@ impl Dashboard {
         let end = hits.len().min(first + search.limit());
         let shown = hits.get(first..end).unwrap_or_default();
         Page {
-            index: self.assessment.state.applied,
+            index: self.state().applied,
             matched: hits.len(),
             counts: counts(entries),
             with_problems: with_problems(entries),
@@ -160,12 +160,7 @@ impl Dashboard {
         let hits = search.hits(&self.nodes);
         let mut racks: BTreeMap<&str, Vec<&SearchEntry<NodeId>>> = BTreeMap::new();
         for &entry in &hits {
-            let rack = self
-                .assessment
-                .state
-                .nodes
-                .get(&entry.name)
-                .and_then(|record| record.node.domains.get("rack"));
+            let rack = self.state().nodes.get(&entry.name).and_then(|record| record.node.domains.get("rack"));
             racks.entry(rack.map_or("", String::as_str)).or_default().push(entry);
         }
         let all_fit = hits.len() <= MAP_NODES_MAX;
@@ -188,7 +183,7 @@ impl Dashboard {
             RackRow { name: rack.to_owned(), nodes: nodes.len(), spares, spares_usable, rows }
         });
         Page {
-            index: self.assessment.state.applied,
+            index: self.state().applied,
             matched,
             counts: counts(&self.nodes),
             with_problems: with_problems(&self.nodes),
@@ -248,21 +243,19 @@ async fn failovers(
         search.name.as_ref().is_none_or(|name| names.contains(name))
             && search.terms().all(|word| names.iter().any(|name| name.contains(word)))
     };
-    Ok(Json(
-        facts(&state, &caller, |facts| {
-            let hits: Vec<&Plan> = facts.state.plans.values().rev().filter(matches).collect();
-            let mut left = hits.iter().filter(|plan| after.is_none_or(|after| plan.id < after));
-            let shown: Vec<_> = left.by_ref().take(search.limit()).collect();
-            Page {
-                index: facts.state.applied,
-                matched: hits.len(),
-                counts: BTreeMap::new(),
-                with_problems: 0,
-                protected: None,
-                next: left.next().and(shown.last()).map(|plan| plan.id.to_string()),
-                rows: shown.iter().map(|plan| failover_row(facts.state, facts.view, plan)).collect(),
-            }
-        })
-        .await?,
-    ))
+    let page = facts(&state, &caller, |facts| {
+        let hits: Vec<&Plan> = facts.state.plans.values().rev().filter(matches).collect();
+        let mut left = hits.iter().filter(|plan| after.is_none_or(|after| plan.id < after));
+        let shown: Vec<_> = left.by_ref().take(search.limit()).collect();
+        Page {
+            index: facts.state.applied,
+            matched: hits.len(),
+            counts: BTreeMap::new(),
+            with_problems: 0,
+            protected: None,
+            next: left.next().and(shown.last()).map(|plan| plan.id.to_string()),
+            rows: shown.iter().map(|plan| failover_row(facts.state, facts.view, plan)).collect(),
+        }
+    });
+    page.await.map(Json)
 }

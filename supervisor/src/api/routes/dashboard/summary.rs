@@ -83,12 +83,12 @@ impl Dashboard {
             without_spare: loss.spares.values().filter(|spare| spare.is_none()).count(),
             held: loss.held.clone(),
         });
-        let last = self.assessment.state.plans.values().rev().take(FAILOVERS_MAX);
+        let last = self.state().plans.values().rev().take(FAILOVERS_MAX);
         OverviewResponse {
-            index: self.assessment.state.applied,
+            index: self.state().applied,
             now: self.facts().now,
-            answered_by: self.assessment.view.member,
-            armed: self.assessment.state.armed.clone(),
+            answered_by: self.view().member,
+            armed: self.state().armed.clone(),
             members: self.assessment.members.clone(),
             nodes: counts(&self.nodes),
             instances: counts(&self.instances),
@@ -99,9 +99,7 @@ impl Dashboard {
             losses: losses.collect(),
             losses_total: self.assessment.coverage().losses.len(),
             losses_covered,
-            failovers: last
-                .map(|plan| failover_row(&self.assessment.state, &self.assessment.view, plan))
-                .collect(),
+            failovers: last.map(|plan| failover_row(self.state(), self.view(), plan)).collect(),
         }
     }
 }

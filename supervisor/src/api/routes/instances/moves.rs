@@ -22,7 +22,8 @@ async fn move_instance(
     JsonBody(MoveRequest { reason, to }): JsonBody<MoveRequest>,
 ) -> Result<Json<Committed>, Problem> {
     let (instance, reason) = (parse(&name)?, validate_reason(&reason)?);
-    let command = state.assess(move |it| command(&it.state, &it.view, instance, to.as_ref(), reason)).await?;
+    let command =
+        state.assess_order(move |it| command(&it.state, &it.view, instance, to.as_ref(), reason)).await?;
     propose(&state, &caller, command?).await
 }
 

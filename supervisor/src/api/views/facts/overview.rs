@@ -17,8 +17,8 @@ const FINISHED_MAX: usize = 3;
 impl Facts<'_> {
     /// Builds the status of a cluster with a quorum, leaving the cluster name empty. Only the leader passes `coverage`.
     ///
-    /// Lists that grow with the cluster end after `limit` entries. That of the problems has so many of each kind, so that a
-    /// frequent problem hides no other.
+    /// `limit` shortens the lists that [`Omitted`] names. It applies to each kind of problem separately, so that a frequent one hides no
+    /// other.
     pub fn status(
         &self,
         members: Vec<MemberLine>,
