@@ -21,7 +21,7 @@ const WAKE_UPS_PER_SCAN_MAX: usize = 25;
 const ATTEMPTS_MAX: u32 = 4;
 /// A holder is woken if it has sent no hello for this long. Its poll then arrives before any rule misses it, which takes 3 s.
 const OVERDUE_AFTER: Millis = Millis(HELLO_EVERY.0 + 400);
-/// Up to this many holders are all compared after each entry.
+/// In a cluster of up to this many nodes, all holders are compared after each entry. Comparing a spare takes longer with each instance.
 const UNPACED_MAX: usize = 16;
 /// If an entry names more nodes than this, as a new inventory does, each is compared at its next hello.
 const NAMED_MAX: usize = 200;
@@ -33,6 +33,8 @@ pub(super) struct RestingHolders {
     named: BTreeSet<NodeId>,
     changes: ChangeCounts,
     next_scan: Mono,
+    /// The size of the cluster at the last step.
+    node_count: usize,
 }
 
 #[derive(Default)]
@@ -105,7 +107,7 @@ impl RestingHolders {
                 self.named.insert(node.clone());
             }
         }
-        if self.holders.len() <= UNPACED_MAX {
+        if self.node_count <= UNPACED_MAX {
             self.named.extend(self.holders.keys().cloned());
         }
     }
@@ -119,6 +121,7 @@ impl RestingHolders {
         now: Mono,
     ) -> StepOutput {
         let mut step = Step { state, leads, changes: self.changes, now, output: StepOutput::default() };
+        self.node_count = state.nodes.len();
 
         if leads {
             for node in std::mem::take(&mut self.named) {
