@@ -127,6 +127,8 @@ ORDERS_SEEDS ?= 30
 # A leader that cannot do its job, in seven ways by turns.
 HALF_BROKEN_SEEDS ?= 28
 PROOFS_SEEDS ?= 50
+# Each has 400 nodes, and takes half a minute of one core.
+LARGE_SEEDS ?= 4
 SIMULATOR = target/debug/simulator
 
 test-simulator: programs ## The whole product in simulated worlds; `cargo simulator --help` has more ## SEEDS=200; LIVENESS_SEEDS=50
@@ -139,6 +141,7 @@ test-simulator: programs ## The whole product in simulated worlds; `cargo simula
 	@$(SIMULATOR) run --seeds 1..$(ORDERS_SEEDS) --mode orders
 	@$(SIMULATOR) run --seeds 1..$(HALF_BROKEN_SEEDS) --mode half-broken
 	@$(SIMULATOR) run --seeds 1..$(PROOFS_SEEDS) --mode proofs
+	@$(SIMULATOR) run --seeds 1..$(LARGE_SEEDS) --mode large
 
 # Each seed gives 200 orders.
 OPERATOR_SEEDS ?= 300

@@ -29,7 +29,8 @@ class Server(Container):
         super().__init__(name, work / name, work / name / "console.log")
         self.address, self.disk = HEARTBEATS.address(host), disk
         self.clients_port = Port(CLIENTS, name, host)
-        self._ports = [Port(HEARTBEATS, name, host), self.clients_port]
+        self.heartbeats_port = Port(HEARTBEATS, name, host)
+        self._ports = [self.heartbeats_port, self.clients_port]
         # Called in the last moment of a server that loses power, while it is frozen.
         self.before_power_off: Callable[[], None] = lambda: None
         self._written_when_off: int | None = None

@@ -111,6 +111,7 @@ enum Detector {
     Services,
     Proofs,
     Orders,
+    Large,
     Operator,
 }
 
@@ -125,6 +126,7 @@ impl Detector {
             Detector::Services => Mode::Services,
             Detector::Proofs => Mode::Proofs,
             Detector::Orders => Mode::Orders,
+            Detector::Large => Mode::Large,
             Detector::Operator => return None,
         })
     }

@@ -280,7 +280,7 @@ fn summary(campaign_summary: &CampaignSummary, mode: Mode, began: Instant) -> Re
     }
     let wanted: &[&str] = match mode {
         Mode::Safety => &INTERESTING,
-        Mode::Liveness | Mode::HalfBroken => &[],
+        Mode::Liveness | Mode::HalfBroken | Mode::Large => &[],
         Mode::Copies => &INTERESTING_WITH_COPIES,
         Mode::Inside => &INTERESTING_INSIDE,
         Mode::Disks => &checkers::INTERESTING_WITH_DISKS,

@@ -152,6 +152,12 @@ pub enum ServiceFault {
         instance: u64,
         to: Option<NodeSelector>,
     },
+    /// `hactl instance restart`.
+    Restart {
+        instance: u64,
+    },
+    /// An operator changes the policy, and with it the order of every active holder.
+    RaiseRestartLimit,
     /// An operator deletes an instance and describes it on another node.
     Redescribe,
     /// An operator gives an address of one instance to the other.
@@ -198,6 +204,11 @@ pub enum NodeFault {
     HolderDies(u64),
     RequestsLost(u64),
     AnswersLost(u64),
+    HellosLost(u64),
+    /// No wake-up or acknowledgement reaches it.
+    HelloRepliesLost(u64),
+    /// Only datagrams pass.
+    TcpLost(u64),
     /// Its requests and their answers are late, duplicated or lost.
     Erratic(u64),
     Machine(MachineFault, u64),

@@ -19,6 +19,9 @@ pub(super) struct HolderFaults {
     pub(super) stopped: u64,
     pub(super) requests_lost: u64,
     pub(super) answers_lost: u64,
+    pub(super) hellos_lost: u64,
+    pub(super) hello_replies_lost: u64,
+    pub(super) tcp_lost: u64,
     /// Requests and answers are late, duplicated or lost.
     pub(super) erratic: u64,
     pub(super) machine: BTreeMap<MachineFault, u64>,
@@ -30,6 +33,10 @@ pub(super) struct HolderFaults {
 }
 
 impl HolderFaults {
+    pub(super) fn datagrams_lost(&self) -> u64 {
+        self.hellos_lost.max(self.hello_replies_lost)
+    }
+
     fn of_machine(&self, now: u64) -> BTreeSet<MachineFault> {
         let passing = self.machine.iter().filter(|(_, until)| now < **until).map(|(fault, _)| *fault);
         passing.chain(self.lasting).collect()
@@ -92,9 +99,13 @@ impl WorldState {
         let has = |fault| machine.faults.contains(&fault);
         let has_stray = faults.stray.is_some();
 
-        let link_faults = [faults.stopped, faults.requests_lost, faults.answers_lost, faults.erratic];
+        let link_faults =
+            [faults.stopped, faults.requests_lost, faults.answers_lost, faults.tcp_lost, faults.erratic];
+        // Lost datagrams excuse only the rest that has begun before. After it, the holder must get by with polls.
+        let is_cut_off_at_rest = now < faults.datagrams_lost() && holder.link.is_resting(now);
         let is_unheard = !self.machines[node].is_well(now)
             || link_faults.iter().any(|until| now < *until)
+            || is_cut_off_at_rest
             || has(MachineFault::StalledSystemd);
         let cannot_start = has(MachineFault::CannotConnect) || has(MachineFault::RunIsFull) || has_stray;
         let is_busy = (has(MachineFault::BusyMount) && !machine.mounts.is_empty())

@@ -19,6 +19,8 @@ const ANSWER_MAX: u64 = RESPONSE_MAX.0 * 1000;
 const DATAGRAM_LOSS: u64 = 50;
 /// The shortest and the longest way of a message that is not delayed, in µs.
 const LATENCY: (u64, u64) = (200, 3_000);
+/// A holder waits this long for the first acknowledgement of a rest, in µs.
+const UNACKNOWLEDGED_MAX: u64 = 250_000;
 
 #[derive(Debug)]
 pub(super) struct HolderLink {
@@ -65,6 +67,11 @@ impl HolderLink {
         self.core.order().map(|it| &it.content)
     }
 
+    /// True in a rest that a leader has acknowledged, except in its last moments.
+    pub(super) fn is_resting(&self, now: u64) -> bool {
+        self.core.quiet_until() > millis(now + UNACKNOWLEDGED_MAX)
+    }
+
     pub(super) fn heard(&self) -> Heard<'_> {
         Heard::on(&self.core)
     }
@@ -88,7 +95,7 @@ impl WorldState {
             self.send_poll(node, holder, sent);
         }
         if let Some(hello) = hello
-            && self.now >= holder.faults.requests_lost
+            && self.now >= holder.faults.requests_lost.max(holder.faults.hellos_lost)
         {
             self.send_hello(node, &hello);
         }
@@ -112,17 +119,22 @@ impl WorldState {
             // The connection is refused.
             return holder.link.unread.push((poll, None));
         }
-        for delay in self.delays(&poll, holder.faults.requests_lost, holder.faults.erratic) {
+        let lost = holder.faults.requests_lost.max(holder.faults.tcp_lost);
+        for delay in self.delays(&poll, lost, holder.faults.erratic) {
             let poll = Box::new(poll.clone());
             self.after(delay, move |inner| inner.call(member, ClientCall::Hold(poll)));
         }
         holder.link.open.push(poll);
     }
 
+    fn usual_datagram_loss(&self) -> u64 {
+        if self.net.is_reliable { 0 } else { DATAGRAM_LOSS }
+    }
+
     fn send_hello(&mut self, node: &NodeId, hello: &Hello) {
         let datagram = hello::encode(NodeTag::of(node.as_str()), hello, &self.machine(node).key);
         for member in Vec::from_iter(self.processes.keys().copied()) {
-            if !self.dice.chance(DATAGRAM_LOSS) {
+            if !self.dice.chance(self.usual_datagram_loss()) {
                 self.send_beat(node, member, datagram);
             }
         }
@@ -130,8 +142,10 @@ impl WorldState {
 
     pub(super) fn reply_to_hello(&mut self, member: MemberId, to: SocketAddr, datagram: Datagram) {
         let node = self.holders.by_address[&to].clone();
-        let is_cut = self.now < self.holder(&node).faults.answers_lost || self.is_node_cut(&node, member);
-        if is_cut || self.dice.chance(DATAGRAM_LOSS + self.net.loss) {
+        let faults = &self.holders.nodes[&node].faults;
+        let is_cut =
+            self.now < faults.answers_lost.max(faults.hello_replies_lost) || self.is_node_cut(&node, member);
+        if is_cut || self.dice.chance(self.usual_datagram_loss() + self.net.loss) {
             return;
         }
 
@@ -149,7 +163,7 @@ impl WorldState {
         }
 
         let faults = &self.holder(&poll.node).faults;
-        let (lost, erratic) = (faults.answers_lost, faults.erratic);
+        let (lost, erratic) = (faults.answers_lost.max(faults.tcp_lost), faults.erratic);
         for delay in self.delays(poll, lost, erratic) {
             let (poll, answer) = (poll.clone(), answer.cloned());
             self.after(delay, move |inner| {
@@ -210,7 +224,8 @@ impl WorldState {
         }
         let is_erratic = self.now < erratic_until;
         let copies = if is_erratic { *self.dice.one_of(&[0, 1, 1, 1, 2, 2]) } else { 1 };
-        let mut delay = |_| match self.dice.chance(if is_erratic { 500 } else { 10 }) {
+        let usually_late = if self.net.is_reliable { 0 } else { 10 };
+        let mut delay = |_| match self.dice.chance(if is_erratic { 500 } else { usually_late }) {
             true => self.dice.between(0, 2 * ANSWER_MAX),
             false => self.dice.between(LATENCY.0, LATENCY.1),
         };
@@ -234,7 +249,7 @@ impl WorldState {
             link.open.retain(|it| it.sent.poll.report.sequence != poll.sent.poll.report.sequence);
             match link.core.finish(&poll.sent, answer, now) {
                 PollResult::Overtaken => {
-                    self.checkers.scene.sometimes("a holder ignores an overtaken answer")
+                    self.checkers.scene.sometimes("a holder ignores an overtaken answer");
                 }
                 PollResult::NewOrder => holder.next_round = 0,
                 PollResult::SameOrder | PollResult::Failed => {}

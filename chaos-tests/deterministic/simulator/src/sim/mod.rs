@@ -16,6 +16,7 @@
 //!   services what the mode `services` draws; service_faults, and holder*: each node's real holder on an emulated machine
 //!   proofs   what the mode `proofs` draws; proof_faults; ceph, reservations, switch: its devices
 //!   outages  the faults of links, gateways and storage that both modes draw
+//!   large    what the mode `large` draws; rest_audit: what it demands of resting holders
 //!   orders   the mode `orders` and its operator; firmware: fenced machines that boot; names: renamed nodes
 //! ../checkers judge every fact
 //! ```
@@ -43,6 +44,7 @@ mod holder_actions;
 mod holder_faults;
 mod holder_link;
 pub mod inject;
+mod large;
 pub mod libc;
 mod lying_node;
 pub mod machine;
@@ -54,6 +56,7 @@ mod outages;
 mod proof_faults;
 pub mod proofs;
 mod reservations;
+mod rest_audit;
 pub mod script;
 mod service_faults;
 pub mod services;

@@ -63,6 +63,8 @@ pub struct Net {
     pub loss: u64,
     /// How many usually are.
     pub usual_loss: u64,
+    /// No stream stalls and no hello is lost, except by a fault of the script.
+    pub is_reliable: bool,
     /// Longest usual delay, in µs.
     pub delay: u64,
 }
@@ -77,7 +79,7 @@ impl WorldState {
     /// The delay of one packet: usually short, one in 200 times up to 3 s.
     fn delay(&mut self) -> u64 {
         let usual = self.dice.between(100, self.net.delay.max(100));
-        match self.dice.chance(5) {
+        match !self.net.is_reliable && self.dice.chance(5) {
             true => usual + self.dice.between(0, 3_000_000),
             false => usual,
         }

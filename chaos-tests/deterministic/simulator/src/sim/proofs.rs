@@ -63,7 +63,7 @@ impl ProofSite {
         {
             (instance.boot, instance.volumes) = (None, vec![]);
             instance.networks.retain(|_| *has_port);
-            instance.addresses = vec![own_address(instance, 10 + number as u8)];
+            instance.addresses = vec![own_address(instance, number)];
             instance.units = vec![name("db.service")];
             for (index, storage) in storages.iter().enumerate() {
                 let (volume, path) = (volume_name(number, index), name(&format!("/srv/data{index}")));

@@ -35,16 +35,28 @@ pub enum Mode {
     Orders,
     /// The leader runs but cannot do its job; a hung node must be replaced within 15 s, and the leadership must then stay.
     HalfBroken,
+    /// 400 nodes with holders, which must rest, be heard, and get their orders promptly; every service must come back.
+    Large,
 }
 
 impl Mode {
-    /// A small rack for a short time, which counts from the moment at which the cluster is formed.
+    /// A short script, whose times count from the moment at which the cluster is formed.
     pub fn is_small(self) -> bool {
         !matches!(self, Mode::Safety | Mode::Liveness)
     }
 
     pub fn has_holders(self) -> bool {
-        matches!(self, Mode::Services | Mode::Proofs)
+        matches!(self, Mode::Services | Mode::Proofs | Mode::Large)
+    }
+
+    /// [`Script::site`] describes the instances.
+    pub fn has_site(self) -> bool {
+        matches!(self, Mode::Services | Mode::Large)
+    }
+
+    /// The nodes keep the members' watermarks. With hundreds of nodes, that would make a seed expensive.
+    pub fn has_witnesses(self) -> bool {
+        self.is_small() && self != Mode::Large
     }
 }
 
@@ -60,6 +72,7 @@ impl std::fmt::Display for Mode {
             Mode::Proofs => "proofs",
             Mode::Orders => "orders",
             Mode::HalfBroken => "half-broken",
+            Mode::Large => "large",
         })
     }
 }
@@ -103,7 +116,7 @@ pub struct Script {
     pub end: u64,
     /// The faults include outages of links, gateways or storage.
     pub has_outages: bool,
-    /// Only in the mode `services`.
+    /// Only in the modes `services` and `large`.
     pub site: Site,
     /// Only in the mode `proofs`.
     pub proof_site: ProofSite,
@@ -295,6 +308,7 @@ impl Script {
             Mode::Proofs => return proofs::draw(seed),
             Mode::Orders => return super::orders::script(seed),
             Mode::HalfBroken => return super::half_broken::script(seed),
+            Mode::Large => return super::large::draw(seed),
         };
         let mut script = Script {
             seed,

@@ -65,6 +65,13 @@ impl WorldState {
                 let (instance, to) = (instance_name(instance), to.and_then(|role| self.node_in(role)));
                 self.propose("operator", Command::Move { instance, to, reason: "sim".to_owned() });
             }
+            ServiceFault::Restart { instance } => {
+                let instance = instance_name(instance);
+                self.propose("operator", Command::Restart { instance, unit: None, reason: "sim".to_owned() });
+            }
+            ServiceFault::RaiseRestartLimit => self.change_policy(|policy| {
+                policy.services.restarts_max = policy.services.restarts_max.map(|it| it + 1);
+            }),
             ServiceFault::Redescribe => self.redescribe(),
             ServiceFault::MoveAddress => self.move_address(),
             ServiceFault::ReturnSpares => self.return_spares(),
@@ -110,6 +117,9 @@ impl WorldState {
             }
             NodeFault::RequestsLost(length) => holder.faults.requests_lost = until(length),
             NodeFault::AnswersLost(length) => holder.faults.answers_lost = until(length),
+            NodeFault::HellosLost(length) => holder.faults.hellos_lost = until(length),
+            NodeFault::HelloRepliesLost(length) => holder.faults.hello_replies_lost = until(length),
+            NodeFault::TcpLost(length) => holder.faults.tcp_lost = until(length),
             NodeFault::Erratic(length) => holder.faults.erratic = until(length),
             NodeFault::Machine(fault, length) => drop(holder.faults.machine.insert(fault, until(length))),
             NodeFault::UntilRepaired(fault) => holder.faults.lasting = Some(fault),

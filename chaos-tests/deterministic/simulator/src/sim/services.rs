@@ -20,6 +20,8 @@ use policies::{
 
 /// The address that operators move between the instances. It lies behind no port.
 pub(super) const FLOATING: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 0, 99));
+/// Keeps the instances' own addresses below [`FLOATING`].
+const HOSTS_PER_SUBNET: usize = 80;
 
 /// How the instances and members are set up.
 #[derive(Clone, Debug, Default)]
@@ -41,10 +43,11 @@ pub(super) fn vlan_of(ip: IpAddr) -> Option<u16> {
 }
 
 /// An instance's own address, in the network of its port if it has one.
-pub(super) fn own_address(instance: &Instance, host: u8) -> Address {
+pub(super) fn own_address(instance: &Instance, number: usize) -> Address {
+    let (subnet, host) = ((number / HOSTS_PER_SUBNET) as u8, 10 + (number % HOSTS_PER_SUBNET) as u8);
     let vlan = instance.networks.first().and_then(Network::vlans).map_or(0, |it| it.vlan as u8);
-    let address = Cidr { ip: [10, 0, vlan, host].into(), prefix: 24 };
-    Address { address, link: None, vlan: None, gateway: Some([10, 0, vlan, 1].into()) }
+    let address = Cidr { ip: [10, subnet, vlan, host].into(), prefix: 24 };
+    Address { address, link: None, vlan: None, gateway: Some([10, subnet, vlan, 1].into()) }
 }
 
 pub(super) fn floating_address() -> Address {
@@ -60,13 +63,13 @@ impl Site {
     /// Turns the usual instances into held ones.
     pub(super) fn describe(&self, documents: &mut Documents) {
         let mut volumes = std::collections::BTreeMap::new();
-        for ((instance, (is_revocable, has_port)), host) in
-            documents.instances.iter_mut().zip(&self.instances).zip(10..)
+        for (number, (instance, (is_revocable, has_port))) in
+            documents.instances.iter_mut().zip(&self.instances).enumerate()
         {
             instance.boot = None;
             instance.tenant = self.has_tenants.then(|| name(&format!("tenant-of-{}", instance.name)));
             instance.networks.retain(|_| *has_port);
-            instance.addresses = vec![own_address(instance, host)];
+            instance.addresses = vec![own_address(instance, number)];
             let volume = instance.volumes[0].volume.clone();
             if !is_revocable {
                 instance.volumes[0].provider = name("nas");
@@ -132,7 +135,33 @@ pub(super) fn draw(seed: u64) -> Script {
     if dice.chance(230) {
         outages::add_to(&mut script, dice);
     }
+
+    let dice = &mut Dice::of(seed, "lost message kind in services");
+    if dice.chance(200) {
+        add_lost_traffic(&mut script, dice);
+    }
     script
+}
+
+/// Holders lose one kind of traffic, from shortly before another fault or order.
+fn add_lost_traffic(script: &mut Script, dice: &mut Dice) {
+    for _ in 0..dice.between(1, 4) {
+        let Some(other) = dice.pick(script.faults.iter().map(|(at, _)| *at)) else { return };
+        let at = other.saturating_sub(dice.between(0, 3_000));
+        let node = *dice.one_of(&[NodeSelector::Home(0), NodeSelector::Home(1), NodeSelector::Spare]);
+        script.faults.push((at, Fault::Service(ServiceFault::Node(node, lost_traffic(dice)))));
+    }
+    script.faults.sort_by_key(|(at, _)| *at);
+}
+
+/// What a firewall does to a holder. The node's heartbeats pass.
+pub(super) fn lost_traffic(dice: &mut Dice) -> NodeFault {
+    let length = dice.between(2_000, 25_000);
+    *dice.one_of(&[
+        NodeFault::HellosLost(length),
+        NodeFault::HelloRepliesLost(length),
+        NodeFault::TcpLost(length),
+    ])
 }
 
 /// Too rare by chance: a node is fenced by isolation alone, cannot unmount, is released unseen, and is to get its instance back.

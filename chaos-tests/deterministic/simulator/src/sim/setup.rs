@@ -57,8 +57,8 @@ pub fn inventory(seal: &Seal, script: &Script, dice: &mut Dice) -> SimInventory 
         let provider: ProviderId = name(kind);
         let token = sealed(seal, Secret::ProviderToken(&provider), b"token");
         let url = "http://sim".to_owned();
-        let kind = match matches!(script.mode, Mode::Disks | Mode::Services | Mode::Orders) && kind == "array"
-        {
+        let has_iscsi = matches!(script.mode, Mode::Disks | Mode::Services | Mode::Orders | Mode::Large);
+        let kind = match has_iscsi && kind == "array" {
             true => ProviderKind::Iscsi { url, ca: None, token },
             false => ProviderKind::Rack { url, token },
         };
@@ -101,7 +101,7 @@ pub fn inventory(seal: &Seal, script: &Script, dice: &mut Dice) -> SimInventory 
             disk: None,
         });
     }
-    if script.mode == Mode::Services {
+    if script.mode.has_site() {
         script.site.describe(&mut documents);
     }
     if script.mode == Mode::Proofs {
@@ -137,7 +137,7 @@ fn describe(seal: &Seal, node: &NodeId, key: &Key, number: u64, hot: bool) -> No
             console: false,
         }],
         ports: vec![SwitchPort { provider: name("switch"), port: node.to_string() }],
-        boot_macs: vec![name(&format!("02:00:00:00:00:{number:02x}"))],
+        boot_macs: vec![name(&format!("02:00:00:00:{:02x}:{:02x}", number / 256, number % 256))],
         standby: hot.then(|| Boot { provider: name("boot"), image: IMAGE.to_owned() }),
         initiator: Some(node.to_string()),
         probe: Probe { tcp: Some(node.to_string()), ..Probe::default() },

@@ -69,11 +69,14 @@ pub fn play(script: Script, only: Option<&[usize]>, until: Option<u64>, lines: b
         let origin = if mode.is_small() { simulation.now } else { 0 };
         simulation.trouble(origin, only);
         let end = origin + simulation.script.end * 1000;
+        if mode == Mode::Large {
+            simulation.world.with(|inner| inner.audit_rests(end));
+        }
         simulation.run_until(until.map_or(end, |until| end.min(until * 1000)));
         match mode {
             _ if until.is_some() => {}
             Mode::Safety | Mode::Disks | Mode::Orders => {}
-            Mode::Liveness | Mode::Inside | Mode::Services => simulation.recover(),
+            Mode::Liveness | Mode::Inside | Mode::Services | Mode::Large => simulation.recover(),
             Mode::Proofs => {
                 for stage in [Simulation::recover, Simulation::lose_server, Simulation::recover] {
                     if simulation.world.with(|inner| inner.checkers.violations.is_empty()) {
@@ -96,7 +99,7 @@ impl Simulation {
         let inventory = inventory(&seal, &script, &mut Dice::of(script.seed, "keys"));
         let setup = SimSetup {
             founder: MemberId(1),
-            timing: match script.mode.is_small() {
+            timing: match script.mode.has_witnesses() {
                 true => {
                     Timing { startup_grace: supervisor::detect::witnesses::WITNESS_WAIT, ..Timing::default() }
                 }
@@ -105,7 +108,7 @@ impl Simulation {
             snapshots: SnapshotConfig { after_entries: script.snapshot_after, keep_entries: 10 },
             policy: script.policy.clone(),
             seal,
-            reconciles_issues: script.mode.is_small(),
+            reconciles_issues: script.mode.has_witnesses(),
         };
         let mut checkers = all();
         if script.mode.has_holders() {
@@ -124,7 +127,7 @@ impl Simulation {
             checkers.push(Box::<checkers::DesiredChecker>::default());
         }
         let mut checker_set = CheckerSet::new(checkers);
-        checker_set.forgotten = script.mode.is_small().then(ForgottenChecker::default);
+        checker_set.forgotten = script.mode.has_witnesses().then(ForgottenChecker::default);
         let world = World::new(dice, Trace::new(lines), checker_set);
         let simulation = Simulation {
             world,
@@ -145,6 +148,7 @@ impl Simulation {
     fn furnish(&self, inner: &mut WorldState) {
         let script = &self.script;
         inner.net.usual_loss = script.loss;
+        inner.net.is_reliable = script.mode == Mode::Large;
         inner.calm_network();
         (inner.array.is_exclusive, inner.array.compares_tokens) = (script.exclusive, script.tokens);
         inner.array.proves_no_revoke = script.proves_no_revoke;
@@ -265,7 +269,8 @@ impl Simulation {
 
     /// Does something every 200 ms until it has worked.
     fn insist(&mut self, ask: impl Fn(&mut WorldState), done: impl Fn(&Simulation) -> bool) -> bool {
-        while !done(self) && self.now < 4 * BEGIN * 1000 {
+        let limit = if self.script.mode == Mode::Large { 8 * BEGIN } else { 4 * BEGIN };
+        while !done(self) && self.now < limit * 1000 {
             self.world.with(&ask);
             let end = self.now + 200_000;
             while !done(self) && self.now < end {

@@ -1,7 +1,9 @@
-//! Target `heartbeat`: a script of datagrams to the table that a member keeps of its nodes' heartbeats and inventories.
+//! Target `heartbeat`: a script of datagrams to the table that a member keeps of its nodes' heartbeats, inventories and hellos.
 //!
 //! Why it exists: a heartbeat that is forged or replayed keeps a dead node alive in the members' eyes, and an answer to one
 //! keeps its watchdog quiet. A forged mark disarms the cluster.
+
+mod hellos;
 
 use super::script::Script;
 use ha_agent::protocol::heartbeat::{BEAT_BYTES, Beat, NodeTag, encode, verify};
@@ -14,9 +16,10 @@ use policies::{BootId, Capabilities, DownReport, Epoch, Heartbeat, MemberId, Mil
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use supervisor::detect::ingest::{Command, Counters, Echoes};
+use supervisor::detect::ingest::{Command, Counters, Echoes, ReceivedHello};
 use supervisor::parse::IngestTable;
 use supervisor::security::seal::Seal;
+use tokio::sync::mpsc;
 
 const NAMES: [&str; 3] = ["n1", "n2", "n3"];
 const STEPS_MAX: usize = 200;
@@ -40,6 +43,7 @@ struct IngestHarness {
     answered: BTreeMap<u64, (BootId, u64)>,
     sent: Vec<Vec<u8>>,
     echoes: Echoes,
+    hellos: mpsc::Receiver<ReceivedHello>,
     /// An agent with key 0, which gets every datagram too.
     witness: WatermarkStore,
 }
@@ -48,6 +52,7 @@ pub(super) fn run(data: &[u8]) -> bool {
     let counters = Arc::new(Counters::default());
     let mut table = IngestTable::new(Mono(0), Arc::clone(&counters)).replying_as(ME);
     let echoes = table.enable_watermarks(members_seal());
+    let hellos = table.enable_hellos();
     let (keys, newest, inventories, answered, witness) = Default::default();
     let mut bench = IngestHarness {
         table,
@@ -59,6 +64,7 @@ pub(super) fn run(data: &[u8]) -> bool {
         answered,
         sent: vec![],
         echoes,
+        hellos,
         witness,
     };
     let mut script = Script::new(data);
@@ -69,7 +75,7 @@ pub(super) fn run(data: &[u8]) -> bool {
         }
         bench.step(&mut script);
     }
-    bench.counters.accepted.load(Relaxed) > 0
+    bench.counters.accepted.load(Relaxed) > 0 || bench.counters.hellos.load(Relaxed) > 0
 }
 
 fn key(number: u8) -> Key {
@@ -81,6 +87,8 @@ impl IngestHarness {
         let choice = script.byte();
         match choice % 8 {
             6 if choice >= 128 => self.mark(script),
+            7 if choice >= 192 => self.reply_to_hello(script),
+            7 if choice >= 128 => self.hello(script),
             0 => {
                 let datagram = script.bytes().to_vec();
                 self.deliver(&datagram);
@@ -200,7 +208,9 @@ impl IngestHarness {
     /// Every datagram moves one counter; one that counts is new, whole, and of an enrolled node.
     fn deliver(&mut self, datagram: &[u8]) {
         let before = (self.total(), self.counters.accepted.load(Relaxed));
-        self.table.datagram(datagram, self.now);
+        if !self.divert_hello(datagram) {
+            self.table.datagram(datagram, self.now);
+        }
         if let Some(batch) = self.table.take_batch() {
             batch.found.iter().for_each(|(node, found)| self.found(datagram, node, found));
         }
@@ -279,6 +289,7 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
         &key(0),
     );
     vec![
+        hellos::seed(),
         [&[134, 1, 7, 9, 129][..], &beat(1, 1), &[134, 1, 8, 2, 4], &[134, 1, 8, 3, 0], &[134, 2, 8, 3, 4]]
             .concat(),
         [&beat(1, 1)[..], &beat(2, 1), &[1, 0, 1, 1], &beat(3, 2), &inventory_script].concat(),

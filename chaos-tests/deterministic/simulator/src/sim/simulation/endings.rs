@@ -38,7 +38,7 @@ impl Simulation {
                 self.world.with(|inner| {
                     self.inside.revive(inner);
                     operate(inner, &script);
-                    if script.mode == Mode::Services {
+                    if script.mode.has_site() {
                         inner.repair_nodes(self.now - healed);
                     } else if script.mode == Mode::Proofs {
                         inner.repair_nodes(PATIENCE);

@@ -1,0 +1,132 @@
+"""The scene of resting holders. It reads a holder's packets at its switch port; `agent/src/protocol/hello.rs` has their format."""
+
+import socket
+from collections.abc import Iterator
+from contextlib import ExitStack, closing, contextmanager
+from enum import Enum, auto
+from select import select
+
+from rig.checks import require
+from rig.commands import output_of, shell
+from rig.wait import until
+
+from .cluster import INSTANCE
+from .server import Server
+from .trial import Trial
+
+HOLDER_PORT = 7301
+HELLO_HEAD, REPLY_HEAD = b"HAH\x01", b"HAU\x01"
+ETH_P_ALL, ETH_P_IP = 0x0003, 0x0800
+TCP_SYN, TCP_ACK = 0x02, 0x10
+
+
+class Packet(Enum):
+    CONNECT = auto()
+    HELLO = auto()
+    ACKNOWLEDGEMENT = auto()
+    WAKE_UP = auto()
+
+
+START_OF_REST = [Packet.CONNECT, Packet.HELLO, Packet.ACKNOWLEDGEMENT]
+# In a small cluster a rest lasts 5 s, with a hello every 2 s.
+WHOLE_REST = [*START_OF_REST, Packet.HELLO, Packet.HELLO]
+
+
+def holders_rest_and_are_woken(trial: Trial) -> None:
+    # It runs no member, so all its packets pass its port.
+    server = trial.site.servers["n4"]
+    if trial.check() is not server:
+        trial.move(server)
+
+    with closing(Capture(server, trial.cluster.leader())) as capture:
+        until("a whole rest passes without a poll", lambda: capture.ends_with(WHOLE_REST))
+        for node in trial.cluster.nodes.values():
+            wait_until_unconnected(node)
+        an_order_ends_the_rest(trial, capture)
+
+    with ExitStack() as firewalls:
+        spare = trial.cluster.spares()[0]
+        for node in (server, spare):
+            firewalls.enter_context(dropping_replies(node))
+        trial.move(spare)
+
+
+def wait_until_unconnected(server: Server) -> None:
+    connections = f"ss --no-header --tcp --numeric state established dport = :{HOLDER_PORT}"
+    until(f"the holder of {server.name} has no connection", lambda: not server.run(connections))
+
+
+def an_order_ends_the_rest(trial: Trial, capture: "Capture") -> None:
+    """The holder must poll after a wake-up, and before the last hello of its rest."""
+    before = trial.client.next_commit()
+    until("a rest begins", lambda: capture.ends_with(START_OF_REST))
+    capture.clear()
+
+    trial.cluster.hactl(f"instance restart {INSTANCE} --reason test")
+    until("the holder polls", lambda: Packet.CONNECT in capture.read())
+    packets = capture.read()
+    rest = START_OF_REST + packets[: packets.index(Packet.CONNECT)]
+    require(Packet.WAKE_UP in rest, f"the leader has sent no wake-up: {rest}")
+    require(rest.count(Packet.HELLO) < WHOLE_REST.count(Packet.HELLO), f"the holder has rested to the end: {rest}")
+
+    until("another postmaster answers", lambda: trial.client.next_commit().started != before.started)
+    trial.cluster.wait_until_protected()
+
+
+@contextmanager
+def dropping_replies(server: Server) -> Iterator[None]:
+    """No wake-up or acknowledgement reaches its holder. Requires that one is dropped."""
+    nft = f"ip netns exec {server.name} nft"
+    rules = f"""table ip replies {{
+        chain input {{
+            type filter hook input priority 0
+            udp sport {HOLDER_PORT} @th,64,32 0x{REPLY_HEAD.hex()} counter drop
+        }}
+    }}\n"""
+    output_of([*nft.split(), "--file", "-"], rules)
+    yield
+
+    until(f"{server.name} drops a reply", lambda: "packets 0 " not in shell(f"{nft} list table ip replies"))
+    shell(f"{nft} delete table ip replies")
+
+
+class Capture:
+    """The packets between a server's holder and one member, in their order."""
+
+    def __init__(self, server: Server, member: Server) -> None:
+        self._member = socket.inet_aton(member.address)
+        self._packets: list[Packet] = []
+        self._socket = socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM)
+        self._socket.bind((server.heartbeats_port.name, ETH_P_ALL))
+
+    def read(self) -> list[Packet]:
+        while select([self._socket], [], [], 0)[0]:
+            ip_packet, (_, protocol, *_) = self._socket.recvfrom(128)
+            source, destination = ip_packet[12:16], ip_packet[16:20]
+            is_of_member = protocol == ETH_P_IP and self._member in (source, destination)
+            if is_of_member and (packet := classify(ip_packet)):
+                self._packets.append(packet)
+        return self._packets
+
+    def ends_with(self, packets: list[Packet]) -> bool:
+        return self.read()[-len(packets) :] == packets
+
+    def clear(self) -> None:
+        self._packets = []
+
+    def close(self) -> None:
+        self._socket.close()
+
+
+def classify(ip_packet: bytes) -> Packet | None:
+    header_bytes, protocol = 4 * (ip_packet[0] & 0x0F), ip_packet[9]
+    segment = ip_packet[header_bytes:]
+
+    if protocol == socket.IPPROTO_TCP:
+        port, flags = int.from_bytes(segment[2:4], "big"), segment[13]
+        return Packet.CONNECT if port == HOLDER_PORT and flags & (TCP_SYN | TCP_ACK) == TCP_SYN else None
+
+    payload = segment[8:] if protocol == socket.IPPROTO_UDP else b""
+    if payload.startswith(REPLY_HEAD):
+        return Packet.WAKE_UP if payload[len(REPLY_HEAD)] else Packet.ACKNOWLEDGEMENT
+    return Packet.HELLO if payload.startswith(HELLO_HEAD) else None
