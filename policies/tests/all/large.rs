@@ -220,7 +220,7 @@ fn apply(state: &mut ClusterState, command: Command) -> Result<Applied, Rejected
 /// A state that has all pieces but the last, as a member reads it from a snapshot; and that last one.
 fn staged(documents: Documents) -> (ClusterState, Command) {
     let mut state = ClusterState { level: Level::NEWEST, ..ClusterState::default() };
-    let (mut pieces, mut after) = (documents.into_chunks(10_000), None);
+    let (mut pieces, mut after) = (SharedDocuments::from(documents).chunks(10_000), None);
     let last = Arc::new(pieces.pop().unwrap());
     for piece in pieces {
         assert!(serde_json::to_vec(&piece).unwrap().len() < 10_500);

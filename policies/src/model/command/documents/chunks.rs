@@ -2,25 +2,24 @@
 
 use super::{Documents, SharedDocuments};
 use serde::Serialize;
-use std::sync::Arc;
 
 impl Documents {
     pub fn objects(&self) -> usize {
         self.providers.len() + self.nodes.len() + self.instances.len() + self.policies.len()
     }
-
-    /// Splits the documents into chunks of about `bytes` of JSON each. An object is never split.
-    pub fn into_chunks(self, bytes: usize) -> Vec<SharedDocuments> {
-        let mut chunker = Chunker { chunks: vec![], room: 0, bytes };
-        chunker.add(self.providers, |chunk| &mut chunk.providers);
-        chunker.add(self.nodes.into_iter().map(Arc::new), |chunk| &mut chunk.nodes);
-        chunker.add(self.instances.into_iter().map(Arc::new), |chunk| &mut chunk.instances);
-        chunker.add(self.policies, |chunk| &mut chunk.policies);
-        chunker.chunks
-    }
 }
 
 impl SharedDocuments {
+    /// Splits the documents into chunks of about `bytes` of JSON each. An object is never split.
+    pub fn chunks(&self, bytes: usize) -> Vec<SharedDocuments> {
+        let mut chunker = Chunker { chunks: vec![], room: 0, bytes };
+        chunker.add(&self.providers, |chunk| &mut chunk.providers);
+        chunker.add(&self.nodes, |chunk| &mut chunk.nodes);
+        chunker.add(&self.instances, |chunk| &mut chunk.instances);
+        chunker.add(&self.policies, |chunk| &mut chunk.policies);
+        chunker.chunks
+    }
+
     pub(crate) fn objects(&self) -> usize {
         self.providers.len() + self.nodes.len() + self.instances.len() + self.policies.len()
     }
@@ -44,20 +43,20 @@ struct Chunker {
 }
 
 impl Chunker {
-    fn add<T: Serialize>(
+    fn add<T: Clone + Serialize>(
         &mut self,
-        objects: impl IntoIterator<Item = T>,
+        objects: &[T],
         list: impl Fn(&mut SharedDocuments) -> &mut Vec<T>,
     ) {
         for object in objects {
-            let size = serde_json::to_vec(&object).map_or(usize::MAX, |json| json.len());
+            let size = serde_json::to_vec(object).map_or(usize::MAX, |json| json.len());
             if size > self.room {
                 self.chunks.push(SharedDocuments::default());
                 self.room = self.bytes;
             }
             self.room = self.room.saturating_sub(size);
             if let Some(chunk) = self.chunks.last_mut() {
-                list(chunk).push(object);
+                list(chunk).push(object.clone());
             }
         }
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use vocabulary::{Instance, Node, Provider};
 
 /// [`Documents`] whose nodes and instances are shared: the log entry of a chunk, the staged chunks, and the records of the store
-/// and of the engine all point to the same ones.
+/// and of the engine all point to the same ones. Serializing makes a short-lived copy, so that only `Documents` defines the format.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "Documents", into = "Documents")]
 pub struct SharedDocuments {

@@ -165,7 +165,7 @@ async fn dry_run(
     }
     let PreparedApply { objects, documents, warnings } =
         PreparedApply::new(&state, caller.role, documents, true).await?;
-    let refused = match gated(&state, &caller, Command::ApplyInventory(Box::new(documents)), force).await {
+    let refused = match gated(&state, &caller, whole_command(&state, documents), force).await {
         Err(problem) => Some(problem),
         Ok(GatedOrder { command, .. }) => {
             let copy = state.store.read(Clone::clone);
@@ -286,7 +286,7 @@ impl PreparedApply {
             return Ok(Json(ApplyResponse { objects, index: None, warnings }));
         }
         let GatedOrder { mut command, .. } =
-            gated(state, caller, Command::ApplyInventory(Box::new(documents)), force).await?;
+            gated(state, caller, whole_command(state, documents), force).await?;
         stage(state, caller, &mut command).await?;
         let Json(committed) = propose(state, caller, command).await?;
         Ok(Json(ApplyResponse { objects, index: Some(committed.index), warnings }))
@@ -300,14 +300,22 @@ fn interruption_warnings(committed: &ClusterState, documents: &Documents) -> Vec
     first_of(warnings, WARNINGS_MAX)
 }
 
-/// Splits large documents into chunks and commits all but the last. The last chunk stays in `command`; committing it applies them all.
+/// A command that applies all the documents. It is a single chunk if the cluster level has chunks, because trying one on a copy of the state
+/// copies no node or instance.
+fn whole_command(state: &ApiState, documents: Documents) -> Command {
+    if state.store.read(|committed| committed.level.has(LevelRule::CompactEntries)) {
+        Command::Chunk { after: None, documents: Arc::new(documents.into()), last: true }
+    } else {
+        Command::ApplyInventory(Box::new(documents))
+    }
+}
+
+/// Splits a large [`whole_command`] into chunks and commits all but the last. The last chunk stays in `command`; committing it applies them all.
 async fn stage(state: &ApiState, caller: &Caller, command: &mut Command) -> Result<(), Problem> {
     let command = if let Command::Forced { order, .. } = command { &mut **order } else { command };
-    let Command::ApplyInventory(documents) = command else { return Ok(()) };
-    if state.store.read(|committed| !committed.level.has(LevelRule::CompactEntries)) {
-        return Ok(());
-    }
-    let mut chunks = std::mem::take(documents).into_chunks(CHUNK_BYTES);
+    let Command::Chunk { documents, .. } = command else { return Ok(()) };
+
+    let mut chunks = documents.chunks(CHUNK_BYTES);
     let (last, mut after) = (chunks.pop().unwrap_or_default(), None);
     for chunk in chunks {
         let chunk = Command::Chunk { after, documents: Arc::new(chunk), last: false };
