@@ -33,11 +33,11 @@ use crate::model::{Command, Object, OperationOwner, Phase, Plan, Proposal, Step,
 use crate::planner::{PlanContext, PlanOutput, plan};
 use crate::preflight::fence_readiness::{FenceChecks, FenceReadiness};
 use crate::preflight::readiness::{CheckResult, Checks};
+use crate::preflight::spare_names::SpareNames;
 use crate::rules::judge::{Judgement, without_probe_after};
 use crate::rules::leader_state::{LeaderState, PowerReading};
 use crate::rules::outlet_checks::OutletChecks;
 use crate::rules::quorum::Quorum;
-use crate::state::execution_target::SpareNames;
 use crate::state::ledger::Operation;
 use crate::state::{ClusterState, NodeRecord, NodeState};
 use crate::util::pace::{RateLimit, pause_after};

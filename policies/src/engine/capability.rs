@@ -112,7 +112,7 @@ impl Engine {
         // holder does not appear to reach some members but not others.
         match self.capability.holder_polled {
             Some(at) if now < at + POLL_GAP_MAX => {
-                targets.record(ReachTarget::Holders, Contact::Answered, now)
+                targets.record(ReachTarget::Holders, Contact::Answered, now);
             }
             Some(at) if now < at + POLL_GAP_MAX + HOLDER_POLL => targets.forget(&ReachTarget::Holders),
             Some(_) | None => targets.record(ReachTarget::Holders, Contact::Failed, now),

@@ -138,7 +138,6 @@ impl Engine {
             report.status = status_at_level_3(&report.status);
         }
 
-        self.leader_state.holders.note_poll(&node);
         self.services.newest.insert(node.clone(), (report.boot, report.sequence, report.seen));
         self.services.silent.remove(&node);
         self.services.silent_at.set(&node, Some(now + HOLDER_SILENT_AFTER));
@@ -156,9 +155,7 @@ impl Engine {
         let lease = &self.leader_state.lease;
         let (heard, lease_time) = (lease.is_running(now).then_some(now), lease.read(now));
         for HeardHolder { node, repeats_log } in holders {
-            if repeats_log {
-                self.leader_state.holders.record_hello(&self.state, &node, heard);
-            }
+            self.leader_state.holders.record_hello(&self.state, &node, repeats_log, heard);
             self.services.boots.note_hello(node, lease_time);
         }
     }

@@ -27,12 +27,12 @@ pub(crate) fn begins_max(is_round_open: bool) -> usize {
 /// Returns the planner's commands without the failovers that must wait for a later round.
 pub(crate) fn select(context: &PlanContext, mut commands: Vec<Command>, is_round_open: bool) -> Vec<Command> {
     let mut round = if is_round_open { Round::Closed } else { Round::Empty };
-    let doubts_state = commands.iter().any(|it| matches!(it, Command::MarkUnverified { .. }));
+    let marks_unverified = commands.iter().any(|it| matches!(it, Command::MarkUnverified { .. }));
 
     commands.retain_mut(|command| {
         let Command::Lead { step, .. } = command else { return true };
         if let Step::Begin(decision) = step
-            && !doubts_state
+            && !marks_unverified
         {
             return round.join(context, decision);
         }

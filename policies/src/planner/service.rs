@@ -5,6 +5,7 @@
 use super::{PlanContext, PlanOutput};
 use crate::model::{Intent, Plan, Step, Subject, Verdict, Waiting};
 use crate::policy::Policy;
+use crate::rules::holder_contacts::RestState;
 use crate::state::dependencies::Comparison;
 use crate::state::steps::failover::{PREEMPT, SHUT_DOWN};
 use crate::state::{InstanceRecord, NodeRecord, OutageKind};
@@ -76,7 +77,7 @@ impl PlanContext<'_> {
     ) {
         let Some(from) = self.state.old_node_of(plan) else { return };
         let Some(stop) = plan.service_stop() else {
-            return match self.check_first_step(plan).and_then(|()| self.check_holder_awake(plan, from)) {
+            return match self.check_first_step(plan) {
                 Ok(()) => self.run_step(plan, policy, action, output),
                 Err(reason) => output.wait(Subject::Plan(plan.id), reason),
             };
@@ -93,21 +94,18 @@ impl PlanContext<'_> {
         }
     }
 
-    /// A stop that times out ends in a power-off. So it is ordered only once a resting holder has woken up, and can fetch the order.
-    fn check_holder_awake(&self, plan: &Plan, from: &NodeRecord) -> Result<(), Waiting> {
-        let node = &from.node.name;
-        let is_working = from.verdict == Verdict::Healthy && self.leader_state.is_seen(node, self.now);
-        if !is_working || self.leader_state.holders.is_polling(node) {
-            return Ok(());
-        }
-        if !from.has_silent_holder() {
-            return Err(Waiting::HolderReport { node: node.clone() });
+    /// How long the holder has had for its stop. A stop that times out ends in a power-off, so the time in which a resting holder could not
+    /// be woken does not count. A node with a fault is left by a fence if need be.
+    fn time_for_stop(&self, plan: &Plan, stop: &Intent, from: &NodeRecord) -> Result<Millis, Waiting> {
+        let waited = self.since_orders(self.leader_state.age_under_lease(stop.token, self.now));
+        if plan.decision.fault.is_some() || matches!(from.verdict, Verdict::Failed(_)) || from.is_down() {
+            return Ok(waited);
         }
 
-        let may_end_in_fence = plan.decision.fault.is_some() || plan.decision.is_giveback();
-        match self.state.carried(plan) {
-            Some(record) if !may_end_in_fence => self.check_keeps_power(record, from),
-            Some(_) | None => Ok(()),
+        match self.leader_state.holders.rest_state(&from.node.name) {
+            RestState::NeverRested => Ok(waited),
+            RestState::PollingSince(woken) => Ok(waited.min(self.now.since(woken))),
+            RestState::Resting => Err(Waiting::HolderReport { node: from.node.name.clone() }),
         }
     }
 
@@ -126,7 +124,7 @@ impl PlanContext<'_> {
             self.check_outage_not_shared(plan, record, from)?;
         }
 
-        let progress = self.stop_progress(plan, policy, stop, from);
+        let progress = self.stop_progress(plan, policy, stop, from)?;
         check_nobody_at_work(&progress, stop, from)?;
 
         // A fence for a fault counts against the limits, which see only one stop at a time turn into a fence.
@@ -157,8 +155,14 @@ impl PlanContext<'_> {
         Ok(progress.into_reason())
     }
 
-    fn stop_progress(&self, plan: &Plan, policy: &Policy, stop: &Intent, from: &NodeRecord) -> StopProgress {
-        let waited = self.since_orders(self.leader_state.age_under_lease(stop.token, self.now));
+    fn stop_progress(
+        &self,
+        plan: &Plan,
+        policy: &Policy,
+        stop: &Intent,
+        from: &NodeRecord,
+    ) -> Result<StopProgress, Waiting> {
+        let waited = self.time_for_stop(plan, stop, from)?;
         let delay = stop_delay(stop, from);
         let max = Millis((SHUT_DOWN.limit)(plan, policy).0.saturating_add(delay.0));
 
@@ -172,7 +176,7 @@ impl PlanContext<'_> {
         });
         let is_patient = plan.decision.is_giveback() && from.has_current_report() && !is_hopeless;
 
-        StopProgress {
+        Ok(StopProgress {
             waited,
             max,
             is_hopeless,
@@ -180,7 +184,7 @@ impl PlanContext<'_> {
             is_patient,
             failure,
             trouble,
-        }
+        })
     }
 
     /// Fails while a fault that other nodes have too may be what keeps the old node from stopping.

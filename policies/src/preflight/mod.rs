@@ -6,3 +6,4 @@ pub(crate) mod lint;
 pub(crate) mod power_need;
 pub mod readiness;
 pub(crate) mod risk;
+pub(crate) mod spare_names;

@@ -23,8 +23,16 @@ struct HolderContact {
     is_ahead: bool,
     /// A fault was already confirmed when the holder was heard again after a gap.
     has_missed_onset: bool,
-    /// The holder has polled since its last hello.
-    is_polling: bool,
+    rest: RestState,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum RestState {
+    #[default]
+    NeverRested,
+    /// Its last message was a hello, which does not show that an order would reach it.
+    Resting,
+    PollingSince(Mono),
 }
 
 impl HolderContact {
@@ -47,22 +55,30 @@ impl HolderContacts {
         let contact = self.0.entry(node.clone()).or_default();
         contact.hear(heard, || has_confirmed_fault(status.holding.as_ref()));
         contact.is_ahead = true;
+
+        if let (RestState::Resting, Some(now)) = (contact.rest, heard) {
+            contact.rest = RestState::PollingSince(now);
+        }
     }
 
-    /// Likewise for a hello that repeats what the log says.
-    pub(crate) fn record_hello(&mut self, state: &ClusterState, node: &NodeId, heard: Option<Mono>) {
+    /// Likewise for a hello. It counts as a report only if it `repeats_log`.
+    pub(crate) fn record_hello(
+        &mut self,
+        state: &ClusterState,
+        node: &NodeId,
+        repeats_log: bool,
+        heard: Option<Mono>,
+    ) {
         let contact = self.0.entry(node.clone()).or_default();
-        contact.hear(heard, || has_confirmed_fault(state.nodes.get(node).and_then(NodeRecord::holding)));
-        contact.is_polling = false;
+        contact.rest = RestState::Resting;
+
+        if repeats_log {
+            contact.hear(heard, || has_confirmed_fault(state.nodes.get(node).and_then(NodeRecord::holding)));
+        }
     }
 
-    pub(crate) fn note_poll(&mut self, node: &NodeId) {
-        self.0.entry(node.clone()).or_default().is_polling = true;
-    }
-
-    /// False if the holder may be resting. Then nothing shows that an order would reach it.
-    pub(crate) fn is_polling(&self, node: &NodeId) -> bool {
-        self.0.get(node).is_some_and(|it| it.is_polling)
+    pub(crate) fn rest_state(&self, node: &NodeId) -> RestState {
+        self.0.get(node).map_or(RestState::NeverRested, |it| it.rest)
     }
 
     pub(crate) fn note_committed(&mut self, node: &NodeId) {

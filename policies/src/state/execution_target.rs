@@ -5,6 +5,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use vocabulary::*;
 
+/// Nodes, each with its name at a provider.
+pub(crate) type NameList = Arc<[(NodeId, String)]>;
+
 /// One fencing level of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FenceLevel {
@@ -78,7 +81,24 @@ impl ClusterState {
 
     /// The initiators that the inventory expects at the instance's volumes. Empty while a failover moves the volumes.
     pub(crate) fn initiators(&self, record: &InstanceRecord, provider: &Provider) -> Initiators {
-        SpareNames::default().initiators(self, record, provider)
+        self.initiators_with(record, provider, || self.fitting_spares_at(record, provider))
+    }
+
+    /// Likewise, for a caller that keeps the results of [`ClusterState::fitting_spares_at`].
+    pub(crate) fn initiators_with(
+        &self,
+        record: &InstanceRecord,
+        provider: &Provider,
+        spares: impl FnOnce() -> NameList,
+    ) -> Initiators {
+        let active = self.nodes.get(&record.node).filter(|it| matches!(it.state, NodeState::Active { .. }));
+        let Some(active) = active else { return Initiators::default() };
+        Initiators { active: named(active, provider), spares: spares() }
+    }
+
+    pub(crate) fn fitting_spares_at(&self, record: &InstanceRecord, provider: &Provider) -> NameList {
+        let spares = self.nodes.spares().filter(|spare| self.could_take(spare, record));
+        spares.filter_map(|spare| named(spare, provider)).collect()
     }
 
     /// The different VLAN settings that a failover may give this port. Empty unless the node is a spare.
@@ -105,7 +125,7 @@ impl ClusterState {
 
     /// Whether the spare fits by configuration alone; its health may change before a failover.
     ///
-    /// Whatever this reads of the instance must be part of [`SpareDemand`].
+    /// Whatever this reads of the instance must be part of `SpareDemand` (`preflight/spare_names.rs`).
     fn could_take(&self, spare: &NodeRecord, record: &InstanceRecord) -> bool {
         let instance = &record.instance;
         let pool = self.policies.get(&record.policy).map(|it| &it.policy.spares.labels);
@@ -117,65 +137,6 @@ impl ClusterState {
             && instance.needs.iter().all(|label| has(spare, label))
             && pool.into_iter().flatten().all(|label| has(spare, label))
             && has_hardware()
-    }
-}
-
-/// Maximum number of lists that [`SpareNames`] keeps for one provider. Lower: lists are built again more often. Higher: a longer search.
-const LISTS_MAX: usize = 16;
-
-/// What an instance asks of a spare. Instances with equal demands fit the same spares.
-#[derive(Clone, Debug, PartialEq)]
-struct SpareDemand {
-    policy: PolicyId,
-    pair: Option<String>,
-    labels: BTreeMap<String, String>,
-    hardware: Requirements,
-}
-
-type NameList = Arc<[(NodeId, String)]>;
-
-/// The names of the fitting spares at each provider, kept until the state changes. Without it, each check of a volume visits every spare.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct SpareNames {
-    applied: LogIndex,
-    lists: BTreeMap<ProviderId, Vec<(SpareDemand, NameList)>>,
-}
-
-impl SpareNames {
-    /// See [`ClusterState::initiators`].
-    pub(crate) fn initiators(
-        &mut self,
-        state: &ClusterState,
-        record: &InstanceRecord,
-        provider: &Provider,
-    ) -> Initiators {
-        let active = state.nodes.get(&record.node).filter(|it| matches!(it.state, NodeState::Active { .. }));
-        let Some(active) = active else { return Initiators::default() };
-        Initiators { active: named(active, provider), spares: self.list(state, record, provider) }
-    }
-
-    fn list(&mut self, state: &ClusterState, record: &InstanceRecord, provider: &Provider) -> NameList {
-        if self.applied != state.applied {
-            self.applied = state.applied;
-            self.lists.clear();
-        }
-
-        let demand = SpareDemand {
-            policy: record.policy.clone(),
-            pair: state.pair_of(&record.node).map(str::to_owned),
-            labels: record.instance.needs.clone(),
-            hardware: record.instance.requires.clone(),
-        };
-        let lists = self.lists.entry(provider.name.clone()).or_default();
-        if let Some((_, list)) = lists.iter().find(|(known, _)| *known == demand) {
-            return Arc::clone(list);
-        }
-
-        let spares = state.nodes.spares().filter(|spare| state.could_take(spare, record));
-        let list: NameList = spares.filter_map(|spare| named(spare, provider)).collect();
-        lists.truncate(LISTS_MAX - 1);
-        lists.insert(0, (demand, Arc::clone(&list)));
-        list
     }
 }
 
@@ -191,31 +152,6 @@ fn has(record: &NodeRecord, (key, value): (&String, &String)) -> bool {
 mod tests {
     use super::*;
     use crate::apply::inventory::documents::tests::described;
-
-    #[test]
-    fn instances_with_equal_demands_share_the_spares_names_until_the_state_changes() {
-        let mut text = crate::query::coverage::tests::PROVIDER.to_owned();
-        for node in ["n1", "n2", "n3", "s1"] {
-            text += &format!("[[node]]\nname = '{node}'\ninitiator = 'iqn.{node}'\n");
-        }
-        for (node, needs) in [("n1", ""), ("n2", ""), ("n3", "room = 'b'")] {
-            text += &format!("[[instance]]\nname = 'on-{node}'\nnode = '{node}'\nneeds = {{ {needs} }}\n");
-        }
-        let mut state = described(&text).unwrap();
-        let mut names = SpareNames::default();
-        let mut lists_in = |state: &ClusterState| {
-            let provider = state.providers.values().next().unwrap();
-            Vec::from_iter(state.instances.values().map(|it| names.initiators(state, it, provider).spares))
-        };
-
-        let lists = lists_in(&state);
-        assert!(Arc::ptr_eq(&lists[0], &lists[1]));
-        assert_eq!((lists[0].len(), lists[2].len()), (1, 0));
-
-        state.nodes.get_mut(&"s1".parse().unwrap()).unwrap().cordoned = true;
-        state.applied.0 += 1;
-        assert!(lists_in(&state)[0].is_empty());
-    }
 
     #[test]
     fn a_spares_port_is_checked_for_the_networks_of_the_instances_that_fit_it() {

@@ -112,7 +112,7 @@ pub(crate) struct Wait {
 /// The `--yes` option, which confirms a dangerous command.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Yes {
-    /// Confirm without a prompt: give the node's serial number if it has one on record, otherwise the name.
+    /// Confirm without a prompt by repeating the name or id. For a node with a serial number on record, give that instead.
     #[arg(long, value_name = "NAME-OR-SERIAL")]
     pub(crate) yes: Option<String>,
 }

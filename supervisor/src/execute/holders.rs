@@ -91,8 +91,8 @@ impl Holders {
             };
             if !std::mem::replace(&mut is_forwarded, true) {
                 // A holder that rests would not repeat its report.
-                poll.wants_rest &= self
-                    .tell_engine(Input::Holder { node: node.clone(), report: poll.report.clone().into() });
+                poll.wants_rest &=
+                    self.forward(Input::Holder { node: node.clone(), report: poll.report.clone().into() });
             }
 
             // The engine ignores a report from before this leadership.
@@ -117,7 +117,7 @@ impl Holders {
 
     /// False if the input is dropped; the holder's next poll or hello repeats it. This does not wait for room in the queue: the state must be
     /// read right after the lease check, and wake-ups must go on.
-    fn tell_engine(&self, input: Input) -> bool {
+    fn forward(&self, input: Input) -> bool {
         let sent = self.to_engine.try_send(input);
         sent.inspect_err(|error| tracing::warn!(%error, "a holder's report is dropped")).is_ok()
     }
@@ -197,7 +197,7 @@ impl Holders {
                 return;
             }
             if !output.heard.is_empty() {
-                self.tell_engine(Input::HoldersHeard(output.heard));
+                self.forward(Input::HoldersHeard(output.heard));
             }
         }
     }

@@ -1,7 +1,5 @@
 //! The documents of an inventory, as they stand in a file and in the log.
 
-mod chunks;
-mod level;
 mod shared;
 
 pub use shared::SharedDocuments;

@@ -63,8 +63,7 @@ impl ClusterState {
     /// `None` if the node gets no list.
     pub fn holder_watch_revision(&self, node: &NodeId) -> Option<LogIndex> {
         let is_active = self.nodes.get(node).is_some_and(|it| matches!(it.state, NodeState::Active { .. }));
-        let is_exempt =
-            self.nodes.len() > ALL_WATCH_NODES_MAX && is_active && self.plan_of_node(node).is_none();
+        let is_exempt = self.nodes.len() > ALL_WATCH_NODES_MAX && is_active;
 
         let gets_list = self.level.has(LevelRule::Strays) && !is_exempt;
         gets_list.then_some(self.watch_revision)
@@ -134,12 +133,18 @@ impl ClusterState {
             return None;
         }
 
-        let is_behind = |name: &NodeId, other: &NodeRecord| {
-            other.inspected().is_some_and(|covered| covered < needed)
+        let is_behind = |other: &&NodeRecord| {
+            other.node.name != record.node
+                && other.inspected().is_some_and(|covered| covered < needed)
                 && other.is_trusted_with(record)
-                && self.holder_watch_revision(name).is_some()
+                && self.holder_watch_revision(&other.node.name).is_some()
         };
-        let mut others = self.nodes.iter().filter(|(name, _)| **name != record.node);
-        others.find(|(name, other)| is_behind(name, other)).map(|(name, _)| name)
+        let found = if self.nodes.len() > ALL_WATCH_NODES_MAX {
+            // These include every node that is not active.
+            self.nodes.spares().chain(self.nodes.to_reconcile()).find(is_behind)
+        } else {
+            self.nodes.values().find(is_behind)
+        };
+        found.map(|other| &other.node.name)
     }
 }

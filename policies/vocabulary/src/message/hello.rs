@@ -3,11 +3,10 @@
 //! They carry no order and confirm none. A holder acts only on the response to a poll.
 
 use crate::base::primitives::{BootId, Millis};
-use crate::message::holder::HOLDER_POLL;
 use serde::{Deserialize, Serialize};
 
-/// The interval between hellos. The leader hears a holder equally often, whether it rests or polls.
-pub const HELLO_EVERY: Millis = HOLDER_POLL;
+/// The interval between hellos. If lower, there are more messages. If higher, a silent holder is noticed later.
+pub const HELLO_EVERY: Millis = Millis(2_000);
 /// The length of a rest in a small cluster. A holder counts as silent only after twice this time, so there it needs no datagram to arrive.
 pub const REST_MIN: Millis = Millis::secs(5);
 

@@ -14,7 +14,7 @@ use crate::message::dependency::{
     DEPENDENCY_TESTS_MAX, Dependency, DependencyFault, DependencyReport, FAULTS_MAX, FaultLimits,
 };
 use crate::message::disk::VolumeLogin;
-use crate::message::hello::RestOffer;
+use crate::message::hello::{HELLO_EVERY, RestOffer};
 use crate::message::replica::{REPLICAS_MAX, ReplicaReport, ReplicaWatch, WriteAloneRequest};
 use crate::message::reservation::{ReservationReport, ReservationTask};
 use crate::message::service_part::PartStatus;
@@ -25,8 +25,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use utoipa::ToSchema;
 
-/// Maximum time that a member keeps a poll open. If lower, there are more requests. If higher, a silent holder is noticed later.
-pub const HOLDER_POLL: Millis = Millis(2_000);
+/// Maximum time that a member keeps a poll open. The leader hears a holder equally often, whether it polls or rests.
+pub const HOLDER_POLL: Millis = HELLO_EVERY;
 /// A report that rests on an older inspection is stale. Lower: a reload of a busy systemd makes a service `unknown`. Higher: a dead service
 /// is listed as running for longer.
 pub const INSPECTION_AGE_MAX: Millis = Millis::secs(10);

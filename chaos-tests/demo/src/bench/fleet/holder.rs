@@ -136,7 +136,7 @@ impl FleetHolder {
             PollResult::NewOrder => {
                 self.next_round = Millis(0);
                 self.site.with_server(self.number, |it| {
-                    (it.ordered_at, it.is_settled) = (Some(Instant::now()), false)
+                    (it.ordered_at, it.is_settled) = (Some(Instant::now()), false);
                 });
             }
             PollResult::SameOrder if sent.poll.wants_rest => {

@@ -1,5 +1,8 @@
 //! Documents in the form in which they are applied.
 
+mod chunks;
+mod level;
+
 use super::{Documents, PolicyDocument};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
