@@ -150,7 +150,6 @@ fn has(record: &NodeRecord, (key, value): (&String, &String)) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use crate::apply::inventory::documents::tests::described;
 
     #[test]

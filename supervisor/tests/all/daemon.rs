@@ -96,7 +96,7 @@ impl Daemon {
                 match question {
                     // Without the sender, the engine hangs.
                     RuntimeQuery::View(_answer) if view.has_changed().is_err() => {
-                        std::future::pending().await
+                        std::future::pending::<()>().await;
                     }
                     RuntimeQuery::View(answer) => drop(answer.send(View::clone(&view.borrow()))),
                     RuntimeQuery::Engine(answer) => drop(answer.send(engine)),
