@@ -29,7 +29,7 @@ const REST: Duration = Duration::from_secs(30);
 /// Enough for two racks and some single failovers.
 const SPARES: usize = 100;
 /// Holders start at this distance. Any faster, and three members and the fleet need more than two cores.
-const HOLDER_START_EVERY: Duration = Duration::from_millis(12);
+const HOLDER_START_EVERY: Duration = Duration::from_millis(25);
 /// The cluster that loses a rack, unless that part is run alone. A larger one leaves the failovers almost nothing of two cores.
 const RACK_PART_NODES: usize = 1000;
 /// How often each time is measured.

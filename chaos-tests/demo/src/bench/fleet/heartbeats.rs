@@ -16,10 +16,16 @@ const PERIOD: Duration = Duration::from_millis(250);
 const SLOTS: u32 = 250;
 /// Datagrams in one segmented send (udp(7), `UDP_SEGMENT`).
 const SEGMENTS_MAX: usize = 64;
+/// The socket gets the members' datagrams for all nodes, and a holder whose acknowledgement is dropped does not rest.
+const RECEIVE_BUFFER_BYTES: usize = 64 << 20;
 
 /// Sends until the site is dropped. One system call takes a batch to all members; the kernel splits it into datagrams.
 pub(super) fn send(site: &Weak<Site>, socket: &UdpSocket) -> io::Result<()> {
     setsockopt(socket, sockopt::UdpGsoSegment, &i32::try_from(BEAT_BYTES).map_err(io::Error::other)?)?;
+    // Only root may exceed net.core.rmem_max (socket(7)).
+    setsockopt(socket, sockopt::RcvBufForce, &RECEIVE_BUFFER_BYTES)
+        .or_else(|_| setsockopt(socket, sockopt::RcvBuf, &RECEIVE_BUFFER_BYTES))?;
+
     let members = site.upgrade().map(|site| site.members.clone()).unwrap_or_default();
     let to: Vec<_> = members.into_iter().map(|member| Some(SockaddrStorage::from(member))).collect();
     let mut headers = MultiHeaders::preallocate(to.len(), None);
