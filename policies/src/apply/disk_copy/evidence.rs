@@ -3,15 +3,36 @@
 
 use super::{COPY_CHANGED, push_copy_event};
 use crate::apply::events::Events;
-use crate::state::ClusterState;
+use crate::state::{ClusterState, Order};
 use vocabulary::*;
+
+/// An order that ends later than this has expired while there was no leader. Lower: an ordinary election leads to a comparison.
+const EXPIRY_DELAY_MAX: Millis = Millis(5_000);
 
 impl ClusterState {
     pub(in crate::apply) fn note_guard_absent(&mut self, events: &mut Events, node: &NodeId) {
+        self.suspect_unguarded_writes(events, node, &format!("{node} may be running without its guard"));
+    }
+
+    /// `order` has left these nodes to their operator. If it has expired without a leader, a power reading no longer clears them: another
+    /// system may have been started and powered off again.
+    pub(in crate::apply) fn note_expiry(&mut self, events: &mut Events, order: &Order, nodes: &[NodeId]) {
+        let is_late = order.until.is_some_and(|until| events.at.since(until) > EXPIRY_DELAY_MAX);
+        if !is_late {
+            return;
+        }
+
+        for node in nodes {
+            let why = format!("no leader has watched {node} while its protection was off");
+            self.suspect_unguarded_writes(events, node, &why);
+        }
+    }
+
+    fn suspect_unguarded_writes(&mut self, events: &mut Events, node: &NodeId, why: &str) {
         let Some(record) = self.instance_that_needs_guard(node) else { return };
         let (name, is_new_loss) = (record.instance.name.clone(), !self.is_copy_too_old(record));
 
-        self.require_comparison(events, &name, &format!("{node} may be running without its guard"));
+        self.require_comparison(events, &name, why);
         if is_new_loss {
             self.end_approval(events, &name, COPY_CHANGED);
         }

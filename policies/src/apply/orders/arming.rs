@@ -46,7 +46,11 @@ impl ClusterState {
 
         // Do not reword this text: it is replicated state, so every software release must write the same bytes.
         let reason = format!("the time is over for which {by} disarmed it ({reason})");
+        let disarm = order.clone();
         self.armed = Armed { armed: true, order: Order::own(&reason, events.at) };
+
+        let nodes = Vec::from_iter(self.nodes.keys().cloned());
+        self.note_expiry(events, &disarm, &nodes);
         Ok(())
     }
 }

@@ -71,6 +71,7 @@ impl ClusterState {
         let maintenance = self.node_mut(node)?.maintenance.take_if(|order| is_over(order));
         let order = maintenance.or_else(|| self.end_pause(node, is_over)).ok_or(Rejected::NothingLapsed)?;
         let stopped = self.stop_unstarted(node, &order);
+        self.note_expiry(events, &order, std::slice::from_ref(node));
 
         let Order { by, reason, pause, .. } = order;
         let text = match (pause, stopped) {
