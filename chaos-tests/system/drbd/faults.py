@@ -30,7 +30,10 @@ def expect_no_start(pair: Pair, spare: Machine, reason: str) -> None:
 
 
 def require_fence_for_silence(pair: Pair, node: Machine) -> None:
-    """The newest failover has left this node, and no member had heard the node when that was decided."""
+    """The newest failover has left this node, and no member had heard the node when that was decided.
+
+    This trusts the members' evidence. It would not notice heartbeats that the node has sent and all members have ignored.
+    """
     newest = max(it["id"] for it in pair.read("failover list"))
     decision = pair.read(f"failover show {newest}")["plan"]["decision"]
     observations = decision["evidence"]["members"].values()
