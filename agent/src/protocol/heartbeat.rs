@@ -24,14 +24,12 @@
 //! Bit 3 was added later. Older members refuse a heartbeat that has it set, so upgrade members first ([`crate::protocol::reply`]).
 
 use crate::protocol::key::Key;
+use crate::protocol::signing::{MAC_BYTES, SIGNED_BYTES, is_same_mac, mac_of, sign_words};
 use std::fmt;
-use subtle::ConstantTimeEq;
 use vocabulary::{BootId, DownReport, Epoch, Heartbeat, Millis};
 
 pub const BEAT_BYTES: usize = 64;
 
-pub(crate) const MAC_BYTES: usize = 16;
-pub(crate) const SIGNED_BYTES: usize = BEAT_BYTES - MAC_BYTES;
 const MAGIC: [u8; 3] = *b"HAB";
 const VERSION: u8 = 1;
 const SHUTDOWN: u8 = 1;
@@ -117,28 +115,10 @@ pub fn encode(beat: &Beat, key: &Key) -> [u8; BEAT_BYTES] {
     }
     let age_ms = age.map_or(0, |age| u32::try_from(age.0).unwrap_or(u32::MAX));
     let [m0, m1, m2] = MAGIC;
-    let fields = [
-        &[m0, m1, m2, VERSION, flags, beat.path, 0, 0],
-        &beat.node.0.to_le_bytes(),
-        &beat.heartbeat.boot.0.to_le_bytes(),
-        &beat.sequence.to_le_bytes(),
-        &beat.heartbeat.epoch.0.to_le_bytes(),
-        &u64::from(age_ms).to_le_bytes(),
-    ];
-    sign(&fields, key)
-}
-
-/// Builds a datagram from these fields, zeros for the remaining ones, and the MAC.
-pub(super) fn sign(fields: &[&[u8; 8]], key: &Key) -> [u8; BEAT_BYTES] {
-    let mut out = [0; BEAT_BYTES];
-    let (words, _) = out.as_chunks_mut::<8>();
-    for (word, field) in words.iter_mut().zip(fields) {
-        *word = **field;
-    }
-    if let Some((signed, mac)) = out.split_first_chunk_mut::<SIGNED_BYTES>() {
-        mac.copy_from_slice(&mac_of(signed, key));
-    }
-    out
+    let head = [m0, m1, m2, VERSION, flags, beat.path, 0, 0];
+    let words =
+        [beat.node.0, beat.heartbeat.boot.0, beat.sequence, beat.heartbeat.epoch.0, u64::from(age_ms)];
+    sign_words(head, words, key)
 }
 
 /// Returns the claimed sender, without authenticating the datagram.
@@ -155,7 +135,7 @@ pub fn peek_tag(datagram: &[u8]) -> Result<NodeTag, WireError> {
 /// [`WireError`] if it is not a heartbeat of this version, not authentic, or not canonical.
 pub fn verify(datagram: &[u8], key: &Key) -> Result<Beat, WireError> {
     let (words, signed, mac) = parse(datagram)?;
-    if !bool::from(mac_of(signed, key).ct_eq(mac)) {
+    if !is_same_mac(&mac_of(signed, key), mac) {
         return Err(WireError::WrongMac);
     }
     let [_, _, _, _, flags, path, zero0, zero1] = words.head;
@@ -212,14 +192,6 @@ fn parse(datagram: &[u8]) -> Result<(SignedFields, &[u8; SIGNED_BYTES], &[u8; MA
     let [node, boot, sequence, epoch, age] =
         [node, boot, sequence, epoch, age].map(|word| u64::from_le_bytes(*word));
     Ok((SignedFields { head: *head, node, boot, sequence, epoch, age }, signed, mac))
-}
-
-pub(crate) fn mac_of(signed: &[u8], key: &Key) -> [u8; MAC_BYTES] {
-    let mut mac = [0; MAC_BYTES];
-    for (to, from) in mac.iter_mut().zip(blake3::keyed_hash(key.bytes(), signed).as_bytes()) {
-        *to = *from;
-    }
-    mac
 }
 
 #[cfg(test)]

@@ -17,9 +17,9 @@
 //!     48     16  BLAKE3 of bytes 0..48 keyed with the node's key, its first 16 bytes
 //! ```
 
-use crate::protocol::heartbeat::{BEAT_BYTES, NodeTag, SIGNED_BYTES, mac_of, sign};
+use crate::protocol::heartbeat::{BEAT_BYTES, NodeTag};
 use crate::protocol::key::Key;
-use subtle::ConstantTimeEq;
+use crate::protocol::signing::{sign_words, verify_words};
 use vocabulary::{BootId, Hello, HelloReply, HelloReplyKind, RestDigest};
 
 const HELLO: [u8; 8] = *b"HAH\x01\0\0\0\0";
@@ -27,9 +27,15 @@ const HELLO_TO_ACKNOWLEDGE: [u8; 8] = *b"HAH\x01\x01\0\0\0";
 const ACKNOWLEDGEMENT: [u8; 8] = *b"HAU\x01\0\0\0\0";
 const WAKE_UP: [u8; 8] = *b"HAU\x01\x01\0\0\0";
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    Hello,
+    Reply,
+}
+
 pub fn encode(node: NodeTag, hello: &Hello, key: &Key) -> [u8; BEAT_BYTES] {
     let head = if hello.wants_acknowledgement { HELLO_TO_ACKNOWLEDGE } else { HELLO };
-    sign_words(head, [node.0, hello.boot.0, hello.sequence, hello.digest.0], key)
+    sign_words(head, [node.0, hello.boot.0, hello.sequence, hello.digest.0, 0], key)
 }
 
 pub fn encode_reply(node: NodeTag, reply: &HelloReply, key: &Key) -> [u8; BEAT_BYTES] {
@@ -37,28 +43,22 @@ pub fn encode_reply(node: NodeTag, reply: &HelloReply, key: &Key) -> [u8; BEAT_B
         HelloReplyKind::Acknowledgement => ACKNOWLEDGEMENT,
         HelloReplyKind::WakeUp => WAKE_UP,
     };
-    sign_words(head, [node.0, reply.boot.0, reply.sequence, 0], key)
+    sign_words(head, [node.0, reply.boot.0, reply.sequence, 0, 0], key)
 }
 
-/// The claimed sender, if the datagram begins like a hello. This authenticates nothing.
-pub fn peek_tag(datagram: &[u8]) -> Option<NodeTag> {
-    match datagram.as_chunks::<8>().0 {
-        [HELLO | HELLO_TO_ACKNOWLEDGE, node, ..] => Some(NodeTag(u64::from_le_bytes(*node))),
-        _ => None,
-    }
-}
-
-/// Likewise, the node that a reply is for.
-pub fn peek_reply_tag(datagram: &[u8]) -> Option<NodeTag> {
-    match datagram.as_chunks::<8>().0 {
-        [ACKNOWLEDGEMENT | WAKE_UP, node, ..] => Some(NodeTag(u64::from_le_bytes(*node))),
-        _ => None,
-    }
+/// The node that the datagram names, if it begins like one of this kind. This authenticates nothing.
+pub fn peek_tag(datagram: &[u8], kind: Kind) -> Option<NodeTag> {
+    let heads = match kind {
+        Kind::Hello => [HELLO, HELLO_TO_ACKNOWLEDGE],
+        Kind::Reply => [ACKNOWLEDGEMENT, WAKE_UP],
+    };
+    let [head, node] = datagram.as_chunks::<8>().0.first_chunk()?;
+    heads.contains(head).then_some(NodeTag(u64::from_le_bytes(*node)))
 }
 
 /// Decodes a hello if it was authenticated with this key.
 pub fn verify(datagram: &[u8], key: &Key) -> Option<Hello> {
-    let (head, [_, boot, sequence, digest]) = verify_words(datagram, key)?;
+    let (head, [_, boot, sequence, digest, _]) = verify_words(datagram, key)?;
     let wants_acknowledgement = match head {
         HELLO => false,
         HELLO_TO_ACKNOWLEDGE => true,
@@ -69,27 +69,13 @@ pub fn verify(datagram: &[u8], key: &Key) -> Option<Hello> {
 
 /// Decodes a reply if it was authenticated with this key.
 pub fn verify_reply(datagram: &[u8], key: &Key) -> Option<HelloReply> {
-    let (head, [_, boot, sequence, _]) = verify_words(datagram, key)?;
+    let (head, [_, boot, sequence, ..]) = verify_words(datagram, key)?;
     let kind = match head {
         ACKNOWLEDGEMENT => HelloReplyKind::Acknowledgement,
         WAKE_UP => HelloReplyKind::WakeUp,
         _ => return None,
     };
     Some(HelloReply { kind, boot: BootId(boot), sequence })
-}
-
-fn sign_words(head: [u8; 8], words: [u64; 4], key: &Key) -> [u8; BEAT_BYTES] {
-    let [node, boot, sequence, digest] = words.map(u64::to_le_bytes);
-    sign(&[&head, &node, &boot, &sequence, &digest], key)
-}
-
-fn verify_words(datagram: &[u8], key: &Key) -> Option<([u8; 8], [u64; 4])> {
-    let whole: &[u8; BEAT_BYTES] = datagram.try_into().ok()?;
-    let (signed, mac) = whole.split_first_chunk::<SIGNED_BYTES>()?;
-    let (&[head, node, boot, sequence, digest, _], []) = signed.as_chunks::<8>() else { return None };
-
-    let is_authentic = bool::from(mac_of(signed, key).ct_eq(mac));
-    is_authentic.then(|| (head, [node, boot, sequence, digest].map(u64::from_le_bytes)))
 }
 
 #[cfg(test)]
@@ -127,11 +113,12 @@ mod tests {
             let hello = hello(words, flag);
             let reply = hello.reply(if flag { HelloReplyKind::WakeUp } else { HelloReplyKind::Acknowledgement });
             let read = |bytes: &[u8]| {
-                (peek_tag(bytes), verify(bytes, &key()), verify_reply(bytes, &key()), heartbeat::verify(bytes, &key()).ok())
+                let tags = [Kind::Hello, Kind::Reply].map(|kind| peek_tag(bytes, kind));
+                (tags, verify(bytes, &key()), verify_reply(bytes, &key()), heartbeat::verify(bytes, &key()).ok())
             };
 
-            prop_assert_eq!(read(&encode(NODE, &hello, &key())), (Some(NODE), Some(hello), None, None));
-            prop_assert_eq!(read(&encode_reply(NODE, &reply, &key())), (None, None, Some(reply), None));
+            prop_assert_eq!(read(&encode(NODE, &hello, &key())), ([Some(NODE), None], Some(hello), None, None));
+            prop_assert_eq!(read(&encode_reply(NODE, &reply, &key())), ([None, Some(NODE)], None, Some(reply), None));
         }
 
         #[test]

@@ -16,9 +16,9 @@
 //!   32+n     16  BLAKE3 of all that comes before, keyed with the node's key, its first 16 bytes
 //! ```
 
-use crate::protocol::heartbeat::{MAC_BYTES, NodeTag, mac_of};
+use crate::protocol::heartbeat::NodeTag;
 use crate::protocol::key::Key;
-use subtle::ConstantTimeEq;
+use crate::protocol::signing::{MAC_BYTES, is_same_mac, mac_of};
 use vocabulary::{BootId, Capabilities};
 
 /// Maximum datagram size: the minimum IPv6 MTU (1280 bytes, RFC 8200 section 5) minus both headers.
@@ -101,7 +101,7 @@ pub fn peek_tag(datagram: &[u8]) -> Result<NodeTag, BadInventory> {
 /// [`BadInventory`].
 pub fn verify(datagram: &[u8], key: &Key) -> Result<InventoryReport, BadInventory> {
     let DatagramParts { node, boot, sequence, zero, json, signed, mac } = split(datagram)?;
-    if !bool::from(mac_of(signed, key).ct_eq(mac)) {
+    if !is_same_mac(&mac_of(signed, key), mac) {
         return Err(BadInventory::WrongMac);
     }
     let found: Capabilities = serde_json::from_slice(json).map_err(|_| BadInventory::Content)?;

@@ -13,6 +13,7 @@ pub(crate) mod leader;
 pub mod reply;
 pub mod roster;
 pub mod sealed;
+mod signing;
 pub mod watermark;
 
 /// Maximum number of members on one path. A cluster has 3 or 5, and grows by one before it shrinks.

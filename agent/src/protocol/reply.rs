@@ -21,9 +21,9 @@
 //! The reply key is derived from the node's key (BLAKE3 key derivation), so a heartbeat's MAC is never valid for a reply, even in later
 //! versions of either format.
 
-use crate::protocol::heartbeat::{BEAT_BYTES, Beat, NodeTag, SIGNED_BYTES, mac_of, sign};
+use crate::protocol::heartbeat::{BEAT_BYTES, Beat, NodeTag};
 use crate::protocol::key::Key;
-use subtle::ConstantTimeEq;
+use crate::protocol::signing::{sign_words, verify_words};
 use vocabulary::{BootId, MemberId};
 
 const HEAD: [u8; 8] = *b"HAA\x01\0\0\0\0";
@@ -49,25 +49,14 @@ impl HeartbeatReply {
 
 /// Encodes a reply, authenticated with the key of the receiving node.
 pub fn encode(reply: &HeartbeatReply, key: &Key) -> [u8; BEAT_BYTES] {
-    let fields = [
-        &HEAD,
-        &reply.node.0.to_le_bytes(),
-        &reply.boot.0.to_le_bytes(),
-        &reply.sequence.to_le_bytes(),
-        &reply.member.0.to_le_bytes(),
-    ];
-    sign(&fields, &reply_key(key))
+    sign_words(HEAD, [reply.node.0, reply.boot.0, reply.sequence, reply.member.0, 0], &reply_key(key))
 }
 
 /// Decodes a reply if it was authenticated with this node's key. The MAC is compared in constant time.
 pub fn verify(datagram: &[u8], key: &Key) -> Option<HeartbeatReply> {
-    let whole: &[u8; BEAT_BYTES] = datagram.try_into().ok()?;
-    let (signed, mac) = whole.split_first_chunk::<SIGNED_BYTES>()?;
-    let ([head, node, boot, sequence, member, zero], []) = signed.as_chunks::<8>() else { return None };
-    if *head != HEAD || !bool::from(mac_of(signed, &reply_key(key)).ct_eq(mac)) || *zero != [0; 8] {
+    let (HEAD, [node, boot, sequence, member, 0]) = verify_words(datagram, &reply_key(key))? else {
         return None;
-    }
-    let [node, boot, sequence, member] = [node, boot, sequence, member].map(|word| u64::from_le_bytes(*word));
+    };
     Some(HeartbeatReply { member: MemberId(member), node: NodeTag(node), boot: BootId(boot), sequence })
 }
 

@@ -11,11 +11,10 @@
 //! A replay is harmless: an older list is ignored, and no list removes a configured address.
 
 use super::MEMBERS_MAX;
-use crate::protocol::heartbeat::{MAC_BYTES, mac_of};
 use crate::protocol::key::Key;
+use crate::protocol::signing::{MAC_BYTES, is_same_mac, mac_of};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
-use subtle::ConstantTimeEq;
 use vocabulary::MemberId;
 
 pub const HEAD: [u8; 4] = *b"HAR\x01";
@@ -66,7 +65,7 @@ impl Roster {
         let (signed, found) = datagram.split_last_chunk::<MAC_BYTES>()?;
         let (version, entries) = signed.strip_prefix(&HEAD)?.split_first_chunk::<8>()?;
         let (entries, []) = entries.as_chunks::<ENTRY_BYTES>() else { return None };
-        if entries.len() > MEMBERS_MAX || !bool::from(mac(signed, key).ct_eq(found)) {
+        if entries.len() > MEMBERS_MAX || !is_same_mac(&mac(signed, key), found) {
             return None;
         }
         let member = |entry: &[u8; ENTRY_BYTES]| {

@@ -20,9 +20,9 @@
 //! key. Anybody can forge a query, so an agent never stores one, and replies only to a member's address.
 
 use super::MEMBERS_MAX;
-use crate::protocol::heartbeat::{BEAT_BYTES, MAC_BYTES, mac_of};
+use crate::protocol::heartbeat::BEAT_BYTES;
 use crate::protocol::key::Key;
-use subtle::ConstantTimeEq;
+use crate::protocol::signing::{MAC_BYTES, is_same_mac, mac_of};
 use vocabulary::MemberId;
 
 pub const HEAD: [u8; 8] = *b"HAM\x01\0\0\0\0";
@@ -63,7 +63,7 @@ impl MemberWatermark {
     pub fn verify(datagram: &[u8], members: &Key) -> Option<MemberWatermark> {
         let watermark = MemberWatermark::peek(datagram)?;
         let (signed, code) = datagram.split_last_chunk::<MAC_BYTES>()?.0.split_last_chunk::<MAC_BYTES>()?;
-        bool::from(mac_of(signed, members).ct_eq(code)).then_some(watermark)
+        is_same_mac(&mac_of(signed, members), code).then_some(watermark)
     }
 
     /// Decodes a watermark without authenticating it.
@@ -121,7 +121,7 @@ impl WatermarkStore {
 
 fn addressed(datagram: &[u8], node: &Key) -> Option<MemberWatermark> {
     let (signed, code) = datagram.split_last_chunk::<MAC_BYTES>()?;
-    MemberWatermark::peek(datagram).filter(|_| bool::from(node_mac(signed, node).ct_eq(code)))
+    MemberWatermark::peek(datagram).filter(|_| is_same_mac(&node_mac(signed, node), code))
 }
 
 fn others(incarnations: &[(MemberWatermark, Datagram)], watermark: MemberWatermark) -> Vec<Datagram> {

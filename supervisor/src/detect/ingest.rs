@@ -14,6 +14,7 @@
 
 mod hellos;
 pub(crate) mod join;
+mod lookup;
 mod reply;
 mod roster;
 pub mod second_sender;
@@ -34,7 +35,7 @@ use raft_store::FlightWriter;
 use reply::Replier;
 pub use reply::ReplyCounters;
 use socket::Socket;
-use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::net::SocketAddr;
 use std::pin::pin;
@@ -275,7 +276,7 @@ pub struct IngestTable {
     /// The enrolled nodes, indexed by watch slot; `None` is a free slot.
     peers: Vec<Option<EnrolledNode>>,
     free: Vec<WatchSlot>,
-    slots: HashMap<NodeTag, WatchSlot>,
+    slots: lookup::SlotsByTag,
     /// The tags of renamed nodes.
     old_tags: BTreeMap<NodeId, NodeTag>,
     counters: Arc<Counters>,
@@ -301,7 +302,7 @@ impl IngestTable {
             watch: Watch::new(now),
             peers: vec![],
             free: vec![],
-            slots: HashMap::new(),
+            slots: lookup::SlotsByTag::default(),
             old_tags: BTreeMap::new(),
             counters,
             replies: Replier::default(),

@@ -6,6 +6,8 @@ mod devices;
 mod heartbeats;
 mod holder;
 mod inventory;
+mod rounds;
+mod task_thread;
 
 use crate::harness::error::{HarnessError, system};
 use crate::harness::ports;
@@ -26,7 +28,9 @@ use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use task_thread::TaskThread;
 use tokio::net::{TcpListener, TcpSocket, UdpSocket};
+use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
 /// BMCs have consecutive addresses and share a port number, so that they use up no ports.
@@ -46,6 +50,9 @@ pub(crate) struct EmulatedFleet {
     pub(crate) inventory: String,
     site: Arc<Site>,
     tasks: JoinSet<io::Result<()>>,
+    holders_thread: TaskThread,
+    /// Serves the BMCs, the storage and the switches.
+    _devices_thread: TaskThread,
     /// The source of all heartbeats and hellos.
     socket: std::net::UdpSocket,
     /// Every node's probe address. Connections time out, as they do at a dead server.
@@ -56,7 +63,11 @@ pub(crate) struct EmulatedFleet {
 
 struct Site {
     members: Vec<SocketAddr>,
+    /// The start of every server's clock.
+    booted: Instant,
     servers: Mutex<Vec<Server>>,
+    /// Signals that hung servers go on.
+    resumed: Notify,
     devices: Arc<Devices>,
     /// When each instance last started, and on which node.
     starts: Mutex<BTreeMap<InstanceId, (Instant, usize)>>,
@@ -83,6 +94,16 @@ struct Server {
 impl Site {
     fn with_server<T>(&self, number: usize, work: impl FnOnce(&mut Server) -> T) -> Option<T> {
         self.servers.lock().get_mut(number).map(work)
+    }
+
+    async fn wait_until_running(&self, number: usize) {
+        loop {
+            let resumed = self.resumed.notified();
+            if self.with_server(number, |it| it.runs()) == Some(true) {
+                return;
+            }
+            resumed.await;
+        }
     }
 }
 
@@ -118,8 +139,11 @@ impl EmulatedFleet {
         api.bind((Ipv4Addr::LOCALHOST, 0).into())?;
         let (mut inventory, mut tasks) = (layout.providers(api.local_addr()?), JoinSet::new());
         let devices = Arc::new(Devices::new(layout)?);
-        let (servers, starts, hellos, worst_lag) = Default::default();
-        let site = Arc::new(Site { members, servers, devices, starts, hellos, worst_lag });
+        let (servers, resumed, starts, hellos, worst_lag) = Default::default();
+        let booted = Instant::now();
+        let site = Arc::new(Site { members, booted, servers, resumed, devices, starts, hellos, worst_lag });
+
+        let devices_thread = TaskThread::start("fleet-devices")?;
         for (n, ip) in (0..layout.nodes).zip(FIRST_BMC..) {
             let (secrets, bmc) = (inventory::Secrets::draw(), SocketAddr::from((ip, bmc_port)));
             inventory += &layout.documents(n, &secrets, bmc, probe.local_addr()?);
@@ -138,37 +162,50 @@ impl EmulatedFleet {
                 let login = crypto::UserName::new(b"admin").zip(password);
                 let (user, password) = login.ok_or_else(|| io::Error::other("the BMC login is too long"))?;
                 let account = Account { guid: secrets.guid, user, password };
-                tasks.spawn(serve_bmc(UdpSocket::bind(bmc).await?, Bmc::new(account), site.clone(), n));
+                let socket = devices_thread.open(|| UdpSocket::from_std(bind_nonblocking(bmc)?))?;
+                tasks
+                    .spawn_on(serve_bmc(socket, Bmc::new(account), site.clone(), n), &devices_thread.runtime);
             }
         }
         let dead_port = match state {
             DeviceState::Dead => Some(api),
             DeviceState::Live => {
-                tasks.spawn(devices::serve(api.listen(4096)?, site.devices.clone()));
+                let listener = devices_thread.open(|| api.listen(4096))?;
+                tasks.spawn_on(devices::serve(listener, site.devices.clone()), &devices_thread.runtime);
                 None
             }
         };
 
-        let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await?.into_std()?;
+        let socket = bind_nonblocking((Ipv4Addr::LOCALHOST, 0).into())?;
         let (weak, sender) = (Arc::downgrade(&site), socket.try_clone()?);
         tasks.spawn_blocking(move || heartbeats::send(&weak, &sender));
-        Ok(EmulatedFleet { layout, inventory, site, tasks, socket, _probe: probe, _dead_port: dead_port })
+        Ok(EmulatedFleet {
+            layout,
+            inventory,
+            site,
+            tasks,
+            holders_thread: TaskThread::start("fleet-holders")?,
+            _devices_thread: devices_thread,
+            socket,
+            _probe: probe,
+            _dead_port: dead_port,
+        })
     }
 
     /// Starts the holders one after the other, the spares' last.
     pub(crate) fn start_holders(&mut self, distance: Duration) -> Result<(), HarnessError> {
+        let runtime = &self.holders_thread.runtime;
         let mut inboxes = BTreeMap::new();
         for (server, number) in self.site.servers.lock().iter().zip(0..) {
             let (inbox, replies) = tokio::sync::mpsc::unbounded_channel();
             inboxes.insert(server.tag, inbox);
 
             let holder = holder::FleetHolder::new(self.site.clone(), number, server.tag, server.key.clone());
-            self.tasks.spawn(holder.run(distance * number, replies));
+            self.tasks.spawn_on(holder.run(distance * number, replies), runtime);
         }
 
-        let socket =
-            self.socket.try_clone().and_then(UdpSocket::from_std).map_err(system("listen for wake-ups"))?;
-        self.tasks.spawn(holder::deliver_replies(socket, inboxes));
+        let socket = self.socket.try_clone().map_err(system("listen for wake-ups"))?;
+        self.tasks.spawn_on(holder::deliver_replies(socket, inboxes), runtime);
         Ok(())
     }
 
@@ -192,6 +229,10 @@ impl EmulatedFleet {
             server.last_sent
         };
         let last = servers.get_mut(nodes.clone()).into_iter().flatten().map(hang).max();
+
+        if !is_hung {
+            self.site.resumed.notify_waiters();
+        }
         last.ok_or_else(|| HarnessError::Unexpected(format!("there are no nodes {nodes:?}")))
     }
 
@@ -225,6 +266,12 @@ impl EmulatedFleet {
     }
 }
 
+fn bind_nonblocking(at: SocketAddr) -> io::Result<std::net::UdpSocket> {
+    let socket = std::net::UdpSocket::bind(at)?;
+    socket.set_nonblocking(true)?;
+    Ok(socket)
+}
+
 async fn serve_bmc(socket: UdpSocket, mut bmc: Bmc, site: Arc<Site>, node: usize) -> io::Result<()> {
     let (started, mut buffer, mut power) = (Instant::now(), [0; DATAGRAM_MAX + 1], Power::On);
     loop {
@@ -254,7 +301,25 @@ async fn serve_bmc(socket: UdpSocket, mut bmc: Bmc, site: Arc<Site>, node: usize
 #[cfg(test)]
 mod tests {
     use super::*;
+    use futures::FutureExt;
     use ha_agent::protocol::heartbeat::{BEAT_BYTES, peek_tag, verify};
+
+    #[tokio::test]
+    async fn a_hung_holder_goes_on_as_soon_as_its_own_server_does() {
+        let member = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
+        let (layout, members) = (Layout { nodes: 2, active: 1 }, vec![member.local_addr().unwrap()]);
+        let fleet = EmulatedFleet::start(layout, DeviceState::Live, members).await.unwrap();
+
+        fleet.set_hung(0..2, true).unwrap();
+        let mut waiting = std::pin::pin!(fleet.site.wait_until_running(0));
+        assert!(waiting.as_mut().now_or_never().is_none());
+
+        fleet.set_hung(1..2, false).unwrap();
+        assert!(waiting.as_mut().now_or_never().is_none());
+
+        fleet.set_hung(0..1, false).unwrap();
+        assert!(waiting.now_or_never().is_some());
+    }
 
     #[tokio::test]
     async fn each_node_sends_authentic_heartbeats_and_each_instance_has_its_attachments() {

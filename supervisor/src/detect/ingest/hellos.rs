@@ -48,7 +48,7 @@ impl IngestTable {
 
     /// Keeps an authentic hello for [`IngestTable::pass_hellos_on`]. Returns true for any datagram in that format.
     pub fn divert_hello(&mut self, datagram: &[u8], from: impl FnOnce() -> Option<SocketAddr>) -> bool {
-        let Some(tag) = hello::peek_tag(datagram) else { return false };
+        let Some(tag) = hello::peek_tag(datagram, hello::Kind::Hello) else { return false };
         let Some(peer) = self.enrolled(tag) else {
             self.counters.unknown_node.fetch_add(1, Relaxed);
             return true;

@@ -145,14 +145,20 @@ fn drain(
         };
         let now = clock::mono();
         read += received.len();
-        for (buffer, (length, from)) in buffers.iter().zip(received) {
-            let datagram = buffer.get(..length).unwrap_or(buffer);
+
+        let datagrams = buffers
+            .iter()
+            .zip(&received)
+            .map(|(buffer, (length, _))| buffer.get(..*length).unwrap_or(buffer));
+        table.prefetch(datagrams.clone());
+
+        for (datagram, (_, from)) in datagrams.zip(&received) {
             let source = || address_of(from.as_ref()?);
             if !table.divert_hello(datagram, source) && !table.divert_join(datagram, from.as_ref()) {
                 table.datagram(datagram, now);
                 table.came_from(|| Some(source()?.ip().to_canonical()));
                 table.send_due(socket.as_raw_fd(), from.as_ref());
-                outbox.put(from, table.take_reply());
+                outbox.put(*from, table.take_reply());
             }
         }
         outbox.send(socket.as_raw_fd(), &table.counters.replies);

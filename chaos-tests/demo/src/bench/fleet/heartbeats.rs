@@ -12,8 +12,9 @@ use std::time::{Duration, Instant};
 
 /// Time between two heartbeats of a node: the agent's default.
 const PERIOD: Duration = Duration::from_millis(250);
-/// Batches in a period. Fewer would flatter the members, which would wake less often.
-const SLOTS: u32 = 250;
+/// Batches in a period: four for each time that a member reads its socket, which it does on a timer above 100 nodes. More: this thread
+/// wakes more often.
+const SLOTS: u32 = 50;
 /// Datagrams in one segmented send (udp(7), `UDP_SEGMENT`).
 const SEGMENTS_MAX: usize = 64;
 /// The socket gets the members' datagrams for all nodes, and a holder whose acknowledgement is dropped does not rest.
@@ -41,7 +42,9 @@ pub(super) fn send(site: &Weak<Site>, socket: &UdpSocket) -> io::Result<()> {
         due = due.max(now - PERIOD);
         batch.clear();
         // Neighbours send at different moments, as the servers of a rack do.
-        for server in servers.iter_mut().skip(slot * 31 % slots).step_by(slots).filter(|it| it.runs()) {
+        let senders = servers.iter_mut().skip(slot * 31 % slots).step_by(slots).filter(|it| it.runs());
+        // Listing them first lets their cache misses overlap.
+        for server in Vec::from_iter(senders) {
             server.last_sent = now;
             let heartbeat =
                 Heartbeat { boot: BootId(1), epoch: server.epoch, write_age: None, down_report: None };

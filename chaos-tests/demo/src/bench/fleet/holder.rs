@@ -1,5 +1,6 @@
 //! Runs the real holder's decisions and its link to the members (the crate `holder`) on an emulated machine.
 
+use super::rounds::RoundSchedule;
 use super::{Site, inventory};
 use emulated_node::{EmulatedNode, Heard, Surroundings};
 use futures::StreamExt;
@@ -14,18 +15,19 @@ use policies::{
 };
 use std::collections::BTreeMap;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpStream, UdpSocket};
+use tokio::io::unix::AsyncFd;
+use tokio::io::{AsyncReadExt, AsyncWriteExt, Interest};
+use tokio::net::TcpStream;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender};
-use tokio::time::{sleep, timeout};
+use tokio::time::{sleep, sleep_until, timeout};
 
 /// How long a unit takes to start. The emulated rack boots in the same time.
 const START_TIME: Millis = Millis(100);
-/// A resting holder inspects its machine this often, and not each second: the members cannot tell, and they share its cores.
-const RESTING_ROUND_EVERY: Millis = Millis(INSPECTION_AGE_MAX.0 - 3_000);
+/// Resting holders send their hellos at multiples of this time, so that their thread wakes once for many. Members read every 20 ms.
+const HELLO_STEP: Millis = Millis(10);
 
 pub(super) type Datagram = [u8; BEAT_BYTES];
 
@@ -44,9 +46,8 @@ pub(super) struct FleetHolder {
     key: Key,
     node: EmulatedNode,
     link: Link<SocketAddr>,
-    booted: Instant,
-    last_round: Millis,
-    next_round: Millis,
+    rounds: RoundSchedule,
+    published_at: Millis,
 }
 
 impl FleetHolder {
@@ -62,9 +63,8 @@ impl FleetHolder {
             key,
             node,
             link,
-            booted: Instant::now(),
-            last_round: Millis(0),
-            next_round: Millis(0),
+            rounds: RoundSchedule::default(),
+            published_at: Millis(0),
         }
     }
 
@@ -76,65 +76,98 @@ impl FleetHolder {
         let mut polls = FuturesUnordered::new();
         sleep(delay).await;
 
+        let mut now = Millis(0);
         loop {
-            while !self.site.with_server(self.number, |it| it.runs()).unwrap_or_default() {
-                sleep(Duration::from_secs(1)).await;
-            }
+            self.site.wait_until_running(self.number).await;
 
-            let now = self.now();
-            if now >= self.round_due(now) {
+            now = now.max(self.stepped_now());
+            if self.rounds.due().is_some_and(|at| now >= at) {
                 self.run_round(now);
+            } else if now.0 >= self.published_at.0 + INSPECTION_AGE_MAX.0 {
+                // This stands for the rounds that were left out. The link would report that they hang.
+                self.publish(now);
             }
 
             let outgoing = self.link.take_due(now);
             self.site.hellos.lock().extend(outgoing.hello.map(|it| hello::encode(self.tag, &it, &self.key)));
-            polls.extend(outgoing.polls.into_iter().map(|sent| poll(self.number, sent, self.key.clone())));
+            for sent in outgoing.polls {
+                if sent.poll.wants_rest {
+                    self.rounds.note_idle();
+                }
+                polls.push(poll(self.number, sent, self.key.clone()));
+            }
 
-            let round = self.round_due(now);
-            let due = self.link.next_due().map_or(round, |it| it.min(round));
+            let due = self.next_due();
+            let deadline = self.site.booted + Duration::from_millis(due.unwrap_or(now).0);
             tokio::select! {
-                () = sleep(Duration::from_millis(due.0.saturating_sub(now.0))) => {}
-                Some((sent, response)) = polls.next() => self.finish(&sent, response),
+                () = sleep_until(deadline.into()), if due.is_some() => {}
+                Some((sent, response)) = polls.next() => {
+                    now = self.now();
+                    self.finish(&sent, response, now);
+                }
                 Some(datagram) = replies.recv() => {
                     let reply = hello::verify_reply(&datagram, &self.key);
                     self.link.hear(reply.ok_or_else(|| io::Error::other("a reply to a hello is not authentic"))?);
                 }
+                // The fleet is being dropped.
+                else => return Ok(()),
             }
         }
     }
 
     fn now(&self) -> Millis {
-        Millis(1 + u64::try_from(self.booted.elapsed().as_millis()).unwrap_or_default())
+        Millis(u64::try_from(self.site.booted.elapsed().as_millis()).unwrap_or_default().max(1))
     }
 
-    fn round_due(&self, now: Millis) -> Millis {
-        let is_resting = self.link.quiet_until() > now && !self.node.is_busy();
-        if is_resting { Millis(self.last_round.0 + RESTING_ROUND_EVERY.0) } else { self.next_round }
+    fn sends_only_hellos(&self, at: Millis) -> bool {
+        self.rounds.due().is_none() && at < self.link.quiet_until()
+    }
+
+    /// At rest, the start of the current step. Otherwise each hello would come one step later than the one before.
+    fn stepped_now(&self) -> Millis {
+        let now = self.now();
+        if self.sends_only_hellos(now) { Millis(now.0 - now.0 % HELLO_STEP.0) } else { now }
+    }
+
+    fn next_due(&self) -> Option<Millis> {
+        let due = self.link.next_due().into_iter().chain(self.rounds.due()).min()?;
+        Some(if self.sends_only_hellos(due) { Millis(due.0.next_multiple_of(HELLO_STEP.0)) } else { due })
     }
 
     fn run_round(&mut self, now: Millis) {
         let had_started = self.has_started();
-        (self.last_round, self.next_round) = (now, self.node.run(now, Heard::on(&self.link), &mut SlowStart));
-        let Some(status) = self.node.status() else { return };
+        let wanted = self.node.run(now, Heard::on(&self.link), &mut SlowStart);
 
-        if let Some(holding) = &status.holding
+        self.rounds.note_round(now, wanted);
+        if self.node.is_busy() || self.node.status() != self.link.status() {
+            self.rounds.note_change();
+        }
+
+        if let Some(holding) = self.node.status().and_then(|it| it.holding.as_ref())
             && self.has_started()
             && !had_started
         {
             self.site.starts.lock().insert(holding.instance.clone(), (Instant::now(), self.number));
         }
         self.site.with_server(self.number, |it| it.epoch = self.node.epoch());
-        self.link.publish(status.clone(), self.node.saved_record(), now);
+        self.publish(now);
+    }
+
+    fn publish(&mut self, now: Millis) {
+        if let Some(status) = self.node.status() {
+            self.link.publish(status.clone(), self.node.saved_record(), now);
+            self.published_at = now;
+        }
     }
 
     fn has_started(&self) -> bool {
         self.node.status().and_then(|it| it.holding.as_ref()?.reached) >= Some(Milestone::UnitsStarted)
     }
 
-    fn finish(&mut self, sent: &SentPoll<SocketAddr>, response: Option<HolderResponse>) {
-        match self.link.finish(sent, response, self.now()) {
+    fn finish(&mut self, sent: &SentPoll<SocketAddr>, response: Option<HolderResponse>, now: Millis) {
+        match self.link.finish(sent, response, now) {
             PollResult::NewOrder => {
-                self.next_round = Millis(0);
+                self.rounds = RoundSchedule::default();
                 self.site.with_server(self.number, |it| {
                     (it.ordered_at, it.is_settled) = (Some(Instant::now()), false);
                 });
@@ -152,10 +185,17 @@ pub(super) async fn deliver_replies(
     socket: UdpSocket,
     holders: BTreeMap<NodeTag, UnboundedSender<Datagram>>,
 ) -> io::Result<()> {
+    // tokio's own socket also waits until it can write, so each batch of heartbeats would wake this thread.
+    #[expect(
+        deprecated,
+        reason = "its successor is unsafe; it is sound for a socket that it owns and that is never replaced"
+    )]
+    let socket = AsyncFd::with_interest(socket, Interest::READABLE)?;
     let mut datagram = [0; BEAT_BYTES];
     loop {
-        socket.recv(&mut datagram).await?;
-        if let Some(holder) = hello::peek_reply_tag(&datagram).and_then(|tag| holders.get(&tag)) {
+        socket.async_io(Interest::READABLE, |it| it.recv(&mut datagram)).await?;
+        if let Some(holder) = hello::peek_tag(&datagram, hello::Kind::Reply).and_then(|tag| holders.get(&tag))
+        {
             holder.send(datagram).map_err(io::Error::other)?;
         }
     }

@@ -83,7 +83,7 @@ pub(super) fn hello_address(node: NodeTag) -> SocketAddr {
 }
 
 pub(super) fn hello_source(datagram: &Datagram) -> Option<SocketAddr> {
-    hello::peek_tag(datagram).map(hello_address)
+    hello::peek_tag(datagram, hello::Kind::Hello).map(hello_address)
 }
 
 impl WorldState {

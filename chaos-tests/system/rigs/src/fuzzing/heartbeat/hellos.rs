@@ -76,7 +76,7 @@ impl IngestHarness {
     }
 
     fn authentic_hello(&self, datagram: &[u8]) -> Option<(NodeTag, Hello)> {
-        let node = hello::peek_tag(datagram)?;
+        let node = hello::peek_tag(datagram, hello::Kind::Hello)?;
         let node_key = self.key_of(node)?;
         let decoded = hello::verify(datagram, &node_key)?;
         (hello::encode(node, &decoded, &node_key) == datagram).then_some((node, decoded))
@@ -87,7 +87,8 @@ impl IngestHarness {
 fn check_as_holder(datagram: &[u8]) {
     for node_key in (0..4).map(key) {
         let Some(reply) = hello::verify_reply(datagram, &node_key) else { continue };
-        let node = hello::peek_reply_tag(datagram).expect("another kind of datagram passes for a reply");
+        let node = hello::peek_tag(datagram, hello::Kind::Reply)
+            .expect("another kind of datagram passes for a reply");
         assert_eq!(hello::encode_reply(node, &reply, &node_key), datagram, "a reply has one form");
     }
 }
