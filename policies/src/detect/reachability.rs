@@ -4,8 +4,8 @@
 //! reach them. A member that is cut off from a device keeps trying it, even as a follower, and so notices when the device is reachable
 //! again.
 
-use crate::model::{Plan, Verdict};
-use crate::state::{ClusterState, NodeState};
+use crate::model::{Plan, Verdict, Waiting};
+use crate::state::{ClusterState, NodeRecord, NodeState};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use vocabulary::*;
@@ -35,18 +35,27 @@ const URGENT: CheckTiming = CheckTiming { retry: Millis(1000), confirm: Millis(2
 
 impl CheckTiming {
     pub(crate) fn of(state: &ClusterState) -> CheckTiming {
-        let is_due =
-            state.armed.armed && state.nodes.to_reconcile().any(|it| is_needed(state, &it.node.name));
+        let is_due = state.armed.armed && state.nodes.to_reconcile().any(|it| is_down(state, it));
         if is_due || state.running().next().is_some() { URGENT } else { NORMAL }
     }
 }
 
+fn is_down(state: &ClusterState, record: &NodeRecord) -> bool {
+    matches!((&record.state, &record.verdict), (NodeState::Active { .. }, Verdict::Failed(_)))
+        && !state.may_be_silent(record)
+}
+
 fn is_needed(state: &ClusterState, node: &NodeId) -> bool {
-    let is_down = |it: &crate::state::NodeRecord| {
-        matches!((&it.state, &it.verdict), (NodeState::Active { .. }, Verdict::Failed(_)))
-            && !state.may_be_silent(it)
+    state.plan_of_node(node).is_some() || state.nodes.get(node).is_some_and(|it| is_down(state, it))
+}
+
+/// True if a failover runs, or if another leader might begin one. None would while fencing is suspended.
+pub(crate) fn is_failover_pending(state: &ClusterState) -> bool {
+    let is_due = |record: &NodeRecord| {
+        let is_suspended = matches!(record.withheld, Some(Waiting::Hold { .. }));
+        !is_suspended && (is_down(state, record) || record.has_failed_service())
     };
-    state.plan_of_node(node).is_some() || state.nodes.get(node).is_some_and(is_down)
+    state.running().next().is_some() || (state.armed.armed && state.nodes.to_reconcile().any(is_due))
 }
 
 /// True if a failover that runs or is due may need the target.
@@ -205,6 +214,12 @@ impl Targets {
             }
             Some((Contact::Answered, _)) | None => false,
         };
+        let failing =
+            Vec::from_iter(self.entries.iter().filter(|(it, entry)| it.is_device() && counts(it, entry)));
+        if failing.len() <= REPORTED_MAX {
+            return failing.into_iter().map(|(target, _)| target.clone()).collect();
+        }
+
         let involved = state.nodes.to_reconcile().map(|it| &it.node.name);
         let involved = BTreeSet::from_iter(involved.chain(state.running().flat_map(Plan::nodes)));
         let urgency = |target: &ReachTarget, entry: &TargetState| {
@@ -212,12 +227,10 @@ impl Targets {
             (!is_idle && is_needed_now(state, target), entry.contradicted.is_some(), entry.since)
         };
 
-        let failing = self.entries.iter().filter(|(it, entry)| it.is_device() && counts(it, entry));
-        let mut failing = Vec::from_iter(failing.map(|(it, entry)| (Reverse(urgency(it, entry)), it)));
-        if failing.len() > REPORTED_MAX {
-            failing.select_nth_unstable(REPORTED_MAX);
-        }
-        failing.into_iter().take(REPORTED_MAX).map(|(_, target)| target.clone()).collect()
+        let mut ranked =
+            Vec::from_iter(failing.into_iter().map(|(it, entry)| (Reverse(urgency(it, entry)), it)));
+        ranked.select_nth_unstable(REPORTED_MAX);
+        ranked.into_iter().take(REPORTED_MAX).map(|(_, target)| target.clone()).collect()
     }
 }
 

@@ -1,7 +1,7 @@
 //! Whether this member is able to lead. A member that is unable to lead hands the leadership over, and does not stand for election.
 
 use super::*;
-use crate::detect::reachability::{Targets, is_needed_now};
+use crate::detect::reachability::{Targets, is_failover_pending, is_needed_now};
 use vocabulary::{Abstention, HOLDER_POLL, Observation, Reachability};
 
 const ASSESS_EVERY: Millis = Millis(250);
@@ -17,6 +17,10 @@ const NO_COMMITS_FOR: Millis = Millis(600_000);
 /// doubles with each further handover. This stops an intermittent fault from moving the leadership constantly.
 const TENURE_MIN: Millis = Millis(10_000);
 const HANDOVERS_WITHIN: Millis = Millis(3_600_000);
+/// How long a leader must be cut off before it hands over, for each full thousand nodes. An overloaded leader misses answers that an idle
+/// follower gets, and a successor would have the same load plus a login to every BMC. Lower: overload moves the leadership round. Higher:
+/// an operator's orders are refused for longer.
+const CUT_OFF_DELAY_PER_1000_NODES: Millis = Millis(6_000);
 
 /// Why a member should not lead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -94,13 +98,13 @@ impl Engine {
         self.leader_state.fresh_reports(now).filter(|report| report.member != self.me)
     }
 
+    fn own_report(&self) -> Option<&Report> {
+        self.leader_state.reports.get(&self.me).map(|(report, _)| report)
+    }
+
     fn compare_reach(&mut self, now: Mono, outputs: &mut Vec<Output>) {
-        let receives_heartbeats = self.leader_state.reports.get(&self.me).is_some_and(|(own, _)| {
-            !matches!(own.abstention, Some(Abstention::MostNodesSilent { .. }))
-                && own
-                    .observations
-                    .values()
-                    .any(|observation| matches!(observation, Observation::Alive { .. }))
+        let receives_heartbeats = self.own_report().is_some_and(|own| {
+            !matches!(own.abstention, Some(Abstention::MostNodesSilent { .. })) && hears_any_node(own)
         });
         let targets = &mut self.capability.targets;
         targets.record(
@@ -122,8 +126,8 @@ impl Engine {
         let due;
         (self.capability.reach, due) = targets.compare(&self.state, others, self.leads.is_some(), now);
         // Without another voter there is nothing to compare with.
-        for target in due.into_iter().filter(|_| self.leader_state.voters.len() > 1) {
-            outputs.extend(self.contact_request(&target));
+        if self.leader_state.voters.len() > 1 {
+            outputs.extend(due.iter().filter_map(|target| self.contact_request(target)));
         }
     }
 
@@ -162,10 +166,15 @@ impl Engine {
     }
 
     fn step_aside(&mut self, better: Vec<MemberId>, now: Mono, outputs: &mut Vec<Output>) {
-        let own = &mut self.capability;
-        let elected = *own.elected.get_or_insert(now);
+        let elected = *self.capability.elected.get_or_insert(now);
+        let own = &self.capability;
+        let Some((reason, since)) = own.incapable else { return };
+
         let tenure = own.handovers.len().checked_sub(1).map_or(0, |more| TENURE_MIN.0 << more.min(8));
-        let Some((reason, since)) = own.incapable.filter(|_| now.since(elected).0 >= tenure) else { return };
+        if now.since(elected).0 < tenure {
+            return;
+        }
+
         let mut successors = match reason {
             // No successor can catch up with the log, so resign and let the other voters elect a leader. That needs at least three voters.
             IncapableReason::NoCommits => {
@@ -178,6 +187,7 @@ impl Engine {
             }
             IncapableReason::NoReports if now.since(since) >= NO_REPORTS_MAX => own.capable.clone(),
             IncapableReason::NoReports => return,
+            IncapableReason::CutOff if now.since(since) < self.cut_off_delay() => return,
             IncapableReason::CutOff => better.into_iter().filter(|it| own.capable.contains(it)).collect(),
         };
         // Skip a member whose node is about to be stopped: it would hand the leadership back.
@@ -187,12 +197,29 @@ impl Engine {
         self.hand_over(&successors, now, outputs);
     }
 
+    /// How long a leader that is cut off waits for that to end. It does not wait if a failover could suffer, or if it could miss a failure.
+    fn cut_off_delay(&self) -> Millis {
+        let is_cut_off_from = |target| self.capability.reach.contains(&(target, Reachability::CutOff));
+        let hears_no_node =
+            is_cut_off_from(ReachTarget::Heartbeats) && !self.own_report().is_some_and(hears_any_node);
+        if hears_no_node || is_cut_off_from(ReachTarget::Holders) || is_failover_pending(&self.state) {
+            return Millis(0);
+        }
+
+        let thousands = self.state.nodes.len() as u64 / 1000;
+        Millis(thousands * CUT_OFF_DELAY_PER_1000_NODES.0)
+    }
+
     /// Returns the candidates that are able to lead, or all of them if none is.
     pub(super) fn prefer_capable(&self, successors: Vec<MemberId>) -> Vec<MemberId> {
         let capable =
             Vec::from_iter(successors.iter().copied().filter(|it| self.capability.capable.contains(it)));
         if capable.is_empty() { successors } else { capable }
     }
+}
+
+fn hears_any_node(report: &Report) -> bool {
+    report.observations.values().any(|observation| matches!(observation, Observation::Alive { .. }))
 }
 
 #[cfg(test)]

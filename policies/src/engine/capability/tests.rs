@@ -175,6 +175,38 @@ fn a_leader_that_is_cut_off_from_the_bmcs_hands_over_and_is_named_until_it_reach
     assert_eq!((trio.leaders.len(), trio.incapable.len(), trio.readings_by_followers), (2, 0, readings));
 }
 
+/// A cluster of 1,002 nodes whose leader has just found that it alone cannot reach the BMC of `a`.
+fn large_with_leader_cut_off() -> Trio {
+    let mut trio = Trio::new();
+    let spares: String = (0..1000).map(|n| format!("[[node]]\nname = 'n{n}'\n")).collect();
+    trio.commit(&Command::ApplyInventory(toml::from_str(&spares).unwrap()));
+
+    trio.cut.insert((1, "a"));
+    while !trio.incapable.contains_key(&1) {
+        assert!(trio.now < 120_000, "the leader has not noticed the fault");
+        trio.run(1);
+    }
+    trio
+}
+
+#[test]
+fn the_leader_of_a_large_cluster_hands_over_only_if_it_stays_cut_off() {
+    let mut trio = large_with_leader_cut_off();
+    trio.run(4);
+    assert_eq!(trio.leader(), 1);
+
+    trio.run(3);
+    assert_ne!(trio.leader(), 1);
+}
+
+#[test]
+fn the_leader_of_a_large_cluster_hands_over_at_once_when_a_node_fails() {
+    let mut trio = large_with_leader_cut_off();
+    trio.fail("a");
+    trio.run(1);
+    assert_ne!(trio.leader(), 1);
+}
+
 #[test]
 fn a_bmc_that_is_dead_for_all_and_comes_back_moves_nothing() {
     let mut trio = Trio::new();
