@@ -33,6 +33,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::mem::discriminant;
 use vocabulary::*;
 
+/// The weight of a running failover in [`PlanContext::work`]. Lower: while a rack fails over, each input causes a pass. Higher: the
+/// holders' reports wait longer for one.
+const PLAN_WEIGHT: usize = 5;
+
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct PlanOutput {
     /// Entries for the log.
@@ -115,6 +119,7 @@ fn plan_for(context: &PlanContext, nodes: &[&NodeRecord], instances: &[&Instance
         return context.plan_unverified(order, nodes, instances);
     }
     for plan in context.state.running() {
+        context.add_work(PLAN_WEIGHT);
         context.advance(plan, &mut output);
     }
     for record in nodes {

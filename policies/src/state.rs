@@ -22,7 +22,7 @@ pub use crate::model::holder_identity::HolderIdentity;
 use crate::model::webhook::Webhook;
 use crate::model::{Phase, Plan, Rejected, SharedDocuments, *};
 use crate::policy::Policy;
-use crate::util::records::{Indexed, Records};
+use crate::util::records::{Indexed, Records, Tag};
 pub use dependencies::{
     Blame, Departure, DependencyOutage, DependencyRecord, FaultEpisode, OutageKind, Retest,
 };
@@ -133,6 +133,14 @@ impl Indexed for Plan {
     fn needs_reconcile(&self) -> bool {
         !self.phase.is_over()
     }
+
+    fn tags(&self) -> impl Iterator<Item = Tag> {
+        let Decision { from, spare, instance, .. } = &self.decision;
+        let nodes = std::iter::once(from).chain(spare).cloned().map(Tag::Involves);
+        let tags = nodes.chain(instance.iter().cloned().map(Tag::Moves));
+
+        self.needs_reconcile().then_some(tags).into_iter().flatten()
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -177,16 +185,17 @@ impl Default for ClusterState {
 impl ClusterState {
     /// The running plan that has this node as its source or its spare.
     pub fn plan_of_node(&self, node: &NodeId) -> Option<&Plan> {
-        self.running().find(|plan| plan.decision.from == *node || plan.decision.spare.as_ref() == Some(node))
+        self.plans.tagged(Tag::Involves(node.clone())).next()
     }
 
     /// The failover that has yet to fence or stop this node, whether or not the node is in maintenance.
     pub fn plan_leaving(&self, node: &NodeId) -> Option<&Plan> {
-        self.running().find(|plan| plan.decision.from == *node && plan.phase.is_before_proof())
+        let mut plans = self.plans.tagged(Tag::Involves(node.clone()));
+        plans.find(|plan| plan.decision.from == *node && plan.phase.is_before_proof())
     }
 
     pub fn plan_of_instance(&self, instance: &InstanceId) -> Option<&Plan> {
-        self.running().find(|plan| plan.decision.instance.as_ref() == Some(instance))
+        self.plans.tagged(Tag::Moves(instance.clone())).next()
     }
 
     /// Plans that have something left to do.

@@ -115,7 +115,16 @@ impl ClusterState {
                 status.check().map_err(invalid)?;
             }
         }
-        steps.iter().try_for_each(|step| self.apply_step(events, step))
+
+        for step in steps {
+            self.apply_step(events, step)?;
+
+            // Otherwise each lookup of a later step would examine all records that the earlier ones wrote.
+            self.nodes.index_touched();
+            self.instances.index_touched();
+            self.plans.index_touched();
+        }
+        Ok(())
     }
 
     fn operate(

@@ -19,7 +19,8 @@ pub(super) struct NeedsPass;
 impl Engine {
     /// The leadership epoch under which this member runs passes, if any.
     pub(super) fn acting_as(&self) -> Option<LeaderEpoch> {
-        self.leads.filter(|_| self.leader == Some(self.me) && !self.leader_state.voters.is_empty())
+        let may_act = self.leader == Some(self.me) && !self.leader_state.voters.is_empty();
+        if may_act { self.leads } else { None }
     }
 
     /// Starts the power readings and checks that are due. If `passes` is true, also runs a decision pass.
@@ -64,7 +65,11 @@ impl Engine {
         outputs: &mut Vec<Output>,
     ) -> Result<(), NeedsPass> {
         // Only a pass decides whether a fence agent's power-off counts.
-        let leader = self.acting_as().filter(|_| !self.outlets.holds_outcomes()).ok_or(NeedsPass)?;
+        if self.outlets.holds_outcomes() {
+            return Err(NeedsPass);
+        }
+
+        let leader = self.acting_as().ok_or(NeedsPass)?;
         let planned = plan_steps(&self.plan_context(leader, BTreeSet::new(), now), plans).ok_or(NeedsPass)?;
 
         self.note_delays(&planned.waiting, now.mono);
@@ -201,7 +206,9 @@ impl Engine {
             .iter()
             .find(|successor| last.is_some_and(|(_, tried)| **successor > tried))
             .or(successors.first());
-        if let Some(successor) = next.filter(|_| self.may_try_handover(now)) {
+        if let Some(successor) = next
+            && self.may_try_handover(now)
+        {
             self.leader_state.handed_over = Some((now, *successor));
             outputs.push(Output::HandOver(*successor));
         }
@@ -250,7 +257,8 @@ impl Engine {
             let is_unguarded = unguarded.is_some();
             commands.extend(unguarded.map(|step| Command::Lead { leader, step }));
 
-            if self.watched.contains_key(name) && is_settled(record, &self.leader_state, now) {
+            let expected = self.state.expected_epoch(record);
+            if is_settled(record, expected, &self.leader_state, now) && self.watched.contains_key(name) {
                 return is_unguarded;
             }
             let Some(judgement) = self.judgement(record, now) else { return is_unguarded };

@@ -103,7 +103,7 @@ pub(crate) fn blocked_nodes(state: &ClusterState) -> impl Iterator<Item = (&Inst
 }
 
 fn blocked_node<'a>(state: &'a ClusterState, plan: &'a Plan) -> Option<(&'a InstanceId, &'a NodeRecord)> {
-    let instance = plan.decision.instance.as_ref().filter(|_| plan.proof.is_some())?;
+    let (Some(instance), Some(_)) = (&plan.decision.instance, &plan.proof) else { return None };
     let record = state.old_node_of(plan)?;
     let is_watched = state.watched_blocklists(record).next().is_some();
     (is_watched && !has_run_another_instance(state, plan)).then_some((instance, record))

@@ -66,7 +66,8 @@ impl FenceReadiness {
 }
 
 fn blocker(levels: &[DeviceCheck]) -> Option<FenceFault> {
-    levels.first()?.blocker().filter(|_| levels.iter().all(|level| level.blocker().is_some()))
+    let has_working_level = levels.iter().any(|level| level.blocker().is_none());
+    if has_working_level { None } else { levels.first()?.blocker() }
 }
 
 /// Why a spare could not be powered on through its first fencing level. Returns `None` if the check did not read the power, because the
@@ -308,7 +309,10 @@ impl FenceChecks {
         });
 
         let of_instance = |(node, reason): &(NodeId, Waiting)| {
-            let record = state.instance_on(node).filter(|_| state.plan_of_node(node).is_none())?;
+            if state.plan_of_node(node).is_some() {
+                return None;
+            }
+            let record = state.instance_on(node)?;
             Some((Subject::Instance(record.instance.name.clone()), reason.clone()))
         };
         let of_instances = reasons.iter().filter_map(of_instance).collect();

@@ -94,17 +94,24 @@ pub(crate) fn without_probe_after(
 
 /// True if [`judge`] would change nothing, however much time passes. This covers the two usual cases: a healthy node that every
 /// non-abstaining member sees, and a spare that is allowed to be off and that no member sees.
-pub(crate) fn is_settled(record: &NodeRecord, leader_state: &LeaderState, now: Mono) -> bool {
+pub(crate) fn is_settled(
+    record: &NodeRecord,
+    expected: Option<Epoch>,
+    leader_state: &LeaderState,
+    now: Mono,
+) -> bool {
     let node = &record.node.name;
     let sees_alive = |report: &Report| {
-        report.observations.get(node).is_some_and(|it| it.health(true) == ObservedHealth::Alive)
+        let observation = report.observations.get(node);
+        observation
+            .is_some_and(|it| it.health(true) == ObservedHealth::Alive && !has_wrong_epoch(it, expected))
     };
     let is_seen = leader_state.fresh_reports(now).any(sees_alive);
     if record.may_be_off() {
         return !is_seen;
     }
 
-    let is_healthy = record.verdict == Verdict::Healthy && !record.has_silent_holder();
+    let is_healthy = record.verdict == Verdict::Healthy;
     let all_agree = leader_state.fresh_reports(now).all(|it| it.abstention.is_some() || sees_alive(it));
     let was_degraded = leader_state.degraded_since.contains_key(node);
     is_healthy && is_seen && all_agree && !was_degraded
@@ -259,9 +266,7 @@ impl<'a> Case<'a> {
     }
 
     fn health(&self, observation: &Observation, is_known: bool, written: Mono) -> ObservedHealth {
-        if let Observation::Alive { epoch, .. } = observation
-            && self.expected.is_some_and(|expected| expected != *epoch)
-        {
+        if has_wrong_epoch(observation, self.expected) {
             return ObservedHealth::Degraded;
         }
 
@@ -342,6 +347,10 @@ impl<'a> Case<'a> {
             None => Waiting::Probing,
         }
     }
+}
+
+fn has_wrong_epoch(observation: &Observation, expected: Option<Epoch>) -> bool {
+    matches!((observation, expected), (Observation::Alive { epoch, .. }, Some(expected)) if *epoch != expected)
 }
 
 /// Whether the new verdict takes the old one's place.

@@ -8,7 +8,7 @@ pub(super) mod reservation;
 mod stored;
 
 use crate::state::{Backup, DependencyRecord, DiskCopy, NodeRecord, Order, Replication, Reservations};
-use crate::util::records::Indexed;
+use crate::util::records::{Indexed, Tag};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,8 +28,8 @@ impl Indexed for InstanceRecord {
             || self.dependencies.is_open()
     }
 
-    fn testers(&self) -> impl Iterator<Item = &NodeId> {
-        self.dependencies.testers().chain(self.dependencies.retests.keys())
+    fn tags(&self) -> impl Iterator<Item = Tag> {
+        self.dependencies.testers().chain(self.dependencies.retests.keys()).cloned().map(Tag::TestedOn)
     }
 
     fn home(&self) -> Option<&NodeId> {

@@ -11,7 +11,7 @@ mod wiring;
 
 use crate::model::{Evidence, FenceProof, Phase, Plan, StartMethod, Verdict, Waiting};
 use crate::state::{ClusterState, Order, *};
-use crate::util::records::Indexed;
+use crate::util::records::{Indexed, Tag};
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -116,6 +116,20 @@ impl Indexed for NodeRecord {
 
     fn tokens(&self) -> impl Iterator<Item = LogIndex> {
         self.operation_intents().map(|intent| intent.token)
+    }
+
+    fn tags(&self) -> impl Iterator<Item = Tag> {
+        let strays = self.strays().map(|(instance, _)| Tag::StraysOf(instance.clone()));
+        let leftovers = self.leftovers.is_some().then_some(Tag::Leftovers);
+        let inspected = match self.state {
+            NodeState::Active { .. } => None,
+            NodeState::Spare => self.inspected().map(Tag::SpareInspected),
+            NodeState::Reserved { .. }
+            | NodeState::Fencing { .. }
+            | NodeState::Quarantined { .. }
+            | NodeState::Cleaning { .. } => self.inspected().map(Tag::OutOfServiceInspected),
+        };
+        strays.chain(leftovers).chain(inspected)
     }
 
     fn needs_reconcile(&self) -> bool {

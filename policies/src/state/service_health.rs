@@ -267,9 +267,11 @@ impl ClusterState {
     /// The epoch that the node's heartbeats must carry, if they are the only sign that the node still runs its instance. That is the case
     /// when its holder process ran the service and is now silent. After a reboot, the heartbeats carry no epoch.
     pub(crate) fn expected_epoch(&self, home: &NodeRecord) -> Option<Epoch> {
-        let record = self
-            .instance_on(&home.node.name)
-            .filter(|it| it.instance.is_held() && home.has_silent_holder())?;
+        if !home.has_silent_holder() {
+            return None;
+        }
+
+        let record = self.instance_on(&home.node.name).filter(|it| it.instance.is_held())?;
         let holding = home.holding_of(record)?;
         (holding.state == ServiceState::Running).then_some(holding.epoch)
     }

@@ -53,7 +53,7 @@ impl<Key: Ord + Clone, const IN_FLIGHT_MAX: usize, Time: Ord + Copy>
 
     /// No check can begin before this time; `None` if none is scheduled, or if one has to end first.
     pub(crate) fn next_begin(&self) -> Option<Time> {
-        self.schedule.earliest().filter(|_| self.room() > 0)
+        if self.room() > 0 { self.schedule.earliest() } else { None }
     }
 
     /// How many more checks may begin.

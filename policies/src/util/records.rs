@@ -7,7 +7,26 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::collections::{BTreeMap, BTreeSet, btree_map};
 use std::sync::Arc;
 use std::{fmt, iter, ops};
-use vocabulary::{LogIndex, NodeId};
+use vocabulary::{InstanceId, LogIndex, NodeId};
+
+/// A property by which [`Records::tagged`] finds records. Several records can have the same tag.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Tag {
+    /// An instance whose dependencies this spare tests.
+    TestedOn(NodeId),
+    /// A running plan with this source or spare.
+    Involves(NodeId),
+    /// A running plan of this instance.
+    Moves(InstanceId),
+    /// A node that has strays of this instance.
+    StraysOf(InstanceId),
+    /// A node that has leftovers.
+    Leftovers,
+    /// A spare whose holder process has covered this revision of its watch list.
+    SpareInspected(LogIndex),
+    /// The same for a node that is neither a spare nor active.
+    OutOfServiceInspected(LogIndex),
+}
 
 /// A value that [`Records`] can index.
 pub trait Indexed: Clone {
@@ -26,8 +45,7 @@ pub trait Indexed: Clone {
         None
     }
 
-    /// The nodes by which [`Records::tested_on`] finds this record.
-    fn testers(&self) -> impl Iterator<Item = &NodeId> {
+    fn tags(&self) -> impl Iterator<Item = Tag> {
         iter::empty()
     }
 }
@@ -39,11 +57,14 @@ pub struct Records<K, V>(Arc<RecordsInner<K, V>>);
 #[derive(Clone)]
 struct RecordsInner<K, V> {
     all: BTreeMap<K, Arc<V>>,
+    /// Written, and in no index. Every lookup examines all of these.
     touched: BTreeSet<K>,
+    /// Written and indexed again, but not yet returned by [`Records::reindex`].
+    written: BTreeSet<K>,
     to_reconcile: BTreeSet<K>,
     spares: BTreeSet<K>,
     by_home: BTreeMap<NodeId, K>,
-    by_tester: BTreeMap<NodeId, BTreeSet<K>>,
+    by_tag: BTreeMap<Tag, BTreeSet<K>>,
     by_token: BTreeMap<LogIndex, K>,
 }
 
@@ -100,13 +121,20 @@ impl<K: Ord + Clone, V: Indexed> Records<K, V> {
         keys.filter_map(|key| self.get(key)).find(|record| record.home() == Some(node))
     }
 
-    /// The records that name this node as a tester, in key order.
-    pub fn tested_on(&self, node: &NodeId) -> impl Iterator<Item = &V> {
-        let keys =
-            BTreeSet::from_iter(self.0.by_tester.get(node).into_iter().flatten().chain(&self.0.touched));
-        keys.into_iter()
-            .filter_map(|key| self.get(key))
-            .filter(move |record| record.testers().any(|it| it == node))
+    /// The records with this tag, in key order.
+    pub(crate) fn tagged(&self, tag: Tag) -> impl Iterator<Item = &V> {
+        let touched = &self.0.touched;
+        let keys = self.0.by_tag.get(&tag).unwrap_or(touched).union(touched);
+        keys.filter_map(|key| self.get(key)).filter(move |record| record.tags().any(|it| it == tag))
+    }
+
+    /// The first wanted record, in key order, that has a tag in this range.
+    pub(crate) fn find_tagged(&self, tags: &ops::Range<Tag>, is_wanted: impl Fn(&V) -> bool) -> Option<&V> {
+        let fits = |record: &V| record.tags().any(|it| tags.contains(&it)) && is_wanted(record);
+
+        let groups = self.0.by_tag.range(tags.clone()).map(|(_, keys)| keys).chain([&self.0.touched]);
+        let firsts = groups.filter_map(|keys| keys.iter().find(|key| self.get(key).is_some_and(fits)));
+        self.get(firsts.min()?)
     }
 
     /// The record that has the operation with this fencing token.
@@ -134,7 +162,7 @@ impl<K: Ord + Clone, V: Indexed> Records<K, V> {
         inner.to_reconcile.clear();
         inner.spares.clear();
         inner.by_home.clear();
-        inner.by_tester.clear();
+        inner.by_tag.clear();
         inner.by_token.clear();
         inner.all.values_mut().map(Arc::make_mut)
     }
@@ -162,38 +190,59 @@ impl<K: Ord + Clone, V: Indexed> Records<K, V> {
             for token in inner.all.get(key).into_iter().flat_map(|record| record.tokens()) {
                 inner.by_token.remove(&token);
             }
-            for tester in inner.all.get(key).into_iter().flat_map(|record| record.testers()) {
-                if let Some(keys) = inner.by_tester.get_mut(tester) {
-                    keys.remove(key);
+            for tag in inner.all.get(key).into_iter().flat_map(|record| record.tags()) {
+                let Some(keys) = inner.by_tag.get_mut(&tag) else { continue };
+                keys.remove(key);
+                if keys.is_empty() {
+                    inner.by_tag.remove(&tag);
                 }
             }
         }
         &mut inner.all
     }
 
-    /// Reindexes the touched records. Returns their keys, including those of removed records.
+    /// Brings the indexes up to date. Returns the keys written since the last call, including those of removed records.
     pub(crate) fn reindex(&mut self) -> BTreeSet<K> {
-        if self.0.touched.is_empty() {
+        self.index_touched();
+        if self.0.written.is_empty() {
             return BTreeSet::new();
         }
+        std::mem::take(&mut Arc::make_mut(&mut self.0).written)
+    }
+
+    /// Makes lookups fast again in the middle of a series of writes.
+    pub(crate) fn index_touched(&mut self) {
+        if self.0.touched.is_empty() {
+            return;
+        }
+
         let inner = Arc::make_mut(&mut self.0);
         for (key, record) in inner.touched.iter().filter_map(|key| inner.all.get_key_value(key)) {
             inner.to_reconcile.extend(record.needs_reconcile().then(|| key.clone()));
             inner.spares.extend(record.is_spare().then(|| key.clone()));
             inner.by_token.extend(record.tokens().map(|token| (token, key.clone())));
             inner.by_home.extend(record.home().map(|home| (home.clone(), key.clone())));
-            for tester in record.testers() {
-                inner.by_tester.entry(tester.clone()).or_default().insert(key.clone());
+            for tag in record.tags() {
+                inner.by_tag.entry(tag).or_default().insert(key.clone());
             }
         }
-        std::mem::take(&mut inner.touched)
+        inner.written.extend(std::mem::take(&mut inner.touched));
     }
 }
 
 impl<K, V> Default for Records<K, V> {
     fn default() -> Self {
-        let (all, touched, to_reconcile, spares, by_home, by_tester, by_token) = Default::default();
-        Records(Arc::new(RecordsInner { all, touched, to_reconcile, spares, by_home, by_tester, by_token }))
+        let (all, touched, written, to_reconcile, spares, by_home, by_tag, by_token) = Default::default();
+        Records(Arc::new(RecordsInner {
+            all,
+            touched,
+            written,
+            to_reconcile,
+            spares,
+            by_home,
+            by_tag,
+            by_token,
+        }))
     }
 }
 
@@ -279,8 +328,8 @@ mod tests {
         fn home(&self) -> Option<&NodeId> {
             Some(&self.0)
         }
-        fn testers(&self) -> impl Iterator<Item = &NodeId> {
-            self.1.then_some(&self.0).into_iter()
+        fn tags(&self) -> impl Iterator<Item = Tag> {
+            self.tokens().map(Tag::SpareInspected).chain(self.1.then_some(Tag::Leftovers))
         }
     }
 
@@ -298,7 +347,7 @@ mod tests {
     proptest! {
         #[test]
         fn indexes_and_clones_agree_with_a_plain_map(
-            writes in prop::collection::vec((0..5u8, 0..4u8, 0..6u8, any::<bool>()), 0..60)
+            writes in prop::collection::vec((0..6u8, 0..4u8, 0..6u8, any::<bool>()), 0..60)
         ) {
             let node = |number: u8| format!("n{number}").parse::<NodeId>().unwrap();
             let (mut records, mut plain) = (Records::default(), BTreeMap::<u8, (NodeId, bool)>::new());
@@ -314,6 +363,7 @@ mod tests {
                     1 => records.get_mut(&key).into_iter().chain(plain.get_mut(&key)).for_each(|it| *it = record.clone()),
                     2 => prop_assert_eq!(records.remove(&key), plain.remove(&key)),
                     3 => records.values_mut().chain(plain.values_mut()).for_each(|it| it.1 = flag),
+                    4 => records.index_touched(),
                     _ => {
                         let touched = records.reindex();
                         prop_assert!((0..4).all(|key| touched.contains(&key) || settled.get(&key) == plain.get(&key)));
@@ -324,7 +374,9 @@ mod tests {
                 prop_assert!(records.to_reconcile().eq(plain.values().filter(|it| it.1)));
                 prop_assert!(records.spares().eq(plain.values().filter(|it| !it.1)));
                 prop_assert!((0..6).map(node).all(|home| records.on(&home) == plain.values().find(|it| it.0 == home)));
-                prop_assert!((0..6).map(node).all(|it| records.tested_on(&it).eq(records.on(&it).filter(|it| it.1))));
+                prop_assert!(records.tagged(Tag::Leftovers).eq(plain.values().filter(|it| it.1)));
+                let below_home = Tag::SpareInspected(LogIndex(0))..Tag::SpareInspected(LogIndex(home.into()));
+                prop_assert_eq!(records.find_tagged(&below_home, |it| it.1), plain.values().find(|it| it.1 && it.0 < node(home)));
                 prop_assert!((0..6u8).all(|home| records.owner_of(LogIndex(home.into())) == records.on(&node(home))));
             }
         }

@@ -10,6 +10,7 @@ use crate::event::{EventKind, EventSubject};
 use crate::model::{Cause, Decision, Phase, Plan, Rejected, Verdict};
 use crate::state::dependencies::{Comparison, TESTERS_MAX};
 use crate::state::{ClusterState, Departure, FaultEpisode, InstanceRecord, OutageKind, Retest};
+use crate::util::records::Tag;
 use std::collections::BTreeSet;
 use vocabulary::*;
 /// The first result is late if it takes this much longer than its test may: one poll for the order, and one for the report.
@@ -98,7 +99,8 @@ impl ClusterState {
             .instances
             .on(node)
             .filter(|it| it.dependencies.is_open() || self.plan_of_node(node).is_some());
-        let names = own.into_iter().chain(self.instances.tested_on(node)).map(|it| it.instance.name.clone());
+        let tested = self.instances.tagged(Tag::TestedOn(node.clone()));
+        let names = own.into_iter().chain(tested).map(|it| it.instance.name.clone());
 
         for name in Vec::from_iter(names) {
             self.end_retest(&name, node);

@@ -69,10 +69,10 @@ impl ClusterState {
             let is_covered = old.inspected < it.needs_revision && it.needs_revision <= new.inspected;
             is_covered && inspected_node.is_trusted_with(it)
         };
-        for record in self.instances.values().filter(was_awaited).filter(|it| !self.is_stopped(it)) {
+        for record in self.instances.values().filter(was_awaited) {
             let Some(home) = self.home_of(record) else { continue };
             let is_complete = home.holding_of(record).is_some_and(|it| has_all_parts(&record.instance, it));
-            if is_complete || self.start_blocker(record, home).is_some() {
+            if is_complete || self.is_stopped(record) || self.start_blocker(record, home).is_some() {
                 continue;
             }
             let (instance, node) = (&record.instance.name, &record.node);

@@ -15,7 +15,11 @@ impl Engine {
 
         let (mut entries, mut shared) = (vec![], vec![]);
         for (&token, outcome) in &self.leader_state.in_flight {
-            let Some(outcome) = outcome.as_ref().filter(|_| !proposed.contains(&token)) else { continue };
+            let Some(outcome) = outcome else { continue };
+            if proposed.contains(&token) {
+                continue;
+            }
+
             let step = || Step::Resolve { token, outcome: self.state.recordable(token, outcome.clone()) };
             if !self.may_share_entry(token, outcome) {
                 entries.push(step());

@@ -4,6 +4,7 @@
 //! only then. A claim lasts while the volume belongs to an instance, or is among a node's leftovers.
 
 use crate::state::{ClusterState, InstanceRecord};
+use crate::util::records::Tag;
 use std::collections::BTreeMap;
 use vocabulary::*;
 
@@ -62,7 +63,7 @@ impl ClusterState {
             Some(Claimant::Instance { instance, volume: record.instance.volumes.iter().find(has_it)? })
         });
         of_instance.or_else(|| {
-            self.nodes.to_reconcile().find_map(|record| {
+            self.nodes.tagged(Tag::Leftovers).find_map(|record| {
                 let volume = record.leftovers.as_ref()?.volumes.iter().find(has_it)?;
                 Some(Claimant::Leftover { node: &record.node.name, volume })
             })

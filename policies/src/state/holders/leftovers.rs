@@ -4,6 +4,7 @@
 
 use crate::model::{Verdict, Waiting};
 use crate::state::{ClusterState, InstanceRecord, NodeRecord, NodeState};
+use crate::util::records::Tag;
 use core::net::IpAddr;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -42,7 +43,7 @@ impl NodeRecord {
 impl ClusterState {
     /// Why the instance's node may not start the instance yet: another node has leftovers or strays of it.
     pub(crate) fn held_elsewhere(&self, record: &InstanceRecord) -> Option<Waiting> {
-        self.strays_elsewhere(record).or_else(|| held_by(self.nodes.to_reconcile(), record))
+        self.strays_elsewhere(record).or_else(|| held_by(self.nodes.tagged(Tag::Leftovers), record))
     }
 
     /// Why the instance could not start on a spare. Strays on its own node count in a planned move: the holder process could not confirm

@@ -1,6 +1,7 @@
 //! What a spare's holder process is asked to do for other nodes' instances: test their dependencies, and try their reservations.
 
 use crate::state::{ClusterState, InstanceRecord, NodeRecord, NodeState};
+use crate::util::records::Tag;
 use std::collections::BTreeSet;
 use vocabulary::*;
 
@@ -11,7 +12,7 @@ impl ClusterState {
     /// The tests in a spare's order. Those that a decision waits for come first.
     pub(crate) fn dependency_tests(&self, spare: &NodeRecord) -> Vec<DependencyTest> {
         let name = &spare.node.name;
-        let mut records = Vec::from_iter(self.instances.tested_on(name));
+        let mut records = Vec::from_iter(self.instances.tagged(Tag::TestedOn(name.clone())));
         records.sort_by_key(|record| !record.dependencies.testers().any(|it| it == name));
 
         let test = |record: &InstanceRecord| {

@@ -5,6 +5,7 @@
 
 use crate::model::{Verdict, Waiting};
 use crate::state::{ClusterState, InstanceRecord, NodeRecord, NodeState};
+use crate::util::records::Tag;
 use vocabulary::*;
 
 /// Up to this many nodes, active nodes look for strays too. Higher: each change of an instance is sent to that many, and each reports back.
@@ -23,7 +24,7 @@ impl NodeRecord {
     }
 
     /// The revision that the holder process has covered, if it can be expected to cover a newer one.
-    fn inspected(&self) -> Option<LogIndex> {
+    pub(in crate::state) fn inspected(&self) -> Option<LogIndex> {
         let holder = self.holder.as_ref()?;
         let is_heard = self.verdict == Verdict::Healthy && !holder.is_silent && !self.is_proven_off();
         holder.status.inspected.filter(|_| is_heard && holder.status.stale.is_none())
@@ -109,21 +110,23 @@ impl ClusterState {
         Some(format!("{node} has not yet checked that it uses no part of {name}"))
     }
 
-    /// A node's last report can be older than the instance's name or project, so its strays count only while it is trusted.
     pub(crate) fn strays_elsewhere(&self, record: &InstanceRecord) -> Option<Waiting> {
-        let others = self.nodes.to_reconcile().filter(|it| it.node.name != record.node);
-        others.filter(|it| it.is_trusted_with(record)).find_map(|it| it.strays_of(&record.instance.name))
+        self.others_with_strays(record).next()?.strays_of(&record.instance.name)
     }
 
     /// The strays that keep a node that already holds the instance from adding a volume or an address.
     fn new_part_in_use(&self, record: &InstanceRecord, holding: &Holding) -> Option<Waiting> {
         let (instance, name) = (&record.instance, &record.instance.name);
         let is_in_the_way = |other: &&NodeRecord| {
-            other.node.name != record.node
-                && other.is_trusted_with(record)
-                && other.strays().any(|(of, strays)| of == name && adds_any_of(instance, holding, strays))
+            other.strays().any(|(of, strays)| of == name && adds_any_of(instance, holding, strays))
         };
-        self.nodes.to_reconcile().find(is_in_the_way)?.strays_of(name)
+        self.others_with_strays(record).find(is_in_the_way)?.strays_of(name)
+    }
+
+    /// A node's last report can be older than the instance's name or project, so its strays count only while it is trusted.
+    fn others_with_strays(&self, record: &InstanceRecord) -> impl Iterator<Item = &NodeRecord> {
+        let nodes = self.nodes.tagged(Tag::StraysOf(record.instance.name.clone()));
+        nodes.filter(|it| it.node.name != record.node && it.is_trusted_with(record))
     }
 
     /// A node that has yet to look for the instance as it is now. A failover waits for none.
@@ -133,18 +136,58 @@ impl ClusterState {
             return None;
         }
 
-        let is_behind = |other: &&NodeRecord| {
+        let is_behind = |other: &NodeRecord| {
             other.node.name != record.node
                 && other.inspected().is_some_and(|covered| covered < needed)
                 && other.is_trusted_with(record)
                 && self.holder_watch_revision(&other.node.name).is_some()
         };
         let found = if self.nodes.len() > ALL_WATCH_NODES_MAX {
-            // These include every node that is not active.
-            self.nodes.spares().chain(self.nodes.to_reconcile()).find(is_behind)
+            // Active nodes get no list.
+            let find = |tag: fn(LogIndex) -> Tag| {
+                self.nodes.find_tagged(&(tag(LogIndex(0))..tag(needed)), is_behind)
+            };
+            find(Tag::SpareInspected).or_else(|| find(Tag::OutOfServiceInspected))
         } else {
-            self.nodes.values().find(is_behind)
+            self.nodes.values().find(|it| is_behind(it))
         };
         found.map(|other| &other.node.name)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::apply::inventory::services::tests::{apply, describe};
+    use crate::model::{Command, Evidence, Step};
+
+    fn report_inspection(state: &mut ClusterState, node: &str, revision: LogIndex) {
+        let node: NodeId = node.parse().unwrap();
+        let status = HolderStatus { inspected: Some(revision), ..HolderStatus::default() };
+        let step = Step::Batch(vec![
+            Step::Judge { node: node.clone(), verdict: Verdict::Healthy, evidence: Evidence::default() },
+            Step::Holder { node, seen: state.applied, status: status.into(), sender: None },
+        ]);
+        apply(state, Command::Lead { leader: LeaderEpoch(0), step }).unwrap();
+    }
+
+    #[test]
+    fn a_start_in_a_large_cluster_waits_for_each_spare_that_is_behind() {
+        let mut text = "[[instance]]\nname = 'web'\nnode = 'n0'\nunits = ['web.service']\n".to_owned();
+        text.extend(
+            (0..=ALL_WATCH_NODES_MAX).map(|n| format!("[[node]]\nname = 'n{n}'\nagent_key = 'sealed:k'\n")),
+        );
+        let mut state = ClusterState { level: Level::NEWEST, ..ClusterState::default() };
+        apply(&mut state, describe(&text)).unwrap();
+
+        let revision = state.watch_revision;
+        let mut awaited_after = |node, revision| {
+            report_inspection(&mut state, node, revision);
+            state.uninspected_node(state.instances.values().next().unwrap()).map(ToString::to_string)
+        };
+        assert_eq!(awaited_after("n2", LogIndex(0)).as_deref(), Some("n2"));
+        assert_eq!(awaited_after("n1", LogIndex(0)).as_deref(), Some("n1"));
+        assert_eq!(awaited_after("n1", revision).as_deref(), Some("n2"));
+        assert_eq!(awaited_after("n2", revision), None);
     }
 }
