@@ -1,5 +1,6 @@
 //! Primitive types: ids, indexes and times. `docs/concepts.md` explains each term.
 
+use compact_str::CompactString;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
@@ -45,13 +46,14 @@ macro_rules! schema_as {
     };
 }
 
+/// Names are the keys of most maps. One of up to 24 bytes is stored inline, so a search follows no pointer and a copy allocates nothing.
 macro_rules! name {
     ($(#[$doc:meta])* $type:ident) => {
         $(#[$doc])*
-        #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
+        #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, ToSchema)]
         #[serde(try_from = "String")]
         #[schema(value_type = String)]
-        pub struct $type(std::sync::Arc<str>);
+        pub struct $type(#[serde(serialize_with = "str::serialize")] CompactString);
 
         impl $type {
             pub fn as_str(&self) -> &str {
