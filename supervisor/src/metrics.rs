@@ -7,11 +7,13 @@
 //! scrape, so they cannot go stale.
 
 mod detection;
+mod gauge_text;
 pub(crate) mod health;
 mod readiness;
 mod zero;
 
 use crate::webhook::failures::WebhookFailures;
+use gauge_text::{GaugeText, Series};
 use ha_api::base::variant::variant_name;
 use parking_lot::Mutex;
 use policies::query::problems::{MemberFacts, Problem};
@@ -20,6 +22,7 @@ use policies::{
     PlanId, Proposal, ProviderId, Step, View,
 };
 use prometheus::core::Collector;
+use prometheus::proto::MetricFamily;
 use prometheus::{
     HistogramOpts, HistogramVec, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry, TextEncoder,
 };
@@ -325,23 +328,31 @@ impl Metrics {
     /// # Errors
     /// [`MetricsError`], which the test of this file rules out.
     pub fn text(&self, context: ScrapeContext<'_>) -> Result<String, MetricsError> {
-        let gauges = Registry::new();
-        describe_cluster(&gauges, context)?;
-        health::describe(&gauges, context)?;
-        describe_nodes(&gauges, context.state)?;
-        readiness::describe_drills(&gauges, context.state)?;
-        detection::describe(&gauges, context.view)?;
-        if let Some(coverage) = context.coverage {
-            describe_coverage(&gauges, coverage)?;
-            readiness::describe_fences(&gauges, coverage)?;
-        }
-        describe_problems(&gauges, context.problems)?;
         self.zero_nodes(context.state);
-        let mut families = self.registry.gather();
-        families.extend(gauges.gather());
-        let written = TextEncoder::new().encode_to_string(&families);
-        written.map_err(|source| MetricsError { doing: "write", source })
+        let mut text = encode(&self.registry.gather())?;
+
+        let (registry, mut gauges) = (Registry::new(), GaugeText::default());
+        describe_cluster(&registry, context)?;
+        health::describe(&registry, context)?;
+        health::describe_placements(&mut gauges, context);
+        describe_nodes(&registry, context.state)?;
+        describe_node_states(&mut gauges, context.state);
+        readiness::describe_drills(&registry, context.state)?;
+        detection::describe(&registry, context.view)?;
+        if let Some(coverage) = context.coverage {
+            describe_coverage(&registry, coverage)?;
+            readiness::describe_fences(&registry, &mut gauges, coverage)?;
+        }
+        describe_problems(&mut gauges, context.problems);
+
+        gauges.add_registry(&registry)?;
+        gauges.append_to(&mut text);
+        Ok(text)
     }
+}
+
+fn encode(families: &[MetricFamily]) -> Result<String, MetricsError> {
+    TextEncoder::new().encode_to_string(families).map_err(|source| MetricsError { doing: "write", source })
 }
 
 /// Raises counters to totals that are counted elsewhere.
@@ -417,33 +428,38 @@ fn describe_coverage(r: &Registry, coverage: &Coverage) -> Result<(), MetricsErr
     Ok(())
 }
 
-fn describe_problems(r: &Registry, problems: &[Problem]) -> Result<(), MetricsError> {
+fn describe_problems(gauges: &mut GaugeText, problems: &[Problem]) {
     let help = "1 for each entry of the list of problems; `name` is the instance that it concerns. Reported by the leader.";
-    let labels = ["code", "severity", "about", "name", "node", "impact", "reason"];
-    let gauges: IntGaugeVec = add(r, IntGaugeVec::new(Opts::new("ha_problem", help), &labels))?;
-    for problem in problems {
-        let values = [
-            variant_name(&problem.code),
-            variant_name(&problem.severity),
-            problem.subject.to_string(),
-            problem.instance.iter().map(ToString::to_string).collect(),
-            problem.node.iter().map(ToString::to_string).collect(),
-            variant_name(&problem.impact),
-            variant_name(&problem.reason),
-        ];
-        gauges.with_label_values(&values).set(1);
-    }
-    Ok(())
+    let series = problems.iter().map(|problem| {
+        Series::one([
+            ("code", &variant_name(&problem.code)),
+            ("severity", &variant_name(&problem.severity)),
+            ("about", &problem.subject.to_string()),
+            ("name", problem.instance.as_ref().map_or("", |it| it.as_str())),
+            ("node", problem.node.as_ref().map_or("", |it| it.as_str())),
+            ("impact", &variant_name(&problem.impact)),
+            ("reason", &variant_name(&problem.reason)),
+        ])
+    });
+    gauges.add("ha_problem", help, series);
+}
+
+fn describe_node_states(gauges: &mut GaugeText, state: &ClusterState) {
+    let states = state
+        .nodes
+        .iter()
+        .map(|(name, it)| Series::one([("node", name.as_str()), ("state", &variant_name(&it.state))]));
+    gauges.add("ha_node_state", "1 for the node's current state.", states);
+
+    let verdicts = state
+        .nodes
+        .iter()
+        .map(|(name, it)| Series::one([("node", name.as_str()), ("verdict", &variant_name(&it.verdict))]));
+    gauges.add("ha_node_verdict", "1 for the node's current health; `gray` means degraded.", verdicts);
 }
 
 fn describe_nodes(r: &Registry, state: &ClusterState) -> Result<(), MetricsError> {
     let gauges = |name, help, labels: &[&str]| add(r, IntGaugeVec::new(Opts::new(name, help), labels));
-    let states: IntGaugeVec = gauges("ha_node_state", "1 for the node's current state.", &["node", "state"])?;
-    let verdicts = gauges(
-        "ha_node_verdict",
-        "1 for the node's current health; `gray` means degraded.",
-        &["node", "verdict"],
-    )?;
     let waiting = gauges(
         "ha_node_withheld",
         "1 if action on a failed node is blocked, or a released node could not be cleaned.",
@@ -458,10 +474,7 @@ fn describe_nodes(r: &Registry, state: &ClusterState) -> Result<(), MetricsError
     }
     for (name, record) in &state.nodes {
         let name = name.as_str();
-        let state = variant_name(&record.state);
-        states.with_label_values(&[name, state.as_str()]).set(1);
-        counts.with_label_values(&[state.as_str()]).inc();
-        verdicts.with_label_values(&[name, &variant_name(&record.verdict)]).set(1);
+        counts.with_label_values(&[record.state.name()]).inc();
         if let Some(reason) = &record.withheld {
             waiting.with_label_values(&[name, &variant_name(reason)]).set(1);
         }

@@ -1,5 +1,6 @@
 //! Metrics of members, agents, certificates and placements, for the alerts and the dashboard.
 
+use super::gauge_text::{GaugeText, Series};
 use super::{MetricsError, ScrapeContext, add};
 use crate::security::expiry::Validity;
 use policies::query::problems::{expected_agents, is_silent};
@@ -48,29 +49,6 @@ pub(super) fn describe(r: &Registry, context: ScrapeContext<'_>) -> Result<(), M
     for id in context.members.all.iter().map(|it| it.id).filter(|_| context.leader == Some(me)) {
         up.with_label_values(&[&id.0.to_string()]).set(i64::from(view.is_up(id)));
     }
-    let help = "1 if this member gets no heartbeats from an active node; absent during maintenance and failover, and while its instance is stopped.";
-    let silent = gauges(r, "ha_agent_silent", help, &["node"])?;
-    for node in expected_agents(state) {
-        silent.with_label_values(&[node.as_str()]).set(i64::from(is_silent(view, node, me)));
-    }
-    // The label is not named `instance`, because Prometheus puts the scraped address into that label.
-    let placed = gauges(
-        r,
-        "ha_instance_info",
-        "Always 1; the labels give each instance's node and policy.",
-        &["name", "node", "policy"],
-    )?;
-    for (name, record) in &state.instances {
-        placed.with_label_values(&[name.as_str(), record.node.as_str(), record.policy.as_str()]).set(1);
-    }
-    let help = "1 for the current condition of each instance's service; absent if nothing watches it.";
-    let services = gauges(r, "ha_service_condition", help, &["name", "node", "condition"])?;
-    for (name, record) in &state.instances {
-        if let Some(health) = state.service_health(record) {
-            let condition = health.condition.to_string();
-            services.with_label_values(&[name.as_str(), record.node.as_str(), &condition]).set(1);
-        }
-    }
     let help = "When the last failover from the node began; `trigger` is `failure` or `operator`.";
     let began = gauges(r, "ha_failover_start_timestamp_seconds", help, &["node", "trigger"])?;
     for plan in state.plans.values() {
@@ -91,6 +69,29 @@ pub(super) fn describe(r: &Registry, context: ScrapeContext<'_>) -> Result<(), M
             .set(bytes);
     }
     Ok(())
+}
+
+/// Adds the gauges that have a series for every instance or active node.
+pub(super) fn describe_placements(gauges: &mut GaugeText, context: ScrapeContext<'_>) {
+    let ScrapeContext { state, view, me, .. } = context;
+
+    let help = "1 if this member gets no heartbeats from an active node; absent during maintenance and failover, and while its instance is stopped.";
+    let agents =
+        expected_agents(state).map(|node| Series::new([("node", node.as_str())], is_silent(view, node, me)));
+    gauges.add("ha_agent_silent", help, agents);
+
+    // The label is not named `instance`, because Prometheus puts the scraped address into that label.
+    let placed = state.instances.iter().map(|(name, it)| {
+        Series::one([("name", name.as_str()), ("node", it.node.as_str()), ("policy", it.policy.as_str())])
+    });
+    gauges.add("ha_instance_info", "Always 1; the labels give each instance's node and policy.", placed);
+
+    let help = "1 for the current condition of each instance's service; absent if nothing watches it.";
+    let services = state.instances.iter().filter_map(|(name, it)| {
+        let condition = state.service_health(it)?.condition.to_string();
+        Some(Series::one([("name", name.as_str()), ("node", it.node.as_str()), ("condition", &condition)]))
+    });
+    gauges.add("ha_service_condition", help, services);
 }
 
 /// `None` where /proc is not mounted.

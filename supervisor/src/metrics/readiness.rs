@@ -1,24 +1,32 @@
 //! Gauges for whether fence devices and spares are ready for a failover.
 
+use super::gauge_text::{GaugeText, Series};
 use super::{MetricsError, add};
 use ha_api::base::variant::variant_name;
 use policies::{ClusterState, Coverage};
 use prometheus::{IntGauge, IntGaugeVec, Opts, Registry};
 
-pub(super) fn describe_fences(r: &Registry, coverage: &Coverage) -> Result<(), MetricsError> {
+pub(super) fn describe_fences(
+    r: &Registry,
+    gauges: &mut GaugeText,
+    coverage: &Coverage,
+) -> Result<(), MetricsError> {
     let help = "Nodes whose fence devices all failed their check; reported by the leader.";
     let unfenceable = add(r, IntGauge::new("ha_nodes_unfenceable", help))?;
-    let help = "1 for each fault of a node's fence devices; `impact` is `unfenceable` or `at_risk`. Reported by the leader.";
-    let faults =
-        add(r, IntGaugeVec::new(Opts::new("ha_node_fence_fault", help), &["node", "fault", "impact"]))?;
+
+    let mut faults = vec![];
     for (node, fence) in &coverage.fences {
         let is_blocked = fence.blocker().is_some();
         unfenceable.add(i64::from(is_blocked));
         let impact = if is_blocked { "unfenceable" } else { "at_risk" };
         for finding in fence.findings() {
-            faults.with_label_values(&[node.as_str(), &variant_name(&finding.fault), impact]).set(1);
+            let fault = variant_name(&finding.fault);
+            faults.push(Series::one([("node", node.as_str()), ("fault", &fault), ("impact", impact)]));
         }
     }
+
+    let help = "1 for each fault of a node's fence devices; `impact` is `unfenceable` or `at_risk`. Reported by the leader.";
+    gauges.add("ha_node_fence_fault", help, faults);
     Ok(())
 }
 
