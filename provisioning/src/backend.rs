@@ -266,10 +266,14 @@ impl Provider for Backend {
         }
 
         let mut findings = Findings::new();
-        if let Some(part) = self.volumes.as_ref().filter(|_| !volumes.is_empty()) {
+        if let Some(part) = &self.volumes
+            && !volumes.is_empty()
+        {
             findings.append(&mut part.check_batch(&volumes, deadline).await?);
         }
-        if let Some(part) = self.ports.as_ref().filter(|_| !ports.is_empty()) {
+        if let Some(part) = &self.ports
+            && !ports.is_empty()
+        {
             findings.append(&mut part.check_batch(&ports, deadline).await?);
         }
         Ok(findings)

@@ -177,7 +177,8 @@ fn node_condition(state: &ClusterState, record: &NodeRecord) -> RowCondition {
             let instance = state.instance_on(&record.node.name);
             // Stopping a service leaves its node running, so a healthy node's row ignores that the service is paused.
             let runs = *verdict == Verdict::Healthy && instance.is_some_and(|it| it.instance.is_held());
-            match (state.pause_on(&record.node.name).filter(|_| !runs), verdict) {
+            let pause = if runs { None } else { state.pause_on(&record.node.name) };
+            match (pause, verdict) {
                 (Some(Pause::ShutDown), _) => instance.map_or(RowCondition::Off, |it| stopped(state, it)),
                 (Some(Pause::Starting), _) => RowCondition::Starting,
                 (None, Verdict::Failed(_)) => RowCondition::Down,
@@ -368,14 +369,18 @@ impl Dashboard {
         if let Some(plan) = self.state().plan_of_instance(&entry.name) {
             return self.view().plans.get(&plan.id).into_iter().flatten().collect();
         }
-        let node =
-            self.state().instances.get(&entry.name).and_then(|record| self.state().nodes.get(&record.node));
+
+        let of_cover = self.covers.get(&entry.name).and_then(|cover| cover.as_ref().err());
         let is_unhealthy =
             matches!(entry.condition, RowCondition::Down | RowCondition::Degraded | RowCondition::Unknown);
-        let of_node = node.filter(|_| is_unhealthy).into_iter().flat_map(|node| self.node_wait_reasons(node));
-        let of_instance =
-            self.view().instances.get(&entry.name).filter(|_| is_unhealthy).into_iter().flatten();
-        let of_cover = self.covers.get(&entry.name).and_then(|cover| cover.as_ref().err());
+        if !is_unhealthy {
+            return Vec::from_iter(of_cover);
+        }
+
+        let node =
+            self.state().instances.get(&entry.name).and_then(|record| self.state().nodes.get(&record.node));
+        let of_node = node.into_iter().flat_map(|node| self.node_wait_reasons(node));
+        let of_instance = self.view().instances.get(&entry.name).into_iter().flatten();
         of_node.filter(|reason| **reason != Waiting::Quarantined).chain(of_instance).chain(of_cover).collect()
     }
 }
