@@ -142,6 +142,20 @@ impl Loss {
 impl Coverage {
     /// Computes the coverage of this state from the leader's latest power readings and check results.
     pub fn of(state: &ClusterState, view: &View) -> Coverage {
+        let mut coverage = Coverage::without_delays(state, view);
+        coverage.add_power_needs(state, view);
+        coverage.uncover_delayed(state, view);
+        coverage
+    }
+
+    /// Like `of`, but leaves `needs_power_off` empty. It is expensive, and no problem or metric depends on it.
+    pub fn without_power_needs(state: &ClusterState, view: &View) -> Coverage {
+        let mut coverage = Coverage::without_delays(state, view);
+        coverage.uncover_delayed(state, view);
+        coverage
+    }
+
+    fn without_delays(state: &ClusterState, view: &View) -> Coverage {
         let is_recent = |intent: &Intent| view.at.since(intent.at) < BRAKE_WINDOW;
         // Count only nodes that sent a down report as silent. Any other silent node gets a verdict within moments.
         let has_shut_down = |node: &NodeId| {
@@ -153,9 +167,28 @@ impl Coverage {
         let mut counts = FailureCounts::among(state.nodes.values(), state, &is_recent, &has_shut_down);
         counts.settles = view.delays.hold_settles;
 
-        let mut coverage = Coverage::compute(state, view, &counts, view.would_abstain.as_ref());
-        coverage.uncover_delayed(state, view);
-        coverage
+        Coverage::compute(state, view, &counts, view.would_abstain.as_ref())
+    }
+
+    fn add_power_needs(&mut self, state: &ClusterState, view: &View) {
+        let troubles = FailedChecks::of(view);
+        for (name, cover) in &self.instances {
+            let Some(record) = state.instances.get(name) else { continue };
+            let spare = match cover {
+                Cover::Spare(spare) | Cover::Lesser { spare, .. } => Some(spare),
+                Cover::Uncovered(_) => None,
+                Cover::Moving(_) => continue,
+            };
+            let has_warm_spare = || match spare {
+                Some(spare) => presence(view, spare).is_seen,
+                None => state.warm_spare_for(record).is_some(),
+            };
+
+            let needs = power_needs(state, record, &|check| troubles.get(check), has_warm_spare);
+            if !needs.is_empty() {
+                self.needs_power_off.insert(name.clone(), needs);
+            }
+        }
     }
 
     /// An instance whose failover would have to wait is not covered meanwhile. The domains' losses ignore such short waits.
@@ -171,8 +204,8 @@ impl Coverage {
         }
     }
 
-    /// Like `of`, but as if no node had failed or been fenced. The fencing limits and the delays are ignored because they block only
-    /// temporarily.
+    /// Like `without_power_needs`, but as if no node had failed or been fenced. The fencing limits and the delays are ignored because they
+    /// block only temporarily.
     pub(crate) fn without_limits(state: &ClusterState, view: &View) -> Coverage {
         Coverage::compute(state, view, &FailureCounts::default(), None)
     }
@@ -294,6 +327,15 @@ struct CoverageBuilder<'a> {
     classes: RequirementClasses<'a>,
 }
 
+/// The spare that the planner would choose.
+#[derive(Clone, Copy)]
+struct BestSpare<'a> {
+    /// Its position among the candidates.
+    index: usize,
+    preference: Preference<'a>,
+    gives_up: &'a [Relaxation],
+}
+
 /// Kind and name of a failure domain.
 type Domain<'a> = (&'a str, &'a str);
 
@@ -357,8 +399,6 @@ impl<'a> CoverageBuilder<'a> {
                     }
                 }
             };
-            let needs = power_needs(self.state, record, &trouble, || self.is_warm(record, &cover));
-            coverage.needs_power_off.extend((!needs.is_empty()).then(|| (name.clone(), needs)));
             coverage.instances.insert(name.clone(), cover);
         }
         let node_counts = NodeCounts::of(self.state);
@@ -368,16 +408,6 @@ impl<'a> CoverageBuilder<'a> {
             coverage.losses.insert(format!("{}/{}", domain.0, domain.1), loss);
         }
         coverage
-    }
-
-    /// Whether the spare that would take the instance over is running.
-    fn is_warm(&self, record: &InstanceRecord, cover: &Cover) -> bool {
-        match cover {
-            Cover::Spare(spare) | Cover::Lesser { spare, .. } => {
-                self.candidates.iter().any(|it| it.record.node.name == *spare && it.presence.is_seen)
-            }
-            Cover::Moving(_) | Cover::Uncovered(_) => self.state.warm_spare_for(record).is_some(),
-        }
     }
 
     /// The reason that the planner would give for waiting if the node failed now.
@@ -418,13 +448,13 @@ impl<'a> CoverageBuilder<'a> {
             return Cover::Uncovered(Waiting::NoFittingSpare { missing: [].into() });
         };
         let hour = policy.acting.hour(self.now);
-        let (best, mode) = (self.best(record, from, |_| true), policy.acting.mode_in(&hour));
-        if let Some((Preference { risk: Some(risk), node, .. }, _)) = best
+        let (best, mode) = (self.best(record, from, |_, _| true), policy.acting.mode_in(&hour));
+        if let Some(Preference { risk: Some(risk), node, .. }) = best.map(|it| it.preference)
             && mode != Mode::Shadow
         {
             last_resorts.insert(instance.name.clone(), LastResort { spare: node.clone(), risk });
         }
-        match (best.map(|(spare, gives_up)| (spare.node.clone(), gives_up)), mode) {
+        match (best.map(|it| (it.preference.node.clone(), it.gives_up)), mode) {
             (Some((spare, [])), Mode::Automatic | Mode::Approval) => Cover::Spare(spare),
             (Some((spare, gives_up)), Mode::Automatic | Mode::Approval) => {
                 Cover::Lesser { spare, gives_up: gives_up.to_vec() }
@@ -452,7 +482,7 @@ impl<'a> CoverageBuilder<'a> {
         instances: &[(&'a InstanceRecord, &'a NodeRecord)],
         coverage: &Coverage,
     ) -> Loss {
-        let mut used: BTreeSet<NodeId> = BTreeSet::new();
+        let mut is_free = vec![true; self.candidates.len()];
         let mut loss = Loss::default();
         for (record, from) in instances {
             let name = &record.instance.name;
@@ -460,53 +490,59 @@ impl<'a> CoverageBuilder<'a> {
                 Some(Cover::Spare(_) | Cover::Lesser { .. }) => true,
                 Some(Cover::Moving(_) | Cover::Uncovered(_)) | None => false,
             };
-            let is_left = |spare: &NodeRecord| {
-                !used.contains(&spare.node.name)
+            let is_left = |index: usize, spare: &NodeRecord| {
+                is_free.get(index) == Some(&true)
                     && spare.node.domains.get(kind).is_none_or(|of_spare| of_spare != domain)
             };
-            let spare = has_one.then(|| self.best(record, from, is_left)).flatten();
-            if let Some((_, gives_up @ [_, ..])) = spare {
-                loss.gives_up.insert(name.clone(), gives_up.to_vec());
+
+            let best = if has_one { self.best(record, from, is_left) } else { None };
+            loss.spares.insert(name.clone(), best.map(|it| it.preference.node.clone()));
+            let Some(best) = best else { continue };
+
+            if !best.gives_up.is_empty() {
+                loss.gives_up.insert(name.clone(), best.gives_up.to_vec());
             }
-            let spare = spare.map(|(spare, _)| spare.node.clone());
-            used.extend(spare.clone());
-            loss.spares.insert(name.clone(), spare);
+            if let Some(is_free) = is_free.get_mut(best.index) {
+                *is_free = false;
+            }
         }
         loss
     }
 
-    /// The remaining spare that the planner would choose, and the relaxations that it needs.
+    /// Chooses among the remaining spares. `is_left` gets the position and the record of a candidate.
     fn best(
         &mut self,
         record: &'a InstanceRecord,
         from: &'a NodeRecord,
-        is_left: impl Fn(&NodeRecord) -> bool,
-    ) -> Option<(Preference<'a>, &'a [Relaxation])> {
+        is_left: impl Fn(usize, &NodeRecord) -> bool,
+    ) -> Option<BestSpare<'a>> {
         let kexecs = self.state.kexecs(&record.instance, &self.state.policies.get(&record.policy)?.policy);
         let choices = self.relaxation_levels.get(&record.policy)?.iter().filter_map(
             |RelaxationLevel { gives_up, spares }| {
                 let request = PlacementRequest { instance: &record.instance, spares, from, kexecs };
-                Some((self.best_by(&request, &is_left)?, gives_up.as_slice()))
+                self.best_by(&request, gives_up, &is_left)
             },
         );
-        safest(choices, |(spare, _)| spare.risk)
+        safest(choices, |it| it.preference.risk)
     }
 
     fn best_by(
         &mut self,
         request: &PlacementRequest<'a>,
-        is_left: &impl Fn(&NodeRecord) -> bool,
-    ) -> Option<Preference<'a>> {
-        let mut found: Option<Preference> = None;
-        for spare in self.classes.fitting(request).iter().filter(|spare| is_left(spare.record)) {
+        gives_up: &'a [Relaxation],
+        is_left: &impl Fn(usize, &NodeRecord) -> bool,
+    ) -> Option<BestSpare<'a>> {
+        let fitting = self.classes.fitting(request);
+        let mut found: Option<BestSpare> = None;
+        for &(index, spare) in fitting.iter().filter(|(index, spare)| is_left(*index, spare.record)) {
             // The rank comes first, because it costs less to find than a misfit.
             let preference = preference(request, spare);
-            let is_better = found.is_none_or(|best| preference < best);
+            let is_better = found.is_none_or(|best| preference < best.preference);
             if !is_better || location_misfit(request, spare).is_some() {
                 continue;
             }
 
-            found = Some(preference);
+            found = Some(BestSpare { index, preference, gives_up });
             // Candidates are sorted hot first, then by name, so no later one is better.
             if preference.is_best() {
                 break;

@@ -1,6 +1,7 @@
 //! The list of problems: what is wrong, how bad it is, and the next step.
 //!
-//! `hactl status`, the console, the webhook and the alert rules only render this list. It takes a few passes over the nodes.
+//! `hactl status`, the console, the webhook and the alert rules only render this list.
+//! All checks of a node or an instance share one visit, because loading the record costs more than checking it.
 
 mod advice;
 mod cluster;
@@ -268,9 +269,6 @@ pub fn problems(
     let context = ProblemContext { state, view, coverage, plans };
     let mut all = context.of_failovers();
     context.of_nodes(&mut all);
-    context.of_devices(&mut all);
-    context.of_outdated_holders(&mut all);
-    context.of_writers(&mut all);
     context.of_instances(&mut all);
     context.of_orders(&mut all);
     context.of_members(members, &mut all);

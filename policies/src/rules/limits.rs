@@ -172,11 +172,7 @@ fn counts_as_failed(
     is_recent: IsRecent,
     fell_silent: &dyn Fn(&NodeId) -> bool,
 ) -> bool {
-    // A node that may be off on purpose does not count: its silence says nothing about the other nodes.
-    if state.may_be_silent(record) {
-        return false;
-    }
-    match &record.state {
+    let has_failed = match &record.state {
         // After a clean stop the node only loses its volumes and ports, and is then a spare.
         NodeState::Fencing { plan, .. } => !state.plans.get(plan).is_some_and(Plan::is_released),
         NodeState::Quarantined { plan, .. } => {
@@ -193,7 +189,10 @@ fn counts_as_failed(
         }
         NodeState::Reserved { .. } => matches!(record.verdict, Verdict::Failed(_)),
         NodeState::Cleaning { .. } => false,
-    }
+    };
+
+    // A node that may be off on purpose does not count: its silence says nothing about the other nodes.
+    has_failed && !state.may_be_silent(record)
 }
 
 /// The failure domain that all the failed nodes share, which is the probable cause.

@@ -244,8 +244,8 @@ impl NodeRecord {
 impl ClusterState {
     /// `None` if the instance's node reports no fault. A report that is no longer current counts only while a spare has the fault too.
     pub fn dependency_outage(&self, record: &InstanceRecord) -> Option<DependencyOutage> {
-        let home = self.nodes.get(&record.node).filter(|home| !home.is_down())?;
         let since = record.dependencies.episode.as_ref()?.since;
+        let home = self.nodes.get(&record.node).filter(|home| !home.is_down())?;
 
         let is_known = |it: &Comparison| home.is_reporting() || matches!(it, Comparison::Shared { .. });
         let blame = match &record.dependencies.known_blame {

@@ -13,10 +13,14 @@ use vocabulary::{Instance, Network, NodeId};
 /// Spares, each with what it lacks.
 type Misfits = Arc<[(NodeId, String)]>;
 
+/// Spares, each with its position among the candidates.
+type Fitting<'a> = Rc<[(usize, &'a SpareCandidate<'a>)]>;
+
 pub(super) struct RequirementClasses<'a> {
     candidates: &'a [SpareCandidate<'a>],
     /// A switch behind a fence agent carries only one VLAN. Without one, VLANs are no requirement, and the classes are far fewer.
     vlans_matter: bool,
+    /// The last one used comes last, because instances with similar names usually have the same requirements.
     classes: Vec<RequirementClass<'a>>,
 }
 
@@ -26,7 +30,7 @@ struct RequirementClass<'a> {
     /// The first of them.
     instance: &'a Instance,
     spares: &'a Spares,
-    fitting: Rc<[&'a SpareCandidate<'a>]>,
+    fitting: Fitting<'a>,
     /// The first [`MISFITS_MAX`] spares, if none of them fits wherever the instances run.
     misfits: Option<Misfits>,
 }
@@ -38,7 +42,7 @@ impl<'a> RequirementClasses<'a> {
     }
 
     /// The spares that meet every requirement which does not depend on where the instance runs.
-    pub(super) fn fitting(&mut self, request: &PlacementRequest<'a>) -> Rc<[&'a SpareCandidate<'a>]> {
+    pub(super) fn fitting(&mut self, request: &PlacementRequest<'a>) -> Fitting<'a> {
         self.class_of(request).fitting
     }
 
@@ -70,26 +74,31 @@ impl<'a> RequirementClasses<'a> {
     fn class_of(&mut self, request: &PlacementRequest<'a>) -> RequirementClass<'a> {
         let PlacementRequest { instance, spares, .. } = *request;
         let vlans = |instance: &'a Instance| instance.networks.iter().map(Network::vlans);
-        let is_same = |class: &&RequirementClass<'a>| {
+        let is_same = |class: &RequirementClass<'a>| {
             let vlans_differ = self.vlans_matter && vlans(class.instance).ne(vlans(instance));
             !vlans_differ && class.instance.needs_the_same_as(instance) && class.spares == spares
         };
-        if let Some(class) = self.classes.iter().find(is_same) {
-            return class.clone();
-        }
 
-        let fits = |spare: &&SpareCandidate| {
+        let class = match self.classes.iter().rposition(is_same) {
+            Some(index) => self.classes.remove(index),
+            None => self.new_class(instance, spares),
+        };
+        self.classes.push(class.clone());
+        class
+    }
+
+    fn new_class(&self, instance: &'a Instance, spares: &'a Spares) -> RequirementClass<'a> {
+        let fits = |(_, spare): &(usize, &SpareCandidate)| {
             misfit(instance, spares, spare).is_none() && in_other_failover(spare, None).is_none()
         };
         let with_reason =
             |spare: &SpareCandidate| Some((spare.record.node.name.clone(), misfit(instance, spares, spare)?));
-        let class = RequirementClass {
+
+        RequirementClass {
             instance,
             spares,
-            fitting: self.candidates.iter().filter(fits).collect(),
+            fitting: self.candidates.iter().enumerate().filter(fits).collect(),
             misfits: self.candidates.iter().take(MISFITS_MAX).map(with_reason).collect(),
-        };
-        self.classes.push(class.clone());
-        class
+        }
     }
 }

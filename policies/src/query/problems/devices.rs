@@ -1,6 +1,7 @@
 //! Faults for which placement rejects a spare before the node's fence check, which may be minutes old, has found anything.
 
 use super::{Advice, Problem, ProblemCode, ProblemContext, ProblemSubject, Severity};
+use crate::engine::view::NodeView;
 use crate::state::{NodeRecord, NodeState};
 use std::collections::BTreeMap;
 use vocabulary::{Check, Finding, SwitchPort};
@@ -8,7 +9,7 @@ use vocabulary::{Check, Finding, SwitchPort};
 type FaultyPorts<'a> = BTreeMap<&'a SwitchPort, &'a Finding>;
 
 impl ProblemContext<'_> {
-    pub(super) fn of_devices(&self, all: &mut Vec<Problem>) {
+    pub(super) fn faulty_ports(&self) -> FaultyPorts<'_> {
         let mut ports = FaultyPorts::new();
         for result in self.view.troubles() {
             if let (Check::Port(port), Finding::Absent(_) | Finding::Faulty(_)) =
@@ -17,29 +18,30 @@ impl ProblemContext<'_> {
                 ports.insert(port, &result.finding);
             }
         }
-
-        for record in self.state.nodes.values() {
-            let is_in_use = matches!(record.state, NodeState::Spare | NodeState::Active { .. });
-            if is_in_use
-                && let Some(problem) = self.silent_bmc(record).or_else(|| faulty_port(record, &ports))
-                && !self.state.may_be_silent(record)
-            {
-                all.push(problem);
-            }
-        }
+        ports
     }
+}
 
-    fn silent_bmc(&self, record: &NodeRecord) -> Option<Problem> {
-        let name = &record.node.name;
-        let view = self.view.nodes.get(name)?;
-        let is_silent = matches!(view.power, Some((None, _)));
-        let is_explained = view.fence.as_ref().is_some_and(|fence| fence.findings().next().is_some());
-
-        (is_silent && !is_explained).then(|| {
-            let text = format!("its {} does not answer", record.node.power_device());
-            device_fault(record, text, format!("hactl node check {name}"))
-        })
+pub(super) fn device_problem(
+    record: &NodeRecord,
+    view: Option<&NodeView>,
+    ports: &FaultyPorts,
+) -> Option<Problem> {
+    if !matches!(record.state, NodeState::Spare | NodeState::Active { .. }) {
+        return None;
     }
+    view.and_then(|view| silent_bmc(record, view)).or_else(|| faulty_port(record, ports))
+}
+
+fn silent_bmc(record: &NodeRecord, view: &NodeView) -> Option<Problem> {
+    let name = &record.node.name;
+    let is_silent = matches!(view.power, Some((None, _)));
+    let is_explained = view.fence.as_ref().is_some_and(|fence| fence.findings().next().is_some());
+
+    (is_silent && !is_explained).then(|| {
+        let text = format!("its {} does not answer", record.node.power_device());
+        device_fault(record, text, format!("hactl node check {name}"))
+    })
 }
 
 fn faulty_port(record: &NodeRecord, ports: &FaultyPorts) -> Option<Problem> {

@@ -17,6 +17,7 @@ impl ProblemContext<'_> {
                 all.extend(self.service(record, home));
                 all.extend(self.backing_up(record));
             }
+            all.extend(self.state.wanted_claims(record).filter_map(|it| self.refused_claim(record, &it)));
             all.extend(disk_copy(record, home));
             all.extend(self.split_brain(record));
             all.extend(self.suspended_replica(record).or_else(|| self.own_replica(record)));

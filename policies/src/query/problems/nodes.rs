@@ -1,18 +1,25 @@
 //! Problems of nodes.
 
 use super::advice::{check_agent, holder_journal};
+use super::devices::device_problem;
+use super::services::outdated_holder;
 use super::{Advice, Impact, Problem, ProblemCode, ProblemContext, ProblemSubject, Remedy, Severity};
 use crate::engine::view::{NodeView, View};
 use crate::model::{Intent, Plan, Request, Verdict, Waiting};
 use crate::policy::window::utc;
 use crate::query::coverage::Cover;
 use crate::state::{ClusterState, NodeRecord, NodeState, Order};
+use std::cell::LazyCell;
 use vocabulary::{MemberId, NodeId, SecondSender};
 
 impl ProblemContext<'_> {
     pub(super) fn of_nodes(&self, all: &mut Vec<Problem>) {
+        let faulty_ports = self.faulty_ports();
+        let with_newer_checks = LazyCell::new(|| self.instances_with_newer_checks());
+
         for record in self.state.nodes.values() {
             let view = self.view.nodes.get(&record.node.name);
+            let reasons = view.map_or(&[][..], |it| &it.waiting);
             let is_in_use = !self.state.may_be_silent(record);
 
             all.extend(self.maintenance(record));
@@ -20,9 +27,17 @@ impl ProblemContext<'_> {
             self.equipment(record, view, is_in_use, all);
             all.extend(self.exposed_key(record));
             if is_in_use && !self.plans.contains_key(&record.node.name) {
-                all.extend(self.health(record, view.map_or(&[], |it| &it.waiting)));
+                all.extend(self.health(record, reasons));
             }
             all.extend(view.and_then(|view| self.silent_agent(record, view)));
+
+            if is_in_use {
+                all.extend(device_problem(record, view, &faulty_ports));
+            }
+            if record.may_have_old_holder() {
+                all.extend(outdated_holder(record, &with_newer_checks));
+            }
+            self.writers_on(record, reasons, all);
         }
     }
 

@@ -175,28 +175,27 @@ impl ProblemContext<'_> {
             .collect()
     }
 
-    /// Adds the active nodes and spares whose holder would leave out some of an instance's checks, or their timing.
-    pub(super) fn of_outdated_holders(&self, all: &mut Vec<Problem>) {
-        let has_newer_checks = |it: &&InstanceRecord| !it.instance.all_checks().fit_level_3();
-        let instances = Vec::from_iter(self.state.instances.values().filter(has_newer_checks));
-
-        for record in self.state.nodes.values().filter(|it| it.may_have_old_holder()) {
-            let node = &record.node.name;
-            let concerned =
-                instances.iter().filter(|it| record.state == NodeState::Spare || it.node == *node);
-            let names = crate::first_of(concerned.map(|it| it.instance.name.to_string()), NAMED_MAX);
-            if names.is_empty() {
-                continue;
-            }
-
-            let text =
-                format!("its holder is of release 0.3, and cannot run the checks of {}", names.join(", "));
-            let severity = if record.maintenance.is_some() { Severity::Info } else { Severity::Warning };
-            let subject = ProblemSubject::Node(node.clone());
-            let next = Advice::manual(format!("upgrade ha-agent on {node}"));
-            all.push(Problem::new(ProblemCode::HolderOutdated, severity, subject, text).next(next));
-        }
+    /// The instances of which a holder of release 0.3 would leave out some checks, or their timing.
+    pub(super) fn instances_with_newer_checks(&self) -> Vec<&InstanceRecord> {
+        self.state.instances.values().filter(|it| !it.instance.all_checks().fit_level_3()).collect()
     }
+}
+
+/// The problem of a node with a holder of release 0.3, if it runs one of these instances or is a spare.
+pub(super) fn outdated_holder(record: &NodeRecord, with_newer_checks: &[&InstanceRecord]) -> Option<Problem> {
+    let node = &record.node.name;
+    let concerned =
+        with_newer_checks.iter().filter(|it| record.state == NodeState::Spare || it.node == *node);
+    let names = crate::first_of(concerned.map(|it| it.instance.name.to_string()), NAMED_MAX);
+    if names.is_empty() {
+        return None;
+    }
+
+    let text = format!("its holder is of release 0.3, and cannot run the checks of {}", names.join(", "));
+    let severity = if record.maintenance.is_some() { Severity::Info } else { Severity::Warning };
+    let subject = ProblemSubject::Node(node.clone());
+    let next = Advice::manual(format!("upgrade ha-agent on {node}"));
+    Some(Problem::new(ProblemCode::HolderOutdated, severity, subject, text).next(next))
 }
 
 fn awaits_approval(reason: &Waiting) -> bool {

@@ -10,17 +10,10 @@ use crate::state::{InstanceRecord, NodeRecord};
 use vocabulary::{InstanceId, Strays};
 
 impl ProblemContext<'_> {
-    pub(super) fn of_writers(&self, all: &mut Vec<Problem>) {
-        for record in self.state.nodes.values() {
-            all.extend(record.strays().filter_map(|(name, strays)| self.strays(record, name, strays)));
-            all.extend(self.second_holder(record));
-            all.extend(
-                self.node_reasons(&record.node.name).iter().filter_map(|it| self.lost_entry(record, it)),
-            );
-        }
-        for record in self.state.instances.values() {
-            all.extend(self.state.wanted_claims(record).filter_map(|it| self.refused_claim(record, &it)));
-        }
+    pub(super) fn writers_on(&self, record: &NodeRecord, reasons: &[Waiting], all: &mut Vec<Problem>) {
+        all.extend(record.strays().filter_map(|(name, strays)| self.strays(record, name, strays)));
+        all.extend(self.second_holder(record));
+        all.extend(reasons.iter().filter_map(|it| self.lost_entry(record, it)));
     }
 
     fn strays(&self, found_on: &NodeRecord, name: &InstanceId, strays: &Strays) -> Option<Problem> {
@@ -47,7 +40,7 @@ impl ProblemContext<'_> {
         })
     }
 
-    fn refused_claim(&self, record: &InstanceRecord, wanted: &WantedClaim) -> Option<Problem> {
+    pub(super) fn refused_claim(&self, record: &InstanceRecord, wanted: &WantedClaim) -> Option<Problem> {
         let name = &record.instance.name;
         let (other, next) = match self.state.other_claimant(wanted)? {
             Claimant::Instance { instance, volume } => (

@@ -50,8 +50,12 @@ impl ClusterState {
 
     /// Whether the node may be off on purpose.
     pub fn may_be_silent(&self, record: &NodeRecord) -> bool {
-        record.maintenance.is_some()
-            || matches!(record.state, NodeState::Active { .. }) && self.pause_on(&record.node.name).is_some()
+        if record.maintenance.is_some() {
+            return true;
+        }
+
+        let NodeState::Active { instance } = &record.state else { return false };
+        self.instances.get(instance).and_then(|it| self.pause_of(it)?.pause).is_some()
     }
 
     pub(crate) fn start_powers_on(&self, record: &InstanceRecord) -> bool {

@@ -194,6 +194,10 @@ impl ClusterState {
 
     /// The first volume on which DRBD completes no writes, while the instance's node lives.
     pub(crate) fn suspended_replica<'a>(&self, record: &'a InstanceRecord) -> Option<&'a Replication> {
+        if record.replications.is_empty() {
+            return None;
+        }
+
         let home = self.nodes.get(&record.node)?;
         if !home.has_current_report() || matches!(home.verdict, Verdict::Failed(_)) {
             return None;

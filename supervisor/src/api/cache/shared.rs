@@ -57,8 +57,12 @@ impl<T: Expires> Shared<T> {
             let (_guard, began) = (guard, Instant::now());
             let value = Arc::new(build.await?);
 
-            // Freeing a large value takes time, so that happens outside the lock.
-            let _replaced = shared.newest.lock().replace(Entry { value: Arc::clone(&value), began });
+            // Freeing a large value takes time, for which no request should wait.
+            let replaced = shared.newest.lock().replace(Entry { value: Arc::clone(&value), began });
+            if let Some(replaced) = replaced {
+                tokio::task::spawn_blocking(move || drop(replaced));
+            }
+
             tokio::spawn(shared.expire(began, value.age_max()));
             Ok(value)
         });
@@ -69,8 +73,12 @@ impl<T: Expires> Shared<T> {
         sleep_until(began + age_max).await;
 
         // The lock is fair, so those who have waited for a slow build get its value first.
-        let _guard = self.build_lock.lock().await;
-        let _expired = self.newest.lock().take_if(|entry| entry.began == began);
+        let guard = self.build_lock.lock().await;
+        let expired = self.newest.lock().take_if(|entry| entry.began == began);
+
+        // The next build need not wait until the value is freed.
+        drop(guard);
+        drop(expired);
     }
 }
 

@@ -15,6 +15,7 @@ pub(crate) struct Assessment {
     pub(crate) members: Vec<MemberLine>,
     pub(crate) member_facts: MemberFacts,
     coverage: OnceLock<Coverage>,
+    coverage_with_power_needs: OnceLock<Coverage>,
     problems_with_coverage: OnceLock<Vec<Problem>>,
     problems_of_follower: OnceLock<Vec<Problem>>,
 }
@@ -32,14 +33,19 @@ impl Assessment {
             member_facts: MemberLine::with_faults(&members, faults),
             members,
             coverage: OnceLock::new(),
+            coverage_with_power_needs: OnceLock::new(),
             problems_with_coverage: OnceLock::new(),
             problems_of_follower: OnceLock::new(),
         }
     }
 
-    /// On a follower this is an estimate, because it does not know which spares are off.
+    /// Leaves out `needs_power_off`. On a follower this is an estimate, because it does not know which spares are off.
     pub(crate) fn coverage(&self) -> &Coverage {
-        self.coverage.get_or_init(|| Coverage::of(&self.state, &self.view))
+        self.coverage.get_or_init(|| Coverage::without_power_needs(&self.state, &self.view))
+    }
+
+    pub(crate) fn coverage_with_power_needs(&self) -> &Coverage {
+        self.coverage_with_power_needs.get_or_init(|| Coverage::of(&self.state, &self.view))
     }
 
     pub(crate) fn coverage_if_leader(&self) -> Option<&Coverage> {

@@ -141,7 +141,7 @@ async fn last_event_at(state: &ApiState) -> Option<policies::Wall> {
 /// Returns each instance's spare, and which failure domains can be lost without an outage.
 #[utoipa::path(get, path = "/v1/coverage", responses((status = 200, body = Coverage)))]
 async fn coverage(State(state): State<ApiState>) -> Result<Json<Coverage>, Problem> {
-    state.assess(|it| Json(it.coverage().clone())).await
+    state.assess(|it| Json(it.coverage_with_power_needs().clone())).await
 }
 
 /// Lists the problems of the status, one page at a time.
