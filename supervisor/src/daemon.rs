@@ -92,6 +92,7 @@ pub async fn run(home: &Home, config: Config, stop: watch::Receiver<bool>) -> Re
 
     let requests = Pool::new("requests", REQUESTS_NICE).map_err(DaemonError::Threads)?;
     let devices = Pool::new("devices", 0).map_err(DaemonError::Threads)?;
+    let hellos = Pool::new("hellos", 0).map_err(DaemonError::Threads)?;
 
     let heartbeat_addr = config.member.heartbeat_socket().map_err(bad_address)?;
     let (flight, flight_writer) =
@@ -127,8 +128,15 @@ pub async fn run(home: &Home, config: Config, stop: watch::Receiver<bool>) -> Re
     // The other half of the connections is for reports and logins.
     let holders =
         Arc::new(Holders::new(store.clone(), api_ends.reports, state.config.api.connections_max / 2));
-    let mut member =
-        Member { home, state, holders, requests: &requests, devices: &devices, tasks: JoinSet::new() };
+    let mut member = Member {
+        home,
+        state,
+        holders,
+        requests: &requests,
+        devices: &devices,
+        hellos: &hellos,
+        tasks: JoinSet::new(),
+    };
 
     member.spawn_tasks();
     let servers = member.serve(ports, tls, joins, &stop)?;
@@ -240,6 +248,8 @@ struct Member<'a> {
     holders: Arc<Holders>,
     requests: &'a Pool,
     devices: &'a Pool,
+    /// Not shared with requests: a holder whose hellos wait behind polls begins to poll too.
+    hellos: &'a Pool,
     /// The member stops as soon as one of these ends.
     tasks: JoinSet<Result<(), JoinError>>,
 }
@@ -315,7 +325,7 @@ impl Member<'_> {
 
         let (holders, commands) = (self.holders.clone(), ingest.commands.clone());
         self.tasks
-            .spawn_on(without_end(async move { holders.run(hellos, commands).await }), &self.requests.handle);
+            .spawn_on(without_end(async move { holders.run(hellos, commands).await }), &self.hellos.handle);
 
         Runtime {
             store: store.clone(),

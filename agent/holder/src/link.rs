@@ -167,8 +167,8 @@ impl<Member: Copy + Ord> Link<Member> {
     ) {
         self.published_at = now;
         self.is_idle = self.order.as_ref().is_some_and(|order| is_idle(&order.content, record, &status));
-        if !self.is_idle {
-            self.rest = None;
+        if !self.is_idle && self.rest.is_some() {
+            self.poll_at_once();
         }
 
         if self.status.as_ref() != Some(&status) {
@@ -232,6 +232,10 @@ impl<Member: Copy + Ord> Link<Member> {
         if self.order.as_ref() != Some(&order) {
             self.change_order(order);
             return PollResult::NewOrder;
+        }
+
+        if self.rest.as_ref().is_some_and(|rest| rest.is_over(now)) {
+            self.poll_at_once();
         }
 
         // The leader has granted these for the poll's status. A newer one may not have reached it.
@@ -336,7 +340,7 @@ impl<Member: Copy + Ord> Link<Member> {
         let Some(member) = self.members.get_mut(&sent.to) else { return };
         let report = &sent.poll.report;
 
-        member.has_answered = response.is_some();
+        let had_answered = std::mem::replace(&mut member.has_answered, response.is_some());
         member.report.take_if(|open| *open == report.sequence);
         if member.long_poll.take_if(|open| *open == report.sequence).is_none() {
             return;
@@ -345,6 +349,7 @@ impl<Member: Copy + Ord> Link<Member> {
         member.backoff = match response {
             Some(response) if response.index != report.seen => Millis(0),
             Some(_) => RETRY_MIN,
+            None if had_answered => RETRY_MIN,
             None => {
                 let doubled = Millis(2 * member.backoff.0).clamp(RETRY_MIN, RETRY_MAX);
                 doubled.max(self.rest.as_ref().map_or(Millis(0), Rest::retry_min))

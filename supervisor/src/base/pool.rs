@@ -1,4 +1,4 @@
-//! Thread pools for externally driven load: API requests, and responses from devices.
+//! Thread pools for externally driven load: API requests, responses from devices, and holders' hellos.
 //!
 //! Each kind of load has its own runtime, so it can fill only its own queues. The store, the heartbeat receiver and the engine's loop use
 //! the main runtime.

@@ -18,6 +18,8 @@ use policies::{
 };
 use raft_store::Store;
 use resting::{RestingHolders, SCAN_EVERY};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{Semaphore, broadcast, mpsc};
@@ -39,6 +41,8 @@ pub(crate) fn leadership(store: &Store) -> Option<LeaderEpoch> {
 pub struct Holders {
     store: Store,
     to_engine: mpsc::Sender<Input>,
+    /// The last poll found no room in that queue.
+    is_dropping: AtomicBool,
     open_polls: OpenPolls,
     /// One permit for each poll that may be kept open. Those that a failover may need are kept open without one.
     places: Semaphore,
@@ -49,7 +53,14 @@ pub struct Holders {
 impl Holders {
     pub fn new(store: Store, to_engine: mpsc::Sender<Input>, open_polls_max: usize) -> Holders {
         let places = Semaphore::new(open_polls_max);
-        Holders { store, to_engine, open_polls: OpenPolls::default(), places, resting: Mutex::default() }
+        Holders {
+            store,
+            to_engine,
+            is_dropping: AtomicBool::new(false),
+            open_polls: OpenPolls::default(),
+            places,
+            resting: Mutex::default(),
+        }
     }
 
     /// Follows the log and the hellos, until the ingest or the store ends.
@@ -82,8 +93,8 @@ impl Holders {
             let is_over = Instant::now() >= until;
             let Some(leader) = leadership(&self.store) else {
                 if is_over {
-                    // The engine needs to hear of only one of the many polls, so this input may be dropped if the queue is full.
-                    self.to_engine.try_send(Input::HolderPolled).ok();
+                    // The engine needs to hear of only one of the many polls, so this input may be dropped.
+                    self.forward_poll(Input::HolderPolled);
                     return None;
                 }
                 next_change(&mut changes, until.min(Instant::now() + LEASE_POLL)).await;
@@ -91,8 +102,8 @@ impl Holders {
             };
             if !std::mem::replace(&mut is_forwarded, true) {
                 // A holder that rests would not repeat its report.
-                poll.wants_rest &=
-                    self.forward(Input::Holder { node: node.clone(), report: poll.report.clone().into() });
+                poll.wants_rest &= self
+                    .forward_poll(Input::Holder { node: node.clone(), report: poll.report.clone().into() });
             }
 
             // The engine ignores a report from before this leadership.
@@ -115,11 +126,21 @@ impl Holders {
         }
     }
 
-    /// False if the input is dropped; the holder's next poll or hello repeats it. This does not wait for room in the queue: the state must be
-    /// read right after the lease check, and wake-ups must go on.
-    fn forward(&self, input: Input) -> bool {
-        let sent = self.to_engine.try_send(input);
-        sent.inspect_err(|error| tracing::warn!(%error, "a holder's report is dropped")).is_ok()
+    /// False if the input is dropped; the holder's next poll repeats it. This does not wait for room in the queue, because the state must be
+    /// read right after the lease check.
+    ///
+    /// Half of the queue is kept for hellos. Otherwise many polls would make the resting holders count as silent, and those would poll too.
+    fn forward_poll(&self, input: Input) -> bool {
+        let has_room = 2 * self.to_engine.capacity() > self.to_engine.max_capacity();
+        let is_sent = has_room && self.to_engine.try_send(input).is_ok();
+
+        let was_dropping = self.is_dropping.swap(!is_sent, Relaxed);
+        if !is_sent && !was_dropping {
+            tracing::warn!(
+                "holders' reports arrive faster than they are handled; the holders will repeat them"
+            );
+        }
+        is_sent
     }
 
     fn response(
@@ -196,8 +217,11 @@ impl Holders {
             {
                 return;
             }
-            if !output.heard.is_empty() {
-                self.forward(Input::HoldersHeard(output.heard));
+            // Wake-ups must go on while the engine is stuck, so this does not wait either.
+            if !output.heard.is_empty()
+                && let Err(error) = self.to_engine.try_send(Input::HoldersHeard(output.heard))
+            {
+                tracing::warn!(%error, "holders' hellos are dropped");
             }
         }
     }

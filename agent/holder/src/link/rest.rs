@@ -1,12 +1,15 @@
 //! A holder that has carried its order out rests: it sends hellos instead of polls, until the leader wakes it.
 //!
 //! It stops polling only while the leader's datagrams are known to arrive. So behind a firewall that drops them, it keeps its long polls.
+//!
+//! Without a leader, thousands of holders would come to poll at once, and overload the next one. So a holder whose rest has been acknowledged
+//! polls rarely while nobody answers, and its hellos go on even after the rest's end. The next leader then wakes it in its turn.
 
 use crate::record::{HoldRecord, HoldStage};
 use crate::time::after;
 use vocabulary::{
-    BootId, HELLO_EVERY, Hello, HolderOrder, HolderStatus, Milestone, Millis, Owners, RestOffer, Service,
-    ServiceAssignment,
+    BootId, HELLO_EVERY, Hello, HolderOrder, HolderStatus, Milestone, Millis, Owners, RestDigest, RestOffer,
+    Service, ServiceAssignment,
 };
 
 /// The longest rest that a holder takes, whatever a member offers.
@@ -18,13 +21,16 @@ const ACKNOWLEDGED_FOR: Millis = Millis::secs(25);
 /// The hellos in this last part of that time ask for the next acknowledgement, so that two may be lost.
 const RENEW_WITHIN: Millis = Millis(3 * HELLO_EVERY.0);
 /// Without a leader, an idle holder polls at most this many times in the length of a rest. Higher: thousands of them hinder the election.
-const RETRIES_PER_REST_MAX: u64 = 50;
+const RETRIES_PER_REST_MAX: u64 = 10;
+/// Matches no state, so a hello with it asks for a wake-up.
+const EXPIRED: RestDigest = RestDigest(0);
 
 #[derive(Debug)]
 pub(super) struct Rest {
     offer: RestOffer,
     ends_at: Millis,
     wakeable_until: Millis,
+    was_acknowledged: bool,
     /// The last sequence that was used before this rest.
     began_after: u64,
     /// The sequence and the time of the newest hello.
@@ -35,7 +41,14 @@ impl Rest {
     pub(super) fn begin(offer: RestOffer, began_after: u64, now: Millis) -> Rest {
         let offer = RestOffer { length: offer.length.min(LENGTH_MAX), ..offer };
         let wakeable_until = after(now, FIRST_ACKNOWLEDGEMENT_MAX);
-        Rest { offer, ends_at: after(now, offer.length), wakeable_until, began_after, last_hello: None }
+        Rest {
+            offer,
+            ends_at: after(now, offer.length),
+            wakeable_until,
+            was_acknowledged: false,
+            began_after,
+            last_hello: None,
+        }
     }
 
     pub(super) fn is_over(&self, now: Millis) -> bool {
@@ -46,19 +59,21 @@ impl Rest {
         self.ends_at.min(self.wakeable_until)
     }
 
+    /// The least time between two polls of a member that does not answer.
     pub(super) fn retry_min(&self) -> Millis {
-        Millis(self.offer.length.0 / RETRIES_PER_REST_MAX)
+        if self.was_acknowledged { Millis(self.offer.length.0 / RETRIES_PER_REST_MAX) } else { Millis(0) }
     }
 
     pub(super) fn next_hello(&self) -> Option<Millis> {
         let due = self.last_hello.map_or(Millis(0), |(_, at)| after(at, HELLO_EVERY));
-        (due < self.ends_at).then_some(due)
+        (due < self.ends_at || self.was_acknowledged).then_some(due)
     }
 
     pub(super) fn hello(&mut self, boot: BootId, sequence: u64, now: Millis) -> Hello {
         self.last_hello = Some((sequence, now));
         let wants_acknowledgement = after(now, RENEW_WITHIN) >= self.wakeable_until;
-        Hello { boot, sequence, digest: self.offer.digest, wants_acknowledgement }
+        let digest = if self.is_over(now) { EXPIRED } else { self.offer.digest };
+        Hello { boot, sequence, digest, wants_acknowledgement }
     }
 
     pub(super) fn has_sent(&self, sequence: u64) -> bool {
@@ -71,6 +86,7 @@ impl Rest {
             && newest == sequence
         {
             self.wakeable_until = after(sent_at, ACKNOWLEDGED_FOR);
+            self.was_acknowledged = true;
         }
     }
 }

@@ -79,6 +79,20 @@ impl Rig {
         }
     }
 
+    /// Every member refuses each poll for this long. Returns the number of polls.
+    fn refuse_for(&mut self, time: Millis) -> usize {
+        let (end, mut count) = (after(self.now, time), 0);
+        while self.now < end {
+            self.now = self.link.next_due().unwrap().max(self.now);
+            self.run_round();
+            for sent in self.polls() {
+                self.link.finish(&sent, None, self.now);
+                count += 1;
+            }
+        }
+        count
+    }
+
     fn run_round(&mut self) {
         self.publish(HolderStatus::default());
     }
@@ -161,6 +175,7 @@ fn a_resting_holder_sends_only_hellos_and_they_confirm_no_order() {
     });
 
     assert_eq!((waited, poll.wants_rest), (OFFER.length, true));
+    rig.hellos.retain(|it| it.digest == OFFER.digest);
     assert_eq!((rig.hellos.len(), rig.hellos.iter().filter(|it| it.wants_acknowledgement).count()), (50, 5));
     assert_eq!(rig.link.confirmed_at(), confirmed_at);
 }
@@ -214,4 +229,36 @@ fn a_member_that_keeps_no_poll_open_is_asked_again_when_it_says() {
     let mut rig = Rig::idle();
     rig.answer(&HolderResponse { retry_after: Millis::secs(5), ..response(1) });
     assert_eq!(rig.until_poll(Rig::run_round).0, Millis::secs(5));
+}
+
+#[test]
+fn without_a_leader_a_holder_polls_rarely_and_asks_to_be_woken() {
+    let mut rig = Rig::resting();
+    rig.refuse_for(OFFER.length);
+    rig.hellos.clear();
+
+    assert_eq!(rig.refuse_for(OFFER.length), 3 * 10);
+    assert_eq!(rig.hellos.len(), 50);
+    assert!(rig.hellos.iter().all(|it| it.digest != OFFER.digest));
+
+    rig.reply(HelloReplyKind::WakeUp);
+    assert_eq!(rig.polls().len(), 3);
+}
+
+#[test]
+fn a_holder_that_cannot_be_woken_polls_each_second_without_a_leader() {
+    let mut rig = Rig::offered_rest();
+    assert!(rig.refuse_for(Millis::secs(30)) >= 3 * 30);
+}
+
+#[test]
+fn an_answer_ends_the_hellos_of_a_rest_that_is_over() {
+    let mut rig = Rig::resting();
+    rig.refuse_for(OFFER.length);
+    rig.now = after(rig.now, Millis::secs(10));
+    rig.answer(&response(1));
+
+    rig.hellos.clear();
+    rig.refuse_for(Millis::secs(10));
+    assert_eq!(rig.hellos, []);
 }

@@ -6,17 +6,19 @@
 
 use super::order::{rest_digest, tagged_order};
 use crate::detect::ingest::{AddressedReply, ReceivedHello};
+use indexmap::IndexMap;
 use policies::{
     ClusterState, HELLO_EVERY, HeardHolder, Hello, HelloReplyKind, HolderOrder, HolderReport, Millis, Mono,
     NodeId, NodeRecord, StateChange,
 };
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 /// How often the leader looks for wake-ups to send or to repeat.
 pub(super) const SCAN_EVERY: Millis = Millis(50);
-/// Maximum number of queued holders that one scan wakes. Higher: a new policy for thousands of them fills the leader with polls.
-const WAKE_UPS_PER_SCAN_MAX: usize = 25;
+/// A scan wakes queued holders until this many have yet to poll, so a busy leader wakes fewer. Higher: a new policy for thousands of them
+/// fills the leader with polls.
+const WAKE_UPS_OPEN_MAX: usize = 25;
 /// How often a wake-up is sent, at doubling intervals. After that, the holder's next hello causes another.
 const ATTEMPTS_MAX: u32 = 4;
 /// A holder is woken if it has sent no hello for this long. Its poll then arrives before any rule misses it, which takes 3 s.
@@ -28,7 +30,8 @@ const NAMED_MAX: usize = 200;
 
 #[derive(Default)]
 pub(super) struct RestingHolders {
-    holders: BTreeMap<NodeId, Holder>,
+    /// Each hello looks one up, and each scan visits all. The order must not be random, or a simulation could not be repeated.
+    holders: IndexMap<NodeId, Holder>,
     /// To be compared as soon as this member leads.
     named: BTreeSet<NodeId>,
     changes: ChangeCounts,
@@ -186,7 +189,7 @@ impl RestingHolders {
     }
 
     fn scan(&mut self, step: &mut Step<'_>) {
-        let mut turns = WAKE_UPS_PER_SCAN_MAX;
+        let (mut queued, mut open) = (vec![], 0);
 
         for (node, holder) in &mut self.holders {
             if holder.stage == Stage::Resting && step.now.since(holder.heard_at) >= OVERDUE_AFTER {
@@ -194,15 +197,21 @@ impl RestingHolders {
             }
 
             match holder.stage {
-                Stage::Queued if turns > 0 => {
-                    turns -= 1;
-                    step.wake(node, holder, 0);
-                }
-                Stage::Woken { attempts, again_at } if attempts < ATTEMPTS_MAX && step.now >= again_at => {
-                    step.wake(node, holder, attempts);
+                Stage::Queued if queued.len() < WAKE_UPS_OPEN_MAX => queued.push((node, holder)),
+                Stage::Woken { attempts, again_at } if attempts < ATTEMPTS_MAX => {
+                    open += 1;
+                    if step.now >= again_at {
+                        step.wake(node, holder, attempts);
+                    }
                 }
                 Stage::Resting | Stage::Queued | Stage::Woken { .. } | Stage::Polling => {}
             }
+        }
+
+        // Holders that never poll must not stop the queue.
+        let turns = WAKE_UPS_OPEN_MAX.saturating_sub(open).max(1);
+        for (node, holder) in queued.into_iter().take(turns) {
+            step.wake(node, holder, 0);
         }
     }
 }

@@ -37,7 +37,7 @@ const INGEST_TICK: Duration = Duration::from_millis(20);
 const VIEW_EVERY: Duration = Duration::from_secs(1);
 
 /// Holders' reports that wait for the engine.
-const REPORTS_MAX: usize = 256;
+const REPORTS_MAX: usize = 512;
 /// As with the default `api.connections_max`.
 const OPEN_POLLS_MAX: usize = 256;
 

@@ -138,7 +138,23 @@ fn a_change_of_all_orders_wakes_them_in_turns_and_none_falls_silent_meanwhile() 
 
     let output = rig.hear(0..NODES);
     assert_eq!(output.heard.iter().filter(|it| !it.repeats_log).count(), NODES);
-    assert_eq!(woken(&output).len() + woken(&rig.after(50)).len(), WAKE_UPS_PER_SCAN_MAX);
+    assert_eq!(woken(&output).len() + woken(&rig.after(50)).len(), WAKE_UPS_OPEN_MAX);
+}
+
+#[test]
+fn a_leader_that_does_not_keep_up_with_the_polls_wakes_fewer() {
+    let mut rig = Rig::new();
+    rig.commit(Command::MarkUnverified { reason: "restored".into() });
+    rig.hear(0..NODES);
+    let first = rig.after(50);
+    let others = |output: &StepOutput| woken(output).iter().filter(|it| !woken(&first).contains(it)).count();
+
+    assert_eq!(others(&rig.after(50)), 1);
+
+    for reply in &first.replies {
+        rig.table.note_poll(&reply.node, &report(1, u64::MAX));
+    }
+    assert_eq!(others(&rig.after(50)), WAKE_UPS_OPEN_MAX);
 }
 
 #[test]
