@@ -13,6 +13,17 @@ use vocabulary::{
     Action, HOLDER_POLL, Millis, Outcome, ReservationResult, ServiceState, UnknownReason, Wall,
 };
 
+/// A resting holder that no wake-up reaches polls by itself within this time, because its hellos are no longer acknowledged. It must
+/// cover the holder's `ACKNOWLEDGED_FOR` and `Rest::retry_min`. Higher: a move away from a dead holder takes longer.
+const WAKE_UP_MAX: Millis = Millis::secs(60);
+
+/// The time that counts against the deadline of a stop.
+struct StopTime {
+    waited: Millis,
+    /// What is added to the deadline, because the holder may not have woken up.
+    grace: Millis,
+}
+
 /// How far the old node has come with stopping the service.
 struct StopProgress {
     waited: Millis,
@@ -47,11 +58,8 @@ impl StopProgress {
     }
 }
 
-/// A holder that first finishes a file system check begins its stop this much later, and must still get the whole time.
-fn stop_delay(stop: &Intent, from: &NodeRecord) -> Millis {
-    let is_stopping = from.holding().is_some_and(|it| matches!(it.state, ServiceState::Stopping { .. }));
-    let began_after = from.holder.as_ref().map_or(Millis(0), |it| it.since.since(stop.at));
-    if is_stopping && began_after > HOLDER_POLL { began_after } else { Millis(0) }
+fn is_stopping(from: &NodeRecord) -> bool {
+    from.holding().is_some_and(|it| matches!(it.state, ServiceState::Stopping { .. }))
 }
 
 impl PlanContext<'_> {
@@ -94,19 +102,58 @@ impl PlanContext<'_> {
         }
     }
 
-    /// How long the holder has had for its stop. A stop that times out ends in a power-off, so the time in which a resting holder could not
-    /// be woken does not count. A node with a fault is left by a fence if need be.
-    fn time_for_stop(&self, plan: &Plan, stop: &Intent, from: &NodeRecord) -> Result<Millis, Waiting> {
-        let waited = self.since_orders(self.leader_state.age_under_lease(stop.token, self.now));
-        if plan.decision.fault.is_some() || matches!(from.verdict, Verdict::Failed(_)) || from.is_down() {
-            return Ok(waited);
+    /// How long the holder has had for its stop. A stop that times out ends in a power-off, so the clock starts at the latest of these: this
+    /// leader has offered the order, the holder has woken up, the holder has begun to stop.
+    fn time_for_stop(&self, plan: &Plan, stop: &Intent, from: &NodeRecord) -> Result<StopTime, Waiting> {
+        let waited = self.since_orders(self.since_stop_began(stop, from));
+        let awake = |waited| Ok(StopTime { waited, grace: Millis(0) });
+
+        // A node that cannot run the service is left by a fence if need be.
+        let has_failed = matches!(from.verdict, Verdict::Failed(_)) || from.is_down();
+        if has_failed || plan.decision.fault.is_some() || plan.decision.is_giveback() {
+            return awake(waited);
         }
 
+        let never_rests = from.binding().is_none() || from.may_have_old_holder();
         match self.leader_state.holders.rest_state(&from.node.name) {
-            RestState::NeverRested => Ok(waited),
-            RestState::PollingSince(woken) => Ok(waited.min(self.now.since(woken))),
-            RestState::Resting => Err(Waiting::HolderReport { node: from.node.name.clone() }),
+            RestState::Polling { since } => {
+                awake(waited.min(self.leader_state.lease.read(self.now).since(since)))
+            }
+            RestState::Unknown if never_rests || is_stopping(from) => awake(waited),
+            RestState::Unknown | RestState::Resting { .. } => self.time_without_poll(stop, from, waited),
         }
+    }
+
+    /// The time under the lease since the intent, or since the holder began to stop if that was much later, as after a file system check.
+    fn since_stop_began(&self, stop: &Intent, from: &NodeRecord) -> Millis {
+        let began_after = from.holder.as_ref().map_or(Millis(0), |it| it.since.since(stop.at));
+        let delay = if is_stopping(from) && began_after > HOLDER_POLL { began_after } else { Millis(0) };
+
+        let age = self.leader_state.age(stop.token, self.now);
+        self.leader_state.lease.counted(Millis(age.0.saturating_sub(delay.0)), self.now)
+    }
+
+    /// A holder that does not wake up is blamed only once it is silent, and only for the time in which other holders' polls have arrived.
+    /// Without those, the fault may be this leader's.
+    fn time_without_poll(
+        &self,
+        stop: &Intent,
+        from: &NodeRecord,
+        waited: Millis,
+    ) -> Result<StopTime, Waiting> {
+        let node = &from.node.name;
+        if !from.has_silent_holder() {
+            return Err(Waiting::HolderReport { node: node.clone() });
+        }
+
+        let lease_time = self.leader_state.lease.read(self.now);
+        let Some(since) = self.leader_state.holders.polled_since(lease_time) else {
+            let last = format!(
+                "the holder of {node} is silent, and no other holder reaches the leader; check `ha-agent-hold` on {node} and its TCP connection to the members"
+            );
+            return Err(Waiting::Retrying { step: stop.action.to_string(), last });
+        };
+        Ok(StopTime { waited: waited.min(lease_time.since(since)), grace: WAKE_UP_MAX })
     }
 
     /// Why the stop is given up, or else what it still waits for.
@@ -134,7 +181,9 @@ impl PlanContext<'_> {
 
         let may_give_up = self.leader_state.lease.has_lease(self.now) && !must_queue;
         if !progress.is_over(from) || !may_give_up {
-            let trouble = from.holder_fault().or(progress.trouble);
+            let remedy = if from.has_silent_holder() { "; check `ha-agent-hold` there" } else { "" };
+            let fault = from.holder_fault().map(|fault| fault + remedy);
+            let trouble = fault.or(progress.trouble);
             return Err(Waiting::ServiceStopping {
                 node: from.node.name.clone(),
                 max: progress.max,
@@ -162,11 +211,10 @@ impl PlanContext<'_> {
         stop: &Intent,
         from: &NodeRecord,
     ) -> Result<StopProgress, Waiting> {
-        let waited = self.time_for_stop(plan, stop, from)?;
-        let delay = stop_delay(stop, from);
-        let max = Millis((SHUT_DOWN.limit)(plan, policy).0.saturating_add(delay.0));
+        let StopTime { waited, grace } = self.time_for_stop(plan, stop, from)?;
+        let max = Millis((SHUT_DOWN.limit)(plan, policy).0.saturating_add(grace.0));
 
-        let fault = self.fault_that_blocks_stop(plan, policy, from, Millis(waited.0.saturating_sub(delay.0)));
+        let fault = self.fault_that_blocks_stop(plan, policy, from, waited);
         let is_hopeless = matches!(from.verdict, Verdict::Failed(_)) || fault.is_some();
         let failure = from.failed_stop().or(fault.map(|it| format!("{} fails: {}", it.dependency, it.why)));
 

@@ -9,8 +9,9 @@
 //! A boot that reports while the BMC of a cold spare reads "off" runs on a copy, and is not bound: no fence would reach it. The BMC may
 //! have been wrong, though. So that ends once the spare has been on for long enough to report by itself, and has not.
 
-use super::HOLDER_SILENT_AFTER;
+use super::silence::HOLDER_SILENT_AFTER;
 use crate::model::Step;
+use crate::rules::holder_contacts::RestState;
 use crate::state::{ClusterState, NodeRecord, NodeState};
 use std::collections::BTreeMap;
 use vocabulary::{BootId, HELLO_EVERY, HOLDER_POLL, HolderReport, Millis, Mono, NodeId, Power};
@@ -26,9 +27,7 @@ const FORGET_AFTER: Millis = Millis::secs(15);
 /// When the boots were heard, on the lease clock. It is lost with the leadership.
 #[derive(Clone, Debug, Default)]
 pub(super) struct HolderBoots {
-    bound_heard: BTreeMap<NodeId, Mono>,
-    /// The bound boot's newest hello.
-    hellos: BTreeMap<NodeId, Mono>,
+    bound_polled: BTreeMap<NodeId, Mono>,
     waiting: BTreeMap<NodeId, WaitingBoot>,
     heard_while_off: BTreeMap<NodeId, BootHeardWhileOff>,
 }
@@ -58,6 +57,7 @@ pub(super) struct Listening {
     pub(super) now: Mono,
     /// When the leader took over.
     pub(super) since: Mono,
+    pub(super) rest: RestState,
     /// The node's latest power reading, and when it was requested.
     pub(super) power: Option<(Power, Mono)>,
 }
@@ -72,8 +72,7 @@ impl HolderBoots {
         listening: Listening,
     ) -> bool {
         let (node, now) = (&record.node.name, listening.now);
-        let (last_poll, last_hello) = (self.bound_heard.get(node).copied(), self.last_hello(node));
-        let bound_heard = last_poll.max(last_hello);
+        let bound_heard = self.bound_polled.get(node).copied().max(listening.rest.last_hello());
         let quiet_for = now.since(bound_heard.unwrap_or_default().max(listening.since));
         let is_silent = quiet_for >= HOLDER_SILENT_AFTER;
 
@@ -88,12 +87,12 @@ impl HolderBoots {
             let agrees = record.holding().is_none_or(|it| reported == Some((&it.instance, it.epoch)));
             let is_admitted = agrees || is_silent;
             if is_admitted {
-                self.bound_heard.insert(node.clone(), now);
+                self.bound_polled.insert(node.clone(), now);
             }
             return is_admitted;
         };
         if is_bound {
-            self.bound_heard.insert(node.clone(), now);
+            self.bound_polled.insert(node.clone(), now);
             return true;
         }
         // A boot that has ended never saw the entry that replaced it, so this may be a replay.
@@ -105,8 +104,7 @@ impl HolderBoots {
         let was_replaced = binding.replaced == Some(report.boot);
         let is_reboot = binding.identity.machine.is_same_as(&report.machine) && !was_replaced;
         let replaces = if is_reboot {
-            let may_rest = last_hello >= last_poll;
-            quiet_for >= if may_rest { HELLOS_MISSED_AFTER } else { POLL_MISSED_AFTER }
+            quiet_for >= if listening.rest.may_rest() { HELLOS_MISSED_AFTER } else { POLL_MISSED_AFTER }
         } else if is_other_machine {
             is_silent && !state.may_hold_parts(record)
         } else {
@@ -124,14 +122,6 @@ impl HolderBoots {
         let is_second_machine = is_other_machine || was_replaced || both_run;
         self.waiting.insert(node.clone(), WaitingBoot { heard: now, is_second_machine });
         false
-    }
-
-    pub(super) fn note_hello(&mut self, node: NodeId, now: Mono) {
-        self.hellos.insert(node, now);
-    }
-
-    pub(super) fn last_hello(&self, node: &NodeId) -> Option<Mono> {
-        self.hellos.get(node).copied()
     }
 
     /// True if the boot runs although the spare is off, or has done so.
@@ -179,15 +169,14 @@ impl HolderBoots {
 
     /// Starts the silence of a boot that has just been bound, and forgets that it waited.
     pub(super) fn note_bound(&mut self, record: &NodeRecord, now: Mono) {
-        self.bound_heard.insert(record.node.name.clone(), now);
+        self.bound_polled.insert(record.node.name.clone(), now);
         if !record.has_second_holder() {
             self.waiting.remove(&record.node.name);
         }
     }
 
     pub(super) fn forget(&mut self, node: &NodeId) {
-        self.bound_heard.remove(node);
-        self.hellos.remove(node);
+        self.bound_polled.remove(node);
         self.heard_while_off.remove(node);
         self.waiting.remove(node);
     }
