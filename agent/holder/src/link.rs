@@ -18,7 +18,7 @@ use vocabulary::{
 
 /// After this long, the executor gives a poll up. Lower: a busy leader never responds in time. Higher: a dead connection is noticed later.
 pub const RESPONSE_MAX: Millis = Millis(HOLDER_POLL.0 + 2_000);
-/// Minimum time between the starts of two polls that return no change. It doubles with each consecutive error.
+/// Minimum time between the starts of two polls that return no change. Without a leader, it doubles with each consecutive error.
 const RETRY_MIN: Millis = Millis(50);
 /// Upper limit of that doubling. Higher: a member that has just started and become leader is reached later.
 const RETRY_MAX: Millis = Millis::secs(1);
@@ -75,6 +75,8 @@ pub struct Link<Member> {
     /// The same for the last response before the log index went backwards, as it does when the members are restored from a backup.
     restored_after: u64,
     confirmed_at: Option<Millis>,
+    /// When the first poll was sent since the last response or wake-up.
+    unanswered_since: Option<Millis>,
 
     /// `None` until the holder has inspected its node.
     status: Option<HolderStatus>,
@@ -119,6 +121,7 @@ impl<Member: Copy + Ord> Link<Member> {
             seen_after: 0,
             restored_after: 0,
             confirmed_at: None,
+            unanswered_since: None,
             status: None,
             status_number: 0,
             published_at: Millis(0),
@@ -167,7 +170,7 @@ impl<Member: Copy + Ord> Link<Member> {
     ) {
         self.published_at = now;
         self.is_idle = self.order.as_ref().is_some_and(|order| is_idle(&order.content, record, &status));
-        if !self.is_idle && self.rest.is_some() {
+        if !self.is_idle && self.rest.as_ref().is_some_and(|rest| !rest.is_over(now)) {
             self.poll_at_once();
         }
 
@@ -181,7 +184,12 @@ impl<Member: Copy + Ord> Link<Member> {
     pub fn take_due(&mut self, now: Millis) -> Outgoing<Member> {
         self.mark_if_stale(now);
 
-        let is_hello_due = self.rest.as_ref().and_then(Rest::next_hello).is_some_and(|at| now >= at);
+        let is_unanswered = self.unanswered_since.is_some_and(|at| now >= after(at, RESPONSE_MAX));
+        if is_unanswered && self.rest.is_none() {
+            self.rest = Some(Rest::already_over(self.sequence));
+        }
+
+        let is_hello_due = self.rest.as_ref().map(Rest::next_hello).is_some_and(|at| now >= at);
         let hello = if is_hello_due {
             let sequence = self.next_sequence(now);
             self.rest.as_mut().map(|rest| rest.hello(self.boot, sequence, now))
@@ -200,7 +208,7 @@ impl<Member: Copy + Ord> Link<Member> {
 
         let unpolled = self.members.values().filter(|it| it.long_poll.is_none());
         let polls = unpolled.map(|it| it.not_before.max(self.quiet_until()));
-        polls.chain(self.rest.as_ref().and_then(Rest::next_hello)).min()
+        polls.chain(self.rest.as_ref().map(Rest::next_hello)).min()
     }
 
     /// Ends a poll. `response` is `None` if the member has refused it, or has not answered within [`RESPONSE_MAX`].
@@ -210,7 +218,11 @@ impl<Member: Copy + Ord> Link<Member> {
         response: Option<HolderResponse>,
         now: Millis,
     ) -> PollResult {
+        let had_leader = self.has_leader();
         self.close(sent, response.as_ref());
+        if had_leader && !self.has_leader() {
+            self.look_for_next_leader(sent.to);
+        }
 
         let Some(HolderResponse { index, tag, order, retry_after, rest, watch, replicas }) = response else {
             return PollResult::Failed;
@@ -226,6 +238,7 @@ impl<Member: Copy + Ord> Link<Member> {
         if is_older {
             self.restored_after = self.seen_after;
         }
+        self.unanswered_since = None;
         (self.seen, self.seen_after) = (index, self.sequence);
         self.confirmed_at = self.confirmed_at.max(Some(sent.sent_at));
 
@@ -255,15 +268,31 @@ impl<Member: Copy + Ord> Link<Member> {
 
         match reply.kind {
             HelloReplyKind::Acknowledgement => rest.acknowledge(reply.sequence),
-            HelloReplyKind::WakeUp => self.poll_at_once(),
+            HelloReplyKind::WakeUp => {
+                self.unanswered_since = None;
+                self.poll_at_once();
+            }
         }
     }
 
+    /// A busy follower keeps no poll open, and is not asked again at each change. After a rest, any member may lead.
     fn poll_at_once(&mut self) {
-        (self.rest, self.deferred_until) = (None, Millis(0));
-        for member in self.members.values_mut() {
+        self.deferred_until = Millis(0);
+        let knows_leader = self.rest.take().is_none() && self.has_leader();
+
+        for member in self.members.values_mut().filter(|it| it.has_answered || !knows_leader) {
             member.not_before = Millis(0);
         }
+    }
+
+    fn look_for_next_leader(&mut self, last: Member) {
+        for (_, member) in self.members.iter_mut().filter(|(member, _)| **member != last) {
+            (member.not_before, member.backoff) = (Millis(0), Millis(0));
+        }
+    }
+
+    fn has_leader(&self) -> bool {
+        self.members.values().any(|it| it.has_answered)
     }
 
     /// Polls and hellos go on while the holder's rounds hang, so they must not vouch for its last status.
@@ -297,7 +326,7 @@ impl<Member: Copy + Ord> Link<Member> {
         let is_long = member.long_poll.is_none() && now >= member.not_before;
 
         // A follower has no use for a report. Once it leads, it ends the long poll, and gets the status with the next one.
-        let may_lead = member.has_answered || !self.members.values().any(|it| it.has_answered);
+        let may_lead = member.has_answered || !self.has_leader();
         let needs_report =
             may_lead && member.report.is_none() && member.sent_status_number != self.status_number;
         if !is_long && !needs_report {
@@ -307,6 +336,7 @@ impl<Member: Copy + Ord> Link<Member> {
         let status = self.status.clone()?;
         let sequence = self.next_sequence(now);
         let tag = self.order.as_ref().map(|it| it.tag.clone());
+        self.unanswered_since.get_or_insert(now);
 
         let member = self.members.get_mut(&to)?;
         member.sent_status_number = self.status_number;
@@ -337,6 +367,7 @@ impl<Member: Copy + Ord> Link<Member> {
 
     /// Frees the request's place, and sets the time of the member's next long poll.
     fn close(&mut self, sent: &SentPoll<Member>, response: Option<&HolderResponse>) {
+        let has_leader = self.has_leader();
         let Some(member) = self.members.get_mut(&sent.to) else { return };
         let report = &sent.poll.report;
 
@@ -351,7 +382,8 @@ impl<Member: Copy + Ord> Link<Member> {
             Some(_) => RETRY_MIN,
             None if had_answered => RETRY_MIN,
             None => {
-                let doubled = Millis(2 * member.backoff.0).clamp(RETRY_MIN, RETRY_MAX);
+                let least = if has_leader { RETRY_MAX } else { RETRY_MIN };
+                let doubled = Millis(2 * member.backoff.0).clamp(least, RETRY_MAX);
                 doubled.max(self.rest.as_ref().map_or(Millis(0), Rest::retry_min))
             }
         };

@@ -94,7 +94,7 @@ impl Holders {
             let Some(leader) = leadership(&self.store) else {
                 if is_over {
                     // The engine needs to hear of only one of the many polls, so this input may be dropped.
-                    self.forward_poll(Input::HolderPolled);
+                    self.forward_poll(node, Input::HolderPolled);
                     return None;
                 }
                 next_change(&mut changes, until.min(Instant::now() + LEASE_POLL)).await;
@@ -102,8 +102,10 @@ impl Holders {
             };
             if !std::mem::replace(&mut is_forwarded, true) {
                 // A holder that rests would not repeat its report.
-                poll.wants_rest &= self
-                    .forward_poll(Input::Holder { node: node.clone(), report: poll.report.clone().into() });
+                poll.wants_rest &= self.forward_poll(
+                    node,
+                    Input::Holder { node: node.clone(), report: poll.report.clone().into() },
+                );
             }
 
             // The engine ignores a report from before this leadership.
@@ -129,13 +131,15 @@ impl Holders {
     /// False if the input is dropped; the holder's next poll repeats it. This does not wait for room in the queue, because the state must be
     /// read right after the lease check.
     ///
-    /// Half of the queue is kept for hellos. Otherwise many polls would make the resting holders count as silent, and those would poll too.
-    fn forward_poll(&self, input: Input) -> bool {
+    /// Half of the queue is kept for hellos and failovers. Otherwise many polls would make the resting holders count as silent, and those
+    /// would poll too.
+    fn forward_poll(&self, node: &NodeId, input: Input) -> bool {
         let has_room = 2 * self.to_engine.capacity() > self.to_engine.max_capacity();
-        let is_sent = has_room && self.to_engine.try_send(input).is_ok();
+        let has_deadline = || self.store.read(|state| state.plan_of_node(node).is_some());
+        let is_sent = (has_room || has_deadline()) && self.to_engine.try_send(input).is_ok();
 
         let was_dropping = self.is_dropping.swap(!is_sent, Relaxed);
-        if !is_sent && !was_dropping {
+        if !is_sent && !was_dropping && !self.to_engine.is_closed() {
             tracing::warn!(
                 "holders' reports arrive faster than they are handled; the holders will repeat them"
             );
@@ -190,7 +194,7 @@ impl Holders {
     ) {
         let (mut changes, mut received) = (self.store.changes(), vec![]);
         loop {
-            let has_timers = self.store.is_leader() && self.resting.lock().count() > 0;
+            let has_timers = self.store.is_leader() && !self.resting.lock().is_empty();
             tokio::select! {
                 count = hellos.recv_many(&mut received, HELLOS_AT_ONCE_MAX) => {
                     if count == 0 {

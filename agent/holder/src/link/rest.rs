@@ -2,8 +2,9 @@
 //!
 //! It stops polling only while the leader's datagrams are known to arrive. So behind a firewall that drops them, it keeps its long polls.
 //!
-//! Without a leader, thousands of holders would come to poll at once, and overload the next one. So a holder whose rest has been acknowledged
-//! polls rarely while nobody answers, and its hellos go on even after the rest's end. The next leader then wakes it in its turn.
+//! Thousands of holders that poll at once would overload the leader, and their retries would keep it so. So a holder whose polls are not
+//! answered sends hellos too, as in a rest that is over. They ask for a wake-up. A busy leader acknowledges them, and the holder then
+//! waits for its turn.
 
 use crate::record::{HoldRecord, HoldStage};
 use crate::time::after;
@@ -22,15 +23,14 @@ const ACKNOWLEDGED_FOR: Millis = Millis::secs(25);
 const RENEW_WITHIN: Millis = Millis(3 * HELLO_EVERY.0);
 /// Without a leader, an idle holder polls at most this many times in the length of a rest. Higher: thousands of them hinder the election.
 const RETRIES_PER_REST_MAX: u64 = 10;
-/// Matches no state, so a hello with it asks for a wake-up.
-const EXPIRED: RestDigest = RestDigest(0);
 
 #[derive(Debug)]
 pub(super) struct Rest {
     offer: RestOffer,
     ends_at: Millis,
     wakeable_until: Millis,
-    was_acknowledged: bool,
+    /// When the newest hello was sent that a leader has acknowledged.
+    acknowledged_at: Option<Millis>,
     /// The last sequence that was used before this rest.
     began_after: u64,
     /// The sequence and the time of the newest hello.
@@ -45,10 +45,20 @@ impl Rest {
             offer,
             ends_at: after(now, offer.length),
             wakeable_until,
-            was_acknowledged: false,
+            acknowledged_at: None,
             began_after,
             last_hello: None,
         }
+    }
+
+    /// For a holder that was not resting when its polls began to fail.
+    pub(super) fn already_over(began_after: u64) -> Rest {
+        Rest::begin(RestOffer { digest: RestDigest::EXPIRED, length: Millis(0) }, began_after, Millis(0))
+    }
+
+    /// The leader knows that the holder wants to poll, and will wake it.
+    fn is_queued(&self) -> bool {
+        self.acknowledged_at.is_some_and(|at| self.is_over(at))
     }
 
     pub(super) fn is_over(&self, now: Millis) -> bool {
@@ -56,24 +66,29 @@ impl Rest {
     }
 
     pub(super) fn quiet_until(&self) -> Millis {
-        self.ends_at.min(self.wakeable_until)
+        if self.is_queued() { self.wakeable_until } else { self.ends_at.min(self.wakeable_until) }
     }
 
     /// The least time between two polls of a member that does not answer.
     pub(super) fn retry_min(&self) -> Millis {
-        if self.was_acknowledged { Millis(self.offer.length.0 / RETRIES_PER_REST_MAX) } else { Millis(0) }
+        if self.acknowledged_at.is_some() {
+            Millis(self.offer.length.0 / RETRIES_PER_REST_MAX)
+        } else {
+            Millis(0)
+        }
     }
 
-    pub(super) fn next_hello(&self) -> Option<Millis> {
-        let due = self.last_hello.map_or(Millis(0), |(_, at)| after(at, HELLO_EVERY));
-        (due < self.ends_at || self.was_acknowledged).then_some(due)
+    pub(super) fn next_hello(&self) -> Millis {
+        self.last_hello.map_or(Millis(0), |(_, at)| after(at, HELLO_EVERY))
     }
 
     pub(super) fn hello(&mut self, boot: BootId, sequence: u64, now: Millis) -> Hello {
         self.last_hello = Some((sequence, now));
-        let wants_acknowledgement = after(now, RENEW_WITHIN) >= self.wakeable_until;
-        let digest = if self.is_over(now) { EXPIRED } else { self.offer.digest };
-        Hello { boot, sequence, digest, wants_acknowledgement }
+
+        let must_renew = after(now, RENEW_WITHIN) >= self.wakeable_until;
+        let asks_for_turn = self.is_over(now) && !self.is_queued();
+        let digest = if self.is_over(now) { RestDigest::EXPIRED } else { self.offer.digest };
+        Hello { boot, sequence, digest, wants_acknowledgement: must_renew || asks_for_turn }
     }
 
     pub(super) fn has_sent(&self, sequence: u64) -> bool {
@@ -86,7 +101,7 @@ impl Rest {
             && newest == sequence
         {
             self.wakeable_until = after(sent_at, ACKNOWLEDGED_FOR);
-            self.was_acknowledged = true;
+            self.acknowledged_at = Some(sent_at);
         }
     }
 }

@@ -259,6 +259,46 @@ fn an_answer_ends_the_hellos_of_a_rest_that_is_over() {
     rig.answer(&response(1));
 
     rig.hellos.clear();
-    rig.refuse_for(Millis::secs(10));
+    rig.refuse_for(HOLDER_POLL);
     assert_eq!(rig.hellos, []);
+}
+
+/// It has never had an answer, and a busy leader has acknowledged its hello.
+fn queued() -> Rig {
+    let mut rig = Rig::new();
+    rig.refuse_for(RESPONSE_MAX);
+    rig.reply(HelloReplyKind::Acknowledgement);
+    rig
+}
+
+#[test]
+fn a_holder_that_a_busy_leader_has_queued_waits_for_its_turn() {
+    let mut rig = queued();
+    assert_eq!(rig.refuse_for(Millis::secs(20)), 0);
+
+    rig.reply(HelloReplyKind::WakeUp);
+    assert_eq!(rig.polls().len(), 3);
+}
+
+#[test]
+fn a_queued_holder_polls_again_if_the_acknowledgements_end() {
+    assert_eq!(queued().until_poll(Rig::run_round).0, Millis::secs(25));
+}
+
+#[test]
+fn a_follower_that_keeps_no_poll_open_is_not_asked_at_each_new_order() {
+    let mut rig = Rig::idle();
+    let polls = rig.polls();
+    rig.link.finish(&polls[1], None, rig.now);
+    rig.finish(&polls[0], response(2));
+    assert_eq!(Vec::from_iter(rig.polls().iter().map(|it| it.to)), [LEADER]);
+}
+
+#[test]
+fn a_follower_that_has_refused_is_asked_as_soon_as_the_leader_fails() {
+    let mut rig = Rig::idle();
+    let polls = rig.polls();
+    rig.link.finish(&polls[1], None, rig.now);
+    rig.link.finish(&polls[0], None, rig.now);
+    assert_eq!(Vec::from_iter(rig.polls().iter().map(|it| it.to)), [2]);
 }

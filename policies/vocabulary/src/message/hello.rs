@@ -14,6 +14,11 @@ pub const REST_MIN: Millis = Millis::secs(5);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RestDigest(pub u64);
 
+impl RestDigest {
+    /// Matches no state, so a hello with it asks for a wake-up.
+    pub const EXPIRED: RestDigest = RestDigest(0);
+}
+
 /// Lets a holder rest until it is woken, its status changes, or `length` has passed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RestOffer {

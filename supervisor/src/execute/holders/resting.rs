@@ -3,26 +3,30 @@
 //! A hello has the digest of the holder's order and status. The leader compares it with the state when an entry names the node, and at the
 //! next hello after any other entry that could matter. It wakes the holder if they differ, or if a hello is overdue. Followers only keep
 //! the hellos, so that the next leader can go on without a poll from anybody.
+//!
+//! Holders whose polls are not answered send hellos too, which match nothing. So an overloaded leader calls them in turn.
 
 use super::order::{rest_digest, tagged_order};
 use crate::detect::ingest::{AddressedReply, ReceivedHello};
 use indexmap::IndexMap;
 use policies::{
-    ClusterState, HELLO_EVERY, HeardHolder, Hello, HelloReplyKind, HolderOrder, HolderReport, Millis, Mono,
-    NodeId, NodeRecord, StateChange,
+    ClusterState, HELLO_EVERY, HeardHolder, Hello, HelloReplyKind, HolderOrder, HolderReport, LevelRule,
+    Millis, Mono, NodeId, NodeRecord, RestDigest, StateChange,
 };
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 /// How often the leader looks for wake-ups to send or to repeat.
 pub(super) const SCAN_EVERY: Millis = Millis(50);
-/// A scan wakes queued holders until this many have yet to poll, so a busy leader wakes fewer. Higher: a new policy for thousands of them
+/// A scan wakes the holders of a queue until this many have yet to poll, so a busy leader wakes fewer. Higher: a new policy for thousands of them
 /// fills the leader with polls.
 const WAKE_UPS_OPEN_MAX: usize = 25;
 /// How often a wake-up is sent, at doubling intervals. After that, the holder's next hello causes another.
 const ATTEMPTS_MAX: u32 = 4;
 /// A holder is woken if it has sent no hello for this long. Its poll then arrives before any rule misses it, which takes 3 s.
 const OVERDUE_AFTER: Millis = Millis(HELLO_EVERY.0 + 400);
+/// A boot that is not bound loses its place in the queue after three lost hellos.
+const UNBOUND_KEPT_FOR: Millis = Millis(4 * HELLO_EVERY.0);
 /// In a cluster of up to this many nodes, all holders are compared after each entry. Comparing a spare takes longer with each instance.
 const UNPACED_MAX: usize = 16;
 /// If an entry names more nodes than this, as a new inventory does, each is compared at its next hello.
@@ -32,6 +36,8 @@ const NAMED_MAX: usize = 200;
 pub(super) struct RestingHolders {
     /// Each hello looks one up, and each scan visits all. The order must not be random, or a simulation could not be repeated.
     holders: IndexMap<NodeId, Holder>,
+    /// The boots that are not bound, and wait to be woken. They are kept apart, so that a recorded hello cannot displace a bound boot.
+    unbound: IndexMap<NodeId, Holder>,
     /// To be compared as soon as this member leads.
     named: BTreeSet<NodeId>,
     changes: ChangeCounts,
@@ -52,7 +58,7 @@ struct ChangeCounts {
     general: u64,
 }
 
-/// The bound boot of a node.
+/// One boot of a node.
 struct Holder {
     newest: Hello,
     address: SocketAddr,
@@ -62,6 +68,24 @@ struct Holder {
     /// Set if the digest has been found to match the state.
     matched: Option<Match>,
     stage: Stage,
+    /// It has been woken, and has sent another hello instead of a poll.
+    has_missed_turn: bool,
+}
+
+/// Each has its own turns, so that holders which will probably not poll do not delay those that will.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum QueueKind {
+    Heard,
+    MissedTurn,
+    Overdue,
+}
+
+/// One queue, as a scan finds it.
+#[derive(Default)]
+struct Queue<'a> {
+    waiting: Vec<(&'a NodeId, &'a mut Holder)>,
+    /// The number of holders that have just been woken, and have yet to poll.
+    open: usize,
 }
 
 /// For how long a match holds, with the count of such changes at the time.
@@ -90,12 +114,21 @@ impl RestingHolders {
         self.holders.len()
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.holders.is_empty() && self.unbound.is_empty()
+    }
+
     pub(super) fn note_poll(&mut self, node: &NodeId, report: &HolderReport) {
+        if self.unbound.get(node).is_some_and(|it| it.newest.boot == report.boot) {
+            self.unbound.swap_remove(node);
+        }
+
         if let Some(holder) = self.holders.get_mut(node)
             && holder.newest.boot == report.boot
             && holder.sequence < report.sequence
         {
             (holder.sequence, holder.stage) = (report.sequence, Stage::Polling);
+            holder.has_missed_turn = false;
         }
     }
 
@@ -140,6 +173,7 @@ impl RestingHolders {
         if now >= self.next_scan {
             self.next_scan = now + SCAN_EVERY;
             self.drop_deleted(state);
+            self.unbound.retain(|_, it| now.since(it.heard_at) < UNBOUND_KEPT_FOR);
             if leads {
                 self.scan(&mut step);
             }
@@ -161,11 +195,10 @@ impl RestingHolders {
             None => {
                 // Only a poll can bind a boot, or show that a second one runs.
                 if step.leads {
-                    step.output.replies.push(AddressedReply {
-                        node,
-                        to: from,
-                        reply: hello.reply(HelloReplyKind::WakeUp),
-                    });
+                    let new = Holder::new(hello, from, step.now);
+                    let holder = self.unbound.entry(node.clone()).or_insert(new);
+                    holder.renew(hello, from, step.now);
+                    step.queue(&node, holder);
                 }
                 return;
             }
@@ -189,29 +222,30 @@ impl RestingHolders {
     }
 
     fn scan(&mut self, step: &mut Step<'_>) {
-        let (mut queued, mut open) = (vec![], 0);
+        let mut queues = BTreeMap::<QueueKind, Queue>::new();
 
-        for (node, holder) in &mut self.holders {
-            if holder.stage == Stage::Resting && step.now.since(holder.heard_at) >= OVERDUE_AFTER {
+        for (node, holder) in self.holders.iter_mut().chain(&mut self.unbound) {
+            let kind = holder.queue_kind(step.now);
+            if holder.stage == Stage::Resting && kind == QueueKind::Overdue {
                 step.wake_in_turn(node, holder);
             }
 
             match holder.stage {
-                Stage::Queued if queued.len() < WAKE_UPS_OPEN_MAX => queued.push((node, holder)),
-                Stage::Woken { attempts, again_at } if attempts < ATTEMPTS_MAX => {
-                    open += 1;
+                Stage::Queued => queues.entry(kind).or_default().waiting.push((node, holder)),
+                Stage::Woken { attempts, again_at } if attempts < ATTEMPTS_MAX || step.now < again_at => {
+                    queues.entry(kind).or_default().open += 1;
                     if step.now >= again_at {
                         step.wake(node, holder, attempts);
                     }
                 }
-                Stage::Resting | Stage::Queued | Stage::Woken { .. } | Stage::Polling => {}
+                Stage::Resting | Stage::Woken { .. } | Stage::Polling => {}
             }
         }
 
-        // Holders that never poll must not stop the queue.
-        let turns = WAKE_UPS_OPEN_MAX.saturating_sub(open).max(1);
-        for (node, holder) in queued.into_iter().take(turns) {
-            step.wake(node, holder, 0);
+        for Queue { waiting, open } in queues.into_values() {
+            for (node, holder) in waiting.into_iter().take(WAKE_UPS_OPEN_MAX.saturating_sub(open)) {
+                step.wake(node, holder, 0);
+            }
         }
     }
 }
@@ -225,12 +259,24 @@ impl Holder {
             sequence: hello.sequence,
             matched: None,
             stage: Stage::Resting,
+            has_missed_turn: false,
+        }
+    }
+
+    fn queue_kind(&self, now: Mono) -> QueueKind {
+        if now.since(self.heard_at) >= OVERDUE_AFTER {
+            QueueKind::Overdue
+        } else if self.has_missed_turn {
+            QueueKind::MissedTurn
+        } else {
+            QueueKind::Heard
         }
     }
 
     fn renew(&mut self, hello: Hello, address: SocketAddr, now: Mono) {
         let matched = if hello.digest == self.newest.digest { self.matched } else { None };
-        *self = Holder { matched, stage: self.stage, ..Holder::new(hello, address, now) };
+        let has_missed_turn = self.has_missed_turn || matches!(self.stage, Stage::Woken { .. });
+        *self = Holder { matched, stage: self.stage, has_missed_turn, ..Holder::new(hello, address, now) };
     }
 }
 
@@ -253,7 +299,7 @@ impl Step<'_> {
 
     fn judge_hello(&mut self, node: NodeId, holder: &mut Holder) {
         if self.matches(&node, holder) {
-            holder.stage = Stage::Resting;
+            (holder.stage, holder.has_missed_turn) = (Stage::Resting, false);
             if holder.newest.wants_acknowledgement {
                 self.reply(&node, holder, HelloReplyKind::Acknowledgement);
             }
@@ -261,14 +307,25 @@ impl Step<'_> {
             return;
         }
 
-        // A holder that has been woken and does not poll can get no order, and must come to count as silent.
-        let was_woken = matches!(holder.stage, Stage::Woken { .. });
-        if was_woken || !self.is_bound(&node, &holder.newest) {
+        if !self.is_bound(&node, &holder.newest) {
             return self.wake(&node, holder, 0);
         }
 
-        self.wake_in_turn(&node, holder);
-        self.output.heard.push(HeardHolder { node, repeats_log: false });
+        // A holder that has been woken and does not poll can get no order, and must come to count as silent.
+        let is_kept_waiting = holder.stage == Stage::Queued && !holder.has_missed_turn;
+        self.queue(&node, holder);
+        if is_kept_waiting {
+            self.output.heard.push(HeardHolder { node, repeats_log: false });
+        }
+    }
+
+    /// Answers a hello that matches nothing. If the queue is so long that the holder is still in it, an acknowledgement keeps it from polling.
+    fn queue(&mut self, node: &NodeId, holder: &mut Holder) {
+        let any_leader_would_wake = self.state.level.has(LevelRule::BoundHolders);
+        if holder.stage == Stage::Queued && holder.newest.wants_acknowledgement && any_leader_would_wake {
+            self.reply(node, holder, HelloReplyKind::Acknowledgement);
+        }
+        self.wake_in_turn(node, holder);
     }
 
     fn is_bound(&self, node: &NodeId, hello: &Hello) -> bool {
@@ -292,6 +349,10 @@ impl Step<'_> {
     }
 
     fn compare(&self, node: &NodeId, hello: &Hello) -> Option<Match> {
+        if hello.digest == RestDigest::EXPIRED {
+            return None;
+        }
+
         let report = self.state.report_at_rest(node).filter(|it| it.boot == hello.boot)?;
         let (order, tag) = tagged_order(self.state, node, &report, None);
         if rest_digest(self.state, &report, &order, &tag)? != hello.digest {

@@ -117,8 +117,10 @@ fn a_holder_that_ignores_its_wake_up_is_no_longer_heard() {
     rig.describe(&instance(7, "b"));
     rig.after(0);
 
-    let output = rig.hear(7..8);
-    assert_eq!((woken(&output), output.heard.len()), (vec!["n7"], 0));
+    for _ in 0..2 {
+        assert!(rig.hear(7..8).heard.is_empty());
+    }
+    assert_eq!(woken(&rig.after(50)), ["n7"]);
 }
 
 #[test]
@@ -136,6 +138,7 @@ fn a_change_of_all_orders_wakes_them_in_turns_and_none_falls_silent_meanwhile() 
     let mut rig = Rig::new();
     rig.commit(Command::MarkUnverified { reason: "restored".into() });
 
+    assert!(rig.hear(0..NODES).replies.is_empty());
     let output = rig.hear(0..NODES);
     assert_eq!(output.heard.iter().filter(|it| !it.repeats_log).count(), NODES);
     assert_eq!(woken(&output).len() + woken(&rig.after(50)).len(), WAKE_UPS_OPEN_MAX);
@@ -149,7 +152,7 @@ fn a_leader_that_does_not_keep_up_with_the_polls_wakes_fewer() {
     let first = rig.after(50);
     let others = |output: &StepOutput| woken(output).iter().filter(|it| !woken(&first).contains(it)).count();
 
-    assert_eq!(others(&rig.after(50)), 1);
+    assert_eq!(others(&rig.after(50)), 0);
 
     for reply in &first.replies {
         rig.table.note_poll(&reply.node, &report(1, u64::MAX));
@@ -171,8 +174,21 @@ fn neither_a_replay_nor_another_boot_shows_life() {
     rig.hellos[0].sequence = 0;
     rig.hellos[1].boot = BootId(2);
 
-    let output = rig.hear(0..2);
-    assert_eq!((woken(&output), output.heard.len()), (vec!["n1"], 0));
+    assert!(rig.hear(0..2).heard.is_empty());
+    assert_eq!(woken(&rig.after(50)), ["n1"]);
+}
+
+#[test]
+fn after_a_reboot_of_all_nodes_those_that_must_wait_are_told_so() {
+    let mut rig = Rig::new();
+    for hello in &mut rig.hellos {
+        (hello.boot, hello.wants_acknowledgement) = (BootId(2), true);
+    }
+    assert!(rig.hear(0..NODES).replies.is_empty());
+    assert_eq!(woken(&rig.after(50)).len(), WAKE_UPS_OPEN_MAX);
+
+    let output = rig.hear(0..NODES);
+    assert_eq!((woken(&output).len(), output.replies.len()), (0, NODES - WAKE_UPS_OPEN_MAX));
 }
 
 #[test]
@@ -186,4 +202,24 @@ fn a_follower_is_quiet_and_as_leader_wakes_only_those_with_new_orders() {
     rig.leads = true;
     assert_eq!(woken(&rig.after(0)), ["n7"]);
     assert_eq!(rig.hear(0..NODES).heard.len(), NODES - 1);
+}
+
+#[test]
+fn a_new_boot_does_not_wait_behind_those_that_have_ended() {
+    let mut rig = Rig::new();
+    rig.after(OVERDUE_AFTER.0);
+
+    rig.hellos[NODES - 1].boot = BootId(2);
+    rig.hear(NODES - 1..NODES);
+    assert!(rig.after(50).replies.iter().any(|it| it.reply.boot == BootId(2)));
+}
+
+#[test]
+fn a_maintenance_wakes_its_holder_and_has_no_other_compared() {
+    let mut rig = Rig::new();
+    let general_changes = rig.table.changes.general;
+    rig.commit(Command::Maintain { node: node(7), reason: Some("test".into()), until: None });
+
+    assert_eq!(woken(&rig.after(0)), ["n7"]);
+    assert_eq!(rig.table.changes.general, general_changes);
 }
