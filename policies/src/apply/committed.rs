@@ -60,9 +60,7 @@ impl CommittedState {
         let testers = Vec::from_iter(instances.flat_map(|it| it.dependencies.testers()).cloned());
         nodes.extend(testers);
 
-        let is_about_nodes =
-            matches!(&proposal.command, Command::Lead { step, .. } if !matches!(step, Step::Raise { .. }));
-        (result, StateChange { nodes, is_general: !is_about_nodes })
+        (result, StateChange { nodes, is_general: !writes_only_records(&proposal.command) })
     }
 
     /// Saves memory: records that are equal in both states are kept once.
@@ -80,6 +78,20 @@ impl CommittedState {
         let result = self.0.apply_unsettled(index, proposal);
         (result, self.0.settle())
     }
+}
+
+/// True for the frequent commands that change only nodes, instances and plans. After any other, the leader compares every holder's order.
+fn writes_only_records(command: &Command) -> bool {
+    let is_leaders_step =
+        matches!(command, Command::Lead { step, .. } if !matches!(step, Step::Raise { .. }));
+    let is_for_node =
+        matches!(command, Command::Cordon { .. } | Command::Maintain { .. } | Command::Drain { .. });
+    let is_for_instance = matches!(
+        command,
+        Command::Restart { .. } | Command::Move { .. } | Command::Evacuate { .. } | Command::Approve { .. }
+    );
+
+    is_leaders_step || is_for_node || is_for_instance
 }
 
 impl Deref for CommittedState {
