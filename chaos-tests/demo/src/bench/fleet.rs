@@ -30,11 +30,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use task_thread::TaskThread;
 use tokio::net::{TcpListener, TcpSocket, UdpSocket};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, Semaphore};
 use tokio::task::JoinSet;
 
 /// BMCs have consecutive addresses and share a port number, so that they use up no ports.
 const FIRST_BMC: Ipv4Addr = Ipv4Addr::new(127, 1, 0, 1);
+/// Maximum number of holders that have started and not yet settled. With thousands, their one thread reads the responses too late.
+const STARTING_HOLDERS_MAX: usize = 100;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum DeviceState {
@@ -51,8 +53,8 @@ pub(crate) struct EmulatedFleet {
     site: Arc<Site>,
     tasks: JoinSet<io::Result<()>>,
     holders_thread: TaskThread,
-    /// Serves the BMCs, the storage and the switches.
-    _devices_thread: TaskThread,
+    /// Serves the BMCs, the storage and the switches. It also reads the replies to hellos, which must not wait behind thousands of holders.
+    devices_thread: TaskThread,
     /// The source of all heartbeats and hellos.
     socket: std::net::UdpSocket,
     /// Every node's probe address. Connections time out, as they do at a dead server.
@@ -185,7 +187,7 @@ impl EmulatedFleet {
             site,
             tasks,
             holders_thread: TaskThread::start("fleet-holders")?,
-            _devices_thread: devices_thread,
+            devices_thread,
             socket,
             _probe: probe,
             _dead_port: dead_port,
@@ -193,19 +195,19 @@ impl EmulatedFleet {
     }
 
     /// Starts the holders one after the other, the spares' last.
-    pub(crate) fn start_holders(&mut self, distance: Duration) -> Result<(), HarnessError> {
+    pub(crate) fn start_holders(&mut self) -> Result<(), HarnessError> {
         let runtime = &self.holders_thread.runtime;
-        let mut inboxes = BTreeMap::new();
+        let (mut inboxes, starting) = (BTreeMap::new(), Arc::new(Semaphore::new(STARTING_HOLDERS_MAX)));
         for (server, number) in self.site.servers.lock().iter().zip(0..) {
             let (inbox, replies) = tokio::sync::mpsc::unbounded_channel();
             inboxes.insert(server.tag, inbox);
 
             let holder = holder::FleetHolder::new(self.site.clone(), number, server.tag, server.key.clone());
-            self.tasks.spawn_on(holder.run(distance * number, replies), runtime);
+            self.tasks.spawn_on(holder.run(starting.clone(), replies), runtime);
         }
 
         let socket = self.socket.try_clone().map_err(system("listen for wake-ups"))?;
-        self.tasks.spawn_on(holder::deliver_replies(socket, inboxes), runtime);
+        self.tasks.spawn_on(holder::deliver_replies(socket, inboxes), &self.devices_thread.runtime);
         Ok(())
     }
 

@@ -1,5 +1,6 @@
 //! The cost of many nodes for three real members: time to apply and to judge them, CPU, memory, and the loss of a rack.
 
+mod majority_loss;
 mod rack_loss;
 
 use super::fleet::{DeviceState, EmulatedFleet, Layout, instance};
@@ -24,12 +25,13 @@ use std::time::{Duration, Instant};
 const WAIT_MAX: Duration = Duration::from_secs(240);
 /// Longest wait for one response; an overloaded member may never send it.
 const QUERY_MAX: Duration = Duration::from_secs(30);
+const PROGRESS_EVERY: Duration = Duration::from_secs(20);
 /// Three rounds of power readings.
 const REST: Duration = Duration::from_secs(30);
 /// Enough for two racks and some single failovers.
 const SPARES: usize = 100;
-/// Holders start at this distance. Any faster, and three members and the fleet need more than two cores.
-const HOLDER_START_EVERY: Duration = Duration::from_millis(25);
+/// The set-up gets this much more time for each holder.
+const WAIT_PER_HOLDER: Duration = Duration::from_millis(40);
 /// The cluster that loses a rack, unless that part is run alone. A larger one leaves the failovers almost nothing of two cores.
 const RACK_PART_NODES: usize = 1000;
 /// How often each time is measured.
@@ -53,7 +55,7 @@ struct Bench {
 /// Each part has a new cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Part {
-    /// At rest, with BMCs, storage and switches that answer
+    /// At rest, with BMCs, storage and switches that answer; then an outage of two members
     Live,
     /// At rest, with all of them dead
     Dead,
@@ -109,9 +111,13 @@ async fn run(home: &WorkDir, layout: Layout, part: Part) -> Result<(), HarnessEr
     let began = crate::harness::clock::now();
     let measured = bench.measure(dir, part).await;
     // These figures also help to explain a failure.
-    let totals = bench.totals(began).await;
+    let mut result = measured.and(bench.totals(began).await);
+    if result.is_ok() && part == Part::Live {
+        result = bench.lose_majority().await;
+    }
+
     let ended = end_all(bench.cluster.into_processes().collect(), Duration::from_secs(5)).await;
-    measured.and(totals).and(ended)
+    result.and(ended)
 }
 
 impl Bench {
@@ -140,15 +146,17 @@ impl Bench {
         };
         self.count("BMCs tried", nodes, applied, is_read).await?;
         let started = Instant::now();
-        let within = HOLDER_START_EVERY * u32::try_from(nodes).unwrap_or(u32::MAX);
-        self.fleet.start_holders(HOLDER_START_EVERY)?;
-        let log = self.cluster.newest_log(MemberId(1));
+        let within = WAIT_PER_HOLDER * u32::try_from(nodes).unwrap_or(u32::MAX);
+        self.fleet.start_holders()?;
+        let (log, mut reported) = (self.cluster.newest_log(MemberId(1)), started);
         until_every(Duration::from_secs(1), "all holders to settle", within + WAIT_MAX, &log, async || {
             self.check()?;
-            Ok(match self.fleet.settled_holders() {
-                settled if settled == nodes => WaitStatus::There(()),
-                settled => WaitStatus::NotYet(settled.to_string()),
-            })
+            let settled = self.fleet.settled_holders();
+            if reported.elapsed() >= PROGRESS_EVERY {
+                reported = Instant::now();
+                say(&format!("  {settled} of {nodes} holders so far"))?;
+            }
+            Ok(if settled == nodes { WaitStatus::There(()) } else { WaitStatus::NotYet(settled.to_string()) })
         })
         .await?;
         self.step("holders settled", &format!("all {nodes}, within {:.1} s", started.elapsed().as_secs_f64()))

@@ -22,7 +22,8 @@ use tokio::io::unix::AsyncFd;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, Interest};
 use tokio::net::TcpStream;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender};
-use tokio::time::{sleep, sleep_until, timeout};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::{sleep_until, timeout};
 
 /// How long a unit takes to start. The emulated rack boots in the same time.
 const START_TIME: Millis = Millis(100);
@@ -48,6 +49,8 @@ pub(super) struct FleetHolder {
     link: Link<SocketAddr>,
     rounds: RoundSchedule,
     published_at: Millis,
+    /// Held until it has settled.
+    start_permit: Option<OwnedSemaphorePermit>,
 }
 
 impl FleetHolder {
@@ -65,16 +68,17 @@ impl FleetHolder {
             link,
             rounds: RoundSchedule::default(),
             published_at: Millis(0),
+            start_permit: None,
         }
     }
 
     pub(super) async fn run(
         mut self,
-        delay: Duration,
+        starting: Arc<Semaphore>,
         mut replies: UnboundedReceiver<Datagram>,
     ) -> io::Result<()> {
         let mut polls = FuturesUnordered::new();
-        sleep(delay).await;
+        self.start_permit = Some(starting.acquire_owned().await.map_err(io::Error::other)?);
 
         let mut now = Millis(0);
         loop {
@@ -100,15 +104,17 @@ impl FleetHolder {
             let due = self.next_due();
             let deadline = self.site.booted + Duration::from_millis(due.unwrap_or(now).0);
             tokio::select! {
-                () = sleep_until(deadline.into()), if due.is_some() => {}
-                Some((sent, response)) = polls.next() => {
-                    now = self.now();
-                    self.finish(&sent, response, now);
-                }
+                // A holder that this thread has delayed reads its replies first: the next hello would make them invalid.
+                biased;
                 Some(datagram) = replies.recv() => {
                     let reply = hello::verify_reply(&datagram, &self.key);
                     self.link.hear(reply.ok_or_else(|| io::Error::other("a reply to a hello is not authentic"))?);
                 }
+                Some((sent, response)) = polls.next() => {
+                    now = self.now();
+                    self.finish(&sent, response, now);
+                }
+                () = sleep_until(deadline.into()), if due.is_some() => {}
                 // The fleet is being dropped.
                 else => return Ok(()),
             }
@@ -174,6 +180,7 @@ impl FleetHolder {
             }
             PollResult::SameOrder if sent.poll.wants_rest => {
                 self.site.with_server(self.number, |it| it.is_settled = true);
+                self.start_permit = None;
             }
             PollResult::SameOrder | PollResult::Overtaken | PollResult::Failed => {}
         }
