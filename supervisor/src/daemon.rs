@@ -90,16 +90,14 @@ pub async fn run(home: &Home, config: Config, stop: watch::Receiver<bool>) -> Re
         Certificates::new(home, config.me(), secrets.credentials.clone()).map_err(DaemonError::Tls)?;
     metrics.health.certificates(&certificates.of(config.me()));
 
-    let requests = Pool::new("requests", REQUESTS_NICE).map_err(DaemonError::Threads)?;
-    let devices = Pool::new("devices", 0).map_err(DaemonError::Threads)?;
-    let hellos = Pool::new("hellos", 0).map_err(DaemonError::Threads)?;
+    let pools = Pools::start().map_err(DaemonError::Threads)?;
 
     let heartbeat_addr = config.member.heartbeat_socket().map_err(bad_address)?;
     let (flight, flight_writer) =
         FlightReader::open(home.flight(), config.flight.keep, config.flight.bytes_max);
     let (heartbeats, joins) = Heartbeats::bind(heartbeat_addr, config.me(), &secrets.seal, flight_writer)?;
     let api_addr = config.member.api_socket().map_err(bad_address)?;
-    let ports = Ports::bind(api_addr, heartbeat_addr, &config, &requests)?;
+    let ports = Ports::bind(api_addr, heartbeat_addr, &config, &pools.requests)?;
 
     // Before the store, because the other members may have host names too.
     resolver::restore(home);
@@ -128,15 +126,7 @@ pub async fn run(home: &Home, config: Config, stop: watch::Receiver<bool>) -> Re
     // The other half of the connections is for reports and logins.
     let holders =
         Arc::new(Holders::new(store.clone(), api_ends.reports, state.config.api.connections_max / 2));
-    let mut member = Member {
-        home,
-        state,
-        holders,
-        requests: &requests,
-        devices: &devices,
-        hellos: &hellos,
-        tasks: JoinSet::new(),
-    };
+    let mut member = Member { home, state, holders, pools: &pools, tasks: JoinSet::new() };
 
     member.spawn_tasks();
     let servers = member.serve(ports, tls, joins, &stop)?;
@@ -147,6 +137,23 @@ pub async fn run(home: &Home, config: Config, stop: watch::Receiver<bool>) -> Re
     let runtime = member.assemble_runtime(heartbeats, events, runtime_ends);
     let ended = member.run_until_end(runtime, stop).await;
     shut_down(ended, servers, flight, store).await.map_err(DaemonError::Stopped)
+}
+
+struct Pools {
+    requests: Pool,
+    devices: Pool,
+    /// Not shared with requests: a holder whose hellos wait behind polls begins to poll too.
+    hellos: Pool,
+}
+
+impl Pools {
+    fn start() -> std::io::Result<Pools> {
+        Ok(Pools {
+            requests: Pool::new("requests", REQUESTS_NICE)?,
+            devices: Pool::new("devices", 0)?,
+            hellos: Pool::new("hellos", 0)?,
+        })
+    }
 }
 
 /// The keys and tokens in a member's directory.
@@ -246,17 +253,14 @@ struct Member<'a> {
     home: &'a Home,
     state: ApiState,
     holders: Arc<Holders>,
-    requests: &'a Pool,
-    devices: &'a Pool,
-    /// Not shared with requests: a holder whose hellos wait behind polls begins to poll too.
-    hellos: &'a Pool,
+    pools: &'a Pools,
     /// The member stops as soon as one of these ends.
     tasks: JoinSet<Result<(), JoinError>>,
 }
 
 impl Member<'_> {
     fn spawn_tasks(&mut self) {
-        let Member { home, state, requests, tasks, .. } = self;
+        let Member { home, state, pools, tasks, .. } = self;
         let (home, store) = (*home, &state.store);
 
         tasks.spawn(clock::follow(store.clone()).map(Ok));
@@ -264,10 +268,10 @@ impl Member<'_> {
         tasks.spawn(resolver::save(home.clone()));
         tasks.spawn(webhook::prefetch(home.clone(), store.clone(), state.seal.clone()).map(Ok));
         tasks.spawn(member_issues::run(store.clone()).map(Ok));
-        tasks.spawn_on(notices::run(home.clone(), state.clone()), &requests.handle);
+        tasks.spawn_on(notices::run(home.clone(), state.clone()), &pools.requests.handle);
         tasks.spawn(instance_backups::run(store.clone()).map(Ok));
         // It reads and syncs files, and a hung disk must not take a thread from Raft and the heartbeats.
-        tasks.spawn_on(renewal::run(state.clone()).map(Ok), &requests.handle);
+        tasks.spawn_on(renewal::run(state.clone()).map(Ok), &pools.requests.handle);
         tasks.spawn(api::reconcile_invitations(home.clone(), state.clone()).map(Ok));
     }
 
@@ -283,7 +287,7 @@ impl Member<'_> {
 
         let lock = api::WriteLock::default();
         let joins = api::reply_to_joins(state.clone(), lock.clone(), joins);
-        self.tasks.spawn_on(without_end(joins), &self.requests.handle);
+        self.tasks.spawn_on(without_end(joins), &self.pools.requests.handle);
 
         let boot = ports.boot.map(|listener| api::serve_boot(listener, state.clone(), stop.clone()));
         let holders = api::serve_holders(ports.holders, state.clone(), self.holders.clone(), stop.clone());
@@ -299,7 +303,7 @@ impl Member<'_> {
         };
         let api = api::serve(ports.api, Some(tls), limits, router, stop.clone());
 
-        Ok(self.requests.handle.spawn(async move {
+        Ok(self.pools.requests.handle.spawn(async move {
             tokio::join!(api, holders, OptionFuture::from(boot), OptionFuture::from(console));
         }))
     }
@@ -324,8 +328,10 @@ impl Member<'_> {
         self.tasks.spawn(without_end(witnesses::run(store.clone(), ingest.commands.clone(), echoes)));
 
         let (holders, commands) = (self.holders.clone(), ingest.commands.clone());
-        self.tasks
-            .spawn_on(without_end(async move { holders.run(hellos, commands).await }), &self.hellos.handle);
+        self.tasks.spawn_on(
+            without_end(async move { holders.run(hellos, commands).await }),
+            &self.pools.hellos.handle,
+        );
 
         Runtime {
             store: store.clone(),
@@ -341,7 +347,7 @@ impl Member<'_> {
             me: config.me(),
             domain: config.member.domain.clone(),
             flight_writer,
-            devices: self.devices.handle.clone(),
+            devices: self.pools.devices.handle.clone(),
         }
     }
 
