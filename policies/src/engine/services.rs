@@ -94,6 +94,10 @@ impl Engine {
             report.status = status_at_level_3(&report.status);
         }
 
+        if self.state.member_on(&node) != Some(self.me) {
+            self.leader_state.holders.note_remote_poll(now);
+        }
+
         self.services.newest.insert(node.clone(), (report.boot, report.sequence, report.seen));
         self.services.silence.reset(&node, now);
         self.services.reports.insert(record, report, is_ahead, now);
@@ -185,6 +189,10 @@ impl Engine {
         }
 
         let lease_time = self.leader_state.lease.read(now);
+        if self.leader_state.holders.are_cut_off(state, lease_time) {
+            self.leader_state.holders.cut_off_at = Some(now);
+        }
+
         let mut steps = services.reports.updates(state, &mut self.leader_state.holders, lease_time);
         steps.extend(services.silence.updates(state, &self.leader_state, now));
         steps.extend(services.boots.updates(state, lease_time));

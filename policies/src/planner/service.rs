@@ -62,15 +62,29 @@ fn is_stopping(from: &NodeRecord) -> bool {
     from.holding().is_some_and(|it| matches!(it.state, ServiceState::Stopping { .. }))
 }
 
+fn no_polls_arrive(stop: &Intent) -> Waiting {
+    let node = stop.action.node();
+    let last = format!(
+        "the holder of {node} is silent, and no holder reaches the leader over the network; check `ha-agent-hold` on {node} and its TCP connection to the members"
+    );
+    Waiting::Retrying { step: stop.action.to_string(), last }
+}
+
 impl PlanContext<'_> {
     /// The first step of a planned move, until it has ended.
     pub(super) fn pending_stop(&self, plan: &Plan) -> Option<Action> {
         SHUT_DOWN.ready(self.state, plan).pop().filter(|action| action.is_for_holder() && !plan.ended(action))
     }
 
-    /// The part of a wait in which holder processes have been getting orders from this leader.
-    pub(super) fn since_orders(&self, waited: Millis) -> Millis {
-        let ordering_for = self.now.since(self.leader_state.orders_since);
+    /// The part of a wait in which the node's holder process could get orders from this leader.
+    pub(super) fn since_orders(&self, record: &NodeRecord, waited: Millis) -> Millis {
+        let node = &record.node.name;
+        let hosts_leader =
+            self.state.leadership.is_some_and(|it| self.state.member_on(node) == Some(it.member));
+        let needs_network = self.leader_state.is_seen(node, self.now) && !hosts_leader;
+        let cut_off_at = if needs_network { self.leader_state.holders.cut_off_at } else { None };
+
+        let ordering_for = self.now.since(self.leader_state.orders_since.max(cut_off_at.unwrap_or_default()));
         waited.min(self.leader_state.lease.counted(ordering_for, self.now))
     }
 
@@ -105,20 +119,27 @@ impl PlanContext<'_> {
     /// How long the holder has had for its stop. A stop that times out ends in a power-off, so the clock starts at the latest of these: this
     /// leader has offered the order, the holder has woken up, the holder has begun to stop.
     fn time_for_stop(&self, plan: &Plan, stop: &Intent, from: &NodeRecord) -> Result<StopTime, Waiting> {
-        let waited = self.since_orders(self.since_stop_began(stop, from));
+        let waited = self.since_orders(from, self.since_stop_began(stop, from));
         let awake = |waited| Ok(StopTime { waited, grace: Millis(0) });
 
-        // A node that cannot run the service is left by a fence if need be.
         let has_failed = matches!(from.verdict, Verdict::Failed(_)) || from.is_down();
-        if has_failed || plan.decision.fault.is_some() || plan.decision.is_giveback() {
+        if has_failed {
+            return awake(waited);
+        }
+
+        let lease_time = self.leader_state.lease.read(self.now);
+        if from.has_silent_holder() && self.leader_state.holders.are_cut_off(self.state, lease_time) {
+            return Err(no_polls_arrive(stop));
+        }
+
+        // A node that cannot run the service is left by a fence if need be.
+        if plan.decision.fault.is_some() || plan.decision.is_giveback() {
             return awake(waited);
         }
 
         let never_rests = from.binding().is_none() || from.may_have_old_holder();
         match self.leader_state.holders.rest_state(&from.node.name) {
-            RestState::Polling { since } => {
-                awake(waited.min(self.leader_state.lease.read(self.now).since(since)))
-            }
+            RestState::Polling { since } => awake(waited.min(lease_time.since(since))),
             RestState::Unknown if never_rests || is_stopping(from) => awake(waited),
             RestState::Unknown | RestState::Resting { .. } => self.time_without_poll(stop, from, waited),
         }
@@ -126,11 +147,14 @@ impl PlanContext<'_> {
 
     /// The time under the lease since the intent, or since the holder began to stop if that was much later, as after a file system check.
     fn since_stop_began(&self, stop: &Intent, from: &NodeRecord) -> Millis {
-        let began_after = from.holder.as_ref().map_or(Millis(0), |it| it.since.since(stop.at));
+        let began = from.holder.as_ref().map_or(stop.at, |it| it.since);
+        let began_after = began.since(stop.at);
         let delay = if is_stopping(from) && began_after > HOLDER_POLL { began_after } else { Millis(0) };
 
+        // A member that has restarted counts the intent's age from its own start.
         let age = self.leader_state.age(stop.token, self.now);
-        self.leader_state.lease.counted(Millis(age.0.saturating_sub(delay.0)), self.now)
+        let waited = age.0.checked_sub(delay.0).map_or_else(|| age.min(self.wall.since(began)), Millis);
+        self.leader_state.lease.counted(waited, self.now)
     }
 
     /// A holder that does not wake up is blamed only once it is silent, and only for the time in which other holders' polls have arrived.
@@ -147,12 +171,8 @@ impl PlanContext<'_> {
         }
 
         let lease_time = self.leader_state.lease.read(self.now);
-        let Some(since) = self.leader_state.holders.polled_since(lease_time) else {
-            let last = format!(
-                "the holder of {node} is silent, and no other holder reaches the leader; check `ha-agent-hold` on {node} and its TCP connection to the members"
-            );
-            return Err(Waiting::Retrying { step: stop.action.to_string(), last });
-        };
+        let since =
+            self.leader_state.holders.polled_since(lease_time).ok_or_else(|| no_polls_arrive(stop))?;
         Ok(StopTime { waited: waited.min(lease_time.since(since)), grace: WAKE_UP_MAX })
     }
 
@@ -179,7 +199,11 @@ impl PlanContext<'_> {
         let is_limited = is_for_fault && !from.is_down();
         let must_queue = is_limited && self.is_another_stop_ending(output);
 
-        let may_give_up = self.leader_state.lease.has_lease(self.now) && !must_queue;
+        let lease = &self.leader_state.lease;
+        let has_failed = progress.is_hopeless || progress.failure.is_some() || from.is_down();
+        let may_miss_report = !has_failed && self.leader_state.holders.may_be_cut_off(lease.read(self.now));
+
+        let may_give_up = lease.has_lease(self.now) && !must_queue && !may_miss_report;
         if !progress.is_over(from) || !may_give_up {
             let remedy = if from.has_silent_holder() { "; check `ha-agent-hold` there" } else { "" };
             let fault = from.holder_fault().map(|fault| fault + remedy);

@@ -46,7 +46,7 @@ impl PlanContext<'_> {
         }
 
         let elapsed = self.cold_start_elapsed(plan, policy);
-        let is_late = self.since_orders(elapsed) >= policy.takeover.start_deadline;
+        let is_late = self.since_orders(spare, elapsed) >= policy.takeover.start_deadline;
         let comparison = self.state.compare_faults(record);
         let is_spares_fault = matches!(comparison, Some(Comparison::NodeFault(_)));
         let next_step = match is_spares_fault && policy.services.moves_on_node_fault() {

@@ -3,8 +3,10 @@
 //! The log says that a holder is silent only after some seconds, and says nothing while there is no leader. So before a fault moves a
 //! service or cuts a node's power, the holders concerned must have just repeated to this leader what the log says.
 
+use crate::model::Verdict;
 use crate::rules::lease_clock::LeaseClock;
 use crate::state::{ClusterState, NodeRecord};
+use crate::util::records::Tag;
 use std::collections::BTreeMap;
 use vocabulary::{HOLDER_POLL, HolderStatus, Holding, Millis, Mono, NodeId, REST_MIN};
 
@@ -13,12 +15,16 @@ use vocabulary::{HOLDER_POLL, HolderStatus, Holding, Millis, Mono, NodeId, REST_
 const REPORT_GAP_MAX: Millis = Millis(HOLDER_POLL.0 + 1_000);
 /// Some holder polls within this time, even if all of them rest: rests are longer only where there are many holders.
 const POLL_GAP_MAX: Millis = Millis(2 * REST_MIN.0);
+/// The time for some holders to end their rests, and then to count as silent.
+const CUT_OFF_SHOWS_WITHIN: Millis = Millis(2 * POLL_GAP_MAX.0);
 
 /// Lost with the leadership.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct HolderContacts {
     contacts: BTreeMap<NodeId, HolderContact>,
     polls: Option<PollSeries>,
+    /// The last time at which they were all cut off. It is not on the lease clock.
+    pub(crate) cut_off_at: Option<Mono>,
 }
 
 /// The polls of all holders since the last gap, on the lease clock.
@@ -110,17 +116,34 @@ impl HolderContacts {
         if contact.rest.may_rest() && heard.is_some() {
             contact.rest = RestState::Polling { since: lease_time };
         }
+    }
 
+    /// Notes a poll that has come over the network. That of a holder on the leader's own machine passes no firewall, and shows nothing.
+    pub(crate) fn note_remote_poll(&mut self, lease_time: Mono) {
         let first = self.polled_since(lease_time).unwrap_or(lease_time);
         self.polls = Some(PollSeries { first, last: lease_time });
     }
 
-    /// Since when polls, of whichever holders, have been reaching this leader. `None` if they do not.
+    /// Since when polls from other machines have been reaching this leader. `None` if they do not.
     pub(crate) fn polled_since(&self, lease_time: Mono) -> Option<Mono> {
         self.polls.filter(|it| lease_time.since(it.last) <= POLL_GAP_MAX).map(|it| it.first)
     }
 
-    /// Likewise for a hello. It counts as a report only if it `repeats_log`.
+    /// True if no poll arrives, and the holders of several healthy nodes are silent. The likely fault is then at the members.
+    pub(crate) fn are_cut_off(&self, state: &ClusterState, lease_time: Mono) -> bool {
+        let should_report =
+            |it: &&NodeRecord| it.verdict == Verdict::Healthy && !it.is_down() && it.maintenance.is_none();
+        let mut missed = state.nodes.tagged(Tag::SilentHolder).filter(should_report);
+        self.polled_since(lease_time).is_none() && missed.nth(1).is_some()
+    }
+
+    /// True if the polls have ended so recently that `are_cut_off` could not yet show it.
+    pub(crate) fn may_be_cut_off(&self, lease_time: Mono) -> bool {
+        self.polls
+            .is_some_and(|it| (REPORT_GAP_MAX..CUT_OFF_SHOWS_WITHIN).contains(&lease_time.since(it.last)))
+    }
+
+    /// Notes a hello. It counts as a report only if it `repeats_log`.
     pub(crate) fn record_hello(
         &mut self,
         state: &ClusterState,

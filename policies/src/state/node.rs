@@ -121,6 +121,7 @@ impl Indexed for NodeRecord {
     fn tags(&self) -> impl Iterator<Item = Tag> {
         let strays = self.strays().map(|(instance, _)| Tag::StraysOf(instance.clone()));
         let leftovers = self.leftovers.is_some().then_some(Tag::Leftovers);
+        let silent = self.has_silent_holder().then_some(Tag::SilentHolder);
         let inspected = match self.state {
             NodeState::Active { .. } => None,
             NodeState::Spare => self.inspected().map(Tag::SpareInspected),
@@ -129,7 +130,7 @@ impl Indexed for NodeRecord {
             | NodeState::Quarantined { .. }
             | NodeState::Cleaning { .. } => self.inspected().map(Tag::OutOfServiceInspected),
         };
-        strays.chain(leftovers).chain(inspected)
+        strays.chain(leftovers).chain(silent).chain(inspected)
     }
 
     fn needs_reconcile(&self) -> bool {

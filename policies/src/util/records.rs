@@ -22,6 +22,8 @@ pub enum Tag {
     StraysOf(InstanceId),
     /// A node that has leftovers.
     Leftovers,
+    /// A node whose holder process is silent.
+    SilentHolder,
     /// A spare whose holder process has covered this revision of its watch list.
     SpareInspected(LogIndex),
     /// The same for a node that is neither a spare nor active.

@@ -1,7 +1,7 @@
 //! Finds the holder processes that neither poll nor send hellos, although their nodes are alive.
 //!
 //! If many seem silent at once, the likely cause is a leader that is overloaded. Each mistake would cost it two entries and a poll, so
-//! most of those holders get more time.
+//! most of those holders get more time. Spares get none, because a failover would choose one that cannot take over.
 
 use crate::model::Step;
 use crate::rules::leader_state::LeaderState;
@@ -76,10 +76,12 @@ impl SilenceTimers {
                 self.reset(&node, at);
             } else if !state.nodes.get(&node).is_some_and(is_expected_to_report) {
                 self.clear(&node);
-            } else if leader_state.is_seen(&node, now) {
-                self.note_overdue(node, lease_time);
-            } else {
+            } else if !leader_state.is_seen(&node, now) {
                 self.reset(&node, lease_time);
+            } else if state.may_need_holder_soon(&node) {
+                self.silent.insert(node);
+            } else {
+                self.note_overdue(node, lease_time);
             }
         }
 
