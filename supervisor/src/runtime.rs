@@ -66,10 +66,6 @@ pub enum RuntimeError {
 }
 
 /// The result of a background task.
-#[expect(
-    clippy::large_enum_variant,
-    reason = "most results are inputs, and a box would cost each an allocation"
-)]
 enum TaskResult {
     /// An input for the engine.
     Input(Input),

@@ -98,8 +98,8 @@ impl Engine {
             self.leader_state.holders.note_remote_poll(now);
         }
 
-        self.services.newest.insert(node.clone(), (report.boot, report.sequence, report.seen));
         self.services.silence.reset(&node, now);
+        self.services.newest.insert(node, (report.boot, report.sequence, report.seen));
         self.services.reports.insert(record, report, is_ahead, now);
     }
 

@@ -5,7 +5,7 @@
 use super::{PlanContext, PlanOutput};
 use crate::model::{Intent, Plan, Step, Subject, Verdict, Waiting};
 use crate::policy::Policy;
-use crate::rules::holder_contacts::RestState;
+use crate::rules::holder_contacts::{POLL_GAP_MAX, RestState};
 use crate::state::dependencies::Comparison;
 use crate::state::steps::failover::{PREEMPT, SHUT_DOWN};
 use crate::state::{InstanceRecord, NodeRecord, OutageKind};
@@ -171,9 +171,13 @@ impl PlanContext<'_> {
         }
 
         let lease_time = self.leader_state.lease.read(self.now);
-        let since =
-            self.leader_state.holders.polled_since(lease_time).ok_or_else(|| no_polls_arrive(stop))?;
-        Ok(StopTime { waited: waited.min(lease_time.since(since)), grace: WAKE_UP_MAX })
+        let has_just_taken_over = self.now.since(self.leader_state.took_over) < POLL_GAP_MAX;
+        let polled_for = match self.leader_state.holders.polled_since(lease_time) {
+            Some(since) => lease_time.since(since),
+            None if has_just_taken_over => Millis(0),
+            None => return Err(no_polls_arrive(stop)),
+        };
+        Ok(StopTime { waited: waited.min(polled_for), grace: WAKE_UP_MAX })
     }
 
     /// Why the stop is given up, or else what it still waits for.

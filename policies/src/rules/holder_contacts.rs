@@ -14,7 +14,7 @@ use vocabulary::{HOLDER_POLL, HolderStatus, Holding, Millis, Mono, NodeId, REST_
 /// recovered is fenced.
 const REPORT_GAP_MAX: Millis = Millis(HOLDER_POLL.0 + 1_000);
 /// Some holder polls within this time, even if all of them rest: rests are longer only where there are many holders.
-const POLL_GAP_MAX: Millis = Millis(2 * REST_MIN.0);
+pub(crate) const POLL_GAP_MAX: Millis = Millis(2 * REST_MIN.0);
 /// The time for some holders to end their rests, and then to count as silent.
 const CUT_OFF_SHOWS_WITHIN: Millis = Millis(2 * POLL_GAP_MAX.0);
 
