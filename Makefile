@@ -5,6 +5,8 @@ CARGO ?= cargo
 # How many failovers a benchmark does of each kind, and a soak in all.
 RUNS ?= 10
 FAILOVERS ?= 30
+# A suite does only as many as differ from each other, unless FAILOVERS is given.
+failovers_or = $(if $(filter file,$(origin FAILOVERS)),$1,$(FAILOVERS))
 DEMO_FLAGS = $(if $(filter 1,$(ONCE)),--once) $(if $(BMC),--bmc $(BMC))
 
 # Large pages make the compiler faster.
@@ -227,15 +229,15 @@ test-volumes: ## The holder against iSCSI, NVMe/TCP, NFS, multipath, reservation
 	@$(SYSTEM)/volumes/run "$$($(CARGO) test --locked --package ha-agent --test all --no-run --message-format json-render-diagnostics | \
 		sed -n 's|.*"executable":"\([^"]*/deps/all-[^"]*\)".*|\1|p')" $(TESTS)
 
-test-proofs: $(WITH_DEBUG) ## Fail PostgreSQL over while the BMC is dead and the old node still writes ## STORAGE=ceph or lio; FAILOVERS=20; PROGRAMS=DIR
-	@$(SYSTEM)/proofs/run $(DEBUG_DIR) "$(STORAGE)" $(if $(filter file,$(origin FAILOVERS)),20,$(FAILOVERS))
+test-proofs: $(WITH_DEBUG) ## Fail PostgreSQL over while the BMC is dead and the old node still writes ## STORAGE=ceph or lio; FAILOVERS=3; PROGRAMS=DIR
+	@$(SYSTEM)/proofs/run $(DEBUG_DIR) "$(STORAGE)" $(call failovers_or,3)
 
 test-sites: $(WITH_DEBUG) ## Play the recipes for LVM, NFS and ZFS, and fail them over ## ONLY="mariadb lvm daily claims nfs", or "zfs pacemaker"; FAILOVERS=4; PROGRAMS=DIR
-	@$(SYSTEM)/sites/run $(DEBUG_DIR) $(if $(filter file,$(origin FAILOVERS)),4,$(FAILOVERS)) $(ONLY)
+	@$(SYSTEM)/sites/run $(DEBUG_DIR) $(call failovers_or,4) $(ONLY)
 
 # Unoptimised, a member takes most of an emulated processor, and starves the holder and systemd beside it.
-test-drbd: $(WITH_RELEASE) ## Play docs/own-disks.md as written, then faults under a writing client ## ONLY="lvm settings handler file disk alone faults pause loss"; FAILOVERS=20; PROGRAMS=DIR
-	@$(SYSTEM)/drbd/run $(RELEASE_DIR) $(if $(filter file,$(origin FAILOVERS)),20,$(FAILOVERS)) $(ONLY)
+test-drbd: $(WITH_RELEASE) ## Play docs/own-disks.md as written, then faults under a writing client ## ONLY="lvm settings handler file disk alone faults loss"; FAILOVERS=7; PROGRAMS=DIR
+	@$(SYSTEM)/drbd/run $(RELEASE_DIR) $(call failovers_or,7) $(ONLY)
 
 test-lvm: ## Which Cinder call cuts a writer off, with real LVM, tgt and LIO (Debian 12)
 	@ONLY=lvm $(SYSTEM)/openstack/run
@@ -277,6 +279,12 @@ soak-service: $(WITH_RELEASE) ## Fail PostgreSQL over again and again: no commit
 soak-faults: $(WITH_DEBUG) ## Random faults against PostgreSQL, judged by the machines and the client (root) ## SEED=n; FAULTS=count; ONLY="hang drain"; KEEP_GOING=1; OUTAGE_SECONDS=12; PROGRAMS=DIR
 	@$(SYSTEM)/service/run $(DEBUG_DIR) faults $(ONLY)
 
+soak-proofs: $(WITH_DEBUG) ## The failover of test-proofs, again and again (root) ## STORAGE=ceph or lio; FAILOVERS=30; PROGRAMS=DIR
+	@$(SYSTEM)/proofs/run $(DEBUG_DIR) "$(STORAGE)" $(FAILOVERS)
+
+soak-drbd: $(WITH_RELEASE) ## The faults of test-drbd, by turns (root) ## FAILOVERS=30; PROGRAMS=DIR
+	@$(SYSTEM)/drbd/run $(RELEASE_DIR) $(FAILOVERS) faults
+
 soak-lab: tools rig-lab ## Fail a machine's instance over again and again: no write lost or doubled (root) ## FAILOVERS=30; DISKS=1: from a local disk
 	@target/release/lab soak --failovers $(FAILOVERS) $(if $(DISKS),--disks)
 
@@ -304,6 +312,9 @@ bench-holder: $(WITH_RELEASE) ## A holder's processor time at rest, with 1 and w
 bench-ceph: ## A Ceph fence beside the same fence by Ceph's own commands (root, Debian) ## RUNS=10
 	@$(SYSTEM)/ceph/install
 	@RUNS=$(RUNS) $(CARGO) test $(ALL) --test all -- --ignored --nocapture ceph_cluster::bench::
+
+bench-drbd: $(WITH_RELEASE) ## How long writes pause when a DRBD peer dies, beside a handler that answers at once (root) ## PROGRAMS=DIR
+	@$(SYSTEM)/drbd/run $(RELEASE_DIR) 1 pause
 
 bench-lab: tools rig-lab ## Failovers of the lab's machines, to cold and to hot spares by turns (root) ## RUNS=10 of each
 	@target/release/lab bench --runs $(RUNS)

@@ -21,6 +21,8 @@ from .pair import Pair
 from .reader import Reader, commands_of
 
 LOGS = REPOSITORY / "target/drbd"
+# These only measure, and run only when they are named.
+BENCHMARKS = {"pause"}
 
 
 def main(programs: str, failovers: str, *names: str) -> None:
@@ -37,7 +39,8 @@ def main(programs: str, failovers: str, *names: str) -> None:
     }
     require(os.getpid() == 1, "this needs its own namespaces; start it with chaos-tests/system/drbd/run")
     require(set(names) <= every_trial.keys(), f"the trials are: {' '.join(every_trial)}")
-    chosen = [trial for name, trial in every_trial.items() if name in names or not names]
+    wanted = set(names) or every_trial.keys() - BENCHMARKS
+    chosen = [trial for name, trial in every_trial.items() if name in wanted]
 
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     wait.USUAL.seconds = 900
