@@ -11,9 +11,11 @@ import os
 import subprocess
 import sys
 import time
+from contextlib import ExitStack, closing
 from dataclasses import replace
 from pathlib import Path
 
+from background import BackgroundSuite
 from memory import Memory
 from results import Outcome, Result, Skip, parse_skips, table, why_failed, wrap
 from table import SUITES, Selection, Suite
@@ -51,26 +53,38 @@ def run_suite(suite: Suite, selection: Selection, is_root: bool) -> Result:
 
 
 def run_suites(suites: list[Suite], selection: Selection, is_root: bool, memory: Memory | None = None) -> list[Result]:
-    results = []
+    results = dict(memory.passed) if memory else {}
+    background: dict[str, BackgroundSuite] = {}
     has_ended = False
-    for suite in suites:
-        if memory and suite.name in memory.passed:
-            results.append(memory.passed[suite.name])
-            continue
-        if has_ended:
-            results.append(Result(suite.name, Outcome.NOT_REACHED))
-            continue
 
-        result = run_suite(suite, selection, is_root)
-        results.append(result)
-        if memory:
-            memory.add(result)
+    with ExitStack() as stack:
+        for suite in [it for it in suites if it.name not in results]:
+            if suite.in_background and selection is not Selection.ALL:
+                started = BackgroundSuite(suite.name, WORK / f"{suite.target}.log")
+                background[suite.name] = stack.enter_context(closing(started))
+                continue
 
-        # A run of hours should report every failure. The shorter ones should report the first one soon.
-        ends_on_failure = selection is not Selection.ALL or suite.is_build
-        has_failed = result.outcome is Outcome.FAILED
-        has_ended = result.outcome is Outcome.INTERRUPTED or (has_failed and ends_on_failure)
-    return results
+            result = results[suite.name] = run_suite(suite, selection, is_root)
+            if memory:
+                memory.add(result)
+
+            has_ended = ends_run(result, suite, selection)
+            if has_ended:
+                break
+
+        for name, started in background.items():
+            is_given_up = has_ended and started.is_running()
+            if not is_given_up:
+                results[name] = started.wait()
+
+    return [results.get(it.name, Result(it.name, Outcome.NOT_REACHED)) for it in suites]
+
+
+def ends_run(result: Result, suite: Suite, selection: Selection) -> bool:
+    """A run of hours should report every failure. The shorter ones should report the first one soon."""
+    ends_on_failure = selection is not Selection.ALL or suite.is_build
+    has_failed = result.outcome is Outcome.FAILED
+    return result.outcome is Outcome.INTERRUPTED or (has_failed and ends_on_failure)
 
 
 def report(results: list[Result], others: list[Suite], is_root: bool) -> int:

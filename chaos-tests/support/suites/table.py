@@ -20,6 +20,8 @@ class Suite:
     needs_root: bool = False
     # Nothing after it can run if it fails.
     is_build: bool = False
+    # It only computes, and cannot skip or time out. Except in `make test-all`, it runs beside the later suites, which mostly wait.
+    in_background: bool = False
     # Variables that cut it down to what CI has time for.
     in_ci: str = ""
     # What those variables leave out shows as a skip, and does not fail CI.
@@ -38,7 +40,7 @@ SUITES = [
     Suite("clippy", Selection.TEST, is_build=True),
     Suite("test-unit", Selection.TEST),
     Suite("test-operator", Selection.TEST),
-    Suite("test-simulator", Selection.TEST),
+    Suite("test-simulator", Selection.TEST, in_background=True),
     Suite("test-real", Selection.TEST),
     Suite("test-console", Selection.TEST),
     Suite("test-service", Selection.TEST, needs_root=True),

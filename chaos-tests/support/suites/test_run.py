@@ -29,6 +29,12 @@ skips:
 \t@echo $@ >> target/ran; {HERE}/skip mounts "no loop device" > /dev/null
 leaves:
 \t@echo $@ >> target/ran; {HERE}/skip vlans "no 8021q" test-volumes > /dev/null
+reads:
+\t@timeout 60 cat target/pipe
+writes:
+\t@echo through the pipe | timeout 60 tee target/pipe > /dev/null
+endless:
+\t@tail -f /dev/null
 interrupted:
 \t@kill -INT {os.getpid()}
 """
@@ -36,6 +42,10 @@ interrupted:
 
 def suites(*names: str) -> list[Suite]:
     return [Suite(name, Selection.TEST) for name in names]
+
+
+def in_background(name: str) -> Suite:
+    return Suite(name, Selection.TEST, in_background=True)
 
 
 class Runner(unittest.TestCase):
@@ -64,6 +74,19 @@ class Runner(unittest.TestCase):
         self.assertEqual(self.play(suites("good", "bad", "other")), 1)
         self.assertEqual(self.ran, ["good", "bad"])
         self.assertRegex(self.printed, r"good +passed .*\nbad +FAILED .*\nother +not reached\n")
+
+    def test_a_background_suite_runs_beside_the_next_one(self) -> None:
+        os.mkfifo("target/pipe")
+        self.assertEqual(self.play([in_background("reads"), *suites("writes")]), 0)
+        self.assertRegex(self.printed, r"through the pipe\n\nreads +passed .*\nwrites +passed")
+
+    def test_a_failure_in_the_background_fails_the_run(self) -> None:
+        self.assertEqual(self.play([in_background("bad"), *suites("good")]), 1)
+        self.assertRegex(self.printed, r"bad +FAILED")
+
+    def test_a_failure_ends_the_background_suite(self) -> None:
+        self.assertEqual(self.play([in_background("endless"), *suites("bad")]), 1)
+        self.assertRegex(self.printed, r"endless +not reached")
 
     def test_a_skip_fails_as_root_unless_it_is_allowed(self) -> None:
         self.assertEqual(self.play(suites("skips", "good")), 1)
