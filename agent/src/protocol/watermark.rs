@@ -121,7 +121,8 @@ impl WatermarkStore {
 
 fn addressed(datagram: &[u8], node: &Key) -> Option<MemberWatermark> {
     let (signed, code) = datagram.split_last_chunk::<MAC_BYTES>()?;
-    MemberWatermark::peek(datagram).filter(|_| is_same_mac(&node_mac(signed, node), code))
+    let watermark = MemberWatermark::peek(datagram)?;
+    is_same_mac(&node_mac(signed, node), code).then_some(watermark)
 }
 
 fn others(incarnations: &[(MemberWatermark, Datagram)], watermark: MemberWatermark) -> Vec<Datagram> {
