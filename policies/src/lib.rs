@@ -55,6 +55,7 @@ pub use query::drift::{Differences, Drift, FieldDrift, ObjectDrift};
 pub use query::order_status::{OrderStatus, OrderTracker};
 pub use query::preview::{BeforeAfter, FenceDecision, LossSummary, Preview, preview};
 pub use query::spares::{SpareUse, spare_uses};
+pub use rules::holder_contacts::HelloEvidence;
 pub use rules::leader_state::REPORT_AGE_MAX;
 pub use state::execution_target::{ExecutionTarget, FenceLevel};
 pub use state::join_codes::free_expiry;

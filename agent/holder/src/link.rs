@@ -75,7 +75,7 @@ pub struct Link<Member> {
     /// The same for the last response before the log index went backwards, as it does when the members are restored from a backup.
     restored_after: u64,
     confirmed_at: Option<Millis>,
-    /// When the first poll was sent since the last response or wake-up.
+    /// When the first poll was sent since the last response. After a wake-up, when the last hello was sent.
     unanswered_since: Option<Millis>,
 
     /// `None` until the holder has inspected its node.
@@ -184,18 +184,8 @@ impl<Member: Copy + Ord> Link<Member> {
     pub fn take_due(&mut self, now: Millis) -> Outgoing<Member> {
         self.mark_if_stale(now);
 
-        let is_unanswered = self.unanswered_since.is_some_and(|at| now >= after(at, RESPONSE_MAX));
-        if is_unanswered && self.rest.is_none() {
-            self.rest = Some(Rest::already_over(self.sequence));
-        }
-
-        let is_hello_due = self.rest.as_ref().map(Rest::next_hello).is_some_and(|at| now >= at);
-        let hello = if is_hello_due {
-            let sequence = self.next_sequence(now);
-            self.rest.as_mut().map(|rest| rest.hello(self.boot, sequence, now))
-        } else {
-            None
-        };
+        let is_hello_due = self.next_hello().is_some_and(|at| now >= at);
+        let hello = is_hello_due.then(|| self.hello(now));
 
         let members = if now < self.quiet_until() { vec![] } else { self.members.keys().copied().collect() };
         let polls = members.into_iter().filter_map(|member| self.due_poll(member, now)).collect();
@@ -208,7 +198,7 @@ impl<Member: Copy + Ord> Link<Member> {
 
         let unpolled = self.members.values().filter(|it| it.long_poll.is_none());
         let polls = unpolled.map(|it| it.not_before.max(self.quiet_until()));
-        polls.chain(self.rest.as_ref().map(Rest::next_hello)).min()
+        polls.chain(self.next_hello()).min()
     }
 
     /// Ends a poll. `response` is `None` if the member has refused it, or has not answered within [`RESPONSE_MAX`].
@@ -269,16 +259,33 @@ impl<Member: Copy + Ord> Link<Member> {
         match reply.kind {
             HelloReplyKind::Acknowledgement => rest.acknowledge(reply.sequence),
             HelloReplyKind::WakeUp => {
-                self.unanswered_since = None;
+                // If the polls fail, the hellos must resume before another boot could take this one's place.
+                self.unanswered_since = rest.last_hello_at();
                 self.poll_at_once();
             }
         }
     }
 
+    fn next_hello(&self) -> Option<Millis> {
+        match &self.rest {
+            Some(rest) => Some(rest.next_hello()),
+            None => self.unanswered_since.map(|at| after(at, RESPONSE_MAX)),
+        }
+    }
+
+    fn hello(&mut self, now: Millis) -> Hello {
+        let last_sequence = self.sequence;
+        let sequence = self.next_sequence(now);
+
+        let rest = self.rest.get_or_insert_with(|| Rest::already_over(last_sequence));
+        rest.hello(self.boot, sequence, now)
+    }
+
     /// A busy follower keeps no poll open, and is not asked again at each change. After a rest, any member may lead.
     fn poll_at_once(&mut self) {
+        let knows_leader = self.rest.is_none() && self.has_leader();
+        self.rest = None;
         self.deferred_until = Millis(0);
-        let knows_leader = self.rest.take().is_none() && self.has_leader();
 
         for member in self.members.values_mut().filter(|it| it.has_answered || !knows_leader) {
             member.not_before = Millis(0);

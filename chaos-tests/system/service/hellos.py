@@ -1,4 +1,4 @@
-"""The scene of resting holders. It reads a holder's packets at its switch port; `agent/src/protocol/hello.rs` has their format."""
+"""The scenes of hellos. One reads a holder's packets at its switch port; `agent/src/protocol/hello.rs` has their format."""
 
 import socket
 from collections.abc import Iterator
@@ -8,16 +8,19 @@ from select import select
 
 from rig.checks import require
 from rig.commands import output_of, shell
-from rig.wait import until
+from rig.wait import throughout, until
 
 from .cluster import INSTANCE
 from .server import Server
+from .site import UNIT
 from .trial import Trial
 
 HOLDER_PORT = 7301
 HELLO_HEAD, REPLY_HEAD = b"HAH\x01", b"HAU\x01"
 ETH_P_ALL, ETH_P_IP = 0x0003, 0x0800
 TCP_SYN, TCP_ACK = 0x02, 0x10
+# Longer than the 20 s for which a leader waits for a report even without hellos.
+CUT_OFF_SECONDS = 24
 
 
 class Packet(Enum):
@@ -71,6 +74,55 @@ def an_order_ends_the_rest(trial: Trial, capture: "Capture") -> None:
 
     until("another postmaster answers", lambda: trial.client.next_commit().started != before.started)
     trial.cluster.wait_until_protected()
+
+
+def a_holder_that_loses_its_polls_during_a_stop_keeps_its_power(trial: Trial) -> None:
+    cluster, old = trial.cluster, trial.place(on_leader=False)
+    count, commands = len(cluster.failovers()), trial.power_commands()
+
+    with ExitStack() as firewall:
+        with paused_drain(trial, old):
+            firewall.enter_context(dropping_polls(old))
+
+        throughout(CUT_OFF_SECONDS, "no BMC gets a command", lambda: trial.power_commands() == commands)
+        shown = cluster.ask(f"failover show f{cluster.failovers()[-1]['id']}").text
+        require("its polls do not reach the leader" in " ".join(shown.split()), f"it does not say why it waits: {shown}")
+
+    cluster.wait_for_failover(count + 1)
+    require(trial.check() is not old, "it has not moved")
+    require(trial.power_commands() == commands, f"a BMC got a command: {trial.power_commands()}")
+    cluster.hactl(f"node uncordon {old.name}")
+
+
+@contextmanager
+def paused_drain(trial: Trial, server: Server) -> Iterator[None]:
+    """Drains the server with a short deadline. The unit's stop has begun before the block, and ends after it."""
+    drop_in, pipe = f"/run/systemd/system/{UNIT}.d/pause.conf", "/run/stop-is-paused"
+    pause = f"[Service]\nExecStopPost=mkfifo {pipe}\nExecStopPost=cat {pipe}\n"
+    server.run(f"mkdir -p $(dirname {drop_in}); cat > {drop_in}; systemctl daemon-reload", pause)
+
+    trial.cluster.hactl(f"node drain {server.name} --shutdown 8s --reason test --yes {server.name}")
+    until("the stop has begun", lambda: server.run(f"ls {pipe}"))
+    yield
+
+    server.run(f"echo > {pipe}")
+    until("the server holds nothing", lambda: server.name not in trial.watcher.holders())
+    server.run(f"rm {pipe} {drop_in}; systemctl daemon-reload")
+
+
+@contextmanager
+def dropping_polls(server: Server) -> Iterator[None]:
+    nft = f"ip netns exec {server.name} nft"
+    rules = f"""table ip polls {{
+        chain output {{
+            type filter hook output priority 0
+            tcp dport {HOLDER_PORT} drop
+        }}
+    }}\n"""
+    output_of([*nft.split(), "--file", "-"], rules)
+    yield
+
+    shell(f"{nft} delete table ip polls")
 
 
 @contextmanager

@@ -10,7 +10,7 @@ from .client import SERVICE_ADDRESS, query
 from .cluster import INSTANCE, MEMBERS
 from .disk import DEVICE
 from .faults.soak import short_run
-from .hellos import holders_rest_and_are_woken
+from .hellos import a_holder_that_loses_its_polls_during_a_stop_keeps_its_power, holders_rest_and_are_woken
 from .server import Server
 from .site import MOUNT_POINT, UNIT, Site
 from .trial import Trial
@@ -349,6 +349,7 @@ ON_FOUR_SERVERS = [
     drain,
     a_cold_spare_is_powered_on,
     holders_rest_and_are_woken,
+    a_holder_that_loses_its_polls_during_a_stop_keeps_its_power,
     a_killed_postgres_is_restarted_in_place,
     a_database_that_replays_its_log_is_starting,
     a_file_system_that_has_aborted_is_checked_and_mounted_again,

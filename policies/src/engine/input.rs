@@ -2,6 +2,7 @@
 
 use crate::detect::watch::WatchChange;
 use crate::model::Proposal;
+use crate::rules::holder_contacts::HelloEvidence;
 use crate::state::ClusterState;
 use vocabulary::*;
 
@@ -129,6 +130,5 @@ pub enum Input {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HeardHolder {
     pub node: NodeId,
-    /// The hello stands for the report that the log has. If not, it only shows that the holder runs.
-    pub repeats_log: bool,
+    pub evidence: HelloEvidence,
 }

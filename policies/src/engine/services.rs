@@ -94,6 +94,7 @@ impl Engine {
             report.status = status_at_level_3(&report.status);
         }
 
+        self.leader_state.holders.note_poll(&node, now);
         if self.state.member_on(&node) != Some(self.me) {
             self.leader_state.holders.note_remote_poll(now);
         }
@@ -110,8 +111,8 @@ impl Engine {
         }
 
         let arrival = Arrival::at(now, &self.leader_state.lease);
-        for HeardHolder { node, repeats_log } in holders {
-            self.leader_state.holders.record_hello(&self.state, &node, repeats_log, arrival);
+        for HeardHolder { node, evidence } in holders {
+            self.leader_state.holders.record_hello(&self.state, &node, evidence, arrival);
         }
     }
 

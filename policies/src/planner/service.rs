@@ -2,31 +2,23 @@
 //!
 //! These steps send no effect: the holder learns of a step once it is committed, and its report ends the step (`holders.rs`).
 
+mod clock;
+
 use super::{PlanContext, PlanOutput};
 use crate::model::{Intent, Plan, Step, Subject, Verdict, Waiting};
 use crate::policy::Policy;
-use crate::rules::holder_contacts::{POLL_GAP_MAX, RestState};
+use crate::rules::holder_contacts::REPORT_GAP_MAX;
 use crate::state::dependencies::Comparison;
 use crate::state::steps::failover::{PREEMPT, SHUT_DOWN};
 use crate::state::{InstanceRecord, NodeRecord, OutageKind};
-use vocabulary::{
-    Action, HOLDER_POLL, Millis, Outcome, ReservationResult, ServiceState, UnknownReason, Wall,
-};
-
-/// A resting holder that no wake-up reaches polls by itself within this time, because its hellos are no longer acknowledged. It must
-/// cover the holder's `ACKNOWLEDGED_FOR` and `Rest::retry_min`. Higher: a move away from a dead holder takes longer.
-const WAKE_UP_MAX: Millis = Millis::secs(60);
-
-/// The time that counts against the deadline of a stop.
-struct StopTime {
-    waited: Millis,
-    /// What is added to the deadline, because the holder may not have woken up.
-    grace: Millis,
-}
+use clock::StopTime;
+use vocabulary::{Action, Millis, Outcome, ReservationResult, ServiceState, UnknownReason, Wall};
 
 /// How far the old node has come with stopping the service.
 struct StopProgress {
     waited: Millis,
+    /// The last part of `waited`, in which the holder may have finished.
+    unreported: Millis,
     max: Millis,
     /// The node has failed, or its volume keeps it from stopping.
     is_hopeless: bool,
@@ -43,9 +35,22 @@ impl StopProgress {
     fn is_over(&self, from: &NodeRecord) -> bool {
         // A holder that has just restarted reports nothing until it has the order again, and then says what is left.
         let awaits_report = self.is_patient && from.holding().is_none();
-        let has_timed_out = self.waited >= self.max && !awaits_report;
+        let unfinished_for = Millis(self.waited.0.saturating_sub(self.unreported.0));
+        let has_timed_out = unfinished_for >= self.max && !awaits_report;
 
         has_timed_out || self.is_hopeless || self.failure.is_some()
+    }
+
+    fn into_waiting(self, from: &NodeRecord) -> Waiting {
+        let node = from.node.name.clone();
+        let lacks_last_report = self.waited >= self.max && self.unreported > REPORT_GAP_MAX;
+        if lacks_last_report {
+            return Waiting::HolderReport { node };
+        }
+
+        let remedy = if from.has_silent_holder() { "; check `ha-agent-hold` there" } else { "" };
+        let fault = from.holder_fault().map(|fault| fault + remedy);
+        Waiting::ServiceStopping { node, max: self.max, trouble: fault.or(self.trouble) }
     }
 
     fn into_reason(self) -> UnknownReason {
@@ -58,34 +63,10 @@ impl StopProgress {
     }
 }
 
-fn is_stopping(from: &NodeRecord) -> bool {
-    from.holding().is_some_and(|it| matches!(it.state, ServiceState::Stopping { .. }))
-}
-
-fn no_polls_arrive(stop: &Intent) -> Waiting {
-    let node = stop.action.node();
-    let last = format!(
-        "the holder of {node} is silent, and no holder reaches the leader over the network; check `ha-agent-hold` on {node} and its TCP connection to the members"
-    );
-    Waiting::Retrying { step: stop.action.to_string(), last }
-}
-
 impl PlanContext<'_> {
     /// The first step of a planned move, until it has ended.
     pub(super) fn pending_stop(&self, plan: &Plan) -> Option<Action> {
         SHUT_DOWN.ready(self.state, plan).pop().filter(|action| action.is_for_holder() && !plan.ended(action))
-    }
-
-    /// The part of a wait in which the node's holder process could get orders from this leader.
-    pub(super) fn since_orders(&self, record: &NodeRecord, waited: Millis) -> Millis {
-        let node = &record.node.name;
-        let hosts_leader =
-            self.state.leadership.is_some_and(|it| self.state.member_on(node) == Some(it.member));
-        let needs_network = self.leader_state.is_seen(node, self.now) && !hosts_leader;
-        let cut_off_at = if needs_network { self.leader_state.holders.cut_off_at } else { None };
-
-        let ordering_for = self.now.since(self.leader_state.orders_since.max(cut_off_at.unwrap_or_default()));
-        waited.min(self.leader_state.lease.counted(ordering_for, self.now))
     }
 
     /// Waits for the report of the old node's holder process. If the node fails, a unit's stop fails, the time runs out or the node's volume
@@ -116,70 +97,6 @@ impl PlanContext<'_> {
         }
     }
 
-    /// How long the holder has had for its stop. A stop that times out ends in a power-off, so the clock starts at the latest of these: this
-    /// leader has offered the order, the holder has woken up, the holder has begun to stop.
-    fn time_for_stop(&self, plan: &Plan, stop: &Intent, from: &NodeRecord) -> Result<StopTime, Waiting> {
-        let waited = self.since_orders(from, self.since_stop_began(stop, from));
-        let awake = |waited| Ok(StopTime { waited, grace: Millis(0) });
-
-        let has_failed = matches!(from.verdict, Verdict::Failed(_)) || from.is_down();
-        if has_failed {
-            return awake(waited);
-        }
-
-        let lease_time = self.leader_state.lease.read(self.now);
-        if from.has_silent_holder() && self.leader_state.holders.are_cut_off(self.state, lease_time) {
-            return Err(no_polls_arrive(stop));
-        }
-
-        // A node that cannot run the service is left by a fence if need be.
-        if plan.decision.fault.is_some() || plan.decision.is_giveback() {
-            return awake(waited);
-        }
-
-        let never_rests = from.binding().is_none() || from.may_have_old_holder();
-        match self.leader_state.holders.rest_state(&from.node.name) {
-            RestState::Polling { since } => awake(waited.min(lease_time.since(since))),
-            RestState::Unknown if never_rests || is_stopping(from) => awake(waited),
-            RestState::Unknown | RestState::Resting { .. } => self.time_without_poll(stop, from, waited),
-        }
-    }
-
-    /// The time under the lease since the intent, or since the holder began to stop if that was much later, as after a file system check.
-    fn since_stop_began(&self, stop: &Intent, from: &NodeRecord) -> Millis {
-        let began = from.holder.as_ref().map_or(stop.at, |it| it.since);
-        let began_after = began.since(stop.at);
-        let delay = if is_stopping(from) && began_after > HOLDER_POLL { began_after } else { Millis(0) };
-
-        // A member that has restarted counts the intent's age from its own start.
-        let age = self.leader_state.age(stop.token, self.now);
-        let waited = age.0.checked_sub(delay.0).map_or_else(|| age.min(self.wall.since(began)), Millis);
-        self.leader_state.lease.counted(waited, self.now)
-    }
-
-    /// A holder that does not wake up is blamed only once it is silent, and only for the time in which other holders' polls have arrived.
-    /// Without those, the fault may be this leader's.
-    fn time_without_poll(
-        &self,
-        stop: &Intent,
-        from: &NodeRecord,
-        waited: Millis,
-    ) -> Result<StopTime, Waiting> {
-        let node = &from.node.name;
-        if !from.has_silent_holder() {
-            return Err(Waiting::HolderReport { node: node.clone() });
-        }
-
-        let lease_time = self.leader_state.lease.read(self.now);
-        let has_just_taken_over = self.now.since(self.leader_state.took_over) < POLL_GAP_MAX;
-        let polled_for = match self.leader_state.holders.polled_since(lease_time) {
-            Some(since) => lease_time.since(since),
-            None if has_just_taken_over => Millis(0),
-            None => return Err(no_polls_arrive(stop)),
-        };
-        Ok(StopTime { waited: waited.min(polled_for), grace: WAKE_UP_MAX })
-    }
-
     /// Why the stop is given up, or else what it still waits for.
     fn give_up_stop(
         &self,
@@ -203,20 +120,9 @@ impl PlanContext<'_> {
         let is_limited = is_for_fault && !from.is_down();
         let must_queue = is_limited && self.is_another_stop_ending(output);
 
-        let lease = &self.leader_state.lease;
-        let has_failed = progress.is_hopeless || progress.failure.is_some() || from.is_down();
-        let may_miss_report = !has_failed && self.leader_state.holders.may_be_cut_off(lease.read(self.now));
-
-        let may_give_up = lease.has_lease(self.now) && !must_queue && !may_miss_report;
+        let may_give_up = self.leader_state.lease.has_lease(self.now) && !must_queue;
         if !progress.is_over(from) || !may_give_up {
-            let remedy = if from.has_silent_holder() { "; check `ha-agent-hold` there" } else { "" };
-            let fault = from.holder_fault().map(|fault| fault + remedy);
-            let trouble = fault.or(progress.trouble);
-            return Err(Waiting::ServiceStopping {
-                node: from.node.name.clone(),
-                max: progress.max,
-                trouble,
-            });
+            return Err(progress.into_waiting(from));
         }
 
         // While a fence is not possible, keep waiting for a late report.
@@ -254,6 +160,7 @@ impl PlanContext<'_> {
 
         Ok(StopProgress {
             waited,
+            unreported: self.unreported_time(from),
             max,
             is_hopeless,
             has_blocking_fault: fault.is_some(),

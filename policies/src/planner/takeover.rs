@@ -88,7 +88,8 @@ impl PlanContext<'_> {
             return NextStep::Wait;
         }
         if !self.is_heard(plan, spare) {
-            return if is_late { NextStep::GiveUp } else { NextStep::Wait };
+            let is_to_blame = is_late && !self.has_just_fallen_silent(spare);
+            return if is_to_blame { NextStep::GiveUp } else { NextStep::Wait };
         }
 
         // With the addresses added, the time to start depends on the service's log, and would be the same on any other spare.

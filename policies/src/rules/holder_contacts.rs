@@ -12,11 +12,10 @@ use vocabulary::{HOLDER_POLL, HolderStatus, Holding, Millis, Mono, NodeId, REST_
 
 /// A holder polls or sends a hello within this time. Lower: a decision waits for the next poll. Higher: a node that has just
 /// recovered is fenced.
-const REPORT_GAP_MAX: Millis = Millis(HOLDER_POLL.0 + 1_000);
-/// Some holder polls within this time, even if all of them rest: rests are longer only where there are many holders.
-pub(crate) const POLL_GAP_MAX: Millis = Millis(2 * REST_MIN.0);
-/// The time for some holders to end their rests, and then to count as silent.
-const CUT_OFF_SHOWS_WITHIN: Millis = Millis(2 * POLL_GAP_MAX.0);
+pub(crate) const REPORT_GAP_MAX: Millis = Millis(HOLDER_POLL.0 + 1_000);
+/// Polls or hellos count as arriving for this long after the last. Some holder polls in half of it, even if all of them rest: rests are
+/// longer only where there are many holders.
+pub(crate) const ARRIVING_FOR: Millis = Millis(2 * REST_MIN.0);
 
 /// Lost with the leadership.
 #[derive(Clone, Debug, Default)]
@@ -32,6 +31,17 @@ pub(crate) struct HolderContacts {
 struct PollSeries {
     first: Mono,
     last: Mono,
+}
+
+/// What a hello shows about its holder. Each includes the ones before it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum HelloEvidence {
+    /// It runs, so no other boot may take its place.
+    Runs,
+    /// As far as the leader knows, a wake-up would bring a poll. So it does not count as silent.
+    Wakeable,
+    /// Its report is the one that the log has.
+    RepeatsLog,
 }
 
 /// When a report or a hello has arrived.
@@ -57,6 +67,11 @@ struct HolderContact {
     /// A fault was already confirmed when the holder was heard again after a gap.
     has_missed_onset: bool,
     rest: RestState,
+
+    // These are on the lease clock.
+    polled_at: Option<Mono>,
+    reported_at: Option<Mono>,
+    wakeable_at: Option<Mono>,
 }
 
 /// The times are on the lease clock.
@@ -118,6 +133,11 @@ impl HolderContacts {
         }
     }
 
+    /// Notes the time of a poll, at any cluster level.
+    pub(crate) fn note_poll(&mut self, node: &NodeId, lease_time: Mono) {
+        self.contacts.entry(node.clone()).or_default().polled_at = Some(lease_time);
+    }
+
     /// Notes a poll that has come over the network. That of a holder on the leader's own machine passes no firewall, and shows nothing.
     pub(crate) fn note_remote_poll(&mut self, lease_time: Mono) {
         let first = self.polled_since(lease_time).unwrap_or(lease_time);
@@ -126,35 +146,42 @@ impl HolderContacts {
 
     /// Since when polls from other machines have been reaching this leader. `None` if they do not.
     pub(crate) fn polled_since(&self, lease_time: Mono) -> Option<Mono> {
-        self.polls.filter(|it| lease_time.since(it.last) <= POLL_GAP_MAX).map(|it| it.first)
+        self.polls.filter(|it| lease_time.since(it.last) <= ARRIVING_FOR).map(|it| it.first)
     }
 
-    /// True if no poll arrives, and the holders of several healthy nodes are silent. The likely fault is then at the members.
+    /// True if no poll arrives, and one dead holder does not explain that. The likely fault is then at the members.
     pub(crate) fn are_cut_off(&self, state: &ClusterState, lease_time: Mono) -> bool {
+        if self.polled_since(lease_time).is_some() {
+            return false;
+        }
+
         let should_report =
             |it: &&NodeRecord| it.verdict == Verdict::Healthy && !it.is_down() && it.maintenance.is_none();
-        let mut missed = state.nodes.tagged(Tag::SilentHolder).filter(should_report);
-        self.polled_since(lease_time).is_none() && missed.nth(1).is_some()
+        let mut silent = state.nodes.tagged(Tag::SilentHolder).filter(should_report);
+        let Some(first) = silent.next() else { return false };
+
+        silent.next().is_some() || self.sends_hellos(&first.node.name, lease_time)
     }
 
-    /// True if the polls have ended so recently that `are_cut_off` could not yet show it.
-    pub(crate) fn may_be_cut_off(&self, lease_time: Mono) -> bool {
-        self.polls
-            .is_some_and(|it| (REPORT_GAP_MAX..CUT_OFF_SHOWS_WITHIN).contains(&lease_time.since(it.last)))
+    /// True if the holder's last message is a recent hello.
+    pub(crate) fn sends_hellos(&self, node: &NodeId, lease_time: Mono) -> bool {
+        self.rest_state(node).last_hello().is_some_and(|at| lease_time.since(at) < ARRIVING_FOR)
     }
 
-    /// Notes a hello. It counts as a report only if it `repeats_log`.
     pub(crate) fn record_hello(
         &mut self,
         state: &ClusterState,
         node: &NodeId,
-        repeats_log: bool,
+        evidence: HelloEvidence,
         Arrival { heard, lease_time }: Arrival,
     ) {
         let contact = self.contacts.entry(node.clone()).or_default();
         contact.rest = RestState::Resting { last_hello: lease_time };
 
-        if repeats_log {
+        if evidence >= HelloEvidence::Wakeable {
+            contact.wakeable_at = Some(lease_time);
+        }
+        if evidence == HelloEvidence::RepeatsLog {
             contact.hear(heard, || has_confirmed_fault(state.nodes.get(node).and_then(NodeRecord::holding)));
         }
     }
@@ -163,9 +190,20 @@ impl HolderContacts {
         self.contacts.get(node).map_or(RestState::Unknown, |it| it.rest)
     }
 
+    /// When a hello has last shown [`HelloEvidence::Wakeable`], on the lease clock.
+    pub(crate) fn wakeable_at(&self, node: &NodeId) -> Option<Mono> {
+        self.contacts.get(node)?.wakeable_at
+    }
+
+    /// When the newest poll arrived whose report the log has, on the lease clock.
+    pub(crate) fn reported_at(&self, node: &NodeId) -> Option<Mono> {
+        self.contacts.get(node)?.reported_at
+    }
+
     pub(crate) fn note_committed(&mut self, node: &NodeId) {
         if let Some(contact) = self.contacts.get_mut(node) {
             contact.is_ahead = false;
+            contact.reported_at = contact.polled_at;
         }
     }
 

@@ -193,6 +193,7 @@ impl Holders {
         ingest: mpsc::Sender<ingest::Command>,
     ) {
         let (mut changes, mut received) = (self.store.changes(), vec![]);
+        let mut was_dropping = false;
         loop {
             let has_timers = self.store.is_leader() && !self.resting.lock().is_empty();
             tokio::select! {
@@ -221,11 +222,14 @@ impl Holders {
             {
                 return;
             }
+
             // Wake-ups must go on while the engine is stuck, so this does not wait either.
-            if !output.heard.is_empty()
-                && let Err(error) = self.to_engine.try_send(Input::HoldersHeard(output.heard))
-            {
-                tracing::warn!(%error, "holders' hellos are dropped");
+            if !output.heard.is_empty() {
+                let sent = self.to_engine.try_send(Input::HoldersHeard(output.heard));
+                if !was_dropping && let Err(error) = &sent {
+                    tracing::warn!(%error, "holders' hellos are dropped");
+                }
+                was_dropping = sent.is_err();
             }
         }
     }

@@ -23,12 +23,13 @@ const ACKNOWLEDGED_FOR: Millis = Millis::secs(25);
 const RENEW_WITHIN: Millis = Millis(3 * HELLO_EVERY.0);
 /// Without a leader, an idle holder polls at most this many times in the length of a rest. Higher: thousands of them hinder the election.
 const RETRIES_PER_REST_MAX: u64 = 10;
+/// The same limit for a holder that waits for its turn. Only large clusters have a queue, and the next leader wakes it.
+const QUEUED_RETRY_MIN: Millis = Millis::secs(20);
 
 #[derive(Debug)]
 pub(super) struct Rest {
     offer: RestOffer,
-    ends_at: Millis,
-    wakeable_until: Millis,
+    began_at: Millis,
     /// When the newest hello was sent that a leader has acknowledged.
     acknowledged_at: Option<Millis>,
     /// The last sequence that was used before this rest.
@@ -40,20 +41,23 @@ pub(super) struct Rest {
 impl Rest {
     pub(super) fn begin(offer: RestOffer, began_after: u64, now: Millis) -> Rest {
         let offer = RestOffer { length: offer.length.min(LENGTH_MAX), ..offer };
-        let wakeable_until = after(now, FIRST_ACKNOWLEDGEMENT_MAX);
-        Rest {
-            offer,
-            ends_at: after(now, offer.length),
-            wakeable_until,
-            acknowledged_at: None,
-            began_after,
-            last_hello: None,
-        }
+        Rest { offer, began_at: now, acknowledged_at: None, began_after, last_hello: None }
     }
 
     /// For a holder that was not resting when its polls began to fail.
     pub(super) fn already_over(began_after: u64) -> Rest {
         Rest::begin(RestOffer { digest: RestDigest::EXPIRED, length: Millis(0) }, began_after, Millis(0))
+    }
+
+    fn ends_at(&self) -> Millis {
+        after(self.began_at, self.offer.length)
+    }
+
+    fn wakeable_until(&self) -> Millis {
+        match self.acknowledged_at {
+            Some(at) => after(at, ACKNOWLEDGED_FOR),
+            None => after(self.began_at, FIRST_ACKNOWLEDGEMENT_MAX),
+        }
     }
 
     /// The leader knows that the holder wants to poll, and will wake it.
@@ -62,16 +66,18 @@ impl Rest {
     }
 
     pub(super) fn is_over(&self, now: Millis) -> bool {
-        now >= self.ends_at
+        now >= self.ends_at()
     }
 
     pub(super) fn quiet_until(&self) -> Millis {
-        if self.is_queued() { self.wakeable_until } else { self.ends_at.min(self.wakeable_until) }
+        if self.is_queued() { self.wakeable_until() } else { self.ends_at().min(self.wakeable_until()) }
     }
 
     /// The least time between two polls of a member that does not answer.
     pub(super) fn retry_min(&self) -> Millis {
-        if self.acknowledged_at.is_some() {
+        if self.is_queued() {
+            QUEUED_RETRY_MIN
+        } else if self.acknowledged_at.is_some() {
             Millis(self.offer.length.0 / RETRIES_PER_REST_MAX)
         } else {
             Millis(0)
@@ -79,13 +85,17 @@ impl Rest {
     }
 
     pub(super) fn next_hello(&self) -> Millis {
-        self.last_hello.map_or(Millis(0), |(_, at)| after(at, HELLO_EVERY))
+        self.last_hello_at().map_or(Millis(0), |at| after(at, HELLO_EVERY))
+    }
+
+    pub(super) fn last_hello_at(&self) -> Option<Millis> {
+        self.last_hello.map(|(_, at)| at)
     }
 
     pub(super) fn hello(&mut self, boot: BootId, sequence: u64, now: Millis) -> Hello {
         self.last_hello = Some((sequence, now));
 
-        let must_renew = after(now, RENEW_WITHIN) >= self.wakeable_until;
+        let must_renew = after(now, RENEW_WITHIN) >= self.wakeable_until();
         let asks_for_turn = self.is_over(now) && !self.is_queued();
         let digest = if self.is_over(now) { RestDigest::EXPIRED } else { self.offer.digest };
         Hello { boot, sequence, digest, wants_acknowledgement: must_renew || asks_for_turn }
@@ -100,7 +110,6 @@ impl Rest {
         if let Some((newest, sent_at)) = self.last_hello
             && newest == sequence
         {
-            self.wakeable_until = after(sent_at, ACKNOWLEDGED_FOR);
             self.acknowledged_at = Some(sent_at);
         }
     }

@@ -286,6 +286,26 @@ fn a_queued_holder_polls_again_if_the_acknowledgements_end() {
 }
 
 #[test]
+fn a_queued_holder_polls_rarely_after_its_leader_is_lost() {
+    let polls = queued().refuse_for(Millis::secs(60));
+    assert_eq!(polls, 3 * 2);
+}
+
+#[test]
+fn hellos_resume_if_the_polls_hang_after_a_wake_up() {
+    let mut rig = Rig::resting();
+    let last_hello_at = rig.now;
+
+    rig.now = after(rig.now, Millis(1_900));
+    rig.reply(HelloReplyKind::WakeUp);
+    assert_eq!(rig.polls().len(), 3);
+
+    rig.now = rig.link.next_due().unwrap();
+    assert_eq!(rig.now, after(last_hello_at, RESPONSE_MAX));
+    assert!(rig.link.take_due(rig.now).hello.is_some());
+}
+
+#[test]
 fn a_follower_that_keeps_no_poll_open_is_not_asked_at_each_new_order() {
     let mut rig = Rig::idle();
     let polls = rig.polls();

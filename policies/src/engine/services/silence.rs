@@ -1,4 +1,4 @@
-//! Finds the holder processes that neither poll nor send hellos, although their nodes are alive.
+//! Finds the holder processes that no order would reach, although their nodes are alive.
 //!
 //! If many seem silent at once, the likely cause is a leader that is overloaded. Each mistake would cost it two entries and a poll, so
 //! most of those holders get more time. Spares get none, because a failover would choose one that cannot take over.
@@ -71,8 +71,8 @@ impl SilenceTimers {
         nodes.extend(self.silent.iter().cloned());
 
         for node in nodes {
-            let last_hello = leader_state.holders.rest_state(&node).last_hello();
-            if let Some(at) = last_hello.filter(|at| lease_time.since(*at) < HOLDER_SILENT_AFTER) {
+            let wakeable_at = leader_state.holders.wakeable_at(&node);
+            if let Some(at) = wakeable_at.filter(|at| lease_time.since(*at) < HOLDER_SILENT_AFTER) {
                 self.reset(&node, at);
             } else if !state.nodes.get(&node).is_some_and(is_expected_to_report) {
                 self.clear(&node);

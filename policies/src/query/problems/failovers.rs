@@ -137,7 +137,11 @@ impl ProblemContext<'_> {
             {
                 Some(Advice::manual(format!("fix the cause, and it continues; {}", holder_journal(node))))
             }
-            Waiting::Retrying { .. } if plan.phase == Phase::Stopping && plan.service_stop().is_some() => {
+            Waiting::Retrying { .. }
+                if plan.phase == Phase::Stopping
+                    && plan.service_stop().is_some()
+                    && !self.state.old_node_of(plan)?.has_silent_holder() =>
+            {
                 let journal = holder_journal(&plan.decision.from);
                 Some(Advice::manual(format!("fix the cause, and it continues; {journal}")))
             }

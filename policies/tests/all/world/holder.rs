@@ -107,15 +107,24 @@ struct Exchange {
     poll_at: u64,
 }
 
+/// What the leader gets from a holder process.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Contact {
+    Polls,
+    /// Hellos for as long as it may rest, and then nothing. No wake-up reaches it.
+    Rests,
+    /// Only hellos, as behind a firewall that drops its TCP packets.
+    LosesPolls,
+    Stopped,
+}
+
 pub(super) struct Holder {
     link: HolderLink,
     storage: Storage,
     replica: EmulatedReplica,
     exchange: Exchange,
     next_round: Millis,
-    is_stopped: bool,
-    /// It sends only hellos, and no wake-up reaches it.
-    is_resting: bool,
+    contact: Contact,
     /// Like a holder of release 0.3, it reports no machine id, inspection, obstacle, fault or test.
     is_old: bool,
     /// It reports an epoch that it was never given, and strays of this instance.
@@ -133,8 +142,7 @@ impl Holder {
             replica: EmulatedReplica::default(),
             exchange: Exchange::default(),
             next_round: Millis(0),
-            is_stopped: false,
-            is_resting: false,
+            contact: Contact::Polls,
             is_old: false,
             lies_about: None,
             copy: None,
@@ -143,8 +151,9 @@ impl Holder {
 
     pub(super) fn script(&mut self, words: &[&str], now: Millis) -> Result<(), String> {
         match words {
-            ["stops"] => self.is_stopped = true,
-            ["rests"] => self.is_resting = true,
+            ["stops"] => self.contact = Contact::Stopped,
+            ["rests"] => self.contact = Contact::Rests,
+            ["loses", "its", "polls"] => self.contact = Contact::LosesPolls,
             ["restarts"] => self.restart(now),
             ["recovers"] => self.recover(now),
             ["replica", "is", state @ ..] => self.replica.script("db", state)?,
@@ -155,6 +164,7 @@ impl Holder {
             }
             ["is", "copied"] => self.copy = Some(Box::new(Holder::new(COPY))),
             ["copy", "stops"] => self.copy = None,
+            ["copy", "is", "old"] => self.copy.as_mut().ok_or("it has no copy")?.is_old = true,
             ["finds", instance, "mounted"] => self.mount_by_hand(instance)?,
             ["finds", "nothing"] => self.link.unmount_by_hand(),
             ["finds", "wwid", wwid] => {
@@ -185,7 +195,7 @@ impl Holder {
 
     /// An administrator ends the faults, resets failed stops and starts the units that have crashed.
     fn recover(&mut self, now: Millis) {
-        (self.is_stopped, self.is_resting) = (false, false);
+        self.contact = Contact::Polls;
         self.storage.faults.clear();
 
         let machine = &mut self.link.node.machine;
@@ -259,7 +269,7 @@ impl Holder {
 
     /// One tick of the holder process. `leader` is the state of the leader that would answer it.
     fn tick(&mut self, node: &NodeId, leader: Option<&ClusterState>, now: u64) -> Option<HolderReport> {
-        if self.is_stopped || self.is_resting {
+        if self.contact != Contact::Polls {
             return None;
         }
         if now >= self.next_round.0 {
@@ -268,6 +278,20 @@ impl Holder {
 
         let is_due = now >= self.exchange.poll_at || self.status() != self.exchange.reported;
         leader.filter(|_| is_due).map(|state| self.poll(node, state, now))
+    }
+
+    fn due_hello(&mut self, node: &NodeId, leader: &ClusterState, now: u64) -> Option<HeardHolder> {
+        if now < self.exchange.poll_at {
+            return None;
+        }
+
+        let evidence = match self.contact {
+            Contact::Rests if leader.report_at_rest(node).is_some() => HelloEvidence::RepeatsLog,
+            Contact::LosesPolls => HelloEvidence::Runs,
+            Contact::Polls | Contact::Rests | Contact::Stopped => return None,
+        };
+        self.exchange.poll_at = now + HELLO_EVERY.0;
+        Some(HeardHolder { node: node.clone(), evidence })
     }
 
     /// Gets the leader's answer, follows it, and reports the result.
@@ -364,11 +388,7 @@ impl World {
             if runs {
                 holder.follow_boot(boot, Millis(self.cluster.now));
                 reports.extend(holder.tick(node, state, self.cluster.now).map(|it| (node.clone(), it)));
-            }
-            let is_hello_due = runs && holder.is_resting && self.cluster.now >= holder.exchange.poll_at;
-            if is_hello_due && state.is_some_and(|it| it.report_at_rest(node).is_some()) {
-                holder.exchange.poll_at = self.cluster.now + HELLO_EVERY.0;
-                hellos.push(HeardHolder { node: node.clone(), repeats_log: true });
+                hellos.extend(state.and_then(|it| holder.due_hello(node, it, self.cluster.now)));
             }
             // A copy has its own power.
             if let Some(copy) = &mut holder.copy {

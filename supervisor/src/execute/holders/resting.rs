@@ -10,8 +10,8 @@ use super::order::{rest_digest, tagged_order};
 use crate::detect::ingest::{AddressedReply, ReceivedHello};
 use indexmap::IndexMap;
 use policies::{
-    ClusterState, HELLO_EVERY, HeardHolder, Hello, HelloReplyKind, HolderOrder, HolderReport, LevelRule,
-    Millis, Mono, NodeId, NodeRecord, RestDigest, StateChange,
+    ClusterState, HELLO_EVERY, HeardHolder, Hello, HelloEvidence, HelloReplyKind, HolderOrder, HolderReport,
+    LevelRule, Millis, Mono, NodeId, NodeRecord, RestDigest, StateChange,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -303,7 +303,7 @@ impl Step<'_> {
             if holder.newest.wants_acknowledgement {
                 self.reply(&node, holder, HelloReplyKind::Acknowledgement);
             }
-            self.output.heard.push(HeardHolder { node, repeats_log: true });
+            self.output.heard.push(HeardHolder { node, evidence: HelloEvidence::RepeatsLog });
             return;
         }
 
@@ -313,10 +313,10 @@ impl Step<'_> {
 
         // A holder that has been woken and does not poll can get no order, and must come to count as silent.
         let is_kept_waiting = holder.stage == Stage::Queued && !holder.has_missed_turn;
+        let evidence = if is_kept_waiting { HelloEvidence::Wakeable } else { HelloEvidence::Runs };
+
         self.queue(&node, holder);
-        if is_kept_waiting {
-            self.output.heard.push(HeardHolder { node, repeats_log: false });
-        }
+        self.output.heard.push(HeardHolder { node, evidence });
     }
 
     /// Answers a hello that matches nothing. If the queue is so long that the holder is still in it, an acknowledgement keeps it from polling.

@@ -34,6 +34,10 @@ fn woken(output: &StepOutput) -> Vec<&str> {
     wake_ups.map(|it| it.node.as_str()).collect()
 }
 
+fn count_heard(output: &StepOutput, evidence: HelloEvidence) -> usize {
+    output.heard.iter().filter(|it| it.evidence == evidence).count()
+}
+
 impl Rig {
     fn new() -> Rig {
         let (state, table, hellos) = Default::default();
@@ -95,7 +99,7 @@ fn a_hello_shows_life_and_gets_a_reply_only_if_it_asks() {
     rig.commit(Command::Note { text: "changes no order".into() });
 
     let output = rig.hear(0..NODES);
-    assert_eq!(output.heard.iter().filter(|it| it.repeats_log).count(), NODES);
+    assert_eq!(count_heard(&output, HelloEvidence::RepeatsLog), NODES);
     let replies = Vec::from_iter(output.replies.iter().map(|it| it.reply));
     assert_eq!(replies, [rig.hellos[7].reply(HelloReplyKind::Acknowledgement)]);
 }
@@ -112,13 +116,13 @@ fn a_new_order_wakes_its_holder_at_once_and_again_until_it_polls() {
 }
 
 #[test]
-fn a_holder_that_ignores_its_wake_up_is_no_longer_heard() {
+fn a_holder_that_ignores_its_wake_up_shows_only_that_it_runs() {
     let mut rig = Rig::new();
     rig.describe(&instance(7, "b"));
     rig.after(0);
 
     for _ in 0..2 {
-        assert!(rig.hear(7..8).heard.is_empty());
+        assert_eq!(rig.hear(7..8).heard, [HeardHolder { node: node(7), evidence: HelloEvidence::Runs }]);
     }
     assert_eq!(woken(&rig.after(50)), ["n7"]);
 }
@@ -140,7 +144,7 @@ fn a_change_of_all_orders_wakes_them_in_turns_and_none_falls_silent_meanwhile() 
 
     assert!(rig.hear(0..NODES).replies.is_empty());
     let output = rig.hear(0..NODES);
-    assert_eq!(output.heard.iter().filter(|it| !it.repeats_log).count(), NODES);
+    assert_eq!(count_heard(&output, HelloEvidence::Wakeable), NODES);
     assert_eq!(woken(&output).len() + woken(&rig.after(50)).len(), WAKE_UPS_OPEN_MAX);
 }
 
@@ -201,7 +205,7 @@ fn a_follower_is_quiet_and_as_leader_wakes_only_those_with_new_orders() {
 
     rig.leads = true;
     assert_eq!(woken(&rig.after(0)), ["n7"]);
-    assert_eq!(rig.hear(0..NODES).heard.len(), NODES - 1);
+    assert_eq!(count_heard(&rig.hear(0..NODES), HelloEvidence::RepeatsLog), NODES - 1);
 }
 
 #[test]
@@ -222,4 +226,40 @@ fn a_maintenance_wakes_its_holder_and_has_no_other_compared() {
 
     assert_eq!(woken(&rig.after(0)), ["n7"]);
     assert_eq!(rig.table.changes.general, general_changes);
+}
+
+/// Every holder's rest is over, and it waits for its turn.
+fn all_queued() -> Rig {
+    let mut rig = Rig::new();
+    for hello in &mut rig.hellos {
+        hello.digest = RestDigest::EXPIRED;
+    }
+    rig.hear(0..NODES);
+    rig
+}
+
+#[test]
+fn an_order_for_the_last_in_the_queue_wakes_it_at_once() {
+    let (mut rig, last) = (all_queued(), node(NODES - 1));
+    rig.commit(Command::Maintain { node: last.clone(), reason: Some("test".into()), until: None });
+    assert_eq!(woken(&rig.after(0)), [last.as_str()]);
+}
+
+#[test]
+fn the_next_leader_wakes_each_queued_holder_once() {
+    let mut rig = all_queued();
+    (rig.table, rig.leads) = (RestingHolders::default(), false);
+    rig.hear(0..NODES);
+
+    rig.leads = true;
+    assert_eq!(rig.hear(0..NODES).heard.len(), NODES);
+
+    let mut polled = BTreeSet::new();
+    for _ in 0..NODES.div_ceil(WAKE_UPS_OPEN_MAX) {
+        for reply in rig.after(SCAN_EVERY.0).replies {
+            rig.table.note_poll(&reply.node, &report(1, u64::MAX));
+            assert!(polled.insert(reply.node));
+        }
+    }
+    assert_eq!(polled.len(), NODES);
 }
