@@ -87,6 +87,7 @@ def a_holder_that_loses_its_polls_during_a_stop_keeps_its_power(trial: Trial) ->
         throughout(CUT_OFF_SECONDS, "no BMC gets a command", lambda: trial.power_commands() == commands)
         shown = cluster.ask(f"failover show f{cluster.failovers()[-1]['id']}").text
         require("its polls do not reach the leader" in " ".join(shown.split()), f"it does not say why it waits: {shown}")
+        require("failover abort" in shown and "confirm-off" not in shown, f"its next steps are wrong: {shown}")
 
     cluster.wait_for_failover(count + 1)
     require(trial.check() is not old, "it has not moved")

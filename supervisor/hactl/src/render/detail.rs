@@ -421,7 +421,16 @@ fn remedies(FailoverDetail { plan, confirmable, can_abort, .. }: &FailoverDetail
     if !can_abort || plan.stuck.is_none() && confirmable.is_empty() {
         return vec![];
     }
+
     let (id, from) = (plan.id, &plan.decision.from);
+    let abort = format!("end it ({ABORT_EFFECT}): hactl failover abort {id} --reason TEXT");
+
+    // No device takes part in a holder's stop, and a confirmation does not end it.
+    let awaits_holder = plan.service_stop().is_some_and(|stop| stop.end.is_none());
+    if awaits_holder {
+        return vec!["fix the cause, and it continues".to_owned(), abort];
+    }
+
     let mut ways =
         vec!["repair the device, or correct the inventory: hactl apply, node set or instance set".to_owned()];
     let is_off = |it: &Intent| matches!(it.action, Action::PowerOff { .. }) && it.is_done();
@@ -431,7 +440,7 @@ fn remedies(FailoverDetail { plan, confirmable, can_abort, .. }: &FailoverDetail
     ways.extend(confirmable.iter().map(|it| {
         format!("{} yourself, then: hactl failover confirm {id} {} --reason TEXT", it.action, it.step)
     }));
-    ways.push(format!("end it ({ABORT_EFFECT}): hactl failover abort {id} --reason TEXT"));
+    ways.push(abort);
     ways
 }
 
