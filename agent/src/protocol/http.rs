@@ -10,8 +10,8 @@ pub(crate) const WAIT: Duration = Duration::from_secs(2);
 /// Response timeout on top of `WAIT`.
 const RESPONSE_MAX: Duration = Duration::from_secs(2);
 
-/// Timeout for receiving the next part of a kernel or RAM disk.
-const PART_MAX: Duration = Duration::from_secs(10);
+/// Timeout for the whole body of a response.
+const BODY_MAX: Duration = Duration::from_secs(10);
 
 pub(crate) fn client() -> Agent {
     Agent::config_builder()
@@ -19,7 +19,7 @@ pub(crate) fn client() -> Agent {
         .max_redirects(0)
         .timeout_connect(Some(RESPONSE_MAX))
         .timeout_recv_response(Some(WAIT + RESPONSE_MAX))
-        .timeout_recv_body(Some(PART_MAX))
+        .timeout_recv_body(Some(BODY_MAX))
         .build()
         .into()
 }

@@ -7,11 +7,16 @@ use crate::node::kexec::file_in_memory;
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Read, Seek};
+use std::time::Duration;
 use ureq::http::{Response, StatusCode, header};
 use ureq::{Agent, Body};
 
 /// Maximum size of a kernel or an initial RAM disk. Counting the cache, each is in memory three times during loading.
 const IMAGE_BYTES_MAX: u64 = 2 << 30;
+/// A download ends if nothing arrives for this long.
+const STALL_MAX: Duration = Duration::from_secs(10);
+/// The time for one file. Lower: a large one never arrives over a slow link. Higher: a slow server keeps the spare from its polls for longer.
+const DOWNLOAD_MAX: Duration = Duration::from_secs(300);
 
 #[derive(Debug, thiserror::Error)]
 pub enum HttpGetError {
@@ -71,11 +76,15 @@ impl ImageCache {
         let http_error = |source| HttpGetError::Get { url: url.clone(), source: Box::new(source) };
         let get = |source| ImageFetchError::Http(http_error(source));
         let failed = |source| ImageFetchError::Memory { url: url.clone(), source };
-        let mut request = http.get(url);
+
+        let config = http.get(url).config();
+        let mut request =
+            config.timeout_per_read(Some(STALL_MAX)).timeout_recv_body(Some(DOWNLOAD_MAX)).build();
         let cached = self.files.get(url);
         if let Some(cached) = cached {
             request = request.header(header::IF_NONE_MATCH, &cached.etag);
         }
+
         let mut response = request.call().map_err(get)?;
         match (response.status(), cached) {
             (StatusCode::NOT_MODIFIED, Some(cached)) => return cached.bytes.try_clone().map_err(failed),
@@ -84,12 +93,14 @@ impl ImageCache {
                 return Err(ImageFetchError::Http(HttpGetError::Status { url: url.clone(), status }));
             }
         }
+
         let mut bytes = file_in_memory("file").map_err(failed)?;
         let mut body = response.body_mut().as_reader().take(IMAGE_BYTES_MAX + 1);
         let copied = io::copy(&mut body, &mut bytes).map_err(|error| get(error.into()))?;
         if copied > IMAGE_BYTES_MAX {
             return Err(failed(too_large()));
         }
+
         match etag(&response) {
             Some(etag) => {
                 let copy = CachedFile { etag, bytes: bytes.try_clone().map_err(failed)? };
@@ -139,6 +150,20 @@ mod tests {
         assert!(requests.recv().unwrap().contains("if-none-match: \"k1\""), "the server is asked for news");
         assert_eq!(read(cached.fetch(&http, &disks).unwrap()), "disk one, disk two");
         assert_eq!(read(cached.fetch(&http, &kernel).unwrap()), "a newer kernel");
+    }
+
+    #[test]
+    fn a_download_may_take_longer_than_any_other_response() {
+        let kernel = "k".repeat(1 << 20);
+        let (server, _requests) = member(vec![role_response(&kernel, "k1"); 2]);
+        let urls = [format!("http://{}/k", server.authority())];
+        let http: Agent = Agent::config_builder().timeout_recv_body(Some(Duration::ZERO)).build().into();
+
+        let file = ImageCache::default().fetch(&http, &urls).unwrap();
+        assert_eq!(read(file).len(), kernel.len());
+
+        let other = http.get(&urls[0]).call().and_then(|mut it| it.body_mut().read_to_vec()).map(drop);
+        assert!(matches!(other, Err(ureq::Error::Timeout(_))), "{other:?}");
     }
 
     #[test]
