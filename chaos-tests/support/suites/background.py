@@ -26,6 +26,9 @@ class BackgroundSuite:
     def is_running(self) -> bool:
         return self._process.poll() is None
 
+    def has_failed(self) -> bool:
+        return self._process.poll() not in (None, 0)
+
     def wait(self) -> Result:
         print(f"\n== make {self._name}", flush=True)
         try:

@@ -68,14 +68,13 @@ def run_suites(suites: list[Suite], selection: Selection, is_root: bool, memory:
             if memory:
                 memory.add(result)
 
-            has_ended = ends_run(result, suite, selection)
+            has_ended = ends_run(result, suite, selection) or any(it.has_failed() for it in background.values())
             if has_ended:
                 break
 
         for name, started in background.items():
             is_given_up = has_ended and started.is_running()
-            if not is_given_up:
-                results[name] = started.wait()
+            results[name] = Result(name, Outcome.CUT_SHORT) if is_given_up else started.wait()
 
     return [results.get(it.name, Result(it.name, Outcome.NOT_REACHED)) for it in suites]
 

@@ -33,6 +33,10 @@ reads:
 \t@timeout 60 cat target/pipe
 writes:
 \t@echo through the pipe | timeout 60 tee target/pipe > /dev/null
+fails-with-pid:
+\t@echo $$PPID > target/pipe; false
+awaits-pid:
+\t@timeout 60 {sys.executable} -c 'import os, select; select.select([os.pidfd_open(int(input()))], [], [])' < target/pipe
 endless:
 \t@tail -f /dev/null
 interrupted:
@@ -84,9 +88,14 @@ class Runner(unittest.TestCase):
         self.assertEqual(self.play([in_background("bad"), *suites("good")]), 1)
         self.assertRegex(self.printed, r"bad +FAILED")
 
+    def test_no_suite_begins_after_a_failure_in_the_background(self) -> None:
+        os.mkfifo("target/pipe")
+        self.assertEqual(self.play([in_background("fails-with-pid"), *suites("awaits-pid", "good")]), 1)
+        self.assertRegex(self.printed, r"fails-with-pid +FAILED .*\nawaits-pid +passed .*\ngood +not reached")
+
     def test_a_failure_ends_the_background_suite(self) -> None:
         self.assertEqual(self.play([in_background("endless"), *suites("bad")]), 1)
-        self.assertRegex(self.printed, r"endless +not reached")
+        self.assertRegex(self.printed, r"endless +cut short")
 
     def test_a_skip_fails_as_root_unless_it_is_allowed(self) -> None:
         self.assertEqual(self.play(suites("skips", "good")), 1)
