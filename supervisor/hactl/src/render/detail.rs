@@ -14,7 +14,7 @@ use ha_api::types::{
 use policies::query::problems::ABORT_EFFECT;
 use policies::{
     Action, Backup, BootDevice, Event, FenceDevice, Intent, NodeOperation, NodeRecord, Order, Outcome,
-    PartCondition, Pause, Power, SelectionReason, ServiceCondition, ServiceHealth, ServicePart,
+    PartCondition, Pause, Phase, Power, SelectionReason, ServiceCondition, ServiceHealth, ServicePart,
 };
 use std::collections::BTreeMap;
 
@@ -423,18 +423,23 @@ fn remedies(FailoverDetail { plan, confirmable, can_abort, .. }: &FailoverDetail
     }
 
     let (id, from) = (plan.id, &plan.decision.from);
+    let fix = "fix the cause, and it continues".to_owned();
     let abort = format!("end it ({ABORT_EFFECT}): hactl failover abort {id} --reason TEXT");
+
+    if plan.phase == Phase::Reserved {
+        return vec![fix, format!("cancel it: hactl failover cancel {id} --reason TEXT")];
+    }
 
     // No device takes part in a holder's stop, and a confirmation does not end it.
     let awaits_holder = plan.service_stop().is_some_and(|stop| stop.end.is_none());
     if awaits_holder {
-        return vec!["fix the cause, and it continues".to_owned(), abort];
+        return vec![fix, abort];
     }
 
     let mut ways =
         vec!["repair the device, or correct the inventory: hactl apply, node set or instance set".to_owned()];
     let is_off = |it: &Intent| matches!(it.action, Action::PowerOff { .. }) && it.is_done();
-    if plan.proof.is_none() && !plan.intents.iter().any(is_off) {
+    if plan.phase == Phase::Fencing && plan.proof.is_none() && !plan.intents.iter().any(is_off) {
         ways.push(format!("if you have seen that {from} is off: hactl confirm-off {from} --reason TEXT"));
     }
     ways.extend(confirmable.iter().map(|it| {

@@ -83,6 +83,28 @@ fn the_reason_for_a_stuck_failover_is_given_once() {
 }
 
 #[test]
+fn a_stuck_failover_offers_the_orders_that_act_in_its_phase() {
+    let mut detail = mid_failover().facts().failover(PlanId(9)).unwrap();
+    detail.can_abort = true;
+    detail.plan.stuck = Some("a device does not answer".to_owned());
+    detail.plan.proof = None;
+    detail.plan.intents.clear();
+
+    for (phase, expected) in [
+        (Phase::Reserved, vec!["failover cancel"]),
+        (Phase::Stopping, vec!["failover abort"]),
+        (Phase::Fencing, vec!["confirm-off", "failover abort"]),
+    ] {
+        detail.plan.phase = phase;
+        let shown = failover(&detail, &screen());
+
+        let mut offered = vec!["failover cancel", "confirm-off", "failover abort"];
+        offered.retain(|order| shown.contains(order));
+        assert_eq!(offered, expected, "{shown}");
+    }
+}
+
+#[test]
 fn a_failed_service_and_a_spare_that_lacks_something() {
     let mut fixture = held();
     let spare_list = |fixture: &ClusterFixture| {
