@@ -9,6 +9,7 @@ use super::fault::{Fault, OperatorAction, TrapAction, TrapTrigger};
 use super::machine::BmcFaultMode;
 use super::script::{BEGIN, END, Script, down, member, node, node_names, two_members};
 use operator::Dice;
+use policies::MemberId;
 
 /// The boot service among the providers' devices.
 const BOOT: usize = 2;
@@ -43,6 +44,28 @@ pub fn lay(dice: &mut Dice, script: &Script) -> Vec<(u64, Fault)> {
         let at = dice.between(BEGIN, END - 5_000);
         let ambush = *dice.one_of(&AMBUSHES);
         faults.extend(ambush(dice, script, at));
+    }
+    faults
+}
+
+/// In a tenth of all seeds, the leader pauses while it waits for a device, and reads acknowledgements when another member leads. They
+/// must not renew its lease. The links are slow, so that some are always in flight.
+pub(super) fn old_acknowledgements(dice: &mut Dice, script: &Script) -> Vec<(u64, Fault)> {
+    let mut faults = vec![];
+    if !dice.chance(100) {
+        return faults;
+    }
+
+    for _ in 0..4 {
+        let at = dice.between(BEGIN, END - 5_000);
+        let distant = |id| Fault::Distant { member: MemberId(id), round_trip: 40, length: 2_000 };
+        faults.extend((1..=script.members).map(|id| (at, distant(id))));
+
+        let (blow, length) = (TrapAction::PauseAndCutOff, dice.between(1_200, 1_700));
+        faults.push((at, Fault::Trap { moment: TrapTrigger::Asked, skips: 0, blow, length }));
+
+        let instance = dice.between(0, script.instances - 1);
+        faults.push((at, Fault::Order(OperatorAction::Evacuate(instance))));
     }
     faults
 }

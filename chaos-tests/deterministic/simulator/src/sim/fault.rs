@@ -234,6 +234,8 @@ pub enum TrapAction {
     Pause,
     /// Nothing passes between it and the others, and the device answers it late.
     CutOff,
+    /// It pauses, and is cut off once the packets in flight have arrived. So it resumes with old answers, and no news.
+    PauseAndCutOff,
     /// Its process ends.
     Kill,
 }

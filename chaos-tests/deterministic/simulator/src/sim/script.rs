@@ -352,6 +352,8 @@ impl Script {
         script.faults.extend(backups);
         script.faults.extend(heard_by_one(&mut Dice::of(seed, "heard by one"), &script));
         script.faults.extend(slow_links::draw(&mut Dice::of(seed, "slow links"), &script));
+        let acknowledgements = &mut Dice::of(seed, "old acknowledgements");
+        script.faults.extend(combinations::old_acknowledgements(acknowledgements, &script));
         script.faults.sort_by_key(|(at, _)| *at);
         if mode == Mode::Liveness {
             // A member whose disk is not to be trusted is lost for good, and two such are a quorum lost.

@@ -2,7 +2,6 @@
 //!
 //! Why it exists: these faults need tens of thousands of seeds, so a seed has few nodes, few seconds, and only troubles that meet.
 
-use super::array::ProviderFaultMode;
 use super::fault::{Fault, OperatorAction};
 use super::machine::BmcFaultMode;
 use super::script::{
@@ -198,19 +197,13 @@ pub(super) fn with_disks(seed: u64) -> Script {
     script
 }
 
-/// The storage carries out the first commands of the fence late, when the same node could have its volumes back.
+/// The devices answer the commands of the fence, and carry them out again when the same node could have its volumes back. A command
+/// without an answer would not do: it has landed by the time that the leader stops waiting for it.
 fn restore_with_late_commands(dice: &mut Dice, script: &Script) -> [(u64, Fault); 3] {
     let (at, instance) = (dice.between(7_000, script.end - 8_000), dice.between(0, script.instances - 1));
     [
         (at - 1_000, Fault::Order(OperatorAction::Backup(instance))),
-        (
-            at,
-            Fault::Provider {
-                device: 0,
-                fault_mode: ProviderFaultMode::Late,
-                length: dice.between(100, 600),
-            },
-        ),
+        (at, Fault::Echo { in_thousand: 1_000, length: dice.between(100, 600) }),
         (at, Fault::Order(OperatorAction::Restore { instance, in_place: true })),
     ]
 }

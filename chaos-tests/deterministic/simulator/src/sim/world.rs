@@ -344,12 +344,19 @@ impl WorldState {
         match blow {
             TrapAction::Pause => self.process(member).paused_until = self.now + length,
             TrapAction::CutOff => self.isolate(member, length),
+            TrapAction::PauseAndCutOff => {
+                // In µs: longer than a round trip, and shorter than an election.
+                const IN_FLIGHT_MAX: u64 = 300_000;
+
+                self.process(member).paused_until = self.now + length;
+                self.after(IN_FLIGHT_MAX, move |inner| inner.isolate(member, length));
+            }
             TrapAction::Kill => {
                 self.process(member).down = length;
                 self.doom(member, Some(ExitCause::Killed));
             }
         }
-        blow == TrapAction::CutOff
+        matches!(blow, TrapAction::CutOff | TrapAction::PauseAndCutOff)
     }
 
     /// Ends a life, now.
