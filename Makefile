@@ -60,7 +60,7 @@ quick: ## Check what a change touches, in seconds: format, lints, quick tests ##
 test: tools ## Lints and the usual suites, with a table of what ran; installs what they need ## ALLOW_SKIP=1: accept skipped tests as root
 	@$(SUITES) test
 
-test-all: tools ## Every suite, for many hours; resumes with what has not passed on this commit and tree ## FRESH=1: start again; ALLOW_SKIP=1
+test-all: tools ## Every suite, for many hours; resumes with what has not passed on this commit and tree ## FRESH=1: start again; FIRST="test-drbd test-guide": begin with those; ALLOW_SKIP=1
 	@$(SUITES) all
 
 fix: ## Format, and take the expected outputs as they are now (read the diff)

@@ -11,35 +11,35 @@ from pathlib import Path
 from results import Outcome, Result, Skip
 
 # These change how a run is judged or begun, and not what a suite tests.
-RUNNER_OPTIONS = {"ALLOW_SKIP", "FRESH"}
+RUNNER_OPTIONS = {"ALLOW_SKIP", "FIRST", "FRESH"}
 
 
 class Memory:
-    def __init__(self, file: Path) -> None:
-        self.file = file
+    def __init__(self, folder: Path) -> None:
         self.fingerprint = fingerprint()
+        # A file for each, so that a short run with other options does not erase the passes of many hours.
+        self.file = folder / f"passed-{self.fingerprint}.json"
         self.passed: dict[str, Result] = {}
 
     def load(self) -> None:
         if not self.file.exists():
             return
-        stored = json.loads(self.file.read_text())
-        if stored["fingerprint"] != self.fingerprint:
-            return
 
-        for name, seconds, skips in stored["passed"]:
+        for name, seconds, skips in json.loads(self.file.read_text()):
             self.passed[name] = Result(name, Outcome.PASSED_EARLIER, seconds, [Skip(*skip) for skip in skips])
 
     def add(self, result: Result) -> None:
         # If a file was edited meanwhile, nobody knows which tree the suite has tested.
         if result.outcome is Outcome.PASSED and fingerprint() == self.fingerprint:
             self.passed[result.name] = result
+        elif result.outcome is Outcome.FAILED:
+            self.passed.pop(result.name, None)
         self.save()
 
     def save(self) -> None:
         passed = [(it.name, it.seconds, [astuple(skip) for skip in it.skips]) for it in self.passed.values()]
         new = self.file.with_suffix(".new")
-        new.write_text(json.dumps({"fingerprint": self.fingerprint, "passed": passed}))
+        new.write_text(json.dumps(passed))
         new.replace(self.file)
 
 

@@ -4,7 +4,7 @@
     run.py all                  every suite that has not yet passed on this commit and tree (FRESH=1: every suite)
     run.py one NAME COMMAND...  the command of one suite; for make targets whose tests can skip
 
-As root, a skip fails the run, unless ALLOW_SKIP=1.
+As root, a skip fails the run, unless ALLOW_SKIP=1. FIRST names targets that run before the others.
 """
 
 import os
@@ -52,8 +52,8 @@ def run_suite(suite: Suite, selection: Selection, is_root: bool) -> Result:
     return replace(result, may_skip=selection is Selection.CI and suite.may_skip_in_ci)
 
 
-def run_suites(suites: list[Suite], selection: Selection, is_root: bool, memory: Memory | None = None) -> list[Result]:
-    results = dict(memory.passed) if memory else {}
+def run_suites(suites: list[Suite], selection: Selection, is_root: bool, memory: Memory) -> list[Result]:
+    results = dict(memory.passed) if selection is Selection.ALL else {}
     background: dict[str, BackgroundSuite] = {}
     has_ended = False
 
@@ -65,8 +65,7 @@ def run_suites(suites: list[Suite], selection: Selection, is_root: bool, memory:
                 continue
 
             result = results[suite.name] = run_suite(suite, selection, is_root)
-            if memory:
-                memory.add(result)
+            memory.add(result)
 
             has_ended = ends_run(result, suite, selection) or any(it.has_failed() for it in background.values())
             if has_ended:
@@ -75,6 +74,7 @@ def run_suites(suites: list[Suite], selection: Selection, is_root: bool, memory:
         for name, started in background.items():
             is_given_up = has_ended and started.is_running()
             results[name] = Result(name, Outcome.CUT_SHORT) if is_given_up else started.wait()
+            memory.add(results[name])
 
     return [results.get(it.name, Result(it.name, Outcome.NOT_REACHED)) for it in suites]
 
@@ -101,14 +101,19 @@ def report(results: list[Result], others: list[Suite], is_root: bool) -> int:
 
 
 def run_selection(selection: Selection, is_root: bool) -> int:
-    memory = None
-    if selection is Selection.ALL:
-        memory = Memory(WORK / "passed.json")
-        if os.environ.get("FRESH") != "1":
-            memory.load()
-
     chosen = [suite for suite in SUITES if suite.selection <= selection]
     others = [suite for suite in SUITES if suite.selection > selection]
+
+    first = os.environ.get("FIRST", "").split()
+    if unknown := set(first) - {suite.target for suite in chosen}:
+        print(f"error: FIRST: this run has no suite {min(unknown)}; see `make help`", file=sys.stderr)
+        return 2
+    chosen.sort(key=lambda suite: first.index(suite.target) if suite.target in first else len(first))
+
+    memory = Memory(WORK)
+    if os.environ.get("FRESH") != "1":
+        memory.load()
+
     return report(run_suites(chosen, selection, is_root, memory), others, is_root)
 
 

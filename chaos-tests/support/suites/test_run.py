@@ -21,7 +21,7 @@ HERE = Path(__file__).resolve().parent
 REPOSITORY = HERE.parents[2]
 
 MAKEFILE = f"""
-good other: ## Passes ## ONLY=word
+good other: ## Passes ## ONLY=word; FIRST=target
 \t@echo $@ >> target/ran
 bad:
 \t@echo $@ >> target/ran; test -e target/mended
@@ -136,6 +136,42 @@ class Runner(unittest.TestCase):
         self.assertEqual(self.play(table, Selection.ALL), 0)
         self.assertEqual(self.ran, ["bad", "skips"])
         self.assertRegex(self.printed, r"leaves +passed earlier .*\n    not run, left to")
+
+    def test_a_full_run_counts_the_whole_suites_that_a_short_run_has_passed(self) -> None:
+        table = [in_background("good"), Suite("other", Selection.CI, in_ci="ONLY=hang"), *suites("leaves")]
+        self.play(table, Selection.CI)
+
+        self.assertEqual(self.play(table, Selection.ALL), 0)
+        self.assertEqual(self.ran, ["other"])
+
+    def test_a_short_run_repeats_a_passed_suite_and_its_failure_undoes_the_pass(self) -> None:
+        Path("target/mended").touch()
+        self.assertEqual(self.play(suites("bad"), Selection.ALL), 0)
+
+        Path("target/mended").unlink()
+        self.assertEqual(self.play(suites("bad"), Selection.TEST), 1)
+        self.assertEqual(self.play(suites("bad"), Selection.ALL), 1)
+
+    def test_a_run_with_other_options_erases_no_pass(self) -> None:
+        self.play(suites("good"), Selection.ALL)
+        with mock.patch.dict(os.environ, ONLY="hang"):
+            self.play(suites("good"), Selection.TEST)
+
+        self.play(suites("good"), Selection.ALL)
+        self.assertEqual(self.ran, [])
+
+    def test_named_suites_run_first_and_earlier_passes_still_count(self) -> None:
+        table = suites("leaves", "good", "other", "bad")
+        self.play(suites("leaves"), Selection.ALL)
+
+        os.environ["FIRST"] = "bad other"
+        self.play(table, Selection.ALL)
+        self.assertEqual(self.ran, ["bad", "other", "good"])
+
+        os.environ["FIRST"] = "misspelt"
+        with contextlib.redirect_stderr(io.StringIO()) as error:
+            self.assertEqual(self.play(table, Selection.ALL), 2)
+        self.assertIn("no suite misspelt", error.getvalue())
 
     def test_a_failed_build_or_an_interrupt_ends_a_full_run(self) -> None:
         # A script's background job begins with SIGINT ignored.
