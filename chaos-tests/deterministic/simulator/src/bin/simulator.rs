@@ -130,7 +130,9 @@ fn range(text: &str) -> Result<(u64, u64), String> {
 fn main() -> Result<ExitCode> {
     match Cli::parse().verb {
         Verb::One { what } => {
-            println!("{}", serde_json::to_string(&RunSpec::from(what).here_for_another())?);
+            let run = RunSpec::from(what);
+            run.limit_processor_time().context("limit the processor time")?;
+            println!("{}", serde_json::to_string(&run.here_for_another())?);
             Ok(ExitCode::SUCCESS)
         }
         Verb::Run { seeds, mode, minutes, jobs, first } => {

@@ -7,6 +7,7 @@
 use super::script::{Mode, Script};
 use super::simulation::{Report, play};
 use checkers::Violation;
+use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::io;
@@ -97,6 +98,17 @@ impl RunSpec {
     /// Plays it here. Once in a process: see above.
     pub fn here(&self, lines: bool) -> Report {
         play(Script::draw(self.seed, self.mode), self.only.as_deref(), self.until, lines)
+    }
+
+    /// Makes the kernel end this process with SIGXCPU after many times the processor time of a usual seed. Simulated time stands
+    /// still while any task is busy, so a busy loop in the product would otherwise never end.
+    ///
+    /// # Errors
+    /// The kernel refuses the limit.
+    pub fn limit_processor_time(&self) -> nix::Result<()> {
+        let seconds = if self.mode == Mode::Large { 1_200 } else { 120 };
+        let (soft, hard) = getrlimit(Resource::RLIMIT_CPU)?;
+        setrlimit(Resource::RLIMIT_CPU, soft.min(seconds), hard)
     }
 
     /// Plays it here, for the process that asked.
