@@ -2,7 +2,7 @@
 
 import socket
 from collections.abc import Iterator
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import AbstractContextManager, ExitStack, closing, contextmanager
 from enum import Enum, auto
 from select import select
 
@@ -111,36 +111,30 @@ def paused_drain(trial: Trial, server: Server) -> Iterator[None]:
     server.run(f"rm {pipe} {drop_in}; systemctl daemon-reload")
 
 
+def dropping_polls(server: Server) -> AbstractContextManager[None]:
+    return dropping(server, "polls", hook="output", match=f"tcp dport {HOLDER_PORT}")
+
+
+def dropping_replies(server: Server) -> AbstractContextManager[None]:
+    """No wake-up or acknowledgement reaches its holder."""
+    return dropping(server, "replies", hook="input", match=f"udp sport {HOLDER_PORT} @th,64,32 0x{REPLY_HEAD.hex()}")
+
+
 @contextmanager
-def dropping_polls(server: Server) -> Iterator[None]:
+def dropping(server: Server, table: str, hook: str, match: str) -> Iterator[None]:
+    """Drops the packets that match, and requires that there is one."""
     nft = f"ip netns exec {server.name} nft"
-    rules = f"""table ip polls {{
-        chain output {{
-            type filter hook output priority 0
-            tcp dport {HOLDER_PORT} drop
+    rules = f"""table ip {table} {{
+        chain {hook} {{
+            type filter hook {hook} priority 0
+            {match} counter drop
         }}
     }}\n"""
     output_of([*nft.split(), "--file", "-"], rules)
     yield
 
-    shell(f"{nft} delete table ip polls")
-
-
-@contextmanager
-def dropping_replies(server: Server) -> Iterator[None]:
-    """No wake-up or acknowledgement reaches its holder. Requires that one is dropped."""
-    nft = f"ip netns exec {server.name} nft"
-    rules = f"""table ip replies {{
-        chain input {{
-            type filter hook input priority 0
-            udp sport {HOLDER_PORT} @th,64,32 0x{REPLY_HEAD.hex()} counter drop
-        }}
-    }}\n"""
-    output_of([*nft.split(), "--file", "-"], rules)
-    yield
-
-    until(f"{server.name} drops a reply", lambda: "packets 0 " not in shell(f"{nft} list table ip replies"))
-    shell(f"{nft} delete table ip replies")
+    until(f"{server.name} drops {table}", lambda: "packets 0 " not in shell(f"{nft} list table ip {table}"))
+    shell(f"{nft} delete table ip {table}")
 
 
 class Capture:
