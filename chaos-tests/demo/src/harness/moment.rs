@@ -7,6 +7,8 @@ pub enum Moment {
     /// A failover has committed the intent of such a step.
     Begins(StepKind),
     BeginsOn(StepKind, NodeId),
+    /// An attempt at such a step has ended, with any outcome.
+    Ends(StepKind),
     IsDoneOn(StepKind, NodeId),
     NodeFenced,
     SpareGivenUp(NodeId),
@@ -31,9 +33,8 @@ impl Moment {
         let Some(kind) = event.kind() else { return false };
 
         match (self, &kind) {
-            (Moment::Begins(step), EventKind::StepBegun { action, failover: Some(_), .. }) => {
-                step.covers(action)
-            }
+            (Moment::Begins(step), EventKind::StepBegun { action, failover: Some(_), .. })
+            | (Moment::Ends(step), EventKind::StepEnded { action, .. }) => step.covers(action),
             (Moment::BeginsOn(step, node), EventKind::StepBegun { action, failover: Some(_), .. })
             | (
                 Moment::IsDoneOn(step, node),
@@ -86,6 +87,7 @@ mod tests {
         assert!(Moment::BeginsOn(StepKind::PowerOff, node("n1")).is_at(&of_failover));
         assert!(!Moment::BeginsOn(StepKind::PowerOff, node("n10")).is_at(&of_failover));
         assert!(!Moment::Begins(StepKind::PowerOn).is_at(&of_failover));
+        assert!(!Moment::Ends(StepKind::PowerOff).is_at(&of_failover));
         assert!(!Moment::IsDoneOn(StepKind::PowerOff, node("n1")).is_at(&of_failover));
 
         let again = Moment::PoweredOffAgain(node("n1"));

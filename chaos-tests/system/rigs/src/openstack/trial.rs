@@ -220,13 +220,13 @@ async fn dies(site: &Site, node: &NodeId, service: &str) -> Result<(), HarnessEr
     Ok(())
 }
 
-/// Lets a service stand still until the failover waits for it, and has seen that it does.
+/// Freezes a service for the whole first attempt at `step`. If the step needs the service, the attempt times out and must be repeated.
 async fn away(site: &Site, node: &NodeId, service: &str, step: StepKind) -> Result<(), HarnessError> {
     let events = site.members.events();
     site.bed.service(service, "freeze").await?;
     let struck = async {
         site.machines.hang(node)?;
-        site.members.wait_for_event(events, &Moment::Begins(step)).await
+        site.members.wait_for_event(events, &Moment::Ends(step)).await
     };
     let struck = struck.await;
     site.bed.service(service, "thaw").await?;
