@@ -133,10 +133,12 @@ function story(line, plan, needsWord) {
 const todo = (items) => h('ol', { class: 'todo bare' }, items.map(([title, text, action]) => h('li', {},
   h('div', {}, h('h3', {}, title), h('p', { class: 'muted' }, text)), h('div', { class: 'acts' }, action))));
 
-const nextSteps = (id, confirmable) => panel('Next steps', null, todo([
+const nextSteps = (id, phase, confirmable) => panel('Next steps', null, todo([
   ['Repair the device, or correct the inventory', sentence('`hactl apply` takes a new password or address, and drops a volume that is gone. The failover then goes on.')],
   ...confirmable.map((step) => [`Or do it yourself: ${step.action}`, 'Then confirm it here.', orderButton('confirm', id, { body: step })]),
-  ['Or abort it', 'The instance stays down until somebody starts it.', orderButton('abort', id)],
+  phase === 'reserved'
+    ? ['Or cancel it', 'The instance stays where it is, even if it is down.', orderButton('cancel', id)]
+    : ['Or abort it', 'The instance stays down until somebody starts it.', orderButton('abort', id)],
 ]));
 
 export async function failoverPage(id) {
@@ -151,7 +153,7 @@ export async function failoverPage(id) {
     head(...story(line, plan, needsWord),
       needsWord && !isOwner() && orderButton('confirm-off', from, { class: 'main' }), plan.phase === 'reserved' && orderButton('cancel', id),
       instance && button(`instances/${instance}`, 'Instance'), !isOwner() && button(`nodes/${from}`, 'Node')),
-    can_abort && Boolean(plan.stuck || confirmable.length) && nextSteps(id, confirmable),
+    can_abort && Boolean(plan.stuck || confirmable.length) && nextSteps(id, plan.phase, confirmable),
     plan.phase === 'done' && panel('Where the time went', `${took(end - begin)} in all`, split(parts, begin, end)),
     panel('Step by step', null, waterfall(parts.flatMap((part) => [part, ...all.filter((step) => step.phase === part.phase)]), begin, end)),
     h('div', { class: 'cols' },

@@ -102,7 +102,8 @@ impl ProblemContext<'_> {
             .intents
             .iter()
             .any(|it| matches!(it.action, Action::PowerOff { .. }) && it.trouble().is_some());
-        let lacks_power_proof = plan.phase == Phase::Fencing
+        // Without a fence device, there may be no step that begins the phase `fencing`.
+        let lacks_power_proof = plan.phase.is_before_proof()
             && plan.powered_off().is_none()
             && (has_failed_power_off
                 || reasons.iter().any(|it| matches!(it, Waiting::PowerProofMissing { .. })));

@@ -423,29 +423,28 @@ fn remedies(FailoverDetail { plan, confirmable, can_abort, .. }: &FailoverDetail
     }
 
     let (id, from) = (plan.id, &plan.decision.from);
-    let fix = "fix the cause, and it continues".to_owned();
-    let abort = format!("end it ({ABORT_EFFECT}): hactl failover abort {id} --reason TEXT");
-
-    if plan.phase == Phase::Reserved {
-        return vec![fix, format!("cancel it: hactl failover cancel {id} --reason TEXT")];
-    }
+    let give_up = if plan.phase == Phase::Reserved {
+        format!("cancel it: hactl failover cancel {id} --reason TEXT")
+    } else {
+        format!("end it ({ABORT_EFFECT}): hactl failover abort {id} --reason TEXT")
+    };
 
     // No device takes part in a holder's stop, and a confirmation does not end it.
     let awaits_holder = plan.service_stop().is_some_and(|stop| stop.end.is_none());
     if awaits_holder {
-        return vec![fix, abort];
+        return vec!["fix the cause, and it continues".to_owned(), give_up];
     }
 
     let mut ways =
         vec!["repair the device, or correct the inventory: hactl apply, node set or instance set".to_owned()];
     let is_off = |it: &Intent| matches!(it.action, Action::PowerOff { .. }) && it.is_done();
-    if plan.phase == Phase::Fencing && plan.proof.is_none() && !plan.intents.iter().any(is_off) {
+    if plan.proof.is_none() && !plan.intents.iter().any(is_off) {
         ways.push(format!("if you have seen that {from} is off: hactl confirm-off {from} --reason TEXT"));
     }
     ways.extend(confirmable.iter().map(|it| {
         format!("{} yourself, then: hactl failover confirm {id} {} --reason TEXT", it.action, it.step)
     }));
-    ways.push(abort);
+    ways.push(give_up);
     ways
 }
 

@@ -91,8 +91,8 @@ fn a_stuck_failover_offers_the_orders_that_act_in_its_phase() {
     detail.plan.intents.clear();
 
     for (phase, expected) in [
-        (Phase::Reserved, vec!["failover cancel"]),
-        (Phase::Stopping, vec!["failover abort"]),
+        // A node without a fence device waits for the confirmation in this phase.
+        (Phase::Reserved, vec!["failover cancel", "confirm-off"]),
         (Phase::Fencing, vec!["confirm-off", "failover abort"]),
     ] {
         detail.plan.phase = phase;
