@@ -214,10 +214,10 @@ test-ocf: tools $(WITH_DEBUG) ## Run real OCF agents, alone and in a cluster ## 
 test-pacemaker: $(WITH_DEBUG) ## Take a running service over from Pacemaker, and return it ## ONLY="way_back reboots"; PROGRAMS=DIR
 	@$(SYSTEM)/service/run $(DEBUG_DIR) pacemaker $(ONLY)
 
-test-two-servers: $(WITH_DEBUG) ## Play docs/two-servers.md as written, under a writing client ## ONLY="both-ways switch power-cut second-pair"; PROGRAMS=DIR
+test-two-servers: tools $(WITH_DEBUG) ## Play docs/two-servers.md as written, under a writing client ## ONLY="both-ways switch power-cut second-pair"; PROGRAMS=DIR
 	@$(SYSTEM)/two_servers/run $(DEBUG_DIR) $(ONLY)
 
-test-packages: $(WITH_DEBUG) ## Play docs/members.md with the packages, then alerts, upgrade and removal ## PROGRAMS=DIR
+test-packages: tools $(WITH_DEBUG) ## Play docs/members.md with the packages, then alerts, upgrade and removal ## PROGRAMS=DIR
 	@$(SYSTEM)/packages/run $(DEBUG_DIR)
 
 ##@ Suites in QEMU (root, Debian)
