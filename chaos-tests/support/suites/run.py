@@ -111,7 +111,8 @@ def run_selection(selection: Selection, is_root: bool) -> int:
     chosen.sort(key=lambda suite: first.index(suite.target) if suite.target in first else len(first))
 
     memory = Memory(WORK)
-    if os.environ.get("FRESH") != "1":
+    starts_again = selection is Selection.ALL and os.environ.get("FRESH") == "1"
+    if not starts_again:
         memory.load()
 
     return report(run_suites(chosen, selection, is_root, memory), others, is_root)
