@@ -10,6 +10,7 @@ use policies::{
 };
 use raft_store::parse;
 use serde_json::{Value, json};
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
 /// Kinds of frames (`raft-store/src/base/frame.rs`).
 const HELLO: u8 = 1;
@@ -208,10 +209,24 @@ pub(super) fn snapshot(data: &[u8]) -> bool {
     let reread = parse::snapshot(&again).map(|(again, _)| again);
     assert_eq!(reread.as_ref(), Ok(&again), "written again it says something else");
     damaged(&record, |bytes| parse::snapshot(bytes).is_ok());
-    let wants = (0..55).map(|kind| CommandSpec::read([kind, kind / 2, 0, 3, 1, 41]));
-    let state = any_log::check_total(state, wants).expect("any state takes any entry");
-    think(state, None);
+
+    until_an_invariant_breaks(|| {
+        let wants = (0..55).map(|kind| CommandSpec::read([kind, kind / 2, 0, 3, 1, 41]));
+        let state = any_log::check_total(state, wants).expect("any state takes any entry");
+        think(state, None);
+    });
     true
+}
+
+/// For work on a state that `apply` has not made, and that may be inconsistent. A debug build then panics on purpose
+/// (`policies/src/util/invariant.rs`). `make test-fuzz` has a release build, which must go on.
+fn until_an_invariant_breaks(work: impl FnOnce()) {
+    let Err(panic) = catch_unwind(AssertUnwindSafe(work)) else { return };
+
+    let is_on_purpose = panic.downcast_ref::<String>().is_some_and(|it| it.contains("broken invariant: "));
+    if !is_on_purpose {
+        resume_unwind(panic);
+    }
 }
 
 pub(super) fn snapshot_seeds() -> Vec<Vec<u8>> {
