@@ -7,6 +7,7 @@ mod detail;
 mod diff;
 mod escape;
 mod fence;
+mod history;
 mod inventory;
 pub(crate) mod layout;
 mod list;
@@ -17,12 +18,12 @@ mod spares;
 mod status;
 
 pub(crate) use detail::{
-    applied, bundle, committed, context, effective_policy, events, explanation, failover, instance, node,
-    policy, policy_history, power,
+    bundle, context, effective_policy, failover, instance, node, policy, policy_history, power,
 };
 pub(crate) use diff::{diff, dry_run, import_columns, removed_keys};
 pub(crate) use escape::{Escaped, Response};
 pub(crate) use fence::node_check;
+pub(crate) use history::{applied, committed, events, explanation};
 pub(crate) use inventory::{drift, import};
 pub(crate) use layout::sanitize;
 pub(crate) use list::{contexts, failovers, instances, members, nodes, operations, policies};
