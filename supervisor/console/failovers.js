@@ -133,27 +133,36 @@ function story(line, plan, needsWord) {
 const todo = (items) => h('ol', { class: 'todo bare' }, items.map(([title, text, action]) => h('li', {},
   h('div', {}, h('h3', {}, title), h('p', { class: 'muted' }, text)), h('div', { class: 'acts' }, action))));
 
-const nextSteps = (id, phase, confirmable) => panel('Next steps', null, todo([
-  ['Repair the device, or correct the inventory', sentence('`hactl apply` takes a new password or address, and drops a volume that is gone. The failover then goes on.')],
-  ...confirmable.map((step) => [`Or do it yourself: ${step.action}`, 'Then confirm it here.', orderButton('confirm', id, { body: step })]),
-  phase === 'reserved'
-    ? ['Or cancel it', 'The instance stays where it is, even if it is down.', orderButton('cancel', id)]
-    : ['Or abort it', 'The instance stays down until somebody starts it.', orderButton('abort', id)],
-]));
+function nextStep(id, { text, order, step }, confirmable) {
+  if (order === 'confirm') {
+    const failing = confirmable.find((it) => it.step === step);
+    return [`Or do it yourself: ${failing.action}`, 'Then confirm it here.', orderButton(order, id, { body: failing })];
+  }
+  if (order === 'cancel') return ['Or cancel it', 'The instance stays where it is, even if it is down.', orderButton(order, id)];
+  if (order === 'abort') return ['Or abort it', 'The instance stays down until somebody starts it.', orderButton(order, id)];
+  return ['Let it continue', advice(text)];
+}
+
+function nextStepsPanel(id, nextSteps, confirmable) {
+  // The heading has that button, as soon as the failover waits for it.
+  const listed = nextSteps.filter(({ order }) => order !== 'confirm-off');
+  return listed.length > 0 && panel('Next steps', null, todo(listed.map((it) => nextStep(id, it, confirmable))));
+}
 
 export async function failoverPage(id) {
-  const [{ plan, now, confirmable = [], can_abort }, line] = await Promise.all([get(`/v1/failovers/${id}`), row('failovers', id)]);
+  const [{ plan, now, confirmable = [], next_steps: nextSteps = [] }, line] = await Promise.all([get(`/v1/failovers/${id}`), row('failovers', id)]);
   const { instance, from, spare, gates, runners_up, policy } = plan.decision;
   const begin = line.down_since, end = isOver(plan.phase) ? Math.max(plan.entered.at(-1)[1], line.check_passed_at ?? 0) : now;
   const parts = phases(plan, line), all = [...steps(plan), ...milestoneRows(plan)];
   const needsWord = !isOver(plan.phase) && line.reasons.find(({ code }) => code === 'power_proof_missing');
+  const listsCancel = nextSteps.some(({ order }) => order === 'cancel');
   const diagnosis = plan.intents.flatMap((intent) => intent.end?.[0].done?.diagnosed ?? []);
   return [
     crumb('failovers', 'Failovers'),
     head(...story(line, plan, needsWord),
-      needsWord && !isOwner() && orderButton('confirm-off', from, { class: 'main' }), plan.phase === 'reserved' && orderButton('cancel', id),
+      needsWord && !isOwner() && orderButton('confirm-off', from, { class: 'main' }), plan.phase === 'reserved' && !listsCancel && orderButton('cancel', id),
       instance && button(`instances/${instance}`, 'Instance'), !isOwner() && button(`nodes/${from}`, 'Node')),
-    can_abort && Boolean(plan.stuck || confirmable.length) && nextSteps(id, plan.phase, confirmable),
+    nextStepsPanel(id, nextSteps, confirmable),
     plan.phase === 'done' && panel('Where the time went', `${took(end - begin)} in all`, split(parts, begin, end)),
     panel('Step by step', null, waterfall(parts.flatMap((part) => [part, ...all.filter((step) => step.phase === part.phase)]), begin, end)),
     h('div', { class: 'cols' },

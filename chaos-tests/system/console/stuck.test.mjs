@@ -18,6 +18,7 @@ test('a stuck failover', async (t) => {
   await step('a step is confirmed', async () => {
     await page.visit(`failovers/${id}`);
     await page.shows('Or do it yourself: revoke');
+    await page.shows('Repair the device, or correct the inventory');
     await page.scene('next-steps');
     await audit(page, null);
     await page.order('confirm', 'the volume is gone', id);

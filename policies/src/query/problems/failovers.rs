@@ -6,11 +6,56 @@ use super::{Advice, Impact, Problem, ProblemCode, ProblemContext, ProblemSubject
 use crate::model::{Phase, Plan, Request, Verdict, Waiting};
 use crate::policy::window::utc;
 use crate::state::service_health::ServiceCondition;
-use crate::state::{InstanceRecord, Order};
+use crate::state::{ClusterState, InstanceRecord, Order};
 use vocabulary::Action;
 
-/// The warning shown with any advice to abort a failover.
-pub const ABORT_EFFECT: &str = "its node is powered off and quarantined, its instance stays stopped";
+/// All that an operator can do about a running failover, safest first. Empty unless it is stuck or has a failing step.
+pub fn failover_advice(state: &ClusterState, plan: &Plan) -> Vec<Advice> {
+    let failing = state.confirmable(plan);
+    if plan.stuck.is_none() && failing.is_empty() {
+        return vec![];
+    }
+
+    // Nothing continues until the records are verified, and an abort leaves the node and the instance alone.
+    if state.unverified().is_some() {
+        return vec![Advice::manual("hactl verify"), Advice::when("end it", Remedy::Abort(plan.id))];
+    }
+
+    // No device takes part in a holder's stop, and a confirmation does not end it.
+    let awaits_holder = plan.service_stop().is_some_and(|stop| stop.end.is_none());
+    if awaits_holder {
+        return vec![Advice::manual("fix the cause, and it continues"), give_up(plan)];
+    }
+
+    let mut all = vec![Advice::manual("repair the device, or correct the inventory: hactl apply")];
+    all.extend(confirm_off(state, plan));
+    for intent in failing {
+        let condition = format!("{} yourself, then", intent.action);
+        all.push(Advice::when(condition, Remedy::ConfirmStep(plan.id, intent.token)));
+    }
+    all.push(give_up(plan));
+    all
+}
+
+/// `None` if the failover needs no confirmation any more.
+fn confirm_off(state: &ClusterState, plan: &Plan) -> Option<Advice> {
+    let from = &plan.decision.from;
+    let is_known_off = plan.powered_off().is_some() || state.nodes.get(from)?.confirmed_off.is_some();
+
+    // Without a fence device, there may be no step that begins the phase `fencing`.
+    (plan.phase.is_before_proof() && !is_known_off).then(|| {
+        Advice::when(format!("only if you have seen that {from} is off"), Remedy::ConfirmOff(from.clone()))
+    })
+}
+
+fn give_up(plan: &Plan) -> Advice {
+    if plan.phase == Phase::Reserved {
+        return Advice::when("cancel it", Remedy::Cancel(plan.id));
+    }
+
+    let effect = "its node is powered off and quarantined, its instance stays stopped";
+    Advice::when(format!("end it ({effect})"), Remedy::Abort(plan.id))
+}
 
 impl ProblemContext<'_> {
     pub(super) fn of_failovers(&self) -> Vec<Problem> {
@@ -97,36 +142,21 @@ impl ProblemContext<'_> {
                 format!("fix the cause, and it continues; or, only if you did `{}` yourself", intent.action);
             return Advice::when(condition, Remedy::ConfirmStep(plan.id, intent.token));
         }
-        let from = &plan.decision.from;
+
         let has_failed_power_off = plan
             .intents
             .iter()
             .any(|it| matches!(it.action, Action::PowerOff { .. }) && it.trouble().is_some());
-        // Without a fence device, there may be no step that begins the phase `fencing`.
-        let lacks_power_proof = plan.phase.is_before_proof()
-            && plan.powered_off().is_none()
-            && (has_failed_power_off
-                || reasons.iter().any(|it| matches!(it, Waiting::PowerProofMissing { .. })));
-        if lacks_power_proof && self.state.nodes.get(from).is_some_and(|it| it.confirmed_off.is_none()) {
-            let condition = format!("only if you have seen that {from} is off");
-            return Advice::when(condition, Remedy::ConfirmOff(from.clone()));
+        let lacks_power_proof =
+            has_failed_power_off || reasons.iter().any(|it| matches!(it, Waiting::PowerProofMissing { .. }));
+        if lacks_power_proof && let Some(advice) = confirm_off(self.state, plan) {
+            return advice;
         }
+
         reasons.iter().rev().find_map(|reason| self.advice_for_wait(plan, reason)).unwrap_or_else(|| {
-            match plan.phase {
-                Phase::Reserved => Advice::when("to cancel it", Remedy::Cancel(plan.id)),
-                Phase::Stopping
-                | Phase::Fencing
-                | Phase::Moving
-                | Phase::Starting
-                | Phase::Done
-                | Phase::Replaced
-                | Phase::Cancelled
-                | Phase::Failed
-                | Phase::Aborted => Advice::when(
-                    format!("fix the cause, and it continues; or end it ({ABORT_EFFECT})"),
-                    Remedy::Abort(plan.id),
-                ),
-            }
+            let Advice { condition, remedy } = give_up(plan);
+            let condition = condition.map(|it| format!("fix the cause, and it continues; or {it}"));
+            Advice { condition, remedy }
         })
     }
 

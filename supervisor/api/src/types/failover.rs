@@ -59,8 +59,22 @@ pub struct FailoverDetail {
     /// True if an operator can abort the failover, and can edit its nodes and instance before it ends.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub can_abort: bool,
+    /// What an operator can do if it is stuck or has a failing step, safest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub next_steps: Vec<NextStep>,
     /// The responding member's time, in milliseconds since 1970.
     pub now: Wall,
+}
+
+/// One way to make a failover continue, or to end it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct NextStep {
+    /// For people. It ends with the command line, if there is one.
+    pub text: String,
+    /// The last word of the route that gives the order: `confirm-off`, `confirm`, `cancel` or `abort`. Null if it needs no order.
+    pub order: Option<String>,
+    /// For `confirm`, which of the `confirmable` steps.
+    pub step: Option<LogIndex>,
 }
 
 /// A failing step that blocks a failover.

@@ -84,24 +84,43 @@ fn the_reason_for_a_stuck_failover_is_given_once() {
 
 #[test]
 fn a_stuck_failover_offers_the_orders_that_act_in_its_phase() {
-    let mut detail = mid_failover().facts().failover(PlanId(9)).unwrap();
-    detail.can_abort = true;
-    detail.plan.stuck = Some("a device does not answer".to_owned());
-    detail.plan.proof = None;
-    detail.plan.intents.clear();
+    let mut fixture = mid_failover();
+    fixture.state.level = Level::NEWEST;
 
     for (phase, expected) in [
         // A node without a fence device waits for the confirmation in this phase.
         (Phase::Reserved, vec!["failover cancel", "confirm-off"]),
         (Phase::Fencing, vec!["confirm-off", "failover abort"]),
+        (Phase::Moving, vec!["failover abort"]),
     ] {
-        detail.plan.phase = phase;
-        let shown = failover(&detail, &screen());
+        let plan = fixture.state.plans.get_mut(&PlanId(9)).unwrap();
+        plan.phase = phase;
+        plan.intents.clear();
+        let shown = failover(&fixture.facts().failover(PlanId(9)).unwrap(), &screen());
 
         let mut offered = vec!["failover cancel", "confirm-off", "failover abort"];
         offered.retain(|order| shown.contains(order));
         assert_eq!(offered, expected, "{shown}");
     }
+}
+
+#[test]
+fn a_stuck_failover_promises_no_power_off_while_the_records_are_unverified() {
+    let mut fixture = mid_failover();
+    fixture.state.level = Level::NEWEST;
+    fixture.state.verification = Verification::Due(fixture.state.armed.order.clone());
+
+    let shown = failover(&fixture.facts().failover(PlanId(9)).unwrap(), &screen());
+    assert!(shown.contains("hactl verify") && shown.contains("end it: hactl failover abort"), "{shown}");
+}
+
+#[test]
+fn a_stuck_failover_of_an_older_member_has_a_next_step() {
+    let detail = mid_failover().facts().failover(PlanId(9)).unwrap();
+    let older = ha_api::types::FailoverDetail { can_abort: true, next_steps: vec![], ..detail };
+
+    let shown = failover(&older, &screen());
+    assert!(shown.contains("see `hactl status`"), "{shown}");
 }
 
 #[test]

@@ -9,9 +9,10 @@ mod service;
 
 use crate::security::seal;
 use ha_api::types::{
-    FailingStep, FailoverDetail, FailoverLine, InstanceDetail, InstanceLine, NodeDetail, NodeLine,
+    FailingStep, FailoverDetail, FailoverLine, InstanceDetail, InstanceLine, NextStep, NodeDetail, NodeLine,
     PolicyDetail,
 };
+use policies::query::problems::{Advice, Remedy, failover_advice};
 use policies::*;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -204,7 +205,12 @@ impl Facts<'_> {
         let can_abort = self.state.level.has(LevelRule::Abort) && !plan.phase.is_over();
         let failing = if can_abort { self.state.confirmable(&plan) } else { vec![] };
         let confirmable = failing.into_iter().map(failing_step).collect();
-        Some(FailoverDetail { plan, waiting: self.plan_waiting(id), confirmable, can_abort, now: self.now })
+
+        let advice = if can_abort { failover_advice(self.state, &plan) } else { vec![] };
+        let next_steps = advice.iter().map(next_step).collect();
+
+        let waiting = self.plan_waiting(id);
+        Some(FailoverDetail { plan, waiting, confirmable, can_abort, next_steps, now: self.now })
     }
 
     /// Builds the response to `policy list`.
@@ -235,6 +241,17 @@ impl Facts<'_> {
         }
         counts
     }
+}
+
+fn next_step(advice: &Advice) -> NextStep {
+    let (order, step) = match advice.remedy {
+        Remedy::ConfirmOff(_) => (Some("confirm-off"), None),
+        Remedy::ConfirmStep(_, step) => (Some("confirm"), Some(step)),
+        Remedy::Cancel(_) => (Some("cancel"), None),
+        Remedy::Abort(_) => (Some("abort"), None),
+        _ => (None, None),
+    };
+    NextStep { text: advice.to_string(), order: order.map(str::to_owned), step }
 }
 
 fn failing_step(first: &Intent) -> FailingStep {

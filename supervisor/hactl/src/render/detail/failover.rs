@@ -5,8 +5,7 @@ use crate::render::{Screen, Tone, or_dash};
 use ha_api::base::time;
 use ha_api::progress::{self, outcome_text};
 use ha_api::types::FailoverDetail;
-use policies::query::problems::ABORT_EFFECT;
-use policies::{Action, Intent, Outcome, Phase};
+use policies::{Action, Intent, Outcome};
 
 pub(crate) fn failover(detail: &FailoverDetail, screen: &Screen) -> String {
     let plan = &detail.plan;
@@ -24,7 +23,7 @@ pub(crate) fn failover(detail: &FailoverDetail, screen: &Screen) -> String {
     }
     let is_shown = |reason: &String| plan.stuck.as_ref().is_some_and(|stuck| reason.starts_with(stuck));
     view.lines("Waiting", detail.waiting.iter().filter(|it| !is_shown(it)).cloned());
-    view.lines("Next steps", remedies(detail));
+    view.lines("Next steps", next_steps(detail));
     view.line("Epoch", plan.epoch.0.to_string());
     view.line("Policy", format!("{} at version {}", decision.policy.0, decision.policy.1));
     view.lines("Proof", plan.proof.iter().map(ToString::to_string));
@@ -48,36 +47,14 @@ pub(crate) fn failover(detail: &FailoverDetail, screen: &Screen) -> String {
     screen.fit(&view.text)
 }
 
-/// Lists the remedies for a failover that is stuck or has a failing step, safest first.
-fn remedies(FailoverDetail { plan, confirmable, can_abort, .. }: &FailoverDetail) -> Vec<String> {
-    if !can_abort || plan.stuck.is_none() && confirmable.is_empty() {
-        return vec![];
+fn next_steps(detail: &FailoverDetail) -> Vec<String> {
+    // A member of an older release lists none.
+    let needs_operator = detail.can_abort && (detail.plan.stuck.is_some() || !detail.confirmable.is_empty());
+    if needs_operator && detail.next_steps.is_empty() {
+        return vec!["see `hactl status`".to_owned()];
     }
 
-    let (id, from) = (plan.id, &plan.decision.from);
-    let give_up = if plan.phase == Phase::Reserved {
-        format!("cancel it: hactl failover cancel {id} --reason TEXT")
-    } else {
-        format!("end it ({ABORT_EFFECT}): hactl failover abort {id} --reason TEXT")
-    };
-
-    // No device takes part in a holder's stop, and a confirmation does not end it.
-    let awaits_holder = plan.service_stop().is_some_and(|stop| stop.end.is_none());
-    if awaits_holder {
-        return vec!["fix the cause, and it continues".to_owned(), give_up];
-    }
-
-    let mut ways =
-        vec!["repair the device, or correct the inventory: hactl apply, node set or instance set".to_owned()];
-    let is_off = |it: &Intent| matches!(it.action, Action::PowerOff { .. }) && it.is_done();
-    if plan.proof.is_none() && !plan.intents.iter().any(is_off) {
-        ways.push(format!("if you have seen that {from} is off: hactl confirm-off {from} --reason TEXT"));
-    }
-    ways.extend(confirmable.iter().map(|it| {
-        format!("{} yourself, then: hactl failover confirm {id} {} --reason TEXT", it.action, it.step)
-    }));
-    ways.push(give_up);
-    ways
+    detail.next_steps.iter().map(|step| step.text.clone()).collect()
 }
 
 /// Formats a volume's snapshot, or the reason why there is none.
