@@ -124,7 +124,8 @@ function story(line, plan, needsWord) {
   if (phase === 'replaced') return [`${spare} did not take over ${instance}`, `${since}. A later failover went on with another spare.`];
   if (needsWord && stuck) {
     const next = isOwner() ? '' : !mayOrder() ? ' An operator has to confirm that it is off.' : ` Make sure that ${from} is off (pull its power cords), then confirm it here.`;
-    return [`${instance ? `${instance} is down: ` : ''}${from} could not be fenced`, [`Since ${since}. `, because(needsWord), next]];
+    const mayStillRun = phase === 'reserved' && cause === 'ordered';
+    return [`${instance && !mayStillRun ? `${instance} is down: ` : ''}${from} could not be fenced`, [`Since ${since}. `, because(needsWord), next]];
   }
   if (stuck) return [`The failover of ${instance ?? from} is stuck`, [`Since ${since}. `, sentence(`Reason: ${plan.stuck}.`), ' It goes on by itself once that is fixed.']];
   return [instance ? `${instance} ${goes} from ${from} to ${spare}` : `${from} is being fenced`, [`Since ${since}. ${what} `, reasons[0] && sentence(`${cap(why(reasons[0]))}.`)]];

@@ -36,7 +36,9 @@ function status(line, power) {
   const details = failover && [' ', link(`failovers/f${failover.id}`, 'What happened')];
   const title = (text) => h('h2', {}, text);
   if (isMoving) {
-    return answer(shape, failover.stuck ? 'bad' : 'warn', title(failover.stuck ? 'Down: its failover is stuck' : `On the way to ${failover.spare}`),
+    const isDown = condition === 'down';
+    const progress = failover.stuck ? 'Its move is stuck' : `On the way to ${failover.spare}`;
+    return answer(shape, isDown ? 'bad' : 'warn', title(isDown ? 'Down: its failover is stuck' : progress),
       because(failover.stuck ? failover.reasons.find(({ code }) => code === 'power_proof_missing') ?? failover.reasons[0] : { text: whyLeft(failover) }), details);
   }
   if (condition === 'down' && power.paused?.pause === 'starting') return answer(shape, tone, title('Down'), `It was started, and waits for a spare. `, because(reasons[0]));

@@ -31,7 +31,7 @@ function ownersVerdict({ counts, protected: safe }) {
   const down = (counts.down ?? 0) + (counts.service_down ?? 0), all = sum(counts), bare = all - safe - starting - off;
   const some = (n) => (all === 1 ? 'Your instance is' : `${number(n)} of your ${number(all)} instances ${n === 1 ? 'is' : 'are'}`);
   if (down) return ['bad', `${some(down)} down`, 'Open an instance to see why, and what you can do.'];
-  if (moving) return ['warn', `${some(moving)} failing over to a spare`, 'There is nothing to do.'];
+  if (moving) return ['warn', `${some(moving)} failing over to a spare`, 'Open an instance to see how far it is.'];
   if (unknown) return ['warn', `${some(unknown)} not reporting`, 'It is not known whether the service runs. Tell the operators.'];
   if (bare > 0) return ['warn', `${some(bare)} not protected`, 'Such an instance stays down if its node fails. Open it to see why, and tell the operators.'];
   if (starting) return ['warn', `${some(starting)} starting`, 'An instance is protected again as soon as it is up.'];

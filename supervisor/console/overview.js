@@ -147,7 +147,8 @@ export function verdict(overview) {
   if (servicesDown) return ['down', 'bad', ...services(servicesDown, 'down'), 'Clients are not served. The list below says why.'];
   if (!armed.armed) return ['warn', 'bad', 'Disarmed', 'The cluster is disarmed', 'If a node fails, its instance stays down.'];
   if (moving) {
-    const [tone, text] = critical.some((it) => it.problem === 'failover_running') ? ['bad', 'Clients are not served meanwhile.'] : ['warn', 'There is nothing to do yet.'];
+    const next = hasProblem(overview, 'failover_stuck') ? 'A failover is stuck. The list below says why.' : 'There is nothing to do yet.';
+    const [tone, text] = critical.some((it) => it.problem === 'failover_running') ? ['bad', 'Clients are not served meanwhile.'] : ['warn', next];
     return ['moving', tone, `${number(moving)} in failover`, `${are(moving)} on the way to a spare`, text];
   }
   if (down) return ['maintenance', 'warn', `${number(down)} down`, `${are(down)} down for planned work`, 'The list below says who ordered it.'];

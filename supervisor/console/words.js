@@ -96,7 +96,7 @@ const FAULTS = {
 export function looks({ condition, problems = [] }) {
   const [shape, tone, word] = CONDITIONS[condition], [worst] = problems;
   const note = problems.map(({ problem }) => FAULTS[problem]).find(Boolean);
-  if (condition === 'fencing' && problems.some(({ problem }) => problem === 'failover_stuck')) return [shape, tone, word, 'stuck'];
+  if (['down', 'fencing', 'moving'].includes(condition) && problems.some(({ problem }) => problem === 'failover_stuck')) return [shape, tone, word, 'stuck'];
   if (!worst || ['bad', 'busy'].includes(tone) || (tone === 'warn' && !note)) return [shape, tone, word];
   return ['warn', worst.severity === 'critical' ? 'bad' : 'warn', word, note ?? 'needs attention'];
 }

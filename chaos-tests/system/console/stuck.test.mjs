@@ -1,4 +1,4 @@
-// The next steps for a stuck failover: its instance lists a volume that the storage does not have.
+// What the console says of a stuck failover, and the next steps that it offers.
 
 import assert from 'node:assert/strict';
 import test from 'node:test';
@@ -6,7 +6,7 @@ import { audit } from './audit.mjs';
 import { Cluster } from './cluster.mjs';
 import { until } from './support.mjs';
 
-test('a stuck failover', async (t) => {
+test('a failover with a volume that the storage does not have', async (t) => {
   const cluster = await Cluster.start(t, 'stuck', 1);
   const step = (name, body) => cluster.browser.step(t, name, body);
   await cluster.startRack({ machines: 2, spares: 1 });
@@ -32,5 +32,36 @@ test('a stuck failover', async (t) => {
     await audit(page, null, 'failovers', 'instances/web-1');
     await page.shows('Stopped on node-2');
     assert.equal(await page.run(() => document.querySelector('[data-order=start]').disabled), false);
+  });
+});
+
+test('a failover of a node without a fence device', async (t) => {
+  const cluster = await Cluster.start(t, 'stuck-reserved', 1);
+  const step = (name, body) => cluster.browser.step(t, name, body);
+  await cluster.startRack({ machines: 2, spares: 1 });
+  const waits = ['takeover.step_deadline', 'takeover.kexec_max', 'fencing.power_effect_max', 'fencing.provider_effect_max', 'fencing.level_deadline'];
+  await cluster.hactl('policy', 'set', 'cautious', ...waits.map((key) => `${key}=8s`), 'fencing.power_alone=true', '--reason', 'short waits');
+  await cluster.hactl('instance', 'set', 'web-1', 'volumes-', 'networks-', '--force');
+  await cluster.hactl('node', 'set', 'node-1', 'fencing-', 'ports-', '--force');
+  await cluster.rack('hang', 'node-1');
+  const stuck = await until('it is stuck', async () => (await cluster.api('/v1/failovers')).find((it) => it.stuck));
+  const id = `f${stuck.id}`;
+  const page = await cluster.operator();
+
+  await step('it is called stuck, and its instance down', async () => {
+    await page.visit('nodes');
+    await page.shows('Down, stuck');
+    await page.visit('instances/web-1');
+    await page.shows('Down: its failover is stuck');
+  });
+
+  await step('it can be cancelled, with one button', async () => {
+    await page.visit(`failovers/${id}`);
+    await page.shows('Or cancel it');
+    assert.equal(await page.run(() => document.querySelector('h1').textContent), 'web-1 is down: node-1 could not be fenced');
+    assert.equal(await page.run(() => document.querySelectorAll('[data-order=cancel]').length), 1);
+
+    await page.order('cancel', 'it will be rebooted');
+    await page.shows('was cancelled', 'h1');
   });
 });

@@ -57,6 +57,32 @@ fn give_up(plan: &Plan) -> Advice {
     Advice::when(format!("end it ({effect})"), Remedy::Abort(plan.id))
 }
 
+/// True if a planned move has not yet touched its instance.
+pub fn still_runs(state: &ClusterState, plan: &Plan) -> bool {
+    plan.phase == Phase::Reserved && is_planned(state, plan)
+}
+
+/// True if the failover was ordered, and does not end an outage.
+fn is_planned(state: &ClusterState, plan: &Plan) -> bool {
+    let should_run = state.carried(plan).filter(|record| !state.is_stopped(record));
+    plan.decision.is_planned() && !should_run.is_some_and(|it| was_down(state, plan, it))
+}
+
+/// True if the instance was down before the failover stopped it.
+fn was_down(state: &ClusterState, plan: &Plan, record: &InstanceRecord) -> bool {
+    let Some(from) = state.nodes.get(&plan.decision.from) else { return false };
+    // After the first step, a new verdict may just reflect the failover's own shutdown or fence.
+    let is_before_first_step = plan.phase == Phase::Reserved || from.judged <= plan.at;
+    let node_had_failed = matches!(from.verdict, Verdict::Failed(_)) && is_before_first_step;
+
+    let condition = state.service_health(record).map(|health| health.condition);
+    let is_untouched = plan.phase == Phase::Reserved && from.maintenance.is_none();
+    let service_has_failed =
+        matches!(condition, Some(ServiceCondition::Failed | ServiceCondition::Restarting));
+
+    node_had_failed || (is_untouched && service_has_failed)
+}
+
 impl ProblemContext<'_> {
     pub(super) fn of_failovers(&self) -> Vec<Problem> {
         self.state.running().map(|plan| self.of_failover(plan)).collect()
@@ -67,8 +93,8 @@ impl ProblemContext<'_> {
         let reasons = self.view.plans.get(&plan.id).map_or(&[][..], Vec::as_slice);
         let carried = self.state.carried(plan);
         let should_run = carried.filter(|record| !self.state.is_stopped(record));
-        let is_planned = plan.decision.is_planned() && !should_run.is_some_and(|it| self.was_down(plan, it));
-        let still_runs = is_planned && plan.phase == Phase::Reserved;
+        let is_planned = is_planned(self.state, plan);
+        let still_runs = still_runs(self.state, plan);
 
         let problem = match &plan.stuck {
             Some(stuck) => {
@@ -111,20 +137,6 @@ impl ProblemContext<'_> {
             since: Some(plan.at),
             ..problem
         }
-    }
-
-    /// True if the instance was down before the failover stopped it.
-    fn was_down(&self, plan: &Plan, record: &InstanceRecord) -> bool {
-        let Some(from) = self.state.nodes.get(&plan.decision.from) else { return false };
-        // A later verdict may just reflect the failover's own shutdown or fence.
-        let node_had_failed = matches!(from.verdict, Verdict::Failed(_)) && from.judged <= plan.at;
-
-        let condition = self.state.service_health(record).map(|health| health.condition);
-        let is_untouched = plan.phase == Phase::Reserved && from.maintenance.is_none();
-        let service_has_failed =
-            matches!(condition, Some(ServiceCondition::Failed | ServiceCondition::Restarting));
-
-        node_had_failed || (is_untouched && service_has_failed)
     }
 
     fn starts_late(&self, plan: &Plan) -> bool {

@@ -3,7 +3,7 @@
 use super::problems::Issue;
 use super::{Dashboard, SearchEntry};
 use crate::api::views::explain::is_clean_move;
-use policies::query::problems::{Outage, Problem, ProblemCode, outage};
+use policies::query::problems::{Outage, Problem, ProblemCode, outage, still_runs};
 use policies::*;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -225,7 +225,7 @@ pub(super) fn instance_entry(
     let of_node =
         state.nodes.get(&record.node).map_or(RowCondition::Unknown, |node| node_condition(state, node));
     let condition = match state.plan_of_instance(&instance.name) {
-        Some(plan) if plan.stuck.is_some() => RowCondition::Down,
+        Some(plan) if plan.stuck.is_some() && !still_runs(state, plan) => RowCondition::Down,
         Some(_) => RowCondition::Moving,
         None if state.has_expired_start(record) => RowCondition::Down,
         None if state.is_stopped(record) => stopped(state, record),

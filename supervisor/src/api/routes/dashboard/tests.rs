@@ -92,6 +92,29 @@ fn a_stuck_failover_is_one_problem_and_not_three() {
 }
 
 #[test]
+fn an_instance_whose_planned_move_is_stuck_before_its_first_step_is_not_down() {
+    let mut fixture = mid_failover();
+    let condition = |fixture: &ClusterFixture| {
+        let dashboard = dashboard(fixture);
+        let web = dashboard.instances.iter().find(|it| it.name == name("web"));
+        web.unwrap().condition
+    };
+    assert_eq!(condition(&fixture), RowCondition::Down);
+
+    fixture.state.nodes.get_mut(&name("n1")).unwrap().verdict = Verdict::Healthy;
+    let plan = fixture.state.plans.get_mut(&policies::PlanId(9)).unwrap();
+    plan.decision.cause = Cause::Ordered;
+    plan.phase = policies::Phase::Reserved;
+    plan.intents.clear();
+    assert_eq!(condition(&fixture), RowCondition::Moving);
+
+    let node = fixture.state.nodes.get_mut(&name("n1")).unwrap();
+    node.verdict = Verdict::Failed(Cause::Silent);
+    node.judged = fixture.view.at;
+    assert_eq!(condition(&fixture), RowCondition::Down, "its node has failed while the move waited");
+}
+
+#[test]
 fn nodes_that_are_down_for_one_reason_are_one_problem_with_what_they_share() {
     let mut fixture = larger();
     assert_eq!(problems(&fixture), json!([]));
