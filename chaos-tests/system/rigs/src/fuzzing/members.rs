@@ -210,12 +210,14 @@ pub(super) fn snapshot(data: &[u8]) -> bool {
     assert_eq!(reread.as_ref(), Ok(&again), "written again it says something else");
     damaged(&record, |bytes| parse::snapshot(bytes).is_ok());
 
-    until_an_invariant_breaks(|| {
-        let wants = (0..55).map(|kind| CommandSpec::read([kind, kind / 2, 0, 3, 1, 41]));
-        let state = any_log::check_total(state, wants).expect("any state takes any entry");
-        think(state, None);
-    });
+    until_an_invariant_breaks(|| apply_and_think(state));
     true
+}
+
+fn apply_and_think(state: ClusterState) {
+    let wants = (0..55).map(|kind| CommandSpec::read([kind, kind / 2, 0, 3, 1, 41]));
+    let state = any_log::check_total(state, wants).expect("any state takes any entry");
+    think(state, None);
 }
 
 /// For work on a state that `apply` has not made, and that may be inconsistent. A debug build then panics on purpose
@@ -267,4 +269,17 @@ pub(super) fn commands_seeds() -> Vec<Vec<u8>> {
         moved,
         [&begin[..], &long].concat(),
     ]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_snapshot_that_apply_has_made_breaks_no_invariant() {
+        for seed in snapshot_seeds() {
+            let (_, state) = parse::snapshot(&record(&seed)).unwrap();
+            assert!(catch_unwind(AssertUnwindSafe(|| apply_and_think(state))).is_ok());
+        }
+    }
 }

@@ -59,11 +59,17 @@ pub const TARGETS: [Target; 18] = [
     Target { name: "commands", run: members::commands, seeds: members::commands_seeds },
 ];
 
-/// Gives the target of this name bytes.
+/// Gives the target of this name bytes, in a process that runs no other target.
 ///
 /// # Panics
 /// If there is no such target, or if something does not hold.
 pub fn run(name: &str, data: &[u8]) -> bool {
     let target = TARGETS.iter().find(|target| target.name == name).expect("a target of this name");
-    (target.run)(data)
+    let is_taken = (target.run)(data);
+
+    // A release build only counts them. No other target works on a state that `apply` has not made.
+    if name != "snapshot" {
+        assert_eq!(policies::BrokenInvariants::so_far(), None);
+    }
+    is_taken
 }
