@@ -9,6 +9,8 @@ pub enum Moment {
     BeginsOn(StepKind, NodeId),
     /// An attempt at such a step has ended, with any outcome.
     Ends(StepKind),
+    /// An attempt at such a step was refused, or its outcome is unknown.
+    Fails(StepKind),
     IsDoneOn(StepKind, NodeId),
     NodeFenced,
     SpareGivenUp(NodeId),
@@ -40,6 +42,9 @@ impl Moment {
                 Moment::IsDoneOn(step, node),
                 EventKind::StepEnded { action, outcome: Outcome::Done(_), .. },
             ) => step.covers(action) && action.node() == node,
+            (Moment::Fails(step), EventKind::StepEnded { action, outcome, .. }) => {
+                step.covers(action) && !matches!(outcome, Outcome::Done(_))
+            }
             (Moment::NodeFenced, EventKind::NodeFenced { .. }) => true,
             (Moment::SpareGivenUp(node), EventKind::FailoverReplaced { spare, .. }) => spare == node,
             (

@@ -187,9 +187,10 @@ impl Trial {
             Trial::KeystoneDies => dies(site, node, "keystone").await,
             Trial::NeutronDies => dies(site, node, "neutron").await,
             Trial::CinderDies => dies(site, node, "cinder-api").await,
-            Trial::KeystoneAway => away(site, node, "keystone", StepKind::ClosePort).await,
-            Trial::NeutronAway => away(site, node, "neutron", StepKind::ClosePort).await,
-            Trial::CinderAway => away(site, node, "cinder-api", StepKind::Revoke).await,
+            // The step can succeed, as long as Neutron has our token in its cache.
+            Trial::KeystoneAway => away(site, node, "keystone", Moment::Ends(StepKind::ClosePort)).await,
+            Trial::NeutronAway => away(site, node, "neutron", Moment::Fails(StepKind::ClosePort)).await,
+            Trial::CinderAway => away(site, node, "cinder-api", Moment::Fails(StepKind::Revoke)).await,
             Trial::LeaderDiesFencing => leader_dies(site, node, StepKind::PowerOff).await,
             Trial::LeaderDiesDeploying => leader_dies(site, node, StepKind::SetBoot).await,
             Trial::TokenRevoked => token_revoked(site, node).await,
@@ -220,13 +221,13 @@ async fn dies(site: &Site, node: &NodeId, service: &str) -> Result<(), HarnessEr
     Ok(())
 }
 
-/// Freezes a service for the whole first attempt at `step`. If the step needs the service, the attempt times out and must be repeated.
-async fn away(site: &Site, node: &NodeId, service: &str, step: StepKind) -> Result<(), HarnessError> {
+/// Freezes a service from before the node hangs until that moment of the failover.
+async fn away(site: &Site, node: &NodeId, service: &str, until: Moment) -> Result<(), HarnessError> {
     let events = site.members.events();
     site.bed.service(service, "freeze").await?;
     let struck = async {
         site.machines.hang(node)?;
-        site.members.wait_for_event(events, &Moment::Ends(step)).await
+        site.members.wait_for_event(events, &until).await
     };
     let struck = struck.await;
     site.bed.service(service, "thaw").await?;
