@@ -155,7 +155,8 @@ fn main() -> Result<ExitCode> {
             Ok(ExitCode::SUCCESS)
         }
         Verb::Explain { what } => {
-            let run = what.into();
+            let run = RunSpec::from(what);
+            run.limit_processor_time().context("limit the processor time")?;
             print!("{}", explain::explain(&run));
             Ok(ExitCode::SUCCESS)
         }
@@ -315,6 +316,8 @@ fn replay(run: &RunSpec, trace: bool) -> Result<ExitCode> {
         script.faults.len()
     );
     print!("{}", explain::script(&script));
+
+    run.limit_processor_time().context("limit the processor time")?;
     let report = run.here(trace);
     for (at, line) in &report.lines {
         println!("{:>10.3} {line}", *at as f64 / 1e6);

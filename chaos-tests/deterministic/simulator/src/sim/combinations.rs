@@ -50,6 +50,8 @@ pub fn lay(dice: &mut Dice, script: &Script) -> Vec<(u64, Fault)> {
 
 /// In a tenth of all seeds, the leader pauses while it waits for a device, and reads acknowledgements when another member leads. They
 /// must not renew its lease. The links are slow, so that some are always in flight.
+///
+/// It is not among `AMBUSHES`: another entry there would change the faults of every seed, the recorded ones too.
 pub(super) fn old_acknowledgements(dice: &mut Dice, script: &Script) -> Vec<(u64, Fault)> {
     let mut faults = vec![];
     if !dice.chance(100) {
