@@ -110,6 +110,10 @@ def run_selection(selection: Selection, is_root: bool) -> int:
         return 2
     chosen.sort(key=lambda suite: first.index(suite.target) if suite.target in first else len(first))
 
+    if not Path(".git").exists():
+        print("error: the suites ask git which files to check; run them in a clone of the repository", file=sys.stderr)
+        return 2
+
     memory = Memory(WORK)
     starts_again = selection is Selection.ALL and os.environ.get("FRESH") == "1"
     if not starts_again:
