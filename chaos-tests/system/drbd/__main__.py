@@ -17,6 +17,7 @@ from service.client import Client
 from service.site import REPOSITORY
 
 from . import trials
+from .faults import FAULTS
 from .pair import Pair
 from .reader import Reader, commands_of
 
@@ -33,7 +34,7 @@ def main(programs: str, failovers: str, *names: str) -> None:
         "file": trials.broken_file,
         "disk": trials.failed_disk,
         "alone": trials.start_alone,
-        "faults": partial(trials.fail_over, count=int(failovers)),
+        "faults": partial(trials.fail_over, count=len(FAULTS) if failovers == "each" else int(failovers)),
         "pause": trials.compare_pauses,
         "loss": trials.accept_loss,
     }
