@@ -89,7 +89,11 @@ impl LivenessTable {
 
 /// Whether losing this many nodes at once makes a member abstain.
 pub(crate) fn is_mass_silence(silent: u32, watched: u32) -> bool {
-    silent * 2 > watched && silent >= ABSTAIN_SILENT_MIN
+    silent >= mass_silence_min(watched)
+}
+
+pub(crate) fn mass_silence_min(watched: u32) -> u32 {
+    (watched / 2 + 1).max(ABSTAIN_SILENT_MIN)
 }
 
 /// Tracks a member's abstention because of mass silence.

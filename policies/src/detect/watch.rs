@@ -15,6 +15,8 @@
 //! missing. Paths are counted in rounds of `suspect_after`, at the first heartbeat after a round ends. A cut path is therefore reported
 //! after one or two rounds.
 
+mod mass_silence;
+
 use crate::policy::GAP_MIN;
 use vocabulary::{BootId, DownReport, Epoch, FewPaths, HEARTBEAT_PATHS_MAX, Heartbeat, Millis, Mono};
 
@@ -62,7 +64,7 @@ pub enum WatchChange {
         /// The epoch that the node reports; 0 on a spare.
         epoch: Epoch,
     },
-    /// The node has been silent for `suspect_after`.
+    /// The node has been silent for `suspect_after`, or for longer if most nodes are silent too.
     Silent {
         /// The time of its last heartbeat.
         since: Mono,
@@ -369,7 +371,28 @@ impl Watch {
         if current_step <= self.last_step {
             return;
         }
-        let before = out.len();
+
+        let mut overdue = self.take_overdue(current_step);
+        overdue.sort_unstable();
+        let common_deadline =
+            mass_silence::common_deadline(&self.records, &overdue).filter(|it| step_of(*it) > current_step);
+
+        for slot in overdue {
+            let Some(record) = self.records.get_mut(slot as usize) else { continue };
+            let waits_for_others = record.phase == WatchPhase::Alive
+                && common_deadline.is_some_and(|it| it <= record.deadline() + mass_silence::WAIT_MAX);
+
+            if waits_for_others {
+                self.schedule(slot, now);
+            } else if let Some(change) = record.expire() {
+                out.push((WatchSlot(slot), change));
+            }
+        }
+    }
+
+    /// Turns the wheel, and takes off it the slots whose deadline has passed.
+    fn take_overdue(&mut self, current_step: u64) -> Vec<u32> {
+        let mut overdue = vec![];
         let first = (self.last_step + 1).max((current_step + 1).saturating_sub(u64::from(STEPS)));
         self.last_step = current_step;
         for step in first..=current_step {
@@ -384,15 +407,13 @@ impl Watch {
                 let deadline = record.deadline();
                 if step_of(deadline) > current_step {
                     self.schedule(slot, deadline);
-                } else if let Some(change) = record.expire() {
-                    out.push((WatchSlot(slot), change));
+                } else {
+                    overdue.push(slot);
                 }
                 slot = next;
             }
         }
-        if let Some(new) = out.get_mut(before..) {
-            new.sort_unstable_by_key(|(slot, _)| *slot);
-        }
+        overdue
     }
 
     /// The node's last heartbeat; `None` if it is not enrolled or has sent none.

@@ -1,6 +1,7 @@
 //! Tests the watch table with examples, and against a model that checks every node at every tick.
 
 use super::*;
+use crate::detect::abstention::is_mass_silence;
 use proptest::prelude::*;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -170,6 +171,14 @@ struct ModelNode {
     stale: bool,
 }
 
+impl ModelNode {
+    /// The time of its last heartbeat and its `suspect_after`, unless it has sent a down report.
+    fn last_alive(&self) -> Option<(u64, u64)> {
+        let seen = self.seen.filter(|it| it.heartbeat.down_report.is_none())?;
+        Some((seen.at.0, self.limits.suspect_after.0))
+    }
+}
+
 /// The same rules without a wheel: all deadlines in a map, every node looked at in every tick.
 #[derive(Default)]
 struct Model {
@@ -232,18 +241,39 @@ impl Model {
         }
     }
 
+    /// True if most nodes have been unheard since the overdue ones were, and are overdue at this time.
+    fn is_mass_silence_at(&self, overdue: &[(u64, u64)], time: u64) -> bool {
+        let (mut watched, mut late) = (0, 0);
+        for (at, limit) in self.nodes.values().filter_map(ModelNode::last_alive) {
+            let was_alive = overdue.iter().any(|(since, _)| at + limit > *since);
+            let is_unheard = was_alive && overdue.iter().any(|(since, waited)| at <= since + waited / 2);
+
+            watched += u32::from(was_alive);
+            late += u32::from(is_unheard && at + limit <= time);
+        }
+        is_mass_silence(late, watched)
+    }
+
     fn tick(&mut self, now: Mono) -> Vec<(WatchSlot, WatchChange)> {
         let today = now.0 / STEP_MS;
         if today <= self.turned {
             return vec![];
         }
         self.turned = today;
-        let passed: Vec<u32> = self
+        let mut passed: Vec<u32> = self
             .deadlines
             .iter()
             .filter(|(_, due)| **due <= today * STEP_MS)
             .map(|(slot, _)| *slot)
             .collect();
+        let overdue = Vec::from_iter(passed.iter().filter_map(|slot| self.nodes[slot].last_alive()));
+        if !self.is_mass_silence_at(&overdue, today * STEP_MS) {
+            let waits = |(at, limit): (u64, u64)| {
+                self.is_mass_silence_at(&overdue, at + limit + mass_silence::WAIT_MAX.0)
+            };
+            passed.retain(|slot| !self.nodes[slot].last_alive().is_some_and(waits));
+        }
+
         let mut out = vec![];
         for slot in passed {
             self.deadlines.remove(&slot);
