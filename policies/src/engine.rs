@@ -19,7 +19,7 @@ mod services;
 pub mod view;
 
 pub use capability::IncapableReason;
-pub use input::{HeardHolder, Input};
+pub use input::Input;
 pub use output::{Output, ProbeRequest, WatchedBy};
 pub use report::pace::ReportPace;
 
@@ -211,7 +211,7 @@ impl Engine {
             Input::Capable(members) => self.capability.capable = members,
             Input::CannotCommit => self.capability.commit_failed = Some(now),
             Input::Contact { target, contact } => self.capability.targets.record(target, contact, now),
-            Input::HolderPolled => self.capability.holder_polled = Some(now),
+            Input::HolderPolled(node) => self.holder_polled(&node, now),
             Input::SecondSender { node, boot, address } => {
                 self.second_sender(node, (boot, address), now, outputs);
             }
@@ -280,7 +280,7 @@ impl Engine {
                 }
             }
             Input::Holder { node, report } => {
-                self.capability.holder_polled = Some(now);
+                self.holder_polled(&node, now);
                 self.holder_reported(node, report, now);
             }
             Input::HoldersHeard(holders) => self.holders_heard(holders, now),

@@ -7,15 +7,14 @@ from enum import Enum, auto
 from select import select
 
 from rig.checks import require
-from rig.commands import output_of, shell
 from rig.wait import throughout, until
 
 from .cluster import INSTANCE
+from .firewall import HOLDER_PORT, dropping
 from .server import Server
 from .site import UNIT
 from .trial import Trial
 
-HOLDER_PORT = 7301
 HELLO_HEAD, REPLY_HEAD = b"HAH\x01", b"HAU\x01"
 ETH_P_ALL, ETH_P_IP = 0x0003, 0x0800
 TCP_SYN, TCP_ACK = 0x02, 0x10
@@ -118,23 +117,6 @@ def dropping_polls(server: Server) -> AbstractContextManager[None]:
 def dropping_replies(server: Server) -> AbstractContextManager[None]:
     """No wake-up or acknowledgement reaches its holder."""
     return dropping(server, "replies", hook="input", match=f"udp sport {HOLDER_PORT} @th,64,32 0x{REPLY_HEAD.hex()}")
-
-
-@contextmanager
-def dropping(server: Server, table: str, hook: str, match: str) -> Iterator[None]:
-    """Drops the packets that match, and requires that there is one."""
-    nft = f"ip netns exec {server.name} nft"
-    rules = f"""table ip {table} {{
-        chain {hook} {{
-            type filter hook {hook} priority 0
-            {match} counter drop
-        }}
-    }}\n"""
-    output_of([*nft.split(), "--file", "-"], rules)
-    yield
-
-    until(f"{server.name} drops {table}", lambda: "packets 0 " not in shell(f"{nft} list table ip {table}"))
-    shell(f"{nft} delete table ip {table}")
 
 
 class Capture:

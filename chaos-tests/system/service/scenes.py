@@ -11,6 +11,10 @@ from .cluster import INSTANCE, MEMBERS
 from .disk import DEVICE
 from .faults.soak import short_run
 from .hellos import a_holder_that_loses_its_polls_during_a_stop_keeps_its_power, holders_rest_and_are_woken
+from .member_faults import (
+    a_leader_that_only_its_own_holder_reaches_hands_over,
+    members_that_hear_no_node_do_not_fence_the_one_with_a_faster_policy,
+)
 from .server import Server
 from .site import MOUNT_POINT, UNIT, Site
 from .trial import Trial
@@ -348,6 +352,7 @@ ON_FOUR_SERVERS = [
     planned_move_and_back,
     drain,
     a_cold_spare_is_powered_on,
+    members_that_hear_no_node_do_not_fence_the_one_with_a_faster_policy,
     holders_rest_and_are_woken,
     a_holder_that_loses_its_polls_during_a_stop_keeps_its_power,
     a_killed_postgres_is_restarted_in_place,
@@ -363,4 +368,4 @@ ON_FOUR_SERVERS = [
     a_join_fails_if_the_holder_cannot_report,
     everything_returns_after_a_power_cut,
 ]
-ON_TWO_SERVERS = [two_servers_and_a_small_third_member]
+ON_TWO_SERVERS = [two_servers_and_a_small_third_member, a_leader_that_only_its_own_holder_reaches_hands_over]

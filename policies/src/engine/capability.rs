@@ -49,7 +49,10 @@ pub(super) struct Capability {
     pub(super) reach: Vec<(ReachTarget, Reachability)>,
     /// The other voters that could lead.
     pub(super) capable: Vec<MemberId>,
-    pub(super) holder_polled: Option<Mono>,
+    /// The last poll that shows that the holders reach this member.
+    holder_polled: Option<Mono>,
+    /// The last poll of the holder on this member's own machine. It passes no firewall.
+    own_holder_polled: Option<Mono>,
     pub(super) commit_failed: Option<Mono>,
     /// The reason last sent in `Output::Incapable`, and since when it has applied.
     incapable: Option<(IncapableReason, Mono)>,
@@ -61,6 +64,14 @@ pub(super) struct Capability {
 }
 
 impl Engine {
+    pub(super) fn holder_polled(&mut self, node: &NodeId, now: Mono) {
+        if self.state.member_on(node) == Some(self.me) {
+            self.capability.own_holder_polled = Some(now);
+        } else {
+            self.capability.holder_polled = Some(now);
+        }
+    }
+
     pub(super) fn assess(&mut self, now: Mono, outputs: &mut Vec<Output>) {
         if now < self.capability.next || self.leader_state.voters.is_empty() {
             return;
@@ -102,7 +113,25 @@ impl Engine {
         self.leader_state.reports.get(&self.me).map(|(report, _)| report)
     }
 
+    /// True if a holder on another machine should be polling this member.
+    fn expects_remote_polls(&self, now: Mono) -> bool {
+        let polls_from_elsewhere = |record: &NodeRecord| {
+            let node = &record.node.name;
+            record.is_reporting()
+                && self.state.member_on(node) != Some(self.me)
+                && self.leader_state.is_seen(node, now)
+        };
+
+        let misses_all = self.leads.is_some() && self.leader_state.are_holders_cut_off(&self.state, now);
+        misses_all || self.state.nodes.values().any(polls_from_elsewhere)
+    }
+
     fn compare_reach(&mut self, now: Mono, outputs: &mut Vec<Output>) {
+        let own_poll = self.capability.own_holder_polled;
+        if own_poll > self.capability.holder_polled && !self.expects_remote_polls(now) {
+            self.capability.holder_polled = own_poll;
+        }
+
         let receives_heartbeats = self.own_report().is_some_and(|own| {
             !matches!(own.abstention, Some(Abstention::MostNodesSilent { .. })) && hears_any_node(own)
         });

@@ -2,7 +2,7 @@
 
 use crate::detect::watch::WatchChange;
 use crate::model::Proposal;
-use crate::rules::holder_contacts::HelloEvidence;
+use crate::rules::holder_contacts::HeardHolder;
 use crate::state::ClusterState;
 use vocabulary::*;
 
@@ -39,7 +39,7 @@ pub enum Input {
         contact: Contact,
     },
     /// A node's holder process has polled this member, which is not the leader.
-    HolderPolled,
+    HolderPolled(NodeId),
     /// A second machine, with this boot id, sends heartbeats as the node.
     SecondSender {
         node: NodeId,
@@ -124,11 +124,4 @@ pub enum Input {
         /// Its log index, if it has one. The proposal stays pending until this member has applied that entry.
         index: Option<LogIndex>,
     },
-}
-
-/// A node whose bound holder process has sent an authentic hello.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct HeardHolder {
-    pub node: NodeId,
-    pub evidence: HelloEvidence,
 }

@@ -70,6 +70,7 @@ impl Engine {
         }
 
         let leader = self.acting_as().ok_or(NeedsPass)?;
+        self.leader_state.note_holders_cut_off(&self.state, now.mono);
         let planned = plan_steps(&self.plan_context(leader, BTreeSet::new(), now), plans).ok_or(NeedsPass)?;
 
         self.note_delays(&planned.waiting, now.mono);
@@ -78,6 +79,8 @@ impl Engine {
     }
 
     fn pass(&mut self, leader: LeaderEpoch, clocks @ Now { mono: now, .. }: Now, outputs: &mut Vec<Output>) {
+        self.leader_state.note_holders_cut_off(&self.state, now);
+
         let mut waiting = BTreeMap::new();
         let judged = self.judge_pending(leader, clocks, &mut waiting);
         let rejudged = judged.iter().flat_map(topics).map(|(_, node)| node.clone()).collect();
@@ -291,8 +294,14 @@ impl Engine {
             return (!may_be_off)
                 .then(|| Judgement { waiting: Some(Waiting::NeverHeard), ..Judgement::default() });
         }
+
+        // After a reboot, a node needs an order to resume its instance.
+        let colocated = self.state.member_on(node);
+        let can_get_order =
+            colocated == Some(self.me) || !self.leader_state.may_keep_from_polling(record, now);
+        let expected = if can_get_order { self.state.expected_epoch(record) } else { None };
+
         let rules = &self.state.policy_of_node(node)?.1.policy.detection;
-        let (colocated, expected) = (self.state.member_on(node), self.state.expected_epoch(record));
         let judgement = judge(record, colocated, expected, rules, &self.leader_state, now);
         let counts = !may_be_off || judgement.verdict == Some(Verdict::Healthy);
         Some(if counts { judgement } else { Judgement::default() })

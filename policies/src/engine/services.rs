@@ -7,7 +7,7 @@ mod silence;
 
 use super::*;
 use crate::model::command::status_at_level_3;
-use crate::rules::holder_contacts::Arrival;
+use crate::rules::holder_contacts::{Arrival, HeardHolder};
 use crate::util::schedule::spread;
 use boots::{HolderBoots, Listening};
 use reports::PendingReports;
@@ -111,8 +111,8 @@ impl Engine {
         }
 
         let arrival = Arrival::at(now, &self.leader_state.lease);
-        for HeardHolder { node, evidence } in holders {
-            self.leader_state.holders.record_hello(&self.state, &node, evidence, arrival);
+        for heard in holders {
+            self.leader_state.holders.record_hello(&self.state, heard, arrival);
         }
     }
 
@@ -190,10 +190,6 @@ impl Engine {
         }
 
         let lease_time = self.leader_state.lease.read(now);
-        if self.leader_state.holders.are_cut_off(state, lease_time) {
-            self.leader_state.holders.cut_off_at = Some(now);
-        }
-
         let mut steps = services.reports.updates(state, &mut self.leader_state.holders, lease_time);
         steps.extend(services.silence.updates(state, &self.leader_state, now));
         steps.extend(services.boots.updates(state, lease_time));

@@ -152,6 +152,9 @@ impl PlanContext<'_> {
         }
 
         let trouble = match (spare.holder_fault(), spare.holding_of(record)) {
+            (Some(fault), _) if self.is_cut_off(spare) => Some(format!(
+                "{fault}, and no holder reaches the leader over the network; check its TCP connection to the members"
+            )),
             (Some(fault), _) => Some(fault),
             (None, Some(holding)) => holding.state.trouble().map(str::to_owned),
             (None, None) => self.state.held_elsewhere(record).map(|reason| reason.to_string()),

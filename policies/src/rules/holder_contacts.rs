@@ -3,10 +3,8 @@
 //! The log says that a holder is silent only after some seconds, and says nothing while there is no leader. So before a fault moves a
 //! service or cuts a node's power, the holders concerned must have just repeated to this leader what the log says.
 
-use crate::model::Verdict;
 use crate::rules::lease_clock::LeaseClock;
 use crate::state::{ClusterState, NodeRecord};
-use crate::util::records::Tag;
 use std::collections::BTreeMap;
 use vocabulary::{HOLDER_POLL, HolderStatus, Holding, Millis, Mono, NodeId, REST_MIN};
 
@@ -33,10 +31,19 @@ struct PollSeries {
     last: Mono,
 }
 
+/// A node whose holder process has sent an authentic hello.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct HeardHolder {
+    pub node: NodeId,
+    pub evidence: HelloEvidence,
+    /// False if the boot gets no orders yet, as after a reboot. Its hello then says nothing of the boot that does.
+    pub is_bound: bool,
+}
+
 /// What a hello shows about its holder. Each includes the ones before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum HelloEvidence {
-    /// It runs, so no other boot may take its place.
+    /// It runs. If it is bound, no other boot may take its place.
     Runs,
     /// As far as the leader knows, a wake-up would bring a poll. So it does not count as silent.
     Wakeable,
@@ -72,6 +79,8 @@ struct HolderContact {
     polled_at: Option<Mono>,
     reported_at: Option<Mono>,
     wakeable_at: Option<Mono>,
+    /// The last hello of any boot.
+    hello_at: Option<Mono>,
 }
 
 /// The times are on the lease clock.
@@ -149,40 +158,32 @@ impl HolderContacts {
         self.polls.filter(|it| lease_time.since(it.last) <= ARRIVING_FOR).map(|it| it.first)
     }
 
-    /// True if no poll arrives, and one dead holder does not explain that. The likely fault is then at the members.
-    pub(crate) fn are_cut_off(&self, state: &ClusterState, lease_time: Mono) -> bool {
-        if self.polled_since(lease_time).is_some() {
-            return false;
-        }
-
-        let should_report =
-            |it: &&NodeRecord| it.verdict == Verdict::Healthy && !it.is_down() && it.maintenance.is_none();
-        let mut silent = state.nodes.tagged(Tag::SilentHolder).filter(should_report);
-        let Some(first) = silent.next() else { return false };
-
-        silent.next().is_some() || self.sends_hellos(&first.node.name, lease_time)
+    /// True if the bound boot's last message is a recent hello.
+    pub(crate) fn sends_hellos(&self, node: &NodeId, lease_time: Mono) -> bool {
+        is_recent(self.rest_state(node).last_hello(), lease_time)
     }
 
-    /// True if the holder's last message is a recent hello.
-    pub(crate) fn sends_hellos(&self, node: &NodeId, lease_time: Mono) -> bool {
-        self.rest_state(node).last_hello().is_some_and(|at| lease_time.since(at) < ARRIVING_FOR)
+    pub(super) fn any_boot_sends_hellos(&self, node: &NodeId, lease_time: Mono) -> bool {
+        is_recent(self.contacts.get(node).and_then(|it| it.hello_at), lease_time)
     }
 
     pub(crate) fn record_hello(
         &mut self,
         state: &ClusterState,
-        node: &NodeId,
-        evidence: HelloEvidence,
+        HeardHolder { node, evidence, is_bound }: HeardHolder,
         Arrival { heard, lease_time }: Arrival,
     ) {
         let contact = self.contacts.entry(node.clone()).or_default();
-        contact.rest = RestState::Resting { last_hello: lease_time };
+        contact.hello_at = Some(lease_time);
 
+        if is_bound {
+            contact.rest = RestState::Resting { last_hello: lease_time };
+        }
         if evidence >= HelloEvidence::Wakeable {
             contact.wakeable_at = Some(lease_time);
         }
         if evidence == HelloEvidence::RepeatsLog {
-            contact.hear(heard, || has_confirmed_fault(state.nodes.get(node).and_then(NodeRecord::holding)));
+            contact.hear(heard, || has_confirmed_fault(state.nodes.get(&node).and_then(NodeRecord::holding)));
         }
     }
 
@@ -226,4 +227,9 @@ impl HolderContacts {
     pub(crate) fn has_missed_onset(&self, node: &NodeId) -> bool {
         self.contacts.get(node).is_some_and(|it| it.has_missed_onset)
     }
+}
+
+/// True within [`ARRIVING_FOR`] of `at`.
+pub(super) fn is_recent(at: Option<Mono>, now: Mono) -> bool {
+    at.is_some_and(|at| now.since(at) < ARRIVING_FOR)
 }

@@ -1,6 +1,8 @@
 //! The leader's volatile state: members' reports, power readings, and timestamps on the leader's own clock. All of it may be lost. A new
 //! leader starts empty and must wait for older commands again (R5), so it is slower but never less safe.
 
+mod cut_off;
+
 use crate::model::{Intent, Phase, Step, Verdict};
 use crate::policy::{Detection, Policy};
 use crate::preflight::fence_readiness::{FenceChecks, start_blocker};

@@ -10,7 +10,7 @@
 //! Lines:
 //!
 //! * `node NAME [OPTION...]`: a node; off unless it runs an instance.
-//! * `unused COUNT nodes`: nodes that have only a name. Above 250 nodes, the holders of active nodes pause.
+//! * `unused COUNT nodes`: nodes that have only a name.
 //! * `instance NAME on NODE [OPTION...]`: an instance.
 //! * `has NODE TOML`, `requires INSTANCE TOML`: `[node.capabilities]` or `[instance.requires]` on one line,
 //!   after the node or instance.
@@ -75,7 +75,8 @@
 //! * `n1 holder finds db mounted`, `finds nothing`, `finds wwid WWID`: what it finds on its machine.
 //! * `n1 holder is old`, `is copied`, `copy stops`: it reports no machine id, inspection, obstacle, fault or
 //!   test, as in release 0.3; a second machine reports as n1.
-//! * `n1 holder polls`: its pause ends now, so that the next one begins at a known time.
+//! * `n1 holder rests`, `loses its polls`, `is queued`: the leader gets only its hellos, because no wake-up reaches it,
+//!   its TCP packets are dropped, or it waits for its turn.
 //! * `n1 reboots`, `http fails`, `http works`: it is back at once, and has nothing; its `probe.http`.
 //! * `n1 reboots without its guard`: its heartbeats then have the epoch 0.
 //! * `n1 holder replica [logs] is in sync`, `disconnected`, `suspended`, `alone in generation 4`, `consistent`, `the source`,

@@ -153,7 +153,7 @@ impl Recorder {
             | Input::Capable(_)
             | Input::CannotCommit
             | Input::Contact { .. }
-            | Input::HolderPolled
+            | Input::HolderPolled(_)
             | Input::HoldersHeard(_)
             | Input::SecondSender { .. }
             | Input::Supported(_)

@@ -94,7 +94,7 @@ impl Holders {
             let Some(leader) = leadership(&self.store) else {
                 if is_over {
                     // The engine needs to hear of only one of the many polls, so this input may be dropped.
-                    self.forward_poll(node, Input::HolderPolled);
+                    self.forward_poll(node, Input::HolderPolled(node.clone()));
                     return None;
                 }
                 next_change(&mut changes, until.min(Instant::now() + LEASE_POLL)).await;

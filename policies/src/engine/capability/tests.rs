@@ -127,8 +127,8 @@ impl Trio {
 fn a_follower_that_no_holder_polls_is_cut_off_even_if_the_holders_rest() {
     let mut trio = Trio::new();
     for _ in 0..4 {
-        trio.feed(1, Input::HolderPolled);
-        trio.feed(2, Input::HolderPolled);
+        trio.feed(1, Input::HolderPolled("a".parse().unwrap()));
+        trio.feed(2, Input::HolderPolled("a".parse().unwrap()));
         trio.run(REST_MIN.0 / 1000);
     }
     assert_eq!(Vec::from_iter(trio.incapable.into_keys()), [3]);

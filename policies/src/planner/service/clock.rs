@@ -31,7 +31,9 @@ impl PlanContext<'_> {
         let node = &record.node.name;
         let hosts_leader =
             self.state.leadership.is_some_and(|it| self.state.member_on(node) == Some(it.member));
-        let needs_network = self.leader_state.is_seen(node, self.now) && !hosts_leader;
+        let may_run =
+            self.leader_state.is_seen(node, self.now) || self.leader_state.is_majority_abstaining(self.now);
+        let needs_network = may_run && !hosts_leader;
         let cut_off_at = if needs_network { self.leader_state.holders.cut_off_at } else { None };
 
         let ordering_for = self.now.since(self.leader_state.orders_since.max(cut_off_at.unwrap_or_default()));
@@ -53,8 +55,7 @@ impl PlanContext<'_> {
             return awake(waited);
         }
 
-        let lease_time = self.leader_state.lease.read(self.now);
-        if from.has_silent_holder() && self.leader_state.holders.are_cut_off(self.state, lease_time) {
+        if self.is_cut_off(from) {
             return Err(no_polls_arrive(stop));
         }
 
@@ -63,12 +64,20 @@ impl PlanContext<'_> {
             return awake(waited);
         }
 
+        let lease_time = self.leader_state.lease.read(self.now);
         let never_rests = from.binding().is_none() || from.may_have_old_holder();
         match self.leader_state.holders.rest_state(&from.node.name) {
             RestState::Polling { since } => awake(waited.min(lease_time.since(since))),
             RestState::Unknown if never_rests || is_stopping(from) => awake(waited),
             RestState::Unknown | RestState::Resting { .. } => self.time_without_poll(stop, from, waited),
         }
+    }
+
+    /// True if the holder is not heard, and the members may be the reason.
+    pub(in crate::planner) fn is_cut_off(&self, record: &NodeRecord) -> bool {
+        let is_unheard =
+            record.has_silent_holder() || !self.leader_state.is_seen(&record.node.name, self.now);
+        is_unheard && self.leader_state.are_holders_cut_off(self.state, self.now)
     }
 
     /// True if the holder has fallen silent so recently that all holders may yet turn out to be cut off.

@@ -115,6 +115,8 @@ enum Contact {
     Rests,
     /// Only hellos, as behind a firewall that drops its TCP packets.
     LosesPolls,
+    /// Only hellos, because a busy leader has told it to wait for its turn.
+    Queued,
     Stopped,
 }
 
@@ -154,6 +156,7 @@ impl Holder {
             ["stops"] => self.contact = Contact::Stopped,
             ["rests"] => self.contact = Contact::Rests,
             ["loses", "its", "polls"] => self.contact = Contact::LosesPolls,
+            ["is", "queued"] => self.contact = Contact::Queued,
             ["restarts"] => self.restart(now),
             ["recovers"] => self.recover(now),
             ["replica", "is", state @ ..] => self.replica.script("db", state)?,
@@ -288,10 +291,14 @@ impl Holder {
         let evidence = match self.contact {
             Contact::Rests if leader.report_at_rest(node).is_some() => HelloEvidence::RepeatsLog,
             Contact::LosesPolls => HelloEvidence::Runs,
+            Contact::Queued => HelloEvidence::Wakeable,
             Contact::Polls | Contact::Rests | Contact::Stopped => return None,
         };
         self.exchange.poll_at = now + HELLO_EVERY.0;
-        Some(HeardHolder { node: node.clone(), evidence })
+
+        let binding = leader.nodes.get(node)?.binding();
+        let is_bound = binding.is_some_and(|it| it.identity.boot == self.link.node.boot());
+        Some(HeardHolder { node: node.clone(), evidence, is_bound })
     }
 
     /// Gets the leader's answer, follows it, and reports the result.

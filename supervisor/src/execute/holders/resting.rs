@@ -195,10 +195,7 @@ impl RestingHolders {
             None => {
                 // Only a poll can bind a boot, or show that a second one runs.
                 if step.leads {
-                    let new = Holder::new(hello, from, step.now);
-                    let holder = self.unbound.entry(node.clone()).or_insert(new);
-                    holder.renew(hello, from, step.now);
-                    step.queue(&node, holder);
+                    self.take_unbound_hello(ReceivedHello { node, from, hello }, step);
                 }
                 return;
             }
@@ -211,6 +208,22 @@ impl RestingHolders {
             holder.stage = Stage::Resting;
             self.named.remove(&node);
         }
+    }
+
+    fn take_unbound_hello(
+        &mut self,
+        ReceivedHello { node, from, hello }: ReceivedHello,
+        step: &mut Step<'_>,
+    ) {
+        let holder = self.unbound.entry(node.clone()).or_insert(Holder::new(hello, from, step.now));
+
+        // Nothing shows that the hello is new. Two replays between two scans must not look like a long queue.
+        let has_waited = step.now.since(holder.heard_at) >= Millis(HELLO_EVERY.0 / 2);
+        holder.renew(hello, from, step.now);
+        let evidence = if has_waited { holder.evidence_without_match() } else { HelloEvidence::Runs };
+
+        step.queue(&node, holder);
+        step.output.heard.push(HeardHolder { node, evidence, is_bound: false });
     }
 
     fn drop_deleted(&mut self, state: &ClusterState) {
@@ -273,6 +286,12 @@ impl Holder {
         }
     }
 
+    /// A holder that has been woken and does not poll can get no order, and must come to count as silent.
+    fn evidence_without_match(&self) -> HelloEvidence {
+        let is_kept_waiting = self.stage == Stage::Queued && !self.has_missed_turn;
+        if is_kept_waiting { HelloEvidence::Wakeable } else { HelloEvidence::Runs }
+    }
+
     fn renew(&mut self, hello: Hello, address: SocketAddr, now: Mono) {
         let matched = if hello.digest == self.newest.digest { self.matched } else { None };
         let has_missed_turn = self.has_missed_turn || matches!(self.stage, Stage::Woken { .. });
@@ -303,7 +322,7 @@ impl Step<'_> {
             if holder.newest.wants_acknowledgement {
                 self.reply(&node, holder, HelloReplyKind::Acknowledgement);
             }
-            self.output.heard.push(HeardHolder { node, evidence: HelloEvidence::RepeatsLog });
+            self.output.heard.push(HeardHolder { node, evidence: HelloEvidence::RepeatsLog, is_bound: true });
             return;
         }
 
@@ -311,12 +330,9 @@ impl Step<'_> {
             return self.wake(&node, holder, 0);
         }
 
-        // A holder that has been woken and does not poll can get no order, and must come to count as silent.
-        let is_kept_waiting = holder.stage == Stage::Queued && !holder.has_missed_turn;
-        let evidence = if is_kept_waiting { HelloEvidence::Wakeable } else { HelloEvidence::Runs };
-
+        let evidence = holder.evidence_without_match();
         self.queue(&node, holder);
-        self.output.heard.push(HeardHolder { node, evidence });
+        self.output.heard.push(HeardHolder { node, evidence, is_bound: true });
     }
 
     /// Answers a hello that matches nothing. If the queue is so long that the holder is still in it, an acknowledgement keeps it from polling.

@@ -122,7 +122,10 @@ fn a_holder_that_ignores_its_wake_up_shows_only_that_it_runs() {
     rig.after(0);
 
     for _ in 0..2 {
-        assert_eq!(rig.hear(7..8).heard, [HeardHolder { node: node(7), evidence: HelloEvidence::Runs }]);
+        assert_eq!(
+            rig.hear(7..8).heard,
+            [HeardHolder { node: node(7), evidence: HelloEvidence::Runs, is_bound: true }]
+        );
     }
     assert_eq!(woken(&rig.after(50)), ["n7"]);
 }
@@ -173,12 +176,13 @@ fn a_lost_hello_is_made_up_for_by_a_poll() {
 }
 
 #[test]
-fn neither_a_replay_nor_another_boot_shows_life() {
+fn neither_a_replay_nor_another_boot_shows_that_the_bound_boot_runs() {
     let mut rig = Rig::new();
     rig.hellos[0].sequence = 0;
     rig.hellos[1].boot = BootId(2);
 
-    assert!(rig.hear(0..2).heard.is_empty());
+    let other_boot = HeardHolder { node: node(1), evidence: HelloEvidence::Runs, is_bound: false };
+    assert_eq!(rig.hear(0..2).heard, [other_boot]);
     assert_eq!(woken(&rig.after(50)), ["n1"]);
 }
 
@@ -193,6 +197,11 @@ fn after_a_reboot_of_all_nodes_those_that_must_wait_are_told_so() {
 
     let output = rig.hear(0..NODES);
     assert_eq!((woken(&output).len(), output.replies.len()), (0, NODES - WAKE_UPS_OPEN_MAX));
+    assert_eq!(count_heard(&output, HelloEvidence::Wakeable), 0, "so soon, they may be replays");
+
+    // By then, a second group has been woken.
+    rig.after(HELLO_EVERY.0);
+    assert_eq!(count_heard(&rig.hear(0..NODES), HelloEvidence::Wakeable), NODES - 2 * WAKE_UPS_OPEN_MAX);
 }
 
 #[test]
