@@ -69,7 +69,11 @@ const ORDERS = {
   }),
   abort: (id) => ({
     path: `/v1/failovers/${id}/abort`, name: id, label: 'Abort', title: `Abort failover ${id}?`, typed: true,
-    what: ['Nothing is undone. The instance stays down until somebody starts it, which begins a new failover.', 'Its node is quarantined without proof that it is off. If it still runs, its power is cut.'],
+    what: [
+      'Nothing is undone. The instance stays down until somebody starts it, which begins a new failover.',
+      'Its node is quarantined without proof that it is off. If it still runs, its power is cut.',
+      'But while the cluster’s records are unverified, the node and the instance are left alone.',
+    ],
   }),
   'cancel-order': (name, { kind }) => ({
     path: `/v1/orders/${kind}/${name}/cancel`, label: 'Cancel order', title: `Cancel the order to ${kind} ${name}?`, what: ['Nothing was done for it yet.'],
@@ -197,6 +201,12 @@ async function ask(order, onDone) {
   const go = h('button', { class: order.typed ? 'danger' : 'main', disabled: true }, order.label);
   const check = () => { go.disabled = !isOpen || !(order.noReason || reason.value.trim()) || Boolean(confirm && !confirm.fits(typed.value.trim())); };
 
+  /** The user may have closed the dialog while the order was under way. */
+  function reopen() {
+    if (!form.isConnected) dialog.replaceChildren(form);
+    if (!dialog.open) dialog.showModal();
+  }
+
   async function submit(event) {
     event.preventDefault();
     if (go.disabled) return;
@@ -211,7 +221,12 @@ async function ask(order, onDone) {
       document.dispatchEvent(new Event('ordered'));
       await order.andThen?.(order, committed, reason.value, tell);
       show($('say'), committed.events?.map((it) => [sentence(it.text, reason.value), '. ']) ?? 'Sent');
-      if (form.isConnected) dialog.close();
+      if (committed.warnings?.length) {
+        tell(['The order was accepted. ', committed.warnings.map((text) => sentence(`Warning: ${text}. `))], 'warn');
+        reopen();
+      } else if (form.isConnected) {
+        dialog.close();
+      }
       onDone?.();
     } catch (error) {
       force = error.code === 'breaks_coverage';
@@ -219,8 +234,7 @@ async function ask(order, onDone) {
       go.textContent = force ? `${order.label} anyway` : order.label;
       tell(force ? sentence(`${cap(error.message)}.`) : problemText(error), 'bad');
       check();
-      if (!form.isConnected) dialog.replaceChildren(form);
-      if (!dialog.open) dialog.showModal();
+      reopen();
     }
   }
 

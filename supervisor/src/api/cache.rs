@@ -19,6 +19,8 @@ pub struct ApiCache {
     pub(super) dashboard: Shared<Dashboard>,
     /// Held from checking an instance owner's order until committing it, because the next order's check depends on that commit.
     pub(super) owner_order_lock: tokio::sync::Mutex<()>,
+    /// The same for the coverage gate. Take it before the other.
+    pub(super) gate_lock: tokio::sync::Mutex<()>,
 }
 
 impl ApiCache {

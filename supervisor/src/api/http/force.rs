@@ -14,6 +14,7 @@ use ha_api::types::Committed;
 use policies::query::coverage_loss::LossKind;
 use policies::{Command, CoverageLoss, Proposal, first_of};
 use serde::Deserialize;
+use tokio::sync::MutexGuard;
 use utoipa::IntoParams;
 
 const LOSSES_LOGGED_MAX: usize = 10;
@@ -44,9 +45,18 @@ pub(crate) async fn propose_gated(
     command: Command,
     force: ForceQuery,
 ) -> Result<Json<Committed>, Problem> {
+    let _guard = lock_gate(state, force).await;
     let GatedOrder { command, warnings } = gated(state, caller, command, force).await?;
     let Json(committed) = propose(state, caller, command).await?;
     Ok(Json(Committed { warnings, ..committed }))
+}
+
+/// Hold this from the gate until the commit, or two orders could each take a spare that the other counts on. A forced order does not wait.
+pub(crate) async fn lock_gate(
+    state: &ApiState,
+    ForceQuery { force }: ForceQuery,
+) -> Option<MutexGuard<'_, ()>> {
+    if force { None } else { Some(state.cache.gate_lock.lock().await) }
 }
 
 /// Applies the gate.

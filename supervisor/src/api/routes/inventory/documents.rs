@@ -6,7 +6,7 @@
 use super::providers::{check_kinds_known, check_storage_identity, validate_provider, without_capabilities};
 use crate::api::ApiState;
 use crate::api::http::commit::propose;
-use crate::api::http::force::{ForceQuery, GatedOrder, gated};
+use crate::api::http::force::{ForceQuery, GatedOrder, gated, lock_gate};
 use crate::api::http::request::{Call, JsonBody};
 use crate::api::http::table::prelude::*;
 use crate::api::views::compare::{compare, duplicate};
@@ -285,6 +285,8 @@ impl PreparedApply {
         if documents == Documents::default() {
             return Ok(Json(ApplyResponse { objects, index: None, warnings }));
         }
+
+        let _guard = lock_gate(state, force).await;
         let GatedOrder { mut command, .. } =
             gated(state, caller, whole_command(state, documents), force).await?;
         stage(state, caller, &mut command).await?;
