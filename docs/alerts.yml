@@ -144,11 +144,11 @@ groups:
   - name: failover-supervisor-measurements
     rules:
       - alert: HaNoLeader
-        expr: max(ha_raft_has_leader) == 0 or absent(ha_raft_has_leader)
+        expr: max(ha_raft_has_leader) == 0 or absent(ha_raft_has_leader) or max(ha_problem{code="not_acting",about=~"member/.*"} and on (instance) ha_raft_is_leader == 1)
         for: 15s
         labels: {severity: critical}
         annotations:
-          summary: No member sees a leader, so nothing fails over.
+          summary: The cluster has no working leader, so nothing fails over.
           action: "`hactl member list` shows which are down; a majority of the voters must be running and able to reach each other."
       - alert: HaCertificateExpiring
         expr: min by (instance, certificate) (ha_certificate_expiry_timestamp_seconds) - time() < 30 * 86400

@@ -43,7 +43,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical}
             exp_annotations:
-              summary: No member sees a leader, so nothing fails over.
+              summary: The cluster has no working leader, so nothing fails over.
               action: "`hactl member list` shows which are down; a majority of the voters must be running and able to reach each other."
       - eval_time: 5m
         alertname: HaFailoverStuck
@@ -400,3 +400,12 @@ tests:
             exp_annotations: {summary: b has been down for 5 minutes., action: "`hactl status` says why, and what to do."}
           - exp_labels: {severity: critical, name: c}
             exp_annotations: {summary: c has been down for 5 minutes., action: "`hactl status` says why, and what to do."}
+  - name: an engine that does not answer counts as no leader only while its member leads
+    interval: 15s
+    input_series:
+      - {series: 'ha_raft_has_leader{instance="m1"}', values: '1+0x12'}
+      - {series: 'ha_raft_is_leader{instance="m1"}', values: '0+0x5 1+0x6'}
+      - {series: 'ha_problem{instance="m1",code="not_acting",severity="critical",about="member/m1"}', values: '1+0x12'}
+    promql_expr_test:
+      - {expr: 'count(ALERTS{alertname="HaNoLeader"})', eval_time: 1m, exp_samples: []}
+      - {expr: 'count(ALERTS{alertname="HaNoLeader",alertstate="firing"})', eval_time: 3m, exp_samples: [{value: 1}]}

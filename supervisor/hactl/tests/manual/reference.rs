@@ -202,7 +202,9 @@ fn alerts() {
         entry(&code, &rule.map(named).unwrap_or_default(), &text)
     });
     assert_section("alerts.md", "problems", &String::from_iter(problems));
-    let others = rules.iter().filter(|rule| own_codes(rule).is_empty());
+
+    // Without a leader nobody reports a problem, so that alert also fires by itself.
+    let others = rules.iter().filter(|rule| own_codes(rule).is_empty() || rule.alert == "HaNoLeader");
     let others =
         others.map(|rule| entry(&rule.alert, rule.delay.as_deref().unwrap_or_default(), &rule.summary()));
     assert_section("alerts.md", "other alerts", &String::from_iter(others));

@@ -438,7 +438,8 @@ mod tests {
             let codes = rule.split_once("ha_problem{code").and_then(|(_, rest)| rest.split('"').nth(1));
             BTreeSet::from_iter(codes.into_iter().flat_map(|it| it.split('|')).map(str::to_owned))
         };
-        for rule in [NO_LEADER, CERTIFICATE, INSTANCE_DOWN] {
+        assert_eq!(codes(NO_LEADER), [variant_name(&ProblemCode::NotActing)].into());
+        for rule in [CERTIFICATE, INSTANCE_DOWN] {
             assert_eq!(codes(rule), BTreeSet::new());
         }
         for (rule, own, _) in RULES {
