@@ -124,8 +124,7 @@ function story(line, plan, needsWord) {
   if (phase === 'replaced') return [`${spare} did not take over ${instance}`, `${since}. A later failover went on with another spare.`];
   if (needsWord && stuck) {
     const next = isOwner() ? '' : !mayOrder() ? ' An operator has to confirm that it is off.' : ` Make sure that ${from} is off (pull its power cords), then confirm it here.`;
-    const mayStillRun = phase === 'reserved' && cause === 'ordered';
-    return [`${instance && !mayStillRun ? `${instance} is down: ` : ''}${from} could not be fenced`, [`Since ${since}. `, because(needsWord), next]];
+    return [`${instance && !line.still_runs ? `${instance} is down: ` : ''}${from} could not be fenced`, [`Since ${since}. `, because(needsWord), next]];
   }
   if (stuck) return [`The failover of ${instance ?? from} is stuck`, [`Since ${since}. `, sentence(`Reason: ${plan.stuck}.`), ' It goes on by itself once that is fixed.']];
   return [instance ? `${instance} ${goes} from ${from} to ${spare}` : `${from} is being fenced`, [`Since ${since}. ${what} `, reasons[0] && sentence(`${cap(why(reasons[0]))}.`)]];
@@ -140,8 +139,19 @@ function nextStep(id, { text, order, step }, confirmable) {
     return [`Or do it yourself: ${failing.action}`, 'Then confirm it here.', orderButton(order, id, { body: failing })];
   }
   if (order === 'cancel') return ['Or cancel it', 'The instance stays where it is, even if it is down.', orderButton(order, id)];
-  if (order === 'abort') return ['Or abort it', 'The instance stays down until somebody starts it.', orderButton(order, id)];
+  if (order === 'abort') return ['Or abort it', 'Nothing is undone.', orderButton(order, id)];
   return ['Let it continue', advice(text)];
+}
+
+/** A leader of release 0.3 lists no next steps, but says which orders it takes. */
+function nextStepsOf({ plan, can_abort, confirmable = [], next_steps }) {
+  if (next_steps) return next_steps;
+
+  const needsOperator = can_abort && Boolean(plan.stuck || confirmable.length);
+  if (!needsOperator) return [];
+
+  const confirmations = confirmable.map(({ step }) => ({ order: 'confirm', step }));
+  return [{ text: 'fix the cause, and it continues' }, ...confirmations, { order: plan.phase === 'reserved' ? 'cancel' : 'abort' }];
 }
 
 function nextStepsPanel(id, nextSteps, confirmable) {
@@ -151,7 +161,8 @@ function nextStepsPanel(id, nextSteps, confirmable) {
 }
 
 export async function failoverPage(id) {
-  const [{ plan, now, confirmable = [], next_steps: nextSteps = [] }, line] = await Promise.all([get(`/v1/failovers/${id}`), row('failovers', id)]);
+  const [detail, line] = await Promise.all([get(`/v1/failovers/${id}`), row('failovers', id)]);
+  const { plan, now, confirmable = [] } = detail, nextSteps = nextStepsOf(detail);
   const { instance, from, spare, gates, runners_up, policy } = plan.decision;
   const begin = line.down_since, end = isOver(plan.phase) ? Math.max(plan.entered.at(-1)[1], line.check_passed_at ?? 0) : now;
   const parts = phases(plan, line), all = [...steps(plan), ...milestoneRows(plan)];

@@ -143,7 +143,8 @@ export function verdict(overview) {
     return ['down', 'bad', `${number(out)} down`, `${who} ${out === 1 ? 'is down and needs' : 'are down and need'} you`, text];
   }
   const services = (n, what) => [`${number(n)} ${what}`, `${many(n, 'service is', 'services are')} ${what}`];
-  const servicesDown = total(critical.filter((it) => it.impact === 'service_down'));
+  // A leader of release 0.3 rates some of these as warnings.
+  const servicesDown = total(overview.problems.filter((it) => it.impact === 'service_down' && it.severity !== 'info'));
   if (servicesDown) return ['down', 'bad', ...services(servicesDown, 'down'), 'Clients are not served. The list below says why.'];
   if (!armed.armed) return ['warn', 'bad', 'Disarmed', 'The cluster is disarmed', 'If a node fails, its instance stays down.'];
   if (moving) {

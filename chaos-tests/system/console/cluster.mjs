@@ -18,6 +18,10 @@ const address = (kind, id) => `${HOST}:${PORTS[kind] + id}`;
 export const consoleOf = (id) => `https://${address('console', id)}`;
 export const apiOf = (id) => `https://${address('api', id)}`;
 
+/** Policy changes under which a failover is soon stuck. */
+export const SHORT_WAITS = ['takeover.step_deadline', 'takeover.kexec_max', 'fencing.power_effect_max', 'fencing.provider_effect_max', 'fencing.level_deadline']
+  .map((key) => `${key}=8s`);
+
 /** Sends a signal; returns false if the process is gone. */
 function send(pid, signal) {
   try {

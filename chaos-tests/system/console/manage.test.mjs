@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import test from 'node:test';
 import { audit } from './audit.mjs';
-import { Cluster, consoleOf } from './cluster.mjs';
+import { Cluster, SHORT_WAITS, consoleOf } from './cluster.mjs';
 import { until } from './support.mjs';
 
 const HTML = '<img src=x onerror=alert(1)>';
@@ -12,8 +12,7 @@ test('managing a cluster', async (t) => {
   const cluster = await Cluster.start(t, 'manage', 2);
   const step = (name, body) => cluster.browser.step(t, name, body);
   // A spare is not powered on while its drill's power-off could still take effect.
-  const limits = ['takeover.step_deadline', 'takeover.kexec_max', 'fencing.power_effect_max', 'fencing.provider_effect_max', 'fencing.level_deadline'];
-  await cluster.hactl('policy', 'set', 'cautious', ...limits.map((key) => `${key}=8s`), '--reason', 'short waits');
+  await cluster.hactl('policy', 'set', 'cautious', ...SHORT_WAITS, '--reason', 'short waits');
   await cluster.startRack({ machines: 6, spares: 4 });
   const page = await cluster.operator();
   const node = async (name) => (await cluster.api(`/v1/nodes/${name}`)).record;

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import test from 'node:test';
 import { audit } from './audit.mjs';
-import { Cluster } from './cluster.mjs';
+import { Cluster, SHORT_WAITS } from './cluster.mjs';
 import { until } from './support.mjs';
 
 test('a failover with a volume that the storage does not have', async (t) => {
@@ -14,6 +14,22 @@ test('a failover with a volume that the storage does not have', async (t) => {
   await cluster.rack('hang', 'node-1');
   const id = `f${(await until('a failover begins', async () => (await cluster.api('/v1/failovers'))[0])).id}`;
   const page = await cluster.operator();
+
+  await step('the orders are offered even if the leader lists no next steps, as in release 0.3', async () => {
+    const older = await cluster.operator();
+    await older.run(() => {
+      const { json } = Response.prototype;
+      Response.prototype.json = async function withoutNextSteps() {
+        const answer = await json.call(this);
+        delete answer.next_steps;
+        return answer;
+      };
+    });
+
+    await older.visit(`failovers/${id}`);
+    for (const text of ['Fix the cause', 'Or do it yourself: revoke', 'Or abort it']) await older.shows(text);
+    await older.close();
+  });
 
   await step('a step is confirmed', async () => {
     await page.visit(`failovers/${id}`);
@@ -39,8 +55,7 @@ test('a failover of a node without a fence device', async (t) => {
   const cluster = await Cluster.start(t, 'stuck-reserved', 1);
   const step = (name, body) => cluster.browser.step(t, name, body);
   await cluster.startRack({ machines: 2, spares: 1 });
-  const waits = ['takeover.step_deadline', 'takeover.kexec_max', 'fencing.power_effect_max', 'fencing.provider_effect_max', 'fencing.level_deadline'];
-  await cluster.hactl('policy', 'set', 'cautious', ...waits.map((key) => `${key}=8s`), 'fencing.power_alone=true', '--reason', 'short waits');
+  await cluster.hactl('policy', 'set', 'cautious', ...SHORT_WAITS, 'fencing.power_alone=true', '--reason', 'short waits');
   await cluster.hactl('instance', 'set', 'web-1', 'volumes-', 'networks-', '--force');
   await cluster.hactl('node', 'set', 'node-1', 'fencing-', 'ports-', '--force');
   await cluster.rack('hang', 'node-1');

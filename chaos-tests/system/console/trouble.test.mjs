@@ -3,15 +3,14 @@
 import assert from 'node:assert/strict';
 import test from 'node:test';
 import { audit } from './audit.mjs';
-import { Cluster, consoleOf } from './cluster.mjs';
+import { Cluster, SHORT_WAITS, consoleOf } from './cluster.mjs';
 import { until } from './support.mjs';
 
 test('a cluster in trouble', async (t) => {
   const cluster = await Cluster.start(t, 'trouble', 3);
   const step = (name, body) => cluster.browser.step(t, name, body);
-  const waits = ['takeover.step_deadline', 'takeover.kexec_max', 'fencing.power_effect_max', 'fencing.provider_effect_max', 'fencing.level_deadline'];
   const limits = ['brakes.hold_above_failed', 'brakes.hold_above_failed_per_domain', 'brakes.fences_per_10min_max'];
-  await cluster.hactl('policy', 'set', 'cautious', ...waits.map((key) => `${key}=8s`), ...limits.map((key) => `${key}=9`), '--reason', 'short waits');
+  await cluster.hactl('policy', 'set', 'cautious', ...SHORT_WAITS, ...limits.map((key) => `${key}=9`), '--reason', 'short waits');
   await cluster.startRack({ machines: 5, spares: 3, prepare() {
     for (const name of ['web-1', 'web-2']) cluster.describe('inventory.toml', name, 'tenant = "shop"');
   } });

@@ -16,7 +16,7 @@ mod writers;
 pub use crate::model::severity::Severity;
 pub use advice::{Advice, Remedy, last_resort_advice};
 pub use cluster::{MemberFacts, MemberFault, MemberSummary, webhook_faults};
-pub use failovers::{failover_advice, still_runs};
+pub use failovers::{confirm_step, failover_advice, give_up, still_runs};
 pub(crate) use nodes::expects_agent;
 pub use nodes::{expected_agents, holder_fault, is_silent};
 pub use services::{Outage, outage, service_advice};

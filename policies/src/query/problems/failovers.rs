@@ -7,7 +7,7 @@ use crate::model::{Phase, Plan, Request, Verdict, Waiting};
 use crate::policy::window::utc;
 use crate::state::service_health::ServiceCondition;
 use crate::state::{ClusterState, InstanceRecord, Order};
-use vocabulary::Action;
+use vocabulary::{Action, LogIndex};
 
 /// All that an operator can do about a running failover, safest first. Empty unless it is stuck or has a failing step.
 pub fn failover_advice(state: &ClusterState, plan: &Plan) -> Vec<Advice> {
@@ -29,10 +29,7 @@ pub fn failover_advice(state: &ClusterState, plan: &Plan) -> Vec<Advice> {
 
     let mut all = vec![Advice::manual("repair the device, or correct the inventory: hactl apply")];
     all.extend(confirm_off(state, plan));
-    for intent in failing {
-        let condition = format!("{} yourself, then", intent.action);
-        all.push(Advice::when(condition, Remedy::ConfirmStep(plan.id, intent.token)));
-    }
+    all.extend(failing.iter().map(|intent| confirm_step(plan, &intent.action.to_string(), intent.token)));
     all.push(give_up(plan));
     all
 }
@@ -48,7 +45,13 @@ fn confirm_off(state: &ClusterState, plan: &Plan) -> Option<Advice> {
     })
 }
 
-fn give_up(plan: &Plan) -> Advice {
+/// The advice to do a failing step by hand.
+pub fn confirm_step(plan: &Plan, action: &str, token: LogIndex) -> Advice {
+    Advice::when(format!("{action} yourself, then"), Remedy::ConfirmStep(plan.id, token))
+}
+
+/// The advice to end the failover unfinished.
+pub fn give_up(plan: &Plan) -> Advice {
     if plan.phase == Phase::Reserved {
         return Advice::when("cancel it", Remedy::Cancel(plan.id));
     }

@@ -120,7 +120,7 @@ fn a_stuck_failover_of_an_older_member_has_a_next_step() {
     let older = ha_api::types::FailoverDetail { can_abort: true, next_steps: vec![], ..detail };
 
     let shown = failover(&older, &screen());
-    assert!(shown.contains("see `hactl status`"), "{shown}");
+    assert!(shown.contains("see `hactl status`") && shown.contains("abort f9"), "{shown}");
 }
 
 #[test]

@@ -5,6 +5,7 @@ use crate::render::{Screen, Tone, or_dash};
 use ha_api::base::time;
 use ha_api::progress::{self, outcome_text};
 use ha_api::types::FailoverDetail;
+use policies::query::problems::{confirm_step, give_up};
 use policies::{Action, Intent, Outcome};
 
 pub(crate) fn failover(detail: &FailoverDetail, screen: &Screen) -> String {
@@ -48,13 +49,20 @@ pub(crate) fn failover(detail: &FailoverDetail, screen: &Screen) -> String {
 }
 
 fn next_steps(detail: &FailoverDetail) -> Vec<String> {
-    // A member of an older release lists none.
     let needs_operator = detail.can_abort && (detail.plan.stuck.is_some() || !detail.confirmable.is_empty());
     if needs_operator && detail.next_steps.is_empty() {
-        return vec!["see `hactl status`".to_owned()];
+        return next_steps_of_older_leader(detail);
     }
 
     detail.next_steps.iter().map(|step| step.text.clone()).collect()
+}
+
+/// A leader of release 0.3 lists no next steps, but says which orders it takes.
+fn next_steps_of_older_leader(FailoverDetail { plan, confirmable, .. }: &FailoverDetail) -> Vec<String> {
+    let mut steps = vec!["fix the cause, and it continues; see `hactl status`".to_owned()];
+    steps.extend(confirmable.iter().map(|it| confirm_step(plan, &it.action, it.step).to_string()));
+    steps.push(give_up(plan).to_string());
+    steps
 }
 
 /// Formats a volume's snapshot, or the reason why there is none.

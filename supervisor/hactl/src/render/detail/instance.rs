@@ -59,10 +59,9 @@ pub(crate) fn instance(detail: &InstanceDetail, screen: &Screen) -> String {
         let Order { by, reason, at, .. } = &order.order;
         let label = if order.destination.is_some() { "Move" } else { "Evacuate" };
         view.line(label, format!("{}: {reason}, {}", user_name(by), screen.at(*at)));
-        view.lines(
-            "Expires",
-            order.order.until.filter(|_| detail.line.failover.is_none()).map(|at| screen.deadline(at)),
-        );
+        if detail.line.failover.is_none() {
+            view.lines("Expires", order.order.until.map(|at| screen.deadline(at)));
+        }
         let place = if order.in_place { "in place" } else { "on a spare" };
         view.lines("Restore", order.restore.iter().map(|backup| format!("from backup {backup}, {place}")));
     }

@@ -140,6 +140,9 @@ pub(in crate::api) struct FailoverRow {
     phase: Phase,
     /// True if it needs an operator.
     stuck: bool,
+    /// True if it is a planned move that has not yet touched its instance.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    still_runs: bool,
     /// The last heartbeat, if the node was silent; otherwise when the failover began.
     pub(super) down_since: Wall,
     /// False if the node has a newer verdict than the one that caused the failover. The downtime counted from `down_since` then omits any
@@ -267,6 +270,7 @@ pub(super) fn failover_row(state: &ClusterState, view: &View, plan: &Plan) -> Fa
         cause: cause.clone(),
         phase: plan.phase,
         stuck: plan.stuck.is_some(),
+        still_runs: still_runs(state, plan),
         down_since: last_heartbeat(evidence, judged.unwrap_or(plan.at)),
         down_since_exact: judged.is_some() || *cause == Cause::Ordered,
         back_at: plan.entered.iter().find(|(phase, _)| *phase == Phase::Done).map(|(_, at)| *at),
