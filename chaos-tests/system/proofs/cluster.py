@@ -2,8 +2,11 @@
 
 import json
 import re
+import signal
 import subprocess
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, Generic, TypeVar
 
@@ -28,6 +31,7 @@ class Cluster(Generic[Node]):
     def __init__(self, nodes: list[Node], logs: Path) -> None:
         self.nodes = {node.name: node for node in nodes}
         self.bmcs = {node.name: Bmc(node, f"{LAN}.{100 + node.number}") for node in nodes}
+        self._members: list[subprocess.Popen[bytes]] = []
         self._start_members(logs)
         for policy in ("quick", "cautious"):
             self.hactl(f"policy set {policy} {POLICY} fencing.isolation_alone=1s --reason test")
@@ -110,6 +114,18 @@ class Cluster(Generic[Node]):
     def revive_bmc(self, node: Node) -> None:
         shell(f"ip address add {self.bmcs[node.name].address}/32 dev lo")
 
+    @contextmanager
+    def members_stopped(self) -> Iterator[None]:
+        for member in self._members:
+            member.send_signal(signal.SIGSTOP)
+        try:
+            yield
+        finally:
+            for member in self._members:
+                member.send_signal(signal.SIGCONT)
+
+        until("a member leads again", lambda: self.hactl("node list"))
+
     def _start_members(self, logs: Path) -> None:
         daemon = f"{PROGRAMS}/ha-supervisord"
         for number in (1, 2, 3):
@@ -122,8 +138,8 @@ class Cluster(Generic[Node]):
             with (folder / "config.toml").open("a") as config:
                 config.write(f"\n{RAFT}")
             with (logs / f"m{number}.log").open("w") as log:
-                command = [daemon, "run", "--dir", str(folder)]
-                subprocess.Popen(command, env={"PATH": f"{PROGRAMS}:/usr/sbin:/usr/bin"}, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+                command, environment = [daemon, "run", "--dir", str(folder)], {"PATH": f"{PROGRAMS}:/usr/sbin:/usr/bin"}
+                self._members.append(subprocess.Popen(command, env=environment, stdin=subprocess.DEVNULL, stdout=log, stderr=log))
             if number == 1:
                 until("the first member leads", lambda: self.hactl("node list"))
             else:

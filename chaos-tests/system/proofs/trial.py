@@ -124,8 +124,12 @@ class Trial:
         with closing(Writer(old, self.storage, "unfenced write")) as writer:
             failover = self._cut_off(old)
             writer.judge(failover.fault, failover.proof)
-            self.storage.remove_fence(old, failover.new)
-            until(f"{old.name} writes without the fence", lambda: self.storage.try_again(old))
+
+            # A running leader would put a blocklist entry back, perhaps before the write.
+            with self.cluster.members_stopped():
+                self.storage.remove_fence(old, failover.new)
+                until(f"{old.name} writes without the fence", lambda: self.storage.try_again(old))
+
             writer.stop_writing()
             try:
                 writer.judge(failover.fault, failover.proof)
