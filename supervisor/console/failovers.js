@@ -163,6 +163,9 @@ function nextStepsPanel(id, nextSteps, confirmable) {
 export async function failoverPage(id) {
   const [detail, line] = await Promise.all([get(`/v1/failovers/${id}`), row('failovers', id)]);
   const { plan, now, confirmable = [] } = detail, nextSteps = nextStepsOf(detail);
+  // A leader of release 0.3 does not say whether the instance still runs.
+  if (!detail.next_steps) line.still_runs ??= line.phase === 'reserved' && line.cause === 'ordered';
+
   const { instance, from, spare, gates, runners_up, policy } = plan.decision;
   const begin = line.down_since, end = isOver(plan.phase) ? Math.max(plan.entered.at(-1)[1], line.check_passed_at ?? 0) : now;
   const parts = phases(plan, line), all = [...steps(plan), ...milestoneRows(plan)];
