@@ -126,13 +126,20 @@ fn says_why(world: &World) -> bool {
     reasons.flatten().any(|why| matches!(why, Waiting::NoFittingSpare { .. }))
 }
 
-/// True if every failover is done and every instance runs where the log says; a held one, without a power-off.
+/// True if every failover is done and every instance runs where the log says; a held one, without a power-off. In a world that is
+/// about a change of spare, one must have happened.
 pub(crate) fn is_served(world: &World) -> bool {
     let state = world.truth();
     let runs = |(place, record): (usize, &InstanceRecord)| {
         let bit = 1 << number(&record.node);
         record.epoch.0 > 0 && world.ground.on & world.ground.access[place] & bit != 0
     };
-    let is_clean = !world.rules().held || state.plans.values().any(Plan::is_released);
-    is_clean && state.running().next().is_none() && state.instances.values().enumerate().all(runs)
+    let is_done = state.running().next().is_none() && state.instances.values().enumerate().all(runs);
+
+    let rules = world.rules();
+    let is_clean = !rules.held || state.plans.values().any(Plan::is_released);
+    let can_change_spare = rules.budget.changes > 0 && rules.spares > rules.instances;
+    let has_changed_spare = state.plans.values().any(|plan| plan.phase == Phase::Replaced);
+
+    is_done && is_clean && (has_changed_spare || !can_change_spare)
 }

@@ -447,15 +447,18 @@ impl World {
             .chain((0..self.rules.instances).filter(runs).map(member_inside))
     }
 
-    /// Each running member reports, and abstains on all nodes. The report of one that has stopped is fresh until time passes.
+    /// Each running member reports, and observes no node. The report of one that has stopped is fresh until time passes.
+    ///
+    /// Only the other engine abstains. With fewer abstentions no spare would be seen to start, and with more no deadline would run.
     fn report(&mut self) {
         for from in Vec::from_iter(self.running_members().filter(|it| !self.reported.contains(&it.0))) {
             self.reported.insert(from.0);
+            let is_engine = from <= MemberId(2);
             for to in 0..2 {
                 let ours = Stamp { boot: self.members[to].boot, moment: self.now };
                 let report = Report {
                     heard: [(MemberId(to as u64 + 1), ours)].into(),
-                    abstention: Some(Abstention::NotAllBack { silent: 0, watched: 0 }),
+                    abstention: is_engine.then_some(Abstention::NotAllBack { silent: 0, watched: 0 }),
                     ..Report::empty(from, "d", Stamp { boot: BootId(0), moment: self.now })
                 };
                 self.feed(to, Input::Report(report));
