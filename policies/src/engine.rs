@@ -347,7 +347,7 @@ impl Engine {
         match (self.state.plans.owner_of(token), outcome) {
             (Some(plan), Outcome::Refused(Refusal::LeaseEnded | Refusal::Unreachable(_))) => {
                 let limit = plan.decision.shutdown.filter(|_| plan.phase == Phase::Stopping);
-                limit.is_some_and(|limit| self.leader_state.age_under_lease(token, now) < limit)
+                limit.is_some_and(|limit| self.leader_state.age_for_deadline(token, now) < limit)
             }
             // Retry a manual command only after a lost lease. If the BMC is unreachable, the caller is told at once.
             (None, Outcome::Refused(Refusal::LeaseEnded)) if self.leads == Some(operation.intent.leader) => {
@@ -413,6 +413,11 @@ impl Engine {
 
     pub(crate) fn checks(&self, now: Mono) -> Vec<CheckResult> {
         self.leader_state.checks.all(now)
+    }
+
+    /// True if this member runs on the node, and so reaches it without the network.
+    fn runs_on(&self, node: &NodeId) -> bool {
+        self.state.member_on(node) == Some(self.me)
     }
 
     /// Ends this member's leadership and drops its check results, which only a leader reports.

@@ -96,6 +96,11 @@ pub(crate) fn mass_silence_min(watched: u32) -> u32 {
     (watched / 2 + 1).max(ABSTAIN_SILENT_MIN)
 }
 
+/// True if so many voters abstain that the rest are not a majority.
+pub(crate) fn prevents_verdicts(abstaining: usize, voters: usize) -> bool {
+    abstaining > 0 && abstaining * 2 >= voters
+}
+
 /// Tracks a member's abstention because of mass silence.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct MassSilence {

@@ -65,7 +65,7 @@ pub(super) struct Capability {
 
 impl Engine {
     pub(super) fn holder_polled(&mut self, node: &NodeId, now: Mono) {
-        if self.state.member_on(node) == Some(self.me) {
+        if self.runs_on(node) {
             self.capability.own_holder_polled = Some(now);
         } else {
             self.capability.holder_polled = Some(now);
@@ -117,9 +117,7 @@ impl Engine {
     fn expects_remote_polls(&self, now: Mono) -> bool {
         let polls_from_elsewhere = |record: &NodeRecord| {
             let node = &record.node.name;
-            record.is_reporting()
-                && self.state.member_on(node) != Some(self.me)
-                && self.leader_state.is_seen(node, now)
+            record.is_reporting() && !self.runs_on(node) && self.leader_state.is_seen(node, now)
         };
 
         let misses_all = self.leads.is_some() && self.leader_state.are_holders_cut_off(&self.state, now);

@@ -70,7 +70,7 @@ impl Engine {
         }
 
         let leader = self.acting_as().ok_or(NeedsPass)?;
-        self.leader_state.note_holders_cut_off(&self.state, now.mono);
+        self.leader_state.note_cut_off(&self.state, now.mono);
         let planned = plan_steps(&self.plan_context(leader, BTreeSet::new(), now), plans).ok_or(NeedsPass)?;
 
         self.note_delays(&planned.waiting, now.mono);
@@ -79,7 +79,7 @@ impl Engine {
     }
 
     fn pass(&mut self, leader: LeaderEpoch, clocks @ Now { mono: now, .. }: Now, outputs: &mut Vec<Output>) {
-        self.leader_state.note_holders_cut_off(&self.state, now);
+        self.leader_state.note_cut_off(&self.state, now);
 
         let mut waiting = BTreeMap::new();
         let judged = self.judge_pending(leader, clocks, &mut waiting);
@@ -296,11 +296,10 @@ impl Engine {
         }
 
         // After a reboot, a node needs an order to resume its instance.
-        let colocated = self.state.member_on(node);
-        let can_get_order =
-            colocated == Some(self.me) || !self.leader_state.may_keep_from_polling(record, now);
-        let expected = if can_get_order { self.state.expected_epoch(record) } else { None };
+        let can_get_order = || self.runs_on(node) || !self.leader_state.may_keep_from_polling(record, now);
+        let expected = self.state.expected_epoch(record).filter(|_| can_get_order());
 
+        let colocated = self.state.member_on(node);
         let rules = &self.state.policy_of_node(node)?.1.policy.detection;
         let judgement = judge(record, colocated, expected, rules, &self.leader_state, now);
         let counts = !may_be_off || judgement.verdict == Some(Verdict::Healthy);

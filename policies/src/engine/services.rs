@@ -95,7 +95,7 @@ impl Engine {
         }
 
         self.leader_state.holders.note_poll(&node, now);
-        if self.state.member_on(&node) != Some(self.me) {
+        if !self.runs_on(&node) {
             self.leader_state.holders.note_remote_poll(now);
         }
 

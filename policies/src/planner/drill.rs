@@ -85,13 +85,14 @@ impl PlanContext<'_> {
                 "power-on refused ({reason}); run `hactl node check {node}`"
             ))));
         }
-        let waited = self.leader_state.age_under_lease(on.token, self.now);
+        let waited = self.leader_state.age_for_deadline(on.token, self.now);
         // Keep the spare on until its outlets' wiring is confirmed, which is possible only while the spare runs.
         let record = self.state.nodes.get(node)?;
         let is_confirmed =
             (0..record.node.fencing.len()).all(|level| record.untrusted_reason(level, self.wall).is_none());
         let result = if self.is_responding(node) && (is_confirmed || waited >= drill.start_max) {
-            Passed(format!("answered {} after power-on", Millis::secs(waited.0.div_ceil(1000))))
+            let took = self.leader_state.age(on.token, self.now);
+            Passed(format!("answered {} after power-on", Millis::secs(took.0.div_ceil(1000))))
         } else if waited >= drill.start_max {
             let trouble = on.trouble().map(|reason| format!(" ({reason})")).unwrap_or_default();
             let max = drill.start_max;

@@ -59,11 +59,12 @@ impl<'a> PlanContext<'a> {
             }
             Phase::Moving => self.hand_over(plan, policy, output),
             Phase::Starting => self.start(plan, policy, output),
-            Phase::Done | Phase::Replaced | Phase::Cancelled | Phase::Failed | Phase::Aborted => {}
+            Phase::Done | Phase::Replaced | Phase::Cancelled | Phase::Failed | Phase::Aborted => return,
         }
         // A plan that makes progress is not stuck, and its reasons are about to change.
         if output.commands.len() == before {
             self.update_stuck(plan, policy, output);
+            self.explain_suspended_deadline(plan, policy, output);
         }
     }
 
@@ -73,7 +74,7 @@ impl<'a> PlanContext<'a> {
         let action = SHUT_DOWN.ready(self.state, plan).pop().filter(|action| !plan.ended(action))?;
         let requested = plan.intents.iter().find(|intent| intent.action == action);
         let used = requested
-            .map_or(Millis(0), |requested| self.leader_state.age_under_lease(requested.token, self.now));
+            .map_or(Millis(0), |requested| self.leader_state.age_for_deadline(requested.token, self.now));
         let left = (SHUT_DOWN.limit)(plan, policy).0.saturating_sub(used.0);
         // Allow a minimum time, so that a new leader can check whether the shutdown has finished.
         Some((action, Millis(left).max(SHUTDOWN_RECHECK_MIN)))
@@ -145,7 +146,7 @@ impl<'a> PlanContext<'a> {
             |it: &Intent| it.end.is_none() || self.leader_state.ended_within(it.token, deadline, self.now);
         if restores.iter().chain(&actions).all(|action| plan.did(action)) {
             self.start(plan, policy, output);
-        } else if self.leader_state.in_phase_under_lease(plan.id, self.now) >= deadline
+        } else if self.leader_state.in_phase_for_deadline(plan.id, self.now) >= deadline
             && !plan.intents.iter().any(|intent| restores.contains(&intent.action) && is_recent(intent))
         {
             self.give_up(plan, output);
@@ -171,15 +172,32 @@ impl<'a> PlanContext<'a> {
         }
     }
 
-    /// Marks a plan as stuck once its phase is overdue, and clears the mark again.
-    fn update_stuck(&self, plan: &Plan, policy: &Policy, output: &mut PlanOutput) {
+    /// True if the plan's phase has taken longer than it should, whoever is at fault.
+    fn is_overdue(&self, plan: &Plan, policy: &Policy) -> bool {
         let limit = match plan.phase {
             Phase::Reserved | Phase::Fencing => policy.fencing.level_deadline,
             Phase::Stopping => plan.decision.shutdown.unwrap_or_default(),
             Phase::Moving => policy.takeover.step_deadline,
             Phase::Starting => policy.takeover.start_deadline,
-            Phase::Done | Phase::Replaced | Phase::Cancelled | Phase::Failed | Phase::Aborted => return,
+            Phase::Done | Phase::Replaced | Phase::Cancelled | Phase::Failed | Phase::Aborted => {
+                return false;
+            }
         };
+        self.leader_state.in_phase(plan.id, self.now) >= limit
+    }
+
+    fn explain_suspended_deadline(&self, plan: &Plan, policy: &Policy, output: &mut PlanOutput) {
+        let waits_for_node = matches!(plan.phase, Phase::Stopping | Phase::Moving | Phase::Starting);
+        if waits_for_node
+            && self.is_overdue(plan, policy)
+            && let Some(reason) = self.leader_state.deadlines_suspended(self.now)
+        {
+            output.wait(Subject::Plan(plan.id), reason);
+        }
+    }
+
+    /// Marks a running plan as stuck once its phase is overdue, and clears the mark again.
+    fn update_stuck(&self, plan: &Plan, policy: &Policy, output: &mut PlanOutput) {
         let reasons = output.waiting.get(&Subject::Plan(plan.id)).map_or(&[][..], Vec::as_slice);
         let resolves_itself = |reason: &Waiting| {
             matches!(
@@ -203,7 +221,7 @@ impl<'a> PlanContext<'a> {
         });
         let reason =
             reasons.iter().rev().find(|reason| !goes_on && !resolves_itself(reason)).map(Waiting::to_string);
-        let overdue = self.leader_state.in_phase(plan.id, self.now) >= limit;
+        let overdue = self.is_overdue(plan, policy);
         let is_checking = reasons.iter().any(|reason| matches!(reason, Waiting::FileSystemCheck { .. }));
         match (overdue && !is_checking, &plan.stuck, reason) {
             (true, stuck, Some(reason)) if stuck.as_ref() != Some(&reason) => {

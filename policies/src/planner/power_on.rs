@@ -102,6 +102,7 @@ impl PlanContext<'_> {
             Some(on) => self.leader_state.age(on.token, self.now),
             None => self.now.since(self.leader_state.took_over),
         };
+        // The members abstain after a power cut, and the next node must be powered on all the same.
         let waited = self.leader_state.lease.counted(waited, self.now);
         let is_next = self.leader_state.off.contains(node) && self.is_due(record);
         self.lost_power(record) && (is_next || waited < policy.policy.takeover.start_deadline)

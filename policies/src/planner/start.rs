@@ -74,14 +74,14 @@ impl PlanContext<'_> {
         }
         match (plan.restarted_first(), plan.decision.start) {
             (Some(off), _) => {
-                let age = self.leader_state.age_under_lease(off.token, self.now);
+                let age = self.leader_state.age_for_deadline(off.token, self.now);
                 Millis(age.0.saturating_sub(policy.fencing.power_effect_max.0))
             }
             (None, StartMethod::Kexec) => Millis(0),
             (
                 None,
                 StartMethod::Warm | StartMethod::PowerOn | StartMethod::PowerCycle | StartMethod::Deploy,
-            ) => self.leader_state.in_phase_under_lease(plan.id, self.now),
+            ) => self.leader_state.in_phase_for_deadline(plan.id, self.now),
         }
     }
 
@@ -89,7 +89,7 @@ impl PlanContext<'_> {
     /// is powered on again once the power-off is confirmed and no late copy of that command can take effect.
     fn start_step(&self, plan: &Plan, policy: &Policy) -> Option<Action> {
         let is_late = plan.phase == Phase::Starting
-            && self.leader_state.in_phase_under_lease(plan.id, self.now) >= policy.takeover.kexec_max;
+            && self.leader_state.in_phase_for_deadline(plan.id, self.now) >= policy.takeover.kexec_max;
         let gives_up_kexec =
             plan.decision.start == StartMethod::Kexec && plan.restart().map_or(is_late, |off| !off.is_done());
         let ready = |row: &StepRule| row.ready(self.state, plan).pop();

@@ -145,6 +145,8 @@ pub(crate) struct LeaderState {
     /// Since when the nodes' holder processes have been getting orders from this leader: since it took over, or since the cluster's data was
     /// verified.
     pub(crate) orders_since: Mono,
+    /// The last time at which so many members abstained that no node could be judged.
+    pub(crate) abstained_at: Option<Mono>,
     pub(crate) holders: HolderContacts,
     /// Measures the deadlines against nodes.
     pub(crate) lease: LeaseClock,
@@ -390,16 +392,16 @@ impl LeaderState {
         self.intents.get(&token).map_or(Millis(0), |(began, _)| now.since(*began))
     }
 
-    /// Like `age`, but only the time under the lease. Use this for a deadline against a node.
-    pub(crate) fn age_under_lease(&self, token: LogIndex, now: Mono) -> Millis {
-        self.lease.counted(self.age(token, now), now)
+    /// Like `age`, but only the time that counts against a node.
+    pub(crate) fn age_for_deadline(&self, token: LogIndex, now: Mono) -> Millis {
+        self.time_for_deadline(self.age(token, now), now)
     }
 
-    /// Like `in_phase`, but only the time under the lease since the plan was last paused. Use this for a deadline against a node.
-    pub(crate) fn in_phase_under_lease(&self, plan: PlanId, now: Mono) -> Millis {
+    /// Like `in_phase`, but only the time that counts against a node, since the plan was last paused.
+    pub(crate) fn in_phase_for_deadline(&self, plan: PlanId, now: Mono) -> Millis {
         let in_phase = self.in_phase(plan, now);
         let unpaused = self.paused.get(&plan).map_or(in_phase, |at| in_phase.min(now.since(*at)));
-        self.lease.counted(unpaused, now)
+        self.time_for_deadline(unpaused, now)
     }
 
     /// How long ago this member applied the intent's outcome.

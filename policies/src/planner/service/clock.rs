@@ -31,13 +31,11 @@ impl PlanContext<'_> {
         let node = &record.node.name;
         let hosts_leader =
             self.state.leadership.is_some_and(|it| self.state.member_on(node) == Some(it.member));
-        let may_run =
-            self.leader_state.is_seen(node, self.now) || self.leader_state.is_majority_abstaining(self.now);
-        let needs_network = may_run && !hosts_leader;
+        let needs_network = self.leader_state.is_seen(node, self.now) && !hosts_leader;
         let cut_off_at = if needs_network { self.leader_state.holders.cut_off_at } else { None };
 
         let ordering_for = self.now.since(self.leader_state.orders_since.max(cut_off_at.unwrap_or_default()));
-        waited.min(self.leader_state.lease.counted(ordering_for, self.now))
+        waited.min(self.leader_state.time_for_deadline(ordering_for, self.now))
     }
 
     /// How long the holder has had for its stop. The clock starts at the latest of these: this leader has offered the order, the holder has

@@ -1,6 +1,7 @@
 //! Problems of the whole cluster, its members and its users.
 
 use super::{Advice, Problem, ProblemCode, ProblemContext, ProblemSubject, Remedy, Severity};
+use crate::detect::abstention::prevents_verdicts;
 use crate::model::{Verdict, Waiting};
 use crate::policy::window::utc;
 use crate::state::ClusterState;
@@ -174,7 +175,7 @@ impl ProblemContext<'_> {
         Problem { severity, text: format!("is down with its node {node}"), next: None, ..problem }
     }
 
-    /// Reports a problem if so many voters abstain that the rest are not a majority. No node can then be judged failed.
+    /// Reports a problem if so many voters abstain that no node can be judged failed.
     fn not_judging(&self, members: &[MemberSummary]) -> Option<Problem> {
         let voters = members.iter().filter(|member| member.is_voter);
         let abstentions = Vec::from_iter(
@@ -185,7 +186,7 @@ impl ProblemContext<'_> {
         let next = "check the members' network; only if the nodes are really dead: hactl instance evacuate NAME --reason TEXT";
         let problem =
             Problem::new(ProblemCode::NotJudging, Severity::Critical, ProblemSubject::Cluster, text);
-        (abstentions.len() * 2 >= voters).then(|| problem.next(Advice::manual(next)))
+        prevents_verdicts(abstentions.len(), voters).then(|| problem.next(Advice::manual(next)))
     }
 }
 

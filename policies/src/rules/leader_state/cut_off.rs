@@ -1,13 +1,29 @@
-//! Whether the members may be the reason why a holder is not heard. Its node must not be fenced for that.
+//! Whether the members may be the reason why a node or its holder is not heard. The node must not be fenced for that.
 
 use super::LeaderState;
-use crate::model::Verdict;
+use crate::detect::abstention::prevents_verdicts;
+use crate::model::{Verdict, Waiting};
 use crate::rules::holder_contacts::is_recent;
 use crate::state::{ClusterState, NodeRecord};
 use crate::util::records::Tag;
-use vocabulary::Mono;
+use vocabulary::{Millis, Mono};
 
 impl LeaderState {
+    /// The part of a wait that counts against a node: the time under the lease, since too many members last abstained.
+    pub(crate) fn time_for_deadline(&self, waited: Millis, now: Mono) -> Millis {
+        let while_judging = self.abstained_at.map_or(waited, |at| waited.min(now.since(at)));
+        self.lease.counted(while_judging, now)
+    }
+
+    /// The reason why no deadline runs, while too many members abstain.
+    pub(crate) fn deadlines_suspended(&self, now: Mono) -> Option<Waiting> {
+        self.do_too_many_abstain(now).then(|| Waiting::MembersAbstain {
+            abstaining: u32::try_from(self.abstaining(now)).unwrap_or(u32::MAX),
+            needed: self.majority(),
+            why: "no deadline runs meanwhile; put nodes that are really dead into maintenance".to_owned(),
+        })
+    }
+
     /// True if no poll arrives, and one dead holder does not explain that. The likely fault is then at the members.
     pub(crate) fn are_holders_cut_off(&self, state: &ClusterState, now: Mono) -> bool {
         let lease_time = self.lease.read(now);
@@ -16,7 +32,7 @@ impl LeaderState {
         }
 
         // No holder counts as silent while its node is not heard.
-        if self.is_majority_abstaining(now) {
+        if self.do_too_many_abstain(now) {
             return true;
         }
 
@@ -31,9 +47,14 @@ impl LeaderState {
         silent.next().is_some() || self.holders.any_boot_sends_hellos(&first.node.name, lease_time)
     }
 
-    /// True if most members suspect their own network.
-    pub(crate) fn is_majority_abstaining(&self, now: Mono) -> bool {
-        self.fresh_reports(now).filter(|it| it.abstention.is_some()).count() >= self.majority() as usize
+    fn do_too_many_abstain(&self, now: Mono) -> bool {
+        prevents_verdicts(self.abstaining(now), self.voters.len())
+    }
+
+    /// The number of voters that suspect their own network.
+    fn abstaining(&self, now: Mono) -> usize {
+        let votes = self.fresh_reports(now).filter(|it| self.voters.contains(&it.member));
+        votes.filter(|it| it.abstention.is_some()).count()
     }
 
     /// A holder whose polls fail sends hellos. One of release 0.3 does not, so only its node's heartbeats speak for it.
@@ -43,8 +64,11 @@ impl LeaderState {
             || (record.may_have_old_holder() && self.is_seen(node, now))
     }
 
-    /// Records the time if they are cut off. Call it before anything is decided.
-    pub(crate) fn note_holders_cut_off(&mut self, state: &ClusterState, now: Mono) {
+    /// Records the time if the members or the holders are cut off. Call it before anything is decided.
+    pub(crate) fn note_cut_off(&mut self, state: &ClusterState, now: Mono) {
+        if self.do_too_many_abstain(now) {
+            self.abstained_at = Some(now);
+        }
         if self.are_holders_cut_off(state, now) {
             self.holders.cut_off_at = Some(now);
         }
