@@ -10,7 +10,7 @@ use super::wait::{LOOK_EVERY, WaitStatus, until};
 use super::work_dir::WorkDir;
 use ha_api::client::context::Context;
 use ha_api::client::{Client, ClientError};
-use ha_api::types::{CONSOLE_STATUS, MemberList};
+use ha_api::types::{ConsoleInputRequest, MemberList};
 use policies::{MemberId, causes};
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
@@ -154,12 +154,22 @@ impl Cluster {
         Box::pin(self.client.get(path)).await.map_err(|source| HarnessError::Cluster { doing, source })
     }
 
-    /// Since when a node's console is listened to, or why it is not, in the leader's words.
+    /// What the leader has captured of a node's console.
     pub async fn console(&self, node: &str) -> Result<String, HarnessError> {
         let failed = |source| HarnessError::Cluster { doing: "query a console", source };
         let answer = self.client.stream(&format!("/v1/nodes/{node}/console")).await.map_err(failed)?;
-        let how = answer.headers().get(CONSOLE_STATUS).and_then(|how| how.to_str().ok());
-        Ok(how.unwrap_or_default().to_owned())
+
+        let broken = |error| HarnessError::Unexpected(format!("cannot read the console of {node}: {error}"));
+        answer.text().await.map_err(broken)
+    }
+
+    /// Sends input to a node's console. Fails while the leader is not connected to it.
+    pub async fn type_on_console(&self, node: &str, text: &str) -> Result<(), HarnessError> {
+        let path = format!("/v1/nodes/{node}/console");
+        let input = ConsoleInputRequest { text: text.to_owned() };
+
+        let sent = Box::pin(self.client.order_no_content(reqwest::Method::POST, &path, &input)).await;
+        sent.map_err(|source| HarnessError::Cluster { doing: "type on a console", source })
     }
 
     async fn members_seen(&self) -> Result<MemberList, HarnessError> {

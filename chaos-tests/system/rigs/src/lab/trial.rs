@@ -291,26 +291,43 @@ async fn drain(lab: &Lab) -> Result<String, HarnessError> {
 /// The leader listens to the node's serial console, and the BMC's last words of it go into the diagnosis.
 async fn console(lab: &Lab) -> Result<String, HarnessError> {
     let moving = PendingMove::begin(lab, 1).await?;
-    let name = node(moving.from)?.to_string();
-    lab.members
-        .look(&format!("the console of {name} to be listened to"), async || {
-            Ok(match lab.members.cluster.console(&name).await {
-                Ok(how) if how.starts_with("connected since") => WaitStatus::There(()),
-                Ok(how) => WaitStatus::NotYet(how),
-                Err(error) => WaitStatus::NotYet(causes(&error)),
-            })
-        })
-        .await?;
+    wait_for_echo(lab, moving.from).await?;
+
     lab.members.set_policy(&["fencing.diagnose_max=5s"], "a trial").await?;
     lab.fault(moving.from, Fault::Panic { gasp: false }).await?;
     let moved = moving.end(lab).await?;
     lab.members.set_policy(&["fencing.diagnose_max=0ms"], "a trial").await?;
+
     let plan = lab.members.newest_failover("web-1").await?;
     let diagnoses: Vec<String> = plan.intents.iter().flat_map(diagnosed).collect();
     match diagnoses.iter().rev().find(|line| line.contains("Kernel panic")) {
         Some(line) => Ok(format!("{moved}; it said {line:?}")),
         None => Err(HarnessError::Unexpected(format!("{moved}; its diagnosis is {diagnoses:#?}"))),
     }
+}
+
+/// Types on a machine's console until the leader captures the echo.
+///
+/// That the leader is connected is not enough: after a client has died, `ipmi_sim` can discard the first second of the next session.
+async fn wait_for_echo(lab: &Lab, machine: u8) -> Result<(), HarnessError> {
+    let cluster = &lab.members.cluster;
+    let name = node(machine)?.to_string();
+    let word = format!("echo-{}", rand::random::<u32>());
+
+    let type_and_read = async || {
+        cluster.type_on_console(&name, &word).await?;
+        cluster.console(&name).await
+    };
+
+    lab.members
+        .look(&format!("an echo from the console of {name}"), async || {
+            Ok(match type_and_read().await {
+                Ok(output) if output.contains(&word) => WaitStatus::There(()),
+                Ok(_) => WaitStatus::NotYet(format!("its output does not have {word:?}")),
+                Err(error) => WaitStatus::NotYet(causes(&error)),
+            })
+        })
+        .await
 }
 
 fn diagnosed(intent: &Intent) -> Vec<String> {
