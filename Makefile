@@ -57,7 +57,7 @@ demo: ## Watch a hung server come back on other hardware ## ONCE=1: every kind o
 quick: ## Check what a change touches, in seconds: format, lints, quick tests ## BASE=main: all that has come since main
 	@.ci/quick
 
-test: tools ## Lints and the usual suites, with a table of what ran; installs what they need ## ALLOW_SKIP=1: accept skipped tests as root
+test: tools ## Lints, quick tests, a short simulation, the demo and one real failover; installs what they need ## ALLOW_SKIP=1: accept skipped tests as root
 	@$(SUITES) test
 
 test-all: tools ## Every suite, for many hours; resumes with what has not passed on this commit and tree ## FRESH=1: start again; FIRST="test-drbd test-guide": begin with those; ALLOW_SKIP=1
@@ -115,8 +115,30 @@ lint-packages: $(WITH_DEBUG) ## Check the packages with lintian, and follow ever
 
 ##@ Suites that need no other programs
 
-test-unit: ## Every package's quick tests, with the scenarios and the small worlds
-	@$(CARGO) test $(ALL) --tests -- --skip real::
+# The modules whose tests compute for long.
+SLOW = model_checking:: fuzzing::
+
+# Many tests only wait for an emulated device, so each core runs two.
+test-unit: ## Every package's quick tests, with the scenarios
+	@$(CARGO) test $(ALL) --tests -- $(addprefix --skip ,real:: $(SLOW)) --test-threads $$((2 * $$(nproc)))
+
+test-slow: ## Explore the small worlds, and give each parser changed inputs and its kept corpus
+	@$(CARGO) test $(ALL) --tests -- $(SLOW) --skip real::
+
+# The sample that `make test` plays.
+ifdef SHORT
+SEEDS ?= 10
+LIVENESS_SEEDS ?= 3
+COPIES_SEEDS ?= 10
+INSIDE_SEEDS ?= 2
+DISKS_SEEDS ?= 2
+SERVICES_SEEDS ?= 4
+ORDERS_SEEDS ?= 2
+HALF_BROKEN_SEEDS ?= 2
+PROOFS_SEEDS ?= 3
+LARGE_SEEDS ?= 1
+SITES_SEEDS ?= 10
+endif
 
 # Seeds of the simulator in each mode. From 200 on, a run must reach all that its mode is for.
 SEEDS ?= 200
@@ -131,9 +153,10 @@ HALF_BROKEN_SEEDS ?= 28
 PROOFS_SEEDS ?= 50
 # Each has 400 nodes, and takes half a minute of one core.
 LARGE_SEEDS ?= 4
+SITES_SEEDS ?= 100
 SIMULATOR = target/debug/simulator
 
-test-simulator: programs ## The whole product in simulated worlds; `cargo simulator --help` has more ## SEEDS=200; LIVENESS_SEEDS=50
+test-simulator: programs ## The whole product in simulated worlds; `cargo simulator --help` has more ## SEEDS=200; LIVENESS_SEEDS=50; SHORT=1: a few seeds of each mode
 	@$(SIMULATOR) run --seeds 1..$(SEEDS)
 	@$(SIMULATOR) run --seeds 1..$(LIVENESS_SEEDS) --mode liveness
 	@$(SIMULATOR) run --seeds 1..$(COPIES_SEEDS) --mode copies
@@ -144,6 +167,7 @@ test-simulator: programs ## The whole product in simulated worlds; `cargo simula
 	@$(SIMULATOR) run --seeds 1..$(HALF_BROKEN_SEEDS) --mode half-broken
 	@$(SIMULATOR) run --seeds 1..$(PROOFS_SEEDS) --mode proofs
 	@$(SIMULATOR) run --seeds 1..$(LARGE_SEEDS) --mode large
+	@$(SIMULATOR) run --seeds 1..$(SITES_SEEDS) --mode sites
 
 # Each seed gives 200 orders.
 OPERATOR_SEEDS ?= 300
@@ -269,6 +293,11 @@ SOAK_SEEDS ?= 1..50000
 soak-operator: programs ## Give ten million orders to the pure engine ## SOAK_SEEDS=1..50000
 	@target/debug/operator run --seeds $(SOAK_SEEDS) --all-pairs
 
+SITES ?= 5000
+
+soak-simulator: programs ## Drawn sites, each with up to three independent faults ## SITES=5000
+	@$(SIMULATOR) run --seeds 1..$(SITES) --mode sites
+
 soak-field: rig-field ## The faults of test-field in a random order (root) ## SOAK=1h; SEED=n
 	@$(SYSTEM)/field/install
 	@$(REPORT_SKIPS) target/release/field $(if $(SEED),--seed $(SEED)) soak $(or $(SOAK),1h)
@@ -276,7 +305,14 @@ soak-field: rig-field ## The faults of test-field in a random order (root) ## SO
 soak-service: $(WITH_RELEASE) ## Fail PostgreSQL over again and again: no committed row lost, never two holders (root) ## FAILOVERS=30; PROGRAMS=DIR
 	@$(SYSTEM)/service/run $(RELEASE_DIR) soak $(FAILOVERS)
 
-soak-faults: $(WITH_DEBUG) ## Random faults against PostgreSQL, judged by the machines and the client (root) ## SEED=n; FAULTS=count; ONLY="hang drain"; KEEP_GOING=1; OUTAGE_SECONDS=12; PROGRAMS=DIR
+# The simulator's SEEDS above is a count. Here it is a seed or a range.
+DRAWN_SEEDS = $(if $(filter file,$(origin SEEDS)),1..30,$(SEEDS))
+
+soak-faults: $(if $(DRAW),$(WITH_DEBUG),programs) ## The simulator's drawn sites and faults on real programs (root) ## SEEDS=1..30; DRAW=FILE: those in a file; PROGRAMS=DIR
+	@$(if $(DRAW),,mkdir -p target && $(SIMULATOR) draw $(DRAWN_SEEDS) > target/draws.json)
+	@$(SYSTEM)/service/run $(DEBUG_DIR) drawn "$(or $(DRAW),target/draws.json)"
+
+soak-scripted: $(WITH_DEBUG) ## Scripted faults against PostgreSQL, one at a time in a random order (root) ## SEED=n; FAULTS=count; ONLY="hang drain"; KEEP_GOING=1; OUTAGE_SECONDS=12; PROGRAMS=DIR
 	@$(SYSTEM)/service/run $(DEBUG_DIR) faults $(ONLY)
 
 soak-proofs: $(WITH_DEBUG) ## The failover of test-proofs, again and again (root) ## STORAGE=ceph or lio; FAILOVERS=30; PROGRAMS=DIR

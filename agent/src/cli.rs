@@ -1,10 +1,10 @@
 //! Parses the agent's command line.
 
 use crate::config::{Allowance, HoldConfig};
-use crate::join::Code;
 use crate::join::exchange::Join;
 use crate::join::install::Install;
 use crate::ocf::{OcfVerb, ResourceName};
+use agent_protocol::join::Code;
 use std::path::PathBuf;
 use std::time::Duration;
 use vocabulary::{DownReport, Millis, MountPath, NodeId, UnitName};

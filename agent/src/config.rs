@@ -8,9 +8,9 @@ pub mod disk;
 mod hold;
 mod watchdog;
 
-use crate::protocol::MEMBERS_MAX;
-use crate::protocol::heartbeat::boot_id_of;
-use crate::protocol::key::Key;
+use agent_protocol::MEMBERS_MAX;
+use agent_protocol::heartbeat::boot_id_of;
+use agent_protocol::key::Key;
 pub use allowance::Allowance;
 use disk::DiskConfig;
 pub(crate) use hold::toml_list;
@@ -283,7 +283,7 @@ pub(crate) fn read_bounded(file: &Path, what: &'static str) -> Result<Zeroizing<
 }
 
 fn parse_key(file: &Path, text: &str) -> Result<Key, ConfigError> {
-    text.trim().parse().map_err(|error: crate::protocol::key::BadKey| ConfigError::Invalid {
+    text.trim().parse().map_err(|error: agent_protocol::key::BadKey| ConfigError::Invalid {
         file: file.to_owned(),
         message: error.to_string(),
     })

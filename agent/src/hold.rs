@@ -95,7 +95,7 @@ pub fn check_config(allowed: &HoldConfig) -> Result<String, String> {
     let paths = list(allowed.paths.iter().map(|it| it.as_str()).collect());
     let mut text = format!("[hold] allows units: {}; paths: {paths}\n", list(names));
     let options = Vec::from_iter(allowed.mount_options.iter().map(|it| it.as_str()));
-    let servers = Vec::from_iter(allowed.check_servers.iter().map(|it| it.as_str()));
+    let servers = Vec::from_iter(allowed.check_servers.iter().flatten().map(|it| it.as_str()));
     for (what, listed) in [("mount options", options), ("checks of", servers)] {
         if !listed.is_empty() {
             text.push_str(&format!("[hold] also allows {what} {}\n", listed.join(", ")));

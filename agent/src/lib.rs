@@ -1,16 +1,17 @@
-//! The node agent as a library: the heartbeat sender, and the wire formats that it shares with the members.
+//! The node agent as a library.
 //!
-//! It contains the wire formats and the node's key ([`protocol`]), the configuration ([`config`]), the sender ([`heartbeat`]), hardware
-//! detection, the watched files and kexec ([`node`]), self-fencing ([`watchdog`]), the hot spare ([`standby`]), the system disk's mirror
-//! ([`disk`]), OCF agents ([`ocf`]) and the command line ([`cli`]). The supervisor's heartbeat receiver uses the wire formats and the key.
+//! It contains the configuration ([`config`]), the sender ([`heartbeat`]), hardware detection, the watched files and kexec ([`node`]),
+//! self-fencing ([`watchdog`]), the hot spare ([`standby`]), the system disk's mirror ([`disk`]), the holder's executor ([`hold`]), OCF
+//! agents ([`ocf`]) and the command line ([`cli`]). What it shares with the members is in [`agent_protocol`].
 //!
 //! A node reports every 250 ms that it is alive, its boot id, and whether its disk accepts writes. That detects failures sooner, and
 //! with fewer false positives, than probes alone.
 //!
-//! The agent acts on no datagram except the member list ([`protocol::roster`]), decides nothing about other nodes, and holds no secret but
+//! The agent acts on no datagram except the member list ([`agent_protocol::roster`]), decides nothing about other nodes, and holds no secret but
 //! the node's own key.
 
 pub mod cli;
+mod client;
 pub mod config;
 pub mod disk;
 pub mod heartbeat;
@@ -18,6 +19,5 @@ pub mod hold;
 pub mod join;
 pub mod node;
 pub mod ocf;
-pub mod protocol;
 pub mod standby;
 pub mod watchdog;

@@ -3,6 +3,7 @@
 //! It is a small static binary that needs no other software on the node. Except in `join`, `hold`, `disk`, `drbd` and `ocf`, it never forks. It acts
 //! only on signals and the boot service, and writes only to standard error and its watchdogs.
 
+use agent_protocol::heartbeat::NodeTag;
 use ha_agent::cli::{DiskVerb, HELP, Invocation};
 use ha_agent::config::{Allowance, Config, EpochSource, disk};
 use ha_agent::disk::guard::Guard;
@@ -13,7 +14,6 @@ use ha_agent::node::hardware::Hardware;
 use ha_agent::node::kexec;
 use ha_agent::node::watched::WatchedFiles;
 use ha_agent::ocf::{self, OcfVerb, ResourceName};
-use ha_agent::protocol::heartbeat::NodeTag;
 use ha_agent::standby::{self, Standby, StandbyEvent};
 use ha_agent::watchdog::{self, Watchdog};
 use nix::sys::signal::{SigSet, Signal};
@@ -75,7 +75,7 @@ fn main() -> ExitCode {
 
 fn read(file: &Path) -> Result<Config, Box<dyn Error>> {
     let config = Config::read(file)?;
-    if let Some(warning) = ha_agent::protocol::key::exposure(&config.key_file) {
+    if let Some(warning) = agent_protocol::key::exposure(&config.key_file) {
         // A key inside the configuration needs different advice, because the service's own user must be able to read that file.
         let inline =
             if config.key_file == file { ", or under systemd move the key to a key_file" } else { "" };

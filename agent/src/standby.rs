@@ -10,10 +10,10 @@
 
 pub mod image_cache;
 
+use crate::client::http::{self, WAIT};
+use crate::client::leader::LeaderSearch;
 use crate::disk::spare::CopyBooter;
 use crate::node::kexec;
-use crate::protocol::http::{self, WAIT};
-use crate::protocol::leader::LeaderSearch;
 use image_cache::{HttpGetError, ImageCache, ImageFetchError, etag};
 use nix::sys::statfs::{FsType, TMPFS_MAGIC, statfs};
 use std::io;

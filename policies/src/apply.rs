@@ -48,6 +48,7 @@ impl ClusterState {
         }
         let mut events = Events::new(index, proposal.at);
         self.apply_command(&mut events, &proposal.by, &proposal.command)?;
+        self.end_outdated_approvals(&mut events);
         Ok(Applied { events: events.list })
     }
 

@@ -12,10 +12,10 @@ mod lead;
 mod learn;
 mod outlets;
 mod output;
-mod partners;
 mod report;
 mod senders;
 mod services;
+mod spare_probes;
 pub mod view;
 
 pub use capability::IncapableReason;
@@ -26,15 +26,18 @@ pub use report::pace::ReportPace;
 use crate::apply::committed::CommittedState;
 use crate::detect::abstention::{LivenessTable, MassSilence};
 use crate::detect::observations::Observations;
-use crate::detect::partners::SilentPartners;
+use crate::detect::outages::Outages;
 use crate::detect::watch::{WatchChange, WatchLimits};
 use crate::model::proposals::{Proposals, topics};
-use crate::model::{Command, Object, OperationOwner, Phase, Plan, Proposal, Step, Subject, Verdict, Waiting};
-use crate::planner::{PlanContext, PlanOutput, plan};
+use crate::model::{
+    Command, Intent, Object, OperationOwner, Phase, Plan, Proposal, Step, Subject, Verdict, Waiting,
+};
+use crate::planner::{PlanContext, PlanOutput, SHUTDOWN_RECHECK_MIN, plan};
 use crate::preflight::fence_readiness::{FenceChecks, FenceReadiness};
 use crate::preflight::readiness::{CheckResult, Checks};
 use crate::preflight::spare_names::SpareNames;
 use crate::rules::judge::{Judgement, without_probe_after};
+use crate::rules::leader_state::deadlines::{Deadline, Task};
 use crate::rules::leader_state::{LeaderState, PowerReading};
 use crate::rules::outlet_checks::OutletChecks;
 use crate::rules::quorum::Quorum;
@@ -76,7 +79,7 @@ pub struct Engine {
     sent: report::ReportState,
     liveness: LivenessTable,
     mass_silence: MassSilence,
-    silent_partners: SilentPartners,
+    outages: Outages,
     watched: BTreeMap<NodeId, WatchSpec>,
     proposals: Proposals,
     outlets: OutletChecks,
@@ -109,7 +112,7 @@ impl Engine {
             sent: report::ReportState::default(),
             liveness: LivenessTable::default(),
             mass_silence: MassSilence::default(),
-            silent_partners: SilentPartners::default(),
+            outages: Outages::default(),
             watched: BTreeMap::new(),
             proposals: Proposals::default(),
             outlets: OutletChecks::default(),
@@ -206,6 +209,7 @@ impl Engine {
                 self.leader_state.reports.retain(|member, _| voters.contains(member) || *member == self.me);
                 self.leader_state.missed.retain(|member| voters.contains(member));
                 self.leader_state.last_received.retain(|member, _| voters.contains(member));
+                self.outages.set_members(voters.iter().copied().filter(|member| *member != self.me), now);
             }
             Input::Unfit(members) => self.leader_state.unfit = members.into_iter().collect(),
             Input::Capable(members) => self.capability.capable = members,
@@ -223,7 +227,7 @@ impl Engine {
                     self.second_senders.record_boot(&node, boot);
                 }
                 if let WatchChange::Silent { .. } | WatchChange::NeverSeen { .. } = change {
-                    self.probe_partners(record, outputs);
+                    self.probe_spares(&node, outputs);
                 }
                 if self.observations.change(&node, &change, has_probe, now) {
                     self.probe(&node, now, outputs);
@@ -245,9 +249,7 @@ impl Engine {
                     without_probe_after(self.state.nodes.get(&node)?, &policy.policy.detection, fault)
                 });
                 self.observations.record_probe(&node, answers, without_after, now);
-                if let (Ok(true), Some(pair)) = (answers, self.state.pair_of(&node)) {
-                    self.silent_partners.record_answer(&node, pair);
-                }
+                self.update_liveness(&node, now);
             }
             Input::MayPing(may) => self.observations.probe_faults.ping_denied = !may,
             Input::PowerRead { node, power, took } => {
@@ -297,6 +299,7 @@ impl Engine {
                     if is_new || report.series.missed.contains(&self.me) {
                         self.sent.request_full();
                     }
+                    self.outages.record_report(report.member, now);
                     self.leader_state.record_report(report, self.me, self.boot, now);
                 }
             }
@@ -338,17 +341,20 @@ impl Engine {
         }
     }
 
-    /// True if a shutdown was not sent because of a transient error and its deadline has not passed. Such a shutdown is retried: recording
-    /// the refusal would end the step, and a running system would lose power without notice.
+    /// True if a shutdown has not taken effect and its deadline has not passed: it was not sent because of a transient error, or the node
+    /// has had an excuse meanwhile. Such a shutdown is retried: recording the outcome would end the step, and the node would lose power.
     fn is_sent_again(&self, token: LogIndex, outcome: &Outcome, now: Mono) -> bool {
         let is_shutdown =
             |it: &Operation| matches!(it.intent.action, Action::ShutDown { .. }) && it.intent.end.is_none();
         let Some(operation) = self.state.operation(token).filter(is_shutdown) else { return false };
         match (self.state.plans.owner_of(token), outcome) {
             (Some(plan), Outcome::Refused(Refusal::LeaseEnded | Refusal::Unreachable(_))) => {
-                let limit = plan.decision.shutdown.filter(|_| plan.phase == Phase::Stopping);
-                limit.is_some_and(|limit| self.leader_state.age_for_deadline(token, now) < limit)
+                self.time_left_to_shut_down(plan, operation.intent, now) > Millis(0)
             }
+            (
+                Some(plan),
+                Outcome::Unknown(UnknownReason::NoAnswer { .. } | UnknownReason::NotSeen { .. }),
+            ) => self.time_left_to_shut_down(plan, operation.intent, now) > SHUTDOWN_RECHECK_MIN,
             // Retry a manual command only after a lost lease. If the BMC is unreachable, the caller is told at once.
             (None, Outcome::Refused(Refusal::LeaseEnded)) if self.leads == Some(operation.intent.leader) => {
                 let policy = self.state.policy_of_operation(&operation);
@@ -356,6 +362,18 @@ impl Engine {
             }
             (_, Outcome::Refused(_) | Outcome::Done(_) | Outcome::Unknown(_)) => false,
         }
+    }
+
+    /// Zero if the plan does not wait for the shutdown any more.
+    fn time_left_to_shut_down(&self, plan: &Plan, shutdown: &Intent, now: Mono) -> Millis {
+        let from = self.state.nodes.get(&plan.decision.from);
+        if plan.phase != Phase::Stopping || from.is_some_and(|it| self.leader_state.is_confirmed_off(it, now))
+        {
+            return Millis(0);
+        }
+
+        let used = self.leader_state.stopwatches.counted(&Deadline::of(Task::ShutDown, shutdown));
+        Millis(plan.decision.shutdown.unwrap_or_default().0.saturating_sub(used.unwrap_or_default().0))
     }
 
     /// Records the power state read by a fence or a start, which is newer than the last poll.

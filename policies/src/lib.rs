@@ -54,7 +54,7 @@ pub use query::coverage_loss::{CoverageLoss, coverage_losses};
 pub use query::drift::{Differences, Drift, FieldDrift, ObjectDrift};
 pub use query::order_status::{OrderStatus, OrderTracker};
 pub use query::preview::{BeforeAfter, FenceDecision, LossSummary, Preview, preview};
-pub use query::spares::{SpareUse, spare_uses};
+pub use query::spares::{SpareUse, fence_warning, spare_uses};
 pub use rules::holder_contacts::{HeardHolder, HelloEvidence};
 pub use rules::leader_state::REPORT_AGE_MAX;
 pub use state::execution_target::{ExecutionTarget, FenceLevel};

@@ -2,7 +2,7 @@
 //! It has no side effects and no state of its own, so a new leader continues where the old one stopped.
 
 pub(crate) mod blocklist;
-mod claim;
+mod deadlines;
 mod decision;
 mod dependencies;
 mod drill;
@@ -18,8 +18,9 @@ mod start;
 mod steps;
 mod takeover;
 
+pub(crate) use failover::SHUTDOWN_RECHECK_MIN;
+
 use crate::detect::observations::Observations;
-use crate::detect::partners::SilentPartners;
 use crate::model::*;
 use crate::policy::Policy;
 use crate::rules::leader_state::LeaderState;
@@ -57,7 +58,6 @@ pub(crate) struct PlanContext<'a> {
     pub(crate) state: &'a ClusterState,
     pub(crate) leader_state: &'a LeaderState,
     pub(crate) observations: &'a Observations,
-    pub(crate) silent_partners: &'a SilentPartners,
     /// Nodes whose committed verdict is out of date because a new one is being proposed.
     pub(crate) rejudged: BTreeSet<NodeId>,
     pub(crate) leader: LeaderEpoch,
@@ -221,20 +221,20 @@ impl<'a> PlanContext<'a> {
         let node = &record.node;
         let is_new = from.withheld.as_ref().map(discriminant) != Some(discriminant(&reason));
 
-        // A report or a probe arrives within moments. And the report that ends a fault clears the refusal, which must not be committed
-        // after it.
-        let is_brief = matches!(
-            reason,
-            Waiting::HolderReport { .. } | Waiting::PartnerUnconfirmed { .. } | Waiting::GuardUnheard
-        );
+        // The report that ends a fault clears the refusal, which must not be committed after it.
         let may_have_recovered = record.has_faults_on(from) && self.leader_state.holders.is_ahead(node);
-        let may_be_over = is_brief || may_have_recovered;
+        let properties = reason.properties();
+        let may_commit = properties.is_committed && properties.level <= self.state.level;
 
-        let step = Step::Withhold { node: node.clone(), why: reason.clone() };
-        if is_new && !may_be_over && step.required_level() <= self.state.level {
-            output.propose(self.leader, step);
+        if is_new && may_commit && !may_have_recovered {
+            output.propose(self.leader, Step::Withhold { node: node.clone(), why: reason.clone() });
         }
         output.wait(Subject::Instance(record.instance.name.clone()), reason);
+    }
+
+    /// True if the node's heartbeats or its holder are heard.
+    fn shows_life(&self, node: &NodeId) -> bool {
+        self.state.nodes.get(node).is_some_and(|record| self.leader_state.shows_life(record, self.now))
     }
 
     fn add_work(&self, records: usize) {

@@ -30,6 +30,7 @@ pub use holders::HolderRecord;
 pub use holders::binding::HolderBinding;
 pub use holders::claims::FoundWwids;
 pub use holders::leftovers::Leftovers;
+pub use instance::approval::{ApprovalOccasion, ApprovalTerms, DataLoss};
 pub use instance::backup::Backup;
 pub use instance::disk_copy::DiskCopy;
 pub use instance::replication::{OwnCopy, PeerCopy, PeerState, Replication};

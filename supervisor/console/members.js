@@ -8,7 +8,7 @@ import { head, note, state, table } from './parts.js';
 import { many } from './words.js';
 
 /** Members announce only their highest cluster level. This is the release that introduced each. */
-const VERSIONS = { 1: '0.1', 2: '0.2', 3: '0.3', 4: '0.4' };
+const VERSIONS = { 1: '0.1', 2: '0.2', 3: '0.3', 4: '0.4', 5: '0.5' };
 
 export async function membersPage() {
   const { members, answered_by, problems } = await get('/v1/overview');

@@ -20,6 +20,7 @@ const ORDERS = {
 const holderFacts = ({ node, holder, leftovers }) => [
   node.member !== undefined && ['Member', String(node.member)],
   holder && ['Holder', holder.is_silent ? 'silent' : 'reports'],
+  holder?.status.version && ['Version', `ha-agent ${holder.status.version}`],
   ...Object.entries(holder?.status.prepared ?? {}).map(([name, { lacks }]) => [`Spare for ${name}`, lacks ? bullets(lacks) : 'ready']),
   leftovers && ['Not freed', [...leftovers.volumes.map((it) => it.volume), ...leftovers.addresses].join(', ')],
 ];

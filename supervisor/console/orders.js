@@ -96,7 +96,7 @@ const ORDERS = {
   }),
   release: (name) => ({
     ...ofNode(name, 'release'), label: 'Release', title: `Release ${name}?`,
-    what: ['It is cleaned, and is then a spare.'],
+    what: ['It is cleaned, and is then a spare.', 'If its instance has not left it, it is powered off instead, and gets that instance back.'],
   }),
   check: (name) => ({
     ...ofNode(name, 'check'), noReason: true, label: 'Check', title: `Check the fence devices of ${name}?`,

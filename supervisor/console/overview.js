@@ -51,6 +51,7 @@ const TITLES = {
   fencing_at_risk: (who) => `Fencing of ${who} is at risk`,
   spare_failed: (who) => `${who} cannot be used as a spare`,
   device_fault: (who) => `A device of ${who} has a fault`,
+  agent_misconfigured: (who) => `The agent of ${who} would not start again`,
   holder_outdated: (who) => `The holder of ${who} is too old`,
   webhook_failing: (who) => `${cap(who)} cannot notify a webhook`,
   drill_failed: (who) => `The drill of ${who} has failed`,

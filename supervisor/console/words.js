@@ -83,6 +83,7 @@ const FAULTS = {
   holder_fault: 'holder fault',
   probe_fault: 'probe fails',
   agent_silent: 'heartbeats missing',
+  agent_misconfigured: 'error in agent.toml',
   quarantined_running: 'may still run',
   not_stopped: 'may still run',
   backup_failed: 'backup failed',

@@ -6,8 +6,8 @@
 //!
 //! `cargo run --release -p supervisor --example ingest_rate -- [NODES] [SECONDS]`
 
-use ha_agent::protocol::heartbeat::{Beat, NodeTag, encode};
-use ha_agent::protocol::key::Key;
+use agent_protocol::heartbeat::{Beat, NodeTag, encode};
+use agent_protocol::key::Key;
 use nix::time::{ClockId, clock_gettime};
 use policies::detect::watch::WatchLimits;
 use policies::{BootId, Epoch, Heartbeat, Millis, NodeId};

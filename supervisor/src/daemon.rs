@@ -344,6 +344,7 @@ impl Member<'_> {
             metrics: metrics.clone(),
             queries: ends.queries,
             reports: ends.reports,
+            holders: self.holders.clone(),
             me: config.me(),
             domain: config.member.domain.clone(),
             flight_writer,

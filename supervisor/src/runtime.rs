@@ -15,10 +15,11 @@ use crate::execute::consoles::Consoles;
 use crate::execute::drift::{self, DriftChange, ScanSchedule};
 use crate::execute::drivers::Drivers;
 use crate::execute::executor::Executor;
+use crate::execute::holders::Holders;
 use crate::metrics::Metrics;
 use crate::security::seal::{Seal, Secret};
+use agent_protocol::key::Key;
 use fencing::{Console, PowerStatus};
-use ha_agent::protocol::key::Key;
 use policies::detect::watch::{WatchChange, WatchLimits};
 use policies::{
     Actor, BackupId, BootId, Command, Engine, Finding, Initiators, Input, Level, LogIndex, MemberId, Millis,
@@ -90,6 +91,7 @@ pub struct Runtime<O> {
     pub queries: mpsc::Receiver<RuntimeQuery>,
     /// Reports from the nodes' holder processes.
     pub reports: mpsc::Receiver<Input>,
+    pub holders: Arc<Holders>,
     pub me: MemberId,
     pub domain: String,
     /// Writes observations to the flight record.
@@ -172,7 +174,8 @@ impl<O: Drivers> Runtime<O> {
             metrics,
             ..
         } = self;
-        let Runtime { mut queries, mut reports, me, domain, flight_writer: tape, devices, .. } = self;
+        let Runtime { mut queries, mut reports, holders, me, domain, flight_writer: tape, devices, .. } =
+            self;
         let IngestHandle { commands, batches: mut news, task: mut listening } = ingest;
         let (results, mut result_rx) = mpsc::channel(TASK_RESULTS_MAX);
         let boot = BootId(rand::random());
@@ -227,6 +230,9 @@ impl<O: Drivers> Runtime<O> {
                 Some(batch) = news.recv() => {
                     for (node, change) in batch.changes {
                         tracing::debug!(%node, ?change, "heard");
+                        if let WatchChange::Silent { .. } = change {
+                            holders.ask_for_sign_of_life(&node);
+                        }
                         event_loop.feed(Input::Changed { node, change });
                     }
                     for (node, found) in batch.found {

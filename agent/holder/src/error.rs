@@ -1,7 +1,8 @@
 //! Why a take-over, a repair or a release does not get on.
 
 use crate::action::ActionError;
-use vocabulary::{Cidr, MountPath, Obstacle, UnitName, VolumeId};
+use core::net::IpAddr;
+use vocabulary::{Cidr, MountPath, NodeId, Obstacle, UnitName, VolumeId};
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum HoldError {
@@ -16,6 +17,10 @@ pub(crate) enum HoldError {
     InMaintenance(Loss),
     #[error("waiting for an order from the leader; see `hactl status`")]
     AwaitsOrder,
+    #[error("volume {volume} is in use on {node}; end that use (see `hactl status`)")]
+    VolumeUsedElsewhere { volume: VolumeId, node: NodeId },
+    #[error("address {ip} is in use on {node}; end that use (see `hactl status`)")]
+    AddressUsedElsewhere { ip: IpAddr, node: NodeId },
     #[error("cannot reserve volume {0}: waiting for a new order from the leader; see `hactl status`")]
     ReservationAwaitsOrder(VolumeId),
     #[error("cannot reserve volume {volume}: {why}")]
@@ -73,6 +78,16 @@ pub(crate) fn failed_stop(unit: &UnitName) -> String {
 }
 
 impl HoldError {
+    /// True if another machine has the part, so that neither a restart nor a move would help.
+    pub(crate) fn is_use_elsewhere(&self) -> bool {
+        matches!(
+            self,
+            HoldError::VolumeUsedElsewhere { .. }
+                | HoldError::AddressUsedElsewhere { .. }
+                | HoldError::Action(ActionError::AddressTaken(_))
+        )
+    }
+
     /// What stands in the way. `None` for a wait that is nobody's fault on this node.
     pub(crate) fn obstacle(&self) -> Option<Obstacle> {
         match self {
@@ -97,6 +112,8 @@ impl HoldError {
             HoldError::Action(ActionError::AddressTaken(_))
             | HoldError::InMaintenance(_)
             | HoldError::AwaitsOrder
+            | HoldError::VolumeUsedElsewhere { .. }
+            | HoldError::AddressUsedElsewhere { .. }
             | HoldError::ReservationAwaitsOrder(_) => None,
         }
     }

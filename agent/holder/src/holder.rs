@@ -11,8 +11,8 @@ use crate::tasks::{TaskId, Tasks};
 use crate::time::{TICK, after, has_lasted};
 use std::collections::BTreeMap;
 use vocabulary::{
-    BootId, Handover, HolderOrder, HolderStatus, Holding, INSPECTION_AGE_MAX, InstanceId, LogIndex, Millis,
-    Owners, Service, ServiceAssignment, ServiceMount, SpareReadiness, Strays, UnitName,
+    BootId, Handover, HolderOrder, HolderStatus, HolderVersion, Holding, INSPECTION_AGE_MAX, InstanceId,
+    LogIndex, Millis, Owners, Service, ServiceAssignment, ServiceMount, SpareReadiness, Strays, UnitName,
 };
 
 /// Interval between the rounds of a node that holds nothing. Higher: a stray is noticed later. Lower: more processor time on every spare.
@@ -174,6 +174,7 @@ impl<Target: Clone> Holder<Target> {
         let released = self.follow_order(round);
         let awaits_devices = self.watch_for_strays(round);
         let status = HolderStatus {
+            version: Some(HolderVersion::CURRENT),
             holding: self.holding(round),
             released,
             prepared: self.readiness(round),
@@ -183,6 +184,7 @@ impl<Target: Clone> Holder<Target> {
             strays: self.strays.clone(),
             inspected: Some(self.inspected),
             stale: self.staleness(round),
+            config_fault: None,
             signed: self.record().and_then(|it| it.signed.clone()),
         };
 

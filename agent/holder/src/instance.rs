@@ -10,6 +10,7 @@ mod dependencies;
 mod failed_stops;
 mod failures;
 mod fencing;
+mod gate;
 mod housekeeping;
 mod outcomes;
 mod parts;
@@ -20,7 +21,7 @@ mod units;
 mod volumes;
 
 use crate::action::{Action, ActionError};
-use crate::error::{HoldError, Loss};
+use crate::error::HoldError;
 use crate::inspection::Unknown;
 use crate::lifecycle::Lifecycle;
 use crate::record::{Additions, HoldRecord, HoldStage, units_and_check, without_parts};
@@ -61,6 +62,8 @@ pub(crate) struct HeldInstance<Target> {
     active_since: BTreeMap<UnitName, Millis>,
     /// When this process last mounted a volume. An older observation of a file system may be of the mount before.
     mounted_at: Millis,
+    /// Since when a repair has found a mount missing.
+    lacks_mount_since: Option<Millis>,
     addition_failure: Option<MinorFailure>,
     housekeeping_failure: Option<MinorFailure>,
     reconnection: Reconnection,
@@ -92,6 +95,9 @@ struct Attempt {
     /// The mounts that are no longer probed, because they are about to be unmounted.
     unmounting: BTreeSet<MountPath>,
     unmounted: BTreeSet<MountPath>,
+    /// The addresses on which no other machine has answered.
+    probed: BTreeSet<IpAddr>,
+    /// The addresses that were added, or whose `address_error` is deferred.
     added: BTreeSet<IpAddr>,
     /// Why an address of a running service was not put back. That must not keep the others from it.
     address_error: Option<HoldError>,
@@ -139,6 +145,7 @@ impl<Target: Clone> HeldInstance<Target> {
             revoked: BTreeSet::new(),
             active_since: BTreeMap::new(),
             mounted_at: Millis(0),
+            lacks_mount_since: None,
             addition_failure: None,
             housekeeping_failure: None,
             reconnection: Reconnection::default(),
@@ -172,8 +179,7 @@ impl<Target: Clone> HeldInstance<Target> {
         holding.obstacle = self.obstacle(round, tasks);
         holding.faults = self.dependencies.faults(self.record.fault_limits, round.now);
 
-        let parts = self.parts_not_up(round, tasks);
-        holding.parts = self.parts.update(parts, &holding, round.now);
+        holding.parts = self.report_parts(&holding, round, tasks);
         holding
     }
 
@@ -212,8 +218,10 @@ impl<Target: Clone> HeldInstance<Target> {
     pub(crate) fn change_to(&mut self, service: Service, now: Millis, tasks: &mut Tasks<Target>) {
         let record = &mut self.record;
         match record.stage {
-            HoldStage::Releasing => record.lifecycle = Lifecycle::default(),
-            HoldStage::Fenced { .. } => (record.lifecycle, record.reached) = (Lifecycle::default(), None),
+            // Whatever is left of the service, its start is a take-over, with each step in its place.
+            HoldStage::Releasing | HoldStage::Fenced { .. } => {
+                (record.lifecycle, record.reached) = (Lifecycle::default(), None);
+            }
             HoldStage::Refused | HoldStage::Taking | HoldStage::Holding => {}
         }
         record.lifecycle.note_change(&record.service.checks, &service.checks, now);
@@ -274,33 +282,10 @@ impl<Target: Clone> HeldInstance<Target> {
         if round.instructions.forbidden.is_some() { None } else { self.record.supervision }
     }
 
-    fn is_ordered(&self, round: &Round<'_>) -> bool {
-        round.instructions.assignment().is_some_and(|it| self.record.is_of(it)) && round.is_confirmed()
-    }
-
-    fn is_repairing(&self) -> bool {
-        self.record.stage == HoldStage::Holding && self.purpose != Purpose::Addition
-    }
-
-    /// Checks that the holder may acquire a resource. Called before each step that does so.
-    fn may_take(&self, round: &Round<'_>) -> Result<(), HoldError> {
-        match round.instructions.forbidden {
-            Some(reason) => Err(HoldError::Forbidden(reason.to_owned())),
-            None if self.is_repairing() || self.is_ordered(round) => Ok(()),
-            None => Err(HoldError::AwaitsOrder),
-        }
-    }
-
-    fn may_repair(&self, round: &Round<'_>, lost: Loss) -> Result<(), HoldError> {
-        match (round.instructions.forbidden, self.record.supervision) {
-            (Some(forbidden), _) => Err(HoldError::RepairForbidden { lost, forbidden: forbidden.to_owned() }),
-            (None, None) => Err(HoldError::InMaintenance(lost)),
-            (None, Some(_)) => Ok(()),
-        }
-    }
-
     /// One round of taking, keeping or repairing the instance.
     pub(crate) fn hold(&mut self, round: &Round<'_>, tasks: &mut Tasks<Target>) {
+        self.follow_use_elsewhere(round);
+
         // The shutdown stops the units and unmounts. That is no failure, and must not be undone.
         if round.inspection.is_shutting_down {
             return;
@@ -361,7 +346,7 @@ impl<Target: Clone> HeldInstance<Target> {
             if self.is_repairing() || self.failure.is_some() {
                 self.permit(round)?;
             }
-            self.add_addresses(round)?;
+            self.add_addresses(round, tasks)?;
             self.start_probe(round, tasks)?;
             self.await_probe()?;
             self.permit(round)?;
@@ -375,7 +360,7 @@ impl<Target: Clone> HeldInstance<Target> {
             }
             self.await_probe()?;
             self.await_early_units(round)?;
-            self.add_addresses(round)?;
+            self.add_addresses(round, tasks)?;
             self.may_take(round)?;
             self.record.reach(Milestone::AddressesAdded);
             self.permit(round)?;

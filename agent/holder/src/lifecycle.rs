@@ -324,7 +324,7 @@ impl Lifecycle {
     fn continue_restart(&mut self, seen: &ServiceObservation<'_>) -> Option<UnitAction> {
         let Phase::Stopping { since, why, mut units, is_ordered } = self.phase.clone() else { return None };
 
-        let may_continue = if is_ordered { seen.may_start } else { seen.limits.is_some() };
+        let may_continue = if is_ordered { seen.start_blocker.is_none() } else { seen.limits.is_some() };
         if !may_continue {
             self.phase = Phase::Waiting { why };
             return None;
@@ -367,8 +367,7 @@ impl Lifecycle {
         }
 
         let (reason, is_due) = match unit.reading.activity {
-            Activity::Down(_) if seen.may_start => ("is starting", true),
-            Activity::Down(_) => ("waits for an order from the leader", false),
+            Activity::Down(_) => seen.start_blocker.map_or(("is starting", true), |why| (why, false)),
             Activity::Deactivating => ("is stopping", false),
             Activity::Activating | Activity::Active => ("is starting", false),
         };

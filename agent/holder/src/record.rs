@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use vocabulary::{
     Address, BootId, Epoch, FaultLimits, Holding, LogIndex, Milestone, Millis, MountPath, Owners, Service,
     ServiceAssignment, ServiceChecks, ServiceMount, ServiceState, SignedAssignment, Supervision, UnitName,
-    VolumeId, VolumeSource, Wwid,
+    UsedElsewhere, VolumeId, VolumeSource, Wwid,
 };
 
 /// The next version of the holder reads this after an upgrade, so a new field needs a default.
@@ -52,6 +52,9 @@ pub struct HoldRecord<Target> {
     /// As in [`ServiceAssignment::claims`].
     #[serde(default)]
     pub(crate) claims: Option<BTreeMap<VolumeId, Wwid>>,
+    /// As in the newest order that has said so.
+    #[serde(default)]
+    pub(crate) used_elsewhere: UsedElsewhere,
     /// For each unit whose last stop has failed, that unit or the member that failed. systemd forgets this in a reload.
     #[serde(default)]
     pub(crate) failed_stops: BTreeMap<UnitName, UnitName>,
@@ -68,6 +71,9 @@ pub struct HoldRecord<Target> {
     /// As in [`ServiceAssignment::signed`].
     #[serde(default)]
     pub(crate) signed: Option<SignedAssignment>,
+    /// As in [`ServiceAssignment::has_tenant`].
+    #[serde(default)]
+    pub(crate) has_tenant: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -154,12 +160,14 @@ impl<Target> HoldRecord<Target> {
             is_address_taken: false,
             is_part_in_use: false,
             claims: None,
+            used_elsewhere: UsedElsewhere::default(),
             failed_stops: BTreeMap::new(),
             erased_stops: BTreeSet::new(),
             additions: Additions::default(),
             fault_limits: FaultLimits::default(),
             restarted: None,
             signed: None,
+            has_tenant: false,
         }
     }
 
@@ -171,6 +179,10 @@ impl<Target> HoldRecord<Target> {
     /// The service that the node reconciles with. It has no parts during a release.
     pub fn service(&self) -> &Service {
         &self.service
+    }
+
+    pub fn has_tenant(&self) -> bool {
+        self.has_tenant
     }
 
     /// Where the volumes are that the node may have connected.
@@ -204,6 +216,7 @@ impl<Target> HoldRecord<Target> {
         self.claims.clone_from(&assignment.claims);
         self.fault_limits = assignment.fault_limits;
         self.signed.clone_from(&assignment.signed);
+        self.has_tenant = assignment.has_tenant;
     }
 
     pub(crate) fn reach(&mut self, milestone: Milestone) {
@@ -357,6 +370,7 @@ pub(crate) fn without_parts(service: &Service) -> Service {
         addresses_after: service.addresses_after.clone(),
         checks: ServiceChecks::default(),
         owners: Owners::default(),
+        has_tenant: false,
     }
 }
 

@@ -3,7 +3,7 @@
 use crate::inspection::Inspection;
 use std::collections::BTreeMap;
 use vocabulary::{
-    Handover, HolderOrder, InstanceId, Millis, Service, ServiceAssignment, UnitName, WatchList,
+    Handover, HolderOrder, InstanceId, Millis, Service, ServiceAssignment, UnitName, UsedElsewhere, WatchList,
 };
 
 /// The leader's order counts as confirmed for this long after the request that fetched it. This time must cover two polls and an election.
@@ -38,6 +38,15 @@ impl<'a> Instructions<'a> {
         match self.order? {
             HolderOrder::Hold(assignment) => Some(assignment),
             HolderOrder::Release { .. } | HolderOrder::Wait { .. } => None,
+        }
+    }
+
+    /// `None` if the order says nothing about that.
+    pub(crate) fn used_elsewhere(&self) -> Option<&'a UsedElsewhere> {
+        match self.order? {
+            HolderOrder::Hold(assignment) => Some(&assignment.used_elsewhere),
+            HolderOrder::Wait { used_elsewhere, .. } => used_elsewhere.as_ref(),
+            HolderOrder::Release { .. } => None,
         }
     }
 

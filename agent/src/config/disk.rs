@@ -121,8 +121,8 @@ mod tests {
         [key, secret].into_iter().try_for_each(std::fs::remove_file).unwrap();
         let (config, disk) = read(&packed).unwrap();
         assert_eq!(
-            (config.key.bytes()[0], disk.chap_secret().unwrap().unwrap().as_str()),
-            (0xab, "twelve-or-more")
+            (config.key.clone(), disk.chap_secret().unwrap().unwrap().as_str()),
+            (agent_protocol::key::Key::new([0xab; 32]), "twelve-or-more")
         );
         assert!(!format!("{config:?}").contains("twelve"));
     }

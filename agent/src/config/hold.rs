@@ -18,8 +18,8 @@ pub struct HoldConfig {
     pub paths: Vec<MountPath>,
     /// Mount options beyond the ordinary ones, each with its value.
     pub mount_options: Vec<MountOptions>,
-    /// Where an HTTP check may connect, besides its instance's addresses.
-    pub check_servers: Vec<CheckServer>,
+    /// Where an HTTP check may connect, besides its instance's addresses. `None` limits only the instances of tenants.
+    pub check_servers: Option<Vec<CheckServer>>,
     run_dir: Option<MountPath>,
 }
 
@@ -67,6 +67,14 @@ impl HoldConfig {
 
     pub fn allows_path(&self, path: &MountPath) -> bool {
         self.paths.iter().any(|allowed| path.is_within(allowed))
+    }
+
+    /// Whether a check may ask a server that is not its instance. Release 0.3 has no `check_servers`, and lets it ask any.
+    pub fn allows_check_of(&self, server: &CheckServer, has_tenant: bool) -> bool {
+        match &self.check_servers {
+            Some(listed) => listed.contains(server),
+            None => !has_tenant,
+        }
     }
 
     pub fn allows_nothing(&self) -> bool {

@@ -2,11 +2,12 @@
 //!
 //! A replayed request changes nothing, because it carries an old version.
 
-use crate::protocol::key::Key;
-use crate::protocol::leader::LeaderSearch;
-use crate::protocol::sealed::DISKS;
+use crate::client::leader::LeaderSearch;
+use crate::client::{http, sealed};
+use agent_protocol::disk::GuardRequest;
+use agent_protocol::key::Key;
+use agent_protocol::sealed::DISKS;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
 use std::io;
 use std::time::Duration;
 use vocabulary::{DiskReport, DiskResponse, HttpUrl, NodeId, VolumeLogin};
@@ -15,15 +16,6 @@ use vocabulary::{DiskReport, DiskResponse, HttpUrl, NodeId, VolumeLogin};
 const RESPONSE_MAX: Duration = Duration::from_millis(1_500);
 /// Timeout for a login request, for which the leader queries the storage.
 const LOGIN_MAX: Duration = Duration::from_secs(10);
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum GuardRequest {
-    /// Requests the leader's orders for the disk, optionally with a report. The response is a [`DiskResponse`].
-    Orders(Option<DiskReport>),
-    /// The response is a [`VolumeLogin`] or an error message.
-    Login,
-}
 
 /// Sends requests to whichever member is the leader.
 pub struct LeaderClient {
@@ -35,7 +27,7 @@ pub struct LeaderClient {
 
 impl LeaderClient {
     pub fn new(services: Vec<HttpUrl>, node: NodeId, key: Key) -> LeaderClient {
-        LeaderClient { leader: LeaderSearch::new(services), node, key, http: crate::protocol::http::client() }
+        LeaderClient { leader: LeaderSearch::new(services), node, key, http: http::client() }
     }
 
     pub(super) fn node(&self) -> &NodeId {
@@ -57,7 +49,7 @@ impl LeaderClient {
     fn send<T: DeserializeOwned>(&mut self, request: &GuardRequest, limit: Duration) -> io::Result<T> {
         self.leader.ask_each(|service| {
             let url = format!("http://{}/boot/disk/{}", service.authority(), self.node);
-            DISKS.call(&self.http, &url, &self.key, (request, None), limit)
+            sealed::call(DISKS, &self.http, &url, &self.key, (request, None), limit)
         })
     }
 }

@@ -4,8 +4,8 @@
 //! the silence as a failure. A separate thread writes the file, so that a hung disk delays no heartbeat.
 
 use crate::config::Config;
-use crate::protocol::key::Key;
-use crate::protocol::roster::{ROSTER_BYTES_MAX, Roster};
+use agent_protocol::key::Key;
+use agent_protocol::roster::{ROSTER_BYTES_MAX, Roster};
 use atomic_file::Attributes;
 use std::fs::File;
 use std::io::{self, Read};

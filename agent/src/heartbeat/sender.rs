@@ -8,11 +8,11 @@ use crate::config::{Config, PathConfig, REQUEST_REPLY_EVERY};
 use crate::heartbeat::learner::MemberLearner;
 use crate::node::hardware;
 use crate::node::watched::WatchedFiles;
-use crate::protocol::heartbeat::{Beat, NodeTag, encode};
-use crate::protocol::inventory::{self, InventoryEncodeError, InventoryReport};
-use crate::protocol::reply;
-use crate::protocol::roster::ROSTER_BYTES_MAX;
-use crate::protocol::watermark::WatermarkStore;
+use agent_protocol::heartbeat::{Beat, NodeTag, encode};
+use agent_protocol::inventory::{self, InventoryEncodeError, InventoryReport};
+use agent_protocol::reply;
+use agent_protocol::roster::ROSTER_BYTES_MAX;
+use agent_protocol::watermark::WatermarkStore;
 use nix::time::{ClockId, clock_gettime};
 use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
@@ -29,7 +29,7 @@ const ECHOES_AT_ONCE_MAX: usize = 64;
 #[derive(Debug)]
 pub struct Beacon {
     node: NodeTag,
-    key: crate::protocol::key::Key,
+    key: agent_protocol::key::Key,
     boot: BootId,
     sequence: u64,
     watched: Arc<WatchedFiles>,
@@ -265,12 +265,12 @@ fn boottime_ns() -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::protocol::heartbeat::{BEAT_BYTES, verify};
-    use crate::protocol::reply::HeartbeatReply;
-    use crate::protocol::watermark::MemberWatermark;
+    use agent_protocol::heartbeat::{BEAT_BYTES, verify};
+    use agent_protocol::reply::HeartbeatReply;
+    use agent_protocol::watermark::MemberWatermark;
 
-    fn key() -> crate::protocol::key::Key {
-        crate::protocol::key::Key::new([0xab; 32])
+    fn key() -> agent_protocol::key::Key {
+        agent_protocol::key::Key::new([0xab; 32])
     }
 
     /// Two paths to one member.
@@ -318,13 +318,13 @@ mod tests {
         beacon.send(None);
         let (beat, from) = next(&member);
         let reply = HeartbeatReply::to(&beat, MemberId(1));
-        let send_reply = |reply: HeartbeatReply, key: &crate::protocol::key::Key| {
+        let send_reply = |reply: HeartbeatReply, key: &agent_protocol::key::Key| {
             member.send_to(&reply::encode(&reply, key), from).unwrap();
         };
         send_reply(HeartbeatReply { node: NodeTag(5), ..reply }, &key());
         send_reply(HeartbeatReply { boot: BootId(5), ..reply }, &key());
         send_reply(HeartbeatReply { sequence: u64::MAX, ..reply }, &key());
-        send_reply(reply, &crate::protocol::key::Key::new([1; 32]));
+        send_reply(reply, &agent_protocol::key::Key::new([1; 32]));
         member.send_to(&[0; 2000], from).unwrap();
         member.send_to(&encode(&beat, &key()), from).unwrap();
         assert!(beacon.receive().is_empty());

@@ -13,7 +13,7 @@ use crate::config::HoldConfig;
 use holder::{Action, ActionError, ActionResult, Outcome, PlacedAddress, VolumeConnection};
 use std::fmt::Display;
 use std::sync::{Arc, Weak};
-use vocabulary::{Address, MountPath, Service, ServiceMount, UnitName};
+use vocabulary::{Address, HolderOrder, MountPath, Service, ServiceMount, UnitName};
 
 pub(super) struct TaskContext {
     pub(super) node: Arc<NodeContext>,
@@ -103,7 +103,10 @@ pub(super) fn perform(
 
 fn admit(context: &TaskContext, service: &Service) -> Result<(), String> {
     let refuse = |refusals: Vec<String>| refusals.into_iter().next().map_or(Ok(()), Err);
-    refuse(admission::not_allowed(context.allowed.as_deref(), service))?;
+    let order = context.order.as_ref().map(|it| &it.content);
+    let has_tenant = matches!(order, Some(HolderOrder::Hold(assignment)) if assignment.has_tenant);
+
+    refuse(admission::not_allowed(context.allowed.as_deref(), service, has_tenant))?;
     settings::install_guards(&context.node, context.allowed.as_deref())?;
     refuse(admission::unusable(service).map_err(|error| error.to_string())?)
 }

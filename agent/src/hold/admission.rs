@@ -21,7 +21,7 @@ const PROGRAM_DIRS: [&str; 6] =
     ["/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin", "/sbin", "/bin"];
 
 /// Returns the parts of the service that `[hold]` does not allow, each with the command or the configuration line that would allow it.
-pub(super) fn not_allowed(allowed: Option<&HoldConfig>, service: &Service) -> Vec<String> {
+pub(super) fn not_allowed(allowed: Option<&HoldConfig>, service: &Service, has_tenant: bool) -> Vec<String> {
     let Some(allowed) = allowed else {
         return vec!["agent.toml has no section [hold]; add it, as `ha-agent allow` does".to_owned()];
     };
@@ -42,10 +42,10 @@ pub(super) fn not_allowed(allowed: Option<&HoldConfig>, service: &Service) -> Ve
 
     let addresses = Vec::from_iter(service.addresses.iter().map(|it| it.address.ip));
     let servers = service.checks.iter().filter_map(|(_, it)| check::foreign_server(it, &addresses));
-    let servers = Vec::from_iter(servers.filter(|it| !allowed.check_servers.contains(it)));
+    let servers = Vec::from_iter(servers.filter(|it| !allowed.allows_check_of(it, has_tenant)));
     let servers = refusal(
         "check_servers",
-        allowed.check_servers.iter().map(CheckServer::as_str),
+        allowed.check_servers.iter().flatten().map(CheckServer::as_str),
         servers.iter().map(CheckServer::as_str),
     );
 
@@ -221,7 +221,8 @@ mod tests {
     }
 
     fn refusals(line: &str, service: &Service) -> Vec<String> {
-        not_allowed(Some(&toml::from_str(&format!("paths = ['/srv']\n{line}")).unwrap()), service)
+        let allowed = toml::from_str(&format!("paths = ['/srv']\n{line}")).unwrap();
+        not_allowed(Some(&allowed), service, service.has_tenant)
     }
 
     /// Returns the line that the only refusal names, after checking that this line ends it.
@@ -272,7 +273,7 @@ mod tests {
     fn a_check_reaches_only_its_instance_and_the_listed_servers() {
         let own = ["192.0.2.5/24", "2001:db8::5/64"];
         for url in ["http://192.0.2.5:8080/up", "http://[2001:DB8:0::5]/", "https://shop.example/up"] {
-            assert_eq!(refusals("", &asking(url, &own)), [""; 0]);
+            assert_eq!(refusals("check_servers = []", &asking(url, &own)), [""; 0]);
         }
 
         for (url, addresses, server) in [
@@ -283,10 +284,30 @@ mod tests {
             ("http://shop.example/", &[], "shop.example:80"),
             ("http://127.1/", &[], "127.1:80"),
         ] {
-            assert_eq!(remedy("", &asking(url, addresses)), format!(r#"check_servers = ["{server}"]"#));
+            let line = remedy("check_servers = []", &asking(url, addresses));
+            assert_eq!(line, format!(r#"check_servers = ["{server}"]"#));
         }
 
         let line = remedy("check_servers = ['localhost:80']", &asking("http://localhost:81/", &own));
         assert_eq!(line, r#"check_servers = ["localhost:80", "localhost:81"]"#);
+    }
+
+    #[test]
+    fn without_a_list_only_the_check_of_a_tenant_is_limited() {
+        let own = ["192.0.2.5/24"];
+        for (url, addresses, server) in [
+            ("http://localhost:8080/up", &own[..], "localhost:8080"),
+            ("http://192.0.2.6/", &own, "192.0.2.6:80"),
+            ("http://shop.example/", &[], "shop.example:80"),
+        ] {
+            let service = asking(url, addresses);
+            assert_eq!(refusals("", &service), [""; 0]);
+
+            let of_tenant = Service { has_tenant: true, ..service };
+            assert_eq!(remedy("", &of_tenant), format!(r#"check_servers = ["{server}"]"#));
+        }
+
+        let of_tenant = Service { has_tenant: true, ..asking("http://192.0.2.5/", &own) };
+        assert_eq!(refusals("", &of_tenant), [""; 0]);
     }
 }

@@ -7,11 +7,12 @@ mod hellos;
 
 use super::exchange::HolderExchange;
 use super::{log_line, now, spawn};
+use crate::client::sealed;
 use crate::config::Config;
 use crate::heartbeat::learner::read_roster;
-use crate::protocol::heartbeat::NodeTag;
-use crate::protocol::key::Key;
-use crate::protocol::sealed::{HOLDER, RequestNumber};
+use agent_protocol::heartbeat::NodeTag;
+use agent_protocol::key::Key;
+use agent_protocol::sealed::{HOLDER, RequestNumber};
 use hellos::HelloSockets;
 use holder::{RESPONSE_MAX, SentPoll};
 use serde::de::DeserializeOwned;
@@ -163,7 +164,7 @@ pub(crate) type LoginRequest = fn(Volume) -> HolderRequest;
 
 impl MemberClient {
     fn new(address: SocketAddr, node: &NodeId, key: &Key) -> MemberClient {
-        let (url, http) = (format!("http://{address}/hold/{node}"), crate::protocol::http::client());
+        let (url, http) = (format!("http://{address}/hold/{node}"), crate::client::http::client());
         MemberClient { url, key: key.clone(), http, contact: Mutex::default() }
     }
 
@@ -173,8 +174,7 @@ impl MemberClient {
         number: RequestNumber,
         limit: Duration,
     ) -> Result<T, String> {
-        HOLDER
-            .call(&self.http, &self.url, &self.key, (request, Some(number)), limit)
+        sealed::call(HOLDER, &self.http, &self.url, &self.key, (request, Some(number)), limit)
             .map_err(|error| error.to_string())
     }
 

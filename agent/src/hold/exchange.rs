@@ -6,7 +6,7 @@ mod clip;
 
 use super::now;
 use super::storage::StorageTarget;
-use crate::protocol::sealed::RequestNumber;
+use agent_protocol::sealed::RequestNumber;
 use clip::clip;
 pub(super) use holder::TaggedOrder;
 use holder::{CONFIRMED_FOR, HoldRecord, Link, Outgoing, PollResult, SentPoll};

@@ -72,7 +72,7 @@ impl HoldReconciler {
         Ok(HoldReconciler {
             holder,
             run_dir,
-            settings: Settings::new(file, config.hold),
+            settings: Settings::new(file, config),
             inspector: Inspector::new(&node),
             spare: Spare::default(),
             tester: DependencyTester::new(&node.probes),
@@ -106,8 +106,9 @@ impl HoldReconciler {
         }
         self.spare.collect(order.as_ref());
         let allowed = self.settings.allowed();
-        let held = self.holder.record().map(|it| it.service());
-        let forbidden = held.and_then(|it| admission::not_allowed(allowed.as_deref(), it).into_iter().next());
+        let forbidden = self.holder.record().and_then(|held| {
+            admission::not_allowed(allowed.as_deref(), held.service(), held.has_tenant()).into_iter().next()
+        });
         let instructions = Instructions {
             order: order.as_ref().map(|it| &it.content),
             watch: order.as_ref().and_then(|it| it.watch.as_ref()),
@@ -140,6 +141,7 @@ impl HoldReconciler {
         lines.iter().for_each(|line| self.node.log_once(line));
         status.tested = self.tester.follow(ordered_tests(order, &status));
         status.replicas = self.replicas.follow(order.map_or(&[], |it| &it.replicas));
+        status.config_fault = self.settings.fault();
         self.log_state(&status);
         self.running.retain(|task, _| self.holder.awaits(*task));
 

@@ -185,18 +185,17 @@ mod tests {
     use std::collections::BTreeMap;
     use vocabulary::{Epoch, Millis, ServiceState};
 
-    const BOOT: BootId = BootId(13_528_431_637_923_913_890);
-
     /// The first decision of a holder that finds this record, and has not inspected anything yet.
     fn first_decision(json: &str) -> holder::Decision<StorageTarget> {
         let dir = tempfile::tempdir().unwrap();
         fs::write(dir.path().join(RECORD), json).unwrap();
-        let record = RunDir::lock(dir.path()).unwrap().load(BOOT).unwrap();
+        let boot = serde_json::from_str::<Record>(json).unwrap().boot();
+        let record = RunDir::lock(dir.path()).unwrap().load(boot).unwrap();
 
         let (now, inspection, lacks) = (Millis::secs(3_600), Inspection::default(), BTreeMap::new());
         let round =
             Round { now, instructions: Instructions::default(), inspection: &inspection, lacks: &lacks };
-        Holder::new(BOOT, record, now).decide(&round)
+        Holder::new(boot, record, now).decide(&round)
     }
 
     #[test]
@@ -207,6 +206,17 @@ mod tests {
         assert_eq!((holding.epoch, holding.state), (Epoch(1), ServiceState::Running));
         assert_eq!((holding.volumes.len(), holding.addresses.len()), (1, 1));
         assert_eq!(decision.actions, []);
+    }
+
+    #[test]
+    fn a_start_that_release_0_4_has_begun_keeps_its_volume_and_its_address() {
+        let decision = first_decision(include_str!(
+            "../../../chaos-tests/system/released/e2551b20/holder-starting.json"
+        ));
+        let holding = decision.status.holding.unwrap();
+        assert_eq!((holding.epoch, holding.state.name()), (Epoch(1), "starting"));
+        assert_eq!((holding.volumes.len(), holding.addresses.len()), (1, 1));
+        assert!(decision.status.signed.is_some());
     }
 
     #[test]

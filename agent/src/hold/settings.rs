@@ -4,12 +4,12 @@ use super::context::NodeContext;
 use super::log_line;
 use super::system::unit_files::{self, Files};
 use super::task::Task;
-use crate::config::{Config, HoldConfig};
+use crate::config::{Config, ConfigError, HoldConfig};
 use std::os::unix::fs::MetadataExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use vocabulary::{Service, causes};
+use vocabulary::{ConfigFault, Service, causes};
 
 /// Interval between comparisons of the guards. Higher: a unit that a target newly wants stays unguarded for longer.
 const GUARDS_EVERY: Duration = Duration::from_secs(10);
@@ -19,7 +19,10 @@ type FileVersion = (u64, u64, i64, i64);
 
 pub(super) struct Settings {
     file: PathBuf,
-    version: Option<FileVersion>,
+    key_file: PathBuf,
+    /// Of both files, if they were accepted.
+    versions: Option<(FileVersion, FileVersion)>,
+    fault: Option<ConfigFault>,
     /// `None` if the section has been removed from the file.
     allowed: Option<Arc<HoldConfig>>,
     guards: Option<Task<()>>,
@@ -27,8 +30,14 @@ pub(super) struct Settings {
 }
 
 impl Settings {
-    pub(super) fn new(file: PathBuf, allowed: Option<HoldConfig>) -> Settings {
-        Settings { file, version: None, allowed: allowed.map(Arc::new), guards: None, guards_at: None }
+    pub(super) fn new(file: PathBuf, config: Config) -> Settings {
+        let (key_file, allowed) = (config.key_file, config.hold.map(Arc::new));
+        Settings { file, key_file, versions: None, fault: None, allowed, guards: None, guards_at: None }
+    }
+
+    /// Why `ha-agent` would not start with the files as they are now.
+    pub(super) fn fault(&self) -> Option<ConfigFault> {
+        self.fault
     }
 
     pub(super) fn allowed(&self) -> Option<Arc<HoldConfig>> {
@@ -60,23 +69,28 @@ impl Settings {
         has_changed
     }
 
-    /// A file with an error changes nothing.
+    /// A file with an error changes no setting.
     fn read(&mut self, node: &NodeContext) -> bool {
-        let version = self.file.metadata().ok().map(|it| (it.ino(), it.size(), it.ctime(), it.ctime_nsec()));
-        if version.is_some() && version == self.version {
+        let versions = version_of(&self.file).zip(version_of(&self.key_file));
+        if versions.is_some() && versions == self.versions {
             return false;
         }
 
-        match Config::read(&self.file).map(|config| config.hold) {
-            Ok(Some(allowed)) if allowed.run_dir() != node.run_dir => {
+        let read = Config::read(&self.file);
+        self.versions = None;
+        self.fault = read.as_ref().err().map(fault_of);
+
+        match read {
+            Ok(Config { hold: Some(allowed), .. }) if allowed.run_dir() != node.run_dir => {
                 node.log_once(
                     "run_dir has changed; keeping the old [hold]. Change it back, or reboot this node",
                 );
                 false
             }
-            Ok(allowed) => {
+            Ok(Config { hold: allowed, key_file, .. }) => {
                 let has_changed = allowed.as_ref() != self.allowed.as_deref();
-                self.version = version;
+                self.versions = versions;
+                self.key_file = key_file;
                 self.allowed = allowed.map(Arc::new);
                 has_changed
             }
@@ -85,6 +99,17 @@ impl Settings {
                 false
             }
         }
+    }
+}
+
+fn version_of(file: &Path) -> Option<FileVersion> {
+    file.metadata().ok().map(|it| (it.ino(), it.size(), it.ctime(), it.ctime_nsec()))
+}
+
+fn fault_of(error: &ConfigError) -> ConfigFault {
+    match error {
+        ConfigError::Parse { line, .. } => ConfigFault { line: u32::try_from(*line).ok() },
+        ConfigError::Read { .. } | ConfigError::Invalid { .. } => ConfigFault { line: None },
     }
 }
 

@@ -1,7 +1,9 @@
 //! The agent's side of a join: it repeats one request to all members until it gets a conclusive reply.
 
-use super::{Code, DATAGRAM_BYTES, JoinMessageKind, JoinOutcome, JoinReply, JoinRequest, Nonce};
-use crate::protocol::key::Key;
+use agent_protocol::join::{
+    Code, DATAGRAM_BYTES, JoinMessageKind, JoinOutcome, JoinReply, JoinRequest, Nonce,
+};
+use agent_protocol::key::Key;
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind, Read};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};

@@ -7,7 +7,7 @@ use super::exchange::{Join, JoinExchange};
 use super::{staging, warnings};
 use crate::config::{Allowance, Config, HoldConfig};
 use crate::node::program;
-use crate::protocol::key::Key;
+use agent_protocol::key::Key;
 use atomic_file::StagedFile;
 use std::fs::{self, File, Permissions};
 use std::io::{self, Write};

@@ -142,7 +142,7 @@ mod tests {
             role_response("a newer kernel", "k2"),
         ]);
         let at = |name: &str| format!("http://{}/{name}", server.authority());
-        let (http, mut cached) = (crate::protocol::http::client(), ImageCache::default());
+        let (http, mut cached) = (crate::client::http::client(), ImageCache::default());
         let (kernel, disks) = ([at("kernel")], [at("one"), at("two")]);
         cached.prefetch(&http, &kernel).unwrap();
         assert!(!requests.recv().unwrap().contains("if-none-match"), "nothing is kept yet");
@@ -171,7 +171,7 @@ mod tests {
         let unmarked = "HTTP/1.1 200 OK\r\nContent-Length: 1\r\nConnection: close\r\n\r\nk".to_owned();
         let gone = "HTTP/1.1 404 Not Found\r\nContent-Length: 0\r\nConnection: close\r\n\r\n".to_owned();
         let (server, requests) = member(vec![unmarked, gone]);
-        let (http, mut cached) = (crate::protocol::http::client(), ImageCache::default());
+        let (http, mut cached) = (crate::client::http::client(), ImageCache::default());
         let url = [format!("http://{}/k", server.authority())];
         cached.prefetch(&http, &url).unwrap();
         let error = cached.fetch(&http, &url).unwrap_err();

@@ -1,6 +1,6 @@
 """Runs suites, and ends with a table of what ran, what was skipped and why. Start it in the root of the repository.
 
-    run.py test | ci            those suites of table.py, until one fails
+    run.py test | ci            those suites of table.py, until one fails; `ci` has none of those of `test`
     run.py all                  every suite that has not yet passed on this commit and tree (FRESH=1: every suite)
     run.py one NAME COMMAND...  the command of one suite; for make targets whose tests can skip
 
@@ -101,7 +101,7 @@ def report(results: list[Result], others: list[Suite], is_root: bool) -> int:
 
 
 def run_selection(selection: Selection, is_root: bool) -> int:
-    chosen = [suite for suite in SUITES if suite.selection <= selection]
+    chosen = [suite for suite in SUITES if suite.is_in(selection)]
     others = [suite for suite in SUITES if suite.selection > selection]
 
     first = os.environ.get("FIRST", "").split()

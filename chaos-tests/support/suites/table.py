@@ -5,10 +5,10 @@ from enum import IntEnum
 
 
 class Selection(IntEnum):
-    """Each includes the ones before it."""
+    """The shortest run that has a suite."""
 
     TEST = 1  # make test
-    CI = 2  # .ci/run
+    CI = 2  # .ci/run, after make test
     ALL = 3  # make test-all
 
 
@@ -22,6 +22,8 @@ class Suite:
     is_build: bool = False
     # It only computes, and cannot skip or time out. Except in `make test-all`, it runs beside the later suites, which mostly wait.
     in_background: bool = False
+    # It is a small part of another suite, so `make test-all` leaves it out.
+    is_sample: bool = False
     # Variables that cut it down to what CI has time for.
     in_ci: str = ""
     # What those variables leave out shows as a skip, and does not fail CI.
@@ -30,6 +32,9 @@ class Suite:
     @property
     def target(self) -> str:
         return self.name.split()[0]
+
+    def is_in(self, selection: Selection) -> bool:
+        return not self.is_sample if selection is Selection.ALL else self.selection is selection
 
 
 SUITES = [
@@ -40,11 +45,14 @@ SUITES = [
     Suite("clippy", Selection.TEST, is_build=True),
     Suite("test-unit", Selection.TEST),
     Suite("test-operator", Selection.TEST),
-    Suite("test-simulator", Selection.TEST, in_background=True),
-    Suite("test-real", Selection.TEST),
-    Suite("test-console", Selection.TEST),
-    Suite("test-service", Selection.TEST, needs_root=True),
-    Suite("test-demo", Selection.CI),
+    Suite("test-simulator SHORT=1", Selection.TEST, in_background=True, is_sample=True),
+    Suite("test-demo", Selection.TEST),
+    Suite("test-service ONLY=hang", Selection.TEST, needs_root=True, is_sample=True),
+    Suite("test-slow", Selection.CI, in_background=True),
+    Suite("test-simulator", Selection.CI, in_background=True),
+    Suite("test-real", Selection.CI),
+    Suite("test-console", Selection.CI),
+    Suite("test-service", Selection.CI, needs_root=True),
     Suite("lint-packages", Selection.CI),
     Suite("test-released", Selection.CI, needs_root=True, in_ci="BUILD_RELEASES=0", may_skip_in_ci=True),
     Suite("test-openstack", Selection.CI, needs_root=True, in_ci="TRIALS=hang"),

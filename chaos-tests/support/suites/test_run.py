@@ -116,6 +116,19 @@ class Runner(unittest.TestCase):
         self.assertEqual(self.ran, [])
         self.assertRegex(self.printed, r"good +SKIPPED\n.*it needs root")
 
+    def test_ci_goes_on_where_the_short_run_ends_and_a_full_run_needs_no_sample(self) -> None:
+        sample = Suite("other ONLY=hang", Selection.TEST, is_sample=True)
+        table = [*suites("good"), sample, Suite("other", Selection.CI), Suite("leaves", Selection.ALL)]
+        os.environ["FRESH"] = "1"
+
+        for selection, expected in [
+            (Selection.TEST, ["good", "other ONLY=hang"]),
+            (Selection.CI, ["other"]),
+            (Selection.ALL, ["good", "other", "leaves"]),
+        ]:
+            self.assertEqual(self.play(table, selection), 0)
+            self.assertEqual(re.findall(r"^== make (.*)", self.printed, re.MULTILINE), expected)
+
     def test_the_table_shows_how_ci_cuts_a_suite_down(self) -> None:
         self.play([Suite("good", Selection.CI, in_ci="ONLY=hang")], Selection.CI)
         self.assertRegex(self.printed, r"\ngood ONLY=hang +passed")
@@ -139,6 +152,7 @@ class Runner(unittest.TestCase):
 
     def test_a_full_run_counts_the_whole_suites_that_a_short_run_has_passed(self) -> None:
         table = [in_background("good"), Suite("other", Selection.CI, in_ci="ONLY=hang"), *suites("leaves")]
+        self.play(table, Selection.TEST)
         self.play(table, Selection.CI)
 
         self.assertEqual(self.play(table, Selection.ALL), 0)
@@ -215,6 +229,10 @@ class Help(unittest.TestCase):
         in_help = set(re.findall(r"^  make ((?:test|lint)-\S+)", self.help, re.MULTILINE)) - {"test-all"}
         in_table = {suite.target for suite in SUITES if suite.target.startswith(("test-", "lint-"))}
         self.assertEqual(in_help, in_table)
+
+    def test_a_full_run_has_the_whole_suite_of_each_sample(self) -> None:
+        whole = {suite.name for suite in SUITES if suite.is_in(Selection.ALL)}
+        self.assertLessEqual({suite.target for suite in SUITES if suite.is_sample}, whole)
 
     def test_no_line_is_too_long(self) -> None:
         self.assertEqual([line for line in self.help.splitlines() if len(line) > WIDTH], [])

@@ -9,7 +9,7 @@ from machines import site, until
 
 WORK = Path(sys.argv[1])
 # What `make packages` of earlier releases wrote. A site may have raised the revision.
-RELEASED = ["0.1.0-1", "0.1.0-99", "0.3.0-1", "0.3.0-99"]
+RELEASED = ["0.1.0-1", "0.1.0-99", "0.3.0-1", "0.3.0-99", "0.4.0-1", "0.4.0-99"]
 NEW_MOUNT = "mkdir /srv/volume; echo /srv/volume /var/lib/ha none bind,nofail >> /etc/fstab; systemctl daemon-reload; mount /var/lib/ha"
 
 

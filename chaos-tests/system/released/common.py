@@ -22,7 +22,7 @@ HERE = Path(__file__).resolve().parent
 PATIENCE = 60
 until = Wait(seconds=PATIENCE, every=0.1).until
 # The level that a cluster of this tree's programs reaches.
-LEVEL = 4
+LEVEL = 5
 # The level that brought services and stopped instances.
 SERVICES_LEVEL = 3
 
@@ -34,17 +34,20 @@ class Release:
     version: str
     # Its recorded data has users' credentials and a backup file.
     has_users: bool
+    # The services and the stopped instance of its recorded data.
+    instances: tuple[str, ...] = ()
 
     @property
     def has_services(self) -> bool:
-        """It knows the keys of a service, and its recorded data has a service and a stopped instance."""
+        """It has a holder and knows the keys of a service, and its recorded data has a service and a stopped instance."""
         return self.level >= SERVICES_LEVEL
 
 
 RELEASES = [
     Release("f055d52", 1, "0.1.0", has_users=False),
     Release("1a15dda", 2, "0.1.0", has_users=True),
-    Release("234af4f", 3, "0.3.0", has_users=True),
+    Release("234af4f", 3, "0.3.0", has_users=True, instances=("orders", "web-4")),
+    Release("e2551b20", 4, "0.4.0", has_users=True, instances=("orders", "web-4", "mail")),
 ]
 
 

@@ -20,6 +20,9 @@ def differences(old: object, new: object, at: str) -> Iterator[str]:
     """Keys may be added. None may go, and what is stored keeps its value."""
     if at.endswith(".view.fence"):  # the last check of the node's BMC
         return
+    # Members notice that their data is a copy, and then distrust all earlier readings of DRBD.
+    if re.search(r"\.replications\.[^.]+\.version$", at) and isinstance(old, int) and isinstance(new, int) and new > old:
+        return
     if isinstance(old, dict) and isinstance(new, dict):
         for key in sorted(old.keys() - OBSERVED):
             if key in new:
@@ -62,8 +65,7 @@ def data_opens(site: Site, release: Release, new: Path, calls: Path) -> Iterator
         site.member(number, new)
     until(f"the recorded members start and reach level {LEVEL}", lambda: level(new) == LEVEL)
     yield from answers_stay(new, calls, LASTING)
-    if release.has_services:
-        yield from answers_stay(new, calls, ["instance-show-orders", "instance-show-web-4"])
+    yield from answers_stay(new, calls, [f"instance-show-{name}" for name in release.instances])
     routes = json.loads(get(f"{API}/openapi.json")[1])["paths"]
     for path, methods in json.loads((calls / "openapi.json").read_text())["paths"].items():
         yield from (f"route {method} {path} is gone" for method in methods if method not in routes.get(path, {}))

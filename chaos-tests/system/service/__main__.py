@@ -16,6 +16,7 @@ from rig.commands import shell
 
 from . import scenes, upgrade
 from .cluster import SOAK, TEST, Cluster
+from .drawn.soak import soak_draws
 from .faults.soak import Options, soak_faults
 from .ocf import suite as ocf_suite
 from .pacemaker import scenes as pacemaker_scenes
@@ -41,6 +42,9 @@ def test(usr: Path, names: list[str]) -> None:
         with Site(count, usr, WORK, LOGS / f"{len(nodes)}-nodes", storage_can_fail=True) as site:
             scenes.the_watcher_sees_two_holders(site)
             with trial(site, nodes, TEST) as running:
+                # Any scene can be the first, and expects a service that runs.
+                running.check()
+                running.cluster.wait_until_protected()
                 for scene in chosen:
                     began = time.monotonic()
                     print(f"{scene.__name__.replace('_', ' ')} ... ", end="")
@@ -53,9 +57,9 @@ def test(usr: Path, names: list[str]) -> None:
 def test_upgrade(programs: Path, is_named: bool) -> None:
     old_programs = os.environ.get("OLD_PROGRAMS")
     if not old_programs:
-        require(not is_named, "the scene `upgrade` needs OLD_PROGRAMS: the directory with the programs of the last release")
+        require(not is_named, "the scene `upgrade` needs OLD_PROGRAMS: the directory with the programs of an earlier release")
         skip = REPOSITORY / "chaos-tests/support/suites/skip"
-        subprocess.run([skip, "the upgrade of holders", "it needs the programs of the last release", "test-released"], check=True)
+        subprocess.run([skip, "the upgrade of holders", "it needs the programs of an earlier release", "test-released"], check=True)
         return
 
     usr = stage_programs(programs, WORK / "usr-with-old-agent")
@@ -86,6 +90,8 @@ def main(programs: str, mode: str, *more: str) -> None:
         options = Options.from_environment(programs, list(more))
         findings = soak_faults(options, partial(trial_for_faults, usr))
         sys.exit(1 if findings else 0)
+    elif mode == "drawn":
+        sys.exit(0 if soak_draws(Path(more[0]), usr, WORK, LOGS) else 1)
     elif mode == "ocf":
         ocf_suite.play(usr, WORK, LOGS, list(more))
     elif mode == "recipes":

@@ -1,4 +1,4 @@
-"""The scenes of hellos. One reads a holder's packets at its switch port; `agent/src/protocol/hello.rs` has their format."""
+"""The scenes of hellos. One reads a holder's packets at its switch port; `agent/protocol/src/hello.rs` has their format."""
 
 import socket
 from collections.abc import Iterator

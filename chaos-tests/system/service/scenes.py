@@ -287,7 +287,7 @@ def the_holder_of_a_renamed_node_goes_on(trial: Trial) -> None:
 
 
 def drawn_faults(trial: Trial) -> None:
-    """The short run of `make soak-faults`."""
+    """The short run of `make soak-scripted`."""
     print()
     short_run(trial)
 

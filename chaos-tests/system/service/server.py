@@ -2,6 +2,7 @@
 
 import time
 from collections.abc import Callable
+from contextlib import ExitStack
 from pathlib import Path
 
 from rig.checks import require
@@ -28,6 +29,8 @@ class Server(Container):
         """`host` is the last byte of its address in each network."""
         super().__init__(name, work / name, work / name / "console.log")
         self.address, self.disk = HEARTBEATS.address(host), disk
+        # Its views of further volumes, from its next boot on.
+        self.more_disks: list[Disk] = []
         self.clients_port = Port(CLIENTS, name, host)
         self.heartbeats_port = Port(HEARTBEATS, name, host)
         self._ports = [self.heartbeats_port, self.clients_port]
@@ -65,7 +68,8 @@ class Server(Container):
             network = f"--network-namespace-path /run/netns/{name} --capability CAP_NET_ADMIN"
             # The network namespace outlives a server that shuts down, and would go on answering pings.
             unplug = "; ".join(f"ip link set {port.name} down" for port in self._ports)
-            self.boot(f"--timezone=off --console=read-only --bind {self.disk.path} {network}", afterwards=unplug)
+            disks = " ".join(f"--bind {disk.path}" for disk in (self.disk, *self.more_disks))
+            self.boot(f"--timezone=off --console=read-only {disks} {network}", afterwards=unplug)
 
     def wait_for_boot(self) -> None:
         until(f"{self.name} boots", lambda: self.run("systemctl is-active multi-user.target"))
@@ -98,14 +102,19 @@ class Server(Container):
                 self._begin_to_hang()
 
             # A process that waits for the volume can be neither frozen nor killed. Its I/O fails, and it freezes before it can see that.
-            with self.disk.cut_off():
+            disks = [self.disk, *self.more_disks]
+            with ExitStack() as cut_off:
+                for disk in disks:
+                    cut_off.enter_context(disk.cut_off())
                 self.disk.thaw(self.init)
                 self._wait_until_frozen()
                 self.before_power_off()
 
-                self.disk.shut_down(self.init)
+                for disk in disks:
+                    disk.shut_down(self.init)
                 self.kill()
-                self.disk.drop_cache()
+                for disk in disks:
+                    disk.drop_cache()
             self.init, self._written_when_off = None, self.disk.sectors_written()
 
     def abort_file_system(self) -> None:

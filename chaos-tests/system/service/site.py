@@ -78,7 +78,7 @@ class Site(ExitStack):
 
     def _prepare_service(self) -> None:
         """Creates the database on the volume."""
-        first = self.servers["n1"]
+        first = next(iter(self.servers.values()))
         first.run(f"""mkdir -p {MOUNT_POINT}; mount {DEVICE} {MOUNT_POINT}; chown postgres: {MOUNT_POINT}
             pg_createcluster 15 main --start-conf manual -o listen_addresses='*' -o ssl=off \
                 -o recovery_init_sync_method=syncfs -- --no-sync

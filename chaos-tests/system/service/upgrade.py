@@ -1,4 +1,4 @@
-"""The scene `upgrade`: new members with the holders of the last release, which are then upgraded one by one."""
+"""The scene `upgrade`: new members with the holders of an earlier release, which are then upgraded one by one."""
 
 import shutil
 from contextlib import closing

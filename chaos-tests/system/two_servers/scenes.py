@@ -133,7 +133,7 @@ def power_cut(site: Site) -> None:
         spare.power_on()
         third.power_on()
         third.wait_for_boot()
-        pair.reader.wait_for_status("node-1 gets 30s to follow")
+        pair.reader.wait_for_status("node-1 gets 30s to return")
 
         active.mend_cable()
         pair.reader.wait_for_status("Nothing needs attention")
@@ -159,7 +159,7 @@ def switch_of_second_pair(pair: Pair) -> None:
     pair.reader.wait_for_status("no spare fits; node-4: failed")
 
     spare.mend_cable()
-    pair.reader.wait_for_status("node-3 gets 30s to follow")
+    pair.reader.wait_for_status("node-3 gets 30s to return")
     active.mend_cable()
     pair.reader.wait_for_status("Nothing needs attention")
 

@@ -1,33 +1,46 @@
 //! The code that decides on a fence, or on who may see and order what, must be easy to audit: short functions, simple conditions.
 
-use crate::source::{is_for_tests, parse};
+use crate::imports::{is_within, module};
+use crate::source::{is_for_tests, is_test_file, parse};
 use syn::spanned::Spanned;
 use syn::visit::{self, Visit};
 use syn::{BinOp, Block, Expr, Signature, Stmt};
 
-pub(crate) const FILES: [&str; 16] = [
-    "policies/src/model/plan/proof.rs",
-    "policies/src/model/plan/requirements.rs",
-    "policies/src/preflight/power_need.rs",
-    "policies/src/rules/gates.rs",
-    "policies/src/rules/judge.rs",
-    "policies/src/planner/decision.rs",
-    "policies/src/planner/service.rs",
-    "policies/src/planner/takeover.rs",
-    "policies/src/apply/failover/placement.rs",
-    "policies/src/apply/orders/moves.rs",
-    "policies/src/apply/orders/fence.rs",
-    "policies/src/apply/orders/maintenance.rs",
-    "policies/src/apply/orders/arming.rs",
-    "policies/src/query/order_status.rs",
-    "supervisor/src/daemon.rs",
-    "supervisor/src/api/http/tenant.rs",
+/// Each is audited with all its submodules, so a new file is audited from the start.
+pub(crate) const MODULES: &[&str] = &[
+    "policies/src/model/plan",
+    "policies/src/model/waiting/properties",
+    "policies/src/state/dependencies",
+    "policies/src/state/instance/approval",
+    "policies/src/state/instance/disk_copy",
+    "policies/src/state/instance/replication",
+    "policies/src/state/orders",
+    "policies/src/state/steps",
+    "policies/src/detect",
+    "policies/src/preflight",
+    "policies/src/rules",
+    "policies/src/apply/failover",
+    "policies/src/apply/ledger",
+    "policies/src/apply/nodes",
+    "policies/src/apply/orders",
+    "policies/src/planner",
+    "policies/src/engine/lead",
+    "policies/src/engine/services",
+    "policies/src/query/coverage",
+    "policies/src/query/order_status",
+    "supervisor/src/daemon",
+    "supervisor/src/api/http/tenant",
 ];
 
 /// From `fn` to the closing brace.
 pub(crate) const FUNCTION_LINES_MAX: usize = 60;
 /// `&&` and `||` in one expression.
 const OPERATORS_MAX: usize = 3;
+
+/// True for a file of the module or of its submodules, other than tests.
+pub(crate) fn is_part_of(path: &str, audited: &str) -> bool {
+    is_within(module(path), audited) && !is_test_file(path)
+}
 
 pub(crate) fn hard_to_audit(path: &str, text: &str) -> Vec<String> {
     let mut audit = Audit { path, findings: vec![] };

@@ -10,6 +10,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("static-glibc", &[]),
     ("atomic-file", &[]),
     ("holder", &["vocabulary"]),
+    ("agent-protocol", &["vocabulary"]),
     ("emulated-node", &["vocabulary", "holder"]),
     ("engine-world", &["policies", "emulated-node"]),
     // Only its scenarios use more than `vocabulary`.
@@ -22,7 +23,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("fencing", &["vocabulary", "transport", "openstack", "fence-agents"]),
     // Only its tests use `policies`: what is imported from a cloud must pass `apply`.
     ("provisioning", &["vocabulary", "atomic-file", "policies", "transport", "openstack", "fence-agents"]),
-    ("ha-agent", &["vocabulary", "atomic-file", "holder", "static-glibc"]),
+    ("ha-agent", &["vocabulary", "atomic-file", "agent-protocol", "holder", "static-glibc"]),
     ("ha-api", &["vocabulary", "atomic-file", "policies", "transport", "openstack"]),
     (
         "supervisor",
@@ -35,7 +36,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "openstack",
             "fencing",
             "provisioning",
-            "ha-agent",
+            "agent-protocol",
             "ha-api",
             "static-glibc",
         ],
@@ -56,7 +57,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "static-glibc",
         ],
     ),
-    // Only its tests use `supervisor`.
+    // Only its tests use `supervisor` and `ha-agent`.
     (
         "demo",
         &[
@@ -67,6 +68,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "fencing",
             "provisioning",
             "ha-agent",
+            "agent-protocol",
             "ha-api",
             "supervisor",
             TEST_SUPPORT,
@@ -84,6 +86,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "fencing",
             "provisioning",
             "ha-agent",
+            "agent-protocol",
             "ha-api",
             "supervisor",
             "checkers",
@@ -103,6 +106,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "fencing",
             "provisioning",
             "ha-agent",
+            "agent-protocol",
             "ha-api",
             "supervisor",
         ],

@@ -37,7 +37,7 @@ pub(crate) const LAYERS: &[(&str, &[&str])] = &[
     (
         "agent/src",
         &[
-            "protocol",
+            "client",
             "config",
             "node",
             "heartbeat",

@@ -64,7 +64,14 @@ fn only_apply_changes_the_state() {
 
 #[test]
 fn the_safety_core_is_easy_to_audit() {
-    none(audited::FILES.iter().flat_map(|path| audited::hard_to_audit(path, repository::text(path))));
+    let mut findings = vec![];
+    for module in audited::MODULES {
+        let files =
+            Vec::from_iter(repository::ending(".rs").filter(|(path, _)| audited::is_part_of(path, module)));
+        assert!(!files.is_empty(), "{module} is missing: correct tidy's list of audited modules");
+        findings.extend(files.into_iter().flat_map(|(path, text)| audited::hard_to_audit(path, text)));
+    }
+    none(findings.into_iter());
 }
 
 #[test]
@@ -117,11 +124,15 @@ fn every_serialized_name_is_pinned() {
 
 #[test]
 fn every_reason_has_a_scenario() {
+    /// Reasons that only earlier releases give. They are read from the log, and nothing waits for them.
+    const ONLY_STORED: [&str; 1] = ["PartnerReturned"];
+
     let scenarios: Vec<&str> = repository::ending(".scn").map(|(_, text)| text).collect();
     let sources = repository::ending(".rs").filter(|(path, _)| is_pure(path) && source::is_product(path));
     let types: Vec<Pin> = sources.flat_map(|(_, text)| pinned::types(text).unwrap()).collect();
     none([("Waiting", "wait"), ("Rejected", "no"), ("Refusal", "end")].iter().flat_map(|(name, line)| {
-        let variants = pinned::variants(&types, name);
+        let mut variants = pinned::variants(&types, name);
+        variants.retain(|variant| !ONLY_STORED.contains(&variant.as_str()));
         assert!(!variants.is_empty(), "no variant of {name} was found in policies/");
         purity::unshown(name, &variants, line, &scenarios)
     }));

@@ -1,6 +1,6 @@
 //! Each check reports what it should, and nothing else.
 
-use crate::audited::{FUNCTION_LINES_MAX, hard_to_audit};
+use crate::audited::{FUNCTION_LINES_MAX, hard_to_audit, is_part_of};
 use crate::conventions::{LINES_MAX, metaphors, stopped_clocks, too_long, unfinished};
 use crate::dependencies::forbidden;
 use crate::imports::edges;
@@ -13,6 +13,14 @@ use crate::purity::{asks_for_provider_kind, impure, unshown, wildcards_are_denie
 use crate::sleeps;
 use crate::source::{bare, before_tests, code_of};
 use crate::texts::{foreign_notes, registries};
+
+#[test]
+fn on_the_files_of_an_audited_module() {
+    let is_audited = |path| is_part_of(path, "src/planner");
+
+    assert!(is_audited("src/planner.rs") && is_audited("src/planner/service/new.rs"));
+    assert!(!is_audited("src/planner_view.rs") && !is_audited("src/planner/tests.rs"));
+}
 
 #[test]
 fn on_a_crate_that_knows_too_much() {
@@ -28,6 +36,7 @@ fn on_a_crate_that_knows_too_much() {
         ("supervisor", "[dependencies]\nopenraft = \"1\""),
         ("supervisor", "[dependencies]\nlog = { package = \"openraft\", version = \"1\" }"),
         ("supervisor", "[dev-dependencies]\nchaos-tests = { workspace = true }"),
+        ("supervisor", "[dependencies]\nha-agent = { workspace = true }"),
         ("ha-agent", "[target.'cfg(unix)'.dependencies]\nsled = \"1\""),
         ("fencing", "[dependencies]\ntest-support = { workspace = true }"),
         ("fencing", "[build-dependencies]\ntest-support = { workspace = true }"),

@@ -20,7 +20,8 @@ pub struct CommittedState(ClusterState);
 /// Whose orders a log entry may have changed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StateChange {
-    /// The nodes whose record, instance or plan it wrote, and the spares that test those instances.
+    /// The nodes whose record, instance or plan it wrote, the spares that test those instances, and the nodes of the instances of
+    /// which they have strays.
     pub nodes: BTreeSet<NodeId>,
     /// It may also have changed what all orders rest on, such as a policy or a provider.
     pub is_general: bool,
@@ -60,7 +61,15 @@ impl CommittedState {
         let testers = Vec::from_iter(instances.flat_map(|it| it.dependencies.testers()).cloned());
         nodes.extend(testers);
 
-        (result, StateChange { nodes, is_general: !writes_only_records(&proposal.command) })
+        let records = || nodes.iter().filter_map(|node| self.nodes.get(node));
+        // Leftovers can be parts of any instance.
+        let has_leftovers = records().any(|it| it.leftovers.is_some());
+        let with_strays =
+            records().flat_map(|it| it.strays()).filter_map(|(name, _)| self.instances.get(name));
+        let homes = Vec::from_iter(with_strays.map(|it| it.node.clone()));
+        nodes.extend(homes);
+
+        (result, StateChange { nodes, is_general: has_leftovers || !writes_only_records(&proposal.command) })
     }
 
     /// Saves memory: records that are equal in both states are kept once.

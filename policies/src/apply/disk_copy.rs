@@ -87,7 +87,7 @@ impl ClusterState {
             push_copy_event(events, record, &format!("is {description}"));
         }
         if is_staged || is_other_loss {
-            self.end_approval(events, &name, COPY_CHANGED);
+            self.end_bare_approval(events, &name, COPY_CHANGED);
         }
         Ok(())
     }
@@ -112,7 +112,11 @@ impl ClusterState {
         let Some(record) = decision.instance.as_ref().and_then(|name| self.instances.get(name)) else {
             return Ok(());
         };
-        let has_copies = decision.spare.as_ref().is_none_or(|spare| record.replica_misfit(spare).is_none());
+        let has_copies = if record.is_to_resume() {
+            decision.is_in_place()
+        } else {
+            decision.spare.as_ref().is_none_or(|spare| record.replica_misfit(spare).is_none())
+        };
         if has_copies && self.rollback(record).is_ok_and(|rollback| rollback == decision.rollback) {
             return Ok(());
         }
@@ -167,7 +171,8 @@ impl ClusterState {
         let trouble =
             report.trouble.as_deref().map(|text| printable(&text.chars().take(TEXT_MAX).collect::<String>()));
         let was_left_to_operator = self.must_note_left_to_operator(node, at);
-        let mut seen = DiskCopy { percent: None, trouble, was_left_to_operator, ..copy.clone() };
+        let mut seen =
+            DiskCopy { percent: None, trouble, was_left_to_operator, is_unrestored: false, ..copy.clone() };
         let policy = self.policies.get(&record.policy).map(|it| &it.policy.disks);
         seen.record_checks(
             report,
@@ -234,6 +239,7 @@ impl ClusterState {
             boot: None,
             is_uncompared: false,
             was_left_to_operator: false,
+            is_unrestored: false,
         })
     }
 
@@ -316,7 +322,7 @@ impl DiskCopy {
         (self.stage, self.version, self.since) = (CopyStage::Whole, events.index, events.at);
         (self.was_whole, self.older, self.percent, self.trouble) = (true, None, Some(0), None);
         (self.unprotected, self.verifying, self.verified) = (vec![], None, None);
-        (self.boot, self.is_uncompared) = (None, false);
+        (self.boot, self.is_uncompared, self.is_unrestored) = (None, false, false);
     }
 }
 

@@ -115,8 +115,8 @@ impl ClusterState {
         Ok(())
     }
 
-    /// Creates the plan and reserves its spare in one atomic change (R7).
-    fn create_plan(&mut self, events: &mut Events, decision: &Decision) -> Result<(), Rejected> {
+    /// Checks that the decision still fits the state. Returns the epoch that the instance gets on its spare.
+    fn check_decision(&self, decision: &Decision, now: Wall) -> Result<Epoch, Rejected> {
         self.check_brakes(decision)?;
         let from = self.node(&decision.from)?;
         for node in std::iter::once(&decision.from).chain(&decision.spare) {
@@ -130,15 +130,13 @@ impl ClusterState {
                 }
                 let spare = self.node(spare)?;
                 spare.check_no_drill()?;
-                if spare.state != NodeState::Spare
-                    && !(decision.is_in_place() && self.restores_in_place(record))
+                if spare.state != NodeState::Spare && !(decision.is_in_place() && self.stays_in_place(record))
                 {
                     return Err(wrong_state(spare, "spare"));
                 }
                 let max = u64::MAX;
                 let what = || format!("placements of {instance}");
-                let next = record.epoch.0.checked_add(1);
-                Epoch(next.ok_or_else(|| Rejected::TooMany { what: what(), now: max, max })?)
+                record.next_epoch().ok_or_else(|| Rejected::TooMany { what: what(), now: max, max })?
             }
             (None, None) => Epoch(0),
             (Some(_), None) => return Err(not_found("spare in the decision for", &decision.from)),
@@ -147,7 +145,13 @@ impl ClusterState {
         self.check_still_ordered(decision)?;
         self.check_still_valid(decision)?;
         self.check_spare_still_free(decision)?;
-        self.check_faults_allow(decision, events.at)?;
+        self.check_faults_allow(decision, now)?;
+        Ok(epoch)
+    }
+
+    /// Creates the plan and reserves its spare in one atomic change (R7).
+    fn create_plan(&mut self, events: &mut Events, decision: &Decision) -> Result<(), Rejected> {
+        let epoch = self.check_decision(decision, events.at)?;
 
         if decision.instance.is_none() {
             self.end_approval_on(events, &decision.from, "an operator has ordered the node to be fenced");
@@ -179,7 +183,20 @@ impl ClusterState {
             milestones: vec![],
             tenant,
         };
+
+        Self::push_begun_event(events, &plan);
+        self.plans.insert(id, plan);
+        self.forget_old_plans();
+        Ok(())
+    }
+
+    fn push_begun_event(events: &mut Events, plan: &Plan) {
+        let (id, decision) = (plan.id, &plan.decision);
+
         let text = match (&decision.instance, &decision.spare) {
+            (Some(instance), Some(spare)) if decision.is_resumption() => {
+                format!("failover {id}: {spare} gets {instance} back")
+            }
             (Some(instance), Some(spare)) if decision.is_in_place() => {
                 format!("failover {id}: {instance} is restored in place on {spare}")
             }
@@ -200,10 +217,7 @@ impl ClusterState {
             spare: decision.spare.clone(),
             cause: decision.cause.clone(),
         };
-        events.push(&about_plan(&plan), kind, text);
-        self.plans.insert(id, plan);
-        self.forget_old_plans();
-        Ok(())
+        events.push(&about_plan(plan), kind, text);
     }
 
     /// Rejects a decision that raced with the node entering maintenance, or with a stop or start of the instance.
@@ -219,6 +233,13 @@ impl ClusterState {
             Trigger::Failure => self.may_be_silent(from),
             Trigger::Owner | Trigger::SpareFailed => from.maintenance.is_some(),
             Trigger::Operator => false,
+            // No decision has these triggers.
+            Trigger::Forecast
+            | Trigger::StopPending
+            | Trigger::StopWithFault
+            | Trigger::StopFailed
+            | Trigger::StopEnded
+            | Trigger::FenceStep => true,
         };
         match is_held_back || decision.stays_stopped != self.is_stopped(record) {
             true => Err(wrong_state(from, "as it was when the failover was decided")),
@@ -272,6 +293,8 @@ impl ClusterState {
         events.push(&about_plan(plan), kind, text);
         let takeover = LastTakeover::of(plan);
         let spare = plan.decision.spare.clone();
+        let was_fenced = plan.decision.is_in_place();
+        let was_seen_off = was_fenced && self.level.has(LevelRule::ReleaseWithInstance);
         let drops_evidence = self.level.has(LevelRule::DropsSpareEvidence) && !is_warm;
         if let Some(record) = spare.and_then(|spare| self.known_node_mut(&spare)) {
             // Drop the evidence, which dates from the node's time as a spare.
@@ -284,6 +307,9 @@ impl ClusterState {
                 // a failover follows.
                 (true, false) => {
                     (record.verdict, record.judged) = (Verdict::Failed(Cause::PowerOff), events.at);
+                    if was_seen_off {
+                        record.evidence.power = Some(Power::Off);
+                    }
                 }
                 // The node was seen alive, so from now on silence indicates a failure.
                 (false, _) => {

@@ -30,6 +30,8 @@ impl ClusterState {
         sender: Option<&HolderIdentity>,
     ) -> Result<(), Rejected> {
         status.check().map_err(|why| Rejected::BadValue { what: node_key(node), why })?;
+        let is_interrupted = self.is_interrupted_after(node, status, sender);
+
         let record = self.node_mut(node)?;
         let old = record.holder.take();
         let stage = |status: &HolderStatus| {
@@ -52,6 +54,7 @@ impl ClusterState {
             binding,
             is_outdated: false,
             had_inspection: false,
+            is_interrupted,
         }));
         record.leftovers = record.leftovers_after(seen, status);
         if record.is_unmapped_by(seen, status) {
@@ -63,7 +66,7 @@ impl ClusterState {
         };
         if was(ServiceCondition::Failed).is_some() && !record.has_failed_service() {
             record.withheld = None;
-            self.end_approval_on(events, node, "its service is no longer reported as failed");
+            self.end_bare_approval_on(events, node, "its service is no longer reported as failed");
         }
         if was(ServiceCondition::Running).is_some_and(|old| events.at.since(old.since) >= MOVE_AGAIN)
             && let Some(holding) = &status.holding
@@ -296,6 +299,18 @@ mod tests {
         };
         assert_eq!(prepare[0].addresses[0].link.as_ref().unwrap().as_str(), "bond0");
         assert_eq!(Vec::from_iter(prepare[0].owners.users.clone()), [("postgres".to_owned(), 101)]);
+    }
+
+    #[test]
+    fn a_spare_is_told_whether_an_instance_has_a_tenant() {
+        for (line, has_tenant) in [("", false), ("tenant = 'shop'", true)] {
+            let mut state = site(&SITE.replace("[[instance]]", &format!("[[instance]]\n{line}"))).unwrap();
+            let HolderOrder::Release { prepare, .. } = report(&mut state, "n2", &HolderStatus::default())
+            else {
+                panic!("a spare holds nothing");
+            };
+            assert_eq!(prepare[0].has_tenant, has_tenant);
+        }
     }
 
     #[test]

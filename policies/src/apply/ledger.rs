@@ -39,12 +39,7 @@ impl ClusterState {
                 enter(plan, enters, at);
                 let about = about_plan(plan);
                 if enters == Phase::Fencing {
-                    let keeps_proof = self.level.has(LevelRule::InheritsProof);
-                    let record = self.node_mut(action.node())?;
-                    record.state = NodeState::Fencing {
-                        plan: id,
-                        earlier: record.proof().filter(|_| keeps_proof).cloned(),
-                    };
+                    self.mark_fencing(action.node(), id)?;
                 }
                 (about, format!("failover {id}: {action}"))
             }
@@ -79,6 +74,15 @@ impl ClusterState {
         }
         self.track_blocklist(&begun);
         events.push(&about, kind, format!("{event} ({token})"));
+        Ok(())
+    }
+
+    fn mark_fencing(&mut self, node: &NodeId, plan: PlanId) -> Result<(), Rejected> {
+        let keeps_proof = self.level.has(LevelRule::InheritsProof);
+        let record = self.node_mut(node)?;
+
+        let earlier = if keeps_proof { record.proof().cloned() } else { None };
+        record.state = NodeState::Fencing { plan, earlier };
         Ok(())
     }
 
@@ -132,13 +136,26 @@ impl ClusterState {
                 }
             }
         }
-        self.track_blocklist(&ended);
+        self.apply_outcome(events, &ended, outcome)
+    }
+
+    /// Updates the records of the node and the instance that the operation was about.
+    fn apply_outcome(
+        &mut self,
+        events: &mut Events,
+        ended: &Intent,
+        outcome: &Outcome,
+    ) -> Result<(), Rejected> {
+        self.track_blocklist(ended);
         if let Action::PowerOff { node, .. } | Action::ShutDown { node } = &ended.action
             && ended.is_done()
             && !ended.is_unproven()
             && let Ok(record) = self.node_mut(node)
         {
             record.forget_inspection();
+        }
+        if ended.turns_off() {
+            self.note_turned_off(events, ended.action.node())?;
         }
         if let (Action::MakeVolume { .. }, Outcome::Done(Confirmation::ReadBack(id))) =
             (&ended.action, outcome)

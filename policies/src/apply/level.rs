@@ -29,6 +29,8 @@ impl ClusterState {
         let reaches_level_3 = self.level < Level::SERVICES && level >= Level::SERVICES;
         let begins_copy_evidence =
             !self.level.has(LevelRule::CopyEvidence) && level.has(LevelRule::CopyEvidence);
+        let begins_approval_terms =
+            !self.level.has(LevelRule::ApprovalTerms) && level.has(LevelRule::ApprovalTerms);
 
         self.level = level;
         self.revise_watch_lists(events.index);
@@ -37,6 +39,9 @@ impl ClusterState {
         }
         if begins_copy_evidence {
             self.migrate_mirror_copies(events);
+        }
+        if begins_approval_terms {
+            self.add_terms_to_approvals(events);
         }
 
         let text = format!("cluster level raised to {level}: every member supports it");

@@ -2,6 +2,7 @@
 
 mod agent_key;
 mod blocklist;
+mod cold_spare;
 
 use crate::apply::events::{Events, about_node};
 use crate::event::EventKind;
@@ -38,6 +39,10 @@ impl ClusterState {
         evidence: &Evidence,
     ) -> Result<(), Rejected> {
         let is_healthy = *verdict == Verdict::Healthy;
+        if !is_healthy && self.is_off_by_order(node) {
+            return self.make_cold(events, node);
+        }
+
         let ends_power_on = is_healthy && self.level.has(LevelRule::PowerOnEndsWait);
         let record = self.node_mut(node)?;
 
@@ -62,7 +67,7 @@ impl ClusterState {
                 evidence: evidence.clone(),
             };
             events.push(&[about_node(node)], kind, format!("{node} is judged {verdict} ({evidence})"));
-            self.end_approval_on(events, node, &format!("{node} is judged {verdict}"));
+            self.end_bare_approval_on(events, node, &format!("{node} is judged {verdict}"));
         }
 
         self.note_running(node);

@@ -1,8 +1,8 @@
-//! One member's view of the nodes: heartbeats, probes, abstention and the flight record.
+//! One member's view of the nodes: heartbeats, probes, outages, abstention and the flight record.
 
 pub(crate) mod abstention;
 pub mod flight;
 pub(crate) mod observations;
-pub(crate) mod partners;
+pub(crate) mod outages;
 pub(crate) mod reachability;
 pub mod watch;

@@ -2,6 +2,7 @@
 //! members or decides anything.
 
 use crate::detect::abstention::Liveness;
+use crate::detect::outages::{Hearing, Silence};
 use crate::detect::watch::WatchChange;
 use crate::state::{NodeRecord, NodeState};
 use crate::util::schedule::Schedule;
@@ -18,6 +19,8 @@ pub(crate) struct Observations {
     pub(crate) probe_faults: ProbeFaults,
     /// Nodes that were seen alive and are now silent.
     pub(crate) fallen_silent: BTreeSet<NodeId>,
+    /// Spares that have answered no probe since an active node fell silent (`engine/spare_probes.rs`).
+    pub(crate) unconfirmed: BTreeSet<NodeId>,
     /// When each node's observation may next change.
     changes: Schedule,
     probes: Schedule,
@@ -30,6 +33,12 @@ pub(crate) struct LocalObservation {
     probe: ProbeResult,
     /// Since when no probe has been usable, within the current silence.
     unusable_since: Option<Mono>,
+    /// When a probe last got a reply, within the current silence.
+    replied_at: Option<Mono>,
+    /// A probe has got no reply within the current silence.
+    was_lost: bool,
+    /// The node has a new watch, which has reported nothing yet.
+    is_renamed: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -47,11 +56,16 @@ impl LocalObservation {
             state: ObservedState::Silent { since: now, never: true },
             probe,
             unusable_since: None,
+            replied_at: None,
+            was_lost: false,
+            is_renamed: false,
         }
     }
 
     /// Applies a watch table change. Returns true if the node must be probed now.
     pub(crate) fn change(&mut self, change: &WatchChange, has_probe: bool) -> bool {
+        let was_renamed = std::mem::take(&mut self.is_renamed);
+
         match (change, &mut self.state) {
             (WatchChange::Alive { epoch, .. }, state) => {
                 *state = ObservedState::Alive { epoch: *epoch, write_stale: None, few_paths: None };
@@ -79,6 +93,11 @@ impl LocalObservation {
             ) => {
                 *state = ObservedState::Silent { since: *since, never: false };
             }
+            // Only the watch is new. This member has listened to the node all the time.
+            (WatchChange::NeverSeen { since }, state @ ObservedState::Alive { .. }) if was_renamed => {
+                *state = ObservedState::Silent { since: *since, never: false };
+            }
+            (WatchChange::NeverSeen { .. }, _) if was_renamed => return false,
             (WatchChange::NeverSeen { since }, state) => {
                 *state = ObservedState::Silent { since: *since, never: true }
             }
@@ -90,11 +109,14 @@ impl LocalObservation {
         if silent {
             self.probe = if has_probe { ProbeResult::Pending } else { ProbeResult::NoProbe };
             self.unusable_since = None;
+            self.replied_at = None;
+            self.was_lost = false;
         }
         silent && has_probe
     }
 
     pub(crate) fn record_probe(&mut self, replied: Option<bool>) {
+        self.was_lost |= replied == Some(false);
         self.probe = match replied {
             Some(true) => ProbeResult::Replied,
             Some(false) => ProbeResult::NoReply,
@@ -128,12 +150,13 @@ impl Observations {
         let local = self.nodes.entry(node.clone()).or_insert_with(|| LocalObservation::new(has_probe, now));
         self.probe_faults.nodes.remove(node);
         let needs_probe = local.change(change, has_probe);
+        let is_probed = has_probe && local.is_silent(true);
         match local.is_silent(false) {
             true => self.fallen_silent.insert(node.clone()),
             false => self.fallen_silent.remove(node),
         };
         self.changes.set(node, Some(now));
-        self.probes.set(node, needs_probe.then(|| now + REPROBE_AFTER));
+        self.probes.set(node, is_probed.then(|| now + REPROBE_AFTER));
         needs_probe
     }
 
@@ -145,8 +168,16 @@ impl Observations {
         without_after: Option<Millis>,
         now: Mono,
     ) {
+        if replied == Ok(true) {
+            self.unconfirmed.remove(node);
+        }
+
         let Some(local) = self.nodes.get_mut(node).filter(|local| local.is_silent(true)) else { return };
         local.record_probe(replied.ok());
+        if replied == Ok(true) {
+            local.replied_at = Some(now);
+        }
+
         // Count from when the probe became unusable: a lost route is not the node's fault.
         local.unusable_since = without_after.map(|_| local.unusable_since.unwrap_or(now));
         if local.unusable_since.zip(without_after).is_some_and(|(since, after)| now.since(since) >= after) {
@@ -169,10 +200,22 @@ impl Observations {
         nodes
     }
 
+    /// Keeps what this member has seen of a node under its new name.
+    pub(crate) fn rename(&mut self, old: &NodeId, new: &NodeId, now: Mono) {
+        let Some(local) = self.nodes.remove(old) else { return };
+
+        if self.fallen_silent.remove(old) {
+            self.fallen_silent.insert(new.clone());
+        }
+        self.nodes.insert(new.clone(), LocalObservation { is_renamed: true, ..local });
+        self.changes.set(new, Some(now));
+    }
+
     /// Forgets a node that is no longer watched.
     pub(crate) fn forget(&mut self, node: &NodeId) {
         self.nodes.remove(node);
         self.fallen_silent.remove(node);
+        self.unconfirmed.remove(node);
         self.changes.set(node, Some(Mono(0)));
         self.probes.set(node, None);
         self.probe_faults.nodes.remove(node);
@@ -200,6 +243,29 @@ impl Observations {
             ObservedState::Alive { .. } => Some(Millis(0)),
             ObservedState::Silent { since, never } => (!never).then(|| now.since(since)),
             ObservedState::ReportedDown { silent_since, .. } => Some(now.since(silent_since.unwrap_or(now))),
+        }
+    }
+
+    /// Whether a node that should be alive is heard. A node is lost only once it answers no probe either.
+    pub(crate) fn hearing(&self, node: &NodeId) -> Hearing {
+        let Some(local) = self.nodes.get(node) else { return Hearing::NotMissed };
+
+        match (&local.state, local.replied_at) {
+            (ObservedState::Alive { .. }, _) => Hearing::Heard,
+            (ObservedState::ReportedDown { .. }, _) => Hearing::NotMissed,
+            (ObservedState::Silent { .. }, _) if local.probe == ProbeResult::Replied => {
+                if local.was_lost {
+                    Hearing::Heard
+                } else {
+                    Hearing::NotMissed
+                }
+            }
+            (ObservedState::Silent { .. }, Some(since)) => {
+                Hearing::Silent(Silence { since, is_from_start: false })
+            }
+            (ObservedState::Silent { since, never }, None) => {
+                Hearing::Silent(Silence { since: *since, is_from_start: *never })
+            }
         }
     }
 

@@ -81,6 +81,22 @@ struct TargetState {
 }
 
 impl TargetState {
+    /// Compares this member's contact with the target with that of the other members.
+    fn compare(&mut self, is_reached_by_others: bool, timing: CheckTiming, now: Mono) -> Reachability {
+        let is_contradicted = self.fails() && is_reached_by_others;
+        self.contradicted = is_contradicted.then(|| self.contradicted.unwrap_or(now));
+
+        let failed_at = self.contact.map(|(contact, at)| if contact == Contact::Overdue { now } else { at });
+        let is_confirmed = |since: Mono| self.is_cut_off || failed_at >= Some(since + timing.confirm);
+        self.is_cut_off = self.contradicted.is_some_and(is_confirmed);
+
+        match (self.fails(), self.is_cut_off) {
+            (true, true) => Reachability::CutOff,
+            (true, false) => Reachability::Unreached,
+            (false, _) => Reachability::Reached,
+        }
+    }
+
     fn new(now: Mono) -> TargetState {
         TargetState {
             contact: None,
@@ -171,17 +187,7 @@ impl Targets {
             }
             let Some(entry) = self.entries.get_mut(target) else { continue };
 
-            entry.contradicted =
-                (entry.fails() && reached.contains(target)).then(|| entry.contradicted.unwrap_or(now));
-            let failed_at =
-                entry.contact.map(|(contact, at)| if contact == Contact::Overdue { now } else { at });
-            let is_confirmed = |since: Mono| entry.is_cut_off || failed_at >= Some(since + timing.confirm);
-            entry.is_cut_off = entry.contradicted.is_some_and(is_confirmed);
-            let reach = match (entry.fails(), entry.is_cut_off) {
-                (true, true) => Reachability::CutOff,
-                (true, false) => Reachability::Unreached,
-                (false, _) => Reachability::Reached,
-            };
+            let reach = entry.compare(reached.contains(target), timing, now);
             // Report a failing device only if `own_failures` selected it. Otherwise the members would make each other check ever more
             // devices.
             if entry.contact.is_some() && (!entry.fails() || own.contains(target) || !target.is_device()) {

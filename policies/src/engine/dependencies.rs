@@ -2,8 +2,9 @@
 //!
 //! It visits only instances that have a fault or are recovering, so it costs nothing at rest.
 
-use crate::model::{Step, Verdict};
+use crate::model::Step;
 use crate::rules::leader_state::LeaderState;
+use crate::rules::lease_clock::LeaseTime;
 use crate::rules::placement::candidates;
 use crate::rules::testers::{TesterLoads, TesterRequest, choose_testers};
 use crate::state::dependencies::{Comparison, RECOVERY_MAX};
@@ -40,8 +41,7 @@ struct TesterChoice {
 
 #[derive(Clone, Copy, Debug)]
 struct RecoveryTimer {
-    /// On the lease clock.
-    since: Mono,
+    since: LeaseTime,
     /// The node has not been without a fault since.
     is_faulty: bool,
 }
@@ -143,7 +143,7 @@ impl DependencyTracker {
     }
 
     /// The time to recover begins when the outage is seen to be over, and ends if it returns.
-    fn sync_recoveries(&mut self, state: &ClusterState, records: &[&InstanceRecord], now: Mono) {
+    fn sync_recoveries(&mut self, state: &ClusterState, records: &[&InstanceRecord], now: LeaseTime) {
         let mut known = std::mem::take(&mut self.recoveries);
         for record in records.iter().filter(|it| it.dependencies.recovery.is_some()) {
             let name = &record.instance.name;
@@ -178,9 +178,9 @@ impl DependencyTracker {
     }
 }
 
-/// True if nothing is left of the outage: the node is healthy, reports no fault, and runs the service.
+/// True if nothing is left of the outage: the node's holder is heard, reports no fault, and runs the service.
 fn has_recovered(state: &ClusterState, record: &InstanceRecord) -> bool {
-    let home = state.nodes.get(&record.node).filter(|it| it.is_reporting() && it.verdict == Verdict::Healthy);
+    let home = state.nodes.get(&record.node).filter(|it| it.is_reporting() && it.has_heard_holder());
     let holding = home.and_then(|it| it.holding_of(record));
     holding.is_some_and(|it| it.faults.is_empty() && it.state == ServiceState::Running)
 }

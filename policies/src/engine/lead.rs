@@ -7,6 +7,7 @@ mod outcomes;
 use super::*;
 use crate::planner::{plan_steps, round};
 use crate::rules::judge::{has_started, is_settled, judge};
+use crate::rules::leader_state::deadlines::Task;
 use crate::state::Order;
 
 /// The interval between handover attempts, longer than a handover takes. Lower: a leader without a possible successor commits nothing
@@ -70,7 +71,6 @@ impl Engine {
         }
 
         let leader = self.acting_as().ok_or(NeedsPass)?;
-        self.leader_state.note_cut_off(&self.state, now.mono);
         let planned = plan_steps(&self.plan_context(leader, BTreeSet::new(), now), plans).ok_or(NeedsPass)?;
 
         self.note_delays(&planned.waiting, now.mono);
@@ -80,6 +80,8 @@ impl Engine {
 
     fn pass(&mut self, leader: LeaderEpoch, clocks @ Now { mono: now, .. }: Now, outputs: &mut Vec<Output>) {
         self.leader_state.note_cut_off(&self.state, now);
+        let open = self.plan_context(leader, BTreeSet::new(), clocks).open_deadlines();
+        self.leader_state.run_stopwatches(&self.state, open, now);
 
         let mut waiting = BTreeMap::new();
         let judged = self.judge_pending(leader, clocks, &mut waiting);
@@ -148,17 +150,12 @@ impl Engine {
             self.leader_state.held = Some(now);
         }
 
-        let pauses = |it: &Waiting| {
-            matches!(
-                it,
-                Waiting::NotBlocklisted { .. } | Waiting::BlocklistUnread { .. } | Waiting::OldNodeOn { .. }
-            )
-        };
+        let pauses = |it: &Waiting| it.properties().pauses_deadline;
         for (subject, reasons) in planned {
             if let Subject::Plan(plan) = subject
                 && reasons.iter().any(pauses)
             {
-                self.leader_state.paused.insert(*plan, now);
+                self.leader_state.paused.insert(*plan);
             }
         }
     }
@@ -233,7 +230,6 @@ impl Engine {
             state,
             leader_state,
             observations,
-            silent_partners: &self.silent_partners,
             rejudged,
             leader,
             now,
@@ -296,8 +292,10 @@ impl Engine {
         }
 
         // After a reboot, a node needs an order to resume its instance.
-        let can_get_order = || self.runs_on(node) || !self.leader_state.may_keep_from_polling(record, now);
-        let expected = self.state.expected_epoch(record).filter(|_| can_get_order());
+        let mut expected = self.state.expected_epoch(record);
+        if expected.is_some() && self.leader_state.excuse(&self.state, node, Task::Resume, now).is_some() {
+            expected = None;
+        }
 
         let colocated = self.state.member_on(node);
         let rules = &self.state.policy_of_node(node)?.1.policy.detection;

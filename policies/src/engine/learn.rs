@@ -9,6 +9,7 @@ use crate::model::StartMethod;
 use crate::policy::GAP_MIN;
 use crate::preflight::readiness::blocklist_check;
 use crate::rules::holder_contacts::HolderContacts;
+use crate::rules::leader_state::deadlines::Stopwatches;
 use crate::util::records::Indexed;
 
 /// The first power readings are staggered in groups of this size, at an average of one per millisecond. Later readings keep that spacing.
@@ -91,7 +92,9 @@ impl Engine {
         match proposal.command.unforced() {
             Command::TookOver { member, boot } if *member == self.me && *boot == self.boot => {
                 self.leads = Some(LeaderEpoch(index.0));
-                (self.leader_state.took_over, self.leader_state.orders_since) = (now, now);
+                self.leader_state.took_over = now;
+                self.leader_state.leader = Some(self.me);
+                self.leader_state.stopwatches = Stopwatches::default();
                 self.polls = Schedule::default();
                 self.services = services::ServiceTracker::default();
                 self.dependencies = dependencies::DependencyTracker::default();
@@ -119,7 +122,8 @@ impl Engine {
                 }
                 self.recheck(now);
             }
-            Command::Rename { to, .. } => {
+            Command::Rename { node, to, .. } => {
+                self.observations.rename(node, &to.name, now);
                 self.forget_deleted_nodes();
                 // Members start a new watch, so silence before the node's next heartbeat does not count.
                 self.leader_state.alive_since.insert(to.name.clone(), now);
@@ -133,7 +137,6 @@ impl Engine {
             Command::CheckProvider { provider, .. } => {
                 self.leader_state.checks.recheck_provider(provider);
             }
-            Command::Arm { .. } => self.leader_state.orders_since = now,
             // A drill begins with a fresh power reading.
             Command::Drill { node, .. } => self.polls.set(node, Some(now)),
             // Abandoning a copy removes its volume from the instance.
@@ -254,7 +257,6 @@ impl Engine {
         self.leader_state.not_final.retain(|token| retained.contains(token));
         self.leader_state.skipped.retain(|token| retained.contains(token));
         self.leader_state.phases.retain(|plan, _| state.plans.contains_key(plan));
-        self.leader_state.paused.retain(|plan, _| state.plans.contains_key(plan));
     }
 
     fn forget_deleted_nodes(&mut self) {

@@ -7,6 +7,7 @@ pub(super) mod pace;
 
 use super::*;
 use crate::detect::abstention::Liveness;
+use crate::detect::outages::Hearing;
 use vocabulary::{Reachability, Series, Stamp};
 
 /// The longest time between two full reports. Lower: more traffic (50 bytes per node). Higher: deltas grow longer.
@@ -39,7 +40,9 @@ impl Engine {
     pub(super) fn update_liveness(&mut self, node: &NodeId, now: Mono) {
         let liveness = self.liveness_of(node);
         self.liveness.set(node, liveness);
-        self.silent_partners.set(node, self.state.pair_of(node), liveness, now);
+
+        let hearing = if liveness.is_some() { self.observations.hearing(node) } else { Hearing::NotMissed };
+        self.outages.record_node(node, hearing, now);
     }
 
     /// Updates this member's report. Sends it when it has changed, and periodically.
@@ -67,12 +70,8 @@ impl Engine {
             own.abstention != abstention || !self.leader_state.missed.is_subset(&own.series.missed);
         own.abstention = abstention;
 
-        // No report may show the partner alive without this.
-        let is_healthy =
-            |node: &NodeId| self.state.nodes.get(node).is_some_and(|it| it.verdict == Verdict::Healthy);
-        let expected_back = self.silent_partners.expected_back(is_healthy, now);
-        self.sent.has_changes |= own.expected_back != expected_back;
-        own.expected_back = expected_back;
+        // No report may show a machine's return without the nodes that are expected to follow it.
+        self.sent.has_changes |= self.outages.update(&mut own.expected_back, now);
 
         // Only a change in a device's reachability is sent at once. Changes for heartbeats and holder processes are compared slowly, and can
         // wait.
@@ -87,7 +86,7 @@ impl Engine {
         // Members at cluster level 1 would mistake a delta for a full report.
         let needs_full_report = !self.state.level.has(LevelRule::CompactEntries);
         let size = if needs_full_report { own.observations.len() } else { self.sent.changed.len() };
-        let size = size + self.observations.probe_faults.nodes.len();
+        let size = size + self.observations.probe_faults.nodes.len() + own.expected_back.len();
         let pause = if self.sent.has_changes { pause_after(size).min(REPORT_EVERY) } else { REPORT_EVERY };
         if now.since(*at) < pause {
             return;

@@ -75,11 +75,11 @@ impl Engine {
 
         let is_ahead = self.state.is_behind(&report.status);
         let lease = &self.leader_state.lease;
-        let (arrival, now) = (Arrival::at(now, lease), lease.read(now));
+        let (arrival, lease_time) = (Arrival::at(now, lease), lease.read(now));
         if self.state.level.has(LevelRule::BoundHolders) {
             let reading = self.leader_state.powers.get(&node);
             let listening = Listening {
-                now,
+                now: lease_time,
                 since: lease.read(self.leader_state.took_over),
                 rest: self.leader_state.holders.rest_state(&node),
                 power: reading.and_then(|it| Some((it.power?, lease.read(it.requested)))),
@@ -88,18 +88,18 @@ impl Engine {
                 return;
             }
             self.state.confine_report(record, &mut report.status);
-            report.status.signed = None;
+            report.status = self.state.status_for_log(report.status);
             self.leader_state.holders.record(&node, &report.status, arrival);
         } else {
             report.status = status_at_level_3(&report.status);
         }
 
-        self.leader_state.holders.note_poll(&node, now);
+        self.leader_state.holders.note_poll(&node, arrival);
         if !self.runs_on(&node) {
-            self.leader_state.holders.note_remote_poll(now);
+            self.leader_state.holders.note_remote_poll(lease_time);
         }
 
-        self.services.silence.reset(&node, now);
+        self.services.silence.reset(&node, lease_time);
         self.services.newest.insert(node, (report.boot, report.sequence, report.seen));
         self.services.reports.insert(record, report, is_ahead, now);
     }
@@ -154,12 +154,12 @@ impl Engine {
             self.leader_state.holders.forget(node);
             return;
         };
-        let under_lease = self.leader_state.lease.read(now);
+        let lease_time = self.leader_state.lease.read(now);
         if record.binding().is_some_and(|binding| binding.since == self.state.applied) {
-            self.services.boots.note_bound(record, under_lease);
+            self.services.boots.note_bound(record, lease_time);
         }
-        self.services.boots.sync(record, under_lease);
-        self.services.silence.sync(record, under_lease);
+        self.services.boots.sync(record, lease_time);
+        self.services.silence.sync(record, lease_time);
         self.services.reports.note_change(node);
         if service_url(record).is_some() && !self.services.probe_at.contains(node) {
             self.services.probe_at.set(node, Some(now + spread(node.as_str(), HTTP_EVERY)));
@@ -189,10 +189,9 @@ impl Engine {
             return vec![Command::MarkUnverified { reason }];
         }
 
-        let lease_time = self.leader_state.lease.read(now);
-        let mut steps = services.reports.updates(state, &mut self.leader_state.holders, lease_time);
+        let mut steps = services.reports.updates(state, &mut self.leader_state.holders, now);
         steps.extend(services.silence.updates(state, &self.leader_state, now));
-        steps.extend(services.boots.updates(state, lease_time));
+        steps.extend(services.boots.updates(state, self.leader_state.lease.read(now)));
         steps.extend(services.probe_updates(state));
 
         steps.into_iter().map(|step| Command::Lead { leader, step }).collect()

@@ -77,7 +77,13 @@ pub enum EventKind {
     DrainRequested { by: Actor, instance: Option<InstanceId>, node: NodeId, reason: String },
     FenceRequested { by: Actor, node: NodeId, reason: String },
     ConfirmedOff { by: Actor, node: NodeId, reason: String },
-    Released { by: Actor, node: NodeId, reason: String },
+    Released {
+        by: Actor,
+        node: NodeId,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        instance: Option<InstanceId>,
+        reason: String,
+    },
     NodeCleaned { node: NodeId },
     CleaningFailed { node: NodeId, why: String },
     DrillRequested { by: Actor, node: NodeId, reason: String },

@@ -7,7 +7,7 @@ mod step;
 
 pub use documents::{Documents, PolicyDocument, SharedDocuments};
 pub use rejected::Rejected;
-pub(crate) use step::level::status_at_level_3;
+pub(crate) use step::level::{status_at_level_3, status_at_level_4};
 pub use step::{DrillResult, DrillStep, OperationOwner, Step, Topic};
 
 use crate::model::access::AccessChange;

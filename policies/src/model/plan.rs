@@ -122,7 +122,7 @@ pub struct Decision {
     /// The instance to move; `None` if the node is only fenced.
     pub instance: Option<InstanceId>,
     pub from: NodeId,
-    /// The target node; `None` if the node is only fenced. For a restore in place it is `from`.
+    /// The target node; `None` if the node is only fenced. For a failover in place it is `from`.
     pub spare: Option<NodeId>,
     pub cause: Cause,
     /// The evidence for the verdict.
@@ -192,6 +192,11 @@ impl Decision {
     /// True if the fenced node gets its instance back, and is not quarantined.
     pub fn is_in_place(&self) -> bool {
         self.spare.as_ref() == Some(&self.from)
+    }
+
+    /// True if the node was released with its instance, which goes on with the data that it has there.
+    pub fn is_resumption(&self) -> bool {
+        self.is_in_place() && self.rollback.is_none()
     }
 
     /// The spare; `None` if there is no spare or it is the fenced node itself.
@@ -321,7 +326,7 @@ impl Plan {
         self.service_stop().is_some_and(Intent::is_done) && !self.intents.iter().any(Intent::is_unproven)
     }
 
-    /// True if the plan has yet to cut this node's power, or may come to that. A node that is restored in place runs again afterwards.
+    /// True if the plan has yet to cut this node's power, or may come to that. After a failover in place, the node runs again.
     pub(crate) fn may_stop(&self, node: &NodeId) -> bool {
         self.decision.from == *node && self.phase.is_before_proof() && !self.is_released()
     }
@@ -490,6 +495,11 @@ impl Intent {
         !self.is_final
             && !self.action.is_for_holder()
             && !matches!(self.action, Action::Diagnose { .. } | Action::Snapshot { .. })
+    }
+
+    /// True for a power-off or a shutdown.
+    pub(crate) fn turns_off(&self) -> bool {
+        matches!(self.action, Action::PowerOff { .. } | Action::ShutDown { .. })
     }
 
     /// Whether the intended state was confirmed.

@@ -1,6 +1,9 @@
 //! Reasons why the planner waits. The same message appears in the log, the metric, `hactl explain` and the scenario files.
 
+mod properties;
 mod text;
+
+pub(crate) use properties::PlanProgress;
 
 use crate::policy::After;
 use crate::policy::window::WindowPosition;
@@ -103,9 +106,13 @@ pub enum Waiting {
         /// How long those nodes get to recover after the suspension ends.
         after: Millis,
     },
-    /// The node's partner may have just come back from the same outage. The node may be about to follow.
+    /// The node was lost in an outage that has just ended, and may be about to return.
+    ExpectedBack { node: NodeId },
+    /// The node's heartbeats are missing, but its holder process is heard.
+    HolderHeard,
+    /// What release 0.4 has stored for a pair in place of `ExpectedBack`.
     PartnerReturned { node: NodeId, partner: NodeId },
-    /// The node's partner has answered no probe since the node fell silent, and may be in the same outage.
+    /// The chosen spare has answered no probe since the node fell silent, or no majority hears it. It may be in the same outage.
     PartnerUnconfirmed { partner: NodeId },
     /// The limit of concurrent fences is reached.
     FencesInFlight {
@@ -252,6 +259,9 @@ pub enum Waiting {
     HeldElsewhere { node: NodeId, what: String },
     /// A node that does not hold the instance uses one of its volumes, addresses or units.
     Strays { node: NodeId, what: String },
+    /// A mount or an address is not in place on the instance's node, and a spare would start nothing without it. `why` is `None` until
+    /// the holder process has tried it.
+    PartMissing { node: NodeId, what: String, why: Option<String> },
     /// A dependency fails on the node. The spares' tests have not ended, or the fault has not lasted long enough.
     SparesTesting { node: NodeId, dependency: Dependency },
     /// The dependency fails on a spare too, and works on none. The spare is not named to an owner.
@@ -297,64 +307,11 @@ pub(crate) fn writes_after(as_of: Option<Wall>) -> String {
 }
 
 impl Waiting {
-    /// True if a move may lose data. An operator's approval accepts that loss.
-    pub(crate) fn is_data_loss(&self) -> bool {
-        matches!(
-            self,
-            Waiting::DiskBehind { .. }
-                | Waiting::UnprotectedMounts { .. }
-                | Waiting::CopyUncompared { .. }
-                | Waiting::CopyDiffers { .. }
-                | Waiting::ReplicaBehind { .. }
-        )
-    }
-
-    /// True if something has gone wrong, so that the wait may last until a person acts.
-    pub(crate) fn is_error(&self) -> bool {
-        matches!(
-            self,
-            Waiting::CannotFinish { .. }
-                | Waiting::WouldPowerOff { .. }
-                | Waiting::SharedFault { .. }
-                | Waiting::UnknownFault { .. }
-                | Waiting::HeldElsewhere { .. }
-                | Waiting::Retrying { .. }
-                | Waiting::ServiceStopping { trouble: Some(_), .. }
-                | Waiting::ServiceStarting { trouble: Some(_), .. }
-        )
-    }
-
     /// Returns this reason with its list of spares cut to the first few.
     #[must_use]
     pub fn shortened(&self) -> Waiting {
         let Waiting::NoFittingSpare { missing } = self else { return self.clone() };
         Waiting::NoFittingSpare { missing: missing.iter().take(SPARES_NAMED_MAX).cloned().collect() }
-    }
-
-    /// True if a silent node gets no verdict for this reason.
-    pub fn delays_verdict(&self) -> bool {
-        matches!(
-            self,
-            Waiting::Probing
-                | Waiting::CannotProbe { .. }
-                | Waiting::NeverHeard
-                | Waiting::MembersAbstain { .. }
-                | Waiting::MembersDisagree { .. }
-                | Waiting::DomainsTooFew { .. }
-        )
-    }
-
-    /// True if this reason is one of the policy's fencing limits.
-    pub fn is_limit(&self) -> bool {
-        matches!(
-            self,
-            Waiting::Hold { .. }
-                | Waiting::WouldHold { .. }
-                | Waiting::WouldAbstain { .. }
-                | Waiting::HoldSettles { .. }
-                | Waiting::FencesInFlight { .. }
-                | Waiting::FencesPer10Min { .. }
-        )
     }
 
     /// Wraps the reason in `OutsideWindow` if the policy's windows are closed.

@@ -1,21 +1,24 @@
 //! Decides whether a failover begins, and fixes all its choices.
 //!
-//! The table in `rules/gates.rs` says which gates apply and in which sequence. This module checks those that need the leader.
+//! The table in `rules/gates.rs` says which gates apply and in which sequence. This module answers those that need the leader.
 
 mod acting_mode;
+mod checks;
 mod partners;
 mod spare_choice;
 
 use super::PlanContext;
-use crate::model::{Cause, Decision, Gate, GateLabel, GateName, Rollback, StartMethod, Verdict, Waiting};
+use crate::model::{Cause, Decision, Gate, GateLabel, Rollback, StartMethod, Verdict, Waiting};
 use crate::policy::Policy;
 use crate::policy::relaxation::format_relaxations;
 use crate::rules::absent_guard::{UnguardedWrites, unguarded_writes};
 use crate::rules::gates;
+use crate::rules::gates::checks::Checks;
 use crate::rules::gates::{GateInput, Passage, Trigger};
 use crate::rules::placement::{Choice, PlacementRequest};
 use crate::state::dependencies::WorkingSpares;
 use crate::state::{InstanceRecord, NodeRecord, NodeState, PolicyRecord};
+use checks::LeaderChecks;
 use std::cell::OnceCell;
 use vocabulary::*;
 
@@ -100,8 +103,19 @@ impl PlanContext<'_> {
         let policy = self.state.policy_of(record).ok_or_else(|| missing_policy(&record.policy))?;
         let candidate = self.consider(record, from, policy, cause);
 
-        let input = self.gate_input(candidate.trigger, Some(record), from, &policy.policy);
-        let findings = gates::pass_all(&input, &|gate| self.check_gate(gate, &candidate))?;
+        let brakes = &policy.policy.brakes;
+        let input = GateInput {
+            state: self.state,
+            now: self.wall,
+            trigger: candidate.trigger,
+            cause: &candidate.cause,
+            instance: Some(record),
+            from,
+            brakes,
+            limits: &|| self.failure_counts().limits(brakes),
+        };
+        let checks = LeaderChecks { context: self, candidate: &candidate };
+        let findings = gates::pass(&input, Checks::Failover(&checks))?;
 
         self.decision(&candidate, findings)
     }
@@ -115,7 +129,18 @@ impl PlanContext<'_> {
         let (name, policy) =
             self.state.policy_for(node).ok_or_else(|| missing_policy(&PolicyId::default()))?;
 
-        let mut findings = gates::pass(&self.gate_input(Trigger::Operator, None, record, &policy.policy))?;
+        let brakes = &policy.policy.brakes;
+        let input = GateInput {
+            state: self.state,
+            now: self.wall,
+            trigger: Trigger::Operator,
+            cause: &Cause::Ordered,
+            instance: None,
+            from: record,
+            brakes,
+            limits: &|| self.failure_counts().limits(brakes),
+        };
+        let mut findings = gates::pass(&input, Checks::StateOnly)?;
         findings.extend(self.may_stop(node)?);
 
         Ok(Decision {
@@ -137,17 +162,6 @@ impl PlanContext<'_> {
             preempts: vec![],
             fault: None,
         })
-    }
-
-    fn gate_input<'a>(
-        &'a self,
-        trigger: Trigger,
-        instance: Option<&'a InstanceRecord>,
-        from: &'a NodeRecord,
-        policy: &'a Policy,
-    ) -> GateInput<'a> {
-        let (state, counts, brakes) = (self.state, self.failure_counts(), &policy.brakes);
-        GateInput { state, counts, trigger, instance, from, brakes, is_forecast: false }
     }
 
     fn consider<'a>(
@@ -181,32 +195,6 @@ impl PlanContext<'_> {
             stays_stopped,
             was_down,
             choice: OnceCell::new(),
-        }
-    }
-
-    fn check_gate(&self, gate: GateName, candidate: &Candidate) -> Passage {
-        let no_findings = |()| vec![];
-        match gate {
-            GateName::NotCancelled => check_not_cancelled(candidate.from).map(no_findings),
-            GateName::Dependencies => candidate.working_spares().map(drop).map(no_findings),
-            GateName::Starting => self.check_has_started(candidate).map(no_findings),
-            GateName::Disk => self.check_data(candidate),
-            GateName::Finish => self.check_would_finish(candidate).map(no_findings),
-            GateName::Instance => Ok(self.describe_instance(candidate)),
-            GateName::Spare => self.check_spare(candidate),
-            GateName::Partner => self.check_partner(candidate).map(no_findings),
-            GateName::Mode => self.check_acting_mode(candidate),
-            GateName::Quorum => self.check_quorum(candidate),
-            GateName::Fault => self.check_fault(candidate),
-            // The table checks these itself.
-            GateName::Order
-            | GateName::Armed
-            | GateName::Maintenance
-            | GateName::SeenRunning
-            | GateName::Hold
-            | GateName::FencesInFlight
-            | GateName::FencesPer10Min
-            | GateName::PartsFree => Ok(vec![]),
         }
     }
 
@@ -268,8 +256,18 @@ impl PlanContext<'_> {
             return Err(Waiting::NoFittingSpare { missing: [(spare.clone(), reason)].into() });
         }
 
+        // An instance that works is not stopped before its spare can be given it.
+        let is_planned = candidate.cause == Cause::Ordered && candidate.shutdown.is_some();
+        if is_planned
+            && !candidate.stays_stopped
+            && let Some(record) = self.state.nodes.get(spare)
+            && let Some(older) = self.undrained_on_spare(&candidate.record.instance.name, record)
+        {
+            return Err(older);
+        }
+
         // The spare may have restarted since the log's reading of its replicas.
-        if !candidate.record.replications.is_empty() {
+        if !candidate.record.replications.is_empty() && !candidate.record.is_to_resume() {
             self.check_reports_fresh(spare, [spare])?;
         }
 
@@ -361,13 +359,6 @@ impl PlanContext<'_> {
 
 fn missing_policy(name: &PolicyId) -> Waiting {
     Waiting::Disarmed { reason: format!("policy {name} is missing") }
-}
-
-fn check_not_cancelled(from: &NodeRecord) -> Result<(), Waiting> {
-    match &from.withheld {
-        Some(cancelled @ Waiting::CalledOff { .. }) => Err(cancelled.clone()),
-        Some(_) | None => Ok(()),
-    }
 }
 
 /// How long the old node has to stop cleanly, if the move is planned and the node may still respond.

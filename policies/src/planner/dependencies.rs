@@ -1,13 +1,11 @@
 //! The move for a fault of an instance's node: when it may begin, and when its stop gives way to a fence.
 //!
 //! `state/dependencies.rs` says whose fault it is. This module adds what only the leader knows: whether the reports are fresh, and whether
-//! the limits on fencing leave room.
+//! the stop is worth waiting for.
 
-use super::{PlanContext, PlanOutput};
-use crate::model::{Command, Plan, Step, Waiting};
+use super::PlanContext;
+use crate::model::{Plan, Waiting};
 use crate::policy::{Mode, Policy};
-use crate::rules::gates;
-use crate::rules::gates::{GateInput, Trigger};
 use crate::state::NodeRecord;
 use crate::state::dependencies::Comparison;
 use vocabulary::*;
@@ -69,45 +67,7 @@ impl PlanContext<'_> {
 
         // A move for another reason loses its time to stop only if the fault alone would have led to a fence.
         let is_automatic = policy.acting.mode_in(&policy.acting.hour(self.wall)) == Mode::Automatic;
-        let would_fence = || is_automatic && self.pass_gates_of_fence(plan, policy, from).is_ok();
+        let would_fence = || is_automatic && self.may_fence_for_fault(plan, policy, from);
         (is_nodes && (plan.decision.fault.is_some() || would_fence())).then_some(fault)
-    }
-
-    /// Checks that an old node whose storage fails is fenced only while a spare reaches that storage.
-    pub(super) fn check_storage_allows_fence(&self, plan: &Plan) -> Result<(), Waiting> {
-        let Some(record) = self.state.carried(plan) else { return Ok(()) };
-        if let Some(reason) = self.state.storage_outage(record) {
-            return Err(reason);
-        }
-
-        match self.state.compare_storage_faults(record) {
-            Some(Comparison::NodeFault(spares)) => self.check_reports_fresh(&record.node, spares.into_keys()),
-            Some(_) | None => Ok(()),
-        }
-    }
-
-    /// Checks the gates of a failure again, now that the move for one turns into a fence.
-    pub(super) fn pass_gates_of_fence(
-        &self,
-        plan: &Plan,
-        policy: &Policy,
-        from: &NodeRecord,
-    ) -> Result<(), Waiting> {
-        // The move has counted as a fence since it began, and must not stand in its own way.
-        let mut counts = self.count_failures();
-        let is_counted = plan.intents.first().is_some_and(|it| self.is_recent(it));
-        counts.begun = counts.begun.saturating_sub(is_counted.into());
-
-        let (state, trigger, brakes) = (self.state, Trigger::Failure, &policy.brakes);
-        let input =
-            GateInput { state, counts: &counts, trigger, instance: None, from, brakes, is_forecast: false };
-        gates::pass(&input).map(drop)
-    }
-
-    /// True if another stop is being given up, and the limits do not count its fence yet. A stop that is given up cannot succeed any more,
-    /// so only one at a time may take that step.
-    pub(super) fn is_another_stop_ending(&self, output: &PlanOutput) -> bool {
-        let ends_stop = |it: &Command| matches!(it, Command::Lead { step: Step::Resolve { .. }, .. });
-        self.state.running().any(Plan::has_failed_stop) || output.commands.iter().any(ends_stop)
     }
 }

@@ -5,6 +5,7 @@
 use super::{PlanContext, PlanOutput};
 use crate::model::DrillResult::{Aborted, Failed, Passed};
 use crate::model::{DrillResult, DrillStep, Intent, Step, Verdict, Waiting};
+use crate::rules::leader_state::deadlines::{Deadline, Task};
 use crate::rules::leader_state::{LastPower, POWER_AGE_MAX};
 use crate::state::{Drill, DrillStage, NodeRecord, NodeState};
 use vocabulary::*;
@@ -85,15 +86,15 @@ impl PlanContext<'_> {
                 "power-on refused ({reason}); run `hactl node check {node}`"
             ))));
         }
-        let waited = self.leader_state.age_for_deadline(on.token, self.now);
+        let is_late = self.elapsed(&Deadline::of(Task::Drill, on)).has_reached(drill.start_max);
         // Keep the spare on until its outlets' wiring is confirmed, which is possible only while the spare runs.
         let record = self.state.nodes.get(node)?;
         let is_confirmed =
             (0..record.node.fencing.len()).all(|level| record.untrusted_reason(level, self.wall).is_none());
-        let result = if self.is_responding(node) && (is_confirmed || waited >= drill.start_max) {
+        let result = if self.is_responding(node) && (is_confirmed || is_late) {
             let took = self.leader_state.age(on.token, self.now);
             Passed(format!("answered {} after power-on", Millis::secs(took.0.div_ceil(1000))))
-        } else if waited >= drill.start_max {
+        } else if is_late {
             let trouble = on.trouble().map(|reason| format!(" ({reason})")).unwrap_or_default();
             let max = drill.start_max;
             let hint = "check what it boots, and that it has a network while its switch ports are closed";

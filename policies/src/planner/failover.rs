@@ -3,16 +3,18 @@
 mod forensics;
 
 use crate::model::*;
+use crate::planner::service::power_off::RunningFailover;
 use crate::planner::{PlanContext, PlanOutput};
 use crate::policy::Policy;
-use crate::rules::limits::check_concurrency;
+use crate::rules::gates::Trigger;
+use crate::rules::leader_state::deadlines::Excuse;
 use crate::state::NodeRecord;
 use crate::state::steps::failover::{ATTACH, ISOLATE, POWER_OFF, RESTORE, SHUT_DOWN};
 use vocabulary::*;
 
-/// Minimum time that a new leader gives a shutdown requested by its predecessor, enough for two BMC reads. Lower: a shutdown that has just
-/// finished is missed. Higher: a hung node is fenced later.
-const SHUTDOWN_RECHECK_MIN: Millis = Millis(2_000);
+/// Minimum time for a shutdown that is sent again, enough for two BMC reads. Lower: a shutdown that has just finished is missed. Higher: a
+/// hung node is fenced later.
+pub(crate) const SHUTDOWN_RECHECK_MIN: Millis = Millis(2_000);
 
 impl<'a> PlanContext<'a> {
     /// Plans the next steps of a running failover.
@@ -23,22 +25,7 @@ impl<'a> PlanContext<'a> {
             Phase::Reserved | Phase::Stopping if let Some(action) = self.pending_stop(plan) => {
                 self.stop_service(plan, policy, &action, output);
             }
-            Phase::Stopping | Phase::Fencing if plan.is_released() => self.fence(plan, policy, output),
-            Phase::Stopping
-                if plan.has_failed_stop()
-                    && let Err(reason) = self.check_storage_allows_fence(plan) =>
-            {
-                output.wait(Subject::Plan(plan.id), reason);
-            }
-            Phase::Reserved | Phase::Stopping | Phase::Fencing
-                if let Err(reason) = self.may_stop(&plan.decision.from) =>
-            {
-                output.wait(Subject::Plan(plan.id), reason);
-            }
-            Phase::Reserved | Phase::Stopping | Phase::Fencing => match self.pending_shutdown(plan, policy) {
-                Some((action, limit)) => self.run_step_within(plan, policy, &action, limit, output),
-                None => self.fence(plan, policy, output),
-            },
+            Phase::Reserved | Phase::Stopping | Phase::Fencing => self.stop_old_node(plan, policy, output),
             Phase::Moving | Phase::Starting if let Some(reason) = self.second_writer(plan) => {
                 output.wait(Subject::Plan(plan.id), reason);
             }
@@ -48,14 +35,14 @@ impl<'a> PlanContext<'a> {
             Phase::Moving if let Some(reason) = self.unread_entry(plan) => {
                 output.wait(Subject::Plan(plan.id), reason);
             }
-            // A restore in place gives the node its volumes back, so no isolation protects against a false power reading. Wait while the
-            // node is seen alive.
-            Phase::Moving
-                if plan.decision.is_in_place()
-                    && self.leader_state.is_seen(&plan.decision.from, self.now) =>
-            {
+            // A failover in place gives the node its volumes back, so no isolation protects against a false power reading. Wait while the
+            // node shows life.
+            Phase::Moving if plan.decision.is_in_place() && self.shows_life(&plan.decision.from) => {
                 output
                     .wait(Subject::Plan(plan.id), Waiting::StillRunning { node: plan.decision.from.clone() });
+            }
+            Phase::Moving if let Some(reason) = self.undrained_fence(plan) => {
+                output.wait(Subject::Plan(plan.id), reason);
             }
             Phase::Moving => self.hand_over(plan, policy, output),
             Phase::Starting => self.start(plan, policy, output),
@@ -63,8 +50,37 @@ impl<'a> PlanContext<'a> {
         }
         // A plan that makes progress is not stuck, and its reasons are about to change.
         if output.commands.len() == before {
-            self.update_stuck(plan, policy, output);
-            self.explain_suspended_deadline(plan, policy, output);
+            let is_overdue = self.is_overdue(plan, policy);
+            if is_overdue {
+                self.explain_abstention(plan, output);
+            }
+            self.update_stuck(plan, is_overdue, output);
+        }
+    }
+
+    /// Shuts the old node down or fences it, as far as the gates allow.
+    fn stop_old_node(&self, plan: &Plan, policy: &Policy, output: &mut PlanOutput) {
+        let Some(from) = self.state.old_node_of(plan) else { return };
+        let shutdown = self.pending_shutdown(plan, policy);
+
+        let needs_no_fence = plan.is_released() && ISOLATE.ready(self.state, plan).is_empty();
+        let becomes_fence = plan.phase == Phase::Stopping && shutdown.is_none() && !needs_no_fence;
+        let trigger = if plan.has_failed_stop() {
+            Trigger::StopFailed
+        } else if becomes_fence {
+            Trigger::StopEnded
+        } else {
+            Trigger::FenceStep
+        };
+
+        let failover = RunningFailover { context: self, plan, policy, from, output };
+        if let Err(reason) = failover.pass_gates(trigger) {
+            return output.wait(Subject::Plan(plan.id), reason);
+        }
+
+        match shutdown {
+            Some((action, limit)) => self.run_step_within(plan, policy, &action, limit, output),
+            None => self.fence(plan, policy, from, output),
         }
     }
 
@@ -72,33 +88,17 @@ impl<'a> PlanContext<'a> {
     /// A fence always follows, because anything could power the node on again.
     fn pending_shutdown(&self, plan: &Plan, policy: &Policy) -> Option<(Action, Millis)> {
         let action = SHUT_DOWN.ready(self.state, plan).pop().filter(|action| !plan.ended(action))?;
-        let requested = plan.intents.iter().find(|intent| intent.action == action);
-        let used = requested
-            .map_or(Millis(0), |requested| self.leader_state.age_for_deadline(requested.token, self.now));
-        let left = (SHUT_DOWN.limit)(plan, policy).0.saturating_sub(used.0);
-        // Allow a minimum time, so that a new leader can check whether the shutdown has finished.
+        let left = (SHUT_DOWN.limit)(plan, policy).0.saturating_sub(self.elapsed_in(plan).counted.0);
         Some((action, Millis(left).max(SHUTDOWN_RECHECK_MIN)))
     }
 
     /// Fences the old node: power, volumes and ports in parallel. Places the instance once the fence is proven.
-    fn fence(&self, plan: &Plan, policy: &Policy, output: &mut PlanOutput) {
-        let Some(from) = self.state.old_node_of(plan) else { return };
-        let isolation_steps = ISOLATE.ready(self.state, plan);
-
-        // A drain becomes a fence only now, so the limit on concurrent fences is checked here.
-        let needs_no_fence = plan.is_released() && isolation_steps.is_empty();
-        if plan.phase == Phase::Stopping
-            && !needs_no_fence
-            && let Err(reason) = check_concurrency(self.state.fences_in_flight(), &policy.brakes)
-        {
-            return output.wait(Subject::Plan(plan.id), reason);
-        }
-
+    fn fence(&self, plan: &Plan, policy: &Policy, from: &NodeRecord, output: &mut PlanOutput) {
         let power_waits = self.before_power(plan, policy, output);
         if !power_waits && let Some(action) = POWER_OFF.current_alternative(self.state, plan) {
             self.run_step(plan, policy, &action, output);
         }
-        for action in &isolation_steps {
+        for action in &ISOLATE.ready(self.state, plan) {
             self.run_step(plan, policy, action, output);
         }
 
@@ -140,15 +140,9 @@ impl<'a> PlanContext<'a> {
                 self.run_step(plan, policy, action, output);
             }
         }
-        // The time spent on a restore does not count against the spare.
-        let deadline = policy.takeover.start_deadline;
-        let is_recent =
-            |it: &Intent| it.end.is_none() || self.leader_state.ended_within(it.token, deadline, self.now);
         if restores.iter().chain(&actions).all(|action| plan.did(action)) {
             self.start(plan, policy, output);
-        } else if self.leader_state.in_phase_for_deadline(plan.id, self.now) >= deadline
-            && !plan.intents.iter().any(|intent| restores.contains(&intent.action) && is_recent(intent))
-        {
+        } else if self.elapsed_in(plan).has_reached(policy.takeover.start_deadline) {
             self.give_up(plan, output);
         }
     }
@@ -186,44 +180,27 @@ impl<'a> PlanContext<'a> {
         self.leader_state.in_phase(plan.id, self.now) >= limit
     }
 
-    fn explain_suspended_deadline(&self, plan: &Plan, policy: &Policy, output: &mut PlanOutput) {
-        let waits_for_node = matches!(plan.phase, Phase::Stopping | Phase::Moving | Phase::Starting);
-        if waits_for_node
-            && self.is_overdue(plan, policy)
-            && let Some(reason) = self.leader_state.deadlines_suspended(self.now)
+    /// Says why an overdue node is not given up. A holder's stop says that by itself.
+    fn explain_abstention(&self, plan: &Plan, output: &mut PlanOutput) {
+        if self.pending_stop(plan).is_none()
+            && let Some(deadline) = self.deadline_of(plan)
+            && self.elapsed(&deadline).excuse == Some(Excuse::MembersAbstain)
         {
-            output.wait(Subject::Plan(plan.id), reason);
+            output.wait(Subject::Plan(plan.id), self.abstention_reason(&deadline.node));
         }
     }
 
     /// Marks a running plan as stuck once its phase is overdue, and clears the mark again.
-    fn update_stuck(&self, plan: &Plan, policy: &Policy, output: &mut PlanOutput) {
+    fn update_stuck(&self, plan: &Plan, is_overdue: bool, output: &mut PlanOutput) {
         let reasons = output.waiting.get(&Subject::Plan(plan.id)).map_or(&[][..], Vec::as_slice);
-        let resolves_itself = |reason: &Waiting| {
-            matches!(
-                reason,
-                Waiting::InFlight { .. }
-                    | Waiting::FirstHeartbeat { .. }
-                    | Waiting::StartsCold { .. }
-                    | Waiting::ServiceStopping { .. }
-                    | Waiting::ServiceStarting { trouble: None, .. }
-                    | Waiting::CrashDump { .. }
-                    | Waiting::SparesTesting { .. }
-                    | Waiting::Recovering { .. }
-                    | Waiting::HandsOver { .. }
-            )
-        };
-        // A wait for older commands, a crash dump and a first attempt all finish without help, so the plan is not stuck.
-        let fresh = plan.intents.iter().all(|intent| intent.trouble().is_none());
-        let goes_on = reasons.iter().any(|reason| {
-            matches!(reason, Waiting::Draining { .. } | Waiting::CrashDump { .. })
-                || fresh && matches!(reason, Waiting::InFlight { .. })
-        });
-        let reason =
-            reasons.iter().rev().find(|reason| !goes_on && !resolves_itself(reason)).map(Waiting::to_string);
-        let overdue = self.is_overdue(plan, policy);
-        let is_checking = reasons.iter().any(|reason| matches!(reason, Waiting::FileSystemCheck { .. }));
-        match (overdue && !is_checking, &plan.stuck, reason) {
+        let has = |progress| reasons.iter().any(|it| it.properties().progress == progress);
+
+        let has_no_errors = plan.intents.iter().all(|intent| intent.trouble().is_none());
+        let goes_on = has(PlanProgress::GoesOn) || (has_no_errors && has(PlanProgress::Attempt));
+        let obstacle = reasons.iter().rfind(|it| it.properties().progress == PlanProgress::Stuck);
+        let reason = if goes_on { None } else { obstacle.map(Waiting::to_string) };
+
+        match (is_overdue && !has(PlanProgress::Unlimited), &plan.stuck, reason) {
             (true, stuck, Some(reason)) if stuck.as_ref() != Some(&reason) => {
                 output.propose(self.leader, Step::MarkStuck { plan: plan.id, why: Some(reason) });
             }

@@ -2,6 +2,8 @@
 //!
 //! Each is executed once, by the leader that recorded it, and never delays a failover.
 
+mod claim;
+
 use super::{PlanContext, PlanOutput};
 use crate::model::{Intent, OperationOwner, Step, Subject, Waiting};
 use crate::policy::Policy;

@@ -3,9 +3,10 @@
 
 use super::{PlanContext, PlanOutput};
 use crate::model::{Intent, Verdict};
+use crate::rules::leader_state::deadlines::{Deadline, Task};
 use crate::state::steps::node_operation::POWER_ON;
 use crate::state::{NodeRecord, NodeState};
-use vocabulary::{AccessEffect, Action, Millis, NodeId, Observation};
+use vocabulary::{AccessEffect, Action, LogIndex, Millis, NodeId, Observation};
 
 /// Maximum attempts per leader. Higher: an instance waits longer for a node whose BMC refuses.
 const TRIES_MAX: usize = 3;
@@ -25,7 +26,7 @@ impl PlanContext<'_> {
         self.add_work(self.state.nodes.len());
         let goes_first = |other: &NodeRecord| {
             self.own_power_on(other).is_some_and(|on| on.end.is_none())
-                || self.rank(other) < self.rank(next) && self.is_returning(&other.node.name)
+                || self.rank(other) < self.rank(next) && self.has_its_turn(other)
         };
         if !self.state.nodes.values().any(goes_first) {
             self.begin_operation(&POWER_ON, next, output);
@@ -50,11 +51,10 @@ impl PlanContext<'_> {
         let is_tried = self.own_power_on(record).is_some_and(|on| {
             (!is_released || self.is_since_fence(record, on)) && !self.may_retry(record, on)
         });
-        (is_released || self.lost_power(record))
-            && !is_tried
-            && !is_manually_off
-            && !self.leader_state.is_seen(node, self.now)
-            && (POWER_ON.due)(self.state, record, self.wall).is_ok()
+        let is_wanted = (is_released || self.lost_power(record)) && !is_manually_off;
+        let is_down = !self.leader_state.is_seen(node, self.now);
+
+        is_wanted && is_down && !is_tried && (POWER_ON.due)(self.state, record, self.wall).is_ok()
     }
 
     fn may_retry(&self, record: &NodeRecord, last: &Intent) -> bool {
@@ -92,19 +92,48 @@ impl PlanContext<'_> {
             && observations.all(|observation| matches!(observation, Observation::Silent { never: true, .. }))
     }
 
+    /// True while the next node waits for this one to start. No excuse prolongs that: the members abstain until most nodes are on again.
+    fn has_its_turn(&self, record: &NodeRecord) -> bool {
+        let node = &record.node.name;
+        let Some((_, policy)) = self.state.policy_of_node(node) else { return false };
+        let waited = match self.own_power_on(record) {
+            Some(on) => self.leader_state.age(on.token, self.now),
+            None => self.now.since(self.leader_state.took_over),
+        };
+
+        let has_time =
+            self.leader_state.lease.counted(waited, self.now) < policy.policy.takeover.start_deadline;
+        let is_next = self.leader_state.off.contains(node) && self.is_due(record);
+        self.lost_power(record) && (is_next || has_time)
+    }
+
     /// True while a node may still come back from a power cut. Its instance waits for the node instead of failing over.
     pub(super) fn is_returning(&self, node: &NodeId) -> bool {
         let (Some(record), Some((_, policy))) = (self.state.nodes.get(node), self.state.policy_of_node(node))
         else {
             return false;
         };
-        let waited = match self.own_power_on(record) {
-            Some(on) => self.leader_state.age(on.token, self.now),
-            None => self.now.since(self.leader_state.took_over),
-        };
-        // The members abstain after a power cut, and the next node must be powered on all the same.
-        let waited = self.leader_state.lease.counted(waited, self.now);
-        let is_next = self.leader_state.off.contains(node) && self.is_due(record);
-        self.lost_power(record) && (is_next || waited < policy.policy.takeover.start_deadline)
+        let Some(deadline) = self.deadline_after_power_cut(record) else { return false };
+
+        self.has_its_turn(record)
+            || !self.elapsed(&deadline).has_reached(policy.policy.takeover.start_deadline)
+    }
+
+    pub(super) fn deadline_after_power_cut(&self, record: &NodeRecord) -> Option<Deadline> {
+        if !self.lost_power(record) {
+            return None;
+        }
+
+        let given_by = self.own_power_on(record).map_or(LogIndex(self.leader.0), |on| on.token);
+        Some(Deadline { node: record.node.name.clone(), task: Task::Return, given_by })
+    }
+
+    pub(super) fn deadline_of_ordered_power_on(&self, record: &NodeRecord) -> Option<Deadline> {
+        let operation = self.leader_state.unanswered_power_on(record)?;
+
+        // A leader that takes over during an outage cannot know how much of the order's time has counted.
+        let is_in_outage = self.leader_state.turnout(self.state, &record.node.name, self.now).is_too_low();
+        let is_open = self.leader_state.awaits_start(record, self.wall) || is_in_outage;
+        is_open.then(|| Deadline::of(Task::Return, &operation.intent))
     }
 }

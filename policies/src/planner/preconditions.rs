@@ -29,11 +29,17 @@ impl PlanContext<'_> {
             .copied()
             .unwrap_or_default()
             .max(self.leader_state.took_over);
-        let is_up = self.leader_state.is_seen(node, self.now)
-            || from.verdict == Verdict::Healthy && self.now.since(watched) < CHECKS_MAX;
+        let is_up = self.leader_state.shows_life(from, self.now)
+            || (from.verdict == Verdict::Healthy && self.now.since(watched) < CHECKS_MAX);
         if !matches!(from.state, NodeState::Active { .. }) || !is_up {
             return Ok(());
         }
+
+        // This is no `CannotFinish`: it follows from the state, so a new leader need not trust its predecessor.
+        if let Some(reason) = from.missing_part(record) {
+            return Err(reason);
+        }
+
         let trouble = |check: &Check| self.leader_state.checks.trouble(check, self.now);
         let needs_fence = !is_clean || !self.state.can_release(record);
         let checks_max = CHECKS_MAX.max(Millis(self.state.nodes.len() as u64 * CHECKS_PER_NODE_MAX.0));
@@ -71,7 +77,9 @@ impl PlanContext<'_> {
         record: &InstanceRecord,
         from: &NodeRecord,
     ) -> Result<(), Waiting> {
-        if from.verdict != Verdict::Healthy || !self.state.can_release(record) {
+        let works =
+            from.verdict == Verdict::Healthy || self.leader_state.is_only_holder_heard(from, self.now);
+        if !works || !self.state.can_release(record) {
             return Ok(());
         }
         let other_user = || from.other_user().map(str::to_owned);

@@ -26,7 +26,7 @@ impl PlanContext<'_> {
                 output.wait(subject, Waiting::QuarantinedButOn { node });
                 self.power_off_again(record, output);
             }
-            _ if self.still_sends_heartbeats(record, proof) => {
+            _ if self.is_still_heard(record, proof) => {
                 output.wait(subject, Waiting::QuarantinedButAlive { node });
             }
             Some(reason) => output.wait(subject, Waiting::Unclean { why: reason.to_owned() }),
@@ -41,17 +41,26 @@ impl PlanContext<'_> {
         Millis(silence.0.saturating_mul(2))
     }
 
-    /// True if a fenced node still sends heartbeats although it should be silent by now.
-    fn still_sends_heartbeats(&self, record: &NodeRecord, proof: &FenceProof) -> bool {
+    /// True if a fenced node's heartbeats or its holder are heard, although it should be silent by now.
+    fn is_still_heard(&self, record: &NodeRecord, proof: &FenceProof) -> bool {
         let node = &record.node.name;
-        let settle_time = self.settle_time(node);
-        self.observations.alive_epoch(node).is_some()
-            && !fence_tokens(record, proof)
-                .any(|token| self.leader_state.ended_within(token, settle_time, self.now))
+        let heard_at = if self.observations.alive_epoch(node).is_some() {
+            Some(self.now)
+        } else if self.leader_state.is_only_holder_heard(record, self.now) {
+            self.leader_state.holder_heard_at(record)
+        } else {
+            None
+        };
+
+        heard_at.is_some_and(|at| {
+            let too_recent = Millis(self.now.since(at).0.saturating_add(self.settle_time(node).0));
+            !fence_tokens(record, proof)
+                .any(|token| self.leader_state.ended_within(token, too_recent, self.now))
+        })
     }
 
     /// True if a fenced node is powered on again, according to a power reading newer than the last power-off. An isolated node is ignored
-    /// while a failover involves it. A node that is not isolated is never ignored, and also counts as on if it sends heartbeats or has an
+    /// while a failover involves it. A node that is not isolated is never ignored, and also counts as on if it is heard or has an
     /// unconfirmed power-off.
     fn is_on_again(&self, record: &NodeRecord, proof: &FenceProof) -> bool {
         let node = &record.node.name;
@@ -59,9 +68,7 @@ impl PlanContext<'_> {
         let reads_on =
             self.leader_state.power(node) == Some(Power::On) && !fence_tokens(record, proof).any(is_recent);
         match proof.holds_only_while_off() {
-            true => {
-                reads_on || self.still_sends_heartbeats(record, proof) || has_unconfirmed_power_off(record)
-            }
+            true => reads_on || self.is_still_heard(record, proof) || has_unconfirmed_power_off(record),
             false => reads_on && self.state.plan_of_node(node).is_none(),
         }
     }
@@ -70,7 +77,10 @@ impl PlanContext<'_> {
     /// from just after the fence, because a false alarm only delays the failover. While any member sees the node alive, a false BMC reading
     /// therefore cannot lead to a second writer.
     pub(super) fn second_writer(&self, plan: &Plan) -> Option<Waiting> {
-        let presence = |node: &NodeId| self.leader_state.presence(node, self.now);
+        let presence = |node: &NodeId| Presence {
+            is_seen: self.shows_life(node),
+            ..self.leader_state.presence(node, self.now)
+        };
         let record =
             self.plans_of_same_instance(plan).find_map(|it| running_old_node(self.state, it, &presence))?;
         let node = record.node.name.clone();

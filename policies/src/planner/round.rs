@@ -93,14 +93,11 @@ impl PlanContext<'_> {
     }
 
     fn with_state<'s>(&'s self, state: &'s ClusterState) -> PlanContext<'s> {
-        let PlanContext {
-            leader_state, observations, silent_partners, leader, now, wall, begins_max, ..
-        } = *self;
+        let PlanContext { leader_state, observations, leader, now, wall, begins_max, .. } = *self;
         PlanContext {
             state,
             leader_state,
             observations,
-            silent_partners,
             rejudged: self.rejudged.clone(),
             leader,
             now,

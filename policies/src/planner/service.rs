@@ -2,20 +2,26 @@
 //!
 //! These steps send no effect: the holder learns of a step once it is committed, and its report ends the step (`holders.rs`).
 
-mod clock;
+pub(super) mod power_off;
 
 use super::{PlanContext, PlanOutput};
-use crate::model::{Intent, Plan, Step, Subject, Verdict, Waiting};
+use crate::model::{Cause, Intent, Plan, StartMethod, Step, Subject, Verdict, Waiting};
 use crate::policy::Policy;
+use crate::rules::gates::Trigger;
 use crate::rules::holder_contacts::REPORT_GAP_MAX;
-use crate::state::dependencies::Comparison;
+use crate::rules::leader_state::deadlines::{Elapsed, Task};
 use crate::state::steps::failover::{PREEMPT, SHUT_DOWN};
-use crate::state::{InstanceRecord, NodeRecord, OutageKind};
-use clock::StopTime;
-use vocabulary::{Action, Millis, Outcome, ReservationResult, ServiceState, UnknownReason, Wall};
+use crate::state::{InstanceRecord, NodeRecord};
+use power_off::RunningFailover;
+use vocabulary::{
+    Action, HOLDER_POLL, Millis, Outcome, ReservationResult, ServiceState, UnknownReason, WAKE_UP_MAX, Wall,
+};
 
 /// How far the old node has come with stopping the service.
 struct StopProgress {
+    /// The time since the order, for the log.
+    age: Millis,
+    /// The part of it that counts against the node.
     waited: Millis,
     /// The last part of `waited`, in which the holder may have finished.
     unreported: Millis,
@@ -54,7 +60,7 @@ impl StopProgress {
     }
 
     fn into_reason(self) -> UnknownReason {
-        let waited = self.waited;
+        let waited = self.age;
         match (self.failure, self.trouble) {
             (Some(last), _) => UnknownReason::Failed { waited, last },
             (None, Some(last)) => UnknownReason::NotSeen { waited, last },
@@ -106,36 +112,15 @@ impl PlanContext<'_> {
         from: &NodeRecord,
         output: &PlanOutput,
     ) -> Result<UnknownReason, Waiting> {
-        // No outage excuses a node that is down.
-        let excusable = if from.is_down() { None } else { self.state.carried(plan) };
-        if let Some(record) = excusable {
-            self.check_outage_not_shared(plan, record, from)?;
-        }
-
-        let progress = self.stop_progress(plan, policy, stop, from)?;
-        check_nobody_at_work(&progress, stop, from)?;
-
-        // A fence for a fault counts against the limits, which see only one stop at a time turn into a fence.
-        let is_for_fault = plan.decision.fault.is_some() || progress.has_blocking_fault;
-        let is_limited = is_for_fault && !from.is_down();
-        let must_queue = is_limited && self.is_another_stop_ending(output);
-
-        let may_give_up = self.leader_state.lease.has_lease(self.now) && !must_queue;
-        if !progress.is_over(from) || !may_give_up {
-            return Err(progress.into_waiting(from));
-        }
+        let progress = self.stop_progress(plan, policy, stop, from);
+        let has_fault =
+            plan.decision.fault.is_some() || progress.as_ref().is_ok_and(|it| it.has_blocking_fault);
+        let trigger =
+            if has_fault && !from.is_down() { Trigger::StopWithFault } else { Trigger::StopPending };
 
         // While a fence is not possible, keep waiting for a late report.
-        if let Some(recovery) = excusable.and_then(|it| it.recovering_from(OutageKind::Storage)) {
-            return Err(recovery);
-        }
-        if is_limited {
-            self.pass_gates_of_fence(plan, policy, from)?;
-        }
-        self.may_stop(&from.node.name)?;
-        self.check_storage_allows_fence(plan)?;
-
-        Ok(progress.into_reason())
+        RunningFailover { context: self, plan, policy, from, output }.pass_gates(trigger)?;
+        Ok(progress?.into_reason())
     }
 
     fn stop_progress(
@@ -145,11 +130,27 @@ impl PlanContext<'_> {
         stop: &Intent,
         from: &NodeRecord,
     ) -> Result<StopProgress, Waiting> {
-        let StopTime { waited, grace } = self.time_for_stop(plan, stop, from)?;
+        let node = &from.node.name;
+        let Elapsed { counted, excuse } = self.elapsed_in(plan);
+        let must_wake_up = self.deadline_of(plan).is_some_and(|it| it.task == Task::WakeUp);
+
+        // An excuse explains only why nothing is heard.
+        let has_failed =
+            self.has_failed_alone(plan, from) || self.leader_state.is_confirmed_off(from, self.now);
+        let is_heard = !must_wake_up && self.leader_state.holders.is_fresh(node, self.now);
+        let is_decided = has_failed || (is_heard && from.failed_stop().is_some());
+        if !is_decided
+            && let Some(reason) = excuse.and_then(|it| self.excused_stop_reason(it, &stop.action, from))
+        {
+            return Err(reason);
+        }
+
+        let waited = self.since_stop_began(counted, stop, from);
+        let grace = if must_wake_up { WAKE_UP_MAX } else { Millis(0) };
         let max = Millis((SHUT_DOWN.limit)(plan, policy).0.saturating_add(grace.0));
 
         let fault = self.fault_that_blocks_stop(plan, policy, from, waited);
-        let is_hopeless = matches!(from.verdict, Verdict::Failed(_)) || fault.is_some();
+        let is_hopeless = has_failed || fault.is_some();
         let failure = from.failed_stop().or(fault.map(|it| format!("{} fails: {}", it.dependency, it.why)));
 
         let trouble = from.holding().and_then(|holding| {
@@ -159,8 +160,9 @@ impl PlanContext<'_> {
         let is_patient = plan.decision.is_giveback() && from.has_current_report() && !is_hopeless;
 
         Ok(StopProgress {
+            age: self.wall.since(stop.at),
             waited,
-            unreported: self.unreported_time(from),
+            unreported: self.leader_state.report_awaited_for(node, self.now),
             max,
             is_hopeless,
             has_blocking_fault: fault.is_some(),
@@ -170,24 +172,24 @@ impl PlanContext<'_> {
         })
     }
 
-    /// Fails while a fault that other nodes have too may be what keeps the old node from stopping.
-    fn check_outage_not_shared(
-        &self,
-        plan: &Plan,
-        record: &InstanceRecord,
-        from: &NodeRecord,
-    ) -> Result<(), Waiting> {
-        if let Some(outage) = self.state.storage_outage(record) {
-            return Err(outage);
-        }
+    /// True if the old node's verdict ends its stop. It does not while the spare may be in the same outage: a power-off would help nobody.
+    fn has_failed_alone(&self, plan: &Plan, from: &NodeRecord) -> bool {
+        let Verdict::Failed(cause) = &from.verdict else { return false };
+        let Some(spare) = plan.decision.other_node() else { return true };
 
-        // The fault that the move is for may have reached the spare since.
-        if plan.decision.fault.is_some()
-            && let Some(shared @ Comparison::Shared { .. }) = self.state.compare_faults(record)
-        {
-            shared.into_node_fault(&from.node.name)?;
+        let is_spare_lost = plan.decision.start == StartMethod::Warm && !self.shows_life(spare);
+        let shares_outage = *cause == Cause::Silent && is_spare_lost;
+        !shares_outage && self.check_failed_alone(&from.node.name, cause, spare).is_ok()
+    }
+
+    /// A holder may begin to stop much later than it was told to, as after a file system check. Its time then counts from there.
+    fn since_stop_began(&self, counted: Millis, stop: &Intent, from: &NodeRecord) -> Millis {
+        match from.stopping_since() {
+            Some(began) if began.since(stop.at) > HOLDER_POLL => {
+                counted.min(self.leader_state.lease.counted(self.wall.since(began), self.now))
+            }
+            Some(_) | None => counted,
         }
-        Ok(())
     }
 
     /// Has the spare's holder process take the old node's reservations, and reports what keeps it from that.

@@ -36,8 +36,7 @@ impl PlanContext<'_> {
             let reason = Waiting::FirstHeartbeat { node: spare.node.name.clone(), epoch: plan.epoch };
             output.wait(Subject::Plan(plan.id), reason);
         }
-        if self.cold_start_elapsed(plan, policy) >= policy.takeover.start_deadline || self.cannot_deploy(plan)
-        {
+        if self.is_start_late(plan, policy) || self.cannot_deploy(plan) {
             self.give_up(plan, output);
         }
     }
@@ -51,7 +50,7 @@ impl PlanContext<'_> {
             return output.propose(self.leader, Step::Finish { plan: plan.id, seen });
         };
         self.run_step(plan, policy, &action, output);
-        if self.cold_start_elapsed(plan, policy) >= policy.takeover.start_deadline {
+        if self.is_start_late(plan, policy) {
             self.give_up(plan, output);
         }
     }
@@ -66,30 +65,24 @@ impl PlanContext<'_> {
         failed.clone().count() >= DEPLOY_TRIES_MAX && failed.any(has_failed)
     }
 
-    /// Time spent on the spare's cold start. For a hot spare, the count begins `power_effect_max` after the power-off, when that command can
-    /// no longer take effect.
-    pub(super) fn cold_start_elapsed(&self, plan: &Plan, policy: &Policy) -> Millis {
-        if plan.phase != Phase::Starting {
-            return Millis(0);
-        }
-        match (plan.restarted_first(), plan.decision.start) {
-            (Some(off), _) => {
-                let age = self.leader_state.age_for_deadline(off.token, self.now);
-                Millis(age.0.saturating_sub(policy.fencing.power_effect_max.0))
-            }
-            (None, StartMethod::Kexec) => Millis(0),
-            (
-                None,
-                StartMethod::Warm | StartMethod::PowerOn | StartMethod::PowerCycle | StartMethod::Deploy,
-            ) => self.leader_state.in_phase_for_deadline(plan.id, self.now),
-        }
+    /// True once the spare has had its time to start. That of a spare that is power-cycled begins when the power-off can no longer take
+    /// effect. A hot spare is power-cycled before it is given up.
+    pub(super) fn is_start_late(&self, plan: &Plan, policy: &Policy) -> bool {
+        let cooling_down = match plan.restarted_first() {
+            Some(_) => policy.fencing.power_effect_max,
+            None if plan.decision.start == StartMethod::Kexec => return false,
+            None => Millis(0),
+        };
+
+        let limit = Millis(cooling_down.0.saturating_add(policy.takeover.start_deadline.0));
+        plan.phase == Phase::Starting && self.elapsed_in(plan).has_reached(limit)
     }
 
     /// The next action that starts the spare. A hot spare is told to kexec. If no heartbeat arrives in time, the spare is powered off, and
     /// is powered on again once the power-off is confirmed and no late copy of that command can take effect.
     fn start_step(&self, plan: &Plan, policy: &Policy) -> Option<Action> {
-        let is_late = plan.phase == Phase::Starting
-            && self.leader_state.in_phase_for_deadline(plan.id, self.now) >= policy.takeover.kexec_max;
+        let is_late =
+            plan.phase == Phase::Starting && self.elapsed_in(plan).has_reached(policy.takeover.kexec_max);
         let gives_up_kexec =
             plan.decision.start == StartMethod::Kexec && plan.restart().map_or(is_late, |off| !off.is_done());
         let ready = |row: &StepRule| row.ready(self.state, plan).pop();

@@ -71,6 +71,25 @@ impl<'a> PlanContext<'a> {
         planned.or_else(|| self.state.nodes.get(target).and_then(operation))
     }
 
+    /// The older command that would keep the spare from being given the instance.
+    pub(super) fn undrained_on_spare(&self, instance: &InstanceId, spare: &NodeRecord) -> Option<Waiting> {
+        let start = Action::PowerOn { node: spare.node.name.clone() };
+        let planned = self.undrained(|plan, intent| {
+            contradicts(&start, &intent.action, plan.decision.instance.as_ref() == Some(instance))
+        });
+        planned
+            .or_else(|| self.undrained_operation(spare, |intent| contradicts(&start, &intent.action, false)))
+    }
+
+    /// Keeps a resumption from ending while its node could still lose power by a late command (R5). For a stopped instance no step would
+    /// wait for that, and `hactl instance start` does not wait either.
+    pub(super) fn undrained_fence(&self, plan: &Plan) -> Option<Waiting> {
+        if !plan.decision.is_resumption() {
+            return None;
+        }
+        self.contradiction(plan, &Action::PowerOn { node: plan.decision.from.clone() })
+    }
+
     /// The first matching node operation that may still take effect.
     pub(super) fn undrained_operation(
         &self,

@@ -6,6 +6,7 @@
 use super::{PlanContext, PlanOutput};
 use crate::model::{Plan, Step, Subject, Verdict, Waiting};
 use crate::policy::Policy;
+use crate::rules::leader_state::deadlines::Excuse;
 use crate::state::dependencies::Comparison;
 use crate::state::steps::failover::{POWER_ON, START_SERVICE};
 use crate::state::{InstanceRecord, NodeRecord};
@@ -45,8 +46,7 @@ impl PlanContext<'_> {
             }
         }
 
-        let elapsed = self.cold_start_elapsed(plan, policy);
-        let is_late = self.since_orders(spare, elapsed) >= policy.takeover.start_deadline;
+        let is_late = self.is_start_late(plan, policy);
         let comparison = self.state.compare_faults(record);
         let is_spares_fault = matches!(comparison, Some(Comparison::NodeFault(_)));
         let next_step = match is_spares_fault && policy.services.moves_on_node_fault() {
@@ -87,9 +87,8 @@ impl PlanContext<'_> {
         if spare.is_checking_file_system() {
             return NextStep::Wait;
         }
-        if !self.is_heard(plan, spare) {
-            let is_to_blame = is_late && !self.has_just_fallen_silent(spare);
-            return if is_to_blame { NextStep::GiveUp } else { NextStep::Wait };
+        if !self.can_be_asked(plan, spare) {
+            return if is_late { NextStep::GiveUp } else { NextStep::Wait };
         }
 
         // With the addresses added, the time to start depends on the service's log, and would be the same on any other spare.
@@ -115,18 +114,22 @@ impl PlanContext<'_> {
         match holding.obstacle {
             Some(Obstacle::FileSystemCheck | Obstacle::InUse) => NextStep::Wait,
             Some(Obstacle::Volume) => fail(),
-            Some(Obstacle::Node) if self.state.level.has(LevelRule::Giveback) => NextStep::GiveUp,
+            Some(Obstacle::Node) if self.state.level.has(LevelRule::Giveback) => {
+                // The log's report may be that of a boot that has ended, and the obstacle with it.
+                let is_repeated = self.leader_state.holders.is_fresh(&spare.node.name, self.now);
+                if is_repeated { NextStep::GiveUp } else { NextStep::Wait }
+            }
             None if names_obstacles => NextStep::Wait,
             Some(Obstacle::Node) | None => fail_if_late(),
         }
     }
 
     /// True if the spare runs, and its holder process reports what it sees now.
-    fn is_heard(&self, plan: &Plan, spare: &NodeRecord) -> bool {
+    fn can_be_asked(&self, plan: &Plan, spare: &NodeRecord) -> bool {
         // A cold spare has no verdict until it has come up.
         let runs = match spare.has_come_up_for(plan) {
             true => !matches!(spare.verdict, Verdict::Failed(_)),
-            false => self.leader_state.is_seen(&spare.node.name, self.now),
+            false => self.leader_state.shows_life(spare, self.now),
         };
         runs && spare.has_current_report()
     }
@@ -136,7 +139,7 @@ impl PlanContext<'_> {
         let plan = self.state.plan_of_node(&spare.node.name);
         self.state.level.has(LevelRule::Giveback)
             && record.instance.is_held()
-            && plan.is_some_and(|plan| self.is_heard(plan, spare))
+            && plan.is_some_and(|plan| self.can_be_asked(plan, spare))
     }
 
     fn start_progress(
@@ -152,7 +155,7 @@ impl PlanContext<'_> {
         }
 
         let trouble = match (spare.holder_fault(), spare.holding_of(record)) {
-            (Some(fault), _) if self.is_cut_off(spare) => Some(format!(
+            (Some(fault), _) if self.elapsed_in(plan).excuse == Some(Excuse::HoldersCutOff) => Some(format!(
                 "{fault}, and no holder reaches the leader over the network; check its TCP connection to the members"
             )),
             (Some(fault), _) => Some(fault),

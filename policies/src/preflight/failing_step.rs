@@ -17,7 +17,7 @@ pub(crate) fn failing_step(
     trouble: TroubleLookup,
 ) -> Option<Waiting> {
     let in_fence = levels.and_then(|levels| failing_fence(state, record, from, levels, trouble));
-    in_fence.or_else(|| lacks(&record.instance, &from.node, trouble))
+    in_fence.or_else(|| lacks(&record.instance, &from.node, trouble)).or_else(|| from.failed_part(record))
 }
 
 fn failing_fence(

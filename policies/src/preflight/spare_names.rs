@@ -1,7 +1,7 @@
 //! Shares the lists of spares between the checks of many volumes.
 
 use crate::state::execution_target::NameList;
-use crate::state::{ClusterState, InstanceRecord};
+use crate::state::{ClusterState, InstanceRecord, pairs};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use vocabulary::*;
@@ -44,7 +44,7 @@ impl SpareNames {
 
         let demand = SpareDemand {
             policy: record.policy.clone(),
-            pair: state.pair_of(&record.node).map(str::to_owned),
+            pair: state.nodes.get(&record.node).and_then(pairs::label_of).map(str::to_owned),
             labels: record.instance.needs.clone(),
             hardware: record.instance.requires.clone(),
         };

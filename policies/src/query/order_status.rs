@@ -41,7 +41,7 @@ pub struct OrderTracker {
 pub enum Goal {
     /// The order took effect when its log entry was applied.
     Immediate,
-    /// Evacuate, move, drain or restore. The details distinguish a repeat from a different order.
+    /// Evacuate, move, drain, restore, or release a node with its instance. The details distinguish a repeat from a different order.
     Move {
         request: Request,
         to: Option<NodeId>,
@@ -91,6 +91,9 @@ fn order_of(kind: &EventKind) -> Option<(Goal, Option<InstanceId>)> {
             let request = Request::Evacuate(instance.clone());
             (Goal::Move { request, to: None, restore: Some((backup, in_place)) }, instance)
         }
+        EventKind::Released { node, instance: Some(instance), .. } => {
+            (to_move(Request::Release(node)), instance)
+        }
         EventKind::Approved { instance, .. } => (Goal::Approve, instance),
         EventKind::BackupRequested { instance, .. } => (Goal::Backup, instance),
         EventKind::RestartRequested { instance, .. } => (Goal::Restart, instance),
@@ -113,7 +116,7 @@ fn order_of(kind: &EventKind) -> Option<(Goal, Option<InstanceId>)> {
 fn has_nothing_to_do(kind: &EventKind) -> bool {
     let EventKind::ProtectionPaused { pause, service, .. } = kind else { return false };
     match pause {
-        Pause::ShutDown => service.is_none_or(|it| it == ServiceCondition::Stopped),
+        Pause::ShutDown => *service == Some(ServiceCondition::Stopped),
         Pause::Starting => *service == Some(ServiceCondition::Running),
     }
 }
@@ -317,7 +320,7 @@ impl OrderTracker {
     fn end_of_stop(&self, kind: &EventKind) -> Option<End> {
         match kind {
             EventKind::ProtectionPaused { pause: Pause::Starting, .. } => Some(End::Unfinished),
-            EventKind::NodeFenced { .. } | EventKind::NodeVacated { .. } => Some(End::Done),
+            EventKind::NodeVacated { .. } => Some(End::Done),
             _ => (self.service_change(kind)? == ServiceCondition::Stopped).then_some(End::Done),
         }
     }
@@ -406,10 +409,10 @@ impl OrderTracker {
     }
 }
 
-/// The holder process of a node that was powered off reports no stop, so the state decides.
+/// A node that was powered off reports no stop, and a fence may leave its power unknown. So the state decides.
 fn status_of_stop(state: &ClusterState, record: &InstanceRecord) -> Option<OrderStatus> {
     match state.service_health(record)?.condition {
-        ServiceCondition::Stopped => record.instance.is_held().then_some(OrderStatus::Done),
+        ServiceCondition::Stopped => Some(OrderStatus::Done),
         ServiceCondition::Stopping | ServiceCondition::Unknown => Some(OrderStatus::Running),
         ServiceCondition::Starting
         | ServiceCondition::Running

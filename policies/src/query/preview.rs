@@ -291,6 +291,12 @@ pub(crate) mod tests {
         let name: PolicyId = "quick".parse().unwrap();
         let policy = Box::new(engine.state().policies[&name].policy.with(changes.iter().copied()).unwrap());
         commit(&mut engine, Command::SetPolicy { name, policy, check: None, reason: "why not".to_owned() });
+
+        let silent = Observation::Silent { lasting: Millis(700), never: false, probe: ProbeResult::NoReply };
+        for member in [2, 3] {
+            observe(&mut engine, NOW, member, "n1", silent.clone());
+        }
+
         let leader = engine.leads().unwrap();
         let verdict = Verdict::Failed(Cause::Silent);
         let evidence = crate::model::Evidence::default();

@@ -99,7 +99,7 @@ pub enum ProblemCode {
     Degraded,
     /// A working node's holder does not report.
     ServiceUnknown,
-    /// A shutdown has failed.
+    /// A shutdown has failed, or is not confirmed yet.
     NotStopped,
     /// A node has never been heard.
     NeverHeard,
@@ -135,6 +135,8 @@ pub enum ProblemCode {
     DeviceFault,
     /// A member gets no heartbeats from a working node.
     AgentSilent,
+    /// A node's `agent.toml` would keep `ha-agent` from starting again.
+    AgentMisconfigured,
     /// Two machines send heartbeats as one node.
     SecondSender,
     /// The holders of two machines report as one node.
@@ -198,6 +200,7 @@ impl ProblemCode {
                 | ProblemCode::Unprotected
                 | ProblemCode::DeviceFault
                 | ProblemCode::AgentSilent
+                | ProblemCode::AgentMisconfigured
                 | ProblemCode::HolderOutdated
                 | ProblemCode::AgentKeyExposed
                 | ProblemCode::ServiceWarning

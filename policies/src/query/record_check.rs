@@ -56,6 +56,8 @@ fn node_difference(state: &ClusterState, view: &View, record: &NodeRecord) -> Op
             Some(seen) if seen == Epoch(0) || seen == epoch => return None,
             Some(seen) => format!("its agent reports epoch {}, not {}", seen.0, epoch.0),
             None if !is_watched && power == Some(Power::On) => return None,
+            // The holder's report is compared instead.
+            None if is_only_holder_heard(record) => return None,
             None => format!("it sends no heartbeat and its {powered}"),
         };
         let next = format!(
@@ -64,13 +66,16 @@ fn node_difference(state: &ClusterState, view: &View, record: &NodeRecord) -> Op
         return Some((format!("should run {instance}, but {found}"), next));
     }
     let is_warm = record.holder.is_some() && !record.has_silent_holder();
-    if let Some(Holding { instance, epoch, .. }) = record.holding().filter(|_| reported.is_some()) {
+    if let Some(Holding { instance, epoch, .. }) = record.holding()
+        && (reported.is_some() || is_only_holder_heard(record))
+    {
         let next = format!("hactl instance adopt {instance} --node {name} --reason TEXT");
         let state = record.state.name();
         return Some((format!("is recorded as {state}, but it runs {instance} in epoch {}", epoch.0), next));
     }
     let found = match (reported, power) {
         (Some(Epoch(0)), _) if is_warm => return None,
+        (None, _) if is_only_holder_heard(record) => return None,
         (Some(Epoch::STANDBY), _) | (None, Some(Power::Off)) => return None,
         (None, None) if record.node.fencing.is_empty() => return None,
         (Some(Epoch(0)), _) => "it is running".to_owned(),
@@ -81,6 +86,11 @@ fn node_difference(state: &ClusterState, view: &View, record: &NodeRecord) -> Op
         "log in and look; if it runs an instance: hactl instance adopt NAME --node {name} --reason TEXT"
     );
     Some((format!("is recorded as {}, but {found}", record.state.name()), next))
+}
+
+/// True if the node is known to lack heartbeats, and its holder has reported since the records became unverified.
+fn is_only_holder_heard(record: &NodeRecord) -> bool {
+    record.is_degraded() && record.is_reporting()
 }
 
 /// The epoch in the node's heartbeats, if it sends any.
@@ -146,6 +156,7 @@ mod tests {
                 binding: None,
                 is_outdated: false,
                 had_inspection: false,
+                is_interrupted: false,
             };
             let record = NodeRecord {
                 state: NodeState::Spare,

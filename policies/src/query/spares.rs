@@ -1,12 +1,15 @@
 //! Per spare: which instances it covers, how many it fits, and why it does not fit the others.
 //!
 //! This is the inverse of the coverage, which lists a spare per instance. It uses the requirements and messages of `placement.rs`, and
-//! never chooses a spare.
+//! reserves no spare.
 
 use crate::engine::view::View;
+use crate::model::Waiting;
 use crate::policy::Spares;
 use crate::query::coverage::{Cover, Coverage, FailedChecks};
-use crate::rules::placement::{PlacementRequest, SpareCandidate, in_other_failover, location_misfit, misfit};
+use crate::rules::placement::{
+    PlacementRequest, SpareCandidate, choose, in_other_failover, location_misfit, misfit,
+};
 use crate::state::{ClusterState, InstanceRecord};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -52,6 +55,29 @@ pub fn spare_uses(state: &ClusterState, view: &View) -> BTreeMap<NodeId, SpareUs
         (name, SpareUse { covers, ..fit(state, &groups, spare) })
     };
     candidates.iter().map(of_spare).collect()
+}
+
+/// What an operator should know before fencing the node: its instance would have nowhere to go.
+///
+/// The coverage cannot say this. It names only the first obstacle, which may be one that an order passes, such as a maintenance.
+pub fn fence_warning(state: &ClusterState, view: &View, node: &NodeId) -> Option<String> {
+    let from = state.nodes.get(node)?;
+    let record = state.served_by(from)?;
+    let (instance, spares) = (&*record.instance, &state.policy_of(record)?.policy.spares);
+
+    let reason = state.rollback(record).err().or_else(|| {
+        let candidates = FailedChecks::of(view).candidates(state, view);
+        let request = PlacementRequest { instance, spares, from, kexecs: false };
+        let missing = choose(state, &candidates, &request).err()?;
+        Some(Waiting::NoFittingSpare { missing: missing.into() })
+    })?;
+
+    let way_back = match state.resumption_obstacle(record) {
+        None => format!(", or until `hactl node release {node}`"),
+        Some(_) => String::new(),
+    };
+    let (name, reason) = (&instance.name, reason.shortened());
+    Some(format!("{name} has nowhere to go ({reason:#}); it stays down until that changes{way_back}"))
 }
 
 fn fit(state: &ClusterState, groups: &[RequirementGroup], spare: &SpareCandidate) -> SpareUse {

@@ -3,7 +3,7 @@
 //! The log says that a holder is silent only after some seconds, and says nothing while there is no leader. So before a fault moves a
 //! service or cuts a node's power, the holders concerned must have just repeated to this leader what the log says.
 
-use crate::rules::lease_clock::LeaseClock;
+use crate::rules::lease_clock::{LeaseClock, LeaseTime};
 use crate::state::{ClusterState, NodeRecord};
 use std::collections::BTreeMap;
 use vocabulary::{HOLDER_POLL, HolderStatus, Holding, Millis, Mono, NodeId, REST_MIN};
@@ -18,17 +18,34 @@ pub(crate) const ARRIVING_FOR: Millis = Millis(2 * REST_MIN.0);
 /// Lost with the leadership.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct HolderContacts {
-    contacts: BTreeMap<NodeId, HolderContact>,
-    polls: Option<PollSeries>,
-    /// The last time at which they were all cut off. It is not on the lease clock.
+    contacts: BTreeMap<NodeId, HolderMessages>,
+    remote_poll_at: Option<LeaseTime>,
+    /// The last time at which they were all cut off.
     pub(crate) cut_off_at: Option<Mono>,
 }
 
-/// The polls of all holders since the last gap, on the lease clock.
-#[derive(Clone, Copy, Debug)]
-struct PollSeries {
-    first: Mono,
-    last: Mono,
+/// How the leader hears a node's holder process.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Contact {
+    /// An order reaches it at once.
+    Polling,
+    /// It must be woken to fetch an order. A new leader assumes this until it has seen a poll.
+    Resting,
+    /// It runs, but has not polled when it should have.
+    OnlyHellos,
+    /// Nothing arrives, and its last message was a poll.
+    Silent,
+    /// Nothing arrives, but it may still be resting while its datagrams are lost.
+    SilentAtRest,
+}
+
+impl Contact {
+    pub(crate) fn may_rest(self) -> bool {
+        match self {
+            Contact::Polling | Contact::Silent => false,
+            Contact::Resting | Contact::OnlyHellos | Contact::SilentAtRest => true,
+        }
+    }
 }
 
 /// A node whose holder process has sent an authentic hello.
@@ -56,7 +73,7 @@ pub enum HelloEvidence {
 pub(crate) struct Arrival {
     /// `None` if the message may have waited while this member had no lease.
     heard: Option<Mono>,
-    lease_time: Mono,
+    lease_time: LeaseTime,
 }
 
 impl Arrival {
@@ -66,7 +83,7 @@ impl Arrival {
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-struct HolderContact {
+struct HolderMessages {
     /// When the newest report arrived that cannot have been held up.
     heard: Option<Mono>,
     /// The log lacks the newest report.
@@ -74,16 +91,16 @@ struct HolderContact {
     /// A fault was already confirmed when the holder was heard again after a gap.
     has_missed_onset: bool,
     rest: RestState,
+    /// Like `heard`, but for any poll or hello of the bound boot.
+    alive_at: Option<Mono>,
 
-    // These are on the lease clock.
-    polled_at: Option<Mono>,
-    reported_at: Option<Mono>,
-    wakeable_at: Option<Mono>,
+    polled_at: Option<LeaseTime>,
+    reported_at: Option<LeaseTime>,
+    wakeable_at: Option<LeaseTime>,
     /// The last hello of any boot.
-    hello_at: Option<Mono>,
+    hello_at: Option<LeaseTime>,
 }
 
-/// The times are on the lease clock.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum RestState {
     /// This leader has not heard the holder. An earlier one may have let it rest.
@@ -91,27 +108,21 @@ pub(crate) enum RestState {
     Unknown,
     /// Its last message was a hello, which does not show that an order would reach it.
     Resting {
-        last_hello: Mono,
+        last_hello: LeaseTime,
     },
-    Polling {
-        since: Mono,
-    },
+    Polling,
 }
 
 impl RestState {
-    pub(crate) fn may_rest(self) -> bool {
-        !matches!(self, RestState::Polling { .. })
-    }
-
-    pub(crate) fn last_hello(self) -> Option<Mono> {
+    pub(crate) fn last_hello(self) -> Option<LeaseTime> {
         match self {
             RestState::Resting { last_hello } => Some(last_hello),
-            RestState::Unknown | RestState::Polling { .. } => None,
+            RestState::Unknown | RestState::Polling => None,
         }
     }
 }
 
-impl HolderContact {
+impl HolderMessages {
     fn hear(&mut self, heard: Option<Mono>, has_confirmed_fault: impl FnOnce() -> bool) {
         let gap = heard.zip(self.heard).map(|(now, before)| now.since(before));
         let follows_gap = gap.is_none_or(|gap| gap > REPORT_GAP_MAX);
@@ -127,43 +138,54 @@ fn has_confirmed_fault(holding: Option<&Holding>) -> bool {
 
 impl HolderContacts {
     /// Notes the report that a poll has brought.
-    pub(crate) fn record(
-        &mut self,
-        node: &NodeId,
-        status: &HolderStatus,
-        Arrival { heard, lease_time }: Arrival,
-    ) {
+    pub(crate) fn record(&mut self, node: &NodeId, status: &HolderStatus, Arrival { heard, .. }: Arrival) {
         let contact = self.contacts.entry(node.clone()).or_default();
         contact.hear(heard, || has_confirmed_fault(status.holding.as_ref()));
         contact.is_ahead = true;
 
-        if contact.rest.may_rest() && heard.is_some() {
-            contact.rest = RestState::Polling { since: lease_time };
+        if heard.is_some() {
+            contact.rest = RestState::Polling;
         }
     }
 
     /// Notes the time of a poll, at any cluster level.
-    pub(crate) fn note_poll(&mut self, node: &NodeId, lease_time: Mono) {
-        self.contacts.entry(node.clone()).or_default().polled_at = Some(lease_time);
+    pub(crate) fn note_poll(&mut self, node: &NodeId, Arrival { heard, lease_time }: Arrival) {
+        let contact = self.contacts.entry(node.clone()).or_default();
+        contact.polled_at = Some(lease_time);
+        contact.alive_at = heard.or(contact.alive_at);
     }
 
     /// Notes a poll that has come over the network. That of a holder on the leader's own machine passes no firewall, and shows nothing.
-    pub(crate) fn note_remote_poll(&mut self, lease_time: Mono) {
-        let first = self.polled_since(lease_time).unwrap_or(lease_time);
-        self.polls = Some(PollSeries { first, last: lease_time });
+    pub(crate) fn note_remote_poll(&mut self, lease_time: LeaseTime) {
+        self.remote_poll_at = Some(lease_time);
     }
 
-    /// Since when polls from other machines have been reaching this leader. `None` if they do not.
-    pub(crate) fn polled_since(&self, lease_time: Mono) -> Option<Mono> {
-        self.polls.filter(|it| lease_time.since(it.last) <= ARRIVING_FOR).map(|it| it.first)
+    /// True if polls from other machines reach this leader.
+    pub(crate) fn do_polls_arrive(&self, lease_time: LeaseTime) -> bool {
+        self.remote_poll_at.is_some_and(|at| lease_time.since(at) <= ARRIVING_FOR)
     }
 
-    /// True if the bound boot's last message is a recent hello.
-    pub(crate) fn sends_hellos(&self, node: &NodeId, lease_time: Mono) -> bool {
-        is_recent(self.rest_state(node).last_hello(), lease_time)
+    pub(crate) fn contact(&self, record: &NodeRecord, lease_time: LeaseTime) -> Contact {
+        let rest = self.rest_state(&record.node.name);
+        let may_rest = match rest {
+            RestState::Polling => false,
+            RestState::Resting { .. } => true,
+            RestState::Unknown => {
+                let can_rest = record.binding().is_some() && !record.may_have_old_holder();
+                can_rest && record.stopping_since().is_none()
+            }
+        };
+
+        match (may_rest, record.has_silent_holder()) {
+            (false, false) => Contact::Polling,
+            (false, true) => Contact::Silent,
+            (true, false) => Contact::Resting,
+            (true, true) if is_recent(rest.last_hello(), lease_time) => Contact::OnlyHellos,
+            (true, true) => Contact::SilentAtRest,
+        }
     }
 
-    pub(super) fn any_boot_sends_hellos(&self, node: &NodeId, lease_time: Mono) -> bool {
+    pub(super) fn any_boot_sends_hellos(&self, node: &NodeId, lease_time: LeaseTime) -> bool {
         is_recent(self.contacts.get(node).and_then(|it| it.hello_at), lease_time)
     }
 
@@ -178,6 +200,7 @@ impl HolderContacts {
 
         if is_bound {
             contact.rest = RestState::Resting { last_hello: lease_time };
+            contact.alive_at = heard.or(contact.alive_at);
         }
         if evidence >= HelloEvidence::Wakeable {
             contact.wakeable_at = Some(lease_time);
@@ -187,17 +210,21 @@ impl HolderContacts {
         }
     }
 
+    pub(crate) fn alive_at(&self, node: &NodeId) -> Option<Mono> {
+        self.contacts.get(node)?.alive_at
+    }
+
     pub(crate) fn rest_state(&self, node: &NodeId) -> RestState {
         self.contacts.get(node).map_or(RestState::Unknown, |it| it.rest)
     }
 
-    /// When a hello has last shown [`HelloEvidence::Wakeable`], on the lease clock.
-    pub(crate) fn wakeable_at(&self, node: &NodeId) -> Option<Mono> {
+    /// When a hello has last shown [`HelloEvidence::Wakeable`].
+    pub(crate) fn wakeable_at(&self, node: &NodeId) -> Option<LeaseTime> {
         self.contacts.get(node)?.wakeable_at
     }
 
-    /// When the newest poll arrived whose report the log has, on the lease clock.
-    pub(crate) fn reported_at(&self, node: &NodeId) -> Option<Mono> {
+    /// When the newest poll arrived whose report the log has.
+    pub(crate) fn reported_at(&self, node: &NodeId) -> Option<LeaseTime> {
         self.contacts.get(node)?.reported_at
     }
 
@@ -230,6 +257,6 @@ impl HolderContacts {
 }
 
 /// True within [`ARRIVING_FOR`] of `at`.
-pub(super) fn is_recent(at: Option<Mono>, now: Mono) -> bool {
+pub(super) fn is_recent(at: Option<LeaseTime>, now: LeaseTime) -> bool {
     at.is_some_and(|at| now.since(at) < ARRIVING_FOR)
 }

@@ -2,10 +2,16 @@
 
 use crate::model::{Cause, Evidence, Verdict, Waiting};
 use crate::policy::Detection;
+use crate::rules::holder_contacts::REPORT_GAP_MAX;
 use crate::rules::leader_state::{LeaderState, REPORT_AGE_MAX};
 use crate::state::{ClusterState, NodeRecord};
+use crate::util::count;
 use std::collections::BTreeSet;
 use vocabulary::*;
+
+/// A holder's message shows for this long that a node without heartbeats lives. Lower: a restart of that holder costs the node its power.
+/// Higher: if such a node hangs, it is replaced later.
+const HOLDER_VOUCHES_FOR: Millis = Millis(5 * HOLDER_POLL.0);
 
 /// True if at least one member sees a sign of life (as defined by `counts`), and the members that see none are too few to judge the node
 /// failed. Without the second condition, the node could be abandoned just as it starts to serve. An abstaining member counts only if it sees
@@ -55,7 +61,9 @@ pub(crate) fn has_started(
     });
     let is_current = has_new_verdict || has_new_holding || would_be_missed;
 
-    is_current && record.verdict == Verdict::Healthy && leader_state.is_seen(node, now.mono)
+    let is_seen = is_current && record.verdict == Verdict::Healthy && leader_state.is_seen(node, now.mono);
+    let is_holder_heard = has_new_holding && record.verdict == Verdict::Degraded && record.is_reporting();
+    is_seen || is_holder_heard
 }
 
 /// The conclusion from the members' observations of one node.
@@ -67,15 +75,17 @@ pub(crate) struct Judgement {
     pub(crate) waiting: Option<Waiting>,
     /// True while enough members see the node as degraded, whatever the verdict.
     pub(crate) is_degraded: bool,
+    /// The time for which the node has been degraded does not count against it.
+    pub(crate) is_excused: bool,
     pub(crate) evidence: Evidence,
 }
 
 impl Judgement {
     /// Records when the node became degraded; the longer timeout counts from then.
     pub(crate) fn track_degraded(&self, node: &NodeId, leader_state: &mut LeaderState, now: Mono) {
-        if self.is_degraded {
+        if self.is_degraded && !self.is_excused {
             leader_state.degraded_since.entry(node.clone()).or_insert(now);
-        } else if self.waiting.is_none() {
+        } else if self.is_excused || self.waiting.is_none() {
             leader_state.degraded_since.remove(node);
         }
     }
@@ -132,9 +142,51 @@ pub(crate) fn judge(
 
     let (verdict, waiting) = case.conclude(&votes);
     let is_degraded = votes.is_degraded();
-    let verdict = verdict.filter(|new| replaces(new, &record.verdict, &votes.evidence));
+    let is_excused = matches!(waiting, Some(Waiting::ExpectedBack { .. } | Waiting::HolderHeard))
+        || case.may_miss_holder(&votes);
+    let verdict = verdict.filter(|new| replaces(new, &record.verdict, &votes));
 
-    Judgement { verdict, waiting, is_degraded, evidence: votes.evidence }
+    Judgement { verdict, waiting, is_degraded, is_excused, evidence: votes.evidence }
+}
+
+/// Whether a node that was judged failed may still be fenced for that. A verdict stands until a majority hears the node, and the failover
+/// may begin long after it.
+///
+/// # Errors
+/// Too many members hear the node, or expect it back, or do not report; or its holder is heard.
+pub(crate) fn check_still_failed(
+    state: &ClusterState,
+    node: &NodeId,
+    leader_state: &LeaderState,
+    now: Mono,
+) -> Result<(), Waiting> {
+    let Some((record, (_, policy))) = state.nodes.get(node).zip(state.policy_of_node(node)) else {
+        return Ok(());
+    };
+    let (expected, rules) = (state.expected_epoch(record), &policy.policy.detection);
+    let case = Case { record, expected, rules, leader_state, now };
+    let votes = case.count_votes(state.member_on(node));
+
+    if votes.is_holder_heard() {
+        return Err(Waiting::HolderHeard);
+    }
+    if votes.alive == 0 && case.was_last_read_off() {
+        return Ok(());
+    }
+
+    let expecting = count(leader_state.members_expecting(node, now));
+    let witnesses = count(leader_state.fresh_reports(now).count()).saturating_sub(votes.alive + expecting);
+    let has_enough_witnesses = witnesses >= votes.evidence.needed;
+    // A member of an older release may have had the same outage, and not say so.
+    let are_all_outages_reported = state.level.has(LevelRule::ReturnTimes);
+
+    if expecting > 0 && !(has_enough_witnesses && are_all_outages_reported) {
+        return Err(Waiting::ExpectedBack { node: node.clone() });
+    }
+    if !has_enough_witnesses {
+        return Err(Waiting::MembersDisagree { dead: votes.against(), needed: votes.evidence.needed });
+    }
+    Ok(())
 }
 
 /// One node to judge, and what is known of it.
@@ -152,8 +204,10 @@ struct Votes<'a> {
     evidence: Evidence,
     alive: u32,
     degraded: u32,
-    /// Members that miss the node's heartbeats, but have no result of a probe that counts.
+    /// Members that miss the node's heartbeats, but expect it back or have no result of a probe that counts.
     unclear: u32,
+    /// Members whose last heartbeat is clearly older than the holder's last message. They are counted above too.
+    outlived: u32,
     /// The failure domains of the members that see it dead.
     domains: BTreeSet<&'a str>,
     has_panicked: bool,
@@ -182,8 +236,14 @@ impl Votes<'_> {
         reads_off && self.is_known && self.alive == 0 && self.is_missed()
     }
 
+    /// True if the holder has been heard since enough members lost the heartbeats.
+    fn is_holder_heard(&self) -> bool {
+        self.outlived >= self.evidence.needed
+    }
+
     fn is_degraded(&self) -> bool {
-        !self.is_off() && !self.is_dead() && self.against() >= self.evidence.needed
+        let is_reachable = !self.is_off() && !self.is_dead();
+        self.is_holder_heard() || (is_reachable && self.against() >= self.evidence.needed)
     }
 }
 
@@ -231,6 +291,54 @@ impl<'a> Case<'a> {
         (power == Power::On || self.record.is_off_evidence(is_seen)).then_some(power)
     }
 
+    /// True if the last reading is evidence that the node is off, however old it is.
+    fn was_last_read_off(&self) -> bool {
+        let is_evidence = !self.record.node.is_power_cached() && self.record.is_off_evidence(false);
+        is_evidence && self.leader_state.off.contains(self.node())
+    }
+
+    /// True if the holder is still heard, although the heartbeats have stopped on all paths or on some.
+    fn does_holder_outlive(&self, observation: &Observation) -> bool {
+        let Some(heard_at) = self.leader_state.holder_heard_at(self.record) else { return false };
+        let is_recent = self.leader_state.listened_since(heard_at, self.now) < HOLDER_VOUCHES_FOR;
+
+        let silent_for = match observation {
+            Observation::Alive { few_paths: Some(_), write_stale: None, .. } => return is_recent,
+            Observation::Silent { lasting, .. } => *lasting,
+            // A node that shuts down is heard for a while. One that is still heard at the limit has only stopped its agent.
+            Observation::ReportedDown(DownReport::Shutdown) if self.has_been_degraded_too_long() => {
+                self.degraded_for()
+            }
+            Observation::ReportedDown(_) | Observation::Alive { .. } => return false,
+        };
+
+        // A machine that hangs may send its holder's last message up to one interval after its last heartbeat, and `suspect_after` covers
+        // at least two. A long silence is reported too coarsely for this comparison.
+        let is_after_heartbeats = self.now.since(heard_at).0 + self.rules.suspect_after.0 / 2 < silent_for.0;
+        let has_long_lived_without =
+            self.record.verdict == Verdict::Degraded && silent_for > HOLDER_VOUCHES_FOR;
+
+        is_recent && (is_after_heartbeats || has_long_lived_without)
+    }
+
+    /// True if no probe can tell a dead agent from a dead machine, and the holder's next message is not overdue yet.
+    fn awaits_holder(&self, observation: &Observation) -> bool {
+        let has_no_probe = matches!(observation, Observation::Silent { probe: ProbeResult::NoProbe, .. });
+        if !has_no_probe || !self.record.has_current_report() {
+            return false;
+        }
+
+        let since = self.leader_state.holder_heard_at(self.record).unwrap_or(self.leader_state.took_over);
+        self.leader_state.listened_since(since, self.now) <= REPORT_GAP_MAX
+    }
+
+    /// True if the node answers the other members' probes, but not the leader's. Its holder's silence then says nothing.
+    fn may_miss_holder(&self, votes: &Votes) -> bool {
+        let own = self.leader_state.leader.and_then(|member| votes.evidence.members.get(&member));
+        let is_out_of_reach = matches!(own, Some(Observation::Silent { probe: ProbeResult::NoReply, .. }));
+        votes.is_degraded() && !votes.is_holder_heard() && is_out_of_reach && self.record.holder.is_some()
+    }
+
     fn count_vote(&self, votes: &mut Votes<'a>, member: MemberId, report: &'a Report, written: Mono) {
         let observation = report.observations.get(self.node());
 
@@ -250,6 +358,16 @@ impl<'a> Case<'a> {
         // While another member sees the node, its agent may just not know this member's address.
         let was_never_heard = matches!(observation, Observation::Silent { never: true, .. });
         if votes.is_known && was_never_heard && self.leader_state.is_seen(self.node(), self.now) {
+            return;
+        }
+
+        if votes.is_known && self.does_holder_outlive(observation) {
+            votes.outlived += 1;
+        }
+        let is_known_off = matches!(self.record.verdict, Verdict::Failed(_)) && self.was_last_read_off();
+        let is_expected_back = report.expected_back.contains(self.node()) && !is_known_off;
+        if is_expected_back || self.awaits_holder(observation) {
+            votes.unclear += 1;
             return;
         }
 
@@ -280,6 +398,9 @@ impl<'a> Case<'a> {
     fn conclude(&self, votes: &Votes) -> (Option<Verdict>, Option<Waiting>) {
         let needed = votes.evidence.needed;
 
+        if votes.is_holder_heard() {
+            return self.conclude_holder_heard();
+        }
         if votes.is_off() {
             return (Some(Verdict::Failed(Cause::PowerOff)), None);
         }
@@ -287,7 +408,7 @@ impl<'a> Case<'a> {
             return self.conclude_dead(votes);
         }
         if votes.is_degraded() {
-            return self.conclude_degraded();
+            return self.conclude_degraded(votes);
         }
 
         if votes.unclear > 0 && votes.is_missed() {
@@ -323,19 +444,42 @@ impl<'a> Case<'a> {
         (Some(Verdict::Failed(cause)), None)
     }
 
-    fn conclude_degraded(&self) -> (Option<Verdict>, Option<Waiting>) {
-        let since = self.leader_state.degraded_since.get(self.node()).copied().unwrap_or(self.now);
-        if self.now.since(since) >= self.rules.gray_after {
+    fn conclude_degraded(&self, votes: &Votes) -> (Option<Verdict>, Option<Waiting>) {
+        if self.may_miss_holder(votes) {
+            let Evidence { dead, needed, .. } = votes.evidence;
+            return (Some(Verdict::Degraded), Some(Waiting::MembersDisagree { dead, needed }));
+        }
+        if self.has_been_degraded_too_long() {
             return (Some(Verdict::Failed(Cause::DegradedTooLong)), None);
         }
 
         (Some(Verdict::Degraded), Some(Waiting::Degraded { after: self.rules.gray_after }))
     }
 
+    /// The holder of a node that returns may be heard just before its heartbeats, so those get the usual time.
+    fn conclude_holder_heard(&self) -> (Option<Verdict>, Option<Waiting>) {
+        if self.record.verdict != Verdict::Degraded && self.degraded_for() < self.rules.suspect_after {
+            return (None, Some(self.unclear_reason()));
+        }
+
+        (Some(Verdict::Degraded), Some(Waiting::HolderHeard))
+    }
+
+    fn has_been_degraded_too_long(&self) -> bool {
+        self.degraded_for() >= self.rules.gray_after
+    }
+
+    fn degraded_for(&self) -> Millis {
+        self.leader_state.degraded_since.get(self.node()).map_or(Millis(0), |since| self.now.since(*since))
+    }
+
     /// Why the members that do not see the node cast no vote.
     fn unclear_reason(&self) -> Waiting {
         if self.record.verdict == Verdict::Unknown {
             return Waiting::NeverHeard;
+        }
+        if self.leader_state.members_expecting(self.node(), self.now) > 0 {
+            return Waiting::ExpectedBack { node: self.node().clone() };
         }
 
         let reports = self.leader_state.fresh_reports(self.now);
@@ -354,20 +498,17 @@ fn has_wrong_epoch(observation: &Observation, expected: Option<Epoch>) -> bool {
 }
 
 /// Whether the new verdict takes the old one's place.
-fn replaces(new: &Verdict, old: &Verdict, evidence: &Evidence) -> bool {
+fn replaces(new: &Verdict, old: &Verdict, votes: &Votes) -> bool {
     match (old, new) {
+        (Verdict::Failed(_), Verdict::Degraded) if votes.is_holder_heard() => true,
         // A failed node keeps the cause that was found first, because power readings come and go.
         (Verdict::Failed(_), Verdict::Failed(_)) => false,
         // This arises only on a new leader, whose timers for degraded nodes start again.
         (Verdict::Failed(Cause::DegradedTooLong), Verdict::Degraded) => false,
         // The node's own down report is older than the power reading "off", which has merely expired.
         (Verdict::Failed(Cause::PowerOff), Verdict::Degraded) => {
-            !evidence.members.values().all(|observation| matches!(observation, Observation::ReportedDown(_)))
+            !votes.evidence.members.values().all(|it| matches!(it, Observation::ReportedDown(_)))
         }
         (old, new) => old != new,
     }
-}
-
-fn count(number: usize) -> u32 {
-    u32::try_from(number).unwrap_or(u32::MAX)
 }

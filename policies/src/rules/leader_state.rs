@@ -2,6 +2,8 @@
 //! leader starts empty and must wait for older commands again (R5), so it is slower but never less safe.
 
 mod cut_off;
+pub(crate) mod deadlines;
+mod signs_of_life;
 
 use crate::model::{Intent, Phase, Step, Verdict};
 use crate::policy::{Detection, Policy};
@@ -11,6 +13,8 @@ use crate::preflight::risk::Risk;
 use crate::rules::holder_contacts::HolderContacts;
 use crate::rules::lease_clock::LeaseClock;
 use crate::state::{ClusterState, NodeOperation, NodeRecord};
+use crate::util::count;
+use deadlines::{Deadline, Stopwatches, Task};
 use std::collections::{BTreeMap, BTreeSet};
 use vocabulary::*;
 
@@ -123,8 +127,8 @@ pub(crate) struct LeaderState {
     pub(crate) skipped: BTreeSet<LogIndex>,
     /// The current phase of each plan, and when this member applied the entry that began the phase.
     pub(crate) phases: BTreeMap<PlanId, (Phase, Mono)>,
-    /// When each plan last waited because its old node could write again.
-    pub(crate) paused: BTreeMap<PlanId, Mono>,
+    /// The plans that have waited since the stopwatches were advanced, because their old node could write again.
+    pub(crate) paused: BTreeSet<PlanId>,
     /// Effects that this process is executing (`None`), or whose outcome is not in the log yet. They are kept across leader changes: a
     /// re-elected leader must not resend an effect that still runs.
     pub(crate) in_flight: BTreeMap<LogIndex, Option<Outcome>>,
@@ -142,19 +146,16 @@ pub(crate) struct LeaderState {
     pub(crate) handed_over: Option<(Mono, MemberId)>,
     /// When this member became leader. Intents of earlier leaders may be in flight until this time, and for a while afterwards.
     pub(crate) took_over: Mono,
-    /// Since when the nodes' holder processes have been getting orders from this leader: since it took over, or since the cluster's data was
-    /// verified.
-    pub(crate) orders_since: Mono,
-    /// The last time at which so many members abstained that no node could be judged.
-    pub(crate) abstained_at: Option<Mono>,
+    /// This member, once it has led.
+    pub(crate) leader: Option<MemberId>,
     pub(crate) holders: HolderContacts,
-    /// Measures the deadlines against nodes.
     pub(crate) lease: LeaseClock,
+    pub(crate) stopwatches: Stopwatches,
 }
 
 impl LeaderState {
     pub(crate) fn majority(&self) -> u32 {
-        u32::try_from(self.voters.len() / 2 + 1).unwrap_or(u32::MAX)
+        count(self.voters.len() / 2 + 1)
     }
 
     /// True if the member's report counts, and it can be part of a quorum.
@@ -323,17 +324,37 @@ impl LeaderState {
 
     /// True while a node that an operator has powered on outside maintenance does not fail over. It gets as long to start as a spare does.
     pub(crate) fn awaits_start(&self, record: &NodeRecord, now: Wall) -> bool {
-        let Some(NodeOperation { order, intent }) = record.operations.last() else { return false };
-        let ordered = || self.intents.get(&intent.token).map(|(began, _)| began);
+        let Some(NodeOperation { order, intent }) = self.unanswered_power_on(record) else { return false };
+        let Some(until) = order.until else { return false };
 
-        order.until.is_some_and(|until| now < until)
-            && !matches!(intent.end, Some((Outcome::Refused(_), _)))
-            && self.alive_since.get(&record.node.name) <= ordered()
+        // The stopwatch lags behind the order's own time if the node has had an excuse.
+        let counted = self.stopwatches.counted(&Deadline::of(Task::Return, intent));
+        now < until || counted.is_some_and(|counted| counted < until.since(order.at))
+    }
+
+    /// An operator's power-on that gives the node time to start, unless the node has been found alive since.
+    pub(crate) fn unanswered_power_on<'r>(&self, record: &'r NodeRecord) -> Option<&'r NodeOperation> {
+        let operation = record.operations.last().filter(|it| it.order.until.is_some())?;
+        let ordered_at = self.intents.get(&operation.intent.token).map(|(began, _)| began);
+
+        let is_refused = matches!(operation.intent.end, Some((Outcome::Refused(_), _)));
+        let has_come_up = self.alive_since.get(&record.node.name) > ordered_at;
+        (!is_refused && !has_come_up).then_some(operation)
     }
 
     /// True if some member's fresh report says that the node is alive.
     pub(crate) fn is_seen(&self, node: &NodeId, now: Mono) -> bool {
         self.fresh_observations(node, now).any(|observation| matches!(observation, Observation::Alive { .. }))
+    }
+
+    /// The number of members that give the node time to return from an outage.
+    pub(crate) fn members_expecting(&self, node: &NodeId, now: Mono) -> usize {
+        self.fresh_reports(now).filter(|report| report.expected_back.contains(node)).count()
+    }
+
+    /// True if an operator has confirmed that the node is off, and no sign of life contradicts that.
+    pub(crate) fn is_confirmed_off(&self, record: &NodeRecord, now: Mono) -> bool {
+        record.confirmed_off.is_some() && !self.shows_life(record, now)
     }
 
     /// The reports that are recent enough to count.
@@ -390,18 +411,6 @@ impl LeaderState {
     /// How long ago this member applied the intent.
     pub(crate) fn age(&self, token: LogIndex, now: Mono) -> Millis {
         self.intents.get(&token).map_or(Millis(0), |(began, _)| now.since(*began))
-    }
-
-    /// Like `age`, but only the time that counts against a node.
-    pub(crate) fn age_for_deadline(&self, token: LogIndex, now: Mono) -> Millis {
-        self.time_for_deadline(self.age(token, now), now)
-    }
-
-    /// Like `in_phase`, but only the time that counts against a node, since the plan was last paused.
-    pub(crate) fn in_phase_for_deadline(&self, plan: PlanId, now: Mono) -> Millis {
-        let in_phase = self.in_phase(plan, now);
-        let unpaused = self.paused.get(&plan).map_or(in_phase, |at| in_phase.min(now.since(*at)));
-        self.time_for_deadline(unpaused, now)
     }
 
     /// How long ago this member applied the intent's outcome.

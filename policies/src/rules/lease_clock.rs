@@ -12,6 +12,24 @@ const CATCH_UP_MAX: Millis = Millis(HOLDER_POLL.0 + 1_000);
 /// Maximum number of interruptions that are remembered one by one. An older one counts against a deadline that still runs.
 const STOPS_MAX: usize = 256;
 
+/// A reading of the [`LeaseClock`]. It falls behind [`Mono`] whenever that clock stands still.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct LeaseTime(u64);
+
+impl LeaseTime {
+    pub(crate) fn since(self, earlier: LeaseTime) -> Millis {
+        Millis(self.0.saturating_sub(earlier.0))
+    }
+}
+
+impl std::ops::Add<Millis> for LeaseTime {
+    type Output = LeaseTime;
+
+    fn add(self, length: Millis) -> LeaseTime {
+        LeaseTime(self.0.saturating_add(length.0))
+    }
+}
+
 #[derive(Clone, Debug, Default)]
 pub(crate) struct LeaseClock {
     /// When the lease ends or has ended. `None` if the runtime has never said: the clock then always runs.
@@ -60,11 +78,11 @@ impl LeaseClock {
         self.has_lease(now) && self.stops.back().is_none_or(|(_, to)| *to <= now)
     }
 
-    /// What this clock shows at `moment`. Compare the result only with other readings of this clock.
-    pub(crate) fn read(&self, moment: Mono) -> Mono {
+    /// What this clock shows at `moment`.
+    pub(crate) fn read(&self, moment: Mono) -> LeaseTime {
         let moment = self.lease_end.map_or(moment, |end| end.min(moment));
         let stopped: u64 = self.stops.iter().map(|(from, to)| moment.min(*to).since(*from).0).sum();
-        Mono(moment.0.saturating_sub(stopped + self.forgotten.0))
+        LeaseTime(moment.0.saturating_sub(stopped + self.forgotten.0))
     }
 
     /// The part of the last `length` before `now` in which the clock ran.
@@ -121,7 +139,7 @@ mod tests {
             clock.record(None, Mono(start + 900));
         }
         // Each second loses 100 ms without the lease and, except for the first, 100 ms to catch up.
-        assert_eq!(clock.read(Mono(seconds * 1_000)), Mono(seconds * 800 + 100));
+        assert_eq!(clock.read(Mono(seconds * 1_000)), LeaseTime(seconds * 800 + 100));
         assert_eq!(clock.counted(Millis(10_000), Mono(seconds * 1_000)), Millis(8_000));
     }
 }

@@ -5,6 +5,7 @@ use crate::policy::Brakes;
 use crate::rules::leader_state::LeaderState;
 use crate::state::pairs::FailedNodes;
 use crate::state::{ClusterState, NodeRecord, NodeState};
+use crate::util::count;
 use std::collections::{BTreeMap, BTreeSet};
 use vocabulary::*;
 
@@ -35,10 +36,11 @@ impl Limits {
     }
 
     pub(super) fn check_in_flight(&self, brakes: &Brakes) -> Result<Vec<Gate>, Waiting> {
-        check_concurrency(self.in_flight, brakes)?;
-
-        let found = format!("{} (limit {})", self.in_flight, brakes.fences_in_flight_max);
-        Ok(vec![Gate::new(GateLabel::FencesInFlight, found)])
+        let (now, max) = (self.in_flight, brakes.fences_in_flight_max);
+        if !brakes.allows_fence_beside(now) {
+            return Err(Waiting::FencesInFlight { now, max });
+        }
+        Ok(vec![Gate::new(GateLabel::FencesInFlight, format!("{now} (limit {max})"))])
     }
 
     pub(super) fn check_begun(&self, brakes: &Brakes) -> Result<Vec<Gate>, Waiting> {
@@ -50,12 +52,6 @@ impl Limits {
     }
 }
 
-/// Checks the limit on concurrent fences.
-pub(crate) fn check_concurrency(now: u32, brakes: &Brakes) -> Result<(), Waiting> {
-    let max = brakes.fences_in_flight_max;
-    if brakes.allows_fence_beside(now) { Ok(()) } else { Err(Waiting::FencesInFlight { now, max }) }
-}
-
 /// The cluster-wide counts that the limits apply to, computed once for all decisions made at the same time.
 #[derive(Default)]
 pub(crate) struct FailureCounts<'a> {
@@ -65,10 +61,11 @@ pub(crate) struct FailureCounts<'a> {
     in_cluster: FailedNodes<'a>,
     /// Whether a hold has just ended.
     pub(crate) settles: bool,
-    pub(crate) in_flight: u32,
+    in_flight: u32,
     /// Fences in flight that have had errors, and so may not finish soon.
-    pub(crate) in_trouble: u32,
-    pub(crate) begun: u32,
+    in_trouble: u32,
+    /// The nodes whose fence has begun in the last ten minutes.
+    begun: BTreeSet<&'a NodeId>,
 }
 
 impl<'a> FailureCounts<'a> {
@@ -114,12 +111,36 @@ impl<'a> FailureCounts<'a> {
         FailureCounts { settles: settles(state, leader_state, now), ..self }
     }
 
-    pub(crate) fn hold(&self, brakes: &Brakes) -> Result<String, Waiting> {
+    pub(crate) fn limits(&self, brakes: &Brakes) -> Limits {
+        self.limits_with(self.hold(brakes))
+    }
+
+    /// The counts for a node whose move turns into a fence. The move has counted as begun, and must not stand in its own way.
+    pub(crate) fn limits_beside(&self, node: &NodeId, brakes: &Brakes) -> Limits {
+        let others = self.begun.iter().filter(|it| **it != node);
+        Limits { begun: count(others.count()), ..self.limits(brakes) }
+    }
+
+    /// The counts as if this node had failed too. A fence that goes well is over within moments, and is ignored.
+    pub(crate) fn limits_if_failed(&self, node: &'a NodeRecord, brakes: &Brakes) -> Limits {
+        Limits { in_flight: self.in_trouble, ..self.limits_with(self.hold_with(node, brakes)) }
+    }
+
+    fn limits_with(&self, failed_nodes: Result<String, Waiting>) -> Limits {
+        Limits {
+            failed_nodes,
+            settles: self.settles,
+            in_flight: self.in_flight,
+            begun: count(self.begun.len()),
+        }
+    }
+
+    fn hold(&self, brakes: &Brakes) -> Result<String, Waiting> {
         hold_above(self.in_cluster.count(), &self.failed_in, brakes, || common_domain(&self.failed))
     }
 
     /// Like `hold`, but as if this node had failed too.
-    pub(crate) fn hold_with(&self, node: &'a NodeRecord, brakes: &Brakes) -> Result<String, Waiting> {
+    fn hold_with(&self, node: &'a NodeRecord, brakes: &Brakes) -> Result<String, Waiting> {
         if self.failed.binary_search_by_key(&&node.node.name, |record| &record.node.name).is_ok() {
             return self.hold(brakes);
         }
@@ -204,23 +225,13 @@ fn common_domain(failed: &[&NodeRecord]) -> Option<String> {
     first.node.domains.iter().find(shared).map(|(kind, name)| format!("{kind} {name}"))
 }
 
-fn fences_begun(state: &ClusterState, is_recent: IsRecent) -> u32 {
+fn fences_begun<'a>(state: &'a ClusterState, is_recent: IsRecent) -> BTreeSet<&'a NodeId> {
     let recent = |plan: &&Plan| match plan.intents.first() {
         Some(intent) => is_recent(intent),
         // The plan will fence as soon as older commands have drained, or a new leader resumes it.
         None => plan.phase == Phase::Reserved,
     };
     // A node that is fenced first and evacuated later counts once.
-    let nodes: BTreeSet<&NodeId> = state
-        .plans
-        .values()
-        .filter(|plan| !plan.is_released())
-        .filter(recent)
-        .map(|plan| &plan.decision.from)
-        .collect();
-    count(nodes.len())
-}
-
-fn count(number: usize) -> u32 {
-    u32::try_from(number).unwrap_or(u32::MAX)
+    let fences = state.plans.values().filter(|plan| !plan.is_released());
+    fences.filter(recent).map(|plan| &plan.decision.from).collect()
 }

@@ -210,7 +210,11 @@ fn is_off(instance: &Instance, _: &Spares, spare: &SpareCandidate) -> Option<Str
     let Presence { power, waits_hot, is_seen, .. } = spare.presence;
     let (is_ready, reason) = match instance.kind() {
         InstanceKind::Service => {
-            (is_seen, "powered on, but silent; wait for it to boot, or look at its console")
+            // A degraded spare is not silent, and `holder` rejects it.
+            (
+                is_seen || spare.record.is_degraded(),
+                "powered on, but silent; wait for it to boot, or look at its console",
+            )
         }
         InstanceKind::System => {
             (waits_hot || deploys(instance, spare), "already powered on, so it would not boot the instance")
@@ -242,7 +246,7 @@ fn holder(instance: &Instance, _: &Spares, spare: &SpareCandidate) -> Option<Str
         // The one that gets the orders may be the copy, which the node's fence devices do not switch.
         (record.has_second_holder(), "the holders of two machines report as it; see `hactl status`"),
         (instance.needs_newer_holder() && record.may_have_old_holder(), OLD_HOLDER),
-        (record.verdict == Verdict::Degraded, "degraded"),
+        (record.verdict == Verdict::Degraded, "degraded; see `hactl status`"),
         (
             record.leftovers.is_some() || record.holding().is_some(),
             "it has not freed the volumes or addresses of its last instance",
@@ -543,27 +547,26 @@ fn choose_by(
         [] => String::new(),
         gives_up => format!(", giving up {}", format_relaxations(gives_up)),
     };
-    let runner_up = |Preference { shared, start, node, .. }| match (shared, start > chosen.start) {
-        (0, false) => (node.clone(), format!("fits as well{also}")),
-        (0, true) => (node.clone(), format!("fits, but would start later{also}")),
-        (shared, _) => {
-            let from = &request.from.node.name;
-            (
-                node.clone(),
-                format!("fits, but shares {} with {from}{also}", counted(shared, "failure domain")),
-            )
-        }
-    };
-    let runner_up = |other| match other {
-        Preference { risk: Some(risk), node, .. } => (node.clone(), format!("last resort: {risk}")),
-        Preference { fails_test: true, node, .. } => {
-            (node.clone(), "it does not reach the gateway".to_owned())
-        }
-        Preference { risk: None, .. } => runner_up(other),
-    };
+    let runner_up = |other: Preference| (other.node.clone(), why_not_taken(other, chosen, request, &also));
     let runners_up = fitting.map(runner_up).chain(misfits.into_iter().map(to_owned));
     let runners_up = runners_up.take(RUNNERS_UP_MAX).collect();
     Ok(Choice { spare: chosen.node.clone(), start: chosen.start, risk: chosen.risk, gives_up, runners_up })
+}
+
+/// Why a spare that fits ranks below the chosen one. `also` names the preferences that both give up.
+fn why_not_taken(other: Preference, chosen: Preference, request: &PlacementRequest, also: &str) -> String {
+    let from = &request.from.node.name;
+    match other {
+        Preference { risk: Some(risk), .. } => format!("last resort: {risk}"),
+        Preference { fails_test: true, .. } => "it does not reach the gateway".to_owned(),
+        Preference { shared: 0, start, .. } if start > chosen.start => {
+            format!("fits, but would start later{also}")
+        }
+        Preference { shared: 0, .. } => format!("fits as well{also}"),
+        Preference { shared, .. } => {
+            format!("fits, but shares {} with {from}{also}", counted(shared, "failure domain"))
+        }
+    }
 }
 
 /// A spare's rank: less is better.

@@ -63,10 +63,14 @@ impl Quorum<'_> {
             // A new leader waits again for even the oldest commands to drain. Skip commands that ended long ago, so that they do not delay
             // the failover of the previous leader's node.
             let lingers = effect_max(&intent.action, &policy.policy);
-            intent.action.node() == node
-                && (intent.end.is_none() || self.leader_state.ended_within(intent.token, lingers, self.now))
+            let is_recent =
+                intent.end.is_none() || self.leader_state.ended_within(intent.token, lingers, self.now);
+            let stops_node = intent.action.node() == node
                 && intent.action.access_effect() == AccessEffect::Removes
-                && !matches!(intent.action, Action::Block { .. })
+                && !matches!(intent.action, Action::Block { .. });
+
+            stops_node
+                && is_recent
                 && !self.leader_state.is_drained(intent, self.leader, &policy.policy, self.now)
         })
     }

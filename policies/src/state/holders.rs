@@ -7,11 +7,13 @@
 pub(crate) mod binding;
 pub(crate) mod claims;
 pub(crate) mod leftovers;
+mod missing_parts;
 pub(crate) mod report;
 mod rest;
 mod spare_tasks;
 pub(crate) mod strays;
 mod trust;
+mod used_elsewhere;
 
 use crate::model::{Phase, Plan, Verdict};
 use crate::policy::Policy;
@@ -27,7 +29,7 @@ pub struct HolderRecord {
     pub status: HolderStatus,
     /// When the service entered its present state.
     pub since: Wall,
-    /// The holder process has stopped reporting, although its node kept sending heartbeats.
+    /// The holder process has stopped reporting, although its node kept answering.
     pub is_silent: bool,
     /// The report was made while the node was in maintenance, where the holder process restarts nothing.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -41,6 +43,22 @@ pub struct HolderRecord {
     /// The report had an inspection, which was dropped when the node lost its power. So the holder is newer than release 0.3.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub had_inspection: bool,
+    /// The node has rebooted while it held its service, which has not run since.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_interrupted: bool,
+}
+
+impl HolderRecord {
+    /// True if the holder process is known to have the feature.
+    pub fn has(&self, feature: Feature) -> bool {
+        self.status.version.unwrap_or_else(|| self.inferred_version()).has(feature)
+    }
+
+    /// The oldest release that can have made a report without a version.
+    fn inferred_version(&self) -> HolderVersion {
+        let inspects = self.status.inspected.is_some() || self.had_inspection;
+        if inspects { HolderVersion::RELEASE_0_4 } else { HolderVersion::RELEASE_0_3 }
+    }
 }
 
 impl NodeRecord {
@@ -58,6 +76,17 @@ impl NodeRecord {
         self.holder.as_ref().is_some_and(|holder| holder.is_silent)
     }
 
+    /// True if the node still answers, although something is wrong with it. A fenced node is no longer judged.
+    pub(crate) fn is_degraded(&self) -> bool {
+        self.verdict == Verdict::Degraded && self.proof().is_none()
+    }
+
+    /// True if the node answers, with or without heartbeats, and its holder process does not count as silent.
+    pub(crate) fn has_heard_holder(&self) -> bool {
+        let answers = self.verdict == Verdict::Healthy || self.is_degraded();
+        answers && self.holder.as_ref().is_some_and(|holder| !holder.is_silent)
+    }
+
     /// True if the service has used up its restarts, or has lacked a link or a volume for longer than the policy allows.
     pub(crate) fn has_failed_service(&self) -> bool {
         self.holding().is_some_and(|it| {
@@ -72,7 +101,7 @@ impl NodeRecord {
 
     /// True unless the holder process is known to be newer than release 0.3, which reports no inspections.
     pub(crate) fn may_have_old_holder(&self) -> bool {
-        self.holder.as_ref().is_some_and(|it| it.status.inspected.is_none() && !it.had_inspection)
+        self.holder.as_ref().is_some_and(|it| !it.has(Feature::Inspections))
     }
 }
 
@@ -81,7 +110,7 @@ impl ClusterState {
     pub fn answer_holder(&self, node: &NodeId, report: &HolderReport) -> (HolderOrder, Option<WatchList>) {
         match self.check_holder_bound(node, report) {
             Ok(()) => (self.holder_order(node, &report.status), self.holder_watch(node)),
-            Err(why) => (HolderOrder::Wait { why }, None),
+            Err(why) => (HolderOrder::wait(why), None),
         }
     }
 
@@ -91,15 +120,20 @@ impl ClusterState {
         if let (HolderOrder::Release { prepare, .. }, Some(record)) = (&mut order, self.nodes.get(node))
             && matches!(record.state, NodeState::Spare | NodeState::Reserved { .. })
         {
-            prepare.extend(self.instances_visible_to(record).map(|it| self.service_on(it, &record.node)));
+            prepare.extend(self.instances_visible_to(record).map(|it| Service {
+                has_tenant: it.instance.tenant.is_some(),
+                ..self.service_on(it, &record.node)
+            }));
         }
         order
     }
 
     /// The order without the list of services that a spare checks in advance, which is expensive to build.
     pub fn holder_order_without_list(&self, node: &NodeId, status: &HolderStatus) -> HolderOrder {
-        let wait = |why: &str| HolderOrder::Wait { why: why.to_owned() };
-        let Some(record) = self.nodes.get(node) else { return wait("the node is not in the inventory") };
+        let Some(record) = self.nodes.get(node) else {
+            return HolderOrder::wait("the node is not in the inventory");
+        };
+        let wait = |why: &str| self.order_to_wait(record, why);
         if !self.level.has(LevelRule::Holders) {
             return wait("not all members are upgraded");
         }
@@ -111,17 +145,27 @@ impl ClusterState {
             return wait("its first report is being recorded");
         }
 
-        let order = self.intended_order(record);
-        let placed = self.instance_on(node).filter(|_| matches!(order, HolderOrder::Hold(_)));
-        match placed.and_then(|placed| self.start_blocker(placed, record)) {
-            Some(why) => HolderOrder::Wait { why },
-            None => order,
+        let (assignment, placed) = match (self.intended_order(record), self.instance_on(node)) {
+            (HolderOrder::Hold(assignment), Some(placed)) => (assignment, placed),
+            (order, _) => return order,
+        };
+        if let Some(why) =
+            self.blocker_during_release(placed, record).or_else(|| self.start_blocker(placed, record))
+        {
+            return wait(&why);
+        }
+
+        let has_gate = record.holder.as_ref().is_some_and(|it| it.has(Feature::UsedElsewhere));
+        if has_gate || assignment.used_elsewhere.is_empty() {
+            HolderOrder::Hold(assignment)
+        } else {
+            self.order_without_gate(placed, record, *assignment)
         }
     }
 
     /// The order that follows from the records, if they are right and no other node is in the way.
     pub(crate) fn intended_order(&self, record: &NodeRecord) -> HolderOrder {
-        let wait = |why: &str| HolderOrder::Wait { why: why.to_owned() };
+        let wait = |why: &str| self.order_to_wait(record, why);
         let node = &record.node.name;
         let plan = self.plan_of_node(node);
         let stop = plan.and_then(Plan::service_stop).filter(|stop| stop.action.node() == node);
@@ -163,6 +207,7 @@ impl ClusterState {
             signed: Some(service.assignment_to_sign(placed.epoch, self.verified_at().unwrap_or_default())),
             service,
             supervision,
+            used_elsewhere: self.used_elsewhere(placed),
             claims: self.claims_of(&placed.instance),
             fault_limits: policy.map(Policy::fault_limits).unwrap_or_default(),
             restart: placed.restart.clone(),
@@ -224,6 +269,7 @@ impl ClusterState {
             addresses_after: instance.addresses_after.clone(),
             checks: instance.all_checks(),
             owners: Owners::default(),
+            has_tenant: false,
         }
     }
 

@@ -1,10 +1,12 @@
 //! An instance's record: where it runs, and what has been ordered for it.
 
+pub(super) mod approval;
 pub(crate) mod backup;
 pub(super) mod disk_copy;
 mod pause;
 pub(super) mod replication;
 pub(super) mod reservation;
+mod resumption;
 mod stored;
 
 use crate::state::{Backup, DependencyRecord, DiskCopy, NodeRecord, Order, Replication, Reservations};
@@ -112,7 +114,7 @@ pub struct Evacuation {
     /// The backup to restore during the move.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restore: Option<BackupId>,
-    /// With `restore`: the instance starts again on its own node.
+    /// The instance starts again on its own node. Without `restore`, this is the release of that node from quarantine.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub in_place: bool,
     /// Set by `hactl instance move`, which unlike a drain leaves the node in use.
@@ -140,6 +142,10 @@ impl Evacuation {
     /// An immediate move to any spare, without a restore.
     pub fn new(order: Order) -> Self {
         Evacuation { order, shutdown: None, restore: None, in_place: false, destination: None }
+    }
+
+    pub fn is_release(&self) -> bool {
+        self.in_place && self.restore.is_none()
     }
 
     pub fn is_drain(&self) -> bool {

@@ -6,7 +6,7 @@
 
 use crate::model::{Intent, OperationOwner, Plan};
 use crate::policy::Policy;
-use crate::state::{ClusterState, InstanceRecord, NodeRecord, Order};
+use crate::state::{ClusterState, InstanceRecord, NodeRecord, NodeState, Order};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use vocabulary::*;
@@ -92,6 +92,17 @@ impl NodeRecord {
 
     pub(crate) fn power_offs(&self) -> impl DoubleEndedIterator<Item = &Intent> {
         self.operation_intents().filter(|intent| matches!(intent.action, Action::PowerOff { .. }))
+    }
+
+    /// True for a spare that an operator's command has switched off, and that has not been judged since.
+    pub(crate) fn is_switched_off_spare(&self) -> bool {
+        let is_power =
+            |it: &&NodeOperation| it.intent.turns_off() || matches!(it.intent.action, Action::PowerOn { .. });
+        let Some(last) = self.operations.iter().rfind(is_power) else { return false };
+
+        let is_off = last.is_manual() && last.intent.turns_off() && last.intent.is_done();
+        let is_newest = last.intent.end.as_ref().is_some_and(|(_, at)| *at >= self.judged);
+        self.state == NodeState::Spare && is_off && is_newest
     }
 
     /// The oldest node operation in progress. Normally only one runs at a time; [`ClusterState::blocking`] describes the exceptions.

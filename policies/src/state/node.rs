@@ -40,9 +40,12 @@ pub struct NodeRecord {
     /// An operator's order to leave the node alone. Below cluster level 3, this field also stores the pause of the node's instance
     /// (`desired.rs`).
     pub maintenance: Option<Order>,
-    /// An operator's approval to move its instance. Cleared by the failover or by a new verdict.
+    /// An operator's approval to move its instance. It ends with the failover, or when its terms no longer hold.
     #[serde(default)]
     pub approved: Option<Order>,
+    /// What that approval accepts. Absent below cluster level 5.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub approval_terms: Option<Box<ApprovalTerms>>,
     /// The times at which the node was fenced because it had failed or did not start, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub strikes: Vec<Wall>,
@@ -122,6 +125,7 @@ impl Indexed for NodeRecord {
         let strays = self.strays().map(|(instance, _)| Tag::StraysOf(instance.clone()));
         let leftovers = self.leftovers.is_some().then_some(Tag::Leftovers);
         let silent = self.has_silent_holder().then_some(Tag::SilentHolder);
+        let approval = self.approval_terms.is_some().then_some(Tag::ApprovalTerms);
         let inspected = match self.state {
             NodeState::Active { .. } => None,
             NodeState::Spare => self.inspected().map(Tag::SpareInspected),
@@ -130,7 +134,7 @@ impl Indexed for NodeRecord {
             | NodeState::Quarantined { .. }
             | NodeState::Cleaning { .. } => self.inspected().map(Tag::OutOfServiceInspected),
         };
-        strays.chain(leftovers).chain(silent).chain(inspected)
+        strays.chain(leftovers).chain(silent).chain(approval).chain(inspected)
     }
 
     fn needs_reconcile(&self) -> bool {
@@ -161,7 +165,7 @@ impl NodeRecord {
         }
     }
 
-    /// True for a spare that was never seen alive. Its silence means nothing, so its verdict can only change to healthy.
+    /// True for a cold spare, which was not seen alive since it became one. Its silence means nothing, so its verdict can only change to healthy.
     pub(crate) fn may_be_off(&self) -> bool {
         self.state == NodeState::Spare && self.verdict == Verdict::Unknown
     }
@@ -194,6 +198,7 @@ impl NodeRecord {
             maintenance: None,
             fence_order: None,
             approved: None,
+            approval_terms: None,
             strikes: vec![],
             takeover: None,
             confirmed_off: None,

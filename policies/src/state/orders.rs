@@ -62,6 +62,7 @@ impl InstanceRecord {
         match (&waiting.destination, waiting.shutdown) {
             (Some(_), _) => Request::Move(self.instance.name.clone()),
             (None, Some(_)) => Request::Drain(self.node.clone()),
+            (None, None) if waiting.is_release() => Request::Release(self.node.clone()),
             (None, None) => Request::Evacuate(self.instance.name.clone()),
         }
     }
@@ -85,6 +86,8 @@ impl ClusterState {
         let moves = self
             .instances
             .to_reconcile()
+            // A release is listed with its node.
+            .filter(|record| !record.is_to_resume())
             .filter_map(|record| Some(record.request(record.evacuate.as_ref()?)));
         let others = self.nodes.to_reconcile().flat_map(|record| {
             [Request::Fence(record.node.name.clone()), Request::Release(record.node.name.clone())]
@@ -100,7 +103,7 @@ impl ClusterState {
         let order = match request {
             Request::Evacuate(instance) => {
                 let evacuation = self.instances.get(instance).and_then(|it| it.evacuate.as_ref());
-                evacuation.filter(|it| it.shutdown.is_none()).map(|it| &it.order)
+                evacuation.filter(|it| it.shutdown.is_none() && !it.is_release()).map(|it| &it.order)
             }
             Request::Move(instance) => {
                 let evacuation = self.instances.get(instance).and_then(|it| it.evacuate.as_ref());
@@ -111,6 +114,9 @@ impl ClusterState {
                 evacuation.filter(|it| it.is_drain()).map(|it| &it.order)
             }
             Request::Fence(node) => self.nodes.get(node).and_then(|it| it.fence_order.as_ref()),
+            Request::Release(node) if let Some(record) = self.instance_on(node) => {
+                record.evacuate.as_ref().filter(|it| it.is_release()).map(|it| &it.order)
+            }
             Request::Release(node) => self.nodes.get(node).and_then(|record| {
                 let NodeState::Cleaning { plan: Some(_), proof: Some(_), order } = &record.state else {
                     return None;
@@ -141,7 +147,7 @@ impl ClusterState {
                     Request::Fence(node) => {
                         decision.from == *node && (decision.instance.is_none() || *phase != Phase::Reserved)
                     }
-                    Request::Release(_) => false,
+                    Request::Release(node) => decision.from == *node && decision.is_resumption(),
                 }
         })
     }

@@ -1,25 +1,18 @@
 //! Pairs: two servers that stand in for each other, and for nobody else. Nodes form a pair by having the same value of the label `pair`.
-//! A cluster of only two nodes needs no label.
 //!
-//! Pairs share the members, but should not share their troubles. The two servers of a pair often share a switch or a power feed, so they
-//! may fail and return together (`detect/partners.rs`).
+//! The label only restricts the choice of a spare, and makes a pair that is down count once for the brakes.
 
-use crate::state::{ClusterState, NodeRecord};
+use crate::state::NodeRecord;
 use std::collections::BTreeMap;
-use vocabulary::NodeId;
 
 const LABEL: &str = "pair";
 
-fn label_of(record: &NodeRecord) -> Option<&str> {
+pub(crate) fn label_of(record: &NodeRecord) -> Option<&str> {
     record.node.labels.get(LABEL).map(String::as_str)
 }
 
-impl ClusterState {
-    /// The name of the node's pair. That of two nodes without the label is empty.
-    pub(crate) fn pair_of(&self, node: &NodeId) -> Option<&str> {
-        let is_only_pair = self.nodes.len() == 2;
-        label_of(self.nodes.get(node)?).or(is_only_pair.then_some(""))
-    }
+pub(crate) fn may_stand_in(from: &NodeRecord, spare: &NodeRecord) -> bool {
+    label_of(from) == label_of(spare)
 }
 
 /// Why the spare may not stand in for the node. A node of a pair and a node without one do not stand in for each other either.

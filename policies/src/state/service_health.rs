@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use utoipa::ToSchema;
 use vocabulary::{
-    Action, DependencyFault, Epoch, Holding, InstanceKind, Milestone, Obstacle, ServiceState, Wall,
+    DependencyFault, Epoch, Holding, InstanceKind, LevelRule, Milestone, Obstacle, ServiceState, Wall,
 };
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
@@ -91,7 +91,12 @@ impl fmt::Display for ServiceHealth {
 }
 
 /// The health of a held instance that this order has stopped. It is stopped only if its holder process said so, or its node is proven off.
-fn held_stop_health(record: &InstanceRecord, home: &NodeRecord, order: &Order) -> ServiceHealth {
+fn held_stop_health(
+    state: &ClusterState,
+    record: &InstanceRecord,
+    home: &NodeRecord,
+    order: &Order,
+) -> ServiceHealth {
     let stopped = ServiceHealth::new(ServiceCondition::Stopped, None);
     if is_proven_off(home) {
         return stopped;
@@ -106,25 +111,40 @@ fn held_stop_health(record: &InstanceRecord, home: &NodeRecord, order: &Order) -
         return ServiceHealth::new(ServiceCondition::Unknown, Some(trouble));
     }
 
-    let Some(holding) = holding else { return stopped };
+    let Some(holding) = holding else {
+        let is_confirmed = !awaits_inspection(state, record, home);
+        return if is_confirmed { stopped } else { ServiceHealth::new(ServiceCondition::Stopping, None) };
+    };
     let is_stopping = matches!(holding.state, ServiceState::Stopping { .. });
     let trouble = holding.state.trouble().filter(|_| is_stopping).map(str::to_owned);
     ServiceHealth::new(ServiceCondition::Stopping, home.failed_stop_with_remedy().or(trouble))
 }
 
+/// True until the holder process has inspected its node after a stop that came before its first report of the instance.
+fn awaits_inspection(state: &ClusterState, record: &InstanceRecord, home: &NodeRecord) -> bool {
+    let is_asked =
+        state.level.has(LevelRule::ConfirmedStops) && state.holder_watch_revision(&record.node).is_some();
+    let covered = home.holder.as_ref().and_then(|it| it.status.inspected);
+
+    is_asked && covered.is_some() && covered < record.needs_revision
+}
+
 /// True if a fence or a later command has seen the node's power off, and nothing shows that it has run since.
 fn is_proven_off(home: &NodeRecord) -> bool {
     let is_switched_off = |intent: &Intent| {
-        let is_off = matches!(intent.action, Action::PowerOff { .. } | Action::ShutDown { .. });
         let has_run_since =
             home.holder.as_ref().is_some_and(|it| it.since > intent.at && it.status.holding.is_some());
         let has_returned = home.verdict == Verdict::Healthy && home.judged > intent.at;
-        is_off && intent.is_done() && !has_run_since && !has_returned
+        intent.turns_off() && intent.is_done() && !has_run_since && !has_returned
     };
     let is_down = home.proof().is_some() || matches!(home.verdict, Verdict::Failed(_));
 
-    home.proof().is_some_and(FenceProof::leaves_nothing_held)
-        || (is_down && home.operation_intents().next_back().is_some_and(is_switched_off))
+    // Such a fence makes the cluster forget the holding. One that was reported since shows that the BMC cannot be believed.
+    if home.proof().is_some_and(FenceProof::leaves_nothing_held) {
+        return home.holding().is_none();
+    }
+
+    is_down && home.operation_intents().next_back().is_some_and(is_switched_off)
 }
 
 /// Whether a report without the instance still holds after the holder process has fallen silent. A report from before the order does
@@ -138,6 +158,11 @@ fn is_empty_report_final(home: &NodeRecord, order: &Order) -> bool {
 /// Why nothing can be learned from the node, with the next step.
 fn unreachable_reason(home: &NodeRecord) -> Option<String> {
     let node = &home.node.name;
+    if home.proof().is_some_and(FenceProof::leaves_nothing_held) {
+        return Some(format!(
+            "{node} was seen off, but its holder has reported since; cut its power yourself, and check its BMC"
+        ));
+    }
     if home.proof().is_some() {
         return Some(format!(
             "{node} is quarantined, but was not seen off; run `hactl node power off {node}`"
@@ -166,20 +191,41 @@ fn unreliable_report(home: &NodeRecord) -> Option<String> {
     home.stale_reason().map(|why| format!("the holder of {node} cannot inspect the node: {why}"))
 }
 
-/// The health of an instance that this order has stopped by shutting its node down.
-fn shutdown_health(home: &NodeRecord, order: &Order) -> ServiceHealth {
+/// The health of an instance that this order has stopped by shutting its node down. It is stopped only if its node was seen off, or an
+/// operator has recorded a shutdown that needed no command.
+fn shutdown_health(state: &ClusterState, home: &NodeRecord, order: &Order) -> ServiceHealth {
+    let stopped = ServiceHealth::new(ServiceCondition::Stopped, None);
+
     // Of all verdicts, only this one includes a power reading.
     let reads_off = home.verdict == Verdict::Failed(Cause::PowerOff);
-    let may_run = matches!(home.state, NodeState::Active { .. } | NodeState::Fencing { earlier: None, .. })
-        && !reads_off;
-    let Some(shutdown) = home.shutdown_for(order).filter(|it| !it.is_done() && may_run) else {
-        return ServiceHealth::new(ServiceCondition::Stopped, None);
-    };
-
-    match unreachable_reason(home).filter(|_| shutdown.end.is_some()) {
-        Some(trouble) => ServiceHealth::new(ServiceCondition::Unknown, Some(trouble)),
-        None => ServiceHealth::new(ServiceCondition::Stopping, shutdown.trouble()),
+    if reads_off || is_proven_off(home) || is_aborted_while_down(state, home) {
+        return stopped;
     }
+    if home.proof().is_some() {
+        return ServiceHealth::new(ServiceCondition::Unknown, unreachable_reason(home));
+    }
+
+    let command = home.operation_intents().rfind(|it| it.turns_off() && it.at >= order.at);
+    if let Some(command) = command.filter(|it| !it.is_done()) {
+        return match unreachable_reason(home) {
+            Some(trouble) if command.end.is_some() => {
+                ServiceHealth::new(ServiceCondition::Unknown, Some(trouble))
+            }
+            Some(_) | None => ServiceHealth::new(ServiceCondition::Stopping, command.trouble()),
+        };
+    }
+
+    let is_up_again = home.is_seen_running() && home.judged > command.map_or(order.at, |it| it.at);
+    if is_up_again { ServiceHealth::new(ServiceCondition::Unknown, None) } else { stopped }
+}
+
+/// True if the node's failover was aborted after it had stopped the instance, and before it began to start it.
+fn is_aborted_while_down(state: &ClusterState, home: &NodeRecord) -> bool {
+    let NodeState::Quarantined { plan, .. } = &home.state else { return false };
+    let Some(plan) = state.plans.get(plan).filter(|it| it.phase == Phase::Aborted) else { return false };
+
+    let has_stopped_it = plan.proof.is_some() || plan.powered_off().is_some();
+    has_stopped_it && plan.entered.iter().all(|(phase, _)| *phase != Phase::Starting)
 }
 
 fn describe(faults: &[DependencyFault]) -> String {
@@ -193,8 +239,8 @@ impl ClusterState {
         let home = self.nodes.get(&record.node)?;
         if let Some(order) = self.pause_of(record).filter(|order| !order.is_start()) {
             let health = match record.instance.kind() {
-                InstanceKind::Service => held_stop_health(record, home, order),
-                InstanceKind::System => shutdown_health(home, order),
+                InstanceKind::Service => held_stop_health(self, record, home, order),
+                InstanceKind::System => shutdown_health(self, home, order),
             };
             return Some(ServiceHealth { since: Some(order.at), ..health });
         }

@@ -24,6 +24,8 @@ pub enum Tag {
     Leftovers,
     /// A node whose holder process is silent.
     SilentHolder,
+    /// A node with the terms of an approval.
+    ApprovalTerms,
     /// A spare whose holder process has covered this revision of its watch list.
     SpareInspected(LogIndex),
     /// The same for a node that is neither a spare nor active.

@@ -2,7 +2,9 @@
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "a test may")]
 
 mod any_log;
+mod deadlines;
 mod large;
+mod outages;
 mod properties;
 mod scenarios;
 mod world;

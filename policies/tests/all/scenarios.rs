@@ -25,6 +25,7 @@
 //! * `level N`: the initial cluster level; default: the newest.
 //! * `disarmed`: the cluster starts disarmed.
 //! * `commit TIME`: the commit latency; default: 2ms.
+//! * `members N`: the number of members, which all vote; default: 3.
 //! * `domains D D D`: the failure domains of m1, m2 and m3; default: all different.
 //! * `until TIME`: the end of the run; default: 30 s after the last event.
 //!
@@ -49,7 +50,7 @@
 //! * `noboot`, `kexec`: has no boot source; boots a Linux kernel from the boot service.
 //! * `member=2`: the member runs inside it, and stops and starts with its node.
 //! * `held`, `held=STORAGE`, `address=50`: has a unit, a check, an address, and mounts on `nas` or on that
-//!   `storage`; the last byte of the address.
+//!   `storage`; the last byte of the address, or of several (`50+60`).
 //! * `gateway`: the address of a held instance has a gateway.
 //! * `cloud`: uses a cloud for volumes, networks and boot.
 //! * `tenant=T`, `label.K=V`, `K=V`: its tenant; its own label; a label that its spare needs.
@@ -73,6 +74,9 @@
 //!   writes hanging`: faults of what a service depends on. A spare finds all but the last in its tests.
 //! * `n1 holder recovers`, `restarts`: an administrator repairs all of that; the process starts again.
 //! * `n1 holder finds db mounted`, `finds nothing`, `finds wwid WWID`: what it finds on its machine.
+//! * `n1 holder finds db address`, `loses its mounts`, `loses its addresses`: an administrator adds or removes them. Of several volumes or
+//!   addresses, `finds` takes the last.
+//! * `n1 holder has no gate`: it reports no version and ignores what its order names as in use elsewhere, as in release 0.4.
 //! * `n1 holder is old`, `is copied`, `copy stops`: it reports no machine id, inspection, obstacle, fault or
 //!   test, as in release 0.3; a second machine reports as n1.
 //! * `n1 holder rests`, `loses its polls`, `is queued`: the leader gets only its hellos, because no wake-up reaches it,
@@ -92,6 +96,8 @@
 //! * `n1 tells TOML`: the agent reports its hardware to every member.
 //! * `m2 dies`, `restarts`; `leader dies`: a member stops or restarts; an election takes 1 s.
 //! * `m2 is cut off [from n1]`, `recovers`: the member loses or regains contact with all nodes, or one.
+//! * `switch fails under n1 n2`, `switch returns under n1`: these nodes, and the members on them, lose or regain all contact with other
+//!   machines.
 //! * `m2 cannot ask n1`, `may not ping n1`: the member has no route, or no permission for its only probe.
 //! * `m2 is an old copy`, `votes again`: the members learn that it is part of no quorum; that it has caught
 //!   up.
@@ -115,6 +121,7 @@
 //! * `coverage [with dead bmc]`: prints each instance's spare, and the failure domains whose loss would cause
 //!   a hold, as `cov` lines; also what a failover without the BMC lacks.
 //! * `verify`: prints what `hactl verify` finds, as `stat` lines.
+//! * `before fencing n1`: prints the warning of `hactl fence`, as a `stat` line.
 //! * `leader writes JSON`: proposes a `Step` that the planner never would.
 //! * `operator: COMMAND`, `owner: COMMAND`: one of the commands below, by `admin` or by a tenant's user.
 //!

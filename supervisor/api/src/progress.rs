@@ -264,6 +264,7 @@ fn steps(detail: &FailoverDetail) -> Vec<String> {
     let plan = &detail.plan;
     let (id, decision) = (plan.id, &plan.decision);
     let what = match (&decision.instance, &decision.spare) {
+        (Some(instance), Some(spare)) if decision.is_resumption() => format!("{spare} gets {instance} back"),
         (Some(instance), Some(spare)) if decision.is_in_place() => {
             format!("{instance} is restored in place on {spare}")
         }

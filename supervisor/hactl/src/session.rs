@@ -222,6 +222,7 @@ impl Session {
             }
             Verb::Coverage { losing } => self.coverage(losing.as_deref()).await,
             Verb::Fence { node, reason, yes, wait } => {
+                self.warn_before_fence(&node).await?;
                 self.confirm_node(&node, yes, "This cuts it off from power, storage and network").await?;
                 let path = format!("/v1/nodes/{}/fence", segment(&node));
                 let order = self.commit(&path, &ReasonRequest { reason }).await?;

@@ -24,10 +24,10 @@ mod watermarks;
 use crate::base::clock;
 use crate::detect::flight;
 use crate::security::seal::Seal;
-use ha_agent::protocol::heartbeat::{BEAT_BYTES, NodeTag, WireError, peek_tag, verify};
-use ha_agent::protocol::inventory::{self, BadInventory};
-use ha_agent::protocol::key::Key;
-use ha_agent::protocol::watermark::MemberWatermark;
+use agent_protocol::heartbeat::{BEAT_BYTES, NodeTag, WireError, peek_tag, verify};
+use agent_protocol::inventory::{self, BadInventory};
+use agent_protocol::key::Key;
+use agent_protocol::watermark::MemberWatermark;
 pub use hellos::{AddressedReply, ReceivedHello};
 use policies::detect::watch::{ReceivedHeartbeat, Watch, WatchChange, WatchLimits, WatchSlot};
 use policies::{Capabilities, MemberId, Millis, Mono, NodeId};
@@ -71,7 +71,7 @@ pub enum Command {
         node: NodeId,
     },
     /// Send this member list to agents from now on.
-    Roster(ha_agent::protocol::roster::Roster),
+    Roster(agent_protocol::roster::Roster),
     /// Send this watermark to agents from now on.
     Watermark(MemberWatermark),
     ReplyToHellos(Vec<AddressedReply>),

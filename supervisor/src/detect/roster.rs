@@ -1,7 +1,7 @@
 //! Keeps the ingest's list of members current, for the agents.
 
 use crate::detect::ingest::Command;
-use ha_agent::protocol::roster::Roster;
+use agent_protocol::roster::Roster;
 use raft_store::Store;
 use tokio::sync::mpsc;
 

@@ -2,7 +2,7 @@
 //! echo.
 
 use crate::detect::ingest::{Command, Echoes};
-use ha_agent::protocol::watermark::MemberWatermark;
+use agent_protocol::watermark::MemberWatermark;
 use policies::Millis;
 use raft_store::Store;
 use std::cmp::Reverse;

@@ -1,7 +1,7 @@
 //! Signs the assignments that a holder is given, and checks those that it returns.
 
 use crate::security::seal::{Seal, Secret};
-use ha_agent::protocol::key::Key;
+use agent_protocol::key::Key;
 use policies::{NodeId, Sealed, SignedAssignment};
 use zeroize::Zeroizing;
 

@@ -13,8 +13,8 @@ use crate::detect::ingest::{self, ReceivedHello};
 use order::{rest_digest, tagged_order};
 use parking_lot::Mutex;
 use policies::{
-    ClusterState, HOLDER_POLL, HolderOrder, HolderPoll, HolderReport, HolderResponse, HolderStatus, Input,
-    LeaderEpoch, Millis, NodeId, RestOffer, StateChange,
+    ClusterState, HOLDER_POLL, HolderOrder, HolderPoll, HolderReport, HolderResponse, Input, LeaderEpoch,
+    Millis, NodeId, RestOffer, StateChange,
 };
 use raft_store::Store;
 use resting::{RestingHolders, SCAN_EVERY};
@@ -69,6 +69,11 @@ impl Holders {
             () = self.open_polls.follow(self.store.changes()) => {}
             () = self.serve_resting(hellos, ingest) => {}
         }
+    }
+
+    /// Wakes the holder of a node whose heartbeats have stopped. If the node lives, its poll shows that before the probes end.
+    pub fn ask_for_sign_of_life(&self, node: &NodeId) {
+        self.resting.lock().ask_to_poll(node);
     }
 
     /// Forwards the holder's report to the engine, and waits until the holder has a new order or may rest. Returns `None` if this member
@@ -157,7 +162,7 @@ impl Holders {
         let report = &poll.report;
         let known = poll.known.as_deref().or(poll.cached.as_deref());
         let at_rest = if poll.wants_rest {
-            state.report_at_rest(node).filter(|it| says_the_same(it, report))
+            state.report_at_rest(node).filter(|it| says_the_same(state, it, report))
         } else {
             None
         };
@@ -235,10 +240,9 @@ impl Holders {
     }
 }
 
-/// The log keeps no signatures.
-fn says_the_same(committed: &HolderReport, report: &HolderReport) -> bool {
+fn says_the_same(state: &ClusterState, committed: &HolderReport, report: &HolderReport) -> bool {
     let is_same_sender = committed.boot == report.boot && committed.machine == report.machine;
-    is_same_sender && committed.status == HolderStatus { signed: None, ..report.status.clone() }
+    is_same_sender && committed.status == state.status_for_log(report.status.clone())
 }
 
 /// Waits for a change or until `until`, and skips the changes that are queued behind it.

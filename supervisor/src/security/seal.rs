@@ -12,10 +12,10 @@ mod fields;
 pub(crate) mod keys;
 
 use crate::security::auth::Role;
+use agent_protocol::key::Key;
 use chacha20poly1305::XNonce;
 use chacha20poly1305::aead::{Aead, Payload};
 use fields::SecretField;
-use ha_agent::protocol::key::Key;
 use ha_api::base::files::{self, FileError};
 use ha_api::security::secrets::{SEALED, SEALED_V1, UNCHANGED, hex};
 use keys::{KeyRing, SealKey};

@@ -41,7 +41,7 @@ fn refused_by_safari(home: &Home) -> Option<String> {
 
 fn exposed_keys(home: &Home) -> impl Iterator<Item = String> {
     let keys = [home.ca_key(), home.admin_key(), home.member_key(), home.seal_key(), home.webhook()];
-    keys.into_iter().filter_map(|path| ha_agent::protocol::key::exposure(&path))
+    keys.into_iter().filter_map(|path| agent_protocol::key::exposure(&path))
 }
 
 /// Returns a warning if the member's certificate is not valid for its API host. Ignores unreadable files, which are reported by the code

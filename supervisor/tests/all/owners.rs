@@ -313,6 +313,7 @@ fn view(plan: PlanId) -> View {
         Waiting::ServiceStarting { node: node(), reached: None, trouble: Some(text()) },
         Waiting::HeldElsewhere { node: node(), what: text() },
         Waiting::Strays { node: node(), what: text() },
+        Waiting::PartMissing { node: node(), what: "volume orders".to_owned(), why: Some(text()) },
         Waiting::UnknownFault { node: node(), dependency: dependency(), why: text() },
         Waiting::SharedFault { node: node(), dependency: dependency(), spare: Some(name("n4")) },
     ];

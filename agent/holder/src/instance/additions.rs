@@ -20,7 +20,7 @@ impl<Target: Clone> HeldInstance<Target> {
 
         self.start_probe(round, tasks)?;
         self.await_probe()?;
-        self.add_addresses(round)?;
+        self.add_addresses(round, tasks)?;
         self.record.additions.addresses.clear();
 
         if !self.record.additions.mounts.is_empty() {

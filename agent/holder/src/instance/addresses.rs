@@ -1,8 +1,9 @@
 //! Probes and adds an instance's addresses, and removes them.
 
+use super::gate::Acquisition;
 use super::{Halt, HeldInstance, Progress, Purpose, act};
 use crate::action::Action;
-use crate::error::{HoldError, Loss};
+use crate::error::HoldError;
 use crate::inspection::Inspection;
 use crate::record::{PlacedAddress, TakenAddress};
 use crate::round::Round;
@@ -38,7 +39,9 @@ impl<Target: Clone> HeldInstance<Target> {
 
         let unprobed = Vec::from_iter(self.unprobed().map(|it| it.placed.clone()));
         if !unprobed.is_empty() && !tasks.has(is_probe) {
-            self.may_take(round)?;
+            for placed in &unprobed {
+                self.may_acquire(round, Acquisition::Address(placed.address.address))?;
+            }
             tasks.start(round.now, Action::ProbeAddresses(unprobed));
         }
         Ok(())
@@ -63,8 +66,8 @@ impl<Target: Clone> HeldInstance<Target> {
         }
     }
 
-    /// Adds the probed addresses that are missing or incomplete.
-    pub(super) fn add_addresses(&mut self, round: &Round<'_>) -> Progress<Target> {
+    /// Adds the probed addresses that are missing or incomplete. A missing one is probed again, unless this attempt has done that.
+    pub(super) fn add_addresses(&mut self, round: &Round<'_>, tasks: &mut Tasks<Target>) -> Progress<Target> {
         let observes_only = self.is_repairing() && self.limits(round).is_none();
 
         for taken in &self.record.addresses {
@@ -78,22 +81,33 @@ impl<Target: Clone> HeldInstance<Target> {
                 continue;
             }
 
-            if self.attempt.added.contains(&cidr.ip) {
-                if !self.defers_address_errors() {
-                    return Err(HoldError::AddressNotSeen(cidr).into());
+            let permission = match self.attempt.added.contains(&cidr.ip) {
+                true => Err(HoldError::AddressNotSeen(cidr)),
+                false => self.may_acquire(round, Acquisition::Address(cidr)),
+            };
+            if let Err(error) = permission {
+                let is_of_this_address = error.is_use_elsewhere() || error == HoldError::AddressNotSeen(cidr);
+                if !is_of_this_address || !self.defers_address_errors() {
+                    return Err(error.into());
                 }
-                self.attempt.address_error.get_or_insert(HoldError::AddressNotSeen(cidr));
+                self.attempt.address_error.get_or_insert(error);
                 continue;
             }
 
-            if self.is_repairing() {
-                self.may_repair(round, Loss::Address(cidr))?;
-            } else {
-                self.may_take(round)?;
+            if reading.is_some() || self.attempt.probed.contains(&cidr.ip) {
+                return act(Action::AddAddress(taken.placed.clone()));
             }
-            return act(Action::AddAddress(taken.placed.clone()));
+            if !tasks.has(is_probe) {
+                tasks.start(round.now, Action::ProbeAddresses(vec![taken.placed.clone()]));
+            }
+            return Err(Halt::Wait);
         }
         Ok(())
+    }
+
+    /// True if each of the addresses has passed an earlier probe.
+    pub(super) fn is_repeated_probe(&self, addresses: &[PlacedAddress]) -> bool {
+        self.record.addresses.iter().filter(|it| addresses.contains(&it.placed)).all(|it| it.is_probed)
     }
 
     /// True if the trouble with one address must not keep a running service from its others.

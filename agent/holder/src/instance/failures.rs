@@ -30,7 +30,7 @@ pub(super) struct Failure {
     obstacle: Option<Obstacle>,
     /// When `obstacle` first occurred.
     since: Millis,
-    /// The attempts in a row that no failing dependency explains, and when the first of them failed.
+    /// The attempts in a row that neither a failing dependency nor another machine explains, and when the first of them failed.
     unexplained: Option<(u32, Millis)>,
 }
 
@@ -134,7 +134,8 @@ impl<Target: Clone> HeldInstance<Target> {
     fn next_failure(&self, error: &HoldError, now: Millis) -> Failure {
         let has_outage = self.dependencies.has_failing_volume();
         let is_of_address = self.attempt.address_error.as_ref() == Some(error);
-        let is_explained = has_outage || (is_of_address && self.dependencies.has_failing_network());
+        let lacks_network = is_of_address && self.dependencies.has_failing_network();
+        let is_explained = has_outage || lacks_network || error.is_use_elsewhere();
         let (count, first_at) = self.failure.and_then(|it| it.unexplained).unwrap_or((0, now));
 
         // A volume that cannot be read here is not known to be damaged.

@@ -120,7 +120,6 @@ impl<Target: Clone> HeldInstance<Target> {
             return Ok(());
         }
 
-        self.may_take(round)?;
         let path = wanted.mount.path.clone();
         let confirmed_after = self.may_reserve_after(round, &path);
         act(Action::Reserve {

@@ -70,6 +70,7 @@ impl<Target: Clone> HeldInstance<Target> {
             (Action::ProbeAddresses(probed), _) => {
                 let addresses = self.record.addresses.iter_mut();
                 addresses.filter(|it| probed.contains(&it.placed)).for_each(|it| it.is_probed = true);
+                self.attempt.probed.extend(probed.iter().map(|it| it.address.address.ip));
                 self.record.is_address_taken = false;
             }
             (Action::AddAddress(placed), _) => {
@@ -168,6 +169,13 @@ impl<Target: Clone> HeldInstance<Target> {
         match action {
             Action::AddAddress(placed) if self.defers_address_errors() => {
                 self.attempt.added.insert(placed.address.address.ip);
+                self.attempt.address_error.get_or_insert(error.into());
+                Ok(None)
+            }
+            Action::ProbeAddresses(probed)
+                if self.defers_address_errors() && self.is_repeated_probe(probed) =>
+            {
+                self.attempt.added.extend(probed.iter().map(|it| it.address.address.ip));
                 self.attempt.address_error.get_or_insert(error.into());
                 Ok(None)
             }

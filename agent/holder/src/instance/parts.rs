@@ -1,10 +1,11 @@
 //! Lists the mounts, addresses, units and checks of an instance that are not up.
 //!
-//! Each change of a report is a log entry. So the list changes together with the state, and by itself only for a condition that lasts.
+//! Each change of a report is a log entry. So the list changes together with the state and with each step of an addition, and by itself
+//! only for a condition that lasts.
 
 use super::HeldInstance;
 use crate::inspection::{DependencyReading, Unknown};
-use crate::record::HoldStage;
+use crate::record::{Additions, HoldStage};
 use crate::round::Round;
 use crate::tasks::Tasks;
 use crate::time::has_lasted;
@@ -23,21 +24,25 @@ type Condition = (PartCondition, Option<String>);
 #[derive(Clone, Debug, Default)]
 pub(super) struct PartsReport {
     reported: Vec<PartStatus>,
-    /// The state and the milestone in the last report.
-    beside: Option<(ServiceState, Option<Milestone>)>,
+    beside: Option<Circumstances>,
     /// Conditions that differ from the reported ones, and since when they have been the same.
     unsettled: Option<(Millis, Vec<PartStatus>)>,
 }
 
+/// When any of this changes, the list is reported at once.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Circumstances {
+    state: ServiceState,
+    reached: Option<Milestone>,
+    /// The leader moves no instance that lacks one, so it must not take them for being in place.
+    additions: Additions,
+    addition_error: Option<String>,
+}
+
 impl PartsReport {
-    /// The list to report in `holding`.
-    pub(super) fn update(
-        &mut self,
-        parts: Vec<PartStatus>,
-        holding: &Holding,
-        now: Millis,
-    ) -> Vec<PartStatus> {
-        let beside = Some((holding.state.clone(), holding.reached));
+    /// The list to report.
+    fn update(&mut self, parts: Vec<PartStatus>, beside: Circumstances, now: Millis) -> Vec<PartStatus> {
+        let beside = Some(beside);
         let since =
             self.unsettled.take().filter(|(_, it)| are_alike(it, &parts)).map_or(now, |(since, _)| since);
 
@@ -78,7 +83,24 @@ fn device_failure<'a>(link: &ServiceMount, round: &Round<'a>) -> Option<&'a str>
 }
 
 impl<Target: Clone> HeldInstance<Target> {
-    pub(super) fn parts_not_up(&self, round: &Round<'_>, tasks: &Tasks<Target>) -> Vec<PartStatus> {
+    /// The value of [`Holding::parts`].
+    pub(super) fn report_parts(
+        &mut self,
+        holding: &Holding,
+        round: &Round<'_>,
+        tasks: &Tasks<Target>,
+    ) -> Vec<PartStatus> {
+        let beside = Circumstances {
+            state: holding.state.clone(),
+            reached: holding.reached,
+            additions: self.record.additions.clone(),
+            addition_error: self.addition_error().map(str::to_owned),
+        };
+        let parts = self.parts_not_up(round, tasks);
+        self.parts.update(parts, beside, round.now)
+    }
+
+    fn parts_not_up(&self, round: &Round<'_>, tasks: &Tasks<Target>) -> Vec<PartStatus> {
         // Unlike the service that the node reconciles with, the ordered one keeps its parts during a release.
         let service = &self.record.ordered;
 

@@ -3,6 +3,7 @@
 //! That touches neither the units nor the mount. Only a new connection that is of use leads to a remount. A volume that hangs is left alone,
 //! because its service continues when the storage does.
 
+use super::gate::Acquisition;
 use super::{HeldInstance, Progress, Purpose, act};
 use crate::action::{Action, ActionResult, Outcome};
 use crate::record::{HoldStage, TakenVolume};
@@ -31,7 +32,11 @@ impl<Target: Clone> HeldInstance<Target> {
         let is_untried = |it: &&TakenVolume<Target>| !self.reconnection.tried.contains(it.path());
         let mut untried =
             self.record.volumes.iter().filter(|it| it.wanted.mount.lv.is_none()).filter(is_untried);
-        let Some(taken) = untried.find(|it| self.needs_connection(it, round.now)) else {
+        let is_due = |it: &&TakenVolume<Target>| {
+            self.needs_connection(it, round.now)
+                && self.may_acquire(round, Acquisition::Mount(&it.wanted)).is_ok()
+        };
+        let Some(taken) = untried.find(is_due) else {
             let has_tried = !self.reconnection.tried.is_empty();
             let due = if has_tried { after(round.now, RECONNECT_EVERY) } else { Millis(0) };
             self.reconnection = Reconnection { due, ..Reconnection::default() };

@@ -106,7 +106,7 @@ impl<Target: Clone> HeldInstance<Target> {
 
         let answers = self.supervisor.checks.take_answers();
         let mut paths = service.mounts.iter().map(|it| &it.mount.path);
-        let has_started = self.record.reached >= Some(Milestone::UnitsStarted);
+        let start_blocker = self.start_blocker(&service, round);
         let seen = ServiceObservation {
             now: round.now,
             instance: &service.instance,
@@ -117,7 +117,7 @@ impl<Target: Clone> HeldInstance<Target> {
             storage_probed_at: storage_probed_at(&service, round.inspection),
             is_changing_packages: round.inspection.is_changing_packages,
             limits: self.limits(round),
-            may_start: round.instructions.forbidden.is_none() && (has_started || self.is_ordered(round)),
+            start_blocker: start_blocker.as_deref(),
         };
 
         if let Some(action) = self.record.lifecycle.step(&seen) {
@@ -139,6 +139,17 @@ impl<Target: Clone> HeldInstance<Target> {
         let changing_due = self.is_changing(&seen, tasks).then(|| after(round.now, CHANGING_TICK));
         let times = [check_due, changing_due, self.record.lifecycle.restart_at()];
         self.supervisor.due = times.into_iter().flatten().filter(|at| *at > round.now).min();
+    }
+
+    /// Why no unit may be started now, as the rest of a sentence that begins with the unit.
+    fn start_blocker(&self, service: &Service, round: &Round<'_>) -> Option<String> {
+        if let Err(error) = self.expect_links_unused_elsewhere(service) {
+            return Some(format!("is not started: {error}"));
+        }
+
+        let has_started = self.record.reached >= Some(Milestone::UnitsStarted);
+        let may_start = round.instructions.forbidden.is_none() && (has_started || self.is_ordered(round));
+        (!may_start).then(|| "waits for an order from the leader".to_owned())
     }
 
     /// `None` if a unit cannot be read.

@@ -36,6 +36,9 @@ impl<Target: Clone> HeldInstance<Target> {
             return Ok(());
         }
 
+        // The units may take minutes, in which another machine can get an address.
+        self.attempt.probed.clear();
+
         // All steps so far have succeeded, so the state is that of the units.
         self.forget_failure();
         Err(Halt::Wait)

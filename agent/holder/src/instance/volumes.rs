@@ -3,6 +3,7 @@
 //! A volume that is not mounted itself takes the same steps, and gets a link in place of a mount. A logical volume lies on such volumes:
 //! it is activated where another is connected, and is deactivated when they are disconnected.
 
+use super::gate::Acquisition;
 use super::{Halt, HeldInstance, Progress, act};
 use crate::action::Action;
 use crate::error::{HoldError, Loss};
@@ -60,7 +61,9 @@ impl<Target: Clone> HeldInstance<Target> {
         self.unmount_failed_file_systems(round)?;
 
         let missing = self.missing_mounts(round, |path| !self.record.additions.mounts.contains(path))?;
-        if !missing.is_empty() {
+        if missing.is_empty() {
+            self.lacks_mount_since = None;
+        } else {
             self.connect_all(round, &missing)?;
             if !self.record.has_run() {
                 self.await_first_probe(tasks)?;
@@ -74,7 +77,7 @@ impl<Target: Clone> HeldInstance<Target> {
         if self.is_permit_due(round.now) {
             self.load_unit_files()?;
         }
-        missing.iter().try_for_each(|wanted| self.mount(round, wanted))
+        missing.iter().try_for_each(|wanted| self.mount(wanted))
     }
 
     /// Units that ran before the take-over may have their volume mounted at another path. Its check then fails, with nothing stopped.
@@ -85,7 +88,7 @@ impl<Target: Clone> HeldInstance<Target> {
         if !self.attempt.is_adopting {
             return Ok(());
         }
-        missing.iter().try_for_each(|wanted| self.check(round, wanted))
+        missing.iter().try_for_each(|wanted| self.check(wanted))
     }
 
     /// Mounts the volumes that are added to a running service. Its units are not bound to those yet, and go on running.
@@ -98,7 +101,7 @@ impl<Target: Clone> HeldInstance<Target> {
         self.connect_all(round, &missing)?;
         self.prepare_devices(round, &missing)?;
         self.load_unit_files()?;
-        missing.iter().try_for_each(|wanted| self.mount(round, wanted))
+        missing.iter().try_for_each(|wanted| self.mount(wanted))
     }
 
     fn missing_mounts<'a>(
@@ -123,13 +126,21 @@ impl<Target: Clone> HeldInstance<Target> {
         act(Action::LoadUnitFiles { service: self.record.service.clone(), unbound })
     }
 
-    /// Connects the volumes, and waits until they are claimed. Nothing is written to them yet.
+    /// Passes the gate, connects the volumes, and waits until they are claimed. Nothing is written to them yet. Each round with a missing
+    /// mount comes through here before any other step towards that mount.
     fn connect_all(&mut self, round: &Round<'_>, missing: &[ServiceMount]) -> Progress<Target> {
-        for wanted in missing {
-            self.may_set_up(round, wanted)?;
-            if wanted.mount.lv.is_none() {
-                self.connect(round, wanted)?;
+        for part in missing.iter().map(Acquisition::Mount) {
+            self.may_acquire(round, part)?;
+            if self.is_repairing() {
+                self.record.trouble.get_or_insert(ServiceState::Restarting { why: part.loss().to_string() });
             }
+        }
+        if self.is_repairing() {
+            self.await_current_order(round)?;
+        }
+
+        for wanted in missing.iter().filter(|it| it.mount.lv.is_none()) {
+            self.connect(round, wanted)?;
         }
         self.await_claims(missing)
     }
@@ -140,7 +151,7 @@ impl<Target: Clone> HeldInstance<Target> {
         missing.iter().try_for_each(|wanted| self.reserve(round, wanted))?;
 
         let mut links = missing.iter().filter(|it| it.mount.path.is_link());
-        links.try_for_each(|wanted| self.mount(round, wanted))?;
+        links.try_for_each(|wanted| self.mount(wanted))?;
 
         for wanted in missing.iter().filter(|it| it.mount.lv.is_some()) {
             if !self.has_reached(wanted, VolumeStage::Connected) {
@@ -149,15 +160,6 @@ impl<Target: Clone> HeldInstance<Target> {
             expect_no_other_mount(round, wanted)?;
         }
         Ok(())
-    }
-
-    fn may_set_up(&mut self, round: &Round<'_>, wanted: &ServiceMount) -> Result<(), HoldError> {
-        if self.is_repairing() {
-            let lost = Loss::Mount { volume: wanted.mount.volume.clone(), path: wanted.mount.path.clone() };
-            self.may_repair(round, lost.clone())?;
-            self.record.trouble.get_or_insert(ServiceState::Restarting { why: lost.to_string() });
-        }
-        self.may_take(round)
     }
 
     fn connect(&self, round: &Round<'_>, wanted: &ServiceMount) -> Progress<Target> {
@@ -197,18 +199,16 @@ impl<Target: Clone> HeldInstance<Target> {
         Err(Halt::Wait)
     }
 
-    fn check(&self, round: &Round<'_>, wanted: &ServiceMount) -> Progress<Target> {
+    fn check(&self, wanted: &ServiceMount) -> Progress<Target> {
         let connection = self.connection(wanted).ok_or(Halt::Wait)?.clone();
-        self.may_take(round)?;
-
         if self.has_reached(wanted, VolumeStage::Checked) {
             return Ok(());
         }
         act(Action::CheckFileSystem { mount: wanted.mount.clone(), connection })
     }
 
-    fn mount(&self, round: &Round<'_>, wanted: &ServiceMount) -> Progress<Target> {
-        self.check(round, wanted)?;
+    fn mount(&self, wanted: &ServiceMount) -> Progress<Target> {
+        self.check(wanted)?;
 
         let mount = wanted.mount.clone();
         if self.has_reached(wanted, VolumeStage::Mounted) {

@@ -19,7 +19,8 @@ pub(crate) struct ServiceObservation<'a> {
     pub(crate) is_changing_packages: bool,
     /// `None`: restart nothing.
     pub(crate) limits: Option<Supervision>,
-    pub(crate) may_start: bool,
+    /// Why no unit may be started, as the rest of a sentence that begins with the unit.
+    pub(crate) start_blocker: Option<&'a str>,
 }
 
 pub(crate) struct ObservedUnit<'a> {

@@ -10,7 +10,7 @@ use crate::record::{HoldRecord, HoldStage};
 use crate::time::after;
 use vocabulary::{
     BootId, HELLO_EVERY, Hello, HolderOrder, HolderStatus, Milestone, Millis, Owners, RestDigest, RestOffer,
-    Service, ServiceAssignment,
+    Service, ServiceAssignment, WAKE_UP_MAX,
 };
 
 /// The longest rest that a holder takes, whatever a member offers.
@@ -25,6 +25,9 @@ const RENEW_WITHIN: Millis = Millis(3 * HELLO_EVERY.0);
 const RETRIES_PER_REST_MAX: u64 = 10;
 /// The same limit for a holder that waits for its turn. Only large clusters have a queue, and the next leader wakes it.
 const QUEUED_RETRY_MIN: Millis = Millis::secs(20);
+/// The longest pause after a failed poll. With it, a holder that cannot be woken still polls twice while the leader waits.
+const RETRY_PAUSE_MAX: Millis = Millis(WAKE_UP_MAX.0 - ACKNOWLEDGED_FOR.0);
+const _: () = assert!(QUEUED_RETRY_MIN.0 <= RETRY_PAUSE_MAX.0);
 
 #[derive(Debug)]
 pub(super) struct Rest {
@@ -78,7 +81,7 @@ impl Rest {
         if self.is_queued() {
             QUEUED_RETRY_MIN
         } else if self.acknowledged_at.is_some() {
-            Millis(self.offer.length.0 / RETRIES_PER_REST_MAX)
+            Millis(self.offer.length.0 / RETRIES_PER_REST_MAX).min(RETRY_PAUSE_MAX)
         } else {
             Millis(0)
         }

@@ -9,7 +9,7 @@ use crate::config::Config;
 use crate::hold::{log_line, spawn};
 use crate::node::drbd;
 use crate::node::kernel_log::KernelLog;
-use crate::protocol::sealed::RequestNumber;
+use agent_protocol::sealed::RequestNumber;
 use std::path::Path;
 use std::sync::mpsc;
 use std::time::Duration;

@@ -2,9 +2,9 @@
 
 use crate::hold::exchange::HolderExchange;
 use crate::hold::{log_line, spawn};
-use crate::protocol::heartbeat::{BEAT_BYTES, NodeTag};
-use crate::protocol::hello;
-use crate::protocol::key::Key;
+use agent_protocol::heartbeat::{BEAT_BYTES, NodeTag};
+use agent_protocol::hello;
+use agent_protocol::key::Key;
 use nix::sys::socket::{MsgFlags, SockaddrStorage, sendto};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;

@@ -121,7 +121,7 @@ fn expect_deleted(service: &Service, order: &TaggedOrder) -> Result<(), ForgetEr
         HolderOrder::Hold(assignment) => {
             return Err(ForgetError::StillDescribed(assignment.service.instance.clone()));
         }
-        HolderOrder::Wait { why } => return Err(ForgetError::NoOrder(why.clone())),
+        HolderOrder::Wait { why, .. } => return Err(ForgetError::NoOrder(why.clone())),
     }
 
     let listed = order.watch.as_ref().map(|it| &it.services);
@@ -256,7 +256,7 @@ mod tests {
         assert_eq!(judge(release(), Some(full)), Err(ForgetError::NoCompleteList));
         assert_eq!(judge(release(), None), Err(ForgetError::NoCompleteList));
 
-        let unverified = HolderOrder::Wait { why: "unverified".to_owned() };
+        let unverified = HolderOrder::wait("unverified");
         assert_eq!(judge(unverified, Some(vec![])), Err(ForgetError::NoOrder("unverified".to_owned())));
     }
 }

@@ -86,7 +86,7 @@ impl ReadinessCheck {
     /// Returns the problems with the service's units and mount points. If there are none, adds its unit files to `files`.
     fn prepare_units(&self, service: &Service, files: &mut Files) -> Result<Vec<String>, SystemdError> {
         let (allowed, run_dir) = (self.allowed.as_deref(), &self.node.run_dir);
-        let mut lacks = admission::not_allowed(allowed, service);
+        let mut lacks = admission::not_allowed(allowed, service, service.has_tenant);
         lacks.extend(admission::unusable(service)?);
         lacks.extend(admission::unit_lacks(service, allowed, run_dir)?);
         lacks.extend(service.file_systems().filter_map(|it| mounts::mounted_at_boot(&it.mount.path)));

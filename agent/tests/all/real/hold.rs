@@ -24,8 +24,8 @@ use rig::{
 use serde_json::json;
 use std::io::{BufRead, BufReader, Write};
 use vocabulary::{
-    Epoch, HolderOrder, HolderResponse, HolderStatus, LogIndex, Milestone, Millis, Service, Supervision,
-    VolumeSource,
+    ConfigFault, Epoch, HolderOrder, HolderResponse, HolderStatus, HolderVersion, LogIndex, Milestone,
+    Millis, Service, ServiceAssignment, Supervision, VolumeSource,
 };
 
 #[test]
@@ -74,8 +74,9 @@ fn a_rebooted_node_starts_nothing_until_it_is_ordered() {
     rig.leader.serve(rig.node.listen("127.0.0.1:7302"));
     rig.leader.wait_for(|it| it.holding.is_none());
     assert!(!rig.node.succeeds("systemctl start db") && !rig.node.succeeds("systemctl is-active web"));
-    rig.leader.order(HolderOrder::Wait { why: "it is being fenced".into() });
-    assert_eq!(rig.expect_steady(), HolderStatus { inspected: Some(LogIndex(0)), ..HolderStatus::default() });
+    rig.leader.order(HolderOrder::wait("it is being fenced"));
+    let (version, inspected) = (Some(HolderVersion::CURRENT), Some(LogIndex(0)));
+    assert_eq!(rig.expect_steady(), HolderStatus { version, inspected, ..HolderStatus::default() });
     rig.expect_nothing();
     rig.leader.order(hold(1, &db()));
     rig.state("running");
@@ -250,7 +251,7 @@ fn what_the_node_does_not_allow_is_refused_until_its_file_does() {
         rig.expect_nothing();
     }
     assert_eq!(rig.lacks(&with_units(&["web.service"])), "");
-    rig.leader.order(HolderOrder::Wait { why: "it is being fenced".into() });
+    rig.leader.order(HolderOrder::wait("it is being fenced"));
     assert!(!node.succeeds("systemctl start web"));
     rig.configure("[hold]\n");
     node.wait_until("systemctl start web");
@@ -278,15 +279,61 @@ fn a_device_in_an_option_and_a_local_url_are_named_in_advance_and_refused() {
     service.checks.of_service = Some(check(json!({ "http": "http://localhost:5432/up" })));
     let lines = [r#"mount_options = ["journal_path=/dev/none"]"#, r#"check_servers = ["localhost:5432"]"#];
 
-    let lacks = rig.lacks(&service);
+    let lacks = rig.lacks(&Service { has_tenant: true, ..service.clone() });
     assert!(lines.iter().all(|line| lacks.contains(line)), "{lacks}");
     rig.leader.order(hold(1, &service));
     rig.state("does not allow journal_path=/dev/none");
     rig.expect_nothing();
 
-    rig.configure(&format!("[hold]\nunits = ['db.service']\npaths = ['/srv/db']\n{}", lines[0]));
+    let section = "[hold]\nunits = ['db.service']\npaths = ['/srv/db']\ncheck_servers = []";
+    rig.configure(&format!("{section}\n{}", lines[0]));
     rig.state("does not allow localhost:5432");
     rig.expect_nothing();
+}
+
+#[test]
+fn without_check_servers_a_local_url_is_refused_only_for_a_tenant() {
+    let Some(rig) = Rig::started(1) else { return };
+    let mut service = db();
+    service.checks.of_service = Some(check(json!({ "http": "http://localhost:5432/up" })));
+    let of_tenant = || {
+        let HolderOrder::Hold(assignment) = hold(1, &service) else { unreachable!() };
+        HolderOrder::Hold(Box::new(ServiceAssignment { has_tenant: true, ..*assignment }))
+    };
+    assert_eq!(rig.lacks(&service), "");
+
+    rig.leader.order(of_tenant());
+    rig.state("does not allow localhost:5432");
+    rig.expect_nothing();
+
+    rig.leader.order(hold(1, &service));
+    rig.leader
+        .wait_for(|it| it.holding.as_ref().is_some_and(|it| it.reached >= Some(Milestone::UnitsStarted)));
+
+    // The instance is given to a tenant while it runs.
+    rig.leader.order(of_tenant());
+    let is_refusal = |warning: &String| warning.contains("does not allow localhost:5432");
+    rig.leader.wait_for(|it| it.holding.iter().flat_map(|it| &it.warnings).any(is_refusal));
+}
+
+#[test]
+fn a_configuration_that_the_next_start_would_refuse_is_reported_and_changes_nothing() {
+    let Some(rig) = Rig::holding(&db()) else { return };
+    let expect_fault = |fault| {
+        let status = rig.leader.wait_for(|it| it.config_fault == fault);
+        assert_eq!(status.holding.unwrap().state.name(), "running");
+    };
+
+    // A quote is missing; a value is out of range.
+    for (section, line) in [("[hold]\nunits = ['db.service]", Some(5)), ("interval = '1ms'", None)] {
+        rig.configure(section);
+        expect_fault(Some(ConfigFault { line }));
+        rig.configure(ALLOWED);
+        expect_fault(None);
+    }
+
+    rig.node.run("rm /etc/ha-agent/agent.toml");
+    expect_fault(Some(ConfigFault { line: None }));
 }
 
 #[test]

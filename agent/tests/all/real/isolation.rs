@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 pub(super) const DEADLINE: Duration = Duration::from_secs(60);
 
-/// Says that the calling test cannot run here. As root, `make test` then fails.
+/// Says that the calling test cannot run here. As root, `make test-real` then fails.
 pub(super) fn skip(why: &str) {
     record_skip(why, "");
 }

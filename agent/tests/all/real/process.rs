@@ -1,10 +1,10 @@
 //! The real process: what it sends over the loopback, how it ends, and what it says about a bad configuration.
 
+use agent_protocol::heartbeat::{BEAT_BYTES, Beat, NodeTag, boot_id_of, verify};
+use agent_protocol::inventory;
+use agent_protocol::key::Key;
+use agent_protocol::reply::{self, HeartbeatReply};
 use ha_agent::node::hardware::Hardware;
-use ha_agent::protocol::heartbeat::{BEAT_BYTES, Beat, NodeTag, boot_id_of, verify};
-use ha_agent::protocol::inventory;
-use ha_agent::protocol::key::Key;
-use ha_agent::protocol::reply::{self, HeartbeatReply};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use std::fs;
@@ -302,8 +302,7 @@ fn a_member_is_learnt_from_another_and_outlasts_a_restart_but_not_a_watchdog() {
     fs::write(&file, &text).unwrap();
     rig.start(&file);
     let (_, agent) = rig.members[0].recv_from(&mut [0; BEAT_BYTES]).unwrap();
-    let roster =
-        ha_agent::protocol::roster::Roster { version: 1, members: [(MemberId(2), Some(second))].into() };
+    let roster = agent_protocol::roster::Roster { version: 1, members: [(MemberId(2), Some(second))].into() };
     rig.members[0].send_to(&roster.encode(&key()), agent).unwrap();
     rig.next(1);
     rig.end(Signal::SIGHUP);

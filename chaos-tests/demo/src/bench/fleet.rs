@@ -15,10 +15,10 @@ use crate::rack::bmc::{Account, Bmc, BmcContext};
 use crate::rack::fault::SESSIONS_MAX;
 use crate::rack::machine::chassis::Control;
 use crate::rack::machine::kernel::fall_silent;
+use agent_protocol::heartbeat::NodeTag;
+use agent_protocol::key::Key;
 use devices::Devices;
 use fencing::ipmi::{codec::DATAGRAM_MAX, crypto};
-use ha_agent::protocol::heartbeat::NodeTag;
-use ha_agent::protocol::key::Key;
 pub(crate) use inventory::{Layout, RACK_NODES, instance};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use parking_lot::Mutex;
@@ -303,8 +303,8 @@ async fn serve_bmc(socket: UdpSocket, mut bmc: Bmc, site: Arc<Site>, node: usize
 #[cfg(test)]
 mod tests {
     use super::*;
+    use agent_protocol::heartbeat::{BEAT_BYTES, peek_tag, verify};
     use futures::FutureExt;
-    use ha_agent::protocol::heartbeat::{BEAT_BYTES, peek_tag, verify};
 
     #[tokio::test]
     async fn a_hung_holder_goes_on_as_soon_as_its_own_server_does() {

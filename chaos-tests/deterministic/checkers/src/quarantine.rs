@@ -1,6 +1,7 @@
 //! **A quarantined node gets nothing.** A node that is proven to be cut off is quarantined; no command that gives a node
 //! something is sent while it is; it comes back only by an operator's release. (R4, R6.) There are two exceptions, each on
 //! an operator's order: a node whose instance is restored in place is not quarantined, and one whose old disk is offered gets power.
+//! A node that is released with its instance leaves quarantine only through a new proof.
 //! A node that has released its instance was not fenced, and is a spare at once. An abort does not stop a step that is under way.
 
 use super::{CheckContext, Checker, DeviceCommand, Fact, rename_member};
@@ -49,7 +50,10 @@ impl Checker for QuarantineChecker {
             // An operator has found it running.
             Command::Adopt { node, .. } => drop(self.out.remove(node)),
             Command::OfferDisk { node, .. } => drop(self.offered.insert(node.clone())),
-            Command::Release { node, .. } => drop(self.offered.remove(node)),
+            Command::Release { node, .. } => {
+                self.offered.remove(node);
+                self.in_place.extend(context.state.instance_on(node).map(|it| it.instance.name.clone()));
+            }
             Command::Restore { instance, in_place: true, .. } => drop(self.in_place.insert(instance.clone())),
             _ => {}
         }
@@ -60,7 +64,9 @@ impl Checker for QuarantineChecker {
             let state = context.state.nodes.get(from).map(|record| &record.state);
             let is_ordered = plan.decision.instance.as_ref().is_some_and(|it| self.in_place.remove(it));
             let is_released = plan.proof.as_ref().is_some_and(|it| *it.accepted() == ProofMethod::Released);
-            if is_ordered && plan.decision.is_in_place() {
+            if is_ordered && plan.decision.is_resumption() {
+                self.out.remove(from);
+            } else if is_ordered && plan.decision.is_in_place() {
                 context.sometimes("an instance is restored in place");
             } else if is_released {
                 if state != Some(&NodeState::Spare) {

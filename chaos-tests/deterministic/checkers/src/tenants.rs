@@ -41,7 +41,7 @@ impl Checker for TenantsChecker {
             }
 
             let start = state.holder_order(&victim.node, &HolderStatus::default());
-            if let HolderOrder::Wait { why } = start
+            if let HolderOrder::Wait { why, .. } = start
                 && why.contains(liar.as_str())
             {
                 return Err(format!("{name} waits for {liar}: {why}"));

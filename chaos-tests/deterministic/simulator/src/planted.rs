@@ -112,6 +112,7 @@ enum Detector {
     Proofs,
     Orders,
     Large,
+    Sites,
     Operator,
 }
 
@@ -127,6 +128,7 @@ impl Detector {
             Detector::Proofs => Mode::Proofs,
             Detector::Orders => Mode::Orders,
             Detector::Large => Mode::Large,
+            Detector::Sites => Mode::Sites,
             Detector::Operator => return None,
         })
     }

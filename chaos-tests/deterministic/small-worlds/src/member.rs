@@ -122,6 +122,11 @@ pub(crate) fn canonical(value: &impl std::fmt::Debug, names: &BTreeMap<u64, u64>
                 out.extend(names.get(&index).copied().unwrap_or(index).to_le_bytes());
                 length
             }
+            Some((NumberKind::Stopwatch { given_by, counted }, length)) => {
+                out.extend(names.get(&given_by).copied().unwrap_or(given_by).to_le_bytes());
+                out.push(Span::of_age(counted));
+                length
+            }
             Some((NumberKind::Counter, length)) => length,
             None => {
                 let word = rest.iter().take_while(|byte| byte.is_ascii_alphanumeric()).count();
@@ -139,6 +144,8 @@ enum NumberKind {
     Time(u64),
     /// An index of the log, in any of its roles.
     Index(u64),
+    /// The entry that has given a node a task, and the time that the node has used for it.
+    Stopwatch { given_by: u64, counted: Millis },
     /// A number that only grows.
     Counter,
 }
@@ -156,6 +163,12 @@ fn word(text: &[u8]) -> Option<(NumberKind, usize)> {
             let (time, length) = leading_number(digits)?;
             Some((NumberKind::Time(time), "moment: ".len() + length))
         }
+        // No small world stops the lease clock, so it shows the member's time.
+        b'L' if text.starts_with(b"LeaseTime(") => {
+            let (time, length) = leading_number(&text["LeaseTime(".len()..])?;
+            Some((NumberKind::Time(time), "LeaseTime(".len() + length))
+        }
+        b'g' => stopwatch(text),
         b'i' | b'f' | b'L' => {
             let (index, length) = leading_number(&text[1..])?;
             let ends = text.get(1 + length).is_none_or(|next| !next.is_ascii_alphanumeric());
@@ -188,6 +201,18 @@ fn word(text: &[u8]) -> Option<(NumberKind, usize)> {
         }
         _ => None,
     }
+}
+
+/// The end of an entry of the stopwatches, such as `given_by: i7 }: 10s`.
+fn stopwatch(text: &[u8]) -> Option<(NumberKind, usize)> {
+    let digits = text.strip_prefix(b"given_by: i")?;
+    let (given_by, length) = leading_number(digits)?;
+
+    let duration = digits[length..].strip_prefix(b" }: ")?;
+    let length = duration.iter().take_while(|byte| !b",}".contains(byte)).count();
+    let counted = std::str::from_utf8(&duration[..length]).unwrap().parse().unwrap();
+
+    Some((NumberKind::Stopwatch { given_by, counted }, text.len() - duration.len() + length))
 }
 
 fn leading_number(text: &[u8]) -> Option<(u64, usize)> {

@@ -450,8 +450,10 @@ impl World {
     /// Each running member reports, and observes no node. The report of one that has stopped is fresh until time passes.
     ///
     /// Only the other engine abstains. With fewer abstentions no spare would be seen to start, and with more no deadline would run.
+    /// It reports last: when time has passed, its report alone would be an abstention without enough voters, which restarts the deadlines.
     fn report(&mut self) {
-        for from in Vec::from_iter(self.running_members().filter(|it| !self.reported.contains(&it.0))) {
+        let unreported = Vec::from_iter(self.running_members().filter(|it| !self.reported.contains(&it.0)));
+        for from in unreported.into_iter().rev() {
             self.reported.insert(from.0);
             let is_engine = from <= MemberId(2);
             for to in 0..2 {

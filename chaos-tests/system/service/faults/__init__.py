@@ -1,1 +1,1 @@
-"""`make soak-faults`: faults drawn from table.py by a seed, and judged by judges.py."""
+"""`make soak-scripted`: faults from table.py in the order of a seed, and judged by judges.py."""

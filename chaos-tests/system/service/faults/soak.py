@@ -20,7 +20,7 @@ from .recovery import bring_service_back, make_site_whole
 from .service import install_units
 from .table import TABLE, Fault, draw
 
-# What `make test` plays.
+# What `make test-service` plays.
 SHORT_RUN = [
     # Ways to two writers.
     "mount-on-spare",
@@ -62,7 +62,7 @@ class Options:
     def command(self, count: int, only: list[str]) -> str:
         selection = f' ONLY="{" ".join(only)}"' if only else ""
         outage = f" OUTAGE_SECONDS={self.outage_seconds}" if self.outage_seconds != OUTAGE_SECONDS else ""
-        return f"make soak-faults PROGRAMS={self.programs} SEED={self.seed} FAULTS={count}{selection}{outage}"
+        return f"make soak-scripted PROGRAMS={self.programs} SEED={self.seed} FAULTS={count}{selection}{outage}"
 
 
 def number_from_environment(name: str, default: int) -> int:

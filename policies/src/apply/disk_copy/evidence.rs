@@ -34,7 +34,7 @@ impl ClusterState {
 
         self.require_comparison(events, &name, why);
         if is_new_loss {
-            self.end_approval(events, &name, COPY_CHANGED);
+            self.end_bare_approval(events, &name, COPY_CHANGED);
         }
     }
 
@@ -83,7 +83,7 @@ impl ClusterState {
         }
     }
 
-    fn require_comparison(&mut self, events: &mut Events, name: &InstanceId, why: &str) {
+    pub(in crate::apply) fn require_comparison(&mut self, events: &mut Events, name: &InstanceId, why: &str) {
         let Some(record) = self.known_instance_mut(name) else { return };
         let Some(copy) = record.copy.as_deref_mut() else { return };
         copy.is_uncompared = true;

@@ -3,7 +3,7 @@
 use crate::apply::enter;
 use crate::apply::events::{Events, about_node, about_plan};
 use crate::event::{EventKind, RestartFailure};
-use crate::model::{Actor, Cause, Decision, FenceProof, Phase, Plan, Rejected};
+use crate::model::{Actor, Cause, Decision, FenceProof, Phase, Plan, Rejected, Verdict};
 use crate::policy::STRIKES_RETAINED_MAX;
 use crate::state::{ClusterState, InstanceRecord, NodeState, OldDisk, not_found};
 use vocabulary::*;
@@ -85,6 +85,7 @@ impl ClusterState {
         let Decision { from, cause, rollback, .. } = &plan.decision;
         let old_disk = self.moved_by(plan).and_then(|record| OldDisk::of(record, rollback.as_ref()));
 
+        let forgets_verdict = self.level.has(LevelRule::ReleaseWithInstance);
         let record = self.node_mut(from)?;
         record.http_failing = None;
         record.confirmed_off = None;
@@ -111,6 +112,11 @@ impl ClusterState {
         if plan.decision.is_in_place() {
             // Below cluster level 3, the node's maintenance stores the pause of a shut-down instance. The instance is about to run.
             record.maintenance.take_if(|order| order.pause.is_some());
+
+            // The node starts like a cold spare. An old verdict "failed" would have it given up at its holder's first report.
+            if forgets_verdict {
+                record.verdict = Verdict::Unknown;
+            }
             return Ok(());
         }
 
@@ -127,6 +133,9 @@ impl ClusterState {
         self.node_mut(spare)?.state = NodeState::Active { instance: instance.clone() };
         if let Some(record) = self.known_instance_mut(instance) {
             record.move_to(spare, plan, events);
+        }
+        if decision.is_resumption() {
+            self.require_comparison(events, instance, "its node may start without the guard");
         }
         self.note_key_known(instance);
         self.note_departure(events, decision, plan.is_released());
@@ -176,10 +185,13 @@ impl InstanceRecord {
         self.evacuate = None;
         self.is_new = false;
         self.renew_reservation_key(events.index);
-        if let Some(copy) = &mut self.copy {
-            copy.reset_after_move(events);
+
+        if !decision.is_resumption() {
+            if let Some(copy) = &mut self.copy {
+                copy.reset_after_move(events);
+            }
+            self.replications.values_mut().for_each(|it| it.swap_copies(decision, events));
         }
-        self.replications.values_mut().for_each(|it| it.swap_copies(decision, events));
 
         // A failover that began below cluster level 3 starts a stopped instance.
         if !decision.stays_stopped {

@@ -5,7 +5,7 @@ use crate::event::EventKind;
 use crate::model::Rejected;
 use crate::model::holder_identity::HolderIdentity;
 use crate::state::{ClusterState, HolderBinding, NodeRecord};
-use vocabulary::{LogIndex, NodeId};
+use vocabulary::{HolderStatus, LevelRule, LogIndex, NodeId, ServiceState};
 
 impl HolderBinding {
     /// The binding after a report of `sender` has been committed at `index`.
@@ -36,6 +36,26 @@ impl NodeRecord {
 }
 
 impl ClusterState {
+    /// The value of [`HolderRecord::is_interrupted`](crate::state::HolderRecord::is_interrupted) after this report.
+    pub(super) fn is_interrupted_after(
+        &self,
+        node: &NodeId,
+        status: &HolderStatus,
+        sender: Option<&HolderIdentity>,
+    ) -> bool {
+        let Some(old) = self.known_node(node).and_then(|it| it.holder.as_ref()) else { return false };
+        let is_new_boot =
+            old.binding.as_ref().zip(sender).is_some_and(|(old, new)| old.identity.boot != new.boot);
+        let was_interrupted = old.is_interrupted || (is_new_boot && old.status.holding.is_some());
+        if !was_interrupted || !self.level.has(LevelRule::UnplannedStarts) {
+            return false;
+        }
+
+        let should_run = self.instance_on(node).is_some_and(|it| self.pause_of(it).is_none());
+        let runs = status.holding.as_ref().is_some_and(|it| it.state == ServiceState::Running);
+        should_run && !runs
+    }
+
     pub(in crate::apply) fn note_second_holder(
         &mut self,
         events: &mut Events,

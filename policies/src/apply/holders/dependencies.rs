@@ -62,7 +62,7 @@ impl ClusterState {
         }
         if let Some(home) = self.nodes.get_mut(&node).filter(|it| !matches!(it.verdict, Verdict::Failed(_))) {
             home.withheld = None;
-            self.end_approval(events, name, "its node no longer reports a fault");
+            self.end_bare_approval(events, name, "its node no longer reports a fault");
         }
     }
 

@@ -2,7 +2,7 @@
 
 use crate::apply::events::{Events, about_instance, about_node};
 use crate::event::EventKind;
-use crate::model::{Decision, Phase, Rejected};
+use crate::model::{Decision, Phase, Plan, Rejected};
 use crate::state::{
     ClusterState, InstanceRecord, NodeRecord, NodeState, OwnCopy, PeerCopy, PeerState, Replication,
 };
@@ -75,10 +75,14 @@ impl ClusterState {
         !self.is_leaving(node) || self.is_releasing(node)
     }
 
-    /// True once a failover from the node is decided, or the node is fenced.
+    /// True once a failover from the node is decided, or the node is fenced, unless it has got its instance back since.
     fn is_leaving(&self, node: &NodeId) -> bool {
         let is_active = self.nodes.get(node).is_some_and(|it| matches!(it.state, NodeState::Active { .. }));
-        !is_active || self.plan_of_node(node).is_some_and(|plan| plan.decision.from == *node)
+        let leaves = |plan: &Plan| {
+            let is_back = plan.decision.is_resumption() && !plan.phase.is_before_proof();
+            plan.decision.from == *node && !is_back
+        };
+        !is_active || self.plan_of_node(node).is_some_and(leaves)
     }
 
     /// True while a planned move waits for the node to release its instance. The node must finish its writes for that, with or without
@@ -228,7 +232,7 @@ impl ClusterState {
             text,
         );
 
-        self.end_approval(events, name, "the state of its DRBD copy has changed");
+        self.end_bare_approval(events, name, "the state of its DRBD copy has changed");
     }
 
     /// Gives each DRBD volume of an instance its record. A volume that is new there, or names another resource, starts without evidence.

@@ -13,7 +13,7 @@ use crate::apply::{instance_key, not_found};
 use crate::event::EventKind;
 use crate::model::{Actor, Rejected};
 use crate::state::instance::backup::BACKUPS_IN_FLIGHT_MAX;
-use crate::state::{Backup, ClusterState, Evacuation, Order};
+use crate::state::{Backup, ClusterState, Evacuation, InstanceRecord, Order};
 use vocabulary::*;
 
 /// Maximum number of backups in an instance's record. Lower: the results of recent backups are only in the history. Higher: a larger
@@ -21,16 +21,9 @@ use vocabulary::*;
 const BACKUPS_RETAINED_MAX: usize = 5;
 
 impl ClusterState {
-    /// Accepts a backup order, or rejects it at once, as during a failover or if the policy retains no backups.
-    pub(in crate::apply) fn back_up(
-        &mut self,
-        events: &mut Events,
-        by: &Actor,
-        name: &InstanceId,
-        reason: &str,
-    ) -> Result<(), Rejected> {
-        let record = self.instances.get(name).ok_or_else(|| not_found("instance", name))?;
-        let what = instance_key(name);
+    /// Checks that the instance can be backed up now. Returns how many backups its storage is to keep.
+    fn check_backup(&self, record: &InstanceRecord) -> Result<u32, Rejected> {
+        let what = instance_key(&record.instance.name);
         if let Some(copy) = record.copy.as_ref().filter(|copy| !copy.is_consistent()) {
             let why = format!("the mirror copy of its disk is {copy}; wait until it is in sync");
             return Err(Rejected::BadValue { what, why });
@@ -59,6 +52,20 @@ impl ClusterState {
             let what = "backups in progress (use `--wait` to run them in turn)".to_owned();
             return Err(Rejected::TooMany { what, now: now + 1, max: BACKUPS_IN_FLIGHT_MAX });
         }
+        Ok(keep)
+    }
+
+    /// Accepts a backup order, or rejects it at once, as during a failover or if the policy retains no backups.
+    pub(in crate::apply) fn back_up(
+        &mut self,
+        events: &mut Events,
+        by: &Actor,
+        name: &InstanceId,
+        reason: &str,
+    ) -> Result<(), Rejected> {
+        let record = self.instances.get(name).ok_or_else(|| not_found("instance", name))?;
+        let keep = self.check_backup(record)?;
+
         let id = BackupId(events.index.0);
         let node = record.node.clone();
         let action = |volume: &Volume| Action::Snapshot {

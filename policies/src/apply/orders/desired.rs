@@ -22,6 +22,13 @@ impl ClusterState {
             InstanceKind::Service => false,
             InstanceKind::System => matches!(node.state, NodeState::Active { .. }),
         };
+
+        // The holder may have begun a start that it has not reported. Its next inspection shows that it has heard of the stop.
+        let may_start_unreported = node.holding_of(record).is_none() && !self.is_stopped(record);
+        if may_start_unreported && self.level.has(LevelRule::ConfirmedStops) {
+            self.require_inspection(name, events.index);
+        }
+
         self.set_pause(events, name, Pause::ShutDown, order, shuts_down.then_some(PowerAction::ShutDown))
     }
 

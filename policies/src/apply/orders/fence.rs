@@ -1,10 +1,10 @@
 //! Orders about a node's power: fence it, switch it, confirm that it is off, and release it from quarantine.
 
-use crate::apply::events::{Events, about_node};
+use crate::apply::events::{Events, about_instance, about_node};
 use crate::event::EventKind;
-use crate::model::{PowerAction, Rejected};
+use crate::model::{PowerAction, Rejected, Request};
 use crate::state::steps::node_operation::admit_order;
-use crate::state::{ClusterState, NodeState, Order, node_key, wrong_state};
+use crate::state::{ClusterState, Evacuation, NodeState, Order, node_key, wrong_state};
 use vocabulary::*;
 
 impl ClusterState {
@@ -14,6 +14,11 @@ impl ClusterState {
         node: &NodeId,
         order: Order,
     ) -> Result<(), Rejected> {
+        // Otherwise the release would power the node on right after this fence.
+        if self.instance_on(node).is_some_and(|record| record.is_to_resume()) {
+            self.withdraw(events, &Request::Release(node.clone()), &order)?;
+        }
+
         let (by, reason) = (order.by.clone(), order.reason.clone());
         let order = self.pending_order(events, order, self.node(node)?.fence_order.as_ref());
         self.node_mut(node)?.fence_order = Some(order);
@@ -73,8 +78,11 @@ impl ClusterState {
     ) -> Result<(), Rejected> {
         let in_use = |why| Err(Rejected::InUse { what: node_key(node), why });
         if let Some(record) = self.instance_on(node) {
-            let name = &record.instance.name;
-            return in_use(format!("{name} is still assigned to it; move or delete that instance first"));
+            let name = record.instance.name.clone();
+            return match self.resumption_obstacle(record) {
+                Some(why) => in_use(format!("{name} is still assigned to it; {why}")),
+                None => self.release_with_instance(events, node, name, order),
+            };
         }
 
         let record = self.node_mut(node)?;
@@ -93,7 +101,34 @@ impl ClusterState {
         record.end_offer();
 
         let text = format!("{by} released {node}: {reason}");
-        events.push(&[about_node(node)], EventKind::Released { by, node: node.clone(), reason }, text);
+        let kind = EventKind::Released { by, node: node.clone(), instance: None, reason };
+        events.push(&[about_node(node)], kind, text);
+        Ok(())
+    }
+
+    /// Orders the failover in which the node gets its instance back (`state/instance/resumption.rs`). It stays quarantined until then.
+    fn release_with_instance(
+        &mut self,
+        events: &mut Events,
+        node: &NodeId,
+        name: InstanceId,
+        order: Order,
+    ) -> Result<(), Rejected> {
+        let record = self.node(node)?;
+        let NodeState::Quarantined { .. } = record.state else {
+            return Err(wrong_state(record, "quarantined"));
+        };
+
+        let (by, reason) = (order.by.clone(), order.reason.clone());
+        self.queue_move(events, &name, Evacuation { in_place: true, ..Evacuation::new(order) })?;
+
+        let about = [about_instance(&name), about_node(node)];
+        let text = format!("{by} released {node}, which gets {name} back after a power-off: {reason}");
+        events.push(
+            &about,
+            EventKind::Released { by, node: node.clone(), instance: Some(name), reason },
+            text,
+        );
         Ok(())
     }
 }

@@ -42,13 +42,13 @@ impl ClusterState {
         Ok(())
     }
 
-    /// Records that the instance runs on another node. Neither node is touched, so the old node is cordoned.
-    pub(in crate::apply) fn adopt(
-        &mut self,
-        events: &mut Events,
-        (name, node, seen): (&InstanceId, &NodeId, Epoch),
-        Order { by, reason, .. }: &Order,
-    ) -> Result<(), Rejected> {
+    /// Checks that the instance can be recorded on this node, which has reported the epoch `seen`. Returns its old node and its new epoch.
+    fn check_adoption(
+        &self,
+        name: &InstanceId,
+        node: &NodeId,
+        seen: Epoch,
+    ) -> Result<(NodeId, Epoch), Rejected> {
         let record = self.instances.get(name).ok_or_else(|| not_found("instance", name))?;
         if self.unverified().is_none() {
             let why = "it can be corrected only after a restore or recovery; move it with `hactl node drain`";
@@ -74,6 +74,17 @@ impl ClusterState {
             let why = format!("it reports epoch {}, which no leader gave it; restart its agent", epoch.0);
             return Err(Rejected::BadValue { what: node_key(node), why });
         }
+        Ok((old, epoch))
+    }
+
+    /// Records that the instance runs on another node. Neither node is touched, so the old node is cordoned.
+    pub(in crate::apply) fn adopt(
+        &mut self,
+        events: &mut Events,
+        (name, node, seen): (&InstanceId, &NodeId, Epoch),
+        Order { by, reason, .. }: &Order,
+    ) -> Result<(), Rejected> {
+        let (old, epoch) = self.check_adoption(name, node, seen)?;
 
         let from = self.node_mut(&old)?;
         if matches!(from.state, NodeState::Active { .. }) {

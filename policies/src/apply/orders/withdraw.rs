@@ -99,6 +99,9 @@ impl ClusterState {
                     record.state =
                         NodeState::Quarantined { plan: *plan, proof: proof.clone(), unclean: None };
                 }
+                if let Some(name) = instance {
+                    self.forget_pending_move(events, &name);
+                }
             }
             Request::Evacuate(_) | Request::Move(_) | Request::Drain(_) => {
                 if matches!(request, Request::Drain(_)) {
@@ -122,7 +125,7 @@ impl ClusterState {
         let node = record.node.clone();
         let has_failed = self.nodes.get(&node).is_some_and(NodeRecord::has_failure_to_approve);
         if self.level.has(LevelRule::CopyEvidence) && !has_failed {
-            self.end_approval(events, name, "its move is cancelled");
+            self.end_bare_approval(events, name, "its move is cancelled");
         }
     }
 

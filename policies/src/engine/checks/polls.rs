@@ -86,6 +86,7 @@ mod tests {
             binding: None,
             is_outdated: false,
             had_inspection: true,
+            is_interrupted: false,
         }));
         state
     }

@@ -12,9 +12,10 @@
 use super::silence::HOLDER_SILENT_AFTER;
 use crate::model::Step;
 use crate::rules::holder_contacts::RestState;
+use crate::rules::lease_clock::LeaseTime;
 use crate::state::{ClusterState, NodeRecord, NodeState};
 use std::collections::BTreeMap;
-use vocabulary::{BootId, HELLO_EVERY, HOLDER_POLL, HolderReport, Millis, Mono, NodeId, Power};
+use vocabulary::{BootId, HELLO_EVERY, HOLDER_POLL, HolderReport, Millis, NodeId, Power};
 
 /// A boot that runs reports within this time. Lower: a copy of a virtual machine with the same hardware ids replaces the original.
 /// Higher: a service returns later after a fast reboot.
@@ -24,10 +25,10 @@ const HELLOS_MISSED_AFTER: Millis = Millis(3 * HELLO_EVERY.0 + 500);
 /// A second holder is forgotten after this long without a report. Lower: its alert comes and goes on a bad network.
 const FORGET_AFTER: Millis = Millis::secs(15);
 
-/// When the boots were heard, on the lease clock. It is lost with the leadership.
+/// When the boots were heard. It is lost with the leadership.
 #[derive(Clone, Debug, Default)]
 pub(super) struct HolderBoots {
-    bound_polled: BTreeMap<NodeId, Mono>,
+    bound_polled: BTreeMap<NodeId, LeaseTime>,
     waiting: BTreeMap<NodeId, WaitingBoot>,
     heard_while_off: BTreeMap<NodeId, BootHeardWhileOff>,
 }
@@ -36,17 +37,17 @@ pub(super) struct HolderBoots {
 #[derive(Clone, Copy, Debug)]
 struct BootHeardWhileOff {
     boot: BootId,
-    first_heard: Mono,
+    first_heard: LeaseTime,
     /// The boot has reported before and after one reading.
     is_copy: bool,
     /// Since when the node has been a spare whose power reads "on".
-    on_since: Option<Mono>,
+    on_since: Option<LeaseTime>,
 }
 
 /// A boot that reports, and gets no orders.
 #[derive(Clone, Copy, Debug)]
 struct WaitingBoot {
-    heard: Mono,
+    heard: LeaseTime,
     /// False while it may be the node itself, after a reboot.
     is_second_machine: bool,
 }
@@ -54,12 +55,12 @@ struct WaitingBoot {
 /// The leader's time, for judging the silence of a bound boot.
 #[derive(Clone, Copy)]
 pub(super) struct Listening {
-    pub(super) now: Mono,
+    pub(super) now: LeaseTime,
     /// When the leader took over.
-    pub(super) since: Mono,
+    pub(super) since: LeaseTime,
     pub(super) rest: RestState,
     /// The node's latest power reading, and when it was requested.
-    pub(super) power: Option<(Power, Mono)>,
+    pub(super) power: Option<(Power, LeaseTime)>,
 }
 
 impl HolderBoots {
@@ -104,7 +105,8 @@ impl HolderBoots {
         let was_replaced = binding.replaced == Some(report.boot);
         let is_reboot = binding.identity.machine.is_same_as(&report.machine) && !was_replaced;
         let replaces = if is_reboot {
-            quiet_for >= if listening.rest.may_rest() { HELLOS_MISSED_AFTER } else { POLL_MISSED_AFTER }
+            quiet_for
+                >= if listening.rest == RestState::Polling { POLL_MISSED_AFTER } else { HELLOS_MISSED_AFTER }
         } else if is_other_machine {
             is_silent && !state.may_hold_parts(record)
         } else {
@@ -160,7 +162,7 @@ impl HolderBoots {
     }
 
     /// Gives a second holder that an earlier leader has committed the time to report to this one.
-    pub(super) fn sync(&mut self, record: &NodeRecord, now: Mono) {
+    pub(super) fn sync(&mut self, record: &NodeRecord, now: LeaseTime) {
         if record.has_second_holder() {
             let waiting = WaitingBoot { heard: now, is_second_machine: true };
             self.waiting.entry(record.node.name.clone()).or_insert(waiting);
@@ -168,7 +170,7 @@ impl HolderBoots {
     }
 
     /// Starts the silence of a boot that has just been bound, and forgets that it waited.
-    pub(super) fn note_bound(&mut self, record: &NodeRecord, now: Mono) {
+    pub(super) fn note_bound(&mut self, record: &NodeRecord, now: LeaseTime) {
         self.bound_polled.insert(record.node.name.clone(), now);
         if !record.has_second_holder() {
             self.waiting.remove(&record.node.name);
@@ -182,7 +184,7 @@ impl HolderBoots {
     }
 
     /// The steps that commit which nodes have a second holder.
-    pub(super) fn updates(&mut self, state: &ClusterState, now: Mono) -> Vec<Step> {
+    pub(super) fn updates(&mut self, state: &ClusterState, now: LeaseTime) -> Vec<Step> {
         let mut steps = vec![];
         self.waiting.retain(|node, waiting| {
             let Some(binding) = state.nodes.get(node).and_then(NodeRecord::binding) else { return false };

@@ -12,7 +12,6 @@ use vocabulary::{HolderReport, HolderStatus, LevelRule, LogIndex, Mono, NodeId};
 /// Maximum number of holders' reports proposed in one pass. Higher: the steps of a failover queue behind more log entries.
 const REPORTS_AT_ONCE_MAX: usize = 400;
 
-/// All times are on the lease clock.
 #[derive(Clone, Debug, Default)]
 pub(super) struct PendingReports {
     reports: BTreeMap<NodeId, PendingReport>,

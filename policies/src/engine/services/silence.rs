@@ -5,6 +5,7 @@
 
 use crate::model::Step;
 use crate::rules::leader_state::LeaderState;
+use crate::rules::lease_clock::LeaseTime;
 use crate::state::{ClusterState, NodeRecord};
 use crate::util::pace::RateLimit;
 use crate::util::schedule::Schedule;
@@ -21,19 +22,18 @@ const DELAY_MAX: Millis = Millis::secs(50);
 /// Maximum number of holders that one pass looks at. All timers of a new leader run out together.
 const HOLDERS_AT_ONCE_MAX: usize = 400;
 
-/// All times are on the lease clock.
 #[derive(Clone, Debug, Default)]
 pub(super) struct SilenceTimers {
-    due_at: Schedule,
-    prompt: RateLimit<PROMPT_MAX, { HOLDER_SILENT_AFTER.0 }>,
-    delayed_since: BTreeMap<NodeId, Mono>,
+    due_at: Schedule<NodeId, LeaseTime>,
+    prompt: RateLimit<PROMPT_MAX, { HOLDER_SILENT_AFTER.0 }, LeaseTime>,
+    delayed_since: BTreeMap<NodeId, LeaseTime>,
     /// The silent holders that the log may not have yet.
     silent: BTreeSet<NodeId>,
 }
 
 impl SilenceTimers {
     /// Starts the node's timer if it needs one and has none.
-    pub(super) fn sync(&mut self, record: &NodeRecord, now: Mono) {
+    pub(super) fn sync(&mut self, record: &NodeRecord, now: LeaseTime) {
         let node = &record.node.name;
         if is_expected_to_report(record) && !self.due_at.contains(node) {
             self.due_at.set(node, Some(now + HOLDER_SILENT_AFTER));
@@ -41,19 +41,19 @@ impl SilenceTimers {
     }
 
     /// Restarts the node's timer if it runs.
-    pub(super) fn restart(&mut self, node: &NodeId, now: Mono) {
+    pub(super) fn restart(&mut self, node: &NodeId, now: LeaseTime) {
         if self.due_at.contains(node) {
             self.due_at.set(node, Some(now + HOLDER_SILENT_AFTER));
         }
     }
 
     /// Counts the holder's silence from `since`, whatever was found before.
-    pub(super) fn reset(&mut self, node: &NodeId, since: Mono) {
+    pub(super) fn reset(&mut self, node: &NodeId, since: LeaseTime) {
         self.clear(node);
         self.due_at.set(node, Some(since + HOLDER_SILENT_AFTER));
     }
 
-    /// The steps that commit which holders are silent. `now` is not on the lease clock.
+    /// The steps that commit which holders are silent.
     pub(super) fn updates(
         &mut self,
         state: &ClusterState,
@@ -71,12 +71,13 @@ impl SilenceTimers {
         nodes.extend(self.silent.iter().cloned());
 
         for node in nodes {
+            let record = state.nodes.get(&node);
             let wakeable_at = leader_state.holders.wakeable_at(&node);
             if let Some(at) = wakeable_at.filter(|at| lease_time.since(*at) < HOLDER_SILENT_AFTER) {
                 self.reset(&node, at);
-            } else if !state.nodes.get(&node).is_some_and(is_expected_to_report) {
+            } else if !record.is_some_and(is_expected_to_report) {
                 self.clear(&node);
-            } else if !leader_state.is_seen(&node, now) {
+            } else if !leader_state.is_seen(&node, now) && !record.is_some_and(NodeRecord::is_degraded) {
                 self.reset(&node, lease_time);
             } else if state.may_need_holder_soon(&node) {
                 self.silent.insert(node);
@@ -88,7 +89,7 @@ impl SilenceTimers {
         self.silent.iter().map(|node| Step::HolderSilent { node: node.clone() }).collect()
     }
 
-    fn note_overdue(&mut self, node: NodeId, now: Mono) {
+    fn note_overdue(&mut self, node: NodeId, now: LeaseTime) {
         if self.silent.contains(&node) {
             return;
         }
@@ -120,10 +121,11 @@ mod tests {
     fn most_of_a_thousand_overdue_holders_count_as_silent_only_after_a_minute() {
         let mut timers = SilenceTimers::default();
         for number in 0..1_000 {
-            timers.reset(&format!("n{number}").parse().unwrap(), Mono(0));
+            timers.reset(&format!("n{number}").parse().unwrap(), LeaseTime::default());
         }
 
-        let silent = [10_000, 20_000, 30_000, 40_000, 50_000, 60_000].map(Mono).map(|now| {
+        let silent = [10, 20, 30, 40, 50, 60].map(|seconds| {
+            let now = LeaseTime::default() + Millis::secs(seconds);
             for node in timers.due_at.take_due(now) {
                 timers.note_overdue(node, now);
             }

@@ -21,7 +21,7 @@ pub(crate) struct Fence<'a> {
     pub(crate) instance: Option<&'a Instance>,
     /// The node's holder process has reported that it gave the instance up.
     pub(crate) is_released: bool,
-    /// The instance will start from an older state of its data.
+    /// The instance will start from an older state of its data, or on the same node.
     pub(crate) goes_back: bool,
 }
 

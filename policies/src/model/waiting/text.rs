@@ -97,6 +97,13 @@ impl fmt::Display for Waiting {
                     "a suspension of fencing has just ended; nodes that are still down get {after} to recover"
                 )
             }
+            Waiting::ExpectedBack { node } => {
+                write!(f, "an outage has just ended, and {node} gets {RETURN_TIME} to return from it")
+            }
+            Waiting::HolderHeard => {
+                write!(f, "its heartbeats are missing, but its holder is heard, so it keeps its power")?;
+                advise(f, format_args!("; check `ha-agent` there, and UDP to the members on each path"))
+            }
             Waiting::PartnerReturned { node, partner } => {
                 write!(
                     f,
@@ -312,6 +319,13 @@ impl fmt::Display for Waiting {
                 write!(f, "{node} does not hold the instance, but uses its {what}")?;
                 advise(f, format_args!("; end that use (see `hactl status`)"))
             }
+            Waiting::PartMissing { node, what, why: None } => {
+                write!(f, "waiting for {node} to set up {what}")
+            }
+            Waiting::PartMissing { node, what, why: Some(why) } => {
+                write!(f, "{node} cannot set up {what} ({why}), and a spare starts nothing without it")?;
+                advise(f, format_args!("; repair that, or remove it from the instance"))
+            }
             Waiting::SparesTesting { node, dependency } => {
                 write!(f, "{dependency} fails on {node}; the spares are testing whether it works for them")
             }
@@ -367,7 +381,7 @@ impl fmt::Display for Waiting {
             Waiting::StillRunning { node } => {
                 write!(
                     f,
-                    "waiting for the heartbeats of {node} to stop; if they continue, cut its power yourself and check its BMC"
+                    "waiting for {node} to fall silent; if it does not, cut its power yourself and check its BMC"
                 )
             }
             Waiting::NotBlocklisted { node, provider } => {
@@ -379,7 +393,7 @@ impl fmt::Display for Waiting {
                 advise(f, format_args!("; if this lasts, run `hactl provider check {provider}`"))
             }
             Waiting::QuarantinedButAlive { node } => {
-                write!(f, "{node} is quarantined but still sends heartbeats")?;
+                write!(f, "{node} is quarantined but is still heard")?;
                 advise(f, format_args!("; check its power and its BMC"))
             }
         }

@@ -37,10 +37,10 @@ impl PlanContext<'_> {
     /// Who has approved, or why nobody has to any more. `required_for` is how long a window has demanded an approval.
     fn approval(
         &self,
-        Candidate { from, cause, policy, .. }: &Candidate,
+        Candidate { record, from, cause, policy, .. }: &Candidate,
         required_for: Option<Millis>,
     ) -> Option<String> {
-        if let Some(order) = &from.approved {
+        if let Some(order) = self.state.approval(record) {
             return Some(format!("{}: {}", order.by, order.reason));
         }
         let After::Time(after) = policy.policy.acting.unapproved_after else { return None };

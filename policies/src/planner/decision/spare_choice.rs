@@ -17,7 +17,7 @@ impl PlanContext<'_> {
         is_clean: bool,
         working: Option<&WorkingSpares>,
     ) -> Result<Choice, Vec<(NodeId, String)>> {
-        if self.state.restores_in_place(record) {
+        if self.state.stays_in_place(record) {
             return Ok(Choice::in_place(request.from));
         }
         if let Some(working) = working {

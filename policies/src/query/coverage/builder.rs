@@ -1,24 +1,26 @@
 //! Passes each instance through the gates and the placement of a failover: alone, and together with its failure domains.
 
+mod forecast;
+
 use super::classes::RequirementClasses;
 use super::hold::{Domain, NodeCounts, hold_reason};
 use super::{Cover, Coverage, FailedChecks, Loss, presence};
 use crate::engine::view::View;
-use crate::model::{Verdict, Waiting};
+use crate::model::Waiting;
 use crate::planner::blocklist::blocked_nodes;
 use crate::planner::quarantine::unisolated_and_running;
-use crate::policy::Mode;
+use crate::policy::Policy;
 use crate::policy::relaxation::Relaxation;
 use crate::policy::relaxation_levels::RelaxationLevel;
-use crate::preflight::failing_step::failing_step;
 use crate::preflight::fence_readiness::FenceReadiness;
 use crate::preflight::risk::{LastResort, safest};
-use crate::rules::gates::{self, GateInput, Trigger};
 use crate::rules::limits::FailureCounts;
 use crate::rules::placement::{PlacementRequest, Preference, SpareCandidate, location_misfit, preference};
 use crate::state::{ClusterState, InstanceRecord, NodeRecord};
+use forecast::forecast;
+use std::cell::RefCell;
 use std::collections::BTreeMap;
-use vocabulary::{Check, InstanceId, NodeId, PolicyId, Wall};
+use vocabulary::{NodeId, PolicyId};
 
 impl Coverage {
     pub(super) fn compute(
@@ -29,21 +31,31 @@ impl Coverage {
     ) -> Coverage {
         let troubles = &FailedChecks::of(view);
         let candidates = &troubles.candidates(state, view);
-        let classes = RequirementClasses::new(state, candidates);
+        let classes = RefCell::new(RequirementClasses::new(state, candidates));
 
         let policies = state.policies.iter();
         let relaxation_levels = &policies
             .map(|(name, record)| (name.clone(), record.policy.spares.relaxation_levels()))
             .collect();
 
-        let builder =
-            CoverageBuilder { state, now: view.at, relaxation_levels, candidates, troubles, classes };
-        builder.build(view.fence_faults(state), &blocked_failovers(state, view), counts, abstention)
+        let builder = CoverageBuilder {
+            state,
+            view,
+            counts,
+            abstention,
+            fences: view.fence_faults(state),
+            paused: paused_failovers(state, view),
+            troubles,
+            relaxation_levels,
+            candidates,
+            classes,
+        };
+        builder.build()
     }
 }
 
-/// The nodes whose failover would wait for another node or a member.
-fn blocked_failovers(state: &ClusterState, view: &View) -> BTreeMap<NodeId, Waiting> {
+/// The nodes whose failover would pause, because an earlier node of their instance may still write.
+fn paused_failovers(state: &ClusterState, view: &View) -> BTreeMap<NodeId, Waiting> {
     let paused = unisolated_and_running(state, |node| presence(view, node)).filter_map(|(plan, old)| {
         let home = &state.instances.get(plan.decision.instance.as_ref()?)?.node;
         Some((home.clone(), Waiting::OldNodeOn { node: old.node.name.clone() }))
@@ -54,16 +66,21 @@ fn blocked_failovers(state: &ClusterState, view: &View) -> BTreeMap<NodeId, Wait
         Some((state.instances.get(instance)?.node.clone(), reason.clone()))
     });
 
-    paused.chain(unblocked).chain(view.needed.clone()).collect()
+    paused.chain(unblocked).collect()
 }
 
 struct CoverageBuilder<'a> {
     state: &'a ClusterState,
-    now: Wall,
+    view: &'a View,
+    counts: &'a FailureCounts<'a>,
+    /// Set if the members would abstain after one more failure.
+    abstention: Option<&'a Waiting>,
+    fences: BTreeMap<NodeId, FenceReadiness>,
+    paused: BTreeMap<NodeId, Waiting>,
+    troubles: &'a FailedChecks<'a>,
     relaxation_levels: &'a BTreeMap<PolicyId, Vec<RelaxationLevel>>,
     candidates: &'a [SpareCandidate<'a>],
-    troubles: &'a FailedChecks<'a>,
-    classes: RequirementClasses<'a>,
+    classes: RefCell<RequirementClasses<'a>>,
 }
 
 /// The spare that the planner would choose.
@@ -76,15 +93,10 @@ struct BestSpare<'a> {
 }
 
 impl<'a> CoverageBuilder<'a> {
-    fn build(
-        mut self,
-        fences: BTreeMap<NodeId, FenceReadiness>,
-        blocked: &BTreeMap<NodeId, Waiting>,
-        counts: &FailureCounts,
-        abstention: Option<&Waiting>,
-    ) -> Coverage {
+    fn build(self) -> Coverage {
         let troubles = self.troubles.0.values().copied().cloned().collect();
-        let mut coverage = Coverage { troubles, fences, ..Coverage::default() };
+        let mut coverage = Coverage { troubles, ..Coverage::default() };
+
         let mut domains: BTreeMap<Domain, Vec<(&'a InstanceRecord, &'a NodeRecord)>> = BTreeMap::new();
         for record in self.state.instances.values() {
             let name = &record.instance.name;
@@ -93,6 +105,7 @@ impl<'a> CoverageBuilder<'a> {
                 coverage.stopped.insert(name.clone());
                 continue;
             }
+
             let configures_spare =
                 record.instance.is_provisioned_on_spare() || self.state.protects_disk(record);
             coverage.power_on_only.extend((!configures_spare).then(|| name.clone()));
@@ -100,110 +113,55 @@ impl<'a> CoverageBuilder<'a> {
                 coverage.instances.insert(name.clone(), Cover::Moving(plan.id));
                 continue;
             }
+
             for (kind, domain) in &from.node.domains {
                 domains.entry((kind, domain)).or_default().push((record, from));
             }
-            let trouble = |check: &Check| self.troubles.get(check);
-            let levels = coverage.fences.get(&record.node).map_or(&[][..], |it| &it.levels);
-            let cover = match self.closed_gate(record, from, counts).or_else(|| abstention.cloned()) {
-                Some(reason) if !reason.is_limit() => Cover::Uncovered(reason),
-                limit => {
-                    let obstacle = (self.state.disk_obstacle(record, self.now))
-                        .or_else(|| blocked.get(&record.node).cloned())
-                        .or_else(|| failing_step(self.state, record, from, Some(levels), &trouble));
-                    let last_resorts = &mut coverage.last_resorts;
-                    // A fencing limit clears by itself, so an obstacle that needs an operator is reported first.
-                    match (
-                        obstacle.map_or_else(|| self.cover(record, from, last_resorts), Cover::Uncovered),
-                        limit,
-                    ) {
-                        (Cover::Spare(_) | Cover::Lesser { .. }, Some(reason)) => {
-                            last_resorts.remove(name);
-                            Cover::Uncovered(reason)
-                        }
-                        (cover, _) => cover,
-                    }
-                }
-            };
-            coverage.instances.insert(name.clone(), cover);
+            self.add_cover(record, from, &mut coverage);
         }
+
         let node_counts = NodeCounts::of(self.state);
         for (domain, instances) in domains {
             let held = hold_reason(self.state, domain, &instances, &node_counts);
             let loss = Loss { held, ..self.place_all(domain, &instances, &coverage) };
             coverage.losses.insert(format!("{}/{}", domain.0, domain.1), loss);
         }
-        coverage
+        Coverage { fences: self.fences, ..coverage }
     }
 
-    /// The reason that the planner would give for waiting if the node failed now.
-    fn closed_gate(
-        &self,
-        record: &InstanceRecord,
-        from: &NodeRecord,
-        counts: &FailureCounts,
-    ) -> Option<Waiting> {
-        let (state, node) = (self.state, record.node.clone());
-        let brakes = &state.policies.get(&record.policy)?.policy.brakes;
-        let (trigger, instance) = (Trigger::Failure, Some(record));
-        let closed =
-            gates::pass(&GateInput { state, counts, trigger, instance, from, brakes, is_forecast: true })
-                .err();
-        match (closed, &from.withheld) {
-            (reason @ Some(Waiting::Maintenance { .. }), _) => reason,
-            _ if from.verdict == Verdict::Unknown => Some(Waiting::NeverHeard),
-            _ if record.pause.is_some() => Some(Waiting::FirstHeartbeat { node, epoch: record.epoch }),
-            // These end when the verdict changes, so they apply only to a node that has failed or is fenced.
-            (_, Some(reason @ (Waiting::CalledOff { .. } | Waiting::PartnerReturned { .. })))
-                if from.verdict != Verdict::Healthy =>
-            {
-                Some(reason.clone())
+    fn add_cover(&self, record: &'a InstanceRecord, from: &'a NodeRecord, coverage: &mut Coverage) {
+        let name = &record.instance.name;
+        let cover = match forecast(self, record, from) {
+            Err(reason) => Cover::Uncovered(reason),
+            Ok(BestSpare { preference, gives_up, .. }) => {
+                let spare = preference.node.clone();
+                if let Some(risk) = preference.risk {
+                    coverage.last_resorts.insert(name.clone(), LastResort { spare: spare.clone(), risk });
+                }
+
+                match gives_up {
+                    [] => Cover::Spare(spare),
+                    _ => Cover::Lesser { spare, gives_up: gives_up.to_vec() },
+                }
             }
-            (reason, _) => reason,
-        }
-    }
-
-    fn cover(
-        &mut self,
-        record: &'a InstanceRecord,
-        from: &'a NodeRecord,
-        last_resorts: &mut BTreeMap<InstanceId, LastResort>,
-    ) -> Cover {
-        let instance = &record.instance;
-        let Some(policy) = self.state.policies.get(&record.policy).map(|record| &record.policy) else {
-            return Cover::Uncovered(Waiting::NoFittingSpare { missing: [].into() });
         };
-        let hour = policy.acting.hour(self.now);
-        let (best, mode) = (self.best(record, from, |_, _| true), policy.acting.mode_in(&hour));
-        if let Some(Preference { risk: Some(risk), node, .. }) = best.map(|it| it.preference)
-            && mode != Mode::Shadow
-        {
-            last_resorts.insert(instance.name.clone(), LastResort { spare: node.clone(), risk });
-        }
-        match (best.map(|it| (it.preference.node.clone(), it.gives_up)), mode) {
-            (Some((spare, [])), Mode::Automatic | Mode::Approval) => Cover::Spare(spare),
-            (Some((spare, gives_up)), Mode::Automatic | Mode::Approval) => {
-                Cover::Lesser { spare, gives_up: gives_up.to_vec() }
-            }
-            (Some((spare, _)), Mode::Shadow) => {
-                let shadow = Waiting::Shadow { node: from.node.name.clone(), spare };
-                Cover::Uncovered(shadow.during(&hour))
-            }
-            (None, _) => {
-                let most_relaxed =
-                    self.relaxation_levels.get(&record.policy).and_then(|levels| levels.last());
-                let spares = most_relaxed.map_or(&policy.spares, |level| &level.spares);
-                let kexecs = self.state.kexecs(instance, policy);
-                let missing = self.classes.misfits(&PlacementRequest { instance, spares, from, kexecs });
-                Cover::Uncovered(Waiting::NoFittingSpare { missing })
-            }
-        }
+        coverage.instances.insert(name.clone(), cover);
+    }
+
+    /// What each spare lacks, even with all preferences given up.
+    fn no_spare(&self, record: &'a InstanceRecord, from: &'a NodeRecord, policy: &'a Policy) -> Waiting {
+        let most_relaxed = self.relaxation_levels.get(&record.policy).and_then(|levels| levels.last());
+        let spares = most_relaxed.map_or(&policy.spares, |level| &level.spares);
+        let kexecs = self.state.kexecs(&record.instance, policy);
+
+        let request = PlacementRequest { instance: &record.instance, spares, from, kexecs };
+        Waiting::NoFittingSpare { missing: self.classes.borrow_mut().misfits(&request) }
     }
 
     /// Places the instances of a lost domain one after the other, sorted by name, as a leader would.
     /// Real failures come in any order, so an optimal matching would promise too much.
     fn place_all(
-        &mut self,
+        &self,
         (kind, domain): Domain,
         instances: &[(&'a InstanceRecord, &'a NodeRecord)],
         coverage: &Coverage,
@@ -237,7 +195,7 @@ impl<'a> CoverageBuilder<'a> {
 
     /// Chooses among the remaining spares. `is_left` gets the position and the record of a candidate.
     fn best(
-        &mut self,
+        &self,
         record: &'a InstanceRecord,
         from: &'a NodeRecord,
         is_left: impl Fn(usize, &NodeRecord) -> bool,
@@ -253,12 +211,12 @@ impl<'a> CoverageBuilder<'a> {
     }
 
     fn best_by(
-        &mut self,
+        &self,
         request: &PlacementRequest<'a>,
         gives_up: &'a [Relaxation],
         is_left: &impl Fn(usize, &NodeRecord) -> bool,
     ) -> Option<BestSpare<'a>> {
-        let fitting = self.classes.fitting(request);
+        let fitting = self.classes.borrow_mut().fitting(request);
         let mut found: Option<BestSpare> = None;
         for &(index, spare) in fitting.iter().filter(|(index, spare)| is_left(*index, spare.record)) {
             // The rank comes first, because it costs less to find than a misfit.

@@ -142,7 +142,7 @@ fn other_changes_stop_nothing() {
 #[test]
 fn an_old_holder_may_restart_for_a_new_mount() {
     let mut site = Site::running();
-    site.report(&HolderStatus { inspected: None, ..site.node.status().cloned().unwrap() });
+    site.report(&HolderStatus { version: None, inspected: None, ..site.node.status().cloned().unwrap() });
 
     let text = with_new_mount(&format!(r#"{DB_MOUNT}, {{ volume = "new", path = "/srv/new" }}"#));
     assert_eq!(site.predict(&text), [Interruption::RestartByOldHolder]);

@@ -42,6 +42,13 @@ pub enum Remedy {
     PowerOn(NodeId),
 }
 
+/// Nodes in maintenance do not count as silent, so the members then vote again.
+pub(super) fn end_abstention() -> Advice {
+    Advice::manual(
+        "check the members' network; only if the nodes are really dead, put them into maintenance, then: hactl instance evacuate NAME --reason TEXT",
+    )
+}
+
 pub fn last_resort_advice(last_resort: &LastResort) -> Advice {
     let spare = last_resort.spare.clone();
     match last_resort.risk {
@@ -200,17 +207,27 @@ impl ProblemContext<'_> {
             approve(format!("only if {node} cannot be repaired (this cuts its power and loses those writes)"))
         } else if let Waiting::NotSeenRunning { .. } = reason {
             evacuate(format!("{name} runs nowhere else and {node} is dead"))
-        } else if matches!(
-            reason,
-            Waiting::Disarmed { .. }
-                | Waiting::Hold { .. }
-                | Waiting::Shadow { .. }
-                | Waiting::CalledOff { .. }
-        ) {
+        } else if reason.properties().advises_evacuation {
             evacuate(format!("{node} is really dead"))
+        } else if is_fenced
+            && has_nowhere_to_go(reason)
+            && let Some(release) = self.release_with_instance(record)
+        {
+            Some(release)
         } else {
             self.advice_for_obstacle(record, reason)
         }
+    }
+
+    /// The advice to give a quarantined node its instance back, if that is possible and no other order waits.
+    pub(super) fn release_with_instance(&self, record: &InstanceRecord) -> Option<Advice> {
+        let (name, node) = (&record.instance.name, &record.node);
+        if self.state.resumption_obstacle(record).is_some() || record.evacuate.is_some() {
+            return None;
+        }
+
+        let condition = format!("to give {name} back to {node}, once that is repaired");
+        Some(Advice::when(condition, Remedy::Release(node.clone())))
     }
 
     /// Advice for removing an obstacle to the instance's failover. None of this advice stops a service.
@@ -241,7 +258,7 @@ impl ProblemContext<'_> {
             Waiting::FencesPer10Min { .. } | Waiting::HoldSettles { .. } => {
                 "wait; the limit ends by itself".to_owned()
             }
-            Waiting::PartnerReturned { node, .. } => {
+            Waiting::ExpectedBack { node } | Waiting::PartnerReturned { node, .. } => {
                 format!("wait; only if {node} is dead: hactl instance evacuate {name} --reason TEXT")
             }
             Waiting::Draining { .. } => "wait; it ends by itself".to_owned(),
@@ -267,6 +284,9 @@ impl ProblemContext<'_> {
             }
             Waiting::HeldElsewhere { node, .. } | Waiting::WouldPowerOff { node, .. } => holder_journal(node),
             Waiting::Strays { node, .. } => format!("end that use on {node}"),
+            Waiting::PartMissing { what, .. } => {
+                format!("repair that, or remove {what} from {name} with `hactl instance set`")
+            }
             Waiting::Shadow { .. } => format!("change the mode; see hactl policy get {}", record.policy),
             Waiting::CannotFinish { why: reason } | Waiting::OutsideWindow { meanwhile: reason, .. } => {
                 return self.advice_for_obstacle(record, reason);
@@ -274,6 +294,10 @@ impl ProblemContext<'_> {
             _ => return None,
         }))
     }
+}
+
+fn has_nowhere_to_go(reason: &Waiting) -> bool {
+    matches!(reason, Waiting::NoFittingSpare { .. } | Waiting::NoDiskCopy { .. } | Waiting::NoReplica { .. })
 }
 
 pub(super) fn power_alone(policy: &PolicyId) -> Advice {

@@ -1,5 +1,6 @@
 //! Problems of the whole cluster, its members and its users.
 
+use super::advice::end_abstention;
 use super::{Advice, Problem, ProblemCode, ProblemContext, ProblemSubject, Remedy, Severity};
 use crate::detect::abstention::prevents_verdicts;
 use crate::model::{Verdict, Waiting};
@@ -177,16 +178,18 @@ impl ProblemContext<'_> {
 
     /// Reports a problem if so many voters abstain that no node can be judged failed.
     fn not_judging(&self, members: &[MemberSummary]) -> Option<Problem> {
-        let voters = members.iter().filter(|member| member.is_voter);
-        let abstentions = Vec::from_iter(
-            voters.clone().filter_map(|it| self.view.members.get(&it.id)?.abstention.as_ref()),
-        );
-        let (reason, voters) = (abstentions.first()?, voters.count());
-        let text = format!("{} of {voters} voters are abstaining ({reason})", abstentions.len());
-        let next = "check the members' network; only if the nodes are really dead: hactl instance evacuate NAME --reason TEXT";
+        let voters = Vec::from_iter(members.iter().filter(|member| member.is_voter).map(|it| it.id));
+        let (reporting, silent): (Vec<MemberId>, Vec<_>) =
+            voters.iter().partition(|id| self.view.is_up(**id));
+        let abstentions =
+            Vec::from_iter(reporting.iter().filter_map(|id| self.view.members.get(id)?.abstention.as_ref()));
+
+        let reason = abstentions.first()?;
+        let text = format!("{} of {} voters are abstaining ({reason})", abstentions.len(), voters.len());
         let problem =
             Problem::new(ProblemCode::NotJudging, Severity::Critical, ProblemSubject::Cluster, text);
-        prevents_verdicts(abstentions.len(), voters).then(|| problem.next(Advice::manual(next)))
+        prevents_verdicts(abstentions.len() + silent.len(), voters.len())
+            .then(|| problem.next(end_abstention()))
     }
 }
 

@@ -1,6 +1,6 @@
 //! Problems of running or stuck failovers, and of operators' orders that are still pending.
 
-use super::advice::{holder_journal, power_alone};
+use super::advice::{end_abstention, holder_journal, power_alone};
 use super::services::is_start_late;
 use super::{Advice, Impact, Problem, ProblemCode, ProblemContext, ProblemSubject, Remedy, Severity};
 use crate::model::{Phase, Plan, Request, Verdict, Waiting};
@@ -21,9 +21,8 @@ pub fn failover_advice(state: &ClusterState, plan: &Plan) -> Vec<Advice> {
         return vec![Advice::manual("hactl verify"), Advice::when("end it", Remedy::Abort(plan.id))];
     }
 
-    // No device takes part in a holder's stop, and a confirmation does not end it.
-    let awaits_holder = plan.service_stop().is_some_and(|stop| stop.end.is_none());
-    if awaits_holder {
+    // No device takes part in a holder's stop.
+    if awaits_holder_stop(plan) {
         return vec![Advice::manual("fix the cause, and it continues"), give_up(plan)];
     }
 
@@ -32,6 +31,10 @@ pub fn failover_advice(state: &ClusterState, plan: &Plan) -> Vec<Advice> {
     all.extend(failing.iter().map(|intent| confirm_step(plan, &intent.action.to_string(), intent.token)));
     all.push(give_up(plan));
     all
+}
+
+fn awaits_holder_stop(plan: &Plan) -> bool {
+    plan.service_stop().is_some_and(|stop| stop.end.is_none())
 }
 
 /// `None` if the failover needs no confirmation any more.
@@ -121,7 +124,8 @@ impl ProblemContext<'_> {
                 let waits =
                     if reasons.is_empty() { "in progress".to_owned() } else { self.text(reasons, None) };
                 let has_fault = should_run.is_some_and(|it| self.state.dependency_outage(it).is_some());
-                let is_blocked = has_fault || reasons.iter().any(Waiting::is_error) || self.starts_late(plan);
+                let has_error = has_fault || reasons.iter().any(Waiting::is_error);
+                let is_blocked = has_error || self.starts_late(plan) || self.has_lost_old_node(plan);
                 let severity = if is_planned && !is_blocked { Severity::Info } else { Severity::Warning };
 
                 let mut text = format!("{}: {waits}", plan.phase);
@@ -140,6 +144,14 @@ impl ProblemContext<'_> {
             since: Some(plan.at),
             ..problem
         }
+    }
+
+    /// True if the members miss a node that is only to release its service.
+    fn has_lost_old_node(&self, plan: &Plan) -> bool {
+        let Some(from) = self.state.nodes.get(&plan.decision.from) else { return false };
+        let is_missed = self.node_reasons(&from.node.name).iter().any(Waiting::delays_verdict);
+
+        awaits_holder_stop(plan) && (is_missed || matches!(from.verdict, Verdict::Failed(_)))
     }
 
     fn starts_late(&self, plan: &Plan) -> bool {
@@ -201,6 +213,7 @@ impl ProblemContext<'_> {
             Waiting::HeldElsewhere { .. } | Waiting::Strays { .. } => {
                 self.advice_for_obstacle(self.state.carried(plan)?, reason)
             }
+            Waiting::MembersAbstain { .. } => Some(end_abstention()),
             Waiting::NothingToIsolate { .. } => Some(power_alone(&plan.decision.policy.0)),
             Waiting::OldNodeOn { node } if self.state.nodes.get(node)?.maintenance.is_none() => {
                 let condition = format!("only after you have unplugged {node}");
@@ -236,9 +249,10 @@ impl ProblemContext<'_> {
             };
             let record = self.state.instances.on(&node);
             let reasons = match (&request, record) {
-                (Request::Evacuate(_) | Request::Move(_) | Request::Drain(_), Some(record)) => {
-                    self.blockers(record)
-                }
+                (
+                    Request::Evacuate(_) | Request::Move(_) | Request::Drain(_) | Request::Release(_),
+                    Some(record),
+                ) => self.blockers(record),
                 _ => self.node_reasons(&node).iter().collect(),
             };
             let mut text = format!("the order by {by} to {request} ({reason}) is waiting");

@@ -3,6 +3,7 @@
 use super::{Advice, Impact, Problem, ProblemCode, ProblemContext, ProblemSubject, Remedy, Severity};
 use crate::model::disk_verification::VerificationResult;
 use crate::model::{Verdict, Waiting};
+use crate::state::service_health::ServiceCondition;
 use crate::state::{InstanceRecord, NodeRecord, NodeState, Order};
 use std::collections::BTreeSet;
 use vocabulary::{Action, InstanceId};
@@ -14,7 +15,7 @@ impl ProblemContext<'_> {
             let Some(home) = self.state.nodes.get(&record.node) else { continue };
             if !self.plans.contains_key(&record.node) {
                 all.extend(self.down(record, home).or_else(|| self.pause(record, home)));
-                all.extend(self.service(record, home));
+                all.extend(self.service(record, home).or_else(|| self.unconfirmed_service(record, home)));
                 all.extend(self.backing_up(record));
             }
             all.extend(self.state.wanted_claims(record).filter_map(|it| self.refused_claim(record, &it)));
@@ -111,18 +112,29 @@ impl ProblemContext<'_> {
         if order.is_start() {
             return Some(starting(record, home, order));
         }
+
+        let not_stopped = |severity, text| Problem {
+            impact: Some(Impact::Unprotected),
+            ..problem(ProblemCode::NotStopped, severity, text)
+        };
+        let health = self.state.service_health(record)?;
         let trouble = home.shutdown_for(order).filter(|_| home.is_seen_running()).and_then(|it| it.trouble());
-        Some(match trouble.or_else(|| self.state.service_health(record)?.trouble) {
+        Some(match trouble.or(health.trouble) {
             Some(trouble) => {
                 let text =
                     format!("{by} shut it down ({reason}), but it may still run, unprotected: {trouble}");
-                problem(ProblemCode::NotStopped, Severity::Warning, text).explained()
+                not_stopped(Severity::Warning, text).explained()
             }
-            None if !record.instance.is_held() && home.is_seen_running() && home.judged > *at => {
+            None if health.condition == ServiceCondition::Unknown => {
                 let text =
                     format!("{by} shut it down ({reason}), but {} is up again, unprotected", record.node);
                 let start = Advice::when("if it should run", Remedy::Start(record.instance.name.clone()));
-                problem(ProblemCode::NotStopped, Severity::Warning, text).next(start)
+                not_stopped(Severity::Warning, text).next(start)
+            }
+            None if health.condition == ServiceCondition::Stopping => {
+                let text =
+                    format!("{by} shut it down ({reason}); waiting for {} to confirm that", record.node);
+                not_stopped(Severity::Info, text)
             }
             None if self.state.has_expired_start(record) => {
                 let text = format!("{reason}, because no failover could begin in time");

@@ -26,6 +26,7 @@ impl ProblemContext<'_> {
             all.extend(self.quarantine(record));
             self.equipment(record, view, is_in_use, all);
             all.extend(self.exposed_key(record));
+            all.extend(misconfigured_agent(record));
             if is_in_use && !self.plans.contains_key(&record.node.name) {
                 all.extend(self.health(record, reasons));
             }
@@ -120,7 +121,10 @@ impl ProblemContext<'_> {
         text.extend(record.offered_to().map(|to| format!("; {to} may read its old disk")));
         let next = match (self.plans.get(name), self.state.instance_on(name)) {
             (Some(plan), _) => Advice::explain(&ProblemSubject::Failover(plan.id)),
-            (None, Some(it)) => Advice::manual(format!("release it after {} has left it", it.instance.name)),
+            (None, Some(it)) if it.evacuate.is_some() => Advice::manual("hactl order list"),
+            (None, Some(it)) => self.release_with_instance(it).unwrap_or_else(|| {
+                Advice::manual(format!("release it after {} has left it", it.instance.name))
+            }),
             (None, None) => Advice::when(condition, Remedy::Release(name.clone())),
         };
         let was_vacated = |it: &Plan| it.decision.is_planned() && it.decision.shutdown.is_some();
@@ -140,7 +144,8 @@ impl ProblemContext<'_> {
         let instance = self.state.instance_on(name).map(|it| &it.instance.name);
         let problem = |code, text| Problem { instance: instance.cloned(), ..warning(code, name, text) };
         let text = || self.text(reasons, Some(record));
-        let is_degraded = |reason: &&Waiting| matches!(reason, Waiting::Degraded { .. });
+        let is_degraded =
+            |reason: &&Waiting| matches!(reason, Waiting::Degraded { .. } | Waiting::HolderHeard);
         let unjudged = reasons.iter().find(|reason| reason.delays_verdict());
         match (&record.state, &record.verdict, unjudged) {
             (NodeState::Quarantined { .. }, ..) | (NodeState::Active { .. }, Verdict::Failed(_), _) => None,
@@ -247,6 +252,19 @@ impl ProblemContext<'_> {
             add(ProblemCode::ProbeFault, view.probe_warnings().join("; "), next);
         }
     }
+}
+
+/// Reported also in maintenance, which usually ends with a restart of the agent.
+fn misconfigured_agent(record: &NodeRecord) -> Option<Problem> {
+    let (name, fault) = (&record.node.name, record.holder.as_ref()?.status.config_fault?);
+    let place = match fault.line {
+        Some(line) => format!("line {line} of its agent.toml"),
+        None => "its agent.toml or its key file".to_owned(),
+    };
+
+    let text = format!("{place} has an error, so ha-agent would not start again");
+    let next = format!("on {name}, correct what `ha-agent check --config /etc/ha-agent/agent.toml` reports");
+    Some(warning(ProblemCode::AgentMisconfigured, name, text).next(Advice::manual(next)))
 }
 
 fn warning(code: ProblemCode, node: &NodeId, text: String) -> Problem {

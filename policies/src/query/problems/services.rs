@@ -3,17 +3,21 @@
 use super::advice::holder_journal;
 use super::instances::about;
 use super::{Advice, Impact, Problem, ProblemCode, ProblemContext, ProblemSubject, Remedy, Severity};
-use crate::model::Waiting;
+use crate::model::{Verdict, Waiting};
+use crate::rules::leader_state::REPORT_AGE_MAX;
 use crate::state::service_health::{ServiceCondition, ServiceHealth};
 use crate::state::{ClusterState, InstanceRecord, NodeRecord, NodeState};
-use vocabulary::{Holding, PartCondition, ServicePart, UnitName, Wall};
+use vocabulary::{Holding, Millis, Observation, PartCondition, ServicePart, ServiceState, UnitName, Wall};
 
 /// Maximum number of instances named in one problem.
 const NAMED_MAX: usize = 5;
+/// The members' reports show the epoch of a service at most this long after it has started.
+const EPOCH_DELAY_MAX: Millis = Millis(2 * REPORT_AGE_MAX.0);
 
 /// Why a service on a working node does not count as running.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outage {
+    /// Also if nothing is heard of it, and nothing suggests that it runs.
     Down,
     Unknown,
     /// Starting, or restarting on an order, without an error and in time. No action is needed.
@@ -27,24 +31,53 @@ pub fn outage(state: &ClusterState, record: &InstanceRecord, now: Wall) -> Optio
         return None;
     }
 
-    let mut health = state.service_health(record)?;
+    let (home, mut health) = (state.nodes.get(&record.node)?, state.service_health(record)?);
     let mut kind = match (health.condition, &health.trouble) {
         (ServiceCondition::Running | ServiceCondition::Stopped, _) | (ServiceCondition::Unknown, None) => {
             return None;
         }
-        (ServiceCondition::Unknown, Some(_)) => Outage::Unknown,
+        (ServiceCondition::Unknown, Some(_)) if may_still_run(state, record, home) => Outage::Unknown,
+        (ServiceCondition::Unknown, Some(_)) => Outage::Down,
         (ServiceCondition::Starting | ServiceCondition::Stopping, None) => Outage::Starting,
         (ServiceCondition::Starting | ServiceCondition::Stopping, Some(_))
         | (ServiceCondition::Restarting | ServiceCondition::Failed, _) => Outage::Down,
     };
 
-    if kind == Outage::Starting && health.since.is_some_and(|since| is_start_late(state, record, since, now))
+    if kind == Outage::Starting
+        && let Some(why) = unplanned_start(state, record, home, health.since, now)
     {
-        kind = Outage::Down;
-        health.trouble.get_or_insert_with(|| "takeover.start_deadline has passed".to_owned());
+        (kind, health.trouble) = (Outage::Down, Some(why));
     }
 
     state.plan_of_instance(&record.instance.name).is_none().then_some((kind, health))
+}
+
+/// False if the holder is silent, and either the service did not run at its last report, or the node's heartbeats are missing too.
+fn may_still_run(state: &ClusterState, record: &InstanceRecord, home: &NodeRecord) -> bool {
+    // A node that the operator has just started may not be running its holder process yet.
+    if !home.has_silent_holder() || state.may_be_silent(home) {
+        return true;
+    }
+
+    let was_running = home.holding_of(record).is_some_and(|it| it.state == ServiceState::Running);
+    let sends_heartbeats = home.evidence.members.values().any(|it| matches!(it, Observation::Alive { .. }));
+    was_running && (sends_heartbeats || !home.is_degraded())
+}
+
+/// Why a start counts as an outage. `began` is the time of its first report.
+fn unplanned_start(
+    state: &ClusterState,
+    record: &InstanceRecord,
+    home: &NodeRecord,
+    began: Option<Wall>,
+    now: Wall,
+) -> Option<String> {
+    if began.is_some_and(|began| is_start_late(state, record, began, now)) {
+        return Some("takeover.start_deadline has passed".to_owned());
+    }
+
+    let is_interrupted = home.holder.as_ref().is_some_and(|it| it.is_interrupted);
+    is_interrupted.then(|| format!("{} has rebooted", record.node))
 }
 
 /// True if a start has taken longer than anybody planned for. It may still succeed, as after a file system check or a replay of a log.
@@ -64,6 +97,9 @@ pub fn service_advice(state: &ClusterState, record: &InstanceRecord, now: Wall) 
     match kind {
         Outage::Starting => None,
         Outage::Unknown => Some(Advice::manual(holder_journal(node))),
+        Outage::Down if health.condition == ServiceCondition::Unknown => {
+            Some(Advice::manual(holder_journal(node)))
+        }
         Outage::Down if !record.instance.is_held() => {
             Some(Advice::manual(format!("repair the service on {node}, or correct the node's probe.http")))
         }
@@ -133,12 +169,14 @@ impl ProblemContext<'_> {
             Outage::Down if health.condition == ServiceCondition::Failed => {
                 (ProblemCode::ServiceFailed, Severity::Critical)
             }
+            Outage::Down if health.condition == ServiceCondition::Unknown => {
+                (ProblemCode::ServiceUnknown, Severity::Critical)
+            }
             Outage::Down => (ProblemCode::ServiceDown, Severity::Critical),
             Outage::Unknown => (ProblemCode::ServiceUnknown, Severity::Warning),
             Outage::Starting => (ProblemCode::ServiceStarting, Severity::Info),
         };
 
-        // A node that the operator has just started may not be running its holder process yet.
         let awaits_holder = kind == Outage::Unknown && self.state.may_be_silent(home);
         let is_planned = home.maintenance.is_some() || awaits_holder;
         let severity = if is_planned { Severity::Info } else { severity };
@@ -159,6 +197,38 @@ impl ProblemContext<'_> {
             next: approval.or_else(|| service_advice(self.state, record, self.view.at)),
             since: health.since,
             ..about(record, code, severity, text).because(reason)
+        })
+    }
+
+    /// The problem of a service that runs according to the log, while the heartbeats do not bear that out. After a power cut, the members
+    /// may be back before the holder can correct the log.
+    pub(super) fn unconfirmed_service(&self, record: &InstanceRecord, home: &NodeRecord) -> Option<Problem> {
+        let (node, holder) = (&record.node, home.holder.as_ref()?);
+        let holding = home.holding_of(record).filter(|it| it.state == ServiceState::Running)?;
+        let has_failed = matches!(home.verdict, Verdict::Failed(_));
+        if self.view.leads.is_none() || has_failed || self.state.may_be_silent(home) {
+            return None;
+        }
+
+        let seen = self.view.nodes.get(node)?;
+        if let Some(epoch) = seen.heartbeat_epoch() {
+            let has_rebooted = epoch != holding.epoch && self.view.at.since(holder.since) > EPOCH_DELAY_MAX;
+            return has_rebooted.then(|| {
+                let text = format!("{node} has rebooted, and its holder has not reported yet");
+                let problem = about(record, ProblemCode::ServiceDown, Severity::Critical, text);
+                Problem {
+                    impact: Some(Impact::ServiceDown),
+                    ..problem.next(Advice::manual(holder_journal(node)))
+                }
+            });
+        }
+
+        let is_unheard =
+            seen.observations.values().all(|it| matches!(it, Observation::Silent { never: true, .. }));
+        let is_explained = seen.waiting.iter().any(|it| it.delays_verdict() || *it == Waiting::HolderHeard);
+        (is_unheard && !is_explained).then(|| {
+            let text = format!("the members have not heard {node} since they started");
+            about(record, ProblemCode::ServiceUnknown, Severity::Critical, text).explained()
         })
     }
 

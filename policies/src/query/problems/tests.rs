@@ -304,6 +304,37 @@ fn a_holder_of_release_0_3_is_named_and_asked_for_nothing_new() {
     assert_eq!(outdated(&cluster), [""; 0]);
 }
 
+#[test]
+fn a_holder_that_says_its_version_is_taken_at_its_word() {
+    let mut cluster = Cluster::new();
+    cluster.lead(Step::Raise { level: Level::APPROVALS });
+
+    for (version, is_old) in [(Some(HolderVersion::CURRENT), false), (None, true)] {
+        cluster.report_as_it_is("n2", HolderStatus { version, ..HolderStatus::default() });
+        assert_eq!(cluster.state.nodes[&name::<NodeId>("n2")].may_have_old_holder(), is_old);
+    }
+}
+
+#[test]
+fn a_configuration_that_the_next_start_would_refuse_is_a_warning_until_it_is_corrected() {
+    let mut cluster = Cluster::new();
+    cluster.lead(Step::Raise { level: Level::APPROVALS });
+    let report = |cluster: &mut Cluster, config_fault| {
+        let holding = Some(holding(ServiceState::Running));
+        cluster.report("n1", HolderStatus { holding, config_fault, ..HolderStatus::default() })
+    };
+
+    for (line, place) in [(Some(12), "line 12 of its agent.toml"), (None, "its agent.toml or its key file")] {
+        report(&mut cluster, Some(ConfigFault { line }));
+        assert_eq!(cluster.codes(), [(ProblemCode::AgentMisconfigured, Severity::Warning)]);
+        assert!(cluster.alarms()[0].text.starts_with(place));
+        assert!(cluster.next().contains("on n1, correct what `ha-agent check"), "{}", cluster.next());
+    }
+
+    report(&mut cluster, None);
+    assert_eq!(cluster.codes(), []);
+}
+
 /// The source files at or below this path, without tests.
 fn sources(path: &Path) -> Vec<PathBuf> {
     if path.is_dir() {

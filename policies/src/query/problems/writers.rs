@@ -26,7 +26,7 @@ impl ProblemContext<'_> {
         if !strays.findings.is_empty() {
             text = format!("{text}: {}", strays.findings.join("; "));
         }
-        let next = if found_on.awaits_holder_confirmed_off() {
+        let next = if found_on.awaits_holder_confirmed_off() && !found_on.has_heard_holder() {
             Advice::when(format!("once you have seen that {node} is off"), Remedy::ConfirmOff(node.clone()))
         } else {
             Advice::manual(format!("end that use on {node}; until then, {name} starts on no other node"))

@@ -5,6 +5,7 @@ use super::timeline::Timeline;
 use super::{Replay, ReplayDifference, ReplayDifferenceKind, ReplayFence, ReplayParams};
 use crate::detect::flight::NodeRole;
 use crate::policy::{Acting, Policy};
+use crate::util::count;
 use std::collections::BTreeMap;
 
 /// The fences of one run, by node and incident number.
@@ -30,7 +31,6 @@ pub(super) fn compare(
         }
     }
     let found = in_force.actual_fences.iter().filter(|key| old.contains_key(key)).count();
-    let count = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
     let really_fenced = (count(in_force.actual_fences.len()), count(found));
     let until = timeline.coverage.iter().map(|coverage| coverage.until).max().unwrap_or(params.since);
     let begin = timeline.coverage.iter().map(|coverage| coverage.from).min().unwrap_or(params.since);

@@ -17,21 +17,22 @@ pub(crate) fn gate_statuses(
     reason: &Waiting,
     at: Wall,
 ) -> Vec<GateStatus> {
-    let closed = closed_by(reason).and_then(|name| GATES.iter().position(|rule| rule.name == name));
+    let named = || GATES.iter().filter_map(|rule| Some((rule.name?, rule)));
+    let closed = reason.properties().gate.and_then(|closed| named().position(|(name, _)| name == closed));
     let (Some(closed), Some((_, policy))) = (closed, state.policy_for(&record.node.name)) else {
         return vec![];
     };
     let refusal = Refusal { state, record, policy: &policy.policy, at };
 
     let mut statuses = vec![];
-    for (position, rule) in GATES.iter().enumerate() {
+    for (position, (name, rule)) in named().enumerate() {
         let open = match position.cmp(&closed) {
             Ordering::Equal => Some(false),
-            Ordering::Less | Ordering::Greater if !refusal.lists(rule) => continue,
+            Ordering::Less | Ordering::Greater if !refusal.lists(name, rule) => continue,
             Ordering::Less => Some(true),
-            Ordering::Greater => refusal.is_open_by_state(rule.name),
+            Ordering::Greater => refusal.is_open_by_state(name),
         };
-        statuses.push(GateStatus { name: rule.name, open, limit: refusal.limit(rule.name) });
+        statuses.push(GateStatus { name, open, limit: refusal.limit(name) });
     }
     statuses
 }
@@ -45,7 +46,7 @@ struct Refusal<'a> {
 
 impl Refusal<'_> {
     /// Whether the gate is listed although it is not the closed one. Those that rarely matter would bury the others.
-    fn lists(&self, rule: &GateRule) -> bool {
+    fn lists(&self, name: GateName, rule: &GateRule) -> bool {
         let node = &self.record.node.name;
         let instance = self.state.instance_on(node);
 
@@ -55,7 +56,7 @@ impl Refusal<'_> {
             return false;
         }
 
-        match rule.name {
+        match name {
             GateName::Armed
             | GateName::Maintenance
             | GateName::Hold
@@ -104,42 +105,4 @@ impl Refusal<'_> {
             _ => None,
         }
     }
-}
-
-#[expect(clippy::wildcard_enum_match_arm, reason = "the other reasons are of no gate")]
-fn closed_by(reason: &Waiting) -> Option<GateName> {
-    Some(match reason {
-        Waiting::CalledOff { .. } => GateName::NotCancelled,
-        Waiting::SparesTesting { .. }
-        | Waiting::SharedFault { .. }
-        | Waiting::UnknownFault { .. }
-        | Waiting::Recovering { .. }
-        | Waiting::FaultMovesOff { .. }
-        | Waiting::MovedRecently { .. } => GateName::Dependencies,
-        Waiting::Disarmed { .. } => GateName::Armed,
-        Waiting::Maintenance { .. } => GateName::Maintenance,
-        Waiting::NotSeenRunning { .. } => GateName::SeenRunning,
-        Waiting::Hold { .. } | Waiting::HoldSettles { .. } => GateName::Hold,
-        Waiting::FencesInFlight { .. } => GateName::FencesInFlight,
-        Waiting::FencesPer10Min { .. } => GateName::FencesPer10Min,
-        Waiting::HeldElsewhere { .. } | Waiting::Strays { .. } => GateName::PartsFree,
-        Waiting::FirstHeartbeat { .. } => GateName::Starting,
-        Waiting::NoDiskCopy { .. }
-        | Waiting::DiskBehind { .. }
-        | Waiting::UnprotectedMounts { .. }
-        | Waiting::GuardUnheard
-        | Waiting::CopyUncompared { .. }
-        | Waiting::CopyDiffers { .. }
-        | Waiting::NoReplica { .. }
-        | Waiting::ReplicaBehind { .. } => GateName::Disk,
-        Waiting::WouldPowerOff { .. } | Waiting::CannotFinish { .. } | Waiting::ServiceStarting { .. } => {
-            GateName::Finish
-        }
-        Waiting::NoFittingSpare { .. } => GateName::Spare,
-        Waiting::PartnerReturned { .. } | Waiting::PartnerUnconfirmed { .. } => GateName::Partner,
-        Waiting::Shadow { .. } | Waiting::Approval { .. } | Waiting::OutsideWindow { .. } => GateName::Mode,
-        Waiting::QuorumNeeds { .. } | Waiting::HandsOver { .. } => GateName::Quorum,
-        Waiting::HolderReport { .. } => GateName::Fault,
-        _ => return None,
-    })
 }

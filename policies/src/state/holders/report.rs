@@ -1,9 +1,10 @@
 //! How far a holder's last report can be relied on, and what it says about a take-over or a stop.
 
+use crate::model::command::status_at_level_4;
 use crate::model::{Cause, Phase, Plan};
 use crate::state::{ClusterState, NodeRecord};
 use std::collections::{BTreeMap, BTreeSet};
-use vocabulary::{NodeId, Obstacle, Owners};
+use vocabulary::{HolderStatus, LevelRule, NodeId, Obstacle, Owners, ServiceState, Wall};
 
 /// Why a node cannot run an instance that [needs a newer holder](vocabulary::Instance::needs_newer_holder).
 pub(crate) const OLD_HOLDER: &str =
@@ -32,6 +33,12 @@ impl NodeRecord {
     pub(crate) fn is_checking_file_system(&self) -> bool {
         let obstacle = self.holding().and_then(|it| it.obstacle);
         obstacle == Some(Obstacle::FileSystemCheck) && !self.has_silent_holder()
+    }
+
+    /// When the holder process began to stop its instance, if it is doing so.
+    pub(crate) fn stopping_since(&self) -> Option<Wall> {
+        let is_stopping = matches!(self.holding()?.state, ServiceState::Stopping { .. });
+        if is_stopping { self.holder.as_ref().map(|it| it.since) } else { None }
     }
 
     /// What uses a part of the node's instance apart from the holder process, and the command that ends that.
@@ -67,6 +74,12 @@ impl NodeRecord {
 }
 
 impl ClusterState {
+    /// What the log keeps of a bound holder's status: no signature, and nothing that a member would drop.
+    pub fn status_for_log(&self, status: HolderStatus) -> HolderStatus {
+        let status = HolderStatus { signed: None, ..status };
+        if self.level.has(LevelRule::HolderVersions) { status } else { status_at_level_4(&status) }
+    }
+
     /// The spares that have handed the instance back in this plan, or in the plans that it replaces.
     pub(crate) fn given_back(&self, plan: &Plan) -> BTreeSet<NodeId> {
         let earlier = self.plans.values().rev().filter(|it| it.id < plan.id);

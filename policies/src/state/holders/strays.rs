@@ -1,9 +1,10 @@
 //! Strays: parts of an instance that are in use on a node that does not hold it.
 //!
 //! Leftovers are what the cluster has handed out and not got back (`leftovers.rs`). Strays are what the holder processes find, whoever set
-//! it up. Both hold a start back through [`ClusterState::held_elsewhere`]. Neither stops a service that runs.
+//! it up. Both hold a start back through [`ClusterState::held_elsewhere`]. Neither stops a service that runs, but its holder
+//! acquires no such part again (`used_elsewhere.rs`).
 
-use crate::model::{Verdict, Waiting};
+use crate::model::Waiting;
 use crate::state::{ClusterState, InstanceRecord, NodeRecord, NodeState};
 use crate::util::records::Tag;
 use vocabulary::*;
@@ -26,8 +27,8 @@ impl NodeRecord {
     /// The revision that the holder process has covered, if it can be expected to cover a newer one.
     pub(in crate::state) fn inspected(&self) -> Option<LogIndex> {
         let holder = self.holder.as_ref()?;
-        let is_heard = self.verdict == Verdict::Healthy && !holder.is_silent && !self.is_proven_off();
-        holder.status.inspected.filter(|_| is_heard && holder.status.stale.is_none())
+        let can_inspect = self.has_heard_holder() && !self.is_proven_off() && holder.status.stale.is_none();
+        if can_inspect { holder.status.inspected } else { None }
     }
 }
 
@@ -88,7 +89,7 @@ impl ClusterState {
         self.instances.get(instance).is_some_and(|record| record.node == *node && !self.is_stopped(record))
     }
 
-    /// Why the instance's node may not yet set up what it lacks of the instance.
+    /// Why the instance's node may not yet be given the instance, or its new parts.
     pub(crate) fn start_blocker(&self, record: &InstanceRecord, home: &NodeRecord) -> Option<String> {
         let in_use = match home.holding_of(record) {
             // A take-over lists its parts from the start, and may get its volumes much later.
@@ -102,10 +103,20 @@ impl ClusterState {
             Some(holding) => self.new_part_in_use(record, holding),
             None => self.held_elsewhere(record),
         };
-        if let Some(reason) = in_use {
-            return Some(reason.to_string());
-        }
+        in_use.map(|it| it.to_string()).or_else(|| self.awaited_inspection(record))
+    }
 
+    /// A holder lists its parts until the end of a release, but a start in that time waits like any other.
+    pub(super) fn blocker_during_release(
+        &self,
+        record: &InstanceRecord,
+        home: &NodeRecord,
+    ) -> Option<String> {
+        home.holding_of(record).filter(|it| matches!(it.state, ServiceState::Stopping { .. }))?;
+        self.held_elsewhere(record).map(|it| it.to_string()).or_else(|| self.awaited_inspection(record))
+    }
+
+    fn awaited_inspection(&self, record: &InstanceRecord) -> Option<String> {
         let (node, name) = (self.uninspected_node(record)?, &record.instance.name);
         Some(format!("{node} has not yet checked that it uses no part of {name}"))
     }
@@ -124,7 +135,7 @@ impl ClusterState {
     }
 
     /// A node's last report can be older than the instance's name or project, so its strays count only while it is trusted.
-    fn others_with_strays(&self, record: &InstanceRecord) -> impl Iterator<Item = &NodeRecord> {
+    pub(super) fn others_with_strays(&self, record: &InstanceRecord) -> impl Iterator<Item = &NodeRecord> {
         let nodes = self.nodes.tagged(Tag::StraysOf(record.instance.name.clone()));
         nodes.filter(|it| it.node.name != record.node && it.is_trusted_with(record))
     }
@@ -159,7 +170,7 @@ impl ClusterState {
 mod tests {
     use super::*;
     use crate::apply::inventory::services::tests::{apply, describe};
-    use crate::model::{Command, Evidence, Step};
+    use crate::model::{Command, Evidence, Step, Verdict};
 
     fn report_inspection(state: &mut ClusterState, node: &str, revision: LogIndex) {
         let node: NodeId = node.parse().unwrap();

@@ -87,11 +87,11 @@ impl ClusterState {
             .filter_map(|record| Some((record, self.policies.get(&record.policy)?.policy.backups.every?)))
     }
 
-    /// Whether the instance is to be restored on its own node. If that node is fenced before the restore begins, the instance is restored on
-    /// a spare instead.
-    pub(crate) fn restores_in_place(&self, record: &InstanceRecord) -> bool {
-        record.evacuate.as_ref().is_some_and(|order| order.in_place)
-            && self.in_place_obstacle(record).is_none()
+    /// Whether the instance is to resume or to be restored on its own node. If that node is fenced before a restore begins, the instance is
+    /// restored on a spare instead.
+    pub(crate) fn stays_in_place(&self, record: &InstanceRecord) -> bool {
+        let is_ordered = record.evacuate.as_ref().is_some_and(|order| order.in_place);
+        record.is_to_resume() || (is_ordered && self.in_place_obstacle(record).is_none())
     }
 
     pub(crate) fn in_place_obstacle(&self, record: &InstanceRecord) -> Option<&'static str> {

@@ -4,10 +4,10 @@
 //! The node continues without the copy only after [`CopyStage::Apart`] is committed, which never happens once a failover is decided.
 
 use crate::model::disk_verification::{PendingVerification, VerificationResult};
-use crate::model::{Phase, RecoveryPoint, Rollback, Verdict, Waiting};
+use crate::model::{Phase, Plan, RecoveryPoint, Rollback, Verdict, Waiting};
 use crate::policy::Mode;
 use crate::policy::window::second;
-use crate::state::{ClusterState, InstanceRecord, NodeRecord, NodeState};
+use crate::state::{ClusterState, DataLoss, InstanceRecord, NodeRecord, NodeState};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use utoipa::ToSchema;
@@ -103,26 +103,48 @@ impl ClusterState {
 
     /// The data that would be lost if a move of the instance began now.
     pub(crate) fn rollback(&self, record: &InstanceRecord) -> Result<Option<Rollback>, Waiting> {
+        if record.is_to_resume() {
+            return Ok(None);
+        }
         if !record.replications.is_empty() {
             return self.replica_rollback(record);
         }
 
         let instance = &record.instance;
         // Keep the rollback of the running failover: if its spare is abandoned, that spare may not have received the restored volumes.
-        if let Some(plan) = self.plan_of_instance(&instance.name).filter(|plan| plan.phase == Phase::Moving) {
+        // A resumption has not looked at the copy.
+        let has_decided = |plan: &&Plan| plan.phase == Phase::Moving && !plan.decision.is_resumption();
+        if let Some(plan) = self.plan_of_instance(&instance.name).filter(has_decided) {
             return Ok(plan.decision.rollback.clone());
         }
         if let Some(backup) = record.restoring() {
             return Ok(Some(Rollback::Backup(backup)));
         }
-        let from = self.nodes.get(&record.node);
         let fallback = self.fallback(record, self.failed_at(record))?;
         let loss = match fallback {
             Some((older, false)) => Some(behind(record, older)),
             None | Some((_, true)) => self.copy_defect(record),
         };
-        let unapproved = loss.filter(|_| from.is_none_or(|from| from.approved.is_none()));
-        unapproved.map_or_else(|| Ok(fallback.map(|(older, _)| Rollback::Disk(older))), Err)
+        match loss {
+            Some(loss) if self.approval(record).is_none() => Err(loss),
+            Some(_) | None => Ok(fallback.map(|(older, _)| Rollback::Disk(older))),
+        }
+    }
+
+    /// All that a failover would lose of the local disk, beyond what the policy accepts.
+    pub(super) fn disk_losses(&self, record: &InstanceRecord) -> Vec<DataLoss> {
+        let Some(copy) = record.copy.as_deref() else { return vec![] };
+
+        // Whoever gives up all later writes also gives up those that the guard has not seen.
+        let writes = match self.fallback(record, self.failed_at(record)) {
+            Ok(Some((older, false))) => Some(DataLoss::DiskWrites { as_of: older.as_of }),
+            Ok(None | Some((_, true))) | Err(_) => copy.is_uncompared.then_some(DataLoss::UnobservedWrites),
+        };
+        let mounts =
+            (!copy.unprotected.is_empty()).then(|| DataLoss::Mounts { mounts: copy.unprotected.clone() });
+        let differences = copy.differing().map(|size| DataLoss::Differences { size });
+
+        [writes, mounts, differences].into_iter().flatten().collect()
     }
 
     /// True if the copy is older than the policy accepts, so that an approval gives up every later write.
@@ -246,6 +268,9 @@ pub struct DiskCopy {
     /// Automatic failover was off at the disk guard's last report, or has been off since.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub was_left_to_operator: bool,
+    /// A failover was aborted before it had restored the volume, so the instance's node has no data to start from.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_unrestored: bool,
 }
 
 impl DiskCopy {

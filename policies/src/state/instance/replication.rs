@@ -11,7 +11,7 @@ mod trouble;
 
 use crate::model::{Rollback, Verdict, Waiting};
 use crate::policy::window::second;
-use crate::state::{ClusterState, InstanceRecord, NodeRecord, NodeState};
+use crate::state::{ClusterState, DataLoss, InstanceRecord, NodeRecord, NodeState};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use trouble::Replicas;
@@ -155,14 +155,19 @@ impl ClusterState {
     /// There is nothing to start from, or no operator has accepted the loss.
     pub(crate) fn replica_rollback(&self, record: &InstanceRecord) -> Result<Option<Rollback>, Waiting> {
         let Some(obstacle) = self.replica_obstacle(record) else { return Ok(None) };
-        let is_approved = self.nodes.get(&record.node).is_some_and(|home| home.approved.is_some());
 
         if let Waiting::ReplicaBehind { as_of, .. } = obstacle
-            && is_approved
+            && self.approval(record).is_some()
         {
             return Ok(Some(Rollback::Replica { as_of }));
         }
         Err(obstacle)
+    }
+
+    /// All that a failover would lose of the DRBD volumes.
+    pub(super) fn replica_losses(&self, record: &InstanceRecord) -> Vec<DataLoss> {
+        let volumes = record.replications.iter();
+        volumes.filter_map(|(volume, it)| self.replicas(record, volume, it).loss()).collect()
     }
 
     /// The first volume whose two copies have each gone on without the other, and the node of the copy that is not in use.

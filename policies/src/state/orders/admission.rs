@@ -72,6 +72,7 @@ rows! {
     MOVE            "instance move, node drain"  [R, R, N, W, A, A, A, A, W];
     RESTORE         "instance restore"           [R, R, N, W, A, A, R, O, W];
     FENCE           "fence"                      [R, R, A, A, A, A, A, A, W];
+    RELEASE         "node release, with instance" [R, R, R, R, A, A, A, A, W];
     APPROVE         "failover approve"           [R, A, A, A, A, A, A, O, W];
     STOP_OR_START   "instance shutdown, start"   [R, R, R, R, A, R, A, R, R];
     RESTART         "instance restart"           [R, R, A, A, A, R, A, O, R];
@@ -120,7 +121,7 @@ impl ClusterState {
         let power_on = Action::PowerOn { node: node.clone() };
         let needs_it = |plan: &&Plan| {
             let is_started = plan.did(&power_on) || plan.service_start().is_some();
-            // A node that is restored in place is its own spare once it is fenced.
+            // In a failover in place, the node is its own spare once it is fenced.
             let is_old_node = plan.decision.is_in_place() && plan.phase.is_before_proof();
             plan.decision.spare.as_ref() == Some(node) && !is_old_node && !is_started
         };
@@ -128,7 +129,13 @@ impl ClusterState {
         let Some(Plan { id, phase, decision, .. }) = plan else { return Ok(()) };
 
         let end = if *phase == Phase::Reserved { "cancel" } else { "abort" };
-        let role = if decision.is_in_place() { "being restored by" } else { "the spare of" };
+        let role = if decision.is_resumption() {
+            "being released by"
+        } else if decision.is_in_place() {
+            "being restored by"
+        } else {
+            "the spare of"
+        };
         let why = format!(
             "it is {role} failover {id}, which is going to start it; wait for that, or run `hactl failover {end} {id}`"
         );
@@ -148,6 +155,7 @@ impl ClusterState {
             Command::Drain { node, .. } => (&MOVE, Some(node)),
             Command::Restore { instance, .. } => (&RESTORE, home(instance)),
             Command::Fence { node, .. } => (&FENCE, Some(node)),
+            Command::Release { node, .. } if self.releases_with_instance(node) => (&RELEASE, Some(node)),
             Command::Approve { instance, .. } => (&APPROVE, home(instance)),
             Command::Stop { instance, .. } | Command::Start { instance, .. } => {
                 (&STOP_OR_START, home(instance))
@@ -194,6 +202,10 @@ impl ClusterState {
             | Command::Lead { .. } => return None,
         };
         Some((row, [node, None]))
+    }
+
+    fn releases_with_instance(&self, node: &NodeId) -> bool {
+        self.level.has(LevelRule::ReleaseWithInstance) && self.instance_on(node).is_some()
     }
 
     /// The refusal for this situation; `None` if the node is not in the situation.
@@ -260,7 +272,8 @@ fn is_repeated(waiting: &Evacuation, command: &Command) -> bool {
     let Evacuation { shutdown, restore, in_place, destination, .. } = waiting;
     #[expect(clippy::wildcard_enum_match_arm, reason = "no other command moves an instance")]
     match command {
-        Command::Evacuate { .. } => shutdown.is_none() && restore.is_none(),
+        Command::Evacuate { .. } => shutdown.is_none() && restore.is_none() && !waiting.is_release(),
+        Command::Release { .. } => waiting.is_release(),
         Command::Drain { shutdown: requested, .. } => waiting.is_drain() && *shutdown == Some(*requested),
         Command::Move { to, .. } => destination.as_ref().is_some_and(|it| it.spare() == to.as_ref()),
         Command::Restore { backup, in_place: requested, .. } => {

@@ -23,7 +23,7 @@ impl ClusterState {
             node: &from.node,
             instance: self.carried(plan).map(|record| &*record.instance),
             is_released: plan.is_released(),
-            goes_back: plan.decision.rollback.is_some(),
+            goes_back: plan.decision.rollback.is_some() || plan.decision.is_in_place(),
         };
         let confirmation = from.confirmed_off.as_ref().map(|order| (&order.by, order.reason.as_str()));
 

@@ -205,14 +205,13 @@ fn power_on(state: &ClusterState, record: &NodeRecord, at: Wall) -> Result<DueOp
     }
     state.check_no_plan(node)?;
     record.check_no_drill()?;
-    let is_free = matches!(record.state, NodeState::Spare | NodeState::Active { .. })
-        && !state.forbids_power_on(record)
-        // Leave a cordoned spare off: somebody may be working on it.
-        && !(record.cordoned && record.state == NodeState::Spare)
-        && record.fence_order.is_none()
-        && !record.node.fencing.is_empty()
-        && state.armed.armed;
-    if !is_free {
+
+    let is_in_service = matches!(record.state, NodeState::Spare | NodeState::Active { .. });
+    // Somebody may be working on a cordoned spare.
+    let is_cordoned_spare = record.cordoned && record.state == NodeState::Spare;
+    let is_to_stay_off = state.forbids_power_on(record) || is_cordoned_spare || record.fence_order.is_some();
+    let can_be_switched = !record.node.fencing.is_empty() && state.armed.armed;
+    if !is_in_service || is_to_stay_off || !can_be_switched {
         return Err(wrong_state(record, "in service in an armed cluster"));
     }
     let reason = match record.node.member {

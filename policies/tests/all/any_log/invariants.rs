@@ -29,7 +29,7 @@ pub(super) fn policies_are_selected(state: &ClusterState) -> Result<(), String> 
 pub(super) fn plans_do_not_share(state: &ClusterState) -> Result<(), String> {
     let (mut nodes, mut instances) = (BTreeSet::new(), BTreeSet::new());
     for plan in state.running() {
-        for node in std::iter::once(&plan.decision.from).chain(&plan.decision.spare) {
+        for node in plan.nodes() {
             holds!(nodes.insert(node), "{node} takes part in two running plans");
         }
         for instance in plan.decision.instance.iter() {
@@ -176,7 +176,9 @@ pub(super) fn unproven_stays_off(before: &ClusterState, state: &ClusterState) ->
     let is_unproven = |proof: &FenceProof| proof.holds_only_while_off() && !proof.is_aborted();
     for (name, _) in before.nodes.iter().filter(|(_, old)| old.proof().is_some_and(is_unproven)) {
         let Some(record) = state.nodes.get(name) else { continue };
-        let is_released = matches!(record.state, NodeState::Cleaning { .. });
+        let was_to_resume = before.instance_on(name).is_some_and(InstanceRecord::is_to_resume);
+        let has_resumed = was_to_resume && state.plan_of_node(name).is_some_and(|plan| plan.proof.is_some());
+        let is_released = matches!(record.state, NodeState::Cleaning { .. }) || has_resumed;
         let is_adopted = before.unverified().is_some() && matches!(record.state, NodeState::Active { .. });
         holds!(record.must_stay_off() || is_released || is_adopted, "{name} may be on: {}", record.state);
     }
@@ -233,7 +235,10 @@ pub(super) fn time_runs_forward(before: &ClusterState, after: &ClusterState) -> 
             continue;
         };
         holds!(record.epoch <= new.epoch, "the epoch of {name} fell");
-        holds!((record.node == new.node) == (record.epoch == new.epoch), "{name} moved without an epoch");
+        let is_placed = record.node != new.node
+            || (record.is_to_resume()
+                && after.plan_of_instance(name).is_some_and(|plan| plan.proof.is_some()));
+        holds!(is_placed == (record.epoch != new.epoch), "{name} moved without an epoch");
     }
     for (id, plan) in &before.plans {
         let new = &after.plans[id];

@@ -127,8 +127,10 @@ pub(super) struct Holder {
     exchange: Exchange,
     next_round: Millis,
     contact: Contact,
-    /// Like a holder of release 0.3, it reports no machine id, inspection, obstacle, fault or test.
+    /// Like a holder of release 0.3, it reports no version, machine id, inspection, obstacle, fault or test.
     is_old: bool,
+    /// Like a holder of release 0.4, it reports no version, and does not read what is in use elsewhere.
+    lacks_gate: bool,
     /// It reports an epoch that it was never given, and strays of this instance.
     lies_about: Option<InstanceId>,
     /// The holder of a server that was installed from this one's image.
@@ -146,6 +148,7 @@ impl Holder {
             next_round: Millis(0),
             contact: Contact::Polls,
             is_old: false,
+            lacks_gate: false,
             lies_about: None,
             copy: None,
         }
@@ -162,6 +165,7 @@ impl Holder {
             ["replica", "is", state @ ..] => self.replica.script("db", state)?,
             ["replica", resource, "is", state @ ..] => self.replica.script(resource, state)?,
             ["is", "old"] => self.is_old = true,
+            ["has", "no", "gate"] => self.lacks_gate = true,
             ["lies", "about", instance] => {
                 self.lies_about = Some(instance.parse().map_err(|it: BadName| it.to_string())?);
             }
@@ -169,7 +173,10 @@ impl Holder {
             ["copy", "stops"] => self.copy = None,
             ["copy", "is", "old"] => self.copy.as_mut().ok_or("it has no copy")?.is_old = true,
             ["finds", instance, "mounted"] => self.mount_by_hand(instance)?,
+            ["finds", instance, "address"] => self.add_address_by_hand(instance)?,
             ["finds", "nothing"] => self.link.unmount_by_hand(),
+            ["loses", "its", "mounts"] => self.link.node.machine.mounts.clear(),
+            ["loses", "its", "addresses"] => self.link.node.machine.addresses.clear(),
             ["finds", "wwid", wwid] => {
                 // A holder process reads the WWID of a mounted volume only once.
                 self.storage.wwid = Some(wwid.parse()?);
@@ -209,11 +216,19 @@ impl Holder {
         machine.reset_failed();
     }
 
+    fn watched(&self, instance: &str) -> Option<&Service> {
+        self.link.watch()?.services.iter().find(|it| it.instance.as_str() == instance)
+    }
+
     fn mount_by_hand(&mut self, instance: &str) -> Result<(), String> {
-        let mut watched = self.link.watch().into_iter().flat_map(|it| &it.services);
-        let service = watched.find(|it| it.instance.as_str() == instance);
-        let volume = service.and_then(|it| it.mounts.first()).ok_or(instance)?.volume();
+        let volume = self.watched(instance).and_then(|it| it.mounts.last()).ok_or(instance)?.volume();
         self.link.mount_by_hand(volume);
+        Ok(())
+    }
+
+    fn add_address_by_hand(&mut self, instance: &str) -> Result<(), String> {
+        let ip = self.watched(instance).and_then(|it| it.addresses.last()).ok_or(instance)?.address.ip;
+        self.link.node.machine.addresses.insert(ip);
         Ok(())
     }
 
@@ -250,6 +265,9 @@ impl Holder {
             status.holding.is_some() && !self.storage.faults.contains(&StorageFault::NoPromotion);
         status.replicas = self.replica.reports(is_primary);
 
+        if self.is_old || self.lacks_gate {
+            status.version = None;
+        }
         if self.is_old {
             (status.inspected, status.tested, status.signed) = (None, vec![], None);
             status.holding = status.holding.map(|it| Holding { obstacle: None, faults: vec![], ..it });
@@ -303,7 +321,10 @@ impl Holder {
 
     /// Gets the leader's answer, follows it, and reports the result.
     fn poll(&mut self, node: &NodeId, state: &ClusterState, now: u64) -> HolderReport {
-        let (order, watch) = state.answer_holder(node, &self.report(now));
+        let (mut order, watch) = state.answer_holder(node, &self.report(now));
+        if self.is_old || self.lacks_gate {
+            drop_use_elsewhere(&mut order);
+        }
         self.link.hear((order, watch), Millis(now));
         self.replica.watches = state.replica_watches(node);
         self.exchange.seen = state.applied;
@@ -316,11 +337,19 @@ impl Holder {
     }
 }
 
+fn drop_use_elsewhere(order: &mut HolderOrder) {
+    match order {
+        HolderOrder::Hold(assignment) => assignment.used_elsewhere = UsedElsewhere::default(),
+        HolderOrder::Wait { used_elsewhere, .. } => *used_elsewhere = None,
+        HolderOrder::Release { .. } => {}
+    }
+}
+
 /// Makes the instance a held one. `held=NAME` puts its volumes on that `storage`; otherwise they are shared.
 pub(super) fn hold(
     instance: &mut Instance,
     storage: &str,
-    address: &str,
+    addresses: &str,
     has_gateway: bool,
 ) -> Result<(), String> {
     let text = |error: BadName| error.to_string();
@@ -336,9 +365,11 @@ pub(super) fn hold(
             options: None,
         });
     }
-    let address = format!("192.0.2.{address}/24").parse()?;
     let gateway = has_gateway.then(|| [192, 0, 2, 254].into());
-    instance.addresses = vec![Address { address, link: None, vlan: None, gateway }];
+    for last_byte in addresses.split('+') {
+        let address = format!("192.0.2.{last_byte}/24").parse()?;
+        instance.addresses.push(Address { address, link: None, vlan: None, gateway });
+    }
     instance.units = vec![format!("{}.service", instance.name).parse()?];
     instance.check = Some(CheckMethod::Unit(format!("{}-check.service", instance.name).parse()?).into());
     instance.boot = None;
@@ -347,10 +378,10 @@ pub(super) fn hold(
 
 const NAS: &str = "nas";
 
-/// Has the volumes of the instances `db`, `web` and `mail`.
+/// Has the volumes of the instances `db`, `web` and `mail`, and a second one for `db`.
 pub(super) fn nas() -> Result<Provider, String> {
     let volume = |name| format!("volumes.vol-{name}.url = 'nfs://192.0.2.1/{name}'\n");
-    let volumes = ["db", "web", "mail"].map(volume).concat();
+    let volumes = ["db", "db-2", "web", "mail"].map(volume).concat();
     toml::from_str(&format!("name = '{NAS}'\nkind = 'shared'\n{volumes}")).map_err(|it| it.to_string())
 }
 
@@ -386,11 +417,13 @@ impl World {
         let leader = self.leader.and_then(|id| self.members.get(&id));
         let leader = leader.filter(|it| it.up && it.engine.leads().is_some() && self.uncommitted.is_none());
 
+        let out_of_reach = self.leader.map(|id| self.out_of_reach(id)).unwrap_or_default();
+
         let (mut reports, mut hellos) = (vec![], vec![]);
         for (node, machine) in &mut self.machines {
             let (runs, boot) = (machine.server.kernel_answers(), BootId(machine.server.starts));
             let Some(holder) = &mut machine.holder else { continue };
-            let state = leader.filter(|it| !it.cut_off.contains(node)).map(|it| it.engine.state());
+            let state = if out_of_reach.contains(node) { None } else { leader.map(|it| it.engine.state()) };
 
             if runs {
                 holder.follow_boot(boot, Millis(self.cluster.now));

@@ -111,6 +111,8 @@ struct World {
     machines: BTreeMap<NodeId, Machine>,
     /// Members inside instances whose node does not run.
     down_inside: BTreeSet<MemberId>,
+    /// Nodes whose switch port is down.
+    unplugged: BTreeSet<NodeId>,
     endings: Vec<(String, ScriptedOutcome)>,
     /// Questions to providers, which are answered at the next tick.
     checks: Vec<(MemberId, Output)>,
@@ -128,13 +130,14 @@ struct World {
 
 impl World {
     fn new() -> Self {
-        let mut world = World {
+        World {
             cluster: Cluster::new(Level::NEWEST, COMMIT),
             backup: None,
             leader: None,
-            members: BTreeMap::new(),
+            members: (1..=3).map(MemberId).map(Member::first).collect(),
             machines: BTreeMap::new(),
             down_inside: BTreeSet::new(),
+            unplugged: BTreeSet::new(),
             endings: vec![],
             checks: vec![],
             log_loses: false,
@@ -144,11 +147,7 @@ impl World {
             waiting: BTreeMap::new(),
             out: String::new(),
             events: vec![],
-        };
-        for id in (1..=3).map(MemberId) {
-            world.members.insert(id, Member::new(id, 1, 0, &format!("room-{id}")));
         }
-        world
     }
 
     /// Each member's own clock; they never agree.
@@ -256,14 +255,33 @@ impl World {
         self.members.iter().filter(|(_, member)| member.up).map(|(id, _)| *id).collect()
     }
 
+    fn is_unplugged(&self, member: MemberId) -> bool {
+        self.unplugged.iter().any(|node| self.cluster.state.member_on(node) == Some(member))
+    }
+
+    /// The nodes that the member neither hears nor reaches.
+    fn out_of_reach(&self, member: MemberId) -> BTreeSet<NodeId> {
+        let mut nodes = match self.is_unplugged(member) {
+            true => self.machines.keys().cloned().collect(),
+            false => self.unplugged.clone(),
+        };
+        nodes.retain(|node| self.cluster.state.member_on(node) != Some(member));
+        nodes.extend(self.members.get(&member).into_iter().flat_map(|it| it.cut_off.iter().cloned()));
+        nodes
+    }
+
     /// Every member that is not cut off hears the node.
     fn beat(&mut self, node: &NodeId, beat: &Heartbeat) {
         let paths = self.machines.get(node).map_or(vec![], |machine| machine.paths.clone());
         for id in self.up() {
             let now = self.clock(id);
+            if self.out_of_reach(id).contains(node) {
+                continue;
+            }
             let Some(member) = self.members.get_mut(&id) else { continue };
-            let slot = member.slots.iter().position(|other| other == node);
-            let Some(slot) = slot.filter(|_| !member.cut_off.contains(node)).map(slot_of) else { continue };
+            let Some(slot) = member.slots.iter().position(|other| other == node).map(slot_of) else {
+                continue;
+            };
             let change = member.watch.beat(slot, now.mono, beat);
             paths.iter().for_each(|path| member.watch.record_path(slot, *path));
             if let Some(change) = change {
@@ -345,7 +363,7 @@ impl World {
         if let (Input::ProbeDone { node, answers }, Some(member)) = (&mut answer, self.members.get(&id)) {
             if let Some(fault) = member.cannot_ask.get(node) {
                 *answers = Err(*fault);
-            } else if member.cut_off.contains(node) {
+            } else if self.out_of_reach(id).contains(node) {
                 *answers = Ok(false);
             }
         }
@@ -534,12 +552,20 @@ impl World {
             return held_up.push(report);
         }
         for to in self.up().into_iter().filter(|to| *to != from) {
+            if self.is_unplugged(from) || self.is_unplugged(to) {
+                continue;
+            }
             self.cluster.after(MESSAGE, Event::Report { to, report: report.clone() });
         }
     }
 }
 
 impl Member {
+    /// The member as the world begins.
+    fn first(id: MemberId) -> (MemberId, Member) {
+        (id, Member::new(id, 1, 0, &format!("room-{id}")))
+    }
+
     fn new(id: MemberId, life: u64, now: u64, domain: &str) -> Self {
         let engine = Engine::new(id, BootId(100 * id.0 + life), domain).always_audited();
         let watch = Watch::new(Mono(now + 1_000_000 * id.0));

@@ -15,7 +15,7 @@ use engine_world::{BmcMode, Submission, System};
 use faults::{machine, move_leadership};
 use orders::{command, order};
 use policies::*;
-use queries::{coverage, status, verify};
+use queries::{coverage, fence_warning, status, verify};
 use std::collections::BTreeMap;
 use std::str::FromStr;
 
@@ -44,6 +44,9 @@ pub(super) fn load(world: &mut World, script: &str) -> Result<u64, String> {
                 ["until", time] => end = Some(SETTLED + millis(time)?),
                 ["check", ..] => check(world, line)?,
                 ["level", level] => world.cluster.state.level = Level::shared_with(parse(level)?),
+                ["members", count] => {
+                    world.members = (1..=parse(count)?).map(MemberId).map(Member::first).collect();
+                }
                 ["disarmed"] => armed = false,
                 ["commit", time] => world.cluster.queue.commit_delay = millis(time)?,
                 ["domains", domains @ ..] => {
@@ -153,6 +156,9 @@ pub(super) fn act(world: &mut World, line: &str) -> Result<(), String> {
             Ok(())
         }
         ["cluster", "is", "restored"] => restore(world),
+        ["switch", change @ ("fails" | "returns"), "under", nodes @ ..] => {
+            faults::set_ports(world, nodes, *change == "returns")
+        }
         ["all", "members", "restart"] => restart_all(world),
         ["all", "members", "are", "upgraded"] => {
             world.up().into_iter().for_each(|id| world.feed(id, Input::Supported(Level::NEWEST)));
@@ -167,6 +173,7 @@ pub(super) fn act(world: &mut World, line: &str) -> Result<(), String> {
         ["status"] => status(world),
         ["coverage"] => coverage(world, false),
         ["verify"] => verify(world),
+        ["before", "fencing", node] => fence_warning(world, &parse(node)?),
         ["coverage", "with", "dead", "bmc"] => coverage(world, true),
         ["log", "works"] => {
             world.log_loses = false;

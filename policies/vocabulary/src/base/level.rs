@@ -24,8 +24,10 @@ impl Level {
     pub const SERVICES: Level = Level(3);
     /// Orders are bound to a boot and volumes to a WWID; strays hold a start back; a spare that is heard is not fenced.
     pub const INSPECTIONS: Level = Level(4);
+    /// An approval records what it accepts; a fenced node can be released with its instance; holders say their version.
+    pub const APPROVALS: Level = Level(5);
     /// The highest cluster level that this program supports.
-    pub const NEWEST: Level = Level::INSPECTIONS;
+    pub const NEWEST: Level = Level::APPROVALS;
 
     /// The highest level that both this program and a peer that announced `theirs` support.
     pub fn shared_with(theirs: u32) -> Level {

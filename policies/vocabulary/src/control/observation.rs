@@ -289,7 +289,7 @@ pub struct Report {
     pub reach: Vec<(ReachTarget, Reachability)>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub second_senders: BTreeMap<NodeId, SecondSender>,
-    /// Servers of pairs that have time left to follow their partner back from a shared silence.
+    /// Silent nodes that have time left to return from an outage. The member casts no vote on them. Release 0.4 lists only servers of pairs.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub expected_back: BTreeSet<NodeId>,
 }

@@ -9,6 +9,9 @@ use serde::{Deserialize, Serialize};
 pub const HELLO_EVERY: Millis = Millis(2_000);
 /// The length of a rest in a small cluster. A holder counts as silent only after twice this time, so there it needs no datagram to arrive.
 pub const REST_MIN: Millis = Millis::secs(5);
+/// A resting holder whose datagrams are all lost polls by itself within this time, and the leader waits that long for it. The holder derives
+/// its pauses from this. Lower: released holders take longer, and lose their power. Higher: a move away from a dead holder takes longer.
+pub const WAKE_UP_MAX: Millis = Millis::secs(60);
 
 /// A hash of a holder's order and of its committed report. Any leader can compute it from the state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -15,10 +15,12 @@ use crate::message::dependency::{
 };
 use crate::message::disk::VolumeLogin;
 use crate::message::hello::{HELLO_EVERY, RestOffer};
+use crate::message::holder_version::HolderVersion;
 use crate::message::replica::{REPLICAS_MAX, ReplicaReport, ReplicaWatch, WriteAloneRequest};
 use crate::message::reservation::{ReservationReport, ReservationTask};
 use crate::message::service_part::PartStatus;
 use crate::message::signed_assignment::SignedAssignment;
+use crate::message::used_elsewhere::UsedElsewhere;
 use core::net::{IpAddr, SocketAddr};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -155,10 +157,20 @@ pub enum HolderOrder {
         tests: Vec<DependencyTest>,
     },
     /// Keep whatever is set up on the node, and start nothing.
-    Wait { why: String },
+    Wait {
+        why: String,
+        /// For the repairs of the instance that the node holds. `None`: what an earlier order has said still holds.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        used_elsewhere: Option<UsedElsewhere>,
+    },
 }
 
 impl HolderOrder {
+    /// An order to wait that says nothing about other nodes.
+    pub fn wait(why: impl Into<String>) -> HolderOrder {
+        HolderOrder::Wait { why: why.into(), used_elsewhere: None }
+    }
+
     /// The value of [`HolderStatus::released`] once this order has been carried out.
     pub fn token(&self) -> Option<LogIndex> {
         match self {
@@ -174,6 +186,9 @@ pub struct ServiceAssignment {
     pub service: Service,
     /// The limits for restarting the service. `None` in maintenance: the service is then started once, and neither repaired nor restarted.
     pub supervision: Option<Supervision>,
+    /// Holders before release 0.5 ignore this.
+    #[serde(default, skip_serializing_if = "UsedElsewhere::is_empty")]
+    pub used_elsewhere: UsedElsewhere,
     /// The WWIDs that the cluster has claimed for this instance. A holder that finds another WWID on a volume reports it in
     /// [`Holding::wwids`], and mounts the volume only once it is listed here. `None` from members that record no claims.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -186,7 +201,8 @@ pub struct ServiceAssignment {
     /// The holder returns it in [`HolderStatus::signed`]. `None` from members of release 0.3.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub signed: Option<SignedAssignment>,
-    /// The instance's tenant may be root on the node, so the holder must keep no login of another instance.
+    /// The instance's tenant may be root on the node, so the holder must keep no login of another instance. Its checks reach
+    /// only the servers that the node lists.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_tenant: bool,
 }
@@ -248,6 +264,9 @@ pub struct Service {
     pub checks: ServiceChecks,
     /// The users and groups that the instance's current node reported. A spare's users and groups must match them.
     pub owners: Owners,
+    /// Tells a spare in advance what [`ServiceAssignment::has_tenant`] will say. Set only in `prepare`, and not by members before 0.5.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_tenant: bool,
 }
 
 impl Service {
@@ -348,6 +367,9 @@ impl MachineId {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct HolderStatus {
+    /// `None` from a holder before release 0.5, and below cluster level 5.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub version: Option<HolderVersion>,
     /// `None` only if the node has no unit, address, mount or connection of any instance.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub holding: Option<Holding>,
@@ -375,10 +397,21 @@ pub struct HolderStatus {
     /// Why the holder has had no complete inspection for [`INSPECTION_AGE_MAX`]. The rest of the status is then what it last knew.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stale: Option<String>,
+    /// The next start of `ha-agent` would fail. The holder runs on with the settings that it has read last.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub config_fault: Option<ConfigFault>,
     /// The newest assignment of what `holding` names. It is not written to the log. `None` from a holder of release 0.3.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(ignore)]
     pub signed: Option<SignedAssignment>,
+}
+
+/// An error in a node's `agent.toml` or in its key file. It has no text, because a parser's message may quote a secret.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ConfigFault {
+    /// The line of `agent.toml`, from 1. Absent if no single line is at fault.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub line: Option<u32>,
 }
 
 /// The parts of one instance that are in use on a node that does not hold it.
@@ -405,7 +438,7 @@ pub struct SpareReadiness {
     pub lacks: Vec<String>,
 }
 
-/// The parts of an instance that are set up on a node.
+/// What a node has of an instance. `volumes` and `addresses` say what it may have, and `parts` says which of that is not in place.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Holding {
     pub instance: InstanceId,

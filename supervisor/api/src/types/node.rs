@@ -71,6 +71,9 @@ pub struct NodeDetail {
     /// The state as one word, such as `active` or `spare`. Older members omit it.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub state_name: String,
+    /// Set if its instance would have nowhere to go after a fence; reported only by the leader.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fence_warning: Option<String>,
 }
 
 /// Response to `node power status`.

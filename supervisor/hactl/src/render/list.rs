@@ -246,9 +246,7 @@ pub(super) fn health(
     screen: &Screen,
 ) -> String {
     match (service.map(|it| it.condition), node) {
-        (None, _) | (_, Verdict::Failed(_)) if pause == Some(policies::Pause::ShutDown) => {
-            "stopped".to_owned()
-        }
+        (None, _) if pause == Some(policies::Pause::ShutDown) => "stopped".to_owned(),
         (Some(ServiceCondition::Stopped), _) => "stopped".to_owned(),
         (Some(ServiceCondition::Failed), _) => screen.tint(Tone::Bad, "service-failed"),
         (None | Some(ServiceCondition::Running), _)

@@ -148,6 +148,17 @@ fn a_failed_service_and_a_spare_that_lacks_something() {
 }
 
 #[test]
+fn a_node_shows_the_version_of_its_holder() {
+    let mut fixture = held();
+    fixture.state.level = Level::NEWEST;
+    let version = Some("0.12.3".to_owned().try_into().unwrap());
+    fixture.report(10, "n2", HolderStatus { version, ..HolderStatus::default() });
+
+    let shown = node(&fixture.facts().node(&name("n2")).unwrap(), &screen());
+    assert!(shown.lines().any(|it| it == "Version      ha-agent 0.12.3"), "{shown}");
+}
+
+#[test]
 fn a_clean_move_shows_its_milestones_and_no_fence() {
     let mut fixture = moved();
     fixture.finish_move();

@@ -96,6 +96,21 @@ fn a_check_names_what_is_down_and_ignores_planned_work() {
 }
 
 #[test]
+fn an_instance_is_not_called_stopped_before_its_node_has_confirmed_that() {
+    let mut fixture = held();
+    fixture.apply(9, "admin", Command::Stop { instance: name("orders"), reason: "resize".into() });
+    let before_verdict = status(&status_alone(&fixture), &screen());
+
+    let (verdict, evidence) = (Verdict::Failed(Cause::Silent), Evidence::default());
+    fixture.apply_step(10, Step::Judge { node: name("n1"), verdict, evidence });
+    let after_verdict = status(&status_alone(&fixture), &screen());
+
+    for text in [before_verdict, after_verdict] {
+        assert!(text.starts_with("NOT PROTECTED: ") && !text.contains(" stopped"), "{text}");
+    }
+}
+
+#[test]
 fn a_stopped_instance_is_shown_and_needs_no_attention() {
     let mut fixture = held();
     fixture.apply(9, "admin", Command::Stop { instance: name("orders"), reason: "mains work".into() });

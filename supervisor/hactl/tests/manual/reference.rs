@@ -282,7 +282,7 @@ const LIMITS: &str = "\
     Notices in one webhook request: {supervisor/src/webhook/formats.rs BATCH_MAX}.
 - A replay: {policies/src/query/replay/mod.rs RECORDS_MAX} records of {policies/src/query/replay/mod.rs MEMBERS_MAX} members.
 - An agent: {policies/vocabulary/src/control/observation.rs HEARTBEAT_PATHS_MAX} heartbeat paths \
-    with {agent/src/protocol/mod.rs MEMBERS_MAX} members each.
+    with {agent/protocol/src/lib.rs MEMBERS_MAX} members each.
 - A spare checks \
     {policies/vocabulary/src/message/holder.rs PREPARED_MAX} instances' services beforehand. The others fail over unchecked, and are not fenced by reservation.
 - Connections to a member's port for other members: {raft-store/src/net/listen.rs CONNECTIONS_MAX}.

@@ -4,9 +4,9 @@
 
 use super::replays::SeenRequests;
 use crate::base::clock;
+use agent_protocol::sealed::{HOLDER, RequestNumber};
 use axum::body::{Body, HttpBody};
 use futures::StreamExt;
-use ha_agent::protocol::sealed::{HOLDER, RequestNumber};
 use ha_api::Problem;
 use parking_lot::Mutex;
 use policies::{HolderRequest, NodeId, ReportPace};

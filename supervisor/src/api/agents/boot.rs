@@ -8,6 +8,9 @@ use super::admission::{Admission, during_turn};
 use crate::api::{ApiState, limit_time, record_metrics};
 use crate::execute::open_polls::OpenPolls;
 use crate::security::seal::Secret;
+use agent_protocol::disk::GuardRequest;
+use agent_protocol::key::Key;
+use agent_protocol::sealed::{DISKS, Responder};
 use axum::body::Bytes;
 use axum::extract::{DefaultBodyLimit, Path, Query, Request, State};
 use axum::http::{HeaderMap, StatusCode, header};
@@ -15,9 +18,6 @@ use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Extension, Json, Router};
-use ha_agent::disk::client::GuardRequest;
-use ha_agent::protocol::key::Key;
-use ha_agent::protocol::sealed::{DISKS, Responder};
 use ha_api::{ErrorCode, Problem};
 use policies::{
     BootRole, ClusterState, Epoch, Mac, NodeId, ProviderCapability, ProviderId, StorageLogin, Volume,

@@ -9,7 +9,7 @@ use crate::base::clock;
 use crate::detect::ingest::join::{Joins, PendingJoin};
 use crate::security::auth::{Caller, Role, Scope};
 use crate::security::seal::Secret;
-use ha_agent::join::{JoinMessageKind, JoinOutcome, JoinReply};
+use agent_protocol::join::{JoinMessageKind, JoinOutcome, JoinReply};
 use ha_api::base::{guid, time};
 use ha_api::{ErrorCode, Problem};
 use policies::{Command, Documents, LevelRule, Node, NodeRecord, NodeState, Observation, Verdict, View};

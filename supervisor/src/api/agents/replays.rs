@@ -1,6 +1,6 @@
 //! Tells a holder's new requests from recorded ones.
 
-use ha_agent::protocol::sealed::RequestNumber;
+use agent_protocol::sealed::RequestNumber;
 use policies::{BootId, HolderReport};
 use std::collections::{BTreeSet, VecDeque};
 

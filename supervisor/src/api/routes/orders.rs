@@ -22,6 +22,9 @@ fn lines(facts: Facts<'_>) -> Vec<OrderLine> {
         let (moved, node) = match &request {
             Request::Evacuate(name) | Request::Move(name) => (facts.state.instances.get(name), None),
             Request::Drain(node) => (facts.state.instance_on(node), None),
+            Request::Release(node) if let Some(record) = facts.state.instance_on(node) => {
+                (Some(record), None)
+            }
             Request::Fence(node) | Request::Release(node) => (None, facts.view.nodes.get(node)),
         };
         let reasons =

@@ -99,7 +99,11 @@ fn explain_instance(facts: Facts<'_>, name: &InstanceId) -> Option<Explanation> 
     summary.extend(health.map(|health| format!("; service: {}", health.condition)));
     if let Some(order) = &record.evacuate {
         let Order { by, reason, .. } = &order.order;
-        let what = if order.destination.is_some() { "move" } else { "evacuation" };
+        let what = match &order.destination {
+            Some(_) => "move",
+            None if order.is_release() => "node's release",
+            None => "evacuation",
+        };
         summary.push_str(&format!("; {by} requested its {what} ({reason})"));
     }
     Some(finish(facts, format!("instance/{name}"), summary, facts.format_reasons(&reasons, node), sections))

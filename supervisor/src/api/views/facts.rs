@@ -92,6 +92,7 @@ impl Facts<'_> {
         let node = Arc::clone(&record.node);
         Some(NodeDetail {
             state_name: record.state.name().to_owned(),
+            fence_warning: self.view.leads.and_then(|_| policies::fence_warning(self.state, self.view, name)),
             record,
             view: self.view.nodes.get(name).cloned().unwrap_or_default(),
             instance: self.state.instance_on(name).map(|record| record.instance.name.clone()),

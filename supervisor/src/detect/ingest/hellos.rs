@@ -1,8 +1,8 @@
 //! Authenticates the hellos of resting holders, and signs the replies. Another task judges them (`execute/holders/resting.rs`).
 
 use super::{Ingest, IngestTable};
-use ha_agent::protocol::heartbeat::BEAT_BYTES;
-use ha_agent::protocol::hello;
+use agent_protocol::heartbeat::BEAT_BYTES;
+use agent_protocol::hello;
 use policies::{Hello, HelloReply, NodeId};
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering::Relaxed;

@@ -3,8 +3,8 @@
 use super::socket::address_of;
 use super::{Ingest, IngestError, IngestTable};
 use crate::security::seal::Seal;
-use ha_agent::join::{Code, JoinMessageKind, JoinRequest, Ticket};
-use ha_agent::protocol::heartbeat::NodeTag;
+use agent_protocol::heartbeat::NodeTag;
+use agent_protocol::join::{Code, JoinMessageKind, JoinRequest, Ticket};
 use nix::sys::socket::SockaddrStorage;
 use std::net::{SocketAddr, UdpSocket};
 use std::sync::atomic::Ordering::Relaxed;

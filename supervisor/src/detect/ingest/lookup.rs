@@ -3,8 +3,8 @@
 //! In a large cluster they have left the processor's cache since the node's last heartbeat, and waiting for them costs more than the MAC.
 
 use super::IngestTable;
-use ha_agent::protocol::heartbeat::{self, NodeTag};
-use ha_agent::protocol::hello;
+use agent_protocol::heartbeat::{self, NodeTag};
+use agent_protocol::hello;
 use policies::detect::watch::WatchSlot;
 use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, Hasher};

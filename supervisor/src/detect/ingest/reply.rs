@@ -4,9 +4,9 @@
 //! heartbeat gets no reply if it is forged, from another boot, older than the newest, or already acknowledged, so replays get none. A reply
 //! is never larger than the heartbeat. Sending never blocks, so no node can stall a member.
 
-use ha_agent::protocol::heartbeat::{BEAT_BYTES, Beat};
-use ha_agent::protocol::key::Key;
-use ha_agent::protocol::reply::{HeartbeatReply, encode};
+use agent_protocol::heartbeat::{BEAT_BYTES, Beat};
+use agent_protocol::key::Key;
+use agent_protocol::reply::{HeartbeatReply, encode};
 use nix::sys::socket::{MsgFlags, SockaddrStorage, sendto};
 use policies::{BootId, MemberId};
 use std::os::fd::RawFd;

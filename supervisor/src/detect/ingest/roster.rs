@@ -4,8 +4,8 @@
 //! packet loss, and costs almost nothing once the list is stable.
 
 use super::{EnrolledNode, IngestTable};
-use ha_agent::protocol::heartbeat::Beat;
-use ha_agent::protocol::roster::Roster;
+use agent_protocol::heartbeat::Beat;
+use agent_protocol::roster::Roster;
 use nix::sys::socket::{MsgFlags, SockaddrStorage, sendto};
 use std::os::fd::RawFd;
 
@@ -57,8 +57,8 @@ impl IngestTable {
 mod tests {
     use super::*;
     use crate::detect::ingest::Command;
-    use ha_agent::protocol::heartbeat::{NodeTag, encode};
-    use ha_agent::protocol::key::Key;
+    use agent_protocol::heartbeat::{NodeTag, encode};
+    use agent_protocol::key::Key;
     use policies::detect::watch::WatchLimits;
     use policies::{BootId, Epoch, Heartbeat, Millis, Mono};
 

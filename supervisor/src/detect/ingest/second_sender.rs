@@ -1,7 +1,7 @@
 //! Detects a second machine that sends authentic heartbeats under a node's name while the first one is still sending.
 
 use super::IngestTable;
-use ha_agent::protocol::heartbeat::Beat;
+use agent_protocol::heartbeat::Beat;
 use policies::detect::watch::WatchSlot;
 use policies::{BootId, Millis, Mono, NodeId};
 use std::net::IpAddr;

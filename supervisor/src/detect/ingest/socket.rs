@@ -6,7 +6,7 @@
 use super::IngestTable;
 use super::reply::ReplyQueue;
 use crate::base::clock;
-use ha_agent::protocol::inventory::INVENTORY_BYTES_MAX;
+use agent_protocol::inventory::INVENTORY_BYTES_MAX;
 use nix::errno::Errno;
 use nix::sys::socket::{MsgFlags, MultiHeaders, SockaddrStorage, getsockopt, recvmmsg, setsockopt, sockopt};
 use policies::detect::watch::STEP_MS;

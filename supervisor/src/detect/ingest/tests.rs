@@ -1,9 +1,9 @@
 //! The ingest with real datagrams on the loopback.
 
 use super::*;
-use ha_agent::protocol::heartbeat::{Beat, encode};
-use ha_agent::protocol::inventory::InventoryReport;
-use ha_agent::protocol::reply::{self, HeartbeatReply};
+use agent_protocol::heartbeat::{Beat, encode};
+use agent_protocol::inventory::InventoryReport;
+use agent_protocol::reply::{self, HeartbeatReply};
 use policies::{BootId, DownReport, Epoch, Heartbeat, Millis};
 use std::future::Future;
 use std::net::UdpSocket as Sender;
@@ -252,7 +252,7 @@ fn hardware(cpus: u32) -> Box<Capabilities> {
 fn inventory(name: &str, boot: u64, sequence: u64, cpus: u32) -> Vec<u8> {
     let found = *hardware(cpus);
     let report = InventoryReport { node: NodeTag::of(name), boot: BootId(boot), sequence, found };
-    ha_agent::protocol::inventory::encode(&report, &key(1)).unwrap()
+    agent_protocol::inventory::encode(&report, &key(1)).unwrap()
 }
 
 #[tokio::test]

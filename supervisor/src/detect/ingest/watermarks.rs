@@ -6,9 +6,9 @@
 use super::{EnrolledNode, Ingest, IngestTable};
 use crate::security::seal::Seal;
 use crate::security::seal::keys::SealKey;
-use ha_agent::protocol::heartbeat::Beat;
-use ha_agent::protocol::key::Key;
-use ha_agent::protocol::watermark::{Datagram, MemberWatermark};
+use agent_protocol::heartbeat::Beat;
+use agent_protocol::key::Key;
+use agent_protocol::watermark::{Datagram, MemberWatermark};
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
 use tokio::sync::watch;
@@ -141,8 +141,8 @@ impl IngestTable {
 mod tests {
     use super::*;
     use crate::detect::ingest::Command;
-    use ha_agent::protocol::heartbeat::{NodeTag, encode};
-    use ha_agent::protocol::watermark::WatermarkStore;
+    use agent_protocol::heartbeat::{NodeTag, encode};
+    use agent_protocol::watermark::WatermarkStore;
     use policies::detect::watch::WatchLimits;
     use policies::{BootId, Epoch, Heartbeat, MemberId, Millis, Mono};
 

@@ -11,7 +11,7 @@ pub(super) fn tagged_order(
     known: Option<&str>,
 ) -> (HolderOrder, String) {
     if let Err(why) = state.check_holder_bound(node, report) {
-        let order = HolderOrder::Wait { why };
+        let order = HolderOrder::wait(why);
         let tag = digest(&order);
         return (order, tag);
     }

@@ -132,6 +132,13 @@ impl RestingHolders {
         }
     }
 
+    /// Has the node's holder woken in its turn, if it rests.
+    pub(super) fn ask_to_poll(&mut self, node: &NodeId) {
+        if let Some(holder) = self.holders.get_mut(node).filter(|it| it.stage == Stage::Resting) {
+            holder.stage = Stage::Queued;
+        }
+    }
+
     pub(super) fn note_change(&mut self, change: &StateChange) {
         self.changes.all += 1;
         self.changes.general += u64::from(change.is_general);
@@ -375,9 +382,9 @@ impl Step<'_> {
             return None;
         }
 
-        // A watch list names other nodes' instances.
-        let is_independent =
-            matches!(order, HolderOrder::Hold(_)) && self.state.holder_watch_revision(node).is_none();
+        // A watch list names other nodes' instances. An entry names this node when a use elsewhere begins, but not when it ends.
+        let is_independent = matches!(&order, HolderOrder::Hold(it) if it.used_elsewhere.is_empty())
+            && self.state.holder_watch_revision(node).is_none();
         Some(if is_independent {
             Match::UntilGeneralChange(self.changes.general)
         } else {

@@ -5,8 +5,8 @@
 //!
 //! A former member may know an earlier key. So nothing that an earlier key signs is believed, and nothing new is encrypted with it.
 
+use agent_protocol::key::Key;
 use chacha20poly1305::{KeyInit, XChaCha20Poly1305};
-use ha_agent::protocol::key::Key;
 use ha_api::security::secrets::KEY_BYTES;
 use std::sync::Arc;
 use zeroize::Zeroizing;

@@ -384,7 +384,7 @@ mod tests {
         fixture.service(9, "n1", policies::ServiceState::Failed { why: "@all".into() });
         assert_eq!(found(&fixture, &[]), "HaInstanceDown instance/orders, HaServiceFailed instance/orders");
         fixture.apply_step(10, Step::HolderSilent { node: name("n1") });
-        assert_eq!(found(&fixture, &[]), "HaServiceUnknown instance/orders");
+        assert_eq!(found(&fixture, &[]), "HaInstanceDown instance/orders, HaServiceUnknown instance/orders");
         let maintain = Command::Maintain { node: name("n1"), reason: Some("upgrade".into()), until: None };
         fixture.apply(11, "admin", maintain);
         assert_eq!(found(&fixture, &[]), "");

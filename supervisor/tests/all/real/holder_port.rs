@@ -1,8 +1,8 @@
 //! The holders' port of a whole member, as a stranger and as root on a tenant's node meet it.
 
 use crate::daemon::{PATIENCE, addresses};
-use ha_agent::protocol::key::Key;
-use ha_agent::protocol::sealed::{HOLDER, PendingCall, RequestNumber};
+use agent_protocol::key::Key;
+use agent_protocol::sealed::{HOLDER, PendingCall, RequestNumber};
 use ha_api::client::Client;
 use ha_api::types::ApplyRequest;
 use policies::{

@@ -2,7 +2,7 @@
 
 use super::command_line::sh;
 use crate::daemon::{Daemon, PATIENCE, addresses, one_member};
-use ha_agent::protocol::watermark::{MemberWatermark, WatermarkStore};
+use agent_protocol::watermark::{MemberWatermark, WatermarkStore};
 use ha_api::client::Client;
 use policies::MemberId;
 use reqwest::Method;
@@ -106,9 +106,9 @@ async fn witness(
     member: &str,
     is_wanted: impl Fn(MemberWatermark) -> bool,
 ) -> MemberWatermark {
-    use ha_agent::protocol::heartbeat::{Beat, NodeTag, encode};
+    use agent_protocol::heartbeat::{Beat, NodeTag, encode};
     let (key, agent) = (
-        ha_agent::protocol::key::Key::new([0xab; 32]),
+        agent_protocol::key::Key::new([0xab; 32]),
         tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap(),
     );
     let heartbeat = policies::Heartbeat {
@@ -177,7 +177,7 @@ async fn a_node_exposes_a_disk_snapshot_of_the_whole_cluster_but_no_restart_or_r
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_agent_is_told_where_a_new_member_listens() {
-    use ha_agent::protocol::heartbeat::{Beat, NodeTag, encode};
+    use agent_protocol::heartbeat::{Beat, NodeTag, encode};
     let dir = tempfile::tempdir().unwrap();
     let (one, two) = (Home::new(dir.path().join("m1")), Home::new(dir.path().join("m2")));
     let (first, second, bundle, now) =
@@ -190,7 +190,7 @@ async fn an_agent_is_told_where_a_new_member_listens() {
     post(&client, "/v1/members", json!({"id": 2, "member_addr": second.member, "api_addr": second.api}))
         .await;
     let (key, agent) = (
-        ha_agent::protocol::key::Key::new([0xab; 32]),
+        agent_protocol::key::Key::new([0xab; 32]),
         tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap(),
     );
     let heartbeat = policies::Heartbeat {
@@ -205,8 +205,8 @@ async fn an_agent_is_told_where_a_new_member_listens() {
         let beat = Beat { node: NodeTag::of("n1"), path: 0, sequence, wants_reply: false, heartbeat };
         agent.send_to(&encode(&beat, &key), &first.heartbeat).await.unwrap();
         if let Ok(length) = tokio::time::timeout(PATIENCE / 400, agent.recv(&mut buffer)).await {
-            let roster = ha_agent::protocol::roster::Roster::verify(&buffer[..length.unwrap()], &key)
-                .unwrap_or_default();
+            let roster =
+                agent_protocol::roster::Roster::verify(&buffer[..length.unwrap()], &key).unwrap_or_default();
             if roster.members.get(&MemberId(2)) == Some(&second.heartbeat.parse().ok()) {
                 return;
             }

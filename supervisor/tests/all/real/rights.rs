@@ -3,7 +3,7 @@
 use super::command_line::{member_aged, sh};
 use super::recovery::{post, start};
 use crate::daemon::{PATIENCE, addresses};
-use ha_agent::join::{Code, DATAGRAM_BYTES, JoinMessageKind, JoinOutcome, JoinReply, JoinRequest};
+use agent_protocol::join::{Code, DATAGRAM_BYTES, JoinMessageKind, JoinOutcome, JoinReply, JoinRequest};
 use ha_api::client::Client;
 use reqwest::Method;
 use serde_json::{Value, json};

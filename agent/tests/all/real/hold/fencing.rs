@@ -113,7 +113,7 @@ fn a_spare_preempts_once_and_then_waits_for_the_address() {
         rig.leader.order(HolderOrder::Release { handover: None, prepare, reservations, tests: vec![] });
         let status = rig.leader.wait_for(|it| !it.reservations.is_empty() && it.prepared.len() == prepared);
         assert!(matches!(status.reservations[0].result, ReservationResult::Proven(_)), "{status:?}");
-        rig.leader.order(HolderOrder::Wait { why: "the leader has changed".to_owned() });
+        rig.leader.order(HolderOrder::wait("the leader has changed"));
         rig.leader.wait_for(|it| it.reservations.is_empty());
     }
     assert_eq!(rig.node.run("cat /run/array/log"), "--register-ignore\n--preempt-abort");

@@ -1,8 +1,8 @@
 //! A scripted leader: gives the order that a test sets, and keeps the reports.
 
 use crate::real::isolation::DEADLINE;
-use ha_agent::protocol::key::Key;
-use ha_agent::protocol::sealed::HOLDER;
+use agent_protocol::key::Key;
+use agent_protocol::sealed::HOLDER;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::sync::{Arc, Condvar, Mutex};
@@ -34,7 +34,7 @@ struct State {
 pub(super) struct Call {
     stream: TcpStream,
     request: HolderRequest,
-    reply: ha_agent::protocol::sealed::Responder,
+    reply: agent_protocol::sealed::Responder,
 }
 
 impl Call {

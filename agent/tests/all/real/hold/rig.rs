@@ -258,6 +258,7 @@ pub(super) fn assignment(
 ) -> ServiceAssignment {
     ServiceAssignment {
         has_tenant: false,
+        used_elsewhere: Default::default(),
         claims: None,
         epoch: Epoch(epoch),
         service: service.clone(),

@@ -1,7 +1,7 @@
 //! Sends the heartbeats and hellos of all servers from one thread.
 
 use super::Site;
-use ha_agent::protocol::heartbeat::{BEAT_BYTES, Beat, encode};
+use agent_protocol::heartbeat::{BEAT_BYTES, Beat, encode};
 use nix::sys::socket::{MsgFlags, MultiHeaders, SockaddrStorage, sendmmsg, setsockopt, sockopt};
 use policies::{BootId, Heartbeat};
 use std::io::{self, IoSlice};

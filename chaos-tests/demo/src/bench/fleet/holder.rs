@@ -2,13 +2,13 @@
 
 use super::rounds::RoundSchedule;
 use super::{Site, inventory};
+use agent_protocol::heartbeat::{BEAT_BYTES, NodeTag};
+use agent_protocol::hello;
+use agent_protocol::key::Key;
+use agent_protocol::sealed::{HOLDER, RequestNumber};
 use emulated_node::{EmulatedNode, Heard, Surroundings};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use ha_agent::protocol::heartbeat::{BEAT_BYTES, NodeTag};
-use ha_agent::protocol::hello;
-use ha_agent::protocol::key::Key;
-use ha_agent::protocol::sealed::{HOLDER, RequestNumber};
 use holder::{Action, Link, PollResult, RESPONSE_MAX, SentPoll};
 use policies::{
     BootId, HolderRequest, HolderResponse, INSPECTION_AGE_MAX, MachineId, Milestone, Millis, Volume,

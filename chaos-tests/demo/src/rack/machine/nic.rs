@@ -46,14 +46,14 @@ async fn forward(socket: UdpSocket, world: Arc<World>, node: NodeId, index: usiz
             }
         };
         let Some(datagram) = datagram.get(..received) else { continue };
-        if ha_agent::protocol::heartbeat::peek_tag(datagram).is_ok() {
+        if agent_protocol::heartbeat::peek_tag(datagram).is_ok() {
             agent = Some(from);
         }
-        if datagram.starts_with(&ha_agent::protocol::roster::HEAD) || !world.passes(&node, index) {
+        if datagram.starts_with(&agent_protocol::roster::HEAD) || !world.passes(&node, index) {
             continue;
         }
         let sent = match agent
-            .filter(|agent| *agent != from && datagram.starts_with(&ha_agent::protocol::watermark::HEAD))
+            .filter(|agent| *agent != from && datagram.starts_with(&agent_protocol::watermark::HEAD))
         {
             Some(agent) => socket.send_to(datagram, agent).await,
             None => socket.send_to(datagram, &member).await,

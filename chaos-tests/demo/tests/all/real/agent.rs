@@ -3,9 +3,9 @@
 use super::bmc::ipmitool_ok;
 use super::with_agent;
 use crate::rack::*;
+use agent_protocol::heartbeat::{self, Beat};
+use agent_protocol::key::Key;
 use demo::rack::{Fault, MachineState, Path, RackSpec};
-use ha_agent::protocol::heartbeat::{self, Beat};
-use ha_agent::protocol::key::Key;
 use policies::{DownReport, Epoch};
 use std::collections::BTreeSet;
 use tokio::net::UdpSocket;

@@ -3,10 +3,10 @@
 use super::bmc::ipmitool_ok;
 use super::{program, run};
 use crate::rack::{PATIENCE, eventually, node, spec, start};
+use agent_protocol::join::{Code, Ticket};
 use demo::rack::Rack;
 use ha_agent::cli::Invocation;
 use ha_agent::join::exchange::JoinExchange;
-use ha_agent::join::{Code, Ticket};
 use std::net::TcpListener;
 use std::process::{Child, Command};
 use std::time::Duration;
@@ -108,7 +108,7 @@ async fn a_code_works_once_whichever_member_leads() {
     site.fails("hactl node join-code node-1 --ttl 25h", "at most 24h");
     site.fails(&join.replace(code(&join), &code(&join)[..60]), "the code is incomplete");
     let ticket = Ticket::new(&node(1), None, policies::Wall(u64::MAX));
-    let foreign = Code::new(&ha_agent::protocol::key::Key::new([7; 32]), ticket).text();
+    let foreign = Code::new(&agent_protocol::key::Key::new([7; 32]), ticket).text();
     site.fails(&(join.replace(code(&join), &foreign) + " --timeout 300ms"), "no member replied");
     site.fails(&format!("{join} --dir all.log"), "cannot write to");
     assert_eq!(site.ok("ls -A agent"), "");

@@ -72,9 +72,10 @@ async fn a_stuck_failover_is_backed_up_and_aborted_and_a_start_begins_another() 
     fails(member.hactl(&format!("failover confirm {id} --reason x --yes {id}")), "no failing step");
     fails(member.hactl(&format!("failover abort {id} --reason x")), "its power is cut");
     member.hactl(&format!("failover abort {id} --reason x --yes {id}")).unwrap();
-    assert!(
-        member.says("instance list").contains("stopped") && member.says("node list").contains("quarantined")
-    );
+    // The stop is ordered, but nothing has confirmed it.
+    let (instances, nodes) = (member.says("instance list"), member.says("node list"));
+    assert!(instances.contains("node-1 cannot be fenced") && !instances.contains("stopped"), "{instances}");
+    assert!(nodes.contains("quarantined"), "{nodes}");
     apply(&member, &rack, |_| {});
     let said = member.hactl("instance start web-1 --reason mended --wait=1m").unwrap();
     assert!(said.contains("web-1 runs on node-2"), "{said}");

@@ -4,17 +4,10 @@ use crate::rig::*;
 use emulated_node::Fault;
 use vocabulary::*;
 
-/// [`checked_db`] with the mount and the address of [`web`].
-fn extended() -> Service {
-    let (mounts, addresses) =
-        ([db().mounts, web().mounts].concat(), [db().addresses, web().addresses].concat());
-    Service { mounts, addresses, ..checked_db() }
-}
-
 fn adding_with(fault: Fault) -> Rig {
     let mut rig = Rig::running(assignment(&checked_db()));
     rig.add_fault(fault);
-    rig.order = Some(hold(assignment(&extended())));
+    rig.order = Some(hold(assignment(&extended_db())));
     rig.run_checking(RETRIED, |rig| rig.expect_running(&db()));
     rig
 }
@@ -22,10 +15,10 @@ fn adding_with(fault: Fault) -> Rig {
 #[test]
 fn an_addition_stops_nothing_and_the_units_are_bound_to_it_afterwards() {
     let mut rig = Rig::running(assignment(&checked_db()));
-    rig.order = Some(hold(assignment(&extended())));
+    rig.order = Some(hold(assignment(&extended_db())));
     rig.run_checking(RETRIED, |rig| rig.expect_running(&db()));
 
-    rig.expect_running(&extended());
+    rig.expect_running(&extended_db());
     assert_eq!(rig.changes(), ["add 192.0.2.51", "connect /srv/web", "check /srv/web", "mount /srv/web"]);
     assert!(rig.machine().bound.contains(&web().mounts[0].mount.path));
     assert!(rig.holding().warnings.is_empty());
@@ -35,12 +28,12 @@ fn an_addition_stops_nothing_and_the_units_are_bound_to_it_afterwards() {
 fn an_addition_survives_a_restart_of_the_holder_at_every_step() {
     for (killed_after, has_effect) in (0..140).step_by(5).flat_map(|at| [(at, false), (at, true)]) {
         let mut rig = Rig::running(assignment(&checked_db()));
-        rig.order = Some(hold(assignment(&extended())));
+        rig.order = Some(hold(assignment(&extended_db())));
         rig.run_for(Millis(killed_after));
         rig.restart_holder(has_effect);
         rig.run_checking(RETRIED, |rig| rig.expect_running(&db()));
 
-        rig.expect_running(&extended());
+        rig.expect_running(&extended_db());
         assert!(rig.machine().bound.contains(&web().mounts[0].mount.path), "{killed_after}");
     }
 }
@@ -56,7 +49,7 @@ fn an_addition_that_fails_is_a_warning_and_is_tried_again() {
         assert!(faults.is_empty() && obstacle.is_none());
 
         rig.recover();
-        rig.expect_running(&extended());
+        rig.expect_running(&extended_db());
         assert!(rig.holding().warnings.is_empty());
     }
 }
@@ -83,7 +76,7 @@ fn an_addition_that_has_failed_is_withdrawn_without_a_stop() {
 
 #[test]
 fn a_new_unit_waits_for_the_new_mount_while_the_others_run() {
-    let changed = Service { units: [vec![unit(&web())], db().units].concat(), ..extended() };
+    let changed = Service { units: [vec![unit(&web())], db().units].concat(), ..extended_db() };
     let mut rig = Rig::running(assignment(&checked_db()));
     rig.add_fault(Fault::DamagedVolume);
     rig.follow(hold(assignment(&changed)));
@@ -112,4 +105,22 @@ fn a_mount_above_an_existing_one_needs_a_stop_which_costs_no_restart() {
 
     rig.expect_running(&changed);
     assert_eq!(rig.changes()[..3], ["stop db-proxy.service", "stop db.service", "unmount /srv/outer/db"]);
+}
+
+#[test]
+fn no_report_takes_an_addition_for_being_in_place_before_it_is() {
+    let mount = ServicePart::Mount { path: web().mounts[0].mount.path.clone() };
+    let mut rig = Rig::running(assignment(&checked_db()));
+    rig.add_fault(Fault::DamagedVolume);
+    rig.order = Some(hold(assignment(&extended_db())));
+
+    rig.run_checking(MOMENT, |rig| {
+        let is_listed = rig.holding().volumes.contains(&volume(&web()));
+        assert_eq!(is_listed, rig.parts().iter().any(|(part, _)| *part == mount));
+    });
+    assert_eq!(rig.parts(), [(mount, PartCondition::Failed)]);
+
+    rig.machine().faults.clear();
+    rig.run_for(Millis::secs(1));
+    assert_eq!(rig.parts(), []);
 }

@@ -54,3 +54,17 @@ fn an_ordered_restart_tries_a_first_unit_again_that_has_no_restart_left() {
         rig.expect_running(&service);
     }
 }
+
+#[test]
+fn a_start_during_a_release_keeps_the_order() {
+    let service = db_with_late_address();
+    let mut rig = Rig::running(assignment(&service));
+    rig.add_fault(Fault::BusyMount);
+    rig.follow(release());
+    rig.outside.ended.clear();
+
+    rig.follow(hold(assignment(&service)));
+    rig.run_for(Millis::secs(2));
+    rig.expect_running(&service);
+    assert_eq!(rig.changes(), ["start db.service", "add 192.0.2.50", "start db-proxy.service"]);
+}

@@ -6,6 +6,7 @@ mod additions;
 mod address_order;
 mod checks;
 mod dependencies;
+mod gate;
 mod life_cycle;
 mod lvm;
 mod obstacles;

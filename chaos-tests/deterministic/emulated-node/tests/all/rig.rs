@@ -321,6 +321,13 @@ pub(crate) fn checked_db() -> Service {
     service
 }
 
+/// [`checked_db`] with the mount and the address of [`web`].
+pub(crate) fn extended_db() -> Service {
+    let (mounts, addresses) =
+        ([db().mounts, web().mounts].concat(), [db().addresses, web().addresses].concat());
+    Service { mounts, addresses, ..checked_db() }
+}
+
 pub(crate) fn check_of(document: Value) -> ServiceCheck {
     serde_json::from_value(document).unwrap()
 }
@@ -348,6 +355,7 @@ pub(crate) fn assignment(service: &Service) -> ServiceAssignment {
         epoch: Epoch(1),
         service: service.clone(),
         supervision: Some(SUPERVISION),
+        used_elsewhere: UsedElsewhere::default(),
         claims: None,
         fault_limits: FaultLimits::default(),
         restart: None,
@@ -381,5 +389,5 @@ pub(crate) fn hand_over(service: &Service) -> HolderOrder {
 }
 
 pub(crate) fn wait() -> HolderOrder {
-    HolderOrder::Wait { why: "the node is being fenced".to_owned() }
+    HolderOrder::wait("the node is being fenced")
 }

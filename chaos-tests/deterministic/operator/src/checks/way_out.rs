@@ -1,4 +1,5 @@
-//! From every state, documented orders end each failover, and once all is repaired they bring every instance back.
+//! From every state, documented orders end each failover, and once all is repaired they bring every instance back. That needs
+//! no spare and no deletion.
 
 use crate::generate::reason;
 use crate::site::{NODES, SiteKind, number_of};
@@ -9,12 +10,23 @@ use policies::*;
 const ROUND: u64 = 3 * MINUTE;
 const ROUNDS: usize = 30;
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Spares {
+    Used,
+    /// Every instance must come back on the node that has it.
+    Cordoned,
+}
+
 pub(crate) fn check(world: &mut World) {
     let mut copy = world.copy(|| "the way out".to_owned());
     copy.upgrade();
     copy.run_for(ROUND);
     end_failovers(&mut copy);
-    bring_back(&mut copy);
+
+    let mut without_spares = copy.copy(|| "the way out without a spare".to_owned());
+    bring_back(&mut copy, Spares::Used);
+    bring_back(&mut without_spares, Spares::Cordoned);
+    copy.learn_from(without_spares);
     world.learn_from(copy);
 }
 
@@ -68,7 +80,7 @@ fn confirm(world: &mut World, id: PlanId) {
     }
 }
 
-fn bring_back(world: &mut World) {
+fn bring_back(world: &mut World, spares: Spares) {
     (0..NODES).for_each(|number| world.set_bmc(number, true));
     world.set_scratch(true);
     world.repair_holders();
@@ -89,14 +101,15 @@ fn bring_back(world: &mut World) {
         if !world.cluster.state.armed.armed {
             world.must("admin", Command::Arm { reason: reason() });
         }
-        // Orders that wait get their chance at first.
+        // Orders that wait get their chance at first. Without spares, a move has none.
         for (request, _) in world.cluster.state.clone().pending() {
-            if world.dice.chance(200) {
+            let is_move = matches!(request, Request::Evacuate(_) | Request::Move(_) | Request::Drain(_));
+            if world.dice.chance(200) || (is_move && spares == Spares::Cordoned) {
                 attempt(world, Command::Withdraw { request, reason: reason() });
             }
         }
-        (0..NODES).for_each(|number| free_node(world, number));
-        world.instances().iter().for_each(|name| start_instance(world, name));
+        (0..NODES).for_each(|number| free_node(world, number, spares));
+        world.instances().iter().for_each(|name| start_instance(world, name, spares));
         if world.run_until(ROUND, is_back) || world.violation.is_some() {
             return;
         }
@@ -107,7 +120,7 @@ fn bring_back(world: &mut World) {
 }
 
 /// One step towards a node that is in service, or a spare that can be used.
-fn free_node(world: &mut World, number: usize) {
+fn free_node(world: &mut World, number: usize, spares: Spares) {
     let Some(record) = world.record_of(number).cloned() else {
         let nodes = Vec::from_iter(world.inventory.documents.nodes.get(number).cloned());
         return world
@@ -120,11 +133,20 @@ fn free_node(world: &mut World, number: usize) {
     if record.maintenance.is_some() {
         world.must("admin", Command::Maintain { node: node.clone(), reason: None, until: None });
     }
-    if record.cordoned {
-        world.must("admin", Command::Cordon { node: node.clone(), on: false, reason: None });
+    match spares {
+        Spares::Used if record.cordoned => {
+            world.must("admin", Command::Cordon { node: node.clone(), on: false, reason: None });
+        }
+        Spares::Cordoned if !record.cordoned => {
+            attempt(world, Command::Cordon { node: node.clone(), on: true, reason: None });
+        }
+        Spares::Used | Spares::Cordoned => {}
     }
+    let has_instance = world.cluster.state.instance_on(&node).is_some();
     let manual_power = |action| Command::ManualPower { node: node.clone(), action, reason: reason() };
     match (&record.state, system) {
+        // A release would hide an instance that does not leave although it could.
+        (NodeState::Quarantined { .. }, _) if has_instance && spares == Spares::Used => {}
         (NodeState::Quarantined { .. }, _) => attempt(world, Command::Release { node, reason: reason() }),
         (NodeState::Spare, System::Off) if world.site == SiteKind::Held => {
             attempt(world, manual_power(PowerAction::PowerOn));
@@ -133,9 +155,9 @@ fn free_node(world: &mut World, number: usize) {
         (_, System::Off | System::Hung) if record.leftovers.is_some() => {
             attempt(world, Command::Fence { node, reason: reason() });
         }
-        // A spare that has failed is fenced and released.
+        // This makes a cold spare of one that has failed.
         (NodeState::Spare, System::Off) if matches!(record.verdict, Verdict::Failed(_)) => {
-            attempt(world, Command::Fence { node, reason: reason() });
+            attempt(world, manual_power(PowerAction::PowerOff));
         }
         (NodeState::Spare, System::Up | System::Hung) if !is_usable => {
             attempt(world, manual_power(PowerAction::PowerOff));
@@ -144,7 +166,7 @@ fn free_node(world: &mut World, number: usize) {
     }
 }
 
-fn start_instance(world: &mut World, name: &InstanceId) {
+fn start_instance(world: &mut World, name: &InstanceId, spares: Spares) {
     let Some(record) = world.cluster.state.instances.get(name) else { return };
     let (instance, machine) = (name.clone(), world.machine(&record.node));
     if world.cluster.state.is_stopped(record) {
@@ -153,6 +175,11 @@ fn start_instance(world: &mut World, name: &InstanceId) {
         && !machine.serves(name, world.site)
         && record.evacuate.is_none()
     {
-        attempt(world, Command::Evacuate { instance, reason: reason() });
+        let command = match spares {
+            Spares::Used => Command::Evacuate { instance, reason: reason() },
+            // The next round releases it.
+            Spares::Cordoned => Command::Fence { node: record.node.clone(), reason: reason() },
+        };
+        attempt(world, command);
     }
 }

@@ -27,6 +27,8 @@ impl World {
                     .into_iter()
                     .for_each(|it| drop(self.carry_out(&it.intent.action, true)));
             }
+            // The cluster itself must see to a node that keeps its instance.
+            Command::Release { node, .. } if before.instance_on(node).is_some() => {}
             // Its access is removed first, if the cluster says so. Earlier levels do not always know.
             Command::Release { node, .. }
                 if is_old || before.nodes.get(node).is_some_and(NodeRecord::must_stay_off) =>

@@ -13,6 +13,7 @@ use simulator::planted::{self, Program};
 use simulator::sim::campaign::{RunResult, RunSpec, play_all, shrink};
 use simulator::sim::explain;
 use simulator::sim::script::{Mode, Script};
+use simulator::sim::sites::{self, draw::Draw, overlaps::Overlaps};
 use std::collections::BTreeMap;
 use std::io::IsTerminal;
 use std::path::PathBuf;
@@ -78,6 +79,20 @@ enum Verb {
         #[command(flatten)]
         what: RunArgs,
     },
+    /// Print what seeds of the mode `sites` decide, as one line of JSON each.
+    #[command(after_help = "Example: cargo simulator draw 1..30")]
+    Draw {
+        /// A seed, or the first and the last.
+        #[arg(value_parser = range)]
+        seeds: (u64, u64),
+    },
+    /// Count which pairs of fault kinds overlap on which kinds of site, in seeds of the mode `sites`.
+    #[command(after_help = "Example: cargo simulator overlaps 1..5000 | sort -n | less")]
+    Overlaps {
+        /// The first and the last seed.
+        #[arg(value_parser = range)]
+        seeds: (u64, u64),
+    },
     /// Break a copy of the product in known ways, one at a time; each must be found.
     #[command(after_help = "Example: cargo simulator planted spare-not-reserved")]
     Planted {
@@ -121,7 +136,7 @@ impl From<RunArgs> for RunSpec {
 
 fn range(text: &str) -> Result<(u64, u64), String> {
     let bad = || format!("{text:?} is not a range of seeds; write it as 1..1000");
-    let (first, last) = text.split_once("..").ok_or_else(bad)?;
+    let (first, last) = text.split_once("..").unwrap_or((text, text));
     let number = |text: &str| text.parse::<u64>().map_err(|_| bad());
     let (first, last) = (number(first)?, number(last)?);
     if first <= last { Ok((first, last)) } else { Err(bad()) }
@@ -137,6 +152,18 @@ fn main() -> Result<ExitCode> {
         }
         Verb::Run { seeds, mode, minutes, jobs, first } => {
             run(seeds, mode, minutes, jobs.unwrap_or_else(processors), first)
+        }
+        Verb::Draw { seeds: (first, last) } => {
+            for seed in first..=last {
+                println!("{}", serde_json::to_string(&Draw::of(seed))?);
+            }
+            Ok(ExitCode::SUCCESS)
+        }
+        Verb::Overlaps { seeds: (first, last) } => {
+            let mut overlaps = Overlaps::default();
+            (first..=last).for_each(|seed| overlaps.add(&Draw::of(seed)));
+            print!("{}{}", overlaps.table(), overlaps.summary());
+            Ok(ExitCode::SUCCESS)
         }
         Verb::Planted { names, remember, jobs } => hunt(&names, remember, jobs.unwrap_or_else(processors)),
         Verb::Replay { what, trace } => replay(&what.into(), trace),
@@ -194,17 +221,26 @@ struct CampaignSummary {
     facts: u64,
     failed: BTreeMap<u64, String>,
     sometimes: BTreeMap<String, u64>,
+    /// The first seed that has met each known limit of the product.
+    known: BTreeMap<String, u64>,
+    overlaps: Overlaps,
 }
 
 impl CampaignSummary {
     fn add(&mut self, run: &RunSpec, verdict: std::io::Result<RunResult>) {
         self.played += 1;
+        if run.mode == Mode::Sites {
+            self.overlaps.add(&Draw::of(run.seed));
+        }
         match verdict {
             Err(error) => drop(self.failed.insert(run.seed, error.to_string())),
             Ok(verdict) => {
                 self.length += verdict.length;
                 self.facts += verdict.facts;
                 for (what, times) in verdict.sometimes {
+                    if what.starts_with(sites::KNOWN_PREFIX) {
+                        self.known.entry(what.clone()).or_insert(run.seed);
+                    }
                     *self.sometimes.entry(what).or_default() += times;
                 }
                 if let Some((at, checker, what)) = verdict.violations.first() {
@@ -279,7 +315,11 @@ fn summary(campaign_summary: &CampaignSummary, mode: Mode, began: Instant) -> Re
         began.elapsed().as_secs_f64()
     );
     for (what, times) in &campaign_summary.sometimes {
-        println!("{times:>9}  {what}");
+        let example = campaign_summary.known.get(what).map(|seed| format!(" (seed {seed})"));
+        println!("{times:>9}  {what}{}", example.unwrap_or_default());
+    }
+    if mode == Mode::Sites {
+        print!("{}", campaign_summary.overlaps.summary());
     }
     let wanted: &[&str] = match mode {
         Mode::Safety => &INTERESTING,
@@ -290,6 +330,7 @@ fn summary(campaign_summary: &CampaignSummary, mode: Mode, began: Instant) -> Re
         Mode::Services => &checkers::INTERESTING_WITH_SERVICES,
         Mode::Proofs => &checkers::INTERESTING_WITH_PROOFS,
         Mode::Orders => &checkers::INTERESTING_WITH_ORDERS,
+        Mode::Sites => &sites::INTERESTING,
     };
     let mut missed = wanted.iter().filter(|what| !campaign_summary.sometimes.contains_key(**what)).peekable();
     if usize::try_from(campaign_summary.played)? >= ENOUGH && missed.peek().is_some() {

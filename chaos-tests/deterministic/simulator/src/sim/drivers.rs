@@ -157,7 +157,7 @@ enum DeviceLatency {
 fn effect_delay(inner: &mut WorldState, pace: DeviceLatency, max: Millis) -> u64 {
     let latest = (max.0 * 1000).saturating_sub(MARGIN);
     let late = match pace {
-        DeviceLatency::Usual => inner.dice.chance(10),
+        DeviceLatency::Usual => inner.dice.chance(inner.late_commands),
         DeviceLatency::Slow => inner.dice.chance(300),
         DeviceLatency::Late => true,
     };

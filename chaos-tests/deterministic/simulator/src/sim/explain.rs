@@ -8,6 +8,7 @@ use super::campaign::RunSpec;
 use super::fault::{Fault, OperatorAction};
 use super::machine::BmcFaultMode;
 use super::script::{Mode, Script};
+use super::sites::draw::Draw;
 
 /// Everything that a seed decides, one line each.
 pub fn script(script: &Script) -> String {
@@ -26,6 +27,9 @@ pub fn script(script: &Script) -> String {
     ));
     if script.mode == Mode::Services {
         line(format!("{:?}, {:?}", script.site, script.policy.services));
+    }
+    if script.mode == Mode::Sites {
+        line(Draw::of(script.seed).site.to_string());
     }
     if script.mode == Mode::Proofs {
         line(format!("{:?}, {:?}", script.proof_site, script.policy.addresses));
@@ -52,6 +56,9 @@ pub fn explain(run: &RunSpec) -> String {
     }
     for violation in &report.violations {
         out.push_str(&format!("BROKEN   {violation}\n"));
+    }
+    if run.mode == Mode::Sites {
+        return script(&drawn) + &out;
     }
     out.push_str("\n# As a scenario (policies/scenarios/NAME.scn; its clock begins 5 s later):\n");
     out.push_str(&scenario(&drawn, run));
@@ -146,6 +153,7 @@ fn phrases(fault: &Fault) -> Vec<(u64, String)> {
         | Fault::DiskDropsOut { .. }
         | Fault::Service(_)
         | Fault::Proof(_)
+        | Fault::Site(_)
         | Fault::BreakLeader(_)
         | Fault::Provider { .. } => vec![],
     }

@@ -6,6 +6,7 @@
 use super::array::ProviderFaultMode;
 use super::half_broken::Breakage;
 use super::machine::BmcFaultMode;
+use super::sites::draw::SiteFault;
 use super::world::ExitCause;
 use emulated_node::Fault as MachineFault;
 use policies::{MemberId, Millis, NodeId};
@@ -97,6 +98,8 @@ pub enum Fault {
     Service(ServiceFault),
     /// Only in the mode `proofs`.
     Proof(ProofFault),
+    /// Only in the mode `sites`, whose player makes it happen.
+    Site(SiteFault),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -297,6 +300,9 @@ pub enum OperatorAction {
 
 impl fmt::Display for Fault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Fault::Site(fault) = self {
+            return write!(f, "{fault}");
+        }
         let text = format!("{self:?}");
         f.write_str(&text.replace("MemberId(", "").replace(" { ", " ").replace(" }", ""))
     }

@@ -12,6 +12,8 @@ use policies::{MemberId, Millis};
 pub(super) const REPLACED_WITHIN: u64 = 15_000;
 /// Afterwards the leadership must stay where it is for so long, in ms.
 pub(super) const STEADY_FOR: u64 = 30_000;
+/// The earliest hang, in ms. A member that has never heard a node would give it time to start.
+const HEARD_BY_ALL: u64 = 1_000;
 /// Heartbeats and handshakes between members are smaller; the entries of a failover are not.
 const PACKET_BYTES_MAX: usize = 700;
 
@@ -41,7 +43,7 @@ pub(super) fn script(seed: u64) -> Script {
     script.policy.detection.gray_after = Millis(30_000);
     let breakage = ALL[usize::try_from(seed % ALL.len() as u64).unwrap_or(0)];
     let node = dice.one_of(&node_names(script.instances, 0)).clone();
-    script.end = 100 + if dice.chance(300) { 0 } else { dice.between(0, 60_000) };
+    script.end = HEARD_BY_ALL + if dice.chance(300) { 0 } else { dice.between(0, 60_000) };
     let trouble = slow_links::with_hang(&mut Dice::of(seed, "slow links"), &script);
     let trouble = trouble.unwrap_or((100, Fault::BreakLeader(breakage)));
     script.faults = vec![trouble, (script.end, Fault::Hang { node, length: FOR_EVER })];

@@ -8,9 +8,9 @@ use super::holder_link::{HolderLink, hello_address};
 use super::machine::SystemState;
 use super::services::vlan_of;
 use super::world::WorldState;
+use agent_protocol::heartbeat::NodeTag;
 use checkers::{Fact, HeldResource};
 use emulated_node::EmulatedNode;
-use ha_agent::protocol::heartbeat::NodeTag;
 use policies::{
     BootId, HolderOrder, HolderStatus, Holding, InstanceId, MachineId, Millis, NodeId, ReservationReport,
     ServiceState, VolumeId,
@@ -32,6 +32,8 @@ pub struct Holders {
     pub(super) damaged: BTreeMap<VolumeId, u64>,
     /// Without this, no machine answers a probe, so that only the leader keeps an address from two nodes.
     pub(super) probe_addresses: bool,
+    /// Replaces [`TICK`].
+    pub(super) tick: Option<u64>,
 }
 
 #[derive(Debug)]
@@ -137,7 +139,7 @@ impl WorldState {
     }
 
     fn hold_for_ever(&mut self, node: NodeId) {
-        self.after(TICK, move |inner| {
+        self.after(self.holders.tick.unwrap_or(TICK), move |inner| {
             inner.run_holder(&node);
             inner.hold_for_ever(node);
         });

@@ -3,11 +3,11 @@
 use super::holder::{SimHolder, millis};
 use super::member::ClientCall;
 use super::world::{Datagram, WorldState};
+use agent_protocol::heartbeat::NodeTag;
+use agent_protocol::hello;
 use checkers::{Fact, Impairment, StrayStage};
 use core::net::{Ipv6Addr, SocketAddr};
 use emulated_node::Heard;
-use ha_agent::protocol::heartbeat::NodeTag;
-use ha_agent::protocol::hello;
 use holder::{Link, Outgoing, PollResult, RESPONSE_MAX, SentPoll};
 use policies::{
     BootId, HOLDER_POLL, Hello, HelloReply, HolderOrder, HolderResponse, MachineId, MemberId, NodeId,

@@ -100,6 +100,7 @@ impl WorldState {
             Fault::FencedBoot => self.boot_fenced(),
             Fault::Service(fault) => self.happen_to_service(fault),
             Fault::Proof(fault) => self.happen_to_proof(fault),
+            Fault::Site(_) => {}
             Fault::Stall { node, length } => drop(self.disks.stalled.insert(node, self.now + length * MS)),
             Fault::DiskDropsOut { node } => self.disks.drop_out(&node, self.now),
             other @ (Fault::Hang { .. }
@@ -181,6 +182,7 @@ impl WorldState {
             | Fault::FencedBoot
             | Fault::Service(_)
             | Fault::Proof(_)
+            | Fault::Site(_)
             | Fault::FailingDisk { .. } => {}
         }
     }

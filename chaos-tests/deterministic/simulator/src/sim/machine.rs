@@ -4,12 +4,13 @@
 //! What it never does: stop using what it was given before it is really cut off.
 
 use super::world::WorldState;
+use agent_protocol::heartbeat::{Beat, NodeTag, encode};
+use agent_protocol::key::Key;
 use checkers::{DeviceCommand, Fact};
-use ha_agent::protocol::heartbeat::{Beat, NodeTag, encode};
-use ha_agent::protocol::key::Key;
 use operator::Dice;
 use policies::{
-    BootId, BootRole, DownReport, Epoch, FenceDevice, Heartbeat, MemberId, Millis, Node, NodeId, Sealed,
+    BootId, BootRole, DownReport, Epoch, FenceDevice, Heartbeat, MemberId, Millis, Node, NodeId, Power,
+    Sealed,
 };
 
 /// Between two heartbeats.
@@ -79,6 +80,8 @@ pub struct Machine {
     pub off_time: u64,
     gasp: Option<DownReport>,
     pub(super) last_write: u64,
+    /// What its BMC was last told to do with the power, until somebody takes note of it.
+    pub(super) last_command: Option<Power>,
 }
 
 /// As described.
@@ -109,6 +112,7 @@ impl Machine {
             off_time: 50,
             gasp: None,
             last_write: 0,
+            last_command: None,
         }
     }
 
@@ -213,7 +217,7 @@ impl WorldState {
         if let Some(waker) = process.ingest_waker.take() {
             waker.wake();
         }
-        if ha_agent::protocol::heartbeat::peek_tag(&datagram).is_ok() {
+        if agent_protocol::heartbeat::peek_tag(&datagram).is_ok() {
             self.checkers.heard(now, self.names.described(node), member);
         }
     }
@@ -247,6 +251,7 @@ impl WorldState {
     /// does not notice, and some do not listen.
     pub fn press_button(&mut self, node: &NodeId) {
         let machine = self.machine(node);
+        machine.last_command = Some(Power::Off);
         if !machine.power || machine.life != SystemState::Works || self.dice.chance(DEAF_TO_THE_BUTTON) {
             return;
         }
@@ -362,6 +367,7 @@ impl WorldState {
     /// A power command takes effect.
     pub fn switch(&mut self, node: &NodeId, on: bool) {
         let machine = self.machine(node);
+        machine.last_command = Some(if on { Power::On } else { Power::Off });
         match (machine.fault_mode, on) {
             (BmcFaultMode::Lies, false) => machine.claims_off = true,
             (_, false) => {

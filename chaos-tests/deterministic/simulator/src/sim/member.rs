@@ -207,7 +207,8 @@ impl MemberTask {
         let ingest =
             IngestHandle::spawn(|commands, batches| listen(world.clone(), member, commands, batches, table));
         let commands = ingest.commands.clone();
-        tokio::spawn(async move { holders.run(hellos, commands).await });
+        let served = holders.clone();
+        tokio::spawn(async move { served.run(hellos, commands).await });
         if let Some(echoes) = echoes {
             tokio::spawn(supervisor::detect::witnesses::run(store.clone(), ingest.commands.clone(), echoes));
         }
@@ -218,6 +219,7 @@ impl MemberTask {
         let runtime = Runtime {
             queries,
             reports,
+            holders,
             store: store.clone(),
             events: self.overhear(events),
             ingest,

@@ -18,6 +18,7 @@
 //!   outages  the faults of links, gateways and storage that both modes draw
 //!   large    what the mode `large` draws; rest_audit: what it demands of resting holders
 //!   orders   the mode `orders` and its operator; firmware: fenced machines that boot; names: renamed nodes
+//!   sites    the mode `sites`: drawn sites, independent faults, and a judge of its own
 //! ../checkers judge every fact
 //! ```
 #![allow(
@@ -62,6 +63,7 @@ mod service_faults;
 pub mod services;
 pub mod setup;
 pub mod simulation;
+pub mod sites;
 mod slow_links;
 mod small_modes;
 mod switch;

@@ -14,8 +14,8 @@ use super::script::{Mode, Script, death, down, member, node, random_provider_mod
 use super::setup::{SimInventory, name, sealed};
 use super::small_modes::{FOR_EVER, rack};
 use super::world::{ExitCause, WorldState};
+use agent_protocol::key::Key;
 use checkers::DeviceCommand;
-use ha_agent::protocol::key::Key;
 use operator::{Dice, GeneratedOrder, Kind};
 use policies::{
     Command, Documents, InstanceId, LogIndex, MemberId, Millis, Network, Node, NodeId, NodeState, Object,
@@ -174,7 +174,9 @@ impl WorldState {
             Command::ConfirmOff { node, .. } => self.lose_power(&self.names.machine(node)),
             Command::ConfirmStep { .. } => self.do_manually(state.applied),
             Command::Adopt { instance, .. } => self.install(instance),
-            Command::Release { node, .. } => self.strip(&self.names.machine(node)),
+            Command::Release { node, .. } if state.instance_on(node).is_none() => {
+                self.strip(&self.names.machine(node));
+            }
             Command::Cordon { node, on: false, .. } | Command::Delete { what: Object::Node(node), .. } => {
                 let machine = self.names.machine(node);
                 if is_free(node) && self.array.has_access(&machine) {

@@ -37,6 +37,8 @@ pub enum Mode {
     HalfBroken,
     /// 400 nodes with holders, which must rest, be heard, and get their orders promptly; every service must come back.
     Large,
+    /// A drawn site meets up to three independent faults under a stock policy; the judge sees only the machines and the client.
+    Sites,
 }
 
 impl Mode {
@@ -46,7 +48,7 @@ impl Mode {
     }
 
     pub fn has_holders(self) -> bool {
-        matches!(self, Mode::Services | Mode::Proofs | Mode::Large)
+        matches!(self, Mode::Services | Mode::Proofs | Mode::Large | Mode::Sites)
     }
 
     /// [`Script::site`] describes the instances.
@@ -54,9 +56,9 @@ impl Mode {
         matches!(self, Mode::Services | Mode::Large)
     }
 
-    /// The nodes keep the members' watermarks. With hundreds of nodes, that would make a seed expensive.
+    /// The nodes keep the members' watermarks. With hundreds of nodes or of seconds, that would make a seed expensive.
     pub fn has_witnesses(self) -> bool {
-        self.is_small() && self != Mode::Large
+        self.is_small() && !matches!(self, Mode::Large | Mode::Sites)
     }
 }
 
@@ -73,6 +75,7 @@ impl std::fmt::Display for Mode {
             Mode::Orders => "orders",
             Mode::HalfBroken => "half-broken",
             Mode::Large => "large",
+            Mode::Sites => "sites",
         })
     }
 }
@@ -309,6 +312,7 @@ impl Script {
             Mode::Orders => return super::orders::script(seed),
             Mode::HalfBroken => return super::half_broken::script(seed),
             Mode::Large => return super::large::draw(seed),
+            Mode::Sites => return super::sites::script(seed),
         };
         let mut script = Script {
             seed,

@@ -5,7 +5,8 @@
 //! What it never does: change afterwards.
 
 use super::script::{Mode, Script};
-use ha_agent::protocol::key::Key;
+use super::sites::{self, draw::Draw};
+use agent_protocol::key::Key;
 use operator::Dice;
 use policies::*;
 use raft_store::{SnapshotConfig, Timing};
@@ -103,6 +104,9 @@ pub fn inventory(seal: &Seal, script: &Script, dice: &mut Dice) -> SimInventory 
     }
     if script.mode.has_site() {
         script.site.describe(&mut documents);
+    }
+    if script.mode == Mode::Sites {
+        sites::describe(&Draw::of(script.seed).site, &mut documents);
     }
     if script.mode == Mode::Proofs {
         script.proof_site.describe(&mut documents);

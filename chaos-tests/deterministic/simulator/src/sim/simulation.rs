@@ -13,12 +13,13 @@ use super::member::{ClientCall, Incarnation};
 use super::orders::Operator;
 use super::script::{BEGIN, Mode, Script, node_names};
 use super::setup::{SimInventory, SimSetup, inventory};
+use super::sites::{self, Player, draw::Draw};
 use super::trace::Trace;
 use super::upgrade::Upgrade;
 use super::world::{ExitCause, World, WorldState};
 use checkers::{CheckerSet, ForgottenChecker, QuorumChecker, Violation, all};
 use operator::Dice;
-use policies::{Command, Epoch, MemberId, Network};
+use policies::{Command, Documents, Epoch, MemberId, Network};
 use raft_store::{SnapshotConfig, Timing};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,6 +29,10 @@ use supervisor::security::seal::Seal;
 const QUANTUM: u64 = 5_000;
 /// The same in the small modes, whose seeds must be cheap.
 const QUANTUM_SMALL: u64 = 10_000;
+/// The same in the mode `sites`, whose seeds live for minutes.
+const QUANTUM_SITES: u64 = 20_000;
+/// A formed site runs this long before its faults, in µs: until the spares and the BMCs have been checked.
+const SITE_WARM_UP: u64 = 4_000_000;
 /// Between two lives of a member that stopped by itself, in µs: systemd's `RestartSec=1`.
 const RESTART: u64 = 1_000_000;
 
@@ -64,8 +69,10 @@ struct Simulation {
 pub fn play(script: Script, only: Option<&[usize]>, until: Option<u64>, lines: bool) -> Report {
     libc::seed(Dice::of(script.seed, "libc").draw());
     let mut simulation = Simulation::new(script, lines);
-    if simulation.form() {
-        let mode = simulation.script.mode;
+    let (is_formed, mode) = (simulation.form(), simulation.script.mode);
+    if is_formed && mode == Mode::Sites {
+        simulation.play_site(only, until);
+    } else if is_formed {
         let origin = if mode.is_small() { simulation.now } else { 0 };
         simulation.trouble(origin, only);
         let end = origin + simulation.script.end * 1000;
@@ -75,7 +82,7 @@ pub fn play(script: Script, only: Option<&[usize]>, until: Option<u64>, lines: b
         simulation.run_until(until.map_or(end, |until| end.min(until * 1000)));
         match mode {
             _ if until.is_some() => {}
-            Mode::Safety | Mode::Disks | Mode::Orders => {}
+            Mode::Safety | Mode::Disks | Mode::Orders | Mode::Sites => {}
             Mode::Liveness | Mode::Inside | Mode::Services | Mode::Large => simulation.recover(),
             Mode::Proofs => {
                 for stage in [Simulation::recover, Simulation::lose_server, Simulation::recover] {
@@ -126,14 +133,25 @@ impl Simulation {
         if script.mode == Mode::Orders {
             checkers.push(Box::<checkers::DesiredChecker>::default());
         }
+        if script.mode == Mode::Sites {
+            // Its player has the only judge.
+            checkers.clear();
+        }
         let mut checker_set = CheckerSet::new(checkers);
         checker_set.forgotten = script.mode.has_witnesses().then(ForgottenChecker::default);
         let world = World::new(dice, Trace::new(lines), checker_set);
+        let (inside, quantum) = if script.mode == Mode::Sites {
+            // Its player ties the members to their machines.
+            (ColocatedMembers::of(&Documents::default()), QUANTUM_SITES)
+        } else {
+            let quantum = if script.mode.is_small() { QUANTUM_SMALL } else { QUANTUM };
+            (ColocatedMembers::of(&inventory.documents), quantum)
+        };
         let simulation = Simulation {
             world,
             setup: Arc::new(setup),
-            inside: ColocatedMembers::of(&inventory.documents),
-            quantum: if script.mode.is_small() { QUANTUM_SMALL } else { QUANTUM },
+            inside,
+            quantum,
             inventory,
             lives: BTreeMap::new(),
             upgrade: Upgrade::of(&script),
@@ -141,6 +159,9 @@ impl Simulation {
             script,
         };
         simulation.world.with(|inner| simulation.furnish(inner));
+        if simulation.script.mode == Mode::Sites {
+            simulation.world.with(|inner| sites::furnish(&Draw::of(simulation.script.seed).site, inner));
+        }
         simulation
     }
 
@@ -304,6 +325,24 @@ impl Simulation {
                 }
             }
         });
+    }
+
+    /// `until`: in ms.
+    fn play_site(&mut self, only: Option<&[usize]>, until: Option<u64>) {
+        let draw = Draw::of(self.script.seed);
+        self.run_until(self.now + SITE_WARM_UP);
+
+        let orders = sites::orders_for_cold_spares(&draw.site);
+        if !orders.is_empty() {
+            self.world.with(|inner| orders.into_iter().for_each(|order| inner.propose("operator", order)));
+            self.run_until(self.now + draw.site.bmc_ms * 1000 + SITE_WARM_UP);
+        }
+
+        let mut player = Player::new(draw, only);
+        let end = until.map_or(u64::MAX, |until| until * 1000);
+        while self.now < end && self.world.with(|inner| player.tick(inner)) {
+            self.run_until(self.now + sites::TICK * 1000);
+        }
     }
 
     fn run_until(&mut self, end: u64) {

@@ -1,9 +1,9 @@
 //! Delivers members' watermarks to the nodes, where the real agent code stores them. Only the small modes send any.
 
 use super::world::{Datagram, WorldState};
+use agent_protocol::heartbeat::{NodeTag, peek_tag};
+use agent_protocol::watermark::WatermarkStore;
 use checkers::Fact;
-use ha_agent::protocol::heartbeat::{NodeTag, peek_tag};
-use ha_agent::protocol::watermark::WatermarkStore;
 use policies::{MemberId, NodeId};
 
 /// State that is lost when an agent's process ends.

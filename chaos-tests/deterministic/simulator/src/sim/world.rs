@@ -16,7 +16,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::task::Waker;
 
 /// A heartbeat on the wire.
-pub type Datagram = [u8; ha_agent::protocol::heartbeat::BEAT_BYTES];
+pub type Datagram = [u8; agent_protocol::heartbeat::BEAT_BYTES];
 
 /// The world, shared by everything in it. One thread: the lock is never waited for.
 #[derive(Clone, Debug)]
@@ -45,6 +45,7 @@ impl World {
             requests: 0,
             trap: None,
             echo: ECHO,
+            late_commands: LATE_COMMANDS,
         })))
     }
 
@@ -58,6 +59,8 @@ type ScheduledEvent = Box<dyn FnOnce(&mut WorldState) + Send>;
 
 /// Of 1,000 commands to devices so many are usually carried out twice: a retry by what lies between.
 pub const ECHO: u64 = 10;
+/// Of 1,000 commands to a sound device so many usually take effect late.
+const LATE_COMMANDS: u64 = 10;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ExitCause {
@@ -191,6 +194,8 @@ pub struct WorldState {
     pub trap: Option<(TrapTrigger, u64, TrapAction, u64)>,
     /// Of 1,000 commands to devices so many are carried out twice.
     pub echo: u64,
+    /// Of 1,000 commands to a sound device so many take effect late.
+    pub late_commands: u64,
 }
 
 impl std::fmt::Debug for WorldState {

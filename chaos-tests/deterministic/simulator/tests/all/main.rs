@@ -26,6 +26,7 @@ fn the_same_seed_gives_the_same_history_in_every_process() {
         ("6", "services"),
         ("7", "orders"),
         ("8", "proofs"),
+        ("12", "sites"),
     ] {
         let first = play(seed, mode);
         assert_eq!(first, play(seed, mode), "seed {seed}");

@@ -6,11 +6,11 @@
 mod hellos;
 
 use super::script::Script;
-use ha_agent::protocol::heartbeat::{BEAT_BYTES, Beat, NodeTag, encode, verify};
-use ha_agent::protocol::inventory::{self, InventoryReport};
-use ha_agent::protocol::key::Key;
-use ha_agent::protocol::reply;
-use ha_agent::protocol::watermark::{MemberWatermark, WatermarkStore};
+use agent_protocol::heartbeat::{BEAT_BYTES, Beat, NodeTag, encode, verify};
+use agent_protocol::inventory::{self, InventoryReport};
+use agent_protocol::key::Key;
+use agent_protocol::reply;
+use agent_protocol::watermark::{MemberWatermark, WatermarkStore};
 use policies::detect::watch::WatchLimits;
 use policies::{BootId, Capabilities, DownReport, Epoch, Heartbeat, MemberId, Millis, Mono, NodeId};
 use std::collections::BTreeMap;

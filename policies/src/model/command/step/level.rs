@@ -1,12 +1,12 @@
 //! The cluster level that each of the leader's entries needs.
 
 use super::Step;
-use crate::model::waiting::Waiting;
 use vocabulary::{Action, Confirmation, HolderStatus, Holding, Level, Outcome};
 
 impl Step {
     pub(crate) fn required_level(&self) -> Level {
         match self {
+            Step::Holder { status, .. } if **status != status_at_level_4(status) => Level::APPROVALS,
             Step::Holder { sender: Some(_), .. } | Step::SecondHolder { .. } => Level::INSPECTIONS,
             Step::Holder { status, .. } if **status != status_at_level_3(status) => Level::INSPECTIONS,
             Step::Operate { action: Action::Block { .. }, .. } => Level::INSPECTIONS,
@@ -14,45 +14,22 @@ impl Step {
             | Step::EndRecovery { .. }
             | Step::Unguarded { .. }
             | Step::GuardAbsent { .. } => Level::INSPECTIONS,
-            Step::Withhold {
-                why:
-                    Waiting::Strays { .. }
-                    | Waiting::PartnerReturned { .. }
-                    | Waiting::PartnerUnconfirmed { .. }
-                    | Waiting::WouldPowerOff { .. }
-                    | Waiting::SparesTesting { .. }
-                    | Waiting::SharedFault { .. }
-                    | Waiting::Recovering { .. }
-                    | Waiting::UnknownFault { .. }
-                    | Waiting::FaultMovesOff { .. }
-                    | Waiting::MovedRecently { .. }
-                    | Waiting::GuardUnheard
-                    | Waiting::CopyUncompared { .. }
-                    | Waiting::CopyDiffers { .. }
-                    | Waiting::NoReplica { .. }
-                    | Waiting::ReplicaBehind { .. }
-                    | Waiting::HolderReport { .. },
-                ..
-            } => Level::INSPECTIONS,
+            Step::Withhold { why, .. } => why.properties().level,
             Step::Begin(decision) | Step::Replace { decision, .. } if decision.fault.is_some() => {
                 Level::INSPECTIONS
             }
             Step::Replace { decision, .. } if decision.is_giveback() => Level::INSPECTIONS,
-            Step::Withhold {
-                why:
-                    Waiting::CannotFinish { .. }
-                    | Waiting::NotSeenRunning { .. }
-                    | Waiting::UnprotectedMounts { .. },
-                ..
-            }
-            | Step::ExpireOrder { .. }
+            Step::ExpireOrder { .. }
             | Step::Finalize { .. }
             | Step::Fail { .. }
             | Step::Holder { .. }
             | Step::HolderSilent { .. }
             | Step::HttpProbed { .. } => Level::SERVICES,
-            Step::Batch(steps) if steps.iter().any(|it| it.resolves().is_some()) => Level::INSPECTIONS,
-            Step::Batch(steps) => steps.iter().map(Step::required_level).fold(Level::PROOFS, Level::max),
+            Step::Batch(steps) => {
+                let has_outcome = steps.iter().any(|it| it.resolves().is_some());
+                let of_batch = if has_outcome { Level::INSPECTIONS } else { Level::PROOFS };
+                steps.iter().map(Step::required_level).fold(of_batch, Level::max)
+            }
             Step::Resolve { outcome: Outcome::Done(Confirmation::Asked(_)), .. }
             | Step::Operate { .. }
             | Step::Started { .. }
@@ -60,7 +37,6 @@ impl Step {
             | Step::Drill { .. } => Level::PROOFS,
             Step::Raise { .. }
             | Step::Judge { .. }
-            | Step::Withhold { .. }
             | Step::Begin(_)
             | Step::Replace { .. }
             | Step::Intend { .. }
@@ -79,9 +55,15 @@ impl Step {
     }
 }
 
-/// The status without the fields of level 4. Members of release 0.3 would drop them, and reach another state.
+/// The status without the fields of level 5. Members of release 0.4 would drop them, and reach another state.
+pub(crate) fn status_at_level_4(status: &HolderStatus) -> HolderStatus {
+    HolderStatus { version: None, config_fault: None, ..status.clone() }
+}
+
+/// The status without the fields of level 4 and above. Members of release 0.3 would drop them, and reach another state.
 pub(crate) fn status_at_level_3(status: &HolderStatus) -> HolderStatus {
     let HolderStatus {
+        version: _,
         holding,
         released,
         prepared,
@@ -91,6 +73,7 @@ pub(crate) fn status_at_level_3(status: &HolderStatus) -> HolderStatus {
         strays: _,
         inspected: _,
         stale: _,
+        config_fault: _,
         signed: _,
     } = status.clone();
     let holding = holding.map(|holding| Holding {

@@ -2,6 +2,7 @@
 
 use super::{PeerCopy, PeerState, Replication};
 use crate::model::Waiting;
+use crate::state::DataLoss;
 use vocabulary::*;
 
 /// All that is known of one volume. A reading is absent if its node has reported none.
@@ -34,6 +35,17 @@ impl Replicas<'_> {
         };
         let (instance, volume, node) = (self.instance.clone(), self.volume.clone(), node.clone());
         Some(Waiting::ReplicaBehind { instance, volume, node, as_of, why })
+    }
+
+    /// The writes that the peer's copy may lack. What the log says of them also holds while the copy cannot be read.
+    pub(super) fn loss(&self) -> Option<DataLoss> {
+        let PeerCopy { node, state } = self.replication.peer.as_ref()?;
+        let as_of = match state {
+            PeerState::Current if self.usable_disk(node).ok()? == ReplicaDisk::UpToDate => return None,
+            PeerState::Current | PeerState::Unknown => None,
+            PeerState::BehindSince(since) => Some(*since),
+        };
+        Some(DataLoss::ReplicaWrites { volume: self.volume.clone(), node: node.clone(), as_of })
     }
 
     pub(super) fn own_trouble(&self) -> Option<String> {

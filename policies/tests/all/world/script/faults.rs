@@ -64,6 +64,30 @@ pub(in crate::world) fn member(world: &mut World, id: MemberId, what: &[&str]) -
     Ok(())
 }
 
+/// Takes the nodes' switch ports down or up. Only a member that reaches a majority can lead.
+pub(super) fn set_ports(world: &mut World, nodes: &[&str], are_up: bool) -> Result<(), String> {
+    for node in nodes {
+        let node = parse(node)?;
+        if are_up {
+            world.unplugged.remove(&node);
+        } else {
+            world.unplugged.insert(node);
+        }
+    }
+
+    let mut electable = Vec::from_iter(world.up().into_iter().filter(|id| !world.is_unplugged(*id)));
+    if 2 * electable.len() <= world.members.len() {
+        electable.clear();
+    }
+    if world.leader.is_none_or(|leader| !electable.contains(&leader)) {
+        world.elected(None);
+        if let Some(next) = electable.first() {
+            world.cluster.after(ELECTION, Event::Elected(*next));
+        }
+    }
+    Ok(())
+}
+
 /// Another member leads from now on. `late`: entries that the old leader proposed reach the log after the take-over.
 pub(super) fn move_leadership(world: &mut World, to: MemberId, late: bool) {
     let is_open = |event: &Event| matches!(event, Event::Commit(Submission { proposer: Some(_), .. }));

@@ -19,6 +19,13 @@ pub(super) fn verify(world: &mut World) -> Result<(), String> {
     Ok(())
 }
 
+/// Prints what `hactl fence` would warn of.
+pub(super) fn fence_warning(world: &mut World, node: &NodeId) -> Result<(), String> {
+    let warning = policies::fence_warning(&world.cluster.state, &leaders_view(world)?, node);
+    world.say("stat", warning.as_deref().unwrap_or("no warning"));
+    Ok(())
+}
+
 /// Prints the condition of each service, and the problems that concern an instance or a copied server.
 pub(super) fn status(world: &mut World) -> Result<(), String> {
     use policies::query::problems::{MemberFacts, ProblemCode, problems};

@@ -109,6 +109,23 @@ pub enum LevelRule {
     CopyEvidence,
     /// A member stores its snapshot in rows, which older releases cannot read.
     SnapshotRows,
+
+    /// A holder's report has the fields of release 0.5, such as its version.
+    HolderVersions,
+    /// An approval records the verdict, the occasion and the loss of data that it accepts, and ends when one of them changes.
+    ApprovalTerms,
+    /// Every member reports all nodes that it expects back from an outage.
+    ReturnTimes,
+    /// A quarantined node can be released with its instance, and gets it back.
+    ReleaseWithInstance,
+    /// A spare that was switched off by order is a cold spare.
+    SwitchedOffSpares,
+    /// A holder confirms a stop also if it has not yet reported the instance.
+    ConfirmedStops,
+    /// A holder's record says that its service starts because the node has rebooted.
+    UnplannedStarts,
+    /// A mirror copy is not whole if its failover was aborted before the volume was restored.
+    AbortedRollbacks,
 }
 
 impl LevelRule {
@@ -165,6 +182,14 @@ impl LevelRule {
             | LevelRule::RetireEndsJoinCodes
             | LevelRule::CopyEvidence
             | LevelRule::SnapshotRows => Level::INSPECTIONS,
+            LevelRule::HolderVersions
+            | LevelRule::ApprovalTerms
+            | LevelRule::ReturnTimes
+            | LevelRule::ReleaseWithInstance
+            | LevelRule::SwitchedOffSpares
+            | LevelRule::ConfirmedStops
+            | LevelRule::UnplannedStarts
+            | LevelRule::AbortedRollbacks => Level::APPROVALS,
         }
     }
 }

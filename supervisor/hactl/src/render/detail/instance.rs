@@ -57,7 +57,11 @@ pub(crate) fn instance(detail: &InstanceDetail, screen: &Screen) -> String {
     view.lines("Requires", config.requires.lines());
     if let Some(order) = &record.evacuate {
         let Order { by, reason, at, .. } = &order.order;
-        let label = if order.destination.is_some() { "Move" } else { "Evacuate" };
+        let label = match &order.destination {
+            Some(_) => "Move",
+            None if order.is_release() => "Release",
+            None => "Evacuate",
+        };
         view.line(label, format!("{}: {reason}, {}", user_name(by), screen.at(*at)));
         if detail.line.failover.is_none() {
             view.lines("Expires", order.order.until.map(|at| screen.deadline(at)));

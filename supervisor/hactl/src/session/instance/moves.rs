@@ -72,7 +72,7 @@ impl Session {
     }
 
     /// Returns `None` if the object does not exist or is hidden from the caller; the server rejects the order later.
-    async fn find<T: DeserializeOwned>(&self, path: &str) -> Result<Option<T>, CliError> {
+    pub(crate) async fn find<T: DeserializeOwned>(&self, path: &str) -> Result<Option<T>, CliError> {
         match self.client.get(path).await {
             Ok(found) => Ok(Some(found)),
             Err(error)

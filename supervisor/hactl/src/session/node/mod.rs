@@ -8,6 +8,7 @@ pub(crate) mod join_code;
 pub(crate) mod power;
 pub(crate) mod spare;
 
+use crate::CliError;
 use crate::args::{Force, Wait, Watch, Yes, until};
 use crate::render::{self, Screen};
 use crate::session::follow::wait::OrderKind;
@@ -150,9 +151,10 @@ pub(crate) enum NodeVerb {
         #[command(flatten)]
         wait: Wait,
     },
-    /// Return a quarantined node to the spares.
+    /// End a node's quarantine.
     ///
-    /// An OpenStack node is cleaned first, which erases its disks.
+    /// It becomes a spare. An OpenStack node is cleaned first, which erases its disks. A node whose instance has not left it gets that
+    /// instance back instead: it is powered off, and then starts the instance, unless that is stopped.
     #[command(
         after_help = "Example:\n  hactl node release node-3 --reason 'disk replaced, memory tested' --wait"
     )]
@@ -300,6 +302,11 @@ impl Session {
         let committed: Committed = self.order_gated(Method::POST, path, switch, force).await?;
         let done = self.print(&committed, render::committed)?;
         print_warnings(&committed.warnings).map(|()| done)
+    }
+
+    pub(crate) async fn warn_before_fence(&self, name: &str) -> Result<(), CliError> {
+        let node: Option<NodeDetail> = self.find(&format!("/v1/nodes/{}", segment(name))).await?;
+        print_warnings(node.and_then(|it| it.fence_warning).as_slice())
     }
 
     pub(crate) async fn release(&self, NodeRelease { name, reason, wait }: NodeRelease) -> CliResult {

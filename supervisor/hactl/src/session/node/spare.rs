@@ -40,7 +40,7 @@ pub(crate) enum SpareVerb {
         after_help = "Example:\n  hactl spare remove node-9 --reason 'sent back, RMA-4711' --yes node-9"
     )]
     Remove(NodeDelete),
-    /// Return a quarantined node to the spares (same as `node release`).
+    /// End a node's quarantine (same as `node release`).
     #[command(after_help = "Example:\n  hactl spare release node-9 --reason 'disk replaced' --wait")]
     Release(NodeRelease),
 }

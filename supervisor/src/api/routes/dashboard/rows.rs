@@ -196,9 +196,11 @@ fn node_condition(state: &ClusterState, record: &NodeRecord) -> RowCondition {
 
 /// Returns the condition of an instance that was stopped on purpose.
 fn stopped(state: &ClusterState, record: &InstanceRecord) -> RowCondition {
-    let is_stopping =
-        state.service_health(record).is_some_and(|it| it.condition == policies::ServiceCondition::Stopping);
-    if is_stopping { RowCondition::Stopping } else { RowCondition::Off }
+    match state.service_health(record).map(|it| it.condition) {
+        Some(policies::ServiceCondition::Stopped) => RowCondition::Off,
+        Some(policies::ServiceCondition::Stopping) => RowCondition::Stopping,
+        Some(_) | None => RowCondition::Unknown,
+    }
 }
 
 fn pairs(of: &BTreeMap<String, String>, between: char) -> impl Iterator<Item = String> {

@@ -152,7 +152,7 @@ async fn confirm_off(Path(name): Path<String>, order: OrderContext) -> Result<Js
     order.propose(|reason| Command::ConfirmOff { node, reason }).await
 }
 
-/// Returns a quarantined node to the spares.
+/// Ends a node's quarantine. It becomes a spare, or gets its instance back if that has not left it.
 #[utoipa::path(post, path = "/v1/nodes/{name}/release", params(("name" = String, Path)), request_body = ReasonRequest, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
 async fn release(Path(name): Path<String>, order: OrderContext) -> Result<Json<Committed>, Problem> {
     let node = parse(&name)?;

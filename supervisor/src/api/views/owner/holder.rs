@@ -7,6 +7,7 @@ use policies::*;
 pub(super) fn record(state: &ClusterState, tenant: &TenantId, holder: &HolderRecord) -> HolderRecord {
     let is_own = |it: &&Holding| state.instances.get(&it.instance).is_some_and(|it| owns(tenant, it));
     let status = HolderStatus {
+        version: holder.status.version,
         holding: holder.status.holding.as_ref().filter(is_own).map(holding),
         released: holder.status.released,
         inspected: holder.status.inspected,
@@ -22,6 +23,7 @@ pub(super) fn record(state: &ClusterState, tenant: &TenantId, holder: &HolderRec
         binding: None,
         is_outdated: holder.is_outdated,
         had_inspection: holder.had_inspection,
+        is_interrupted: holder.is_interrupted,
     }
 }
 

@@ -95,6 +95,7 @@ fn disk_copy(copy: &DiskCopy) -> DiskCopy {
         boot: None,
         is_uncompared: copy.is_uncompared,
         was_left_to_operator: false,
+        is_unrestored: copy.is_unrestored,
     }
 }
 
@@ -114,6 +115,7 @@ fn node(state: &ClusterState, tenant: &TenantId, record: &NodeRecord) -> NodeRec
         cordoned: record.cordoned,
         maintenance: record.maintenance.clone(),
         approved: record.approved.clone(),
+        approval_terms: record.approval_terms.clone(),
         takeover: record.takeover,
         fence_order: record.fence_order.clone(),
         confirmed_off: record.confirmed_off.clone(),

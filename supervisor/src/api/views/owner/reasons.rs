@@ -60,6 +60,7 @@ pub(crate) fn reason(waiting: Waiting) -> Waiting {
         Waiting::Strays { node, what: _ } => {
             Waiting::Strays { node, what: "volumes, addresses or units".to_owned() }
         }
+        Waiting::PartMissing { node, what, why } => Waiting::PartMissing { node, what, why: why.map(fault) },
         Waiting::NoReplica { volume, why: _ } => {
             Waiting::NoReplica { volume, why: DETAILS_HIDDEN.to_owned() }
         }
@@ -91,6 +92,8 @@ pub(crate) fn reason(waiting: Waiting) -> Waiting {
         | Waiting::NotSeenRunning { node: _ }
         | Waiting::Degraded { after: _ }
         | Waiting::HoldSettles { after: _ }
+        | Waiting::ExpectedBack { node: _ }
+        | Waiting::HolderHeard
         | Waiting::PartnerReturned { node: _, partner: _ }
         | Waiting::PartnerUnconfirmed { partner: _ }
         | Waiting::FencesInFlight { now: _, max: _ }

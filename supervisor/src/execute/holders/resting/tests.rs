@@ -116,6 +116,13 @@ fn a_new_order_wakes_its_holder_at_once_and_again_until_it_polls() {
 }
 
 #[test]
+fn a_holder_that_is_asked_to_poll_is_woken_before_its_next_hello_is_due() {
+    let mut rig = Rig::new();
+    rig.table.ask_to_poll(&node(7));
+    assert_eq!(woken(&rig.after(50)), ["n7"]);
+}
+
+#[test]
 fn a_holder_that_ignores_its_wake_up_shows_only_that_it_runs() {
     let mut rig = Rig::new();
     rig.describe(&instance(7, "b"));

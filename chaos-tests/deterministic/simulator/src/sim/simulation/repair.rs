@@ -93,7 +93,11 @@ pub(super) fn operate(inner: &mut WorldState, script: &Script) {
             inner.lose_power(name);
             let machine = inner.machine(name);
             (machine.fault_mode, machine.boots, machine.nic_cut_until) = (BmcFaultMode::Honest, true, 0);
-            inner.propose("operator", Command::Release { node: name.clone(), reason: "sim".to_owned() });
+
+            // A release with the instance would hide a failover that never comes.
+            if state.instance_on(name).is_none() {
+                inner.propose("operator", Command::Release { node: name.clone(), reason: "sim".to_owned() });
+            }
         }
         let needs_order = matches!(
             record.withheld,

@@ -1,9 +1,9 @@
 //! Hellos and their replies. A forged hello hides a dead holder, and a forged acknowledgement lets one rest that nobody can wake.
 
 use super::{IngestHarness, NAMES, Script, key};
-use ha_agent::protocol::heartbeat::NodeTag;
-use ha_agent::protocol::hello;
-use ha_agent::protocol::key::Key;
+use agent_protocol::heartbeat::NodeTag;
+use agent_protocol::hello;
+use agent_protocol::key::Key;
 use policies::{BootId, Hello, HelloReplyKind, RestDigest};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use supervisor::detect::ingest::{AddressedReply, Command};

@@ -1,0 +1,61 @@
+//! The known limits of the product: outages that last too long, or are not reported. Each is recognised by the state of the machines.
+//! A second writer, a lost write and a needless power-off are never among them.
+
+use super::history::Episode;
+use super::{Defect, Evidence, MachineState};
+
+pub const KNOWN_PREFIX: &str = "known: ";
+
+/// A port that came up within this time, in ms, explains nothing once it forwards.
+const PORT_DELAY_MAX: u64 = 6_000;
+/// A holder that has found no leader tries again within this time, in ms.
+const REPORT_DELAY_MAX: u64 = 10_000;
+
+pub(super) fn limit_of_product(rule: &str, evidence: Evidence<'_>) -> Option<&'static str> {
+    let Evidence { now, history, is_promised, .. } = evidence;
+    let home = &now.machines[now.home];
+    let on_home = |defects: &[Defect], is_such: fn(Episode) -> bool| {
+        let mut episodes = history.of_outage();
+        episodes.any(|(machine, defect, it)| machine == now.home && defects.contains(&defect) && is_such(it))
+    };
+    let home_had = |defects: &[Defect]| on_home(defects, |_| true);
+
+    let flaps = on_home(&Defect::OF_DEPENDENCIES, |it| it.onsets > 1);
+    let has_dead_port =
+        home.has(Defect::DeadPort) || on_home(&[Defect::DeadPort], |it| it.present_for > PORT_DELAY_MAX);
+    let is_busy = home_had(&[Defect::BusyMount]) || !home.operator_mounts.is_empty();
+    let is_second_fault = history.has_moved && home_had(&Defect::OF_DEPENDENCIES);
+    let has_untested_spare = is_promised && now.home != history.server && home_had(&Defect::OF_DEPENDENCIES);
+    let is_started_while_silent = history.has_shutdown && home_had(&Defect::OF_SILENCE);
+    let has_fault = |it: &MachineState| it.has_any(&Defect::OF_DEPENDENCIES);
+    let is_shared_with_spare = has_fault(home) && now.machines.iter().filter(|it| has_fault(it)).count() > 1;
+    let may_lack_report = history.quorum_age(now.at) < REPORT_DELAY_MAX && !home_had(&[Defect::Booting]);
+
+    let limits = [
+        (flaps, "known: a link or a volume that flaps never counts as failed"),
+        (has_dead_port, "known: a port that forwards nothing is noticed late or never"),
+        (home_had(&[Defect::ServiceBroken]), "known: a service that cannot run on its node stays there"),
+        (home_had(&[Defect::SystemdStalled]), "known: nothing is checked or moved while systemd stalls"),
+        (is_busy, "known: a move waits for a busy mount"),
+        (has_untested_spare, "known: a spare's link and volume are not tested in advance"),
+        (is_second_fault, "known: a second fault of a link or a volume waits for an hour"),
+        (
+            is_promised && home_had(&[Defect::BmcDown]),
+            "known: a server that dies with its BMC waits for a person",
+        ),
+        (
+            home.has(Defect::HolderDown) && !home.is_silent(),
+            "known: nobody watches a service whose holder is down",
+        ),
+        (is_started_while_silent, "known: a start waits for a silent node until its deadline"),
+        (
+            rule == "service" && is_shared_with_spare,
+            "known: a fault that one spare shares moves nothing to another",
+        ),
+        (
+            rule == "status" && may_lack_report,
+            "known: just after the quorum returns, the status rests on old reports",
+        ),
+    ];
+    limits.into_iter().find(|(applies, _)| *applies).map(|(_, text)| text)
+}

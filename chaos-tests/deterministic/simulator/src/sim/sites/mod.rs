@@ -1,0 +1,28 @@
+//! The mode `sites`: a search for faults that nobody has scripted.
+//!
+//! ```text
+//! kind, draw   what a seed decides: a site and its faults, as plain data
+//! script       the site as a script and an inventory of the simulator
+//! player       makes the faults true in the world, and reports what the machines and the client show
+//! judge        five rules on those reports; it never learns which fault was drawn
+//! overlaps     which kinds of fault have met on which kinds of site
+//! ```
+
+pub mod draw;
+mod judge;
+pub mod kind;
+pub mod overlaps;
+mod player;
+mod script;
+
+pub use judge::KNOWN_PREFIX;
+pub(super) use player::{Player, TICK};
+pub(super) use script::{describe, furnish, orders_for_cold_spares, script};
+
+/// What a few hundred seeds must have reached.
+pub const INTERESTING: [&str; 4] = [POWER_OFF, TAKEOVER, PROTECTION_TESTED, OPERATOR_MOUNT];
+
+const POWER_OFF: &str = "the cluster powers a machine off";
+const TAKEOVER: &str = "another machine serves the client";
+const PROTECTION_TESTED: &str = "the active node hangs under PROTECTED";
+const OPERATOR_MOUNT: &str = "an operator mounts a volume";

@@ -1,0 +1,116 @@
+//! A drawn site as the simulator needs it: its script, its inventory and its machines.
+
+use super::draw::{Draw, MEMBERS, Preset, Role, Site};
+use crate::sim::fault::Fault;
+use crate::sim::script::{Mode, Script, node_names};
+use crate::sim::setup::name;
+use crate::sim::small_modes::rack;
+use crate::sim::world::WorldState;
+use core::num::NonZeroU16;
+use operator::Dice;
+use policies::{
+    Address, CheckMethod, CheckTiming, Cidr, Command, Documents, MemberId, Mount, NodeId, Policy,
+    PolicyDocument, PolicyId, PowerAction, Provider, ProviderKind, ServiceCheck, SharedVolume, Volume, Wwid,
+};
+
+pub(super) const UNIT: &str = "db.service";
+/// The name by which `array.rs` knows a provider of shared volumes.
+const PROVIDER: &str = "nas";
+/// The service's volume, and the one that it can be given.
+pub(super) const VOLUMES: [&str; 2] = ["data", "logs"];
+const PORT: NonZeroU16 = NonZeroU16::new(5432).unwrap();
+/// How often the world looks whether a holder has something to do, in µs. A site lives for minutes.
+const HOLDER_TICK: u64 = 60_000;
+
+pub(super) fn nodes(site: &Site) -> Vec<NodeId> {
+    node_names(1, site.nodes() as u64 - 1)
+}
+
+pub(super) fn policy(site: &Site) -> Policy {
+    let position = match site.policy {
+        Preset::Cautious => 0,
+        Preset::Quick => 1,
+    };
+    Policy::presets().swap_remove(position).1
+}
+
+pub(super) fn volume(number: usize) -> Volume {
+    Volume { provider: name(PROVIDER), volume: name(VOLUMES[number]) }
+}
+
+pub(super) fn mount(number: usize) -> Mount {
+    let (volume, path) = (name(VOLUMES[number]), name(&format!("/srv/{}", VOLUMES[number])));
+    Mount { volume, path, file_system: None, partition: None, lv: None, options: None }
+}
+
+fn wwid(number: usize) -> Wwid {
+    name(&format!("naa.6001405a1b2c3d4e5f60718293a4b5c{number}"))
+}
+
+pub(super) fn address(site: &Site, number: u8) -> Address {
+    let address = Cidr { ip: [10, 0, 0, 50 + number].into(), prefix: 24 };
+    Address { address, link: None, vlan: None, gateway: site.has_gateway.then(|| [10, 0, 0, 1].into()) }
+}
+
+pub(in crate::sim) fn script(seed: u64) -> Script {
+    let Draw { site, faults, .. } = Draw::of(seed);
+    Script {
+        spares: site.nodes() as u64 - 1,
+        policy: policy(&site),
+        loss: 0,
+        snapshot_after: 5_000,
+        nodes: vec![(site.boot_ms, site.bmc_ms, false); site.nodes()],
+        faults: faults.into_iter().map(|fault| (fault.begins_ms, Fault::Site(fault))).collect(),
+        ..rack(&mut Dice::of(seed, "sites"), seed, Mode::Sites, MEMBERS as u64, 1)
+    }
+}
+
+/// Turns the usual inventory into the site's: a service on a shared volume, whose only fence is the power.
+pub(in crate::sim) fn describe(site: &Site, documents: &mut Documents) {
+    let shared = |number| (volume(number).volume, SharedVolume { url: None, wwid: Some(wwid(number)) });
+    let kind =
+        ProviderKind::Shared { volumes: (0..VOLUMES.len()).map(shared).collect(), reservations: false };
+    documents.providers = vec![Provider { name: name(PROVIDER), kind }];
+
+    // The spares have the default policy.
+    documents.policies.push(PolicyDocument { name: PolicyId::default(), policy: policy(site) });
+
+    let instance = &mut documents.instances[0];
+    instance.boot = None;
+    instance.networks.clear();
+    instance.volumes = vec![volume(0)];
+    instance.mounts = vec![mount(0)];
+    instance.addresses = vec![address(site, 0)];
+    instance.units = vec![name(UNIT)];
+    instance.check =
+        Some(ServiceCheck { method: CheckMethod::Postgresql(PORT), timing: CheckTiming::default() });
+
+    for (number, (node, machine)) in documents.nodes.iter_mut().zip(&site.machines).enumerate() {
+        node.member = machine.member.map(MemberId);
+        node.ports.clear();
+        node.domains.clear();
+        if site.has_pair && number < 2 {
+            node.labels.insert("pair".to_owned(), "db".to_owned());
+        }
+    }
+}
+
+/// Nothing goes wrong in this world but what was drawn.
+pub(in crate::sim) fn furnish(site: &Site, world: &mut WorldState) {
+    world.net.is_reliable = true;
+    (world.echo, world.late_commands) = (0, 0);
+    world.holders.tick = Some(HOLDER_TICK);
+
+    for node in &nodes(site) {
+        let wwids = (0..VOLUMES.len()).map(|number| (volume(number), wwid(number)));
+        world.holder(node).node.machine.wwids.extend(wwids);
+    }
+}
+
+/// A cold spare fits only once its holder has reported, so it runs at first. These orders switch them off.
+pub(in crate::sim) fn orders_for_cold_spares(site: &Site) -> Vec<Command> {
+    let cold = nodes(site).into_iter().zip(&site.machines).filter(|(_, it)| it.role == Role::ColdSpare);
+    let reason = || "a cold spare".to_owned();
+    cold.map(|(node, _)| Command::ManualPower { node, action: PowerAction::PowerOff, reason: reason() })
+        .collect()
+}

@@ -1,0 +1,44 @@
+"""The known limits of the product: outages that last too long, or are not reported. Each is recognised by the state of the machines.
+
+A second writer, a lost write and a needless power-off are never among them.
+"""
+
+from .history import Episode, Evidence
+from .observation import OF_DEPENDENCIES, OF_SILENCE, Defect
+
+# A port that forwards nothing for longer than this is not just coming up.
+PORT_DELAY_MAX = 6_000
+# A holder that has found no leader tries again within this time.
+REPORT_DELAY_MAX = 10_000
+
+
+def limit_of_product(rule: str, evidence: Evidence) -> str | None:
+    now, history = evidence.now, evidence.history
+    home = now.machines[now.home]
+
+    def on_home(*defects: Defect) -> list[Episode]:
+        return [it for machine, defect, it in history.of_outage() if machine == now.home and defect in defects]
+
+    flaps = any(it.onsets > 1 for it in on_home(*OF_DEPENDENCIES))
+    has_dead_port = any(it.present_for > PORT_DELAY_MAX for it in on_home(Defect.DEAD_PORT))
+    is_busy = on_home(Defect.BUSY_MOUNT) or home.operator_mounts
+    is_second_fault = history.has_moved and on_home(*OF_DEPENDENCIES)
+    is_started_while_silent = history.has_shutdown and on_home(*OF_SILENCE)
+    with_fault = [number for number, it in enumerate(now.machines) if it.has_any(OF_DEPENDENCIES)]
+    is_shared_with_spare = now.home in with_fault and len(with_fault) > 1
+    may_lack_report = history.quorum_age(now.at) < REPORT_DELAY_MAX and not on_home(Defect.BOOTING)
+
+    limits = [
+        (flaps, "known: a link or a volume that flaps never counts as failed"),
+        (has_dead_port, "known: a port that forwards nothing is noticed late or never"),
+        (on_home(Defect.SERVICE_BROKEN), "known: a service that cannot run on its node stays there"),
+        (on_home(Defect.SYSTEMD_STALLED), "known: nothing is checked or moved while systemd stalls"),
+        (is_busy, "known: a move waits for a busy mount"),
+        (is_second_fault, "known: a second fault of a link or a volume waits for an hour"),
+        (evidence.is_promised and on_home(Defect.BMC_DOWN), "known: a server that dies with its BMC waits for a person"),
+        (home.has(Defect.HOLDER_DOWN) and not home.is_silent(), "known: nobody watches a service whose holder is down"),
+        (is_started_while_silent, "known: a start waits for a silent node until its deadline"),
+        (rule == "service" and is_shared_with_spare, "known: a fault that one spare shares moves nothing to another"),
+        (rule == "status" and may_lack_report, "known: just after the quorum returns, the status rests on old reports"),
+    ]
+    return next((text for applies, text in limits if applies), None)

@@ -1,0 +1,93 @@
+//! The gates that the replicated state alone decides.
+
+use super::{GateInput, Passage, Trigger, closed_by};
+use crate::model::{Cause, Gate, GateLabel, OWNERS_ORDER, Verdict, Waiting};
+use crate::state::OutageKind;
+use crate::state::dependencies::Comparison;
+
+/// No operator has cancelled this very failover.
+pub(super) fn check_not_cancelled(input: &GateInput) -> Passage {
+    let GateInput { trigger, instance, from, .. } = *input;
+
+    // A cancellation ends when the verdict changes, as it would if a healthy node died.
+    let would_end =
+        trigger == Trigger::Forecast && matches!(from.verdict, Verdict::Healthy | Verdict::Unknown);
+    if instance.is_none() || would_end {
+        return Ok(vec![]);
+    }
+
+    match &from.withheld {
+        Some(cancelled @ Waiting::CalledOff { .. }) => Err(cancelled.clone()),
+        Some(_) | None => Ok(vec![]),
+    }
+}
+
+pub(super) fn check_dependencies(input: &GateInput) -> Passage {
+    let Some(record) = input.instance else { return Ok(vec![]) };
+    closed_by(input.state.check_dependencies(record, input.cause, input.now).err())
+}
+
+pub(super) fn check_no_storage_outage(input: &GateInput) -> Passage {
+    closed_by(input.instance.and_then(|record| input.state.storage_outage(record)))
+}
+
+/// The fault that the move is for has not reached the spare since. No outage excuses a node that is down.
+pub(super) fn check_fault_not_shared(input: &GateInput) -> Passage {
+    let GateInput { state, instance, from, .. } = *input;
+    let is_for_fault = state.plan_of_node(&from.node.name).is_some_and(|plan| plan.decision.fault.is_some());
+    if !is_for_fault || from.is_down() {
+        return Ok(vec![]);
+    }
+
+    match instance.and_then(|record| state.compare_faults(record)) {
+        Some(shared @ Comparison::Shared { .. }) => closed_by(shared.into_node_fault(&from.node.name).err()),
+        Some(_) | None => Ok(vec![]),
+    }
+}
+
+/// A node that runs has had its time to recover from an outage of the storage.
+pub(super) fn check_not_recovering(input: &GateInput) -> Passage {
+    if input.from.is_down() {
+        return Ok(vec![]);
+    }
+    closed_by(input.instance.and_then(|record| record.recovering_from(OutageKind::Storage)))
+}
+
+pub(super) fn record_order(input: &GateInput) -> Passage {
+    let found =
+        if input.trigger == Trigger::Owner { OWNERS_ORDER.to_owned() } else { Cause::Ordered.to_string() };
+    Ok(vec![Gate::new(GateLabel::Order, found)])
+}
+
+pub(super) fn check_armed(input: &GateInput) -> Passage {
+    let switch = &input.state.armed;
+    if !switch.armed {
+        return Err(Waiting::Disarmed { reason: switch.order.reason.clone() });
+    }
+    Ok(vec![Gate::new(GateLabel::Armed, format!("by {}", switch.order.by))])
+}
+
+pub(super) fn check_maintenance(GateInput { from, .. }: &GateInput) -> Passage {
+    match &from.maintenance {
+        Some(order) => {
+            Err(Waiting::Maintenance { node: from.node.name.clone(), reason: order.reason.clone() })
+        }
+        None => Ok(vec![Gate::new(GateLabel::Maintenance, "none")]),
+    }
+}
+
+/// The silence of a node that was never heard leads to no verdict.
+pub(super) fn check_can_be_judged(input: &GateInput) -> Passage {
+    closed_by((input.from.verdict == Verdict::Unknown).then_some(Waiting::NeverHeard))
+}
+
+/// The inventory may name the wrong node for a new instance.
+pub(super) fn check_seen_running(input: &GateInput) -> Passage {
+    let new = input.instance.filter(|record| record.is_new);
+    closed_by(new.map(|record| Waiting::NotSeenRunning { node: record.node.clone() }))
+}
+
+/// No other node has a volume, an address or a unit of the instance.
+pub(super) fn check_parts_free(input: &GateInput) -> Passage {
+    closed_by(input.instance.and_then(|record| input.state.move_blocker(record, input.from)))
+}
