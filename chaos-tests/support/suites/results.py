@@ -31,6 +31,7 @@ class Outcome(Enum):
     SKIPPED = "SKIPPED"
     FAILED = "FAILED"
     INTERRUPTED = "INTERRUPTED"
+    NO_TIME = "NO TIME LEFT"
     CUT_SHORT = "cut short"
     NOT_REACHED = "not reached"
 

@@ -1,12 +1,14 @@
 """Runs suites, and ends with a table of what ran, what was skipped and why. Start it in the root of the repository.
 
-    run.py test | ci            those suites of table.py, until one fails; `ci` has none of those of `test`
+    run.py test                 those suites of table.py, until one fails
+    run.py ci [SECONDS]         the same for the suites that CI adds; none begins after SECONDS
     run.py all                  every suite that has not yet passed on this commit and tree (FRESH=1: every suite)
     run.py one NAME COMMAND...  the command of one suite; for make targets whose tests can skip
 
 As root, a skip fails the run, unless ALLOW_SKIP=1. FIRST names targets that run before the others.
 """
 
+import math
 import os
 import subprocess
 import sys
@@ -52,13 +54,17 @@ def run_suite(suite: Suite, selection: Selection, is_root: bool) -> Result:
     return replace(result, may_skip=selection is Selection.CI and suite.may_skip_in_ci)
 
 
-def run_suites(suites: list[Suite], selection: Selection, is_root: bool, memory: Memory) -> list[Result]:
+def run_suites(suites: list[Suite], selection: Selection, is_root: bool, memory: Memory, begin_by: float) -> list[Result]:
     results = dict(memory.passed) if selection is Selection.ALL else {}
     background: dict[str, BackgroundSuite] = {}
     has_ended = False
 
     with ExitStack() as stack:
         for suite in [it for it in suites if it.name not in results]:
+            if time.monotonic() >= begin_by:
+                results[suite.name] = Result(suite.name, Outcome.NO_TIME)
+                continue
+
             if suite.in_background and selection is not Selection.ALL:
                 started = BackgroundSuite(suite.name, WORK / f"{suite.target}.log")
                 background[suite.name] = stack.enter_context(closing(started))
@@ -100,7 +106,8 @@ def report(results: list[Result], others: list[Suite], is_root: bool) -> int:
     return 1 if failure else 0
 
 
-def run_selection(selection: Selection, is_root: bool) -> int:
+def run_selection(selection: Selection, is_root: bool, begin_within: float = math.inf) -> int:
+    begin_by = time.monotonic() + begin_within
     chosen = [suite for suite in SUITES if suite.is_in(selection)]
     others = [suite for suite in SUITES if suite.selection > selection]
 
@@ -119,7 +126,7 @@ def run_selection(selection: Selection, is_root: bool) -> int:
     if not starts_again:
         memory.load()
 
-    return report(run_suites(chosen, selection, is_root, memory), others, is_root)
+    return report(run_suites(chosen, selection, is_root, memory, begin_by), others, is_root)
 
 
 def main(arguments: list[str]) -> int:
@@ -129,6 +136,8 @@ def main(arguments: list[str]) -> int:
     match arguments:
         case ["test" | "ci" | "all" as selection]:
             return run_selection(Selection[selection.upper()], is_root)
+        case ["ci", seconds] if seconds.removeprefix("-").isdecimal():
+            return run_selection(Selection.CI, is_root, int(seconds))
         case ["one", _, program, *rest] if "TEST_SKIPS" in os.environ:
             # Part of a larger run, which has the table.
             os.execvp(program, [program, *rest])

@@ -2,6 +2,7 @@
 
 import contextlib
 import io
+import math
 import os
 import re
 import signal
@@ -65,12 +66,12 @@ class Runner(unittest.TestCase):
         subprocess.run("git init -q && git add . && git -c user.name=t -c user.email=t@example.org commit -qm first", shell=True, check=True)
         run.WORK.mkdir(parents=True)
 
-    def play(self, table: list[Suite], selection: Selection = Selection.TEST, is_root: bool = True) -> int:
+    def play(self, table: list[Suite], selection: Selection = Selection.TEST, is_root: bool = True, begin_within: float = math.inf) -> int:
         """Returns the exit code. What was printed is then in `self.printed`, and the targets that ran in `self.ran`."""
         ran = Path("target/ran")
         ran.write_text("")
         with mock.patch.object(run, "SUITES", table), contextlib.redirect_stdout(io.StringIO()) as printed:
-            code = run.run_selection(selection, is_root)
+            code = run.run_selection(selection, is_root, begin_within)
         self.printed, self.ran = printed.getvalue(), ran.read_text().split()
         return code
 
@@ -128,6 +129,15 @@ class Runner(unittest.TestCase):
         ]:
             self.assertEqual(self.play(table, selection), 0)
             self.assertEqual(re.findall(r"^== make (.*)", self.printed, re.MULTILINE), expected)
+
+    def test_ci_begins_no_suite_when_its_time_is_over_and_says_so(self) -> None:
+        table = [Suite("good", Selection.CI)]
+        self.assertEqual(self.play(table, Selection.CI, begin_within=3600), 0)
+        self.assertEqual(self.ran, ["good"])
+
+        self.assertEqual(self.play(table, Selection.CI, begin_within=0), 0)
+        self.assertEqual(self.ran, [])
+        self.assertRegex(self.printed, r"good +NO TIME LEFT")
 
     def test_the_table_shows_how_ci_cuts_a_suite_down(self) -> None:
         self.play([Suite("good", Selection.CI, in_ci="ONLY=hang")], Selection.CI)
