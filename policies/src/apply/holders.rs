@@ -101,8 +101,8 @@ impl ClusterState {
         status: &HolderStatus,
     ) -> Result<(), Rejected> {
         let Some(holding) = &status.holding else {
-            let stop = self.plan_of_node(node).and_then(Plan::service_stop);
-            let stop = stop.filter(|it| it.end.is_none() && it.action.node() == node);
+            let stop = self.plan_of_node(node).and_then(Plan::open_service_stop);
+            let stop = stop.filter(|it| it.action.node() == node);
             let Some(token) = status.released.filter(|token| stop.is_some_and(|it| it.token == *token))
             else {
                 return Ok(());

@@ -310,6 +310,11 @@ impl Plan {
         self.intents.first().filter(|intent| matches!(intent.action, Action::StopService { .. }))
     }
 
+    /// That step, while the holder process has yet to carry it out.
+    pub(crate) fn open_service_stop(&self) -> Option<&Intent> {
+        self.service_stop().filter(|stop| stop.end.is_none())
+    }
+
     /// True from the end of a stop that the old node's holder process has not confirmed, until the fence begins.
     pub(crate) fn has_failed_stop(&self) -> bool {
         self.phase == Phase::Stopping && self.service_stop().is_some_and(|stop| stop.trouble().is_some())

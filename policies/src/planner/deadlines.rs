@@ -56,7 +56,7 @@ impl PlanContext<'_> {
             return Some(Deadline::of(Task::ShutDown, shutdown));
         }
 
-        let stop = plan.service_stop().filter(|stop| stop.end.is_none())?;
+        let stop = plan.open_service_stop()?;
         let lease_time = self.leader_state.lease.read(self.now);
         let contact = self.leader_state.holders.contact(self.state.old_node_of(plan)?, lease_time);
 

@@ -57,7 +57,7 @@ fn node_difference(state: &ClusterState, view: &View, record: &NodeRecord) -> Op
             Some(seen) => format!("its agent reports epoch {}, not {}", seen.0, epoch.0),
             None if !is_watched && power == Some(Power::On) => return None,
             // The holder's report is compared instead.
-            None if is_only_holder_heard(record) => return None,
+            None if reports_without_heartbeats(record) => return None,
             None => format!("it sends no heartbeat and its {powered}"),
         };
         let next = format!(
@@ -67,7 +67,7 @@ fn node_difference(state: &ClusterState, view: &View, record: &NodeRecord) -> Op
     }
     let is_warm = record.holder.is_some() && !record.has_silent_holder();
     if let Some(Holding { instance, epoch, .. }) = record.holding()
-        && (reported.is_some() || is_only_holder_heard(record))
+        && (reported.is_some() || reports_without_heartbeats(record))
     {
         let next = format!("hactl instance adopt {instance} --node {name} --reason TEXT");
         let state = record.state.name();
@@ -75,7 +75,7 @@ fn node_difference(state: &ClusterState, view: &View, record: &NodeRecord) -> Op
     }
     let found = match (reported, power) {
         (Some(Epoch(0)), _) if is_warm => return None,
-        (None, _) if is_only_holder_heard(record) => return None,
+        (None, _) if reports_without_heartbeats(record) => return None,
         (Some(Epoch::STANDBY), _) | (None, Some(Power::Off)) => return None,
         (None, None) if record.node.fencing.is_empty() => return None,
         (Some(Epoch(0)), _) => "it is running".to_owned(),
@@ -89,7 +89,7 @@ fn node_difference(state: &ClusterState, view: &View, record: &NodeRecord) -> Op
 }
 
 /// True if the node is known to lack heartbeats, and its holder has reported since the records became unverified.
-fn is_only_holder_heard(record: &NodeRecord) -> bool {
+fn reports_without_heartbeats(record: &NodeRecord) -> bool {
     record.is_degraded() && record.is_reporting()
 }
 
