@@ -46,6 +46,8 @@ impl ClusterState {
         id: PlanId,
         text: String,
     ) -> Result<(), Rejected> {
+        self.note_unrestored_copy(events, id);
+
         let at = events.at;
         let plan = self.plan_mut(id)?;
         enter(plan, Phase::Cancelled, at);

@@ -3,7 +3,7 @@
 use crate::apply::enter;
 use crate::apply::events::{Events, about_node, about_plan};
 use crate::event::{EventKind, RestartFailure};
-use crate::model::{Actor, Cause, Decision, FenceProof, Phase, Plan, Rejected, Verdict};
+use crate::model::{Actor, Cause, Decision, FenceProof, Phase, Plan, Rejected, Rollback, Verdict};
 use crate::policy::STRIKES_RETAINED_MAX;
 use crate::state::{ClusterState, InstanceRecord, NodeState, OldDisk, not_found};
 use vocabulary::*;
@@ -149,6 +149,32 @@ impl ClusterState {
             format!("failover {failover}: {instance} is now assigned to {spare}"),
         );
         Ok(())
+    }
+
+    /// Call this before a failover ends unfinished. A placement records the mirror copy as whole, but until its restore is done, only the
+    /// snapshot is. A failover that replaces a spare inherits that restore.
+    pub(in crate::apply) fn note_unrestored_copy(&mut self, events: &Events, id: PlanId) {
+        let Some(plan) = self.plans.get(&id) else { return };
+        let (Some(Rollback::Disk(older)), Some(instance)) =
+            (&plan.decision.rollback, &plan.decision.instance)
+        else {
+            return;
+        };
+
+        let is_inherited = plan.phase.is_before_proof() && plan.decision.cause == Cause::DidNotStart;
+        let is_restored =
+            plan.intents.iter().any(|it| matches!(it.action, Action::Restore { .. }) && it.is_done());
+        let awaits_restore = (plan.phase == Phase::Moving || is_inherited) && !is_restored;
+        if !awaits_restore || older.snapshot.is_none() || !self.level.has(LevelRule::AbortedRollbacks) {
+            return;
+        }
+
+        let (older, instance) = (*older, instance.clone());
+        let copy = self.known_instance_mut(&instance).and_then(|it| it.copy.as_mut());
+        if let Some(copy) = copy.filter(|it| it.stage == CopyStage::Whole) {
+            (copy.stage, copy.older, copy.percent) = (CopyStage::Apart, Some(older), None);
+            (copy.version, copy.since, copy.is_unrestored) = (events.index, events.at, true);
+        }
     }
 
     /// Quarantines the node. If only the power-off keeps the node from writing, this ends the node's maintenance, so that the cluster can

@@ -3,7 +3,7 @@
 use crate::apply::events::{Events, about_plan};
 use crate::apply::{enter, not_found};
 use crate::event::EventKind;
-use crate::model::{FenceProof, Pause, Phase, Plan, Rejected, Rollback};
+use crate::model::{FenceProof, Pause, Phase, Plan, Rejected};
 use crate::state::steps::OperationPermit;
 use crate::state::steps::confirmation::confirmed;
 use crate::state::{ClusterState, NodeState, Order};
@@ -103,27 +103,6 @@ impl ClusterState {
             Err(Rejected::WrongPhase { plan: id, phase: plan.phase })
         } else {
             Ok(plan)
-        }
-    }
-
-    /// The placement has recorded the mirror copy as whole. Until its restore is done, only the snapshot is.
-    fn note_unrestored_copy(&mut self, events: &Events, id: PlanId) {
-        let Some(plan) = self.plans.get(&id).filter(|it| it.phase == Phase::Moving) else { return };
-        let (Some(Rollback::Disk(older)), Some(instance)) =
-            (&plan.decision.rollback, &plan.decision.instance)
-        else {
-            return;
-        };
-        let is_restored =
-            plan.intents.iter().any(|it| matches!(it.action, Action::Restore { .. }) && it.is_done());
-        if is_restored || older.snapshot.is_none() || !self.level.has(LevelRule::AbortedRollbacks) {
-            return;
-        }
-
-        let (older, instance) = (*older, instance.clone());
-        if let Some(copy) = self.known_instance_mut(&instance).and_then(|it| it.copy.as_mut()) {
-            (copy.stage, copy.older, copy.percent) = (CopyStage::Apart, Some(older), None);
-            (copy.version, copy.since, copy.is_unrestored) = (events.index, events.at, true);
         }
     }
 
