@@ -39,7 +39,7 @@ impl ClusterState {
         evidence: &Evidence,
     ) -> Result<(), Rejected> {
         let is_healthy = *verdict == Verdict::Healthy;
-        if !is_healthy && self.is_off_by_order(node) {
+        if !is_healthy && self.is_off_by_order(node, events.at) {
             return self.make_cold(events, node);
         }
 

@@ -1,18 +1,22 @@
 //! Makes a spare that an operator has switched off a cold spare, whose silence is no failure.
 //!
-//! That takes two entries, in either sequence: the command is done, and the members miss the node. Before they do, its last heartbeats
+//! That takes two entries, in either sequence: the command has ended, and the members miss the node. Before they do, its last heartbeats
 //! would have it judged healthy again, and then failed.
 
 use crate::apply::events::{Events, about_node};
 use crate::event::EventKind;
 use crate::model::{Evidence, Rejected, Verdict};
-use crate::state::{ClusterState, NodeRecord};
-use vocabulary::{LevelRule, NodeId};
+use crate::state::ClusterState;
+use vocabulary::{LevelRule, NodeId, Wall};
 
 impl ClusterState {
-    pub(super) fn is_off_by_order(&self, node: &NodeId) -> bool {
+    pub(super) fn is_off_by_order(&self, node: &NodeId, now: Wall) -> bool {
+        let Some((record, (_, policy))) = self.nodes.get(node).zip(self.policy_of_node(node)) else {
+            return false;
+        };
+
         self.level.has(LevelRule::SwitchedOffSpares)
-            && self.nodes.get(node).is_some_and(NodeRecord::is_switched_off_spare)
+            && record.is_switched_off_spare(policy.policy.takeover.shutdown_deadline, now)
     }
 
     /// Call this when a command that turns the node off has ended.
@@ -21,7 +25,7 @@ impl ClusterState {
         events: &mut Events,
         node: &NodeId,
     ) -> Result<(), Rejected> {
-        if self.is_off_by_order(node) && self.node(node)?.verdict != Verdict::Healthy {
+        if self.is_off_by_order(node, events.at) && self.node(node)?.verdict != Verdict::Healthy {
             return self.make_cold(events, node);
         }
         Ok(())
