@@ -3,8 +3,9 @@
 use super::advice::{end_abstention, holder_journal, power_alone};
 use super::services::is_start_late;
 use super::{Advice, Impact, Problem, ProblemCode, ProblemContext, ProblemSubject, Remedy, Severity};
-use crate::model::{Phase, Plan, Request, Verdict, Waiting};
+use crate::model::{Phase, Plan, Request, StartMethod, Verdict, Waiting};
 use crate::policy::window::utc;
+use crate::rules::holder_contacts::REPORT_GAP_MAX;
 use crate::state::service_health::ServiceCondition;
 use crate::state::{ClusterState, InstanceRecord, Order};
 use vocabulary::{Action, LogIndex};
@@ -22,7 +23,7 @@ pub fn failover_advice(state: &ClusterState, plan: &Plan) -> Vec<Advice> {
     }
 
     // No device takes part in a holder's stop.
-    if awaits_holder_stop(plan) {
+    if plan.open_service_stop().is_some() {
         return vec![Advice::manual("fix the cause, and it continues"), give_up(plan)];
     }
 
@@ -31,10 +32,6 @@ pub fn failover_advice(state: &ClusterState, plan: &Plan) -> Vec<Advice> {
     all.extend(failing.iter().map(|intent| confirm_step(plan, &intent.action.to_string(), intent.token)));
     all.push(give_up(plan));
     all
-}
-
-fn awaits_holder_stop(plan: &Plan) -> bool {
-    plan.service_stop().is_some_and(|stop| stop.end.is_none())
 }
 
 /// `None` if the failover needs no confirmation any more.
@@ -125,7 +122,8 @@ impl ProblemContext<'_> {
                     if reasons.is_empty() { "in progress".to_owned() } else { self.text(reasons, None) };
                 let has_fault = should_run.is_some_and(|it| self.state.dependency_outage(it).is_some());
                 let has_error = has_fault || reasons.iter().any(Waiting::is_error);
-                let is_blocked = has_error || self.starts_late(plan) || self.has_lost_old_node(plan);
+                let lacks_holder = should_run.is_some_and(|it| self.waits_for_absent_holder(plan, it));
+                let is_blocked = has_error || lacks_holder || self.starts_late(plan);
                 let severity = if is_planned && !is_blocked { Severity::Info } else { Severity::Warning };
 
                 let mut text = format!("{}: {waits}", plan.phase);
@@ -146,12 +144,25 @@ impl ProblemContext<'_> {
         }
     }
 
-    /// True if the members miss a node that is only to release its service.
-    fn has_lost_old_node(&self, plan: &Plan) -> bool {
-        let Some(from) = self.state.nodes.get(&plan.decision.from) else { return false };
-        let is_missed = self.node_reasons(&from.node.name).iter().any(Waiting::delays_verdict);
+    /// True if the failover waits for a holder that should be running, but is missed, has rebooted, or has not begun its step.
+    fn waits_for_absent_holder(&self, plan: &Plan, record: &InstanceRecord) -> bool {
+        let is_warm = plan.decision.start == StartMethod::Warm;
+        let warm_start = plan.service_start().filter(|start| is_warm && start.end.is_none());
+        let Some(step) = plan.open_service_stop().or(warm_start) else { return false };
+        let Some(node) = self.state.nodes.get(step.action.node()) else { return false };
 
-        awaits_holder_stop(plan) && (is_missed || matches!(from.verdict, Verdict::Failed(_)))
+        let is_missed = matches!(node.verdict, Verdict::Failed(_))
+            || self.node_reasons(&node.node.name).iter().any(Waiting::delays_verdict);
+        let has_rebooted = node.holder.as_ref().is_some_and(|it| it.is_interrupted)
+            || self.unconfirmed_service(record, node).is_some_and(|it| it.is_outage());
+
+        let has_begun = match warm_start {
+            Some(_) => node.holding_of(record).is_some(),
+            None => node.stopping_since().is_some(),
+        };
+        let is_idle = !has_begun && self.view.at.since(step.at) > REPORT_GAP_MAX;
+
+        is_missed || has_rebooted || is_idle
     }
 
     fn starts_late(&self, plan: &Plan) -> bool {
@@ -214,6 +225,10 @@ impl ProblemContext<'_> {
                 self.advice_for_obstacle(self.state.carried(plan)?, reason)
             }
             Waiting::MembersAbstain { .. } => Some(end_abstention()),
+            loss if loss.is_data_loss() && plan.decision.is_resumption() => {
+                let condition = "only a new failover can be approved; end this one, then start the instance";
+                Some(Advice::when(condition, Remedy::Abort(plan.id)))
+            }
             Waiting::NothingToIsolate { .. } => Some(power_alone(&plan.decision.policy.0)),
             Waiting::OldNodeOn { node } if self.state.nodes.get(node)?.maintenance.is_none() => {
                 let condition = format!("only after you have unplugged {node}");
