@@ -7,6 +7,7 @@ mod capability;
 mod checks;
 pub(crate) mod delays;
 mod dependencies;
+mod heard_holders;
 mod input;
 mod lead;
 mod learn;
@@ -80,6 +81,7 @@ pub struct Engine {
     liveness: LivenessTable,
     mass_silence: MassSilence,
     outages: Outages,
+    heard_holders: heard_holders::HeardHolders,
     watched: BTreeMap<NodeId, WatchSpec>,
     proposals: Proposals,
     outlets: OutletChecks,
@@ -113,6 +115,7 @@ impl Engine {
             liveness: LivenessTable::default(),
             mass_silence: MassSilence::default(),
             outages: Outages::default(),
+            heard_holders: heard_holders::HeardHolders::default(),
             watched: BTreeMap::new(),
             proposals: Proposals::default(),
             outlets: OutletChecks::default(),
@@ -186,6 +189,7 @@ impl Engine {
                 for (token, _) in self.leader_state.unsent.extract_if(.., |_, again| now >= *again) {
                     self.leader_state.in_flight.remove(&token);
                 }
+                self.note_heard_holders(now);
                 for node in self.observations.due_probes(now) {
                     self.probe(&node, now, outputs);
                 }

@@ -17,7 +17,7 @@ pub(crate) const REPROBE_AFTER: Millis = Millis(1000);
 pub(crate) struct Observations {
     nodes: BTreeMap<NodeId, LocalObservation>,
     pub(crate) probe_faults: ProbeFaults,
-    /// Nodes that were seen alive and are now silent.
+    /// Nodes that were seen alive and have fallen silent without a notice.
     pub(crate) fallen_silent: BTreeSet<NodeId>,
     /// Spares that have answered no probe since an active node fell silent (`engine/spare_probes.rs`).
     pub(crate) unconfirmed: BTreeSet<NodeId>,
@@ -33,10 +33,12 @@ pub(crate) struct LocalObservation {
     probe: ProbeResult,
     /// Since when no probe has been usable, within the current silence.
     unusable_since: Option<Mono>,
-    /// When a probe last got a reply, within the current silence.
-    replied_at: Option<Mono>,
+    /// When a probe last got a reply or the holder was heard, within the current silence.
+    alive_at: Option<Mono>,
     /// A probe has got no reply within the current silence.
     was_lost: bool,
+    /// The current silence began with the node's notice of a shutdown, so it says nothing about this member's network.
+    is_announced: bool,
     /// The node has a new watch, which has reported nothing yet.
     is_renamed: bool,
 }
@@ -56,8 +58,9 @@ impl LocalObservation {
             state: ObservedState::Silent { since: now, never: true },
             probe,
             unusable_since: None,
-            replied_at: None,
+            alive_at: None,
             was_lost: false,
+            is_announced: false,
             is_renamed: false,
         }
     }
@@ -109,8 +112,9 @@ impl LocalObservation {
         if silent {
             self.probe = if has_probe { ProbeResult::Pending } else { ProbeResult::NoProbe };
             self.unusable_since = None;
-            self.replied_at = None;
+            self.alive_at = None;
             self.was_lost = false;
+            self.is_announced = false;
         }
         silent && has_probe
     }
@@ -175,7 +179,7 @@ impl Observations {
         let Some(local) = self.nodes.get_mut(node).filter(|local| local.is_silent(true)) else { return };
         local.record_probe(replied.ok());
         if replied == Ok(true) {
-            local.replied_at = Some(now);
+            local.alive_at = Some(now);
         }
 
         // Count from when the probe became unusable: a lost route is not the node's fault.
@@ -189,6 +193,37 @@ impl Observations {
         };
         self.changes.set(node, Some(now));
         self.probes.set(node, Some(now + REPROBE_AFTER));
+    }
+
+    /// Records that a node without heartbeats still lived at `at`.
+    pub(crate) fn record_sign_of_life(&mut self, node: &NodeId, at: Mono) {
+        if let Some(local) = self.nodes.get_mut(node) {
+            local.alive_at = local.alive_at.max(Some(at));
+        }
+    }
+
+    /// If the node's notice of a shutdown is older than `after`, the node becomes silent like any other, and is probed.
+    pub(crate) fn expire_shutdown_notice(
+        &mut self,
+        node: &NodeId,
+        after: Millis,
+        has_probe: bool,
+        now: Mono,
+    ) {
+        let Some(local) = self.nodes.get_mut(node) else { return };
+        let ObservedState::ReportedDown { report: DownReport::Shutdown, silent_since: Some(since) } =
+            local.state
+        else {
+            return;
+        };
+        if now.since(since) < after {
+            return;
+        }
+
+        local.state = ObservedState::Silent { since, never: false };
+        self.change(node, &WatchChange::Silent { since }, has_probe, now);
+        self.nodes.entry(node.clone()).and_modify(|local| local.is_announced = true);
+        self.fallen_silent.remove(node);
     }
 
     /// The silent nodes that are due for another probe.
@@ -250,7 +285,7 @@ impl Observations {
     pub(crate) fn hearing(&self, node: &NodeId) -> Hearing {
         let Some(local) = self.nodes.get(node) else { return Hearing::NotMissed };
 
-        match (&local.state, local.replied_at) {
+        match (&local.state, local.alive_at) {
             (ObservedState::Alive { .. }, _) => Hearing::Heard,
             (ObservedState::ReportedDown { .. }, _) => Hearing::NotMissed,
             (ObservedState::Silent { .. }, _) if local.probe == ProbeResult::Replied => {
@@ -269,15 +304,15 @@ impl Observations {
         }
     }
 
-    /// True if the node was seen alive and is now silent.
+    /// True if the node was seen alive and has fallen silent without a notice.
     pub(crate) fn fell_silent(&self, node: &NodeId) -> bool {
-        self.nodes.get(node).is_some_and(|local| local.is_silent(false))
+        self.fallen_silent.contains(node)
     }
 
     /// The liveness of a node that should be alive. A node that only other members have seen counts as silent.
     pub(crate) fn witness(&self, record: &NodeRecord) -> Option<Liveness> {
         let local = self.nodes.get(&record.node.name);
-        let is_silent = |known| local.is_some_and(|local| local.is_silent(known));
+        let is_silent = |known| local.is_some_and(|local| local.is_silent(known) && !local.is_announced);
         Liveness::of(record.state == NodeState::Spare, &record.verdict, is_silent)
     }
 

@@ -52,6 +52,8 @@ impl Return {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Outages {
     silent: BTreeMap<NodeId, Silence>,
+    /// The end of the return time that a silent node had when a sign of life shortened its silence. Such a sign may be out of date.
+    granted: BTreeMap<NodeId, Mono>,
     /// When each other voter's last report arrived.
     members: BTreeMap<MemberId, Mono>,
     /// Ascending in both of their times. A return is dropped once a later one covers all of its nodes.
@@ -74,9 +76,13 @@ impl Outages {
         }
 
         if let Some(before) = before {
+            let until = self.expected_until(node, now);
             self.forget_silence(node, before);
-            if hearing == Hearing::Heard {
-                self.record_return(Return { lost_at: before.since, back_at: now });
+
+            match hearing {
+                Hearing::Heard => self.record_return(Return { lost_at: before.since, back_at: now }),
+                Hearing::Silent(_) => self.granted.extend(until.map(|until| (node.clone(), until))),
+                Hearing::NotMissed => {}
             }
         }
         self.silent.extend(silence.map(|it| (node.clone(), it)));
@@ -103,20 +109,26 @@ impl Outages {
         let mut has_changed = false;
 
         for node in self.reviews.take_due(now) {
-            let silence = self.silent.get(&node).copied();
-            let until = silence.and_then(|it| self.return_time_end(it)).filter(|until| now < *until);
+            let until = self.expected_until(&node, now);
 
             if until.is_some() {
                 self.reviews.set(&node, until);
                 has_changed |= expected_back.insert(node);
             } else {
                 has_changed |= expected_back.remove(&node);
-                if let Some(silence) = silence {
+                if let Some(silence) = self.silent.get(&node) {
                     self.unexpected.entry(silence.since).or_default().insert(node);
                 }
             }
         }
         has_changed
+    }
+
+    /// `None` if the node is not expected back.
+    fn expected_until(&self, node: &NodeId, now: Mono) -> Option<Mono> {
+        let by_silence = self.return_time_end(*self.silent.get(node)?);
+        let granted = self.granted.get(node).copied();
+        by_silence.max(granted).filter(|until| now < *until)
     }
 
     /// `None` if the node has shared no outage that has ended.
@@ -144,6 +156,7 @@ impl Outages {
 
     fn forget_silence(&mut self, node: &NodeId, silence: Silence) {
         self.silent.remove(node);
+        self.granted.remove(node);
 
         if let Some(nodes) = self.unexpected.get_mut(&silence.since) {
             nodes.remove(node);

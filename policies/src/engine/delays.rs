@@ -18,6 +18,8 @@ pub struct Delays {
     starting: BTreeSet<NodeId>,
     /// Whether a hold has just ended.
     pub(crate) hold_settles: bool,
+    /// Degraded nodes that have fallen silent. They count towards a hold although they are not judged failed.
+    pub(crate) degraded_and_silent: BTreeSet<NodeId>,
 }
 
 /// A command that may still take effect (R5).
@@ -57,10 +59,18 @@ impl Engine {
 
         let commands = leader_state.not_final.iter().filter_map(|token| self.undrained(*token, leader, now));
         let starting = state.nodes.values().filter(|record| leader_state.awaits_start(record, now.wall));
+        let is_degraded = |node: &&NodeId| state.nodes.get(*node).is_some_and(|it| it.is_degraded());
         Delays {
             commands: commands.collect(),
             starting: starting.map(|record| record.node.name.clone()).collect(),
             hold_settles: settles(state, leader_state, now.mono),
+            degraded_and_silent: self
+                .observations
+                .fallen_silent
+                .iter()
+                .filter(is_degraded)
+                .cloned()
+                .collect(),
         }
     }
 

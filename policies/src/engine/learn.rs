@@ -124,6 +124,7 @@ impl Engine {
             }
             Command::Rename { node, to, .. } => {
                 self.observations.rename(node, &to.name, now);
+                self.leader_state.holders.rename(node, &to.name);
                 self.forget_deleted_nodes();
                 // Members start a new watch, so silence before the node's next heartbeat does not count.
                 self.leader_state.alive_since.insert(to.name.clone(), now);

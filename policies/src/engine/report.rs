@@ -8,6 +8,7 @@ pub(super) mod pace;
 use super::*;
 use crate::detect::abstention::Liveness;
 use crate::detect::outages::Hearing;
+use crate::model::StartMethod;
 use vocabulary::{Reachability, Series, Stamp};
 
 /// The longest time between two full reports. Lower: more traffic (50 bytes per node). Higher: deltas grow longer.
@@ -41,8 +42,18 @@ impl Engine {
         let liveness = self.liveness_of(node);
         self.liveness.set(node, liveness);
 
-        let hearing = if liveness.is_some() { self.observations.hearing(node) } else { Hearing::NotMissed };
+        let should_be_heard = liveness.is_some() || self.is_warm_spare_in_failover(node);
+        let hearing = if should_be_heard { self.observations.hearing(node) } else { Hearing::NotMissed };
         self.outages.record_node(node, hearing, now);
+        self.heard_holders.sync(node, self.state.nodes.get(node));
+    }
+
+    /// Such a node does not count for an abstention. But nothing switches its power, so its silence can be part of an outage.
+    fn is_warm_spare_in_failover(&self, node: &NodeId) -> bool {
+        let takes_over = |plan: &Plan| {
+            plan.decision.start == StartMethod::Warm && plan.decision.other_node() == Some(node)
+        };
+        self.watched.contains_key(node) && self.state.plan_of_node(node).is_some_and(takes_over)
     }
 
     /// Updates this member's report. Sends it when it has changed, and periodically.

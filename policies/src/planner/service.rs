@@ -12,9 +12,11 @@ use crate::rules::holder_contacts::REPORT_GAP_MAX;
 use crate::rules::leader_state::deadlines::{Elapsed, Task};
 use crate::state::steps::failover::{PREEMPT, SHUT_DOWN};
 use crate::state::{InstanceRecord, NodeRecord};
+use crate::util::count;
 use power_off::RunningFailover;
 use vocabulary::{
-    Action, HOLDER_POLL, Millis, Outcome, ReservationResult, ServiceState, UnknownReason, WAKE_UP_MAX, Wall,
+    Action, HOLDER_POLL, Millis, NodeId, Observation, Outcome, ProbeResult, ReservationResult, ServiceState,
+    UnknownReason, WAKE_UP_MAX, Wall,
 };
 
 /// How far the old node has come with stopping the service.
@@ -177,9 +179,18 @@ impl PlanContext<'_> {
         let Verdict::Failed(cause) = &from.verdict else { return false };
         let Some(spare) = plan.decision.other_node() else { return true };
 
-        let is_spare_lost = plan.decision.start == StartMethod::Warm && !self.shows_life(spare);
+        let is_spare_lost = plan.decision.start == StartMethod::Warm && !self.is_reached_by_most(spare);
         let shares_outage = *cause == Cause::Silent && is_spare_lost;
         !shares_outage && self.check_failed_alone(&from.node.name, cause, spare).is_ok()
+    }
+
+    /// True if a majority gets heartbeats or answers to probes from the node. If it has been away, these members expect its neighbours back.
+    fn is_reached_by_most(&self, node: &NodeId) -> bool {
+        let reaches = |it: &&Observation| {
+            matches!(it, Observation::Alive { .. } | Observation::Silent { probe: ProbeResult::Replied, .. })
+        };
+        let members = self.leader_state.fresh_observations(node, self.now).filter(reaches).count();
+        count(members) >= self.leader_state.majority()
     }
 
     /// A holder may begin to stop much later than it was told to, as after a file system check. Its time then counts from there.

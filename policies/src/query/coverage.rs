@@ -108,14 +108,20 @@ impl Coverage {
 
     fn without_delays(state: &ClusterState, view: &View) -> Coverage {
         let is_recent = |intent: &Intent| view.at.since(intent.at) < BRAKE_WINDOW;
-        // Count only nodes that sent a down report as silent. Any other silent node gets a verdict within moments.
         let has_shut_down = |node: &NodeId| {
             let is_down_report =
                 |observation| matches!(observation, &vocabulary::Observation::ReportedDown(_));
             let record = state.nodes.get(node).filter(|it| it.verdict == Verdict::Degraded);
-            record.is_some_and(|it| it.evidence.members.values().any(is_down_report))
+            let has_sent_notice = record.is_some_and(|it| it.evidence.members.values().any(is_down_report));
+            let lives_on =
+                || view.nodes.get(node).is_some_and(|it| it.waiting.contains(&Waiting::HolderHeard));
+            has_sent_notice && !lives_on()
         };
-        let mut counts = FailureCounts::among(state.nodes.values(), state, &is_recent, &has_shut_down);
+
+        // Any other silent node gets a verdict within moments.
+        let stays_silent =
+            |node: &NodeId| has_shut_down(node) || view.delays.degraded_and_silent.contains(node);
+        let mut counts = FailureCounts::among(state.nodes.values(), state, &is_recent, &stays_silent);
         counts.settles = view.delays.hold_settles;
 
         Coverage::compute(state, view, &counts, view.would_abstain.as_ref())

@@ -235,6 +235,12 @@ impl HolderContacts {
         }
     }
 
+    /// Keeps the node's last sign of life under its new name.
+    pub(crate) fn rename(&mut self, old: &NodeId, new: &NodeId) {
+        let alive_at = self.alive_at(old);
+        self.contacts.insert(new.clone(), HolderMessages { alive_at, ..HolderMessages::default() });
+    }
+
     pub(crate) fn forget(&mut self, node: &NodeId) {
         self.contacts.remove(node);
     }

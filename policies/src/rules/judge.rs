@@ -46,7 +46,7 @@ pub(crate) fn has_started(
     let node = &record.node.name;
     let pause = state.instance_on(node).and_then(|it| state.pause_of(it));
     let Some(order) = pause.filter(|order| order.is_start()) else { return false };
-    if record.has_open_operation() {
+    if record.has_open_operation() || record.proof().is_some() {
         return false;
     }
     if !is_watched {
@@ -142,8 +142,8 @@ pub(crate) fn judge(
 
     let (verdict, waiting) = case.conclude(&votes);
     let is_degraded = votes.is_degraded();
-    let is_excused = matches!(waiting, Some(Waiting::ExpectedBack { .. } | Waiting::HolderHeard))
-        || case.may_miss_holder(&votes);
+    let is_away = matches!(waiting, Some(Waiting::ExpectedBack { .. })) && !votes.is_holder_heard();
+    let is_excused = is_away || waiting == Some(Waiting::HolderHeard) || case.may_miss_holder(&votes);
     let verdict = verdict.filter(|new| replaces(new, &record.verdict, &votes));
 
     Judgement { verdict, waiting, is_degraded, is_excused, evidence: votes.evidence }
@@ -178,9 +178,10 @@ pub(crate) fn check_still_failed(
     let witnesses = count(leader_state.fresh_reports(now).count()).saturating_sub(votes.alive + expecting);
     let has_enough_witnesses = witnesses >= votes.evidence.needed;
     // A member of an older release may have had the same outage, and not say so.
-    let are_all_outages_reported = state.level.has(LevelRule::ReturnTimes);
+    let may_lack_reports =
+        !state.level.has(LevelRule::ReturnTimes) && leader_state.may_be_in_outage(node, now);
 
-    if expecting > 0 && !(has_enough_witnesses && are_all_outages_reported) {
+    if may_lack_reports || (expecting > 0 && !has_enough_witnesses) {
         return Err(Waiting::ExpectedBack { node: node.clone() });
     }
     if !has_enough_witnesses {

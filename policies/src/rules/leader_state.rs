@@ -352,6 +352,19 @@ impl LeaderState {
         self.fresh_reports(now).filter(|report| report.expected_back.contains(node)).count()
     }
 
+    /// True if a member expects the node back, and others may have had the same outage. A member that has only just started has seen no
+    /// outage. A majority that has listened all the time outweighs it, or a member that keeps restarting would delay a failover for ever.
+    pub(crate) fn may_be_in_outage(&self, node: &NodeId, now: Mono) -> bool {
+        let has_heard_it = |report: &&Report| {
+            !matches!(report.observations.get(node), Some(Observation::Silent { never: true, .. }))
+        };
+        let listeners = || self.fresh_reports(now).filter(has_heard_it);
+
+        let has_lost_it = listeners().any(|report| report.expected_back.contains(node));
+        let lacks_listeners = count(listeners().count()) < self.majority();
+        has_lost_it || (lacks_listeners && self.members_expecting(node, now) > 0)
+    }
+
     /// True if an operator has confirmed that the node is off, and no sign of life contradicts that.
     pub(crate) fn is_confirmed_off(&self, record: &NodeRecord, now: Mono) -> bool {
         record.confirmed_off.is_some() && !self.shows_life(record, now)

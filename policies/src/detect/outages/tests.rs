@@ -6,30 +6,42 @@ const NODES: [&str; 4] = ["n1", "n2", "n3", "n4"];
 /// The rule without any bookkeeping: it keeps every return, and asks each of them.
 #[derive(Default)]
 struct PlainRule {
-    silent: BTreeMap<NodeId, Silence>,
+    silent: BTreeMap<NodeId, SilentNode>,
     returns: Vec<Return>,
+}
+
+struct SilentNode {
+    silence: Silence,
+    /// The end of the return time that it had before its last sign of life.
+    granted: Mono,
 }
 
 impl PlainRule {
     fn record_node(&mut self, node: &NodeId, hearing: Hearing, now: Mono) {
         let before = self.silent.remove(node);
         match hearing {
-            Hearing::Silent(silence) => drop(self.silent.insert(node.clone(), silence)),
+            Hearing::Silent(silence) => {
+                let granted = before.map_or(Mono(0), |it| self.expected_until(&it));
+                self.silent.insert(node.clone(), SilentNode { silence, granted });
+            }
             Hearing::Heard => {
-                self.returns.extend(before.map(|it| Return { lost_at: it.since, back_at: now }));
+                self.returns.extend(before.map(|it| Return { lost_at: it.silence.since, back_at: now }));
             }
             Hearing::NotMissed => {}
         }
     }
 
+    fn expected_until(&self, SilentNode { silence, granted }: &SilentNode) -> Mono {
+        let shares_outage = |it: &&Return| (it.outage_began()..it.back_at).contains(&silence.since);
+        let outage_ends = self.returns.iter().filter(shares_outage).map(|it| it.back_at);
+        let start = silence.is_from_start.then_some(silence.since);
+
+        outage_ends.chain(start).map(|at| at + RETURN_TIME).fold(*granted, Mono::max)
+    }
+
     fn expected_back(&self, now: Mono) -> BTreeSet<NodeId> {
-        let is_expected = |silence: &Silence| {
-            let shares_outage = |it: &&Return| (it.outage_began()..it.back_at).contains(&silence.since);
-            let follows_return =
-                self.returns.iter().filter(shares_outage).any(|it| now < it.back_at + RETURN_TIME);
-            follows_return || (silence.is_from_start && now < silence.since + RETURN_TIME)
-        };
-        self.silent.iter().filter(|(_, it)| is_expected(it)).map(|(node, _)| node.clone()).collect()
+        let expected = self.silent.iter().filter(|(_, it)| now < self.expected_until(it));
+        expected.map(|(node, _)| node.clone()).collect()
     }
 }
 

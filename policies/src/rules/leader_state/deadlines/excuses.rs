@@ -152,7 +152,7 @@ fn do_no_polls_arrive(case: &Case) -> bool {
 }
 
 fn is_expected_back(case: &Case) -> bool {
-    case.leader_state.members_expecting(case.node(), case.now) > 0
+    case.leader_state.may_be_in_outage(case.node(), case.now)
 }
 
 fn is_failover_paused(case: &Case) -> bool {

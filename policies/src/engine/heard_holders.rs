@@ -1,0 +1,54 @@
+//! Lets every member count a heard holder as a sign of life. Only the leader hears holders, so the others take the log's word for it.
+//!
+//! Without this, a node whose agent is down would have been silent for too long to belong to a later outage, and get no time to return.
+
+use super::Engine;
+use crate::state::NodeRecord;
+use std::collections::BTreeSet;
+use vocabulary::{Mono, NodeId};
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct HeardHolders {
+    /// The degraded nodes whose holder process does not count as silent.
+    nodes: BTreeSet<NodeId>,
+    /// The time of the last sign of life that they were given.
+    noted_at: Mono,
+}
+
+impl HeardHolders {
+    pub(super) fn sync(&mut self, node: &NodeId, record: Option<&NodeRecord>) {
+        if record.is_some_and(|it| it.is_degraded() && it.has_heard_holder()) {
+            self.nodes.insert(node.clone());
+        } else {
+            self.nodes.remove(node);
+        }
+    }
+}
+
+impl Engine {
+    /// Gives those nodes a sign of life as of this member's last report, once for each report.
+    pub(super) fn note_heard_holders(&mut self, now: Mono) {
+        let Some(&(_, reported_at)) = self.leader_state.reports.get(&self.me) else { return };
+        if reported_at == self.heard_holders.noted_at {
+            return;
+        }
+        self.heard_holders.noted_at = reported_at;
+
+        for node in self.heard_holders.nodes.clone() {
+            self.expire_shutdown_notice(&node, now);
+            self.observations.record_sign_of_life(&node, reported_at);
+            self.update_liveness(&node, now);
+        }
+    }
+
+    /// A node that still runs `gray_after` after its notice has only stopped its agent.
+    fn expire_shutdown_notice(&mut self, node: &NodeId, now: Mono) {
+        let Some((record, (_, policy))) = self.state.nodes.get(node).zip(self.state.policy_of_node(node))
+        else {
+            return;
+        };
+
+        let has_probe = !record.node.probe.is_empty();
+        self.observations.expire_shutdown_notice(node, policy.policy.detection.gray_after, has_probe, now);
+    }
+}
