@@ -10,6 +10,8 @@ from .observation import OF_DEPENDENCIES, OF_SILENCE, Defect
 PORT_DELAY_MAX = 6_000
 # A holder that has found no leader tries again within this time.
 REPORT_DELAY_MAX = 10_000
+# A new leader calls a holder silent within this time.
+HOLDER_MISSED_AFTER = 15_000
 
 
 def limit_of_product(rule: str, evidence: Evidence) -> str | None:
@@ -28,6 +30,13 @@ def limit_of_product(rule: str, evidence: Evidence) -> str | None:
     is_shared_with_spare = now.home in with_fault and len(with_fault) > 1
     may_lack_report = history.quorum_age(now.at) < REPORT_DELAY_MAX and not on_home(Defect.BOOTING)
 
+    outage_age = 0 if history.outage_began is None else now.at - history.outage_began
+    has_flapping_member = any(defect is Defect.MEMBER_DOWN and it.onsets > 1 for _, defect, it in history.of_outage())
+    has_flapping_quorum = has_flapping_member and history.quorum_age(now.at) < outage_age
+    has_flapping_network = any(it.onsets > 1 for it in on_home(Defect.CUT_OFF))
+    had_new_quorum = history.quorum_age(now.at) < outage_age + HOLDER_MISSED_AFTER
+    had_unnoticed_holder = had_new_quorum and on_home(Defect.HOLDER_DOWN)
+
     limits = [
         (flaps, "known: a link or a volume that flaps never counts as failed"),
         (has_dead_port, "known: a port that forwards nothing is noticed late or never"),
@@ -39,6 +48,13 @@ def limit_of_product(rule: str, evidence: Evidence) -> str | None:
         (home.has(Defect.HOLDER_DOWN) and not home.is_silent(), "known: nobody watches a service whose holder is down"),
         (is_started_while_silent, "known: a start waits for a silent node until its deadline"),
         (rule == "service" and is_shared_with_spare, "known: a fault that one spare shares moves nothing to another"),
-        (rule == "status" and may_lack_report, "known: just after the quorum returns, the status rests on old reports"),
+        (
+            evidence.is_promised and (has_flapping_quorum or has_flapping_network),
+            "known: a member or a network that flaps counts as sound between its faults",
+        ),
+        (
+            (rule == "status" and may_lack_report) or (evidence.is_promised and had_unnoticed_holder),
+            "known: just after the quorum returns, the status rests on old reports",
+        ),
     ]
     return next((text for applies, text in limits if applies), None)

@@ -10,6 +10,8 @@ pub const KNOWN_PREFIX: &str = "known: ";
 const PORT_DELAY_MAX: u64 = 6_000;
 /// A holder that has found no leader tries again within this time, in ms.
 const REPORT_DELAY_MAX: u64 = 10_000;
+/// A new leader calls a holder silent within this time, in ms.
+const HOLDER_MISSED_AFTER: u64 = 15_000;
 
 pub(super) fn limit_of_product(rule: &str, evidence: Evidence<'_>) -> Option<&'static str> {
     let Evidence { now, history, is_promised, .. } = evidence;
@@ -30,6 +32,14 @@ pub(super) fn limit_of_product(rule: &str, evidence: Evidence<'_>) -> Option<&'s
     let has_fault = |it: &MachineState| it.has_any(&Defect::OF_DEPENDENCIES);
     let is_shared_with_spare = has_fault(home) && now.machines.iter().filter(|it| has_fault(it)).count() > 1;
     let may_lack_report = history.quorum_age(now.at) < REPORT_DELAY_MAX && !home_had(&[Defect::Booting]);
+
+    let outage_age = now.at - history.outage_began.unwrap_or(now.at);
+    let has_flapping_member =
+        history.of_outage().any(|(_, defect, it)| defect == Defect::MemberDown && it.onsets > 1);
+    let has_flapping_quorum = has_flapping_member && history.quorum_age(now.at) < outage_age;
+    let has_flapping_network = on_home(&[Defect::CutOff], |it| it.onsets > 1);
+    let had_new_quorum = history.quorum_age(now.at) < outage_age + HOLDER_MISSED_AFTER;
+    let had_unnoticed_holder = had_new_quorum && home_had(&[Defect::HolderDown]);
 
     let limits = [
         (flaps, "known: a link or a volume that flaps never counts as failed"),
@@ -53,7 +63,11 @@ pub(super) fn limit_of_product(rule: &str, evidence: Evidence<'_>) -> Option<&'s
             "known: a fault that one spare shares moves nothing to another",
         ),
         (
-            rule == "status" && may_lack_report,
+            is_promised && (has_flapping_quorum || has_flapping_network),
+            "known: a member or a network that flaps counts as sound between its faults",
+        ),
+        (
+            (rule == "status" && may_lack_report) || (is_promised && had_unnoticed_holder),
             "known: just after the quorum returns, the status rests on old reports",
         ),
     ];
