@@ -44,7 +44,7 @@ pub(crate) async fn all_in_turn(rig: &mut ScenarioRig<'_>) -> Result<String, Har
 }
 
 /// Waits until the leader hears from a member again: only then is the next one killed.
-async fn await_report(rig: &ScenarioRig<'_>, member: MemberId) -> Result<(), HarnessError> {
+pub(super) async fn await_report(rig: &ScenarioRig<'_>, member: MemberId) -> Result<(), HarnessError> {
     rig.look_for(&format!("{member} to have caught up"), async || match rig.status().await {
         Ok(status) => {
             let line = status.members.iter().find(|line| line.id == member);

@@ -1,6 +1,7 @@
 //! Members that can talk, but slowly. They must commit a large inventory, and replace a hung node in time.
 
 use super::half_broken::replace_hung_node;
+use super::kills::await_report;
 use crate::field::inject::control::{Cgroup, Controller};
 use crate::field::inject::distance::Relay;
 use crate::field::inject::net::Host;
@@ -60,6 +61,7 @@ pub(crate) async fn distant_survivor(rig: &mut ScenarioRig<'_>) -> Result<String
     // Only new connections are diverted.
     rig.kill(distant).await?;
     rig.run(distant).await?;
+    await_report(rig, distant).await?;
     rig.await_orders(ORDERS).await?;
     // Its return may cause an election, because connecting to it takes about as long as it waits for a leader.
     let leader = rig.leader().await?;
