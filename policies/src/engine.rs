@@ -7,7 +7,6 @@ mod capability;
 mod checks;
 pub(crate) mod delays;
 mod dependencies;
-mod heard_holders;
 mod input;
 mod lead;
 mod learn;
@@ -81,7 +80,7 @@ pub struct Engine {
     liveness: LivenessTable,
     mass_silence: MassSilence,
     outages: Outages,
-    heard_holders: heard_holders::HeardHolders,
+    heard_holders: report::heard_holders::HeardHolders,
     watched: BTreeMap<NodeId, WatchSpec>,
     proposals: Proposals,
     outlets: OutletChecks,
@@ -115,7 +114,7 @@ impl Engine {
             liveness: LivenessTable::default(),
             mass_silence: MassSilence::default(),
             outages: Outages::default(),
-            heard_holders: heard_holders::HeardHolders::default(),
+            heard_holders: report::heard_holders::HeardHolders::default(),
             watched: BTreeMap::new(),
             proposals: Proposals::default(),
             outlets: OutletChecks::default(),

@@ -3,6 +3,7 @@
 //! Deltas are cumulative until the next full report, so losing a delta does no harm. A member that missed the full report requests a new
 //! one.
 
+pub(super) mod heard_holders;
 pub(super) mod pace;
 
 use super::*;

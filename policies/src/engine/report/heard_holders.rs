@@ -2,13 +2,13 @@
 //!
 //! Without this, a node whose agent is down would have been silent for too long to belong to a later outage, and get no time to return.
 
-use super::Engine;
+use crate::engine::Engine;
 use crate::state::NodeRecord;
 use std::collections::BTreeSet;
 use vocabulary::{Mono, NodeId};
 
 #[derive(Clone, Debug, Default)]
-pub(super) struct HeardHolders {
+pub(in crate::engine) struct HeardHolders {
     /// The degraded nodes whose holder process does not count as silent.
     nodes: BTreeSet<NodeId>,
     /// The time of the last sign of life that they were given.
@@ -27,7 +27,7 @@ impl HeardHolders {
 
 impl Engine {
     /// Gives those nodes a sign of life as of this member's last report, once for each report.
-    pub(super) fn note_heard_holders(&mut self, now: Mono) {
+    pub(in crate::engine) fn note_heard_holders(&mut self, now: Mono) {
         let Some(&(_, reported_at)) = self.leader_state.reports.get(&self.me) else { return };
         if reported_at == self.heard_holders.noted_at {
             return;
