@@ -62,6 +62,14 @@ pub(super) fn sh(script: &str) -> String {
     String::from_utf8(output.stdout).unwrap().trim().to_owned()
 }
 
+/// Sets up a free loop device with these arguments of `losetup`, and returns its path.
+///
+/// The tests take turns. If two pick the same device, the loser keeps it open for writing for a moment, and the holder sees it in use.
+#[track_caller]
+pub(super) fn attach_loop(arguments: &str) -> String {
+    sh(&format!("flock /dev/loop-control losetup --find --show {arguments}"))
+}
+
 #[track_caller]
 pub(super) fn until<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
     let deadline = Instant::now() + DEADLINE;

@@ -6,7 +6,7 @@ mod partitions;
 mod probes;
 mod usage;
 
-use super::isolation::{assert_fails, assert_one, isolated, sh, wait_until};
+use super::isolation::{assert_fails, assert_one, attach_loop, isolated, sh, wait_until};
 use ha_agent::hold::storage::VolumeSharing::{self, Exclusive, Open};
 use ha_agent::hold::storage::{
     MountSource, StorageFault, StorageTarget, check, connect, disconnect, warnings, wwid,
@@ -35,7 +35,12 @@ struct Loop(String);
 
 impl Loop {
     fn attach() -> Loop {
-        Loop(sh("losetup --find --show image"))
+        Loop::of("image")
+    }
+
+    /// `arguments` are those of `losetup`.
+    fn of(arguments: &str) -> Loop {
+        Loop(attach_loop(arguments))
     }
 
     /// As udev would for a disk with [`WWID`].
@@ -183,7 +188,7 @@ fn a_volume_that_cannot_be_read_is_not_taken_for_an_empty_one() {
     with_image(|| {
         // The loop device reads a file of sysfs, which fails because this namespace's `lo` has no speed.
         sh("mkdir s; mount -t sysfs none s");
-        let disk = Loop(sh("losetup --find --show --read-only s/class/net/lo/speed"));
+        let disk = Loop::of("--read-only s/class/net/lo/speed");
         let (whole, source) = disk.publish();
         let partition = StorageTarget { partition: 1.try_into().ok(), ..whole };
 
@@ -241,7 +246,7 @@ fn a_check_that_meets_io_errors_does_not_call_the_volume_damaged() {
         sh("mkfs.ext4 -q image");
         let outer = Loop::attach();
         sh(&format!("mount {} m; mkfs.ext4 -q m/inner 4M; debugfs -w -R 'ssv state 2' m/inner", outer.0));
-        let disk = Loop(sh("losetup --find --show m/inner"));
+        let disk = Loop::of("m/inner");
         let (_, source) = disk.publish();
         sh("chattr +i m/inner");
 

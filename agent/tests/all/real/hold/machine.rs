@@ -1,6 +1,6 @@
 //! A node for the holder: the real systemd in namespaces of its own, with loop devices as volumes.
 
-use crate::real::isolation::{sh, skip, until, wait_until};
+use crate::real::isolation::{attach_loop, sh, skip, until, wait_until};
 use nix::sched::{CloneFlags, setns};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::{Pid, geteuid};
@@ -52,9 +52,8 @@ impl Machine {
         let mut machine = Machine { dir, cgroup, disks: vec![], running: None };
         for number in 0..disks {
             let image = machine.dir.path().join(format!("disk-{number}")).display().to_string();
-            let script =
-                format!("truncate -s 16M {image}; mkfs.ext4 -q {image}; losetup --find --show {image}");
-            machine.disks.push(sh(&script));
+            sh(&format!("truncate -s 16M {image}; mkfs.ext4 -q {image}"));
+            machine.disks.push(attach_loop(&image));
         }
         machine.boot();
         Some(machine)

@@ -23,7 +23,7 @@ fn write_table(partitions: &[(u32, u32)]) {
 /// A disk with two partitions.
 fn attach() -> Loop {
     write_table(&[(2048, 4096), (8192, 4096)]);
-    let disk = Loop(sh("losetup --find --show --partscan image"));
+    let disk = Loop::of("--partscan image");
     // Not every kernel reads partition tables by itself.
     sh(&format!("partx --update {}", disk.0));
     disk

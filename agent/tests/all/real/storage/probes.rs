@@ -278,7 +278,8 @@ ctypes.CDLL(None).getdents64(os.open('m', os.O_RDONLY), page, 4096)";
 
     with_image(|| {
         let disk = mounted("mkfs.ext4 -q image");
-        let other = Loop(sh("mkfs.ext4 -q second 4M > /dev/null; losetup --find --show second"));
+        sh("mkfs.ext4 -q second 4M > /dev/null");
+        let other = Loop::of("second");
         sh(&format!("mkdir other; mount {} other; truncate -s 4096 other/page; touch m/file", other.0));
         let mut active = Active::on(&disk, "6000000000000b04");
 
@@ -353,7 +354,7 @@ fn failing_reads_are_found_on_every_node() {
     with_image(|| {
         // The loop device reads a file of sysfs, which fails because this namespace's `lo` has no speed.
         sh("mkdir s; mount -t sysfs none s");
-        let disk = Loop(sh("losetup --find --show --read-only s/class/net/lo/speed"));
+        let disk = Loop::of("--read-only s/class/net/lo/speed");
         let (target, _) = disk.publish_as("6000000000000b07");
 
         let why = format!("cannot read {}: Input/output error (os error 5)", disk.0);
@@ -390,7 +391,7 @@ fn a_disk_that_loses_its_size_fails_until_it_is_back() {
 #[test]
 fn a_device_is_followed_by_its_number_until_it_is_gone() {
     with_image(|| {
-        let disk = Loop(sh("losetup --find --show --partscan image"));
+        let disk = Loop::of("--partscan image");
         sh(&format!("addpart {0} 1 2048 8192; ln -s {0}p1 /dev/mapper/data", disk.0));
         let source = MountSource { what: "/dev/mapper/data".to_owned(), is_block: true };
         let mut active = Active::new(wanted(&target("wwid = 'naa.6000000000000b08'"), "m"), Some(source));
@@ -417,7 +418,8 @@ fn writes_that_hang_are_noticed_although_every_probe_is_answered() {
         };
 
         let _outer = mounted("mkfs.ext4 -q image");
-        let disk = Loop(sh("truncate -s 4M m/inner; losetup --find --show m/inner"));
+        sh("truncate -s 4M m/inner");
+        let disk = Loop::of("m/inner");
         let mut active = Active::on(&disk, "6000000000000b0c");
         active.wait_until_works(&volume());
 
@@ -460,8 +462,8 @@ fn a_device_that_hangs_is_silent_on_every_node_and_collects_no_threads() {
     with_image(|| {
         // A loop device serves one request at a time, so reads wait behind a write to a frozen file system.
         let _outer = mounted("mkfs.ext4 -q image");
-        let (disk, other) =
-            (Loop(sh("truncate -s 4M m/inner; losetup --find --show m/inner")), Loop::attach());
+        sh("truncate -s 4M m/inner");
+        let (disk, other) = (Loop::of("m/inner"), Loop::attach());
         let (target, other) = (disk.publish_as("6000000000000b09").0, other.publish_as("6000000000000b0a").0);
         let (mut active, mut spare) =
             (Active::on(&disk, "6000000000000b09"), Spare::new(&wanted(&target, "m"), volume()));

@@ -44,7 +44,7 @@ fn each_kind_of_user_is_found_and_named() {
         drop(other);
         assert_eq!(user(&target), None);
 
-        let upper = Loop(sh(&format!("losetup --find --show {}", disk.0)));
+        let upper = Loop::of(&disk.0);
         assert_used(&target, &format!("run `losetup --detach {}`", upper.0));
         drop(upper);
 
@@ -74,7 +74,7 @@ fn a_mount_is_found_without_opening_its_device() {
 #[test]
 fn a_partition_uses_its_disk_but_not_its_neighbour() {
     with_image(|| {
-        let disk = Loop(sh("losetup --find --show --partscan image"));
+        let disk = Loop::of("--partscan image");
         sh(&format!("addpart {0} 1 2048 12288; addpart {0} 2 16384 12288; mkfs.ext4 -q {0}p1", disk.0));
         let (whole, source) = disk.publish_as("6000000000000a02");
         let [first, second] =
