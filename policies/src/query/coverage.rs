@@ -49,6 +49,9 @@ pub struct Coverage {
     /// Instances that are stopped on purpose. They need no spare, and appear in no other field.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub stopped: BTreeSet<InstanceId>,
+    /// Instances that were ordered to stop, and may still run. They would not fail over, and appear in no other field.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub unconfirmed_stops: BTreeSet<InstanceId>,
 }
 
 /// What would happen to one instance.

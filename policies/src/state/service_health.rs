@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use utoipa::ToSchema;
 use vocabulary::{
-    DependencyFault, Epoch, Holding, InstanceKind, LevelRule, Milestone, Obstacle, ServiceState, Wall,
+    DependencyFault, Epoch, Holding, InstanceKind, LevelRule, Milestone, Obstacle, Power, ServiceState, Wall,
 };
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
@@ -135,7 +135,11 @@ fn is_proven_off(home: &NodeRecord) -> bool {
         let has_run_since =
             home.holder.as_ref().is_some_and(|it| it.since > intent.at && it.status.holding.is_some());
         let has_returned = home.verdict == Verdict::Healthy && home.judged > intent.at;
-        intent.turns_off() && intent.is_done() && !has_run_since && !has_returned
+        intent.turns_off()
+            && intent.is_done()
+            && !has_run_since
+            && !has_returned
+            && !is_lost_while_on(home, intent)
     };
     let is_down = home.proof().is_some() || matches!(home.verdict, Verdict::Failed(_));
 
@@ -145,6 +149,12 @@ fn is_proven_off(home: &NodeRecord) -> bool {
     }
 
     is_down && home.operation_intents().next_back().is_some_and(is_switched_off)
+}
+
+/// True if the node's heartbeats were found missing after this command had ended, and its BMC then read on.
+fn is_lost_while_on(home: &NodeRecord, command: &Intent) -> bool {
+    let is_judged_since = command.end.as_ref().is_some_and(|(_, ended)| home.judged > *ended);
+    is_judged_since && home.verdict != Verdict::Healthy && home.evidence.power == Some(Power::On)
 }
 
 /// Whether a report without the instance still holds after the holder process has fallen silent. A report from before the order does
@@ -215,6 +225,10 @@ fn shutdown_health(state: &ClusterState, home: &NodeRecord, order: &Order) -> Se
         };
     }
 
+    if command.is_some_and(|it| is_lost_while_on(home, it)) {
+        return ServiceHealth::new(ServiceCondition::Unknown, unreachable_reason(home));
+    }
+
     let is_up_again = home.is_seen_running() && home.judged > command.map_or(order.at, |it| it.at);
     if is_up_again { ServiceHealth::new(ServiceCondition::Unknown, None) } else { stopped }
 }
@@ -261,6 +275,13 @@ impl ClusterState {
             }
             None => held,
         }
+    }
+
+    /// True if the instance was ordered to stop, and may still run.
+    pub fn has_unconfirmed_stop(&self, record: &InstanceRecord) -> bool {
+        let is_confirmed =
+            || self.service_health(record).is_some_and(|it| it.condition == ServiceCondition::Stopped);
+        self.is_stopped(record) && !is_confirmed()
     }
 
     fn reported_health(&self, record: &InstanceRecord, home: &NodeRecord) -> ServiceHealth {

@@ -101,6 +101,10 @@ impl<'a> CoverageBuilder<'a> {
         for record in self.state.instances.values() {
             let name = &record.instance.name;
             let Some(from) = self.state.nodes.get(&record.node) else { continue };
+            if self.state.has_unconfirmed_stop(record) {
+                coverage.unconfirmed_stops.insert(name.clone());
+                continue;
+            }
             if self.state.is_stopped(record) {
                 coverage.stopped.insert(name.clone());
                 continue;

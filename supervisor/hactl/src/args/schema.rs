@@ -34,7 +34,7 @@ const TOP_LEVEL: Outputs = &[
     (
         "coverage",
         Own(
-            "`Coverage`: `instances` (by name: `spare`, `lesser`, `moving` or `uncovered`), `losses` (by domain: `spares`, `gives_up`, `held`), `troubles` (failed provider checks, if any), `fences` (by node: fence checks with findings, if any), `needs_power_off` (by instance: why it would not survive the loss of its node and BMC), `untold`; with `--losing` one of `losses`",
+            "`Coverage`: `instances` (by name: `spare`, `lesser`, `moving` or `uncovered`), `losses` (by domain: `spares`, `gives_up`, `held`), `troubles` (failed provider checks, if any), `fences` (by node: fence checks with findings, if any), `needs_power_off` (by instance: why it would not survive the loss of its node and BMC), `untold`, `stopped`, `unconfirmed_stops`; with `--losing` one of `losses`",
         ),
     ),
     ("disarm", Api("post", "/v1/disarm")),

@@ -144,11 +144,12 @@ pub(crate) fn coverage(coverage: &Coverage, screen: &Screen) -> String {
         };
         vec![name.to_string(), format_cover(cover, screen), survives]
     };
-    let stopped = coverage
-        .stopped
-        .iter()
-        .map(|name| vec![name.to_string(), "not needed (stopped)".to_owned(), "-".to_owned()]);
-    let instances = coverage.instances.iter().map(row).chain(stopped).collect();
+    let without_spare = |name: &InstanceId, why: &str| vec![name.to_string(), why.to_owned(), "-".to_owned()];
+    let may_run = screen.tint(Tone::Warning, "none (shut down, but it may still run)");
+    let unconfirmed = coverage.unconfirmed_stops.iter().map(|name| without_spare(name, &may_run));
+    let stopped = coverage.stopped.iter().map(|name| without_spare(name, "not needed (stopped)"));
+
+    let instances = coverage.instances.iter().map(row).chain(unconfirmed).chain(stopped).collect();
     let mut text =
         screen.table(&["INSTANCE", "SPARE", "SURVIVES A DEAD BMC"], instances, "No instances yet.");
     if !coverage.losses.is_empty() {

@@ -6,6 +6,7 @@ use crate::fixture::*;
 use ha_api::types::{AttentionItem, ClusterStatus, MemberList, ProblemLine};
 use policies::query::problems::{MemberFault, ProblemCode};
 use policies::*;
+use supervisor::api::views::explain::explain;
 
 /// `web` runs on n1, and n2 would take over.
 fn cover() -> Coverage {
@@ -107,6 +108,14 @@ fn an_instance_is_not_called_stopped_before_its_node_has_confirmed_that() {
 
     for text in [before_verdict, after_verdict] {
         assert!(text.starts_with("NOT PROTECTED: ") && !text.contains(" stopped"), "{text}");
+    }
+
+    let covers = coverage(&Coverage::of(&fixture.state, &fixture.view), &screen());
+    assert!(covers.contains("it may still run"), "{covers}");
+
+    for target in ["orders", "n1"] {
+        let text = explanation(&explain(fixture.facts(), target).unwrap(), &screen());
+        assert!(text.contains("Waiting: n1 has not confirmed that orders has stopped"), "{text}");
     }
 }
 

@@ -413,6 +413,7 @@ fn what_would_happen() {
         needs_power_off: [].into(),
         power_on_only: [].into(),
         stopped: [].into(),
+        unconfirmed_stops: [].into(),
         last_resorts: [(db.clone(), LastResort { spare: name("n2"), risk: Risk::DrillFailed })].into(),
         instances: [
             (name("cache"), Cover::Moving(PlanId(9))),

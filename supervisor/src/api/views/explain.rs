@@ -72,7 +72,8 @@ fn explain_node(facts: Facts<'_>, name: &NodeId) -> Option<Explanation> {
             order.by, order.reason
         ));
     }
-    let waiting = facts.format_reasons(&[reasons, running].concat(), Some(record));
+    let mut waiting = facts.format_reasons(&[reasons, running].concat(), Some(record));
+    waiting.extend(facts.state.instance_on(name).and_then(|it| awaited_stop(facts, it)));
     Some(finish(facts, format!("node/{name}"), summary, waiting, sections))
 }
 
@@ -106,7 +107,18 @@ fn explain_instance(facts: Facts<'_>, name: &InstanceId) -> Option<Explanation> 
         };
         summary.push_str(&format!("; {by} requested its {what} ({reason})"));
     }
-    Some(finish(facts, format!("instance/{name}"), summary, facts.format_reasons(&reasons, node), sections))
+
+    let mut waiting = facts.format_reasons(&reasons, node);
+    waiting.extend(awaited_stop(facts, record));
+    Some(finish(facts, format!("instance/{name}"), summary, waiting, sections))
+}
+
+fn awaited_stop(facts: Facts<'_>, record: &policies::InstanceRecord) -> Option<String> {
+    let (node, instance) = (&record.node, &record.instance.name);
+    facts
+        .state
+        .has_unconfirmed_stop(record)
+        .then(|| format!("{node} has not confirmed that {instance} has stopped"))
 }
 
 fn explain_plan(facts: Facts<'_>, id: PlanId) -> Option<Explanation> {

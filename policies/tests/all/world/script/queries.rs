@@ -68,6 +68,9 @@ pub(super) fn coverage(world: &mut World, with_dead_bmc: bool) -> Result<(), Str
             world.say("cov", &format!("{name} survives a dead BMC"));
         }
     }
+    for name in &coverage.unconfirmed_stops {
+        world.say("cov", &format!("{name}: may still run"));
+    }
     for name in &coverage.stopped {
         world.say("cov", &format!("{name}: stopped"));
     }
