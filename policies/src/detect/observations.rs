@@ -287,6 +287,14 @@ impl Observations {
 
         match (&local.state, local.alive_at) {
             (ObservedState::Alive { .. }, _) => Hearing::Heard,
+            // Its machine may run on, and be lost in an outage like any other.
+            (
+                ObservedState::ReportedDown { report: DownReport::Shutdown, silent_since: Some(since) },
+                alive_at,
+            ) => {
+                let last_sign_of_life = alive_at.unwrap_or(*since).max(*since);
+                Hearing::Silent(Silence { is_announced: true, ..Silence::since(last_sign_of_life) })
+            }
             (ObservedState::ReportedDown { .. }, _) => Hearing::NotMissed,
             (ObservedState::Silent { .. }, _) if local.probe == ProbeResult::Replied => {
                 if local.was_lost {
@@ -295,11 +303,9 @@ impl Observations {
                     Hearing::NotMissed
                 }
             }
-            (ObservedState::Silent { .. }, Some(since)) => {
-                Hearing::Silent(Silence { since, is_from_start: false })
-            }
+            (ObservedState::Silent { .. }, Some(since)) => Hearing::Silent(Silence::since(since)),
             (ObservedState::Silent { since, never }, None) => {
-                Hearing::Silent(Silence { since: *since, is_from_start: *never })
+                Hearing::Silent(Silence { is_from_start: *never, ..Silence::since(*since) })
             }
         }
     }

@@ -21,6 +21,14 @@ pub(crate) struct Silence {
     pub(crate) since: Mono,
     /// The member began to listen at `since`, and has heard nothing yet.
     pub(crate) is_from_start: bool,
+    /// The node has reported a shutdown. It can be part of an outage, but its return does not show one.
+    pub(crate) is_announced: bool,
+}
+
+impl Silence {
+    pub(crate) fn since(since: Mono) -> Silence {
+        Silence { since, is_from_start: false, is_announced: false }
+    }
 }
 
 /// Whether a member hears a node.
@@ -29,7 +37,7 @@ pub(crate) enum Hearing {
     /// The node sends heartbeats, or was lost and answers probes again.
     Heard,
     Silent(Silence),
-    /// The node need not be up, has said that it goes down, or has answered every probe. Neither its silence nor its return shows an outage.
+    /// The node has no reason to be up, has reported a panic, or has answered every probe. Neither its silence nor its return shows an outage.
     NotMissed,
 }
 
@@ -80,6 +88,7 @@ impl Outages {
             self.forget_silence(node, before);
 
             match hearing {
+                Hearing::Heard if before.is_announced => {}
                 Hearing::Heard => self.record_return(Return { lost_at: before.since, back_at: now }),
                 Hearing::Silent(_) => self.granted.extend(until.map(|until| (node.clone(), until))),
                 Hearing::NotMissed => {}
@@ -87,6 +96,13 @@ impl Outages {
         }
         self.silent.extend(silence.map(|it| (node.clone(), it)));
         self.reviews.set(node, Some(now));
+    }
+
+    /// For a node that sends no heartbeats, this may be the only sign of its return.
+    pub(crate) fn record_holder_return(&mut self, node: &NodeId, lost_at: Mono, now: Mono) {
+        if self.silent.contains_key(node) {
+            self.record_return(Return { lost_at, back_at: now });
+        }
     }
 
     /// Sets the other voters. A new one counts as heard now.

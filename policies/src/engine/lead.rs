@@ -262,7 +262,12 @@ impl Engine {
             }
             let Some(judgement) = self.judgement(record, now) else { return is_unguarded };
             judgement.track_degraded(name, &mut self.leader_state, now);
-            if let Some(reason) = judgement.waiting {
+
+            // Nobody waits for the return of a node that may be off on purpose.
+            let may_be_silent = self.state.may_be_silent(record);
+            let is_shown =
+                |reason: &Waiting| !(may_be_silent && matches!(reason, Waiting::ExpectedBack { .. }));
+            if let Some(reason) = judgement.waiting.filter(is_shown) {
                 waiting.entry(Subject::Node(name.clone())).or_default().push(reason);
             }
             if let Some(verdict) = judgement.verdict {

@@ -40,21 +40,39 @@ impl Engine {
     }
 
     pub(super) fn update_liveness(&mut self, node: &NodeId, now: Mono) {
-        let liveness = self.liveness_of(node);
-        self.liveness.set(node, liveness);
+        self.liveness.set(node, self.liveness_of(node));
 
-        let should_be_heard = liveness.is_some() || self.is_warm_spare_in_failover(node);
+        let record = self.state.nodes.get(node);
+        let should_be_heard = record.is_some_and(|it| self.should_be_heard(it, now));
         let hearing = if should_be_heard { self.observations.hearing(node) } else { Hearing::NotMissed };
         self.outages.record_node(node, hearing, now);
-        self.heard_holders.sync(node, self.state.nodes.get(node));
+
+        self.heard_holders.sync(node, record);
+        if let Some(lost_at) = self.heard_holders.take_return(node, record, now) {
+            self.outages.record_holder_return(node, lost_at, now);
+        }
     }
 
-    /// Such a node does not count for an abstention. But nothing switches its power, so its silence can be part of an outage.
-    fn is_warm_spare_in_failover(&self, node: &NodeId) -> bool {
-        let takes_over = |plan: &Plan| {
-            plan.decision.start == StartMethod::Warm && plan.decision.other_node() == Some(node)
-        };
-        self.watched.contains_key(node) && self.state.plan_of_node(node).is_some_and(takes_over)
+    /// True if the node's silence and its return can be part of an outage: it has run, and no failover or drill switches its power.
+    ///
+    /// This is wider than [`Engine::liveness_of`], because roles and orders can change in the middle of an outage. By then the reports must
+    /// already say who is expected back.
+    fn should_be_heard(&self, record: &NodeRecord, now: Mono) -> bool {
+        let node = &record.node.name;
+        if !self.watched.contains_key(node) || record.drilling().is_some() {
+            return false;
+        }
+
+        let plan = self.state.plan_of_node(node);
+        let takes_over_warm = plan.is_some_and(|it| {
+            it.decision.start == StartMethod::Warm && it.decision.other_node() == Some(node)
+        });
+        let is_idle_spare =
+            record.state == NodeState::Spare && plan.is_none_or(|it| it.decision.from == *node);
+        let has_run =
+            record.verdict != Verdict::Unknown || self.observations.unheard_for(node, now).is_some();
+
+        takes_over_warm || (has_run && (is_idle_spare || is_expected_alive(&self.state, record)))
     }
 
     /// Updates this member's report. Sends it when it has changed, and periodically.

@@ -65,6 +65,13 @@ pub enum Cause {
     ServiceFailed,
 }
 
+impl Cause {
+    /// True if a healthy node gets this verdict when only the network between it and the members fails.
+    pub(crate) fn may_be_outage(&self) -> bool {
+        matches!(self, Cause::Silent | Cause::DegradedTooLong)
+    }
+}
+
 impl fmt::Display for Cause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {

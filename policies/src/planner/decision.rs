@@ -297,8 +297,14 @@ impl PlanContext<'_> {
     }
 
     fn check_partner(&self, candidate: &Candidate) -> Result<(), Waiting> {
+        let cause = match (&candidate.cause, &candidate.from.verdict) {
+            // A spare is given up as soon as it is judged failed.
+            (Cause::DidNotStart, Verdict::Failed(cause)) => cause,
+            (cause, _) => cause,
+        };
+
         let spare = &self.choice(candidate)?.spare;
-        self.check_failed_alone(&candidate.record.node, &candidate.cause, spare)
+        self.check_failed_alone(&candidate.from.node.name, cause, spare)
     }
 
     fn check_quorum(&self, candidate: &Candidate) -> Passage {

@@ -5,7 +5,7 @@
 pub(super) mod power_off;
 
 use super::{PlanContext, PlanOutput};
-use crate::model::{Cause, Intent, Plan, StartMethod, Step, Subject, Verdict, Waiting};
+use crate::model::{Intent, Plan, StartMethod, Step, Subject, Verdict, Waiting};
 use crate::policy::Policy;
 use crate::rules::gates::Trigger;
 use crate::rules::holder_contacts::REPORT_GAP_MAX;
@@ -180,7 +180,7 @@ impl PlanContext<'_> {
         let Some(spare) = plan.decision.other_node() else { return true };
 
         let is_spare_lost = plan.decision.start == StartMethod::Warm && !self.is_reached_by_most(spare);
-        let shares_outage = *cause == Cause::Silent && is_spare_lost;
+        let shares_outage = cause.may_be_outage() && is_spare_lost;
         !shares_outage && self.check_failed_alone(&from.node.name, cause, spare).is_ok()
     }
 

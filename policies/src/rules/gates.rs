@@ -152,7 +152,7 @@ const GATES: &[GateRule] = &[
     gate(GateName::Finish, BEGINNING, Failover(|it| it.check_would_finish())),
     gate(GateName::Instance, BEGINNING, Failover(|it| Ok(it.describe_instance()))),
     gate(GateName::Spare, BEGINNING, Failover(|it| it.check_spare())),
-    gate(GateName::Partner, FAILURE, Failover(|it| it.check_failed_alone())),
+    gate(GateName::Partner, &[Failure, SpareFailed, Forecast], Failover(|it| it.check_failed_alone())),
     gate(GateName::Mode, FAILURE, Failover(|it| it.check_acting_mode())),
     // Late, so that the leader does not hand over for a fence that cannot begin.
     gate(GateName::Quorum, BEGINNING, Failover(|it| it.check_quorum())),

@@ -142,8 +142,13 @@ pub(crate) fn judge(
 
     let (verdict, waiting) = case.conclude(&votes);
     let is_degraded = votes.is_degraded();
+
     let is_away = matches!(waiting, Some(Waiting::ExpectedBack { .. })) && !votes.is_holder_heard();
-    let is_excused = is_away || waiting == Some(Waiting::HolderHeard) || case.may_miss_holder(&votes);
+    // An outage can stop heartbeats, but cannot make a node report a shutdown.
+    let is_outage_to_blame = is_away && !votes.has_shutdown_notice();
+    let is_excused =
+        is_outage_to_blame || waiting == Some(Waiting::HolderHeard) || case.may_miss_holder(&votes);
+
     let verdict = verdict.filter(|new| replaces(new, &record.verdict, &votes));
 
     Judgement { verdict, waiting, is_degraded, is_excused, evidence: votes.evidence }
@@ -175,7 +180,9 @@ pub(crate) fn check_still_failed(
     }
 
     let expecting = count(leader_state.members_expecting(node, now));
-    let witnesses = count(leader_state.fresh_reports(now).count()).saturating_sub(votes.alive + expecting);
+    // A member that has just started has no observation yet.
+    let observers = count(leader_state.fresh_observations(node, now).count());
+    let witnesses = observers.saturating_sub(votes.alive + expecting);
     let has_enough_witnesses = witnesses >= votes.evidence.needed;
     // A member of an older release may have had the same outage, and not say so.
     let may_lack_reports =
@@ -235,6 +242,10 @@ impl Votes<'_> {
     fn is_off(&self) -> bool {
         let reads_off = self.evidence.power == Some(Power::Off);
         reads_off && self.is_known && self.alive == 0 && self.is_missed()
+    }
+
+    fn has_shutdown_notice(&self) -> bool {
+        self.evidence.members.values().any(|it| *it == Observation::ReportedDown(DownReport::Shutdown))
     }
 
     /// True if the holder has been heard since enough members lost the heartbeats.
@@ -307,8 +318,8 @@ impl<'a> Case<'a> {
             Observation::Alive { few_paths: Some(_), write_stale: None, .. } => return is_recent,
             Observation::Silent { lasting, .. } => *lasting,
             // A node that shuts down is heard for a while. One that is still heard at the limit has only stopped its agent.
-            Observation::ReportedDown(DownReport::Shutdown) if self.has_been_degraded_too_long() => {
-                self.degraded_for()
+            Observation::ReportedDown(DownReport::Shutdown) if self.has_reached_degraded_limit() => {
+                self.degraded_for().max(self.rules.gray_after)
             }
             Observation::ReportedDown(_) | Observation::Alive { .. } => return false,
         };
@@ -468,6 +479,11 @@ impl<'a> Case<'a> {
 
     fn has_been_degraded_too_long(&self) -> bool {
         self.degraded_for() >= self.rules.gray_after
+    }
+
+    /// Also true on a new leader, whose timer has started again.
+    fn has_reached_degraded_limit(&self) -> bool {
+        self.has_been_degraded_too_long() || self.record.verdict == Verdict::Failed(Cause::DegradedTooLong)
     }
 
     fn degraded_for(&self) -> Millis {

@@ -25,7 +25,8 @@ impl PlainRule {
                 self.silent.insert(node.clone(), SilentNode { silence, granted });
             }
             Hearing::Heard => {
-                self.returns.extend(before.map(|it| Return { lost_at: it.silence.since, back_at: now }));
+                let lost = before.filter(|it| !it.silence.is_announced);
+                self.returns.extend(lost.map(|it| Return { lost_at: it.silence.since, back_at: now }));
             }
             Hearing::NotMissed => {}
         }
@@ -46,13 +47,13 @@ impl PlainRule {
 }
 
 fn silent_since(since: u64) -> Hearing {
-    Hearing::Silent(Silence { since: Mono(since), is_from_start: false })
+    Hearing::Silent(Silence::since(Mono(since)))
 }
 
 proptest! {
     #[test]
     fn the_bookkeeping_gives_what_the_plain_rule_gives(
-        changes in prop::collection::vec((0..20_000_u64, 0..NODES.len(), 0..5_u8, 0..5_000_u64), 0..60),
+        changes in prop::collection::vec((0..20_000_u64, 0..NODES.len(), 0..6_u8, 0..5_000_u64), 0..60),
     ) {
         let (mut outages, mut plain) = (Outages::default(), PlainRule::default());
         let (mut expected_back, mut now) = (BTreeSet::new(), Mono(5_000));
@@ -63,7 +64,8 @@ proptest! {
             let hearing = match kind {
                 0 | 1 => Hearing::Heard,
                 2 => silent_since(now.0 - silent_for),
-                3 => Hearing::Silent(Silence { since: Mono(now.0 - silent_for), is_from_start: true }),
+                3 => Hearing::Silent(Silence { is_from_start: true, ..Silence::since(Mono(now.0 - silent_for)) }),
+                4 => Hearing::Silent(Silence { is_announced: true, ..Silence::since(Mono(now.0 - silent_for)) }),
                 _ => Hearing::NotMissed,
             };
             outages.record_node(&node, hearing, now);

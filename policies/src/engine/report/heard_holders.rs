@@ -4,7 +4,7 @@
 
 use crate::engine::Engine;
 use crate::state::NodeRecord;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use vocabulary::{Mono, NodeId};
 
 #[derive(Clone, Debug, Default)]
@@ -13,6 +13,8 @@ pub(in crate::engine) struct HeardHolders {
     nodes: BTreeSet<NodeId>,
     /// The time of the last sign of life that they were given.
     noted_at: Mono,
+    /// Since when this member knows that a node's holder is silent.
+    silent_since: BTreeMap<NodeId, Mono>,
 }
 
 impl HeardHolders {
@@ -22,6 +24,22 @@ impl HeardHolders {
         } else {
             self.nodes.remove(node);
         }
+    }
+
+    /// If the node's holder has just been heard again, returns when it had fallen silent.
+    pub(super) fn take_return(
+        &mut self,
+        node: &NodeId,
+        record: Option<&NodeRecord>,
+        now: Mono,
+    ) -> Option<Mono> {
+        if record.is_some_and(NodeRecord::has_silent_holder) {
+            self.silent_since.entry(node.clone()).or_insert(now);
+            return None;
+        }
+
+        let has_holder = record.is_some_and(|it| it.holder.is_some());
+        self.silent_since.remove(node).filter(|_| has_holder)
     }
 }
 

@@ -13,14 +13,14 @@ impl PlanContext<'_> {
         cause: &Cause,
         spare: &NodeId,
     ) -> Result<(), Waiting> {
-        let is_unreachable = matches!(cause, Cause::Silent | Cause::PowerOff | Cause::DegradedTooLong);
+        let is_unreachable = cause.may_be_outage() || *cause == Cause::PowerOff;
         if is_unreachable {
             check_still_failed(self.state, node, self.leader_state, self.now)?;
         }
 
         let is_running = self.leader_state.is_seen(spare, self.now);
         let may_share_outage = self.awaits_answer(node, spare) || self.is_missed_by_most(node, spare);
-        if *cause == Cause::Silent && is_running && may_share_outage {
+        if cause.may_be_outage() && is_running && may_share_outage {
             return Err(Waiting::PartnerUnconfirmed { partner: spare.clone() });
         }
         Ok(())
