@@ -7,7 +7,7 @@ use std::net::{IpAddr, Shutdown, SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
 /// How much of an answer is searched for the result.
-const ANSWER_BYTES_MAX: usize = 64 << 10;
+pub(super) const ANSWER_BYTES_MAX: usize = 64 << 10;
 /// Limits on reading the rest of an answer once the result is known. Lower: more connections end in a reset, which servers log. Higher:
 /// a server that keeps the connection open delays the result for longer.
 const REST_BYTES_MAX: u64 = 1 << 20;

@@ -1,5 +1,6 @@
 //! Why a check has not passed, and whether that says anything about the service.
 
+use super::tls;
 use holder::CheckError;
 use std::io::{self, ErrorKind};
 use std::net::IpAddr;
@@ -21,6 +22,8 @@ pub(super) enum Failure {
     Closed,
     /// The answer, or a check unit's result, shows a fault.
     BadAnswer(String),
+    /// A TLS server refuses the checker. That is an answer, so the HTTP check passes.
+    TlsRefused,
     /// The holder could not ask. The text names the next step.
     NotAsked(String),
 }
@@ -43,6 +46,7 @@ impl Failure {
             }
             Failure::TimedOut => format!("no answer in {}; see the service's log", check.timeout()),
             Failure::Closed => "the connection ended without an answer; see the service's log".to_owned(),
+            Failure::TlsRefused => "the server refuses the TLS handshake".to_owned(),
             Failure::BadAnswer(reason) => reason,
         };
         CheckError::Failed(format!("the check ({method}) fails: {reason}"))
@@ -61,6 +65,7 @@ impl From<io::Error> for Failure {
             | ErrorKind::BrokenPipe
             | ErrorKind::NotConnected => Failure::Closed,
             // rustls reports its errors with this kind.
+            ErrorKind::InvalidData if tls::is_refusal(&error) => Failure::TlsRefused,
             ErrorKind::InvalidData => Failure::BadAnswer(format!(
                 "TLS: {}; check that the port speaks TLS 1.2 or 1.3",
                 quote(error.to_string().as_bytes())

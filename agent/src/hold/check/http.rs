@@ -1,8 +1,8 @@
 //! Sends one GET and judges its status. It uses no proxy and follows no redirect, since either would ask another server.
 
-use super::connection::{Connection, Deadline, discard_rest, read_until};
+use super::connection::{ANSWER_BYTES_MAX, Connection, Deadline, discard_rest, read_until};
 use super::failure::Failure;
-use super::tls;
+use super::tls::TlsSession;
 use crate::hold::system::hosts;
 use std::io::{Read, Write};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -10,7 +10,10 @@ use std::sync::mpsc;
 use std::thread;
 use vocabulary::{CheckUrl, HttpUrl};
 
+/// Of a response with more, only the status is read.
 const HEADERS_MAX: usize = 256;
+/// How servers that finish the handshake turn away a client without a certificate. nginx sends 400, and calls that 496 in its settings.
+const NO_CERTIFICATE_STATUSES: [u16; 4] = [400, 401, 403, 496];
 
 #[derive(Debug, PartialEq, Eq)]
 struct Response {
@@ -27,20 +30,37 @@ pub(super) fn get(url: &CheckUrl, addresses: &[IpAddr], deadline: Deadline) -> R
     };
     let mut connection = connect_to_first(&hosts, parts.port(), deadline)?;
 
-    let response;
     if url.is_https() {
-        let mut stream = tls::wrap(connection, parts.host())?;
-        response = exchange(&mut stream, parts)?;
-        stream.sock.shorten_deadline();
-        discard_rest(&mut stream, response.unread_bytes);
-        tls::close(stream);
-    } else {
-        response = exchange(&mut connection, parts)?;
-        connection.shorten_deadline();
-        discard_rest(connection, response.unread_bytes);
+        return get_over_tls(connection, parts);
     }
 
-    match response.status {
+    let response = exchange(&mut connection, parts)?;
+    connection.shorten_deadline();
+    discard_rest(connection, response.unread_bytes);
+    judge(response.status)
+}
+
+/// A server that refuses only the checker passes: it has answered, and a restart would not change its mind.
+fn get_over_tls(connection: Connection, url: &HttpUrl) -> Result<(), Failure> {
+    let mut session = TlsSession::over(connection, url.host())?;
+    let response = match exchange(&mut session.stream, url) {
+        Ok(response) => response,
+        Err(Failure::TlsRefused) => return Ok(()),
+        // In TLS 1.3 the request crosses the server's alert, so a reset may come first.
+        Err(Failure::Closed) if session.lacks_certificate() => return Ok(()),
+        Err(failure) => return Err(failure),
+    };
+    let is_refused = session.lacks_certificate() && NO_CERTIFICATE_STATUSES.contains(&response.status);
+
+    session.stream.sock.shorten_deadline();
+    discard_rest(&mut session.stream, response.unread_bytes);
+    session.close();
+
+    if is_refused { Ok(()) } else { judge(response.status) }
+}
+
+fn judge(status: u16) -> Result<(), Failure> {
+    match status {
         ..400 => Ok(()),
         status => Err(Failure::BadAnswer(format!("HTTP status {status}; see the service's log"))),
     }
@@ -113,9 +133,10 @@ fn exchange(mut stream: impl Read + Write, url: &HttpUrl) -> Result<Response, Fa
     read_until(stream, parse)
 }
 
-/// `None` until the final response's header is complete.
+/// `None` until the final response's header is complete, or longer than the check reads.
 fn parse(mut received: &[u8]) -> Result<Option<Response>, Failure> {
     let not_http = || Failure::other_protocol("HTTP");
+    let is_last_piece = received.len() >= ANSWER_BYTES_MAX;
     let mut parser = httparse::ParserConfig::default();
     parser
         .ignore_invalid_headers_in_responses(true)
@@ -124,8 +145,15 @@ fn parse(mut received: &[u8]) -> Result<Option<Response>, Failure> {
     loop {
         let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
         let mut response = httparse::Response::new(&mut headers);
-        let parsed = parser.parse_response(&mut response, received).map_err(|_| not_http())?;
-        let httparse::Status::Complete(header_bytes) = parsed else { return Ok(None) };
+        let header_bytes = match parser.parse_response(&mut response, received) {
+            Ok(httparse::Status::Complete(header_bytes)) => header_bytes,
+            Ok(httparse::Status::Partial) if !is_last_piece => return Ok(None),
+            Ok(httparse::Status::Partial) | Err(httparse::Error::TooManyHeaders) => {
+                let status = response.code.filter(|it| *it >= 200);
+                return Ok(status.map(|status| Response { status, unread_bytes: None }));
+            }
+            Err(_) => return Err(not_http()),
+        };
         received = received.get(header_bytes..).unwrap_or_default();
 
         match response.code {
@@ -161,6 +189,16 @@ mod tests {
     fn the_body_is_counted_from_the_end_of_the_header() {
         let response = parse(b"HTTP/1.0 200 OK\r\ncontent-LENGTH: 10\r\nnot a header\r\n\r\nabc");
         assert_eq!(response, Ok(Some(Response { status: 200, unread_bytes: Some(7) })));
+    }
+
+    #[test]
+    fn a_header_beyond_the_checks_limits_does_not_hide_the_status() {
+        for header in ["Set-Cookie: a\r\n".repeat(300), format!("Link: {}\r\n", "a".repeat(100_000))] {
+            for status in [200, 503] {
+                let answer = format!("HTTP/1.1 {status} Text\r\n{header}\r\n");
+                assert_eq!(status_of(answer.as_bytes(), 4096), Ok(status));
+            }
+        }
     }
 
     #[test]

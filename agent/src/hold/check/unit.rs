@@ -35,7 +35,12 @@ fn judge_result(name: &UnitName, job_result: &JobResult) -> Failure {
 
     // Only the unit's own result shows why its job has failed.
     match systemd::read_failure(name) {
-        Ok(Some(result)) if is_fault_of_node(&result) => Failure::NotAsked(result.describe(name.as_str())),
+        Ok(Some(failure)) if failure.has_executed_nothing => Failure::NotAsked(format!(
+            "systemd cannot execute the program of {name}; see `journalctl -u {name}`"
+        )),
+        Ok(Some(failure)) if is_fault_of_node(&failure.result) => {
+            Failure::NotAsked(failure.result.describe(name.as_str()))
+        }
         Ok(Some(_) | None) => Failure::BadAnswer(ended),
         Err(error) => Failure::NotAsked(error.to_string()),
     }

@@ -4,6 +4,7 @@ mod mariadb;
 mod nginx;
 mod redis;
 mod scripted;
+mod tls;
 
 use super::isolation::{isolated, sh, skip};
 use ha_agent::hold::check::perform;

@@ -13,9 +13,11 @@ const NOT_EXECUTED: [i32; 5] = [200, 203, 216, 217, 226];
 
 /// How a unit has failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Failure {
-    pub(super) result: UnitResult,
+pub(crate) struct Failure {
+    pub(crate) result: UnitResult,
     pub(super) is_failed_stop: bool,
+    /// systemd could execute none of its commands, as when the program or the user is missing.
+    pub(crate) has_executed_nothing: bool,
 }
 
 #[derive(Default)]
@@ -67,7 +69,11 @@ pub(super) fn failure(unit: &str) -> Result<Failure, SystemdError> {
         success_statuses,
         stop_max: all.take("TimeoutStopUSec")?,
     };
-    Ok(Failure { result: UnitResult::parse(all.take("Result")?), is_failed_stop: run.is_failed_stop() })
+    Ok(Failure {
+        result: UnitResult::parse(all.take("Result")?),
+        is_failed_stop: run.is_failed_stop(),
+        has_executed_nothing: run.has_executed_nothing(),
+    })
 }
 
 impl Command {
@@ -81,10 +87,13 @@ impl Command {
 }
 
 impl Run {
-    fn is_failed_stop(&self) -> bool {
+    fn has_executed_nothing(&self) -> bool {
         let was_not_executed = |it: &Command| it.status.is_some_and(|status| NOT_EXECUTED.contains(&status));
-        let has_set_up_nothing = !self.start.is_empty() && self.start.iter().all(was_not_executed);
-        if has_set_up_nothing {
+        !self.start.is_empty() && self.start.iter().all(was_not_executed)
+    }
+
+    fn is_failed_stop(&self) -> bool {
+        if self.has_executed_nothing() {
             return false;
         }
 

@@ -1,8 +1,9 @@
 //! Sums up the states of a unit and its members in one [`UnitReading`].
 
 use super::group::{Group, group};
+use super::last_stop::Failure;
 use super::state::{State, States};
-use super::{SystemdError, UnitResult, properties, restarts, stop_request};
+use super::{SystemdError, properties, restarts, stop_request};
 use holder::{Activity, LastStop, UnitReading};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
@@ -53,10 +54,10 @@ pub(crate) fn read(units: &[UnitName]) -> Result<BTreeMap<UnitName, UnitReading>
 }
 
 /// How the unit itself has failed. `None` unless it is failed, or waits for its automatic restart.
-pub(crate) fn read_failure(unit: &UnitName) -> Result<Option<UnitResult>, SystemdError> {
+pub(crate) fn read_failure(unit: &UnitName) -> Result<Option<Failure>, SystemdError> {
     let (groups, states) = States::read(|| Ok(vec![group(unit)?]))?;
     let state = groups.first().and_then(|it| states.of_unit(&it.unit.id));
-    Ok(state.and_then(|it| it.failure.as_ref()).map(|it| it.result.clone()))
+    Ok(state.and_then(|it| it.failure.clone()))
 }
 
 /// Also returns whether the group is down or stopping only because somebody asked for that.

@@ -54,7 +54,7 @@ fn nginx_is_asked_at_the_instances_address_for_the_urls_name() {
         assert_eq!(log(), before);
 
         assert_failed(&check("http = 'http://other.example/'"), "HTTP status 503");
-        assert_failed(&check("http = 'https://other.example/'"), "TLS: received fatal alert");
+        assert_eq!(check("http = 'https://other.example/'"), Ok(()), "a refused handshake is an answer");
         assert_failed(&check("http = 'https://shop.example:80/'"), "TLS: ");
 
         server.while_frozen(|| {

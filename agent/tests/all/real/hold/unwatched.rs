@@ -130,3 +130,17 @@ fn an_enabled_socket_of_a_unit_is_a_warning_whose_command_ends_it() {
     rig.leader.wait_for(|it| it.holding.iter().flat_map(|it| &it.warnings).all(|it| !it.contains(command)));
     assert_eq!(rig.property("app", "MainPID"), pid);
 }
+
+#[test]
+fn a_check_whose_program_is_gone_gives_a_warning_and_restarts_nothing() {
+    let Some((rig, service)) = with_one_shot() else { return };
+    rig.install(&[("exports-check.service", "[Service]\nType=oneshot\nExecStart=/usr/local/bin/ask\n")]);
+    rig.node.run("ln -s /bin/true /usr/local/bin/ask");
+    rig.start_holder();
+    rig.run_service(&service);
+    let invocation = rig.property("exports", "InvocationID");
+
+    rig.node.run("rm /usr/local/bin/ask");
+    rig.warnings_with("systemd cannot execute the program of exports-check.service");
+    assert_eq!(rig.property("exports", "InvocationID"), invocation);
+}
