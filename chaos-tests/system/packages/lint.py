@@ -5,6 +5,7 @@
 lintian must find no error in the .deb files. Each package must have the manual and no developers' page, and every link of its pages must
 lead to a file and a heading of that same package. The example inventory must be well formed.
 Each package must have the notices of all that its programs link, and require a systemd that knows every setting of its units.
+needrestart must restart no service for an upgrade of ha-agent.
 """
 
 import functools
@@ -22,6 +23,7 @@ SOURCE = Path(__file__).resolve().parents[3]
 PACKAGES = ["ha-supervisor", "ha-agent", "ha-storage"]
 UNPACK = {".deb": 'dpkg-deb --extract "$0" .', ".rpm": 'rpm2cpio "$0" | cpio --extract --make-directories --quiet', ".gz": 'tar -xf "$0"'}
 CRATES = {"ha-supervisord": "supervisor", "hactl": "hactl", "ha-ceph": "provisioning", "ha-agent": "ha-agent", "ha-storage": "provisioning"}
+NEEDRESTART = "etc/needrestart/conf.d/ha-agent.conf"
 # The release of systemd that has brought a setting, from its NEWS. A unit's new setting must be added here.
 SYSTEMD_SINCE = {
     247: "LoadCredential",
@@ -165,10 +167,22 @@ def unguarded_lookups(prefix: Path) -> Iterator[str]:
             yield f"{program.name} calls {function}; call static_glibc::use_built_in_name_services in its main, and test it in static.py"
 
 
+def needless_restarts(drop_in: Path) -> Iterator[str]:
+    """Reads the drop-in as needrestart does, which restarts a unit unless a pattern of `override_rc` gives it 0."""
+    if not drop_in.exists():
+        yield "the drop-in for needrestart is missing"
+        return
+
+    script = "do shift or $@ and die; %rules = %{$nrconf{override_rc}}; for $unit (@ARGV) { print $unit if grep { $unit =~ $_ && !$rules{$_} } keys %rules }"
+    spared = output("perl", "-l", "-e", script, drop_in, "ha-ocf@shop.service", "ha-agent.service", "ha-agent-hold.service").split()
+    if spared != ["ha-ocf@shop.service"]:
+        yield f"needrestart would leave out {spared}, and must leave out only the units of OCF agents"
+
+
 def faults(package: Path, root: Path) -> Iterator[str]:
     root.mkdir()
     subprocess.run(["bash", "-o", "pipefail", "-c", UNPACK[package.suffix], package], cwd=root, check=True)
-    [prefix] = root.iterdir()
+    [prefix] = (folder for folder in root.iterdir() if folder.name != "etc")
     for name in PACKAGES:
         if package.suffix == ".gz" or package.name.startswith(name):
             yield from wrong_files(prefix / "share/doc" / name)
@@ -179,6 +193,8 @@ def faults(package: Path, root: Path) -> Iterator[str]:
     yield from missing_notices(package, prefix)
     if package.suffix != ".gz":
         yield from unmet_systemd(package, prefix)
+    if (prefix / "bin/ha-agent").exists():
+        yield from needless_restarts(prefix / "share/ha-agent/needrestart.conf" if package.suffix == ".gz" else root / NEEDRESTART)
 
 
 def main(programs: str) -> int:
