@@ -8,7 +8,8 @@ use vocabulary::{Service, UnitName};
 /// The service's units and those of its checks, each with its members.
 type Groups<'a> = [(&'a UnitName, Arc<Group>)];
 
-/// Returns the units whose failure nothing would notice, and those that belong to the service but do not move with it.
+/// Returns the helpers that did not start, the units whose failure nothing would notice, and those that belong to the service but do not
+/// move with it.
 pub(in crate::hold) fn warnings(service: &Service) -> Result<Vec<String>, SystemdError> {
     let mut groups = vec![];
     for name in units_and_check(service) {
@@ -17,6 +18,9 @@ pub(in crate::hold) fn warnings(service: &Service) -> Result<Vec<String>, System
 
     let mut warnings = vec![];
     for (name, group) in &groups {
+        if service.units.contains(name) {
+            warnings.extend(systemd::unstarted_helpers(name)?);
+        }
         if service.units.contains(name) && !service.checks.cover(name) {
             warnings.extend(
                 why_unwatched(name, group)?.map(|why| {
@@ -32,7 +36,10 @@ pub(in crate::hold) fn warnings(service: &Service) -> Result<Vec<String>, System
 
 /// Returns the reason why the unit would stay active after its work has ended, if it would.
 pub(super) fn why_unwatched(name: &UnitName, group: &Group) -> Result<Option<String>, SystemdError> {
-    let watched = Vec::from_iter(group.watched_units().filter(|it| it.kind() != "target"));
+    // A service's helpers show nothing of its own work.
+    let is_target = group.unit.kind() == "target";
+    let watched = group.watched_units().filter(|it| is_target || it.id == group.unit.id);
+    let watched = Vec::from_iter(watched.filter(|it| it.kind() != "target"));
     if watched.is_empty() {
         return Ok(Some(format!("{name} starts no unit of its own that keeps running")));
     }

@@ -50,6 +50,6 @@ fn judge_result(name: &UnitName, job_result: &JobResult) -> Failure {
 fn is_fault_of_node(result: &UnitResult) -> bool {
     match result {
         UnitResult::Resources | UnitResult::StartLimitHit | UnitResult::OomKill => true,
-        UnitResult::Success | UnitResult::Other(_) => false,
+        UnitResult::Success | UnitResult::ExitCode | UnitResult::Other(_) => false,
     }
 }

@@ -6,6 +6,7 @@
 mod bus;
 mod cgroup;
 mod description;
+mod ending;
 mod group;
 mod jobs;
 mod last_stop;
@@ -22,7 +23,7 @@ pub(crate) use bus::generation;
 pub(crate) use description::{Condition, Description, describe};
 pub(crate) use group::{Group, LeftOut, group, is_node_unit_name};
 pub(crate) use jobs::{MountProgress, run_once, start, start_mount, stop, stop_mount};
-pub(crate) use reading::{read, read_failure};
+pub(crate) use reading::{read, read_failure, unstarted_helpers};
 pub(crate) use results::{JobResult, UnitResult};
 
 use std::path::PathBuf;

@@ -5,6 +5,7 @@ mod adoption;
 mod dependencies;
 mod failed_stops;
 mod fencing;
+mod helpers;
 mod leader;
 mod links;
 mod machine;

@@ -57,8 +57,18 @@ pub(crate) struct Group {
 #[derive(Debug)]
 pub(crate) struct Member {
     pub(crate) unit: Arc<Description>,
-    /// The group's unit is a target, which counts as active only while this member is.
-    pub(super) should_keep_running: bool,
+    pub(super) need: Need,
+}
+
+/// What it means for the group if a member does not run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Need {
+    /// The group counts as active only while this member is.
+    Essential,
+    /// A helper that may end, or be stopped. The group is down only if it crashes.
+    Optional,
+    /// It runs once, or only when something else starts it.
+    Transient,
 }
 
 /// A unit that the group starts, and that is no member.
@@ -77,8 +87,11 @@ impl Group {
 
     /// The unit itself, then the members without which it does not count as active.
     pub(crate) fn watched_units(&self) -> impl Iterator<Item = &Arc<Description>> {
-        let members = self.members.iter().filter(|it| it.should_keep_running);
-        [&self.unit].into_iter().chain(members.map(|it| &it.unit))
+        [&self.unit].into_iter().chain(self.members_with(Need::Essential))
+    }
+
+    pub(super) fn members_with(&self, need: Need) -> impl Iterator<Item = &Arc<Description>> {
+        self.members.iter().filter(move |it| it.need == need).map(|it| &it.unit)
     }
 }
 
@@ -124,13 +137,8 @@ fn find(unit: Arc<Description>, describe: Describe<'_>) -> Result<Group, Systemd
         }
     }
 
-    let running = if unit.kind() == "target" { started_at_once(&units) } else { vec![] };
-    let member = |unit: &Arc<Description>| Member {
-        unit: unit.clone(),
-        should_keep_running: running.contains(&unit.id) && !unit.is_one_shot && unit.load_state == "loaded",
-    };
     Ok(Group {
-        members: units.iter().skip(1).map(member).collect(),
+        members: classify_members(&unit, &units),
         templates: units
             .iter()
             .filter(|it| it.accepts)
@@ -231,21 +239,47 @@ fn first_shared(
     Ok(None)
 }
 
-/// The units that a start of the first one starts, without those that wait for a trigger.
-fn started_at_once(units: &[Arc<Description>]) -> Vec<String> {
-    let mut started = Vec::from_iter(units.first());
+/// `units` are `unit` and then its members.
+fn classify_members(unit: &Description, units: &[Arc<Description>]) -> Vec<Member> {
+    let started = linked(units, |parent, child| {
+        parent.requires.contains(&child.id) || parent.wants.contains(&child.id)
+    });
+    let required = linked(units, |parent, child| parent.requires.contains(&child.id));
+
+    let keeps_running = |it: &Description| !it.is_one_shot && it.load_state == "loaded";
+    // Such as postfix.service, which runs /bin/true, and whose daemons are its parts.
+    let is_wrapper =
+        unit.is_one_shot && !units.iter().any(|it| required.contains(&it.id) && keeps_running(it));
+
+    let need = |member: &Description| {
+        let is_behind_wrapper = is_wrapper && member.stops_with.contains(&unit.id);
+        let is_relied_on = required.contains(&member.id) || is_behind_wrapper;
+        let runs_on_demand = member.stops_when_unneeded || !member.triggered_by.is_empty();
+
+        if !started.contains(&member.id) || !keeps_running(member) {
+            Need::Transient
+        } else if unit.kind() == "target" || (is_relied_on && !runs_on_demand) {
+            Need::Essential
+        } else {
+            Need::Optional
+        }
+    };
+    units.iter().skip(1).map(|it| Member { unit: it.clone(), need: need(it) }).collect()
+}
+
+/// The first unit, and those that a chain of such links leads to from it.
+fn linked(units: &[Arc<Description>], is_link: impl Fn(&Description, &Description) -> bool) -> Vec<String> {
+    let mut found = Vec::from_iter(units.first());
     let mut next = 0;
-    while let Some(parent) = started.get(next).copied() {
+    while let Some(parent) = found.get(next).copied() {
         next += 1;
-        for child in
-            units.iter().filter(|it| parent.requires.contains(&it.id) || parent.wants.contains(&it.id))
-        {
-            if started.iter().all(|it| it.id != child.id) {
-                started.push(child);
+        for child in units.iter().filter(|it| is_link(parent, it)) {
+            if found.iter().all(|it| it.id != child.id) {
+                found.push(child);
             }
         }
     }
-    started.into_iter().map(|it| it.id.clone()).collect()
+    found.into_iter().map(|it| it.id.clone()).collect()
 }
 
 #[cfg(test)]
@@ -264,11 +298,14 @@ mod tests {
                 id: id.to_owned(),
                 names: vec![id.to_owned()],
                 load_state: "loaded".to_owned(),
+                is_one_shot: related(id, &["Type"], 0) == ["oneshot"],
+                requires: related(id, &["Requires"], 0),
                 wants: related(id, &["Wants"], 0),
+                triggered_by: related(id, &["Triggers"], 2),
                 triggers: related(id, &["Triggers"], 0),
                 stops_with: related(id, &["PartOf"], 0),
                 consists_of: related(id, &["PartOf"], 2),
-                started_by: related(id, &["Wants", "Triggers"], 2),
+                started_by: related(id, &["Requires", "Wants", "Triggers"], 2),
                 ..Description::default()
             }))
         };
@@ -277,6 +314,10 @@ mod tests {
 
     fn members(group: &Group) -> Vec<&str> {
         group.members.iter().map(|it| it.unit.id.as_str()).collect()
+    }
+
+    fn needs(group: &Group) -> Vec<Need> {
+        group.members.iter().map(|it| it.need).collect()
     }
 
     #[test]
@@ -322,13 +363,46 @@ mod tests {
             "indexer.service PartOf shop.service",
         ]);
         assert_eq!(members(&group), ["indexer.service", "shop-mail.service"]);
-        assert!(group.members.iter().all(|it| !it.should_keep_running));
+        assert_eq!(needs(&group), [Need::Transient, Need::Optional]);
+    }
+
+    #[test]
+    fn a_required_helper_is_essential_unless_it_runs_once_or_on_demand() {
+        let group = group_of(&[
+            "shop.service Requires shop-api.service",
+            "shop.service Requires shop-api.socket",
+            "shop.service Requires shop-mail.service",
+            "shop.service Requires shop-setup.service",
+            "shop-api.socket Triggers shop-api.service",
+            "shop-setup.service Type oneshot",
+        ]);
+        assert_eq!(needs(&group), [Need::Optional, Need::Essential, Need::Essential, Need::Transient]);
+    }
+
+    #[test]
+    fn the_parts_of_a_one_shot_unit_are_essential_unless_it_requires_another_daemon() {
+        let postfix = group_of(&[
+            "postfix.service Type oneshot",
+            "postfix.service Wants postfix@-.service",
+            "postfix@-.service PartOf postfix.service",
+        ]);
+        assert_eq!(needs(&postfix), [Need::Essential]);
+
+        // rpc.svcgssd fails on each node whose keytab has no key for NFS, and the server works without it.
+        let nfs = group_of(&[
+            "nfs-server.service Type oneshot",
+            "nfs-server.service Requires nfs-mountd.service",
+            "nfs-server.service Wants rpc-svcgssd.service",
+            "nfs-mountd.service PartOf nfs-server.service",
+            "rpc-svcgssd.service PartOf nfs-server.service",
+        ]);
+        assert_eq!(needs(&nfs), [Need::Essential, Need::Optional]);
     }
 
     #[test]
     fn a_triggered_service_need_not_keep_running() {
         let group = group_of(&["app.target Wants backup.timer", "backup.timer Triggers dump.service"]);
         assert_eq!(members(&group), ["backup.timer", "dump.service"]);
-        assert_eq!(Vec::from_iter(group.members.iter().map(|it| it.should_keep_running)), [true, false]);
+        assert_eq!(needs(&group), [Need::Essential, Need::Transient]);
     }
 }

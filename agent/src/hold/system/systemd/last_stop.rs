@@ -3,11 +3,10 @@
 //! `Result` cannot: it names only the first failure, and is `exit-code` both for a failed `ExecStop=` and for a daemon that exits with 143.
 //! The exit statuses of the commands can, until a reload erases them. All times are microseconds of the monotonic clock, and 0 is never.
 
+use super::ending::{CLD_EXITED, RunTimes};
 use super::properties::{ExecLine, Properties};
 use super::{SystemdError, UnitResult};
 
-/// The `si_code` of a process that has exited, and was not killed.
-const CLD_EXITED: i32 = 1;
 /// systemd could not even execute the command: CHDIR, EXEC, GROUP, USER and NAMESPACE in systemd.exec(5), "Process Exit Codes".
 const NOT_EXECUTED: [i32; 5] = [200, 203, 216, 217, 226];
 
@@ -16,6 +15,8 @@ const NOT_EXECUTED: [i32; 5] = [200, 203, 216, 217, 226];
 pub(crate) struct Failure {
     pub(crate) result: UnitResult,
     pub(super) is_failed_stop: bool,
+    /// It has died while it was up, and not in its start.
+    pub(super) had_come_up: bool,
     /// systemd could execute none of its commands, as when the program or the user is missing.
     pub(crate) has_executed_nothing: bool,
 }
@@ -69,8 +70,11 @@ pub(super) fn failure(unit: &str) -> Result<Failure, SystemdError> {
         success_statuses,
         stop_max: all.take("TimeoutStopUSec")?,
     };
+    let active_at = all.take("ActiveEnterTimestampMonotonic")?;
+    let result = UnitResult::parse(all.take("Result")?);
     Ok(Failure {
-        result: UnitResult::parse(all.take("Result")?),
+        had_come_up: RunTimes { started_at, active_at, ended_at: stop_began_at }.had_come_up(&result),
+        result,
         is_failed_stop: run.is_failed_stop(),
         has_executed_nothing: run.has_executed_nothing(),
     })

@@ -1,11 +1,13 @@
 //! Sums up the states of a unit and its members in one [`UnitReading`].
 
-use super::group::{Group, group};
+use super::description::Description;
+use super::group::{Group, Need, group};
 use super::last_stop::Failure;
 use super::state::{State, States};
-use super::{SystemdError, properties, restarts, stop_request};
+use super::{SystemdError, ending, restarts, stop_request};
 use holder::{Activity, LastStop, UnitReading};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Instant;
 use vocabulary::UnitName;
 
@@ -60,6 +62,26 @@ pub(crate) fn read_failure(unit: &UnitName) -> Result<Option<Failure>, SystemdEr
     Ok(state.and_then(|it| it.failure.clone()))
 }
 
+/// A warning for each optional helper that has failed in its start. The service runs without it, and another start would end the same way.
+pub(crate) fn unstarted_helpers(name: &UnitName) -> Result<Vec<String>, SystemdError> {
+    if group(name)?.members_with(Need::Optional).next().is_none() {
+        return Ok(vec![]);
+    }
+    let (groups, states) = States::read(|| Ok(vec![group(name)?]))?;
+
+    let warning = |helper: &Arc<Description>| {
+        let failure = failure_of(states.of_unit(&helper.id)).filter(|it| !it.had_come_up)?;
+        let how = failure.result.describe(&helper.id);
+        Some(format!("{name} runs without a helper: {how}, then repair and start it, or mask it"))
+    };
+    Ok(groups.iter().flat_map(|it| it.members_with(Need::Optional)).filter_map(warning).collect())
+}
+
+/// `None` also while systemd is about to start the unit again.
+fn failure_of(state: Option<&State>) -> Option<&Failure> {
+    state.filter(|it| it.is_failed() && it.is_down())?.failure.as_ref()
+}
+
 /// Also returns whether the group is down or stopping only because somebody asked for that.
 fn activity_of_group(
     name: &UnitName,
@@ -70,18 +92,44 @@ fn activity_of_group(
     let state = states.of_unit(&group.unit.id);
     let own = (activity(name.as_str(), state), stop_request::was_stopped(&group.unit, state, as_of)?);
     if own.0 != Activity::Active {
-        return Ok(own);
+        let is_idle = state.is_none();
+        let cause = failed_requirement(name, group, states).filter(|_| is_idle);
+        return Ok((cause.map_or(own.0, Activity::Down), own.1));
     }
 
     let mut members = vec![];
-    for member in group.watched_units().skip(1) {
+    for member in group.members_with(Need::Essential) {
         let state = states.of_unit(&member.id);
         let was_stopped = stop_request::was_stopped(member, state, as_of)?;
-        if state.is_some() || was_stopped || !was_skipped(&member.id)? {
+        if state.is_some() || was_stopped || !is_idle_by_design(group, member)? {
             members.push((activity(&member.id, state), was_stopped));
         }
     }
+    for member in group.members_with(Need::Optional) {
+        let state = states.of_unit(&member.id);
+        // Many programs fail when they are stopped, with the status 143.
+        let was_stopped = stop_request::was_stopped(member, state, as_of)?;
+        if failure_of(state).is_some_and(|it| it.had_come_up) && !was_stopped {
+            members.push((activity(&member.id, state), false));
+        }
+    }
     Ok(members.into_iter().min_by_key(|(activity, was_stopped)| rank(activity, *was_stopped)).unwrap_or(own))
+}
+
+/// Names the member whose failure has stopped the group's unit, or has kept it from starting. The unit's own log does not show the cause.
+fn failed_requirement(name: &UnitName, group: &Group, states: &States) -> Option<String> {
+    let mut required =
+        group.members.iter().map(|it| &it.unit.id).filter(|id| group.unit.requires.contains(id));
+    required.find_map(|id| {
+        let how = failure_of(states.of_unit(id))?.result.describe(id);
+        Some(format!("{name} is not running, and {how}"))
+    })
+}
+
+/// A target has only its members to show that the service runs, so none of its daemons may end.
+fn is_idle_by_design(group: &Group, member: &Description) -> Result<bool, SystemdError> {
+    let is_helper = group.unit.kind() != "target";
+    Ok(ending::was_skipped(member)? || (is_helper && ending::has_run_once(member)?))
 }
 
 /// The member with the lowest rank speaks for the group, so that no member's stop hides another's crash.
@@ -104,12 +152,6 @@ fn restarts_of_group(group: &Group, states: &States, counted: &[&State]) -> Resu
         }
     }
     Ok(sum)
-}
-
-/// True if a `Condition…=` has kept the unit from starting.
-fn was_skipped(unit: &str) -> Result<bool, SystemdError> {
-    let tested_at: u64 = properties::of_unit(unit, "Unit", "ConditionTimestampMonotonic")?;
-    Ok(tested_at != 0 && !properties::of_unit::<bool>(unit, "Unit", "ConditionResult")?)
 }
 
 fn activity(name: &str, state: Option<&State>) -> Activity {

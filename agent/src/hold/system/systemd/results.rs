@@ -15,6 +15,7 @@ pub(crate) enum JobResult {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum UnitResult {
     Success,
+    ExitCode,
     /// systemd could not start the unit's program.
     Resources,
     StartLimitHit,
@@ -41,14 +42,20 @@ impl JobResult {
 
 impl UnitResult {
     pub(super) fn parse(word: String) -> UnitResult {
-        let known =
-            [UnitResult::Success, UnitResult::Resources, UnitResult::StartLimitHit, UnitResult::OomKill];
+        let known = [
+            UnitResult::Success,
+            UnitResult::ExitCode,
+            UnitResult::Resources,
+            UnitResult::StartLimitHit,
+            UnitResult::OomKill,
+        ];
         known.into_iter().find(|it| it.as_str() == word).unwrap_or(UnitResult::Other(word))
     }
 
     fn as_str(&self) -> &str {
         match self {
             UnitResult::Success => "success",
+            UnitResult::ExitCode => "exit-code",
             UnitResult::Resources => "resources",
             UnitResult::StartLimitHit => "start-limit-hit",
             UnitResult::OomKill => "oom-kill",
@@ -60,7 +67,8 @@ impl UnitResult {
     pub(crate) fn describe(&self, unit: &str) -> String {
         let how = match self {
             UnitResult::Success => "has ended".to_owned(),
-            UnitResult::Resources
+            UnitResult::ExitCode
+            | UnitResult::Resources
             | UnitResult::StartLimitHit
             | UnitResult::OomKill
             | UnitResult::Other(_) => {
