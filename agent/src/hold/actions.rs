@@ -7,7 +7,7 @@ use super::context::NodeContext;
 use super::exchange::TaggedOrder;
 use super::network::{self, Network, NetworkError, ProbeError};
 use super::storage::{self, StorageTarget};
-use super::system::{mounts, owners, systemd, unit_files};
+use super::system::{mounts, owners, space, systemd, unit_files};
 use super::{admission, check, run_dir, settings};
 use crate::config::HoldConfig;
 use holder::{Action, ActionError, ActionResult, Outcome, PlacedAddress, VolumeConnection};
@@ -141,8 +141,9 @@ fn locate_address(
 }
 
 fn find_warnings(node: &NodeContext, service: &Service) -> Performed {
-    let mut warnings =
-        Vec::from_iter(service.file_systems().filter_map(|it| mounts::mounted_at_boot(&it.mount.path)));
+    // These come first, because a report has room for only a few.
+    let mut warnings = space::warnings(service, &node.probes.pauses).map_err(node_fault)?;
+    warnings.extend(service.file_systems().filter_map(|it| mounts::mounted_at_boot(&it.mount.path)));
     warnings.extend(admission::warnings(service).map_err(node_fault)?);
     warnings.extend(node.announcer.failures());
     Ok(Outcome::Warnings(warnings))

@@ -39,7 +39,7 @@ impl Pauses {
         result
     }
 
-    pub(super) fn unless_paused<T>(&self, what: &Probed, probe: impl FnOnce() -> T) -> Option<T> {
+    pub(in crate::hold) fn unless_paused<T>(&self, what: &Probed, probe: impl FnOnce() -> T) -> Option<T> {
         let mut state = self.lock();
         if state.paused.contains(what) {
             return None;

@@ -12,6 +12,7 @@ mod machine;
 mod raw_writers;
 mod restarts;
 mod rig;
+mod space;
 mod stops;
 mod units;
 mod unwatched;
