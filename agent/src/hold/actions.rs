@@ -96,7 +96,7 @@ pub(super) fn perform(
             }
             Ok(Outcome::Checked(check::perform(&check, &addresses, pace)))
         }
-        Action::FindOwners(service) => Ok(Outcome::Owners(owners::find(&service))),
+        Action::FindOwners(service) => Ok(Outcome::Owners(owners::find(&service, &node.probes.pauses))),
         Action::FindWarnings(service) => find_warnings(node, &service),
     }
 }

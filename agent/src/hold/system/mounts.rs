@@ -60,6 +60,10 @@ impl MountTable {
         self.entries.iter().find(|it| it.is_on(device)).map(MountEntry::readable_path)
     }
 
+    pub(crate) fn points(&self) -> BTreeSet<PathBuf> {
+        self.entries.iter().map(|it| it.readable_path().into()).collect()
+    }
+
     pub(crate) fn exports(&self) -> impl Iterator<Item = NfsMount<'_>> {
         self.entries.iter().filter(|it| it.is_nfs).filter_map(|entry| {
             let (host, export) = entry.source.split_once(":/")?;

@@ -1,15 +1,23 @@
 //! The users and groups of a service. Files on a volume keep their numeric ids, so these must be the same on every node.
 
-use super::systemd;
-use crate::hold::log_line;
-use crate::node::program;
-use std::collections::BTreeMap;
-use std::os::unix::fs::MetadataExt;
-use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, Instant};
-use systemd::{Description, SystemdError};
-use vocabulary::{Owners, Service};
+mod sightings;
+mod walk;
 
+use super::mounts::MountTable;
+use super::systemd::{self, SystemdError};
+use crate::hold::log_line;
+use crate::hold::probes::Pauses;
+use crate::node::program;
+use sightings::{Ids, Sightings};
+use std::collections::BTreeMap;
+use std::fs;
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
+use vocabulary::{InstanceId, MountPath, Owners, Service};
+use walk::Walk;
+
+/// Processes of one unit that are looked at each time. Higher: a service with thousands of workers costs the holder more.
+const PROCESSES_MAX: usize = 2048;
 /// Timeout for a lookup, which may query a slow directory service.
 const LOOKUP_MAX: Duration = Duration::from_secs(5);
 /// How long an entry from a directory service is kept. Its ids hardly ever change, and each lookup starts a program.
@@ -33,7 +41,7 @@ fn look_up(database: &str, key: &str) -> Option<Entry> {
             Some((name.to_owned(), id.parse().ok().filter(|_| name == key || id == key)?))
         })
     };
-    if let Some(local) = std::fs::read_to_string(format!("/etc/{database}")).ok().and_then(find) {
+    if let Some(local) = fs::read_to_string(format!("/etc/{database}")).ok().and_then(find) {
         return Some(local);
     }
 
@@ -50,40 +58,108 @@ fn look_up(database: &str, key: &str) -> Option<Entry> {
     entry
 }
 
-/// The users and groups that the units and their members run as, or that own the mounts' roots. Root is omitted, since it is the same
-/// everywhere. While systemd does not answer, only the mounts' owners are found.
-pub(crate) fn find(service: &Service) -> Owners {
-    let (units, pids) = units_and_processes(service).unwrap_or_else(|error| {
-        log_line(format_args!("cannot find the users of {}: {error}", service.instance));
-        (vec![], vec![])
-    });
-
-    // Also use the owners of the running processes: Debian's PostgreSQL unit has no `User=`, and changes its user itself.
-    let processes = pids.iter().map(|pid| format!("/proc/{pid}"));
-    let owned = processes.chain(service.file_systems().map(|it| it.mount.path.to_string()));
-    let owned = Vec::from_iter(owned.filter_map(|path| std::fs::metadata(path).ok()));
-
-    let ids = |database: &str, name_of: fn(&Description) -> &String, id_of: fn(&std::fs::Metadata) -> u32| {
-        let named = units.iter().map(|it| name_of(it).clone()).filter(|it| !it.is_empty());
-        let keys = named.chain(owned.iter().map(|it| id_of(it).to_string()));
-        keys.filter_map(|key| look_up(database, &key)).filter(|(_, id)| *id != 0).collect()
-    };
-    Owners {
-        users: ids("passwd", |unit| &unit.user, MetadataExt::uid),
-        groups: ids("group", |unit| &unit.group, MetadataExt::gid),
-    }
+/// What the searches so far have found of the instance that this node holds.
+#[derive(Default)]
+struct Search {
+    of_units: Sightings,
+    of_files: Sightings,
+    /// A container has accounts of its own. Those of the node that have the same ids are nothing to the service.
+    of_containers: Sightings,
+    walks: BTreeMap<MountPath, Walk>,
 }
 
-/// The units that run as a fixed user, and their main processes.
-fn units_and_processes(service: &Service) -> Result<(Vec<Arc<Description>>, Vec<u32>), SystemdError> {
-    let (mut units, mut pids) = (vec![], vec![]);
-    for name in &service.units {
-        for unit in systemd::group(name)?.units().filter(|it| !it.has_dynamic_user) {
-            pids.extend(systemd::main_pid(unit)?);
-            units.push(unit.clone());
+/// The users and groups that the units' processes run as, or that own files on the mounts. Root is omitted, since it is the same
+/// everywhere. Each call looks at some more files, and blocks for as long as a file system does.
+pub(crate) fn find(service: &Service, pauses: &Pauses) -> Owners {
+    static LAST: Mutex<Option<(InstanceId, Search)>> = Mutex::new(None);
+    let last = || LAST.lock().unwrap_or_else(PoisonError::into_inner);
+    let resumed = last().take().filter(|(instance, _)| *instance == service.instance);
+    let mut search = resumed.map(|(_, search)| search).unwrap_or_default();
+
+    let now = Instant::now();
+    let results = [
+        search.look_at_units(service, now).map_err(String::from),
+        search.look_at_files(service, pauses, now),
+    ];
+    for error in results.into_iter().filter_map(Result::err) {
+        log_line(format_args!("cannot find the users of {}: {error}", service.instance));
+    }
+
+    let owners = search.owners(now);
+    *last() = Some((service.instance.clone(), search));
+    owners
+}
+
+impl Search {
+    fn look_at_units(&mut self, service: &Service, now: Instant) -> Result<(), SystemdError> {
+        let id_of = |kind: &AccountKind, name: &str| {
+            let entry = if name.is_empty() { None } else { look_up(kind.database, name) };
+            entry.map_or(0, |(_, id)| id)
+        };
+
+        for name in &service.units {
+            for unit in systemd::group(name)?.units().filter(|it| !it.has_dynamic_user) {
+                self.of_units
+                    .note(Ids { user: id_of(&USER, &unit.user), group: id_of(&GROUP, &unit.group) }, now);
+
+                // Many daemons change their user themselves, or only that of their workers. A main process may have left the group.
+                let mut pids = Vec::from_iter(systemd::main_pid(unit)?);
+                pids.extend(systemd::processes(unit, PROCESSES_MAX)?);
+                self.look_at_processes(&pids, now);
+            }
+        }
+        Ok(())
+    }
+
+    /// A process that has ended meanwhile is left out.
+    fn look_at_processes(&mut self, pids: &[u32], now: Instant) {
+        let namespace = |process: &str| fs::read_link(format!("/proc/{process}/ns/pid")).ok();
+        let own_namespace = namespace("self");
+
+        let mut examples = BTreeMap::new();
+        for pid in pids {
+            if let Ok(metadata) = fs::metadata(format!("/proc/{pid}")) {
+                examples.entry(Ids::of(&metadata)).or_insert(pid);
+            }
+        }
+
+        for (ids, pid) in examples {
+            match namespace(&pid.to_string()) {
+                found if found == own_namespace => self.of_units.note(ids, now),
+                Some(_) => self.of_containers.note(ids, now),
+                None => {}
+            }
         }
     }
-    Ok((units, pids))
+
+    fn look_at_files(&mut self, service: &Service, pauses: &Pauses, now: Instant) -> Result<(), String> {
+        let mount_points = MountTable::read()?.points();
+        let paths = Vec::from_iter(service.file_systems().map(|it| &it.mount.path));
+        self.walks.retain(|path, _| paths.contains(&path));
+
+        for path in &paths {
+            let walk = self.walks.entry((*path).clone()).or_insert_with(|| Walk::below(path));
+            for ids in walk.advance(paths.len(), &mount_points, pauses) {
+                self.of_files.note(ids, now);
+            }
+        }
+        Ok(())
+    }
+
+    /// The names are looked up each time, so that a changed account shows at once.
+    fn owners(&mut self, now: Instant) -> Owners {
+        for sightings in [&mut self.of_units, &mut self.of_files, &mut self.of_containers] {
+            sightings.forget_old(now);
+        }
+
+        let accounts = |kind: &AccountKind, ids_of: fn(&Sightings) -> Vec<u32>| {
+            let foreign = ids_of(&self.of_containers);
+            let of_files = ids_of(&self.of_files).into_iter().filter(|id| !foreign.contains(id));
+            let ids = ids_of(&self.of_units).into_iter().chain(of_files);
+            ids.filter_map(|id| look_up(kind.database, &id.to_string())).collect()
+        };
+        Owners { users: accounts(&USER, Sightings::users), groups: accounts(&GROUP, Sightings::groups) }
+    }
 }
 
 /// How this node's ids differ from those of the node that holds the instance.

@@ -87,6 +87,11 @@ pub(crate) fn main_pid(unit: &Description) -> Result<Option<u32>, SystemdError> 
     Ok((pid != 0).then_some(pid))
 }
 
+/// Up to `count_max` processes of the unit's control group.
+pub(crate) fn processes(unit: &Description, count_max: usize) -> Result<Vec<u32>, SystemdError> {
+    cgroup::processes(&unit.id, &unit.slice, count_max)
+}
+
 /// True for a socket that listens, or that will after the next boot.
 pub(crate) fn is_enabled_or_active(unit: &str) -> Result<bool, SystemdError> {
     let file_state: String = properties::of_unit(unit, "Unit", "UnitFileState")?;

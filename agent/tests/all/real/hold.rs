@@ -9,6 +9,7 @@ mod helpers;
 mod leader;
 mod links;
 mod machine;
+mod owners;
 mod raw_writers;
 mod restarts;
 mod rig;

@@ -1,6 +1,7 @@
 //! Looks for processes in a unit's control group. With `KillMode=none` or `process`, they outlive the unit.
 
 use super::{SystemdError, properties};
+use crate::node::file::entries;
 use nix::errno::Errno;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
@@ -9,10 +10,37 @@ use std::{fs, io};
 /// Where systemd's hierarchy is mounted in the unified, the hybrid and the legacy layout.
 const HIERARCHIES: [&str; 3] = ["/sys/fs/cgroup", "/sys/fs/cgroup/unified", "/sys/fs/cgroup/systemd"];
 
-/// The path is derived from the slice, because older versions of systemd forget the `ControlGroup` of a stopped unit.
 pub(super) fn has_process(unit: &str, slice: &str) -> Result<bool, SystemdError> {
+    read_group(unit, slice, is_populated)
+}
+
+/// The processes of the unit's group and of the groups below it. The search ends once it has `count_max`.
+pub(super) fn processes(unit: &str, slice: &str, count_max: usize) -> Result<Vec<u32>, SystemdError> {
+    read_group(unit, slice, |top| {
+        let (mut pids, mut cgroups) = (vec![], vec![top.to_owned()]);
+        while let Some(cgroup) = cgroups.pop().filter(|_| pids.len() < count_max) {
+            match fs::read_to_string(cgroup.join("cgroup.procs")) {
+                Ok(listed) => pids.extend(listed.lines().filter_map(|it| it.parse::<u32>().ok())),
+                // A threaded group lists no processes. They are in the list of a group above it.
+                Err(error) if is_removed(&error) || error.kind() == io::ErrorKind::Unsupported => continue,
+                Err(error) => return Err(error),
+            }
+            cgroups.extend(entries(&cgroup).into_iter().filter(|it| it.is_dir()));
+        }
+        pids.truncate(count_max);
+        Ok(pids)
+    })
+}
+
+/// Returns the default if the unit has no group. The path is derived from the slice, because older versions of systemd forget the
+/// `ControlGroup` of a stopped unit.
+fn read_group<T: Default>(
+    unit: &str,
+    slice: &str,
+    read: impl FnOnce(&Path) -> io::Result<T>,
+) -> Result<T, SystemdError> {
     if slice.is_empty() {
-        return Ok(false);
+        return Ok(T::default());
     }
     let path = slices(slice).iter().map(String::as_str).chain([unit]).fold(root()?, |path, name| {
         // systemd puts `_` before a name that could be one of the kernel's files, such as `memory.service`.
@@ -20,8 +48,8 @@ pub(super) fn has_process(unit: &str, slice: &str) -> Result<bool, SystemdError>
         if escaped.exists() { escaped } else { path.join(name) }
     });
 
-    match is_populated(&path) {
-        Err(error) if is_removed(&error) => Ok(false),
+    match read(&path) {
+        Err(error) if is_removed(&error) => Ok(T::default()),
         result => result.map_err(|error| SystemdError::ControlGroup { path, reason: error.to_string() }),
     }
 }
