@@ -7,6 +7,7 @@ mod agent;
 mod definition;
 mod error;
 mod lifecycle;
+mod meta_data;
 mod notify;
 mod record;
 #[cfg(test)]
@@ -110,13 +111,19 @@ pub(crate) fn resource_of(unit: &str) -> Option<&str> {
     unit.strip_prefix("ha-ocf@")?.strip_suffix(".service")
 }
 
-/// If `unit` is an instance of `ha-ocf@.service`, returns what is wrong with its file, or that its agent is missing. It runs no program.
+/// If `unit` is an instance of `ha-ocf@.service`, returns what is wrong with its file or its agent. Of the agent's actions it calls only
+/// `meta-data`.
 pub(crate) fn lack_of_unit(unit: &str) -> Option<String> {
     let lack = match resource_of(unit)?.parse::<ResourceName>() {
-        Ok(name) => load(&Directories::of_node(), &name).err()?.to_string(),
+        Ok(name) => expect_startable(&Directories::of_node(), &name).err()?.to_string(),
         Err(reason) => reason,
     };
     Some(format!("{unit}: {lack}"))
+}
+
+fn expect_startable(directories: &Directories, name: &ResourceName) -> Result<(), OcfError> {
+    let (agent, _) = load(directories, name)?;
+    agent.expect_startable()
 }
 
 /// Returns the resource's agent, and the text of its file.

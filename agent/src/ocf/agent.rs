@@ -1,9 +1,11 @@
 //! Calls one action of an agent, with the environment of the OCF Resource Agent API 1.1 and the additions of Pacemaker that agents rely on.
 
+use super::meta_data::MetaData;
 use super::{Definition, Directories, OcfError, ResourceName};
 use crate::node::child::wait;
 use nix::sys::memfd::{MFdFlags, memfd_create};
 use nix::sys::signal::SigSet;
+use std::collections::BTreeMap;
 use std::fmt;
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, Read, Seek};
@@ -11,6 +13,7 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use vocabulary::Millis;
 
@@ -19,6 +22,10 @@ const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
 const META_DATA_BYTES_MAX: u64 = 1 << 20;
 /// Agents of the provider `heartbeat` that offer `promote`, but run a single ordinary server unless Pacemaker tells them otherwise.
 const OPTIONALLY_PROMOTABLE: [&str; 5] = ["SAPInstance", "db2", "mysql", "pgsql", "redis"];
+/// Parameters that agents of that provider call required, and work without, in resource-agents 4.12. `Filesystem` lets mount(8) find the
+/// type, `aws-vpc-move-ip` takes `address` for `ip`, and the `grep` of `ipsec` passes without an address.
+const NOT_REALLY_REQUIRED: [(&str, &str); 3] =
+    [("Filesystem", "fstype"), ("aws-vpc-move-ip", "ip"), ("ipsec", "vip")];
 
 pub(super) struct Agent {
     name: ResourceName,
@@ -88,21 +95,72 @@ impl Agent {
 
     /// Compares the definition with the agent's `meta-data`, and returns warnings.
     ///
-    /// A promotable agent is refused: it would start a replica that serves nobody, and its `monitor` would pass.
+    /// A required parameter that is missing is only one of those. Whether it can start without is for the agent to say.
     pub(super) fn admit(&self) -> Result<Vec<String>, OcfError> {
         let agent = &self.definition.agent;
-        let xml = self.meta_data().map_err(|outcome| Action::MetaData.failure(&outcome))?;
-
-        let works_alone =
-            agent.provider == "heartbeat" && OPTIONALLY_PROMOTABLE.contains(&agent.kind.as_str());
-        if names_of(&xml, "action").contains(&"promote") && !works_alone {
-            return Err(OcfError::Promotable { agent: agent.to_string() });
-        }
+        let meta_data = self.meta_data()?;
+        self.expect_no_replicas(&meta_data)?;
 
         // The agents' library reads these two, whatever the agent.
-        let known = [names_of(&xml, "parameter"), vec!["OCF_CHECK_LEVEL", "trace_ra"]].concat();
+        let listed = meta_data.parameters.iter().map(|it| it.name.as_str());
+        let known = Vec::from_iter(listed.chain(["OCF_CHECK_LEVEL", "trace_ra"]));
         let unknown = self.definition.parameters.keys().filter(|name| !known.contains(&name.as_str()));
-        Ok(unknown.map(|name| format!("{agent} lists no parameter {name}; check its spelling")).collect())
+        let warning = |name: &String| match self.definition.limit(name) {
+            Some(limit) => {
+                format!("{name} stands below [parameters], so it stays {limit}; move it above that line")
+            }
+            None => format!("{agent} lists no parameter {name}; check its spelling"),
+        };
+
+        let missing = self.expect_parameters(&meta_data).err().map(|it| it.to_string());
+        Ok(missing.into_iter().chain(unknown.map(warning)).collect())
+    }
+
+    /// Fails if `meta-data` shows that a start would. For a spare, which asks again and again.
+    pub(super) fn expect_startable(&self) -> Result<(), OcfError> {
+        let meta_data = self.recent_meta_data()?;
+        self.expect_no_replicas(&meta_data)?;
+        self.expect_parameters(&meta_data)
+    }
+
+    /// A promotable agent would start a replica that serves nobody, and its `monitor` would pass.
+    fn expect_no_replicas(&self, meta_data: &MetaData) -> Result<(), OcfError> {
+        let agent = &self.definition.agent;
+        let works_alone =
+            agent.provider == "heartbeat" && OPTIONALLY_PROMOTABLE.contains(&agent.kind.as_str());
+        if meta_data.offers_promote && !works_alone {
+            return Err(OcfError::Promotable { agent: agent.to_string() });
+        }
+        Ok(())
+    }
+
+    fn expect_parameters(&self, meta_data: &MetaData) -> Result<(), OcfError> {
+        let Definition { agent, parameters, .. } = &self.definition;
+        let can_do_without =
+            |name: &str| agent.provider == "heartbeat" && NOT_REALLY_REQUIRED.contains(&(&agent.kind, name));
+
+        let missing = meta_data.missing(|name| parameters.contains_key(name) || can_do_without(name));
+        if missing.is_empty() {
+            return Ok(());
+        }
+        Err(OcfError::MissingParameters { agent: agent.to_string(), names: missing.join(", ") })
+    }
+
+    /// Runs the agent again only if its file has changed, or the last run has failed.
+    fn recent_meta_data(&self) -> Result<Arc<MetaData>, OcfError> {
+        /// By program, with its inode and the time of its last change.
+        type Known = BTreeMap<PathBuf, (Option<(u64, i64, i64)>, Arc<MetaData>)>;
+        static KNOWN: Mutex<Known> = Mutex::new(BTreeMap::new());
+        let known = || KNOWN.lock().unwrap_or_else(PoisonError::into_inner);
+
+        let version = fs::metadata(&self.program).ok().map(|it| (it.ino(), it.ctime(), it.ctime_nsec()));
+        if let Some((_, meta_data)) = known().get(&self.program).filter(|(read, _)| *read == version) {
+            return Ok(meta_data.clone());
+        }
+
+        let meta_data = Arc::new(self.meta_data()?);
+        known().insert(self.program.clone(), (version, meta_data.clone()));
+        Ok(meta_data)
     }
 
     /// The agent's output goes to the unit's journal.
@@ -110,7 +168,12 @@ impl Agent {
         self.call_with_output(action, Stdio::inherit())
     }
 
-    fn meta_data(&self) -> Result<String, Outcome> {
+    fn meta_data(&self) -> Result<MetaData, OcfError> {
+        let xml = self.meta_data_xml().map_err(|outcome| Action::MetaData.failure(&outcome))?;
+        Ok(MetaData::parse(&xml))
+    }
+
+    fn meta_data_xml(&self) -> Result<String, Outcome> {
         // Unlike a pipe, a file needs no reader while the agent runs.
         let descriptor = memfd_create("meta-data", MFdFlags::MFD_CLOEXEC);
         let mut file = File::from(descriptor.map_err(|errno| Outcome::NotRun(errno.into()))?);
@@ -182,19 +245,6 @@ fn unblock_signals(command: &mut Command) {
     unsafe {
         command.pre_exec(unblock);
     }
-}
-
-/// The attribute `name` of each such element. It is no XML parser, but accepts any order of attributes and both kinds of quotes.
-fn names_of<'a>(xml: &'a str, element: &str) -> Vec<&'a str> {
-    let name_of = |tag: &'a str| {
-        let (attributes, _) =
-            tag.strip_prefix(element)?.strip_prefix(char::is_whitespace)?.split_once('>')?;
-        // Keys and quoted values alternate.
-        let mut parts = attributes.split(['"', '\'']);
-        parts.find(|key| key.trim().trim_end_matches('=').trim_end() == "name")?;
-        parts.next()
-    };
-    xml.split('<').filter_map(name_of).collect()
 }
 
 impl Action {

@@ -83,6 +83,17 @@ pub enum DefinitionError {
 }
 
 impl Definition {
+    /// The value of the key, if it is one of the durations.
+    pub(super) fn limit(&self, key: &str) -> Option<Millis> {
+        match key {
+            "start_max" => Some(self.start_max),
+            "stop_max" => Some(self.stop_max),
+            "monitor_every" => Some(self.monitor_every),
+            "monitor_max" => Some(self.monitor_max),
+            _ => None,
+        }
+    }
+
     /// Returns the definition, and the text that it was parsed from.
     pub(super) fn read(path: &Path) -> Result<(Definition, String), DefinitionError> {
         // Without O_NONBLOCK, a FIFO would hang the holder.

@@ -14,6 +14,8 @@ pub enum OcfError {
         "{agent} manages replicas that are promoted, which is not supported; run one copy of the service on a volume instead"
     )]
     Promotable { agent: String },
+    #[error("{agent} requires {names}; set that below [parameters], to \"\" if the agent works without it")]
+    MissingParameters { agent: String, names: String },
     #[error(
         "the agent's probe {outcome}, so nothing was started or stopped; check its parameters and its messages above, and that \
          no other copy of the service runs here"

@@ -292,6 +292,34 @@ fn a_misspelt_parameter_is_named() {
 }
 
 #[test]
+fn a_limit_below_the_parameters_is_named_with_the_value_that_applies() {
+    let node = Node::with_parameters("start_max = '10m'");
+    let (agent, _) = load(&node.directories, &node.name).unwrap();
+    assert_eq!(
+        agent.admit().unwrap(),
+        ["start_max stands below [parameters], so it stays 2m; move it above that line"]
+    );
+}
+
+#[test]
+fn a_missing_required_parameter_is_a_warning_and_a_spares_lack_but_prevents_no_start() {
+    let strict = "agent = 'ocf:test:Strict'\nmonitor_every = '100ms'\n";
+    let node = Node::with_file(strict);
+    let lack = || message(expect_startable(&node.directories, &node.name));
+
+    assert_contains(&lack(), "ocf:test:Strict requires binfile");
+    let (agent, _) = load(&node.directories, &node.name).unwrap();
+    assert_eq!(agent.admit().unwrap(), [lack()]);
+    assert_eq!(node.actions(), "");
+    assert!(node.start_and_stop().was_ready);
+
+    node.write_file(&format!("{strict}[parameters]\nbinfile = ''"));
+    assert_eq!(lack(), "");
+    node.write_file("agent = 'ocf:test:Replica'");
+    assert_contains(&lack(), "replicas that are promoted");
+}
+
+#[test]
 fn a_file_that_is_missing_too_large_or_writable_by_others_is_refused() {
     let refusal = |node: &Node| message(load(&node.directories, &node.name).map(drop));
     assert_contains(
