@@ -1,6 +1,6 @@
-//! Routes an address through its own gateway: a separate routing table, and a rule that selects that table for packets from the address.
+//! Routes an address through its own gateway: a separate routing table, and two rules for packets from the address.
 //!
-//! The node's own routes stay as they are.
+//! The gateway replaces only the node's default routes, so the node's other networks still reach the address. Its own routes stay as they are.
 
 use super::NetworkError;
 use super::interface::Interface;
@@ -9,55 +9,107 @@ use super::route::{self, Route};
 use netlink_packet_core::{NLM_F_CREATE, NLM_F_EXCL, NLM_F_REPLACE};
 use netlink_packet_route::AddressFamily;
 use netlink_packet_route::RouteNetlinkMessage::{DelRoute, DelRule, GetRule, NewRoute, NewRule};
-use netlink_packet_route::route::{RouteAttribute, RouteMessage, RouteProtocol, RouteScope, RouteType};
+use netlink_packet_route::route::{
+    RouteAttribute, RouteFlags, RouteMessage, RouteProtocol, RouteScope, RouteType,
+};
 use netlink_packet_route::rule::{RuleAction, RuleAttribute, RuleMessage, RuleMessageBuffer};
-use nix::libc::{ENOENT, EOPNOTSUPP, ESRCH};
+use nix::libc::{ENOENT, EOPNOTSUPP, ESRCH, RT_TABLE_MAIN};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use vocabulary::{Address, Cidr};
 
-/// The routing rule's priority: before the main table's rule (32766), and after most rules that an administrator adds.
+/// The priority of an address's last rule: before the main table's rule (32766), and after most rules that an administrator adds.
 const PRIORITY: u32 = 32000;
+/// A route with a prefix up to this length counts as a default route. VPNs override that with routes such as 0.0.0.0/1 and 2000::/4.
+const DEFAULT_PREFIX_MAX: u32 = 4;
 // From the kernel's `fib_rules.h`.
 const FRA_SRC: u16 = 2;
+const FRA_PRIORITY: u16 = 6;
+const FRA_SUPPRESS_PREFIXLEN: u16 = 14;
 const FRA_TABLE: u16 = 15;
 
 /// The holder's rules and their tables.
 #[derive(Debug)]
 pub(super) struct GatewayTables {
-    /// The routes for each address that has its rule.
+    rules: Vec<Rule>,
+    /// The routes for each address that has the rule for its own table.
     routes: BTreeMap<IpAddr, Vec<Route>>,
     /// The families for which the kernel has policy routing.
     families: Vec<AddressFamily>,
 }
 
+/// A rule of the holder.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Rule {
-    family: AddressFamily,
-    /// The address whose table it selects, if it is a rule of the holder.
-    source: Option<IpAddr>,
+    source: IpAddr,
+    lookup: Lookup,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Lookup {
+    /// The main table without its default routes. An address that a holder before 0.5 has added lacks this rule until it is repaired.
+    NodeNetworks,
+    OwnTable,
 }
 
 impl Rule {
-    fn parse(bytes: &[u8]) -> Option<Rule> {
+    /// In the order in which the kernel tries them.
+    fn all_of(source: IpAddr) -> [Rule; 2] {
+        [Lookup::NodeNetworks, Lookup::OwnTable].map(|lookup| Rule { source, lookup })
+    }
+
+    /// Returns the family of any rule, and the rule if it is the holder's.
+    fn parse(bytes: &[u8]) -> Option<(AddressFamily, Option<Rule>)> {
         let message = RuleMessageBuffer::new_checked(bytes).ok()?;
         let attributes = Attributes::of(message.payload());
-        let source = attributes.ip(FRA_SRC).filter(|it| attributes.number(FRA_TABLE) == Some(table(*it)));
-        Some(Rule { family: message.family().into(), source })
+        let has = |kind, value| attributes.number(kind) == Some(value);
+
+        let is_this = |rule: &Rule| match rule.lookup {
+            Lookup::NodeNetworks => {
+                has(FRA_TABLE, RT_TABLE_MAIN.into())
+                    && has(FRA_PRIORITY, PRIORITY - 1)
+                    && has(FRA_SUPPRESS_PREFIXLEN, DEFAULT_PREFIX_MAX)
+            }
+            Lookup::OwnTable => has(FRA_TABLE, table(rule.source)),
+        };
+        let rule = attributes.ip(FRA_SRC).into_iter().flat_map(Rule::all_of).find(is_this);
+        Some((message.family().into(), rule))
+    }
+
+    fn message(self) -> RuleMessage {
+        let mut message = RuleMessage::default();
+        message.header.family = family(self.source);
+        message.header.src_len = route::host(self.source).prefix;
+        message.header.action = RuleAction::ToTable;
+
+        message.attributes = match self.lookup {
+            Lookup::NodeNetworks => vec![
+                RuleAttribute::Table(RT_TABLE_MAIN.into()),
+                RuleAttribute::SuppressPrefixLen(DEFAULT_PREFIX_MAX),
+                RuleAttribute::Priority(PRIORITY - 1),
+            ],
+            Lookup::OwnTable => {
+                vec![RuleAttribute::Table(table(self.source)), RuleAttribute::Priority(PRIORITY)]
+            }
+        };
+        message.attributes.push(RuleAttribute::Source(self.source));
+        message
     }
 }
 
 impl GatewayTables {
     pub(super) fn read() -> Result<GatewayTables, NetworkError> {
-        let rules = match netlink::dump(&GetRule(RuleMessage::default()), Rule::parse) {
+        let found = match netlink::dump(&GetRule(RuleMessage::default()), Rule::parse) {
             Err(error) if error.raw_os_error() == Some(EOPNOTSUPP) => Vec::new(),
-            rules => rules.map_err(NetworkError::reading("routing rules"))?,
+            found => found.map_err(NetworkError::reading("routing rules"))?,
         };
+        let rules = Vec::from_iter(found.iter().filter_map(|(_, rule)| *rule));
 
         let mut routes = BTreeMap::new();
-        for source in rules.iter().filter_map(|it| it.source) {
+        for &Rule { source, .. } in rules.iter().filter(|it| it.lookup == Lookup::OwnTable) {
             routes.insert(source, route::of_table(family(source), table(source))?);
         }
-        Ok(GatewayTables { routes, families: rules.iter().map(|it| it.family).collect() })
+        Ok(GatewayTables { rules, routes, families: found.iter().map(|(family, _)| *family).collect() })
     }
 
     /// False if the address has a gateway that this kernel cannot give it.
@@ -70,10 +122,12 @@ impl GatewayTables {
         let Some(routes) = self.routes.get(&address.address.ip) else { return false };
 
         let on_interface = || routes.iter().filter(|it| it.interface == Some(interface.index));
-        on_interface().any(Route::is_on_link) && on_interface().any(|it| it.gateways == [gateway])
+        let has_routes =
+            on_interface().any(Route::is_on_link) && on_interface().any(|it| it.gateways == [gateway]);
+        has_routes && Rule::all_of(address.address.ip).iter().all(|it| self.rules.contains(it))
     }
 
-    /// Adds the routes and the rule. Returns whether anything was missing.
+    /// Adds the routes and the rules. Returns whether anything was missing.
     pub(super) fn ensure(&self, address: &Address, interface: &Interface) -> Result<bool, NetworkError> {
         let Some(gateway) = address.gateway else { return Ok(false) };
         if self.is_complete(address, interface) {
@@ -87,14 +141,20 @@ impl GatewayTables {
         neighbours.header.scope = RouteScope::Link;
         let mut default = route_message(address.address, 0);
         default.attributes.push(RouteAttribute::Gateway(gateway.into()));
+        let is_link_local = matches!(gateway, IpAddr::V6(ip) if ip.is_unicast_link_local());
+        if !address.address.contains(gateway) && !is_link_local {
+            // No route leads to the gateway, so the kernel must be told that it is a neighbour.
+            default.header.flags = RouteFlags::Onlink;
+        }
+
         for mut message in [neighbours, default] {
             message.header.protocol = RouteProtocol::Boot;
             message.attributes.push(RouteAttribute::Oif(interface.index));
             netlink::change(NewRoute(message), NLM_F_CREATE | NLM_F_REPLACE).map_err(failed())?;
         }
 
-        if !self.routes.contains_key(&source) {
-            netlink::change(NewRule(rule_message(source)), NLM_F_CREATE | NLM_F_EXCL).map_err(failed())?;
+        for rule in Rule::all_of(source).into_iter().filter(|it| !self.rules.contains(it)) {
+            netlink::change(NewRule(rule.message()), NLM_F_CREATE | NLM_F_EXCL).map_err(failed())?;
         }
         Ok(true)
     }
@@ -106,8 +166,8 @@ impl GatewayTables {
         let source = address.address.ip;
         let failed = || NetworkError::changing(format!("remove the routes of {source}"));
 
-        if self.routes.contains_key(&source) {
-            netlink::change(DelRule(rule_message(source)), 0).map_err(failed())?;
+        for rule in self.rules.iter().filter(|it| it.source == source) {
+            netlink::change(DelRule(rule.message()), 0).map_err(failed())?;
         }
 
         for prefix in [0, address.address.prefix] {
@@ -139,18 +199,5 @@ fn route_message(source: Cidr, prefix: u8) -> RouteMessage {
     message.header.kind = RouteType::Unicast;
     message.attributes =
         vec![RouteAttribute::Table(table(source.ip)), RouteAttribute::Destination(destination.ip.into())];
-    message
-}
-
-fn rule_message(source: IpAddr) -> RuleMessage {
-    let mut message = RuleMessage::default();
-    message.header.family = family(source);
-    message.header.src_len = route::host(source).prefix;
-    message.header.action = RuleAction::ToTable;
-    message.attributes = vec![
-        RuleAttribute::Source(source),
-        RuleAttribute::Table(table(source)),
-        RuleAttribute::Priority(PRIORITY),
-    ];
     message
 }

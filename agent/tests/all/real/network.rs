@@ -1,5 +1,6 @@
 //! The holder's addresses against the real kernel: two nodes and a client on a bridge, each in a network namespace.
 
+mod gateways;
 mod prefixes;
 mod probes;
 mod routes;

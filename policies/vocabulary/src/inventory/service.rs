@@ -250,9 +250,14 @@ impl Address {
     /// Checks that the keys are consistent.
     pub fn check(&self) -> Result<(), String> {
         let Address { address, link, vlan, gateway } = self;
-        let is_reachable = |gateway: IpAddr| match gateway {
-            IpAddr::V6(it) if it.is_unicast_link_local() => address.ip.is_ipv6(),
-            IpAddr::V4(_) | IpAddr::V6(_) => address.contains(gateway) && gateway != address.ip,
+        // The router may be outside the address's network, as it is for a hosting provider's /32.
+        let can_be_router = |gateway: IpAddr| {
+            let has_same_family = match gateway {
+                IpAddr::V4(it) => address.ip.is_ipv4() && !it.is_broadcast(),
+                IpAddr::V6(it) => address.ip.is_ipv6() && it.to_ipv4_mapped().is_none(),
+            };
+            let is_special = gateway.is_unspecified() || gateway.is_multicast() || gateway.is_loopback();
+            has_same_family && !is_special && gateway != address.ip
         };
         match (vlan, gateway) {
             (Some(vlan), _) if !(1..=4094).contains(vlan) => {
@@ -261,8 +266,8 @@ impl Address {
             (Some(_), _) if link.is_none() => {
                 Err("`vlan` needs `link`, the interface that carries it".to_owned())
             }
-            (_, Some(gateway)) if !is_reachable(*gateway) => {
-                Err(format!("gateway {gateway} must be another address in the same network"))
+            (_, Some(gateway)) if !can_be_router(*gateway) => {
+                Err(format!("gateway {gateway} must be another unicast address of the same IP version"))
             }
             (_, _) => Ok(()),
         }
@@ -397,13 +402,16 @@ mod tests {
     }
 
     #[test]
-    fn a_gateway_is_in_the_network_and_a_vlan_has_a_link() {
+    fn a_gateway_is_another_unicast_address_and_a_vlan_has_a_link() {
         let check = |text: &str| toml::from_str::<Address>(text).unwrap().check();
         check("address = '192.0.2.5/24'\ngateway = '192.0.2.1'").unwrap();
         check("address = '2001:db8::5/64'\ngateway = 'fe80::1'\nlink = 'lan'\nvlan = 7").unwrap();
-        for more in ["gateway = '192.0.3.1'", "gateway = '192.0.2.5'", "gateway = 'fe80::1'", "vlan = 7"] {
-            assert!(check(&format!("address = '192.0.2.5/24'\n{more}")).is_err(), "{more}");
+        check("address = '192.0.2.5/32'\ngateway = '198.51.100.1'").unwrap();
+
+        for wrong in ["192.0.2.5", "fe80::1", "0.0.0.0", "127.0.0.1", "224.0.0.1", "255.255.255.255"] {
+            assert!(check(&format!("address = '192.0.2.5/24'\ngateway = '{wrong}'")).is_err(), "{wrong}");
         }
+        assert!(check("address = '192.0.2.5/24'\nvlan = 7").is_err());
     }
 
     #[test]
