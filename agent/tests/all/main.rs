@@ -17,5 +17,6 @@ mod real {
     mod manual;
     mod network;
     mod process;
+    mod readiness;
     mod storage;
 }

@@ -13,7 +13,7 @@ use nix::sys::statvfs::{FsFlags, fstatvfs};
 use std::ffi::{CStr, CString};
 use std::fs;
 use std::os::fd::{AsRawFd, OwnedFd};
-use vocabulary::{Mount, MountPath};
+use vocabulary::MountPath;
 
 const ABSENT_ATTRIBUTE: &CStr = c"user.ha-agent.probe";
 
@@ -31,12 +31,6 @@ pub(super) enum FileSystemState {
     Sound,
     /// Only a new mount helps.
     Failed(String),
-}
-
-/// As for mount(8), the last of `ro` and `rw` counts.
-pub(super) fn is_meant_read_only(mount: &Mount) -> bool {
-    let options = mount.options.iter().flat_map(|it| it.as_str().split(','));
-    options.rev().find(|it| ["ro", "rw"].contains(it)) == Some("ro")
 }
 
 /// `None` if the volume is no longer mounted there. Blocks for as long as the file system does.

@@ -9,7 +9,7 @@ use super::write_stall::{self, WriteStall};
 use super::{DependencyReadings, FileSystemFailures, ProbeContext, Probed, portals};
 use crate::hold::now;
 use crate::hold::storage::{self, DeviceCompletions, StorageError, VolumeLocation};
-use crate::hold::system::mounts::MountTable;
+use crate::hold::system::mounts::{self, MountTable};
 use holder::{DependencyReading, Observation, Presence, VolumeConnection, VolumeProbe};
 use std::collections::BTreeMap;
 use std::mem;
@@ -183,7 +183,7 @@ impl ConnectedVolume {
             path: self.path.clone(),
             mount_id: table.id_of(&self.path, &self.connection)?,
             is_nfs: !self.connection.source.is_block,
-            is_meant_read_only: file_system::is_meant_read_only(&wanted.mount),
+            is_meant_read_only: mounts::is_meant_read_only(&wanted.mount),
         })
     }
 

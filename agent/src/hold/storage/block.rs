@@ -111,6 +111,11 @@ impl BlockDevice {
         self.has_attribute("hidden", "1")
     }
 
+    /// The kernel sets this for a LUN that is write-protected, and `blockdev --setro` does.
+    pub(super) fn is_read_only(&self) -> bool {
+        self.has_attribute("ro", "1")
+    }
+
     pub(super) fn is_scsi(&self) -> bool {
         self.sysfs.join("device/scsi_disk").exists()
     }

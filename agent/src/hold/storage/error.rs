@@ -75,6 +75,10 @@ pub enum StorageError {
         "no path to the disk with WWID {0} is up; check the storage and the cables, and see `journalctl -k`"
     )]
     PathsDown(Wwid),
+    #[error(
+        "{0} is read-only on this node; give the node write access on the storage, or run `blockdev --setrw {0}`"
+    )]
+    ReadOnly(String),
     #[error("multipathd has made no map of {}; see `multipath -ll`", .0.display())]
     NoMultipathMap(PathBuf),
     #[error("cannot {action} {}: {cause}; see `journalctl -k`", path.display())]
@@ -135,6 +139,7 @@ impl StorageError {
             | StorageError::NotOffered { .. } => StorageFault::Unreachable,
             StorageError::InUse(_)
             | StorageError::UnmountedExportInUse(_)
+            | StorageError::ReadOnly(_)
             | StorageError::NoMultipathMap(_)
             | StorageError::Kernel { .. }
             | StorageError::LoginRefused { .. }

@@ -21,7 +21,7 @@ use vocabulary::{FileSystem, Mount};
 /// The bytes at the start of a device that have the superblock of ext, XFS or Btrfs.
 const START_SIZE: u64 = 68 << 10;
 /// The offsets and magic numbers of XFS and Btrfs: `XFS_SB_MAGIC` and `BTRFS_MAGIC` in the kernel.
-const MAGICS: [(usize, &[u8]); 2] = [(0, b"XFSB"), (0x1_0040, b"_BHRfS_M")];
+const MAGICS: [(&str, usize, &[u8]); 2] = [("xfs", 0, b"XFSB"), ("btrfs", 0x1_0040, b"_BHRfS_M")];
 /// One search for the programs and the kernel module of a file system serves all volumes of an inspection.
 const TOOLS_KEPT_FOR: Duration = Duration::from_secs(2);
 
@@ -184,7 +184,8 @@ fn expect_fitting(mount: &Mount, is_block: bool) -> Result<(), StorageError> {
 }
 
 fn has_superblock(start: &[u8]) -> bool {
-    let has_magic = |(at, magic): &(usize, &[u8])| start.get(*at..).is_some_and(|it| it.starts_with(magic));
+    let has_magic =
+        |(_, at, magic): &(&str, usize, &[u8])| start.get(*at..).is_some_and(|it| it.starts_with(magic));
     Superblock::parse(start).is_some() || MAGICS.iter().any(has_magic)
 }
 
@@ -235,6 +236,17 @@ pub(super) fn lacks(mount: &Mount, is_block: bool) -> Vec<String> {
     static MISSING: Cache<Option<FileSystem>, Vec<String>> = Cache::new();
     let kind = mount.file_system.as_ref();
     MISSING.get(kind.cloned(), || (missing_tools(kind.map(FileSystem::as_str)), TOOLS_KEPT_FOR))
+}
+
+/// For a mount without a `type`: fails if the kernel lacks the file system that is on the device. It reads past the page cache, which
+/// must not keep what another node is changing.
+pub(super) fn expect_supported(node: &Path) -> Result<(), StorageError> {
+    for (kind, offset, magic) in MAGICS {
+        if direct_read::has_bytes(node, offset, magic)? {
+            return expect_module(kind).map_err(StorageError::System);
+        }
+    }
+    Ok(())
 }
 
 fn missing_tools(kind: Option<&str>) -> Vec<String> {

@@ -3,11 +3,12 @@
 use super::background::{Background, JobState};
 use super::block::BlockDevice;
 use super::block::direct_read::{self, Extent};
-use super::block::lvm::Lvm;
+use super::block::lvm::{self, Lvm};
 use super::cache::Cache;
 use super::session::{RemoteVolume, Transport};
 use super::topology::Topology;
 use super::{StorageError, StorageTarget, VolumeAccess, file_system, iscsi, nfs, nvme, reservation};
+use crate::hold::system::mounts;
 use crate::node::program;
 use std::time::Duration;
 use vocabulary::{LogicalVolume, Mount, Wwid};
@@ -33,7 +34,39 @@ pub enum VolumeSharing {
     Exclusive,
 }
 
-static TRIALS: Cache<(StorageTarget, VolumeSharing, Vec<LogicalVolume>), Result<(), String>> = Cache::new();
+/// What a take-over would ask of a volume's disk.
+#[derive(Clone, PartialEq, Eq)]
+struct DiskNeeds {
+    is_reserved: bool,
+    is_written: bool,
+    /// It is mounted without a `type`.
+    has_unknown_type: bool,
+    lvs: Vec<LogicalVolume>,
+}
+
+static TRIALS: Cache<(StorageTarget, DiskNeeds), Result<(), String>> = Cache::new();
+
+impl DiskNeeds {
+    fn of(mount: &Mount, sharing: VolumeSharing, logical: &[&Mount]) -> DiskNeeds {
+        DiskNeeds {
+            is_reserved: sharing == VolumeSharing::Reserved,
+            is_written: !mounts::is_meant_read_only(mount),
+            has_unknown_type: mount.file_system.is_none() && !mount.path.is_link(),
+            lvs: logical.iter().filter_map(|it| it.lv.clone()).collect(),
+        }
+    }
+
+    /// `device` is the one that would be mounted.
+    fn expect_met_by(&self, device: &BlockDevice) -> Result<(), StorageError> {
+        if self.is_written && (device.is_read_only() || device.disk().is_read_only()) {
+            return Err(StorageError::ReadOnly(device.node.display().to_string()));
+        }
+        if self.has_unknown_type {
+            file_system::expect_supported(&device.node)?;
+        }
+        Ok(())
+    }
+}
 
 /// The reasons why this node could not mount the volume, or the `logical` mounts that name it. One trial login serves them all.
 pub fn lacks(
@@ -42,9 +75,8 @@ pub fn lacks(
     sharing: VolumeSharing,
     logical: &[&Mount],
 ) -> Vec<String> {
-    let lvs = Vec::from_iter(logical.iter().filter_map(|it| it.lv.clone()));
-    let (may_be_refused, is_reserved) =
-        (sharing == VolumeSharing::Exclusive, sharing == VolumeSharing::Reserved);
+    let needs = DiskNeeds::of(mount, sharing, logical);
+    let may_be_refused = sharing == VolumeSharing::Exclusive;
     let access = match target.access() {
         Ok(access) => access,
         Err(reason) => return vec![reason.to_string()],
@@ -57,11 +89,11 @@ pub fn lacks(
         VolumeAccess::Attached(_) | VolumeAccess::Drbd(_) => Vec::new(),
         VolumeAccess::Rbd(image) => image.lacks(),
     };
-    if is_reserved {
+    if needs.is_reserved {
         lacks.extend(["sg_persist", "sg_raw"].into_iter().find_map(program::missing));
     }
-    if !lvs.is_empty() {
-        lacks.extend(["lvm", "dmsetup"].into_iter().find_map(program::missing));
+    if !needs.lvs.is_empty() {
+        lacks.extend(lvm::lacks());
     }
 
     // A trial login would find this too, but not every volume gets one.
@@ -75,8 +107,8 @@ pub fn lacks(
     let path = match &access {
         VolumeAccess::Session(remote) => match remote.portal.expect_reachable() {
             Ok(()) if may_be_refused || !lacks.is_empty() => Ok(()),
-            Ok(()) => TRIALS.get((target.clone(), sharing, lvs.clone()), || {
-                let result = access.locked(|| try_login(target, remote, is_reserved, &lvs));
+            Ok(()) => TRIALS.get((target.clone(), needs.clone()), || {
+                let result = access.locked(|| try_login(target, remote, &needs));
                 let kept_for = if result.is_ok() { PASSED_FOR } else { FAILED_FOR };
                 (result, kept_for)
             }),
@@ -89,7 +121,7 @@ pub fn lacks(
         VolumeAccess::Nfs(portal, _) => portal.expect_reachable().map_err(String::from),
         VolumeAccess::Rbd(_) | VolumeAccess::Drbd(_) => Ok(()),
         VolumeAccess::Attached(_) if may_be_refused => Ok(()),
-        VolumeAccess::Attached(wwid) => expect_attached(target, wwid, is_reserved, &lvs),
+        VolumeAccess::Attached(wwid) => expect_attached(target, wwid, &needs),
     };
     lacks.extend(path.err().map(|reason| format!("volume {}: {reason}", mount.volume)));
 
@@ -98,21 +130,15 @@ pub fn lacks(
     lacks
 }
 
-fn expect_attached(
-    target: &StorageTarget,
-    wwid: &Wwid,
-    is_reserved: bool,
-    lvs: &[LogicalVolume],
-) -> Result<(), String> {
-    static TESTS: Background<(StorageTarget, bool, Vec<LogicalVolume>), Result<(), String>> =
-        Background::new();
+fn expect_attached(target: &StorageTarget, wwid: &Wwid, needs: &DiskNeeds) -> Result<(), String> {
+    static TESTS: Background<(StorageTarget, DiskNeeds), Result<(), String>> = Background::new();
     let wait = if TESTS.is_any_running() { DISK_TEST_SHORT_WAIT } else { DISK_TEST_WAIT };
     let test = {
-        let (target, wwid, lvs) = (target.clone(), wwid.clone(), lvs.to_vec());
-        move || test_attached(&target, &wwid, is_reserved, &lvs)
+        let (target, wwid, needs) = (target.clone(), wwid.clone(), needs.clone());
+        move || test_attached(&target, &wwid, &needs)
     };
 
-    match TESTS.run(&(target.clone(), is_reserved, lvs.to_vec()), wait, test) {
+    match TESTS.run(&(target.clone(), needs.clone()), wait, test) {
         JobState::Done(result) => result,
         JobState::Running { age, last } if age < DISK_TEST_MAX => last.unwrap_or(Ok(())),
         JobState::Running { .. } => {
@@ -122,12 +148,7 @@ fn expect_attached(
     }
 }
 
-fn test_attached(
-    target: &StorageTarget,
-    wwid: &Wwid,
-    is_reserved: bool,
-    lvs: &[LogicalVolume],
-) -> Result<(), String> {
+fn test_attached(target: &StorageTarget, wwid: &Wwid, needs: &DiskNeeds) -> Result<(), String> {
     let topology = Topology::recent();
     let path = topology.working_path(wwid)?;
 
@@ -139,7 +160,13 @@ fn test_attached(
     }
     let device = path.usable(target.partition).or_else(|_| find_new_partition(target, &path))?;
 
-    for lv in lvs {
+    // The kernel learns only in a rescan that the storage has lifted a write protection.
+    if needs.is_written && path.is_read_only() {
+        path.rescan()?;
+    }
+    needs.expect_met_by(&device)?;
+
+    for lv in &needs.lvs {
         static GROUPS: Cache<(Wwid, LogicalVolume), Result<(), StorageError>> = Cache::new();
         GROUPS.get((wwid.clone(), lv.clone()), || {
             (Lvm::on(vec![device.clone()]).expect_usable(lv), FAILED_FOR)
@@ -147,7 +174,7 @@ fn test_attached(
     }
 
     if path.is_scsi() {
-        reservation::expect_obtainable(&target.access()?, &topology, is_reserved)
+        reservation::expect_obtainable(&target.access()?, &topology, needs.is_reserved)
     } else {
         Ok(())
     }
@@ -163,18 +190,14 @@ fn find_new_partition(target: &StorageTarget, path: &BlockDevice) -> Result<Bloc
 }
 
 /// Tests a login. The caller holds the volume's lock.
-fn try_login(
-    target: &StorageTarget,
-    remote: &RemoteVolume,
-    is_reserved: bool,
-    lvs: &[LogicalVolume],
-) -> Result<(), String> {
+fn try_login(target: &StorageTarget, remote: &RemoteVolume, needs: &DiskNeeds) -> Result<(), String> {
     let (found, logout) = while_logged_in(target, remote, |device| {
         let device = device?;
-        for lv in lvs {
+        needs.expect_met_by(&device)?;
+        for lv in &needs.lvs {
             Lvm::on(vec![device.clone()]).expect_usable(lv)?;
         }
-        reservation::expect_obtainable(&target.access()?, &Topology::fresh(), is_reserved)
+        reservation::expect_obtainable(&target.access()?, &Topology::fresh(), needs.is_reserved)
     });
     found.and(logout.map_err(String::from))
 }

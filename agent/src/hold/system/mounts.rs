@@ -10,7 +10,7 @@ use std::fs;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::time::Instant;
-use vocabulary::MountPath;
+use vocabulary::{Mount, MountPath};
 
 const MOUNTINFO: &str = "/proc/thread-self/mountinfo";
 
@@ -153,6 +153,12 @@ pub(crate) fn connection(source: MountSource) -> Result<VolumeConnection, String
         None if source.is_block => Err(format!("{} is not a block device; check `lsblk`", source.what)),
         device => Ok(VolumeConnection { source, device, wwid: None }),
     }
+}
+
+/// As for mount(8), the last of `ro` and `rw` counts.
+pub(crate) fn is_meant_read_only(mount: &Mount) -> bool {
+    let options = mount.options.iter().flat_map(|it| it.as_str().split(','));
+    options.rev().find(|it| ["ro", "rw"].contains(it)) == Some("ro")
 }
 
 /// As `systemd-escape --path --suffix=mount`.

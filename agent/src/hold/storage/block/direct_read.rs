@@ -62,11 +62,29 @@ pub(in crate::hold::storage) fn size(mut device: &File, node: &Path) -> Result<u
     device.seek(SeekFrom::End(0)).map_err(StorageError::device("find the size of", node))
 }
 
+/// Whether the device has these bytes at this offset. They must lie within one block. Blocks for as long as the device does.
+pub(in crate::hold::storage) fn has_bytes(
+    node: &Path,
+    offset: usize,
+    bytes: &[u8],
+) -> Result<bool, StorageError> {
+    let device = open(node)?;
+    if size(&device, node)? <= offset as u64 {
+        return Ok(false);
+    }
+    let block = fetch_block(&device, node, (offset / BLOCK_SIZE) as u64)?;
+    Ok(block.0.get(offset % BLOCK_SIZE..).is_some_and(|it| it.starts_with(bytes)))
+}
+
 fn read_block(device: &File, node: &Path, number: u64) -> Result<(), StorageError> {
+    fetch_block(device, node, number).map(drop)
+}
+
+fn fetch_block(device: &File, node: &Path, number: u64) -> Result<Block, StorageError> {
     let mut block = Block([0; BLOCK_SIZE]);
     match device.read_at(&mut block.0, number * BLOCK_SIZE as u64) {
         Ok(0) => Err(StorageError::unreadable(node, "its size is 0")),
-        Ok(_) => Ok(()),
+        Ok(_) => Ok(block),
         Err(error) => Err(StorageError::device("read", node)(error)),
     }
 }

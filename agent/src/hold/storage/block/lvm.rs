@@ -4,6 +4,7 @@
 //! group keeps another node out: the holder activates only after the fence, as it mounts.
 
 use super::{BlockDevice, direct_read};
+use crate::hold::storage::cache::Cache;
 use crate::hold::storage::{DeviceUse, StorageError};
 use crate::node::file::text;
 use crate::node::program::{self, ProcessOutput};
@@ -17,7 +18,20 @@ const COMMAND_MAX: Duration = Duration::from_secs(120);
 const UNKNOWN_OPTION: i32 = 3;
 /// How the UUID of each of LVM's device-mapper devices begins.
 const UUID_PREFIX: &str = "LVM-";
-const COLUMNS: &str = "lv_name,vg_systemid,vg_autoactivation,vg_lock_type,vg_missing_pv_count";
+const COLUMNS: &str = "lv_name,vg_systemid,vg_autoactivation,vg_lock_type,vg_missing_pv_count,lv_modules";
+/// The first version that has `--devices`.
+const VERSION_MIN: [u32; 3] = [2, 3, 12];
+/// How long the test of LVM's version counts. It starts a program.
+const VERSION_KEPT_FOR: Duration = Duration::from_secs(60);
+/// The names in `lv_modules` that have a kernel module `dm-NAME`, and the program with which LVM checks such a volume at its activation.
+const TARGETS: [(&str, Option<&str>); 6] = [
+    ("thin-pool", Some("thin_check")),
+    ("cache", Some("cache_check")),
+    ("writecache", None),
+    ("raid", None),
+    ("mirror", None),
+    ("snapshot", None),
+];
 
 /// What a group's metadata says.
 #[derive(Debug, PartialEq, Eq)]
@@ -28,6 +42,8 @@ struct Group {
     is_autoactivated: bool,
     has_lock_manager: bool,
     is_complete: bool,
+    /// The targets of device-mapper that the volume needs.
+    targets: Vec<String>,
 }
 
 /// LVM, limited to some disks and their partitions.
@@ -46,7 +62,15 @@ impl Lvm {
 
     /// Whether this node could activate the volume. Only reads, and needs only one of the group's disks.
     pub(in crate::hold::storage) fn expect_usable(&self, volume: &LogicalVolume) -> Result<(), StorageError> {
-        self.read_usable_group(volume).map(drop)
+        let needed = self.read_usable_group(volume)?.targets;
+        for (target, checker) in
+            TARGETS.into_iter().filter(|(target, _)| needed.iter().any(|it| it == target))
+        {
+            checker.map_or(Ok(()), |it| expect_checker(volume, it))?;
+            let evidence = format!("/sys/module/dm_{}", target.replace('-', "_"));
+            program::load_module(&format!("dm-{target}"), &evidence).map_err(StorageError::Lvm)?;
+        }
+        Ok(())
     }
 
     /// Returns the volume's device. A volume that is active and in use is left as it is.
@@ -167,17 +191,58 @@ impl Lvm {
 fn parse_group(report: &str, volume: &LogicalVolume) -> Option<Group> {
     let is_system_id = |text: &str| text.chars().all(|it| it.is_ascii_alphanumeric() || "._-+".contains(it));
     let rows =
-        report.lines().filter_map(|line| <[&str; 5]>::try_from(Vec::from_iter(line.trim().split('|'))).ok());
+        report.lines().filter_map(|line| <[&str; 6]>::try_from(Vec::from_iter(line.trim().split('|'))).ok());
     let rows = Vec::from_iter(rows.filter(|[_, system_id, ..]| is_system_id(system_id)));
 
-    let [_, system_id, autoactivation, lock_type, missing] = *rows.first()?;
+    let [_, system_id, autoactivation, lock_type, missing, _] = *rows.first()?;
+    let own_row = rows.iter().find(|[name, ..]| *name == volume.name());
+    let targets = own_row.iter().flat_map(|[.., modules]| modules.split(',')).filter(|it| !it.is_empty());
     Some(Group {
-        has_volume: rows.iter().any(|[name, ..]| *name == volume.name()),
+        has_volume: own_row.is_some(),
         system_id: system_id.to_owned(),
         is_autoactivated: autoactivation != "0",
         has_lock_manager: !["", "none"].contains(&lock_type),
         is_complete: missing == "0",
+        targets: targets.map(str::to_owned).collect(),
     })
+}
+
+/// What this node lacks for any logical volume. It needs no disk, so it also serves a spare that cannot read the volume.
+pub(in crate::hold::storage) fn lacks() -> Vec<String> {
+    static VERSION: Cache<(), Option<String>> = Cache::new();
+    let version = || {
+        let said = program::output("lvm", ["version"], program::LOCAL_MAX);
+        (said.map_or_else(Some, |it| version_lack(&it.stdout)), VERSION_KEPT_FOR)
+    };
+
+    let program =
+        ["lvm", "dmsetup"].into_iter().find_map(program::missing).or_else(|| VERSION.get((), version));
+    let module = program::load_module("dm-mod", "/sys/class/misc/device-mapper").err();
+    program.into_iter().chain(module).collect()
+}
+
+/// `said` has a line such as `LVM version:     2.03.16(2) (2022-05-18)`. A version in another form is taken for a newer one.
+fn version_lack(said: &str) -> Option<String> {
+    let (version, _) = said.split_once("LVM version:")?.1.trim_start().split_once('(')?;
+    let numbers = version.split('.').map(|it| it.parse().ok()).collect::<Option<Vec<u32>>>()?;
+    (numbers.as_slice() < VERSION_MIN.as_slice())
+        .then(|| format!("LVM {version} is too old; install LVM 2.03.12 or later"))
+}
+
+/// Without the program, LVM would activate a pool unchecked that the old node has left in a crash. An empty path in its settings asks for that.
+fn expect_checker(volume: &LogicalVolume, checker: &str) -> Result<(), StorageError> {
+    let key = format!("global/{checker}_executable");
+    let setting = |kind| program::run("lvm", ["config", "--typeconfig", kind, &key], program::LOCAL_MAX);
+    // The first fails on a node without lvm.conf.
+    let line = setting("full").or_else(|_| setting("default")).map_err(StorageError::Lvm)?;
+
+    let path = line.split('"').nth(1).unwrap_or_default();
+    if path.is_empty() || program::missing(path).is_none() {
+        return Ok(());
+    }
+    Err(StorageError::Lvm(format!(
+        "{volume} needs {path}, which is not installed; install thin-provisioning-tools (RHEL: device-mapper-persistent-data)"
+    )))
 }
 
 fn own_system_id() -> Result<Option<String>, StorageError> {
@@ -229,16 +294,31 @@ mod tests {
             is_autoactivated: false,
             has_lock_manager: false,
             is_complete: false,
+            targets: vec!["thin".to_owned(), "thin-pool".to_owned()],
         };
-        assert_eq!(parse("  logs|n1.example|0||1\n  db|n1.example|0||1\n"), Some(expected));
+        assert_eq!(
+            parse("  logs|n1.example|0||1|raid\n  db|n1.example|0||1|thin,thin-pool\n"),
+            Some(expected)
+        );
 
-        let other = parse("  logs||1|dlm|0\n").unwrap();
+        let other = parse("  logs||1|dlm|0|\n").unwrap();
         assert!(!other.has_volume && other.is_autoactivated && other.has_lock_manager && other.is_complete);
     }
 
     #[test]
+    fn only_a_version_before_2_03_12_is_too_old() {
+        let lack = |version| {
+            version_lack(&format!("  LVM version:     {version} (2021-01-08)\n  Library version: 1.02.175\n"))
+        };
+
+        assert_eq!(lack("2.03.11(2)").unwrap(), "LVM 2.03.11 is too old; install LVM 2.03.12 or later");
+        assert!(lack("2.02.187(2)-RHEL7").is_some());
+        assert_eq!([lack("2.03.12(2)-RHEL8"), lack("2.04.01(2)")], [None, None]);
+    }
+
+    #[test]
     fn a_system_id_cannot_add_to_lvms_configuration() {
-        for report in ["", "db|a\"] global/locking_dir=\"/x|0||0", "db|a|b|0||0"] {
+        for report in ["", "db|a\"] global/locking_dir=\"/x|0||0|", "db|a|b|0||0|"] {
             assert_eq!(parse(report), None, "{report}");
         }
     }
