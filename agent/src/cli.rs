@@ -1,6 +1,6 @@
 //! Parses the agent's command line.
 
-use crate::config::{Allowance, HoldConfig};
+use crate::config::{Allowance, HoldConfig, SYSTEM_FILE};
 use crate::join::exchange::Join;
 use crate::join::install::Install;
 use crate::ocf::{OcfVerb, ResourceName};
@@ -8,9 +8,6 @@ use agent_protocol::join::Code;
 use std::path::PathBuf;
 use std::time::Duration;
 use vocabulary::{DownReport, Millis, MountPath, NodeId, UnitName};
-
-/// The file of the packaged services, and the default of the commands that an operator types.
-const CONFIG_FILE: &str = "/etc/ha-agent/agent.toml";
 
 pub const HELP: &str = "\
 Sends this node's heartbeats to the failover supervisor.
@@ -133,7 +130,7 @@ impl Invocation {
                 Err("inventory takes no other arguments".into())
             };
         }
-        let file = file.or_else(|| (verb == "forget").then(|| CONFIG_FILE.into()));
+        let file = file.or_else(|| (verb == "forget").then(|| SYSTEM_FILE.into()));
         let file = file.ok_or_else(|| format!("{verb} needs --config FILE"))?;
         match (verb, down_report) {
             ("run", None) => Ok(Invocation::Run(file)),
@@ -153,7 +150,7 @@ fn disk(args: &[&str]) -> Result<Invocation, String> {
     let args = Vec::from_iter(args.iter().copied().filter(|word| *word != "--dry-run"));
     let (verb, file) = match args.as_slice() {
         _ if args.contains(&"--help") || args.contains(&"-h") => return Ok(Invocation::Help),
-        [verb] => (*verb, CONFIG_FILE),
+        [verb] => (*verb, SYSTEM_FILE),
         [verb, "--config", file] | ["--config", file, verb] => (*verb, *file),
         _ => ("", ""),
     };
@@ -179,7 +176,7 @@ fn disk(args: &[&str]) -> Result<Invocation, String> {
 fn drbd(args: &[&str]) -> Result<Invocation, String> {
     match args {
         _ if args.contains(&"--help") || args.contains(&"-h") => Ok(Invocation::Help),
-        ["fence-peer"] => Ok(Invocation::FencePeer(CONFIG_FILE.into())),
+        ["fence-peer"] => Ok(Invocation::FencePeer(SYSTEM_FILE.into())),
         ["fence-peer", "--config", file] => Ok(Invocation::FencePeer(file.into())),
         _ => Err("write `drbd fence-peer [--config FILE]`".into()),
     }
@@ -217,7 +214,7 @@ fn allow<'a>(
     if allowance.is_empty() {
         return Err("allow needs --unit UNIT or --path PATH".into());
     }
-    Ok(Invocation::Allow(allowance, file.unwrap_or_else(|| CONFIG_FILE.into())))
+    Ok(Invocation::Allow(allowance, file.unwrap_or_else(|| SYSTEM_FILE.into())))
 }
 
 fn unit(flag: &str, value: &str) -> Result<UnitName, String> {
@@ -291,7 +288,7 @@ mod tests {
         );
         assert_eq!(parse("check --config /c"), Ok(Invocation::Check("/c".into())));
         assert_eq!(parse("spare --config /c"), Ok(Invocation::Spare("/c".into())));
-        assert_eq!(parse("forget"), Ok(Invocation::Forget(CONFIG_FILE.into())));
+        assert_eq!(parse("forget"), Ok(Invocation::Forget(SYSTEM_FILE.into())));
         assert_eq!(parse("inventory"), Ok(Invocation::Inventory));
         assert_eq!(parse("run --help"), Ok(Invocation::Help));
         assert_eq!(parse("--version"), Ok(Invocation::Version));

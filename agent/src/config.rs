@@ -33,8 +33,8 @@ pub const PATHS_MAX: usize = HEARTBEAT_PATHS_MAX as usize;
 /// Longest configuration, key, epoch or boot id file in bytes.
 pub const FILE_MAX: u64 = 65_536;
 
-/// The configuration that the systemd units name.
-const SYSTEM_FILE: &str = "/etc/ha-agent/agent.toml";
+/// The configuration that the systemd units name, and the default of the commands that an operator types.
+pub(crate) const SYSTEM_FILE: &str = "/etc/ha-agent/agent.toml";
 const KERNEL_BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 
 #[derive(Debug)]

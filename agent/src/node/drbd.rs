@@ -16,6 +16,21 @@ const PROC_FILE: &str = "/proc/drbd";
 /// The limit for a change of role, in which the kernel may call the `fence-peer` handler four times.
 const ROLE_CHANGE_MAX: Duration = Duration::from_secs(60);
 
+/// Of the kernel's module.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Version {
+    Eight,
+    NineOrLater,
+}
+
+impl Version {
+    fn read() -> Result<Version, String> {
+        let text =
+            fs::read_to_string(PROC_FILE).map_err(|error| format!("cannot read {PROC_FILE}: {error}"))?;
+        Ok(if text.starts_with("version: 8.") { Version::Eight } else { Version::NineOrLater })
+    }
+}
+
 /// The state of all resources that are up.
 pub(crate) fn status() -> Result<Status, String> {
     if !Path::new(PROC_FILE).exists() {
@@ -72,9 +87,7 @@ pub(crate) fn demote(name: &DrbdResource, resource: &Resource) -> Result<(), Str
 
 /// Does without `drbdadm`, which an error in any resource's file stops. A demotion that fails ends in a fence.
 fn change_role(role: &str, name: &DrbdResource, resource: &Resource) -> Result<(), String> {
-    let version =
-        fs::read_to_string(PROC_FILE).map_err(|error| format!("cannot read {PROC_FILE}: {error}"))?;
-    let has_role_per_device = version.starts_with("version: 8.");
+    let has_role_per_device = Version::read()? == Version::Eight;
     let objects = if has_role_per_device {
         resource.devices.values().map(|it| it.minor.to_string()).collect()
     } else {

@@ -61,6 +61,7 @@ def wrong_settings(pair: Pair, _client: Client) -> None:
     for right, wrong, reason in (
         ("protocol C", "protocol B", "uses protocol B"),
         (HANDLER, "/usr/lib/drbd/crm-fence-peer.sh", "lacks the cluster's handler"),
+        (HANDLER, f"{HANDLER} --config /etc/absent.toml", "has a handler that reads /etc/absent.toml"),
         ("resource-and-stonith", "resource-only", "set `fencing resource-and-stonith`"),
     ):
         pair.wait_until_protected()

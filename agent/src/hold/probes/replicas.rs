@@ -1,6 +1,6 @@
 //! Reads the DRBD replicas that the leader asks for, in a thread of its own: `drbdsetup` may hang together with a disk.
 
-use crate::hold::spawn;
+use crate::hold::{CONFIG_FILE, spawn};
 use crate::node::drbd::status::{Device, Resource, Status};
 use crate::node::drbd::{self, settings};
 use std::collections::BTreeMap;
@@ -97,7 +97,8 @@ impl Details {
         let has_disk = device.disk != ReplicaDisk::Diskless;
         let generation = has_disk.then(|| drbd::generation(volume)).transpose()?;
 
-        Ok(Details { generation, fault: settings::fault(&volume.resource, resource)? })
+        let config_file = CONFIG_FILE.get_or_init(|| crate::config::SYSTEM_FILE.into());
+        Ok(Details { generation, fault: settings::fault(&volume.resource, resource, config_file)? })
     }
 }
 

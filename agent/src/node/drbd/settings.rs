@@ -2,7 +2,9 @@
 //!
 //! The options are read from the kernel, because a file may not be applied yet. The handler is looked up as the kernel's call would do it.
 
+use super::Version;
 use super::status::Resource;
+use crate::config::{Config, SYSTEM_FILE};
 use crate::node::file::text;
 use crate::node::program::{self, LOCAL_MAX};
 use std::path::Path;
@@ -14,8 +16,12 @@ const HELPER_PARAMETER: &str = "/sys/module/drbd/parameters/usermode_helper";
 const HANDLER_PATH: [&str; 4] = ["/sbin", "/usr/sbin", "/bin", "/usr/bin"];
 const HANDLER_ARGUMENTS: &str = "drbd fence-peer";
 
-/// What is wrong with the settings, with the next step.
-pub(crate) fn fault(name: &DrbdResource, resource: &Resource) -> Result<Option<String>, String> {
+/// What is wrong with the settings, with the next step. `config_file` is the holder's.
+pub(crate) fn fault(
+    name: &DrbdResource,
+    resource: &Resource,
+    config_file: &Path,
+) -> Result<Option<String>, String> {
     let options = program::run("drbdsetup", ["show", name.as_str()], LOCAL_MAX)?;
     let handler = program::run("drbdadm", ["--dry-run", "fence-peer", name.as_str()], LOCAL_MAX)?;
     let are_handlers_off = text(HELPER_PARAMETER).is_ok_and(|helper| helper == "disabled");
@@ -26,15 +32,15 @@ pub(crate) fn fault(name: &DrbdResource, resource: &Resource) -> Result<Option<S
         Some("calls no handler; remove `usermode_helper=disabled` from the module's options".to_owned())
     } else {
         let has_disks = resource.worst_disk() != ReplicaDisk::Diskless;
-        option_fault(&options, has_disks)
+        option_fault(&options, has_disks, Version::read()?)
             .map(|fault| format!("{fault}, and run `drbdadm adjust {name}`"))
-            .or_else(|| handler_fault(&handler, |program| program.exists()))
+            .or_else(|| handler_fault(&handler, config_file, |program| program.exists()))
     };
     Ok(fault.map(|fault| format!("DRBD resource {name} {fault}")))
 }
 
 /// `options` is the output of `drbdsetup show`, which leaves out defaults. In DRBD 8.4 `fencing` is an option of the disk, and gone with it.
-fn option_fault(options: &str, has_disks: bool) -> Option<String> {
+fn option_fault(options: &str, has_disks: bool, version: Version) -> Option<String> {
     let value = |name: &str| {
         options.lines().find_map(|line| {
             let mut words = line.trim_end_matches(';').split_whitespace();
@@ -53,28 +59,95 @@ fn option_fault(options: &str, has_disks: bool) -> Option<String> {
     if has_disks && value("fencing") != Some("resource-and-stonith") {
         return Some("writes on when it loses its peer; set `fencing resource-and-stonith`".to_owned());
     }
+
+    // DRBD 8.4 has neither option. In DRBD 9, `auto-promote` is on by default.
+    if version == Version::NineOrLater && value("auto-promote") != Some("no") {
+        return Some(
+            "is promoted by any program that opens it; set `auto-promote no` in its `options`".to_owned(),
+        );
+    }
+    if value("quorum").is_some_and(|it| it != "off") {
+        return Some(
+            "needs a quorum, which one of two replicas may lack; set `quorum off` in its `options`"
+                .to_owned(),
+        );
+    }
     None
 }
 
 /// `command` is what `drbdadm --dry-run fence-peer` prints: `/bin/sh -c HANDLER` with a backslash before each space, or nothing.
-fn handler_fault(command: &str, exists: impl Fn(&Path) -> bool) -> Option<String> {
+fn handler_fault(command: &str, config_file: &Path, exists: impl Fn(&Path) -> bool) -> Option<String> {
     let handler = command.lines().find_map(|line| line.strip_prefix("/bin/sh -c ")).unwrap_or_default();
-    let handler = handler.trim().replace("\\ ", " ");
-    let (program, arguments) = handler.split_once(' ').unwrap_or_default();
+    let words = shell_words(&handler.replace("\\ ", " "));
 
-    let is_ours = Path::new(program).file_name().is_some_and(|it| it == "ha-agent")
-        && arguments.starts_with(HANDLER_ARGUMENTS);
     // Joining an absolute path gives that path.
-    let is_installed = HANDLER_PATH.iter().any(|directory| exists(&Path::new(directory).join(program)));
-    if is_ours && is_installed {
-        return None;
+    let is_installed =
+        |program: &str| HANDLER_PATH.iter().any(|directory| exists(&Path::new(directory).join(program)));
+    let is_ours = |program: &str| Path::new(program).file_name().is_some_and(|it| it == "ha-agent");
+
+    let file = match Vec::from_iter(words.iter().map(String::as_str))[..] {
+        [program, ..] if !is_ours(program) || !is_installed(program) => None,
+        [_, "drbd", "fence-peer"] => Some(SYSTEM_FILE),
+        [_, "drbd", "fence-peer", "--config", file] => Some(file),
+        _ => None,
+    };
+
+    let fault = match file {
+        // The kernel starts a handler in the root directory.
+        Some(file) if is_for_same_node(&Path::new("/").join(file), config_file) => return None,
+        Some(file) => format!("has a handler that reads {file}, which is not this node's configuration"),
+        None => "lacks the cluster's handler".to_owned(),
+    };
+    Some(format!("{fault}; set `fence-peer \"{}\"` in its `handlers`", right_handler(config_file)))
+}
+
+/// The words of a simple command, without their quotes and without redirections of its output.
+fn shell_words(command: &str) -> Vec<String> {
+    let (mut words, mut word, mut quote) = (vec![], String::new(), None);
+    for char in command.chars().chain([' ']) {
+        match (quote, char) {
+            (None, '\'' | '"') => quote = Some(char),
+            (None, ' ' | '\t') => words.push(std::mem::take(&mut word)),
+            (Some(open), _) if char == open => quote = None,
+            (_, _) => word.push(char),
+        }
     }
 
+    let (mut words, mut kept) = (words.into_iter().filter(|it| !it.is_empty()), vec![]);
+    while let Some(word) = words.next() {
+        let is_redirection = word.trim_start_matches(['1', '2']).starts_with('>');
+        if !is_redirection {
+            kept.push(word);
+        } else if word.ends_with('>') {
+            // The name of the file.
+            words.next();
+        }
+    }
+    kept
+}
+
+/// Whether a handler that reads `file` asks the holder's cluster, in the name of the holder's node.
+fn is_for_same_node(file: &Path, config_file: &Path) -> bool {
+    // The holder reports an error in its own file by itself. A fault here would void the peer's copy for a typing error.
+    let real = |path: &Path| path.canonicalize().unwrap_or_else(|_| path.to_owned());
+    if real(file) == real(config_file) {
+        return true;
+    }
+
+    match (Config::read(file), Config::read(config_file)) {
+        (Ok(other), Ok(own)) => other.node == own.node && other.key == own.key,
+        (Ok(_), Err(_)) => true,
+        (Err(_), _) => false,
+    }
+}
+
+fn right_handler(config_file: &Path) -> String {
     let agent = std::env::current_exe().unwrap_or_else(|_| "/usr/bin/ha-agent".into());
-    Some(format!(
-        "lacks the cluster's handler; set `fence-peer \"{} {HANDLER_ARGUMENTS}\"` in its `handlers`",
-        agent.display()
-    ))
+    let handler = format!("{} {HANDLER_ARGUMENTS}", agent.display());
+    if config_file == Path::new(SYSTEM_FILE) {
+        return handler;
+    }
+    format!("{handler} --config {}", config_file.display())
 }
 
 #[cfg(test)]
@@ -90,8 +163,8 @@ mod tests {
         };
         let fencing = "fencing         \tresource-and-stonith;";
 
-        assert_eq!(option_fault(&show("", fencing), true), None);
-        assert_eq!(option_fault(&show("protocol\tC;", ""), false), None);
+        assert_eq!(option_fault(&show("", fencing), true, Version::Eight), None);
+        assert_eq!(option_fault(&show("protocol\tC;", ""), false, Version::Eight), None);
         for (net, disk, expected) in [
             ("protocol        \tA;", fencing, "uses protocol A"),
             ("allow-two-primaries\tyes;", fencing, "two primaries"),
@@ -99,30 +172,96 @@ mod tests {
             ("", "fencing\tresource-only;", "resource-and-stonith"),
             ("", "", "resource-and-stonith"),
         ] {
-            assert!(option_fault(&show(net, disk), true).unwrap().contains(expected), "{net} {disk}");
+            assert!(
+                option_fault(&show(net, disk), true, Version::Eight).unwrap().contains(expected),
+                "{net} {disk}"
+            );
         }
     }
 
     #[test]
-    fn the_handler_is_this_program_where_the_kernel_finds_it() {
-        let passes = |handler: &str| {
-            let exists =
-                |path: &Path| ["/usr/bin/ha-agent", "/opt/ha-agent"].iter().any(|it| Path::new(it) == path);
-            handler_fault(&format!("/bin/sh -c {}\n", handler.replace(' ', "\\ ")), exists).is_none()
+    fn drbd_9_must_have_neither_auto_promote_nor_a_quorum() {
+        let fault = |options: &str| {
+            let net = "net {\n    fencing         \tresource-and-stonith;\n}";
+            option_fault(
+                &format!("resource \"r0\" {{\noptions {{\n{options}\n}}\n{net}\n}}\n"),
+                true,
+                Version::NineOrLater,
+            )
         };
+        let manual = "    auto-promote    \tno;";
 
-        assert!(
-            passes("ha-agent drbd fence-peer")
-                && passes("/opt/ha-agent drbd fence-peer --config /etc/a.toml")
-        );
+        assert_eq!(fault(&format!("{manual}\n    on-no-quorum    \tio-error;")), None);
+        for default in ["", "    auto-promote-timeout\t30; # 1/10 seconds"] {
+            assert!(fault(default).unwrap().contains("set `auto-promote no`"));
+        }
+        for quorum in ["majority", "all", "2"] {
+            assert!(
+                fault(&format!("{manual}\n    quorum          \t{quorum};"))
+                    .unwrap()
+                    .contains("set `quorum off`")
+            );
+        }
+    }
+
+    fn fault_of(handler: &str, config_file: &Path) -> Option<String> {
+        let exists =
+            |path: &Path| ["/usr/bin/ha-agent", "/opt/ha-agent"].iter().any(|it| Path::new(it) == path);
+        handler_fault(&format!("/bin/sh -c {}\n", handler.replace(' ', "\\ ")), config_file, exists)
+    }
+
+    #[test]
+    fn the_handler_is_this_program_where_the_kernel_finds_it() {
+        for right in [
+            "ha-agent drbd fence-peer",
+            "/opt/ha-agent drbd fence-peer --config '/etc/ha-agent/agent.toml'",
+            "ha-agent  drbd fence-peer >> /var/log/fence 2>&1",
+        ] {
+            assert_eq!(fault_of(right, Path::new(SYSTEM_FILE)), None, "{right}");
+        }
+
         for wrong in [
             "/usr/lib/drbd/crm-fence-peer.sh",
             "/usr/local/bin/ha-agent drbd fence-peer",
             "ha-agent run",
+            "ha-agent drbd fence-peers",
+            "ha-agent drbd fence-peer --config",
+            "ha-agent drbd fence-peer --help",
+            "ha-agent drbd fence-peer >/dev/null; exit 4",
             "exit 4",
             "",
         ] {
-            assert!(!passes(wrong), "{wrong}");
+            let fault = fault_of(wrong, Path::new(SYSTEM_FILE)).unwrap();
+            assert!(
+                fault.starts_with("lacks the cluster's handler") && !fault.contains("--config"),
+                "{wrong}"
+            );
         }
+    }
+
+    #[test]
+    fn the_handler_reads_a_file_of_this_node() {
+        let folder = tempfile::tempdir().unwrap();
+        let write = |name: &str, node: &str, key_digit: &str| {
+            let paths = "paths = [{ name = 'a', members = ['192.0.2.1:7301'] }]";
+            let file = folder.path().join(name);
+            std::fs::write(&file, format!("node = '{node}'\nkey = '{}'\n{paths}", key_digit.repeat(64)))
+                .unwrap();
+            file
+        };
+        let own = write("own", "n1", "1");
+        let reading =
+            |file: &Path| fault_of(&format!("ha-agent drbd fence-peer --config {}", file.display()), &own);
+
+        assert_eq!([reading(&own), reading(&write("copy", "n1", "1"))], [None, None]);
+
+        let remedy = format!("drbd fence-peer --config {}\"`", own.display());
+        for wrong in [write("of-peer", "n2", "1"), write("old-key", "n1", "2"), folder.path().join("absent")]
+        {
+            assert!(reading(&wrong).unwrap().contains(&remedy), "{wrong:?}");
+        }
+        assert!(
+            fault_of("ha-agent drbd fence-peer", &own).unwrap().contains("reads /etc/ha-agent/agent.toml")
+        );
     }
 }
