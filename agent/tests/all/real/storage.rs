@@ -43,6 +43,16 @@ impl Loop {
         Loop(attach_loop(arguments))
     }
 
+    /// Each read fails with `EIO`, because the device's file lies on a file system that is shut down.
+    fn unreadable() -> Loop {
+        let below = Loop::attach();
+        sh(&format!("mkfs.ext4 -q image; mkdir below; mount {} below; truncate -s 4M below/file", below.0));
+        let disk = Loop::of("--read-only below/file");
+
+        sh(&format!("xfs_io -x -c shutdown below; blockdev --flushbufs {}", disk.0));
+        disk
+    }
+
     /// As udev would for a disk with [`WWID`].
     fn publish(&self) -> (StorageTarget, MountSource) {
         self.publish_as(WWID)
@@ -186,9 +196,7 @@ fn a_periodic_check_is_skipped_and_warned_of_but_an_error_mark_is_not_skipped() 
 #[test]
 fn a_volume_that_cannot_be_read_is_not_taken_for_an_empty_one() {
     with_image(|| {
-        // The loop device reads a file of sysfs, which fails because this namespace's `lo` has no speed.
-        sh("mkdir s; mount -t sysfs none s");
-        let disk = Loop::of("--read-only s/class/net/lo/speed");
+        let disk = Loop::unreadable();
         let (whole, source) = disk.publish();
         let partition = StorageTarget { partition: 1.try_into().ok(), ..whole };
 

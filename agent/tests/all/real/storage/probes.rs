@@ -352,9 +352,7 @@ fn a_probe_is_made_at_once_when_the_holder_asks_for_one() {
 #[test]
 fn failing_reads_are_found_on_every_node() {
     with_image(|| {
-        // The loop device reads a file of sysfs, which fails because this namespace's `lo` has no speed.
-        sh("mkdir s; mount -t sysfs none s");
-        let disk = Loop::of("--read-only s/class/net/lo/speed");
+        let disk = Loop::unreadable();
         let (target, _) = disk.publish_as("6000000000000b07");
 
         let why = format!("cannot read {}: Input/output error (os error 5)", disk.0);
