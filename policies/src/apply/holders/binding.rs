@@ -43,7 +43,7 @@ impl ClusterState {
         status: &HolderStatus,
         sender: Option<&HolderIdentity>,
     ) -> bool {
-        let Some(old) = self.known_node(node).and_then(|it| it.holder.as_ref()) else { return false };
+        let Some(old) = self.nodes.get(node).and_then(|it| it.holder.as_ref()) else { return false };
         let is_new_boot =
             old.binding.as_ref().zip(sender).is_some_and(|(old, new)| old.identity.boot != new.boot);
         let was_interrupted = old.is_interrupted || (is_new_boot && old.status.holding.is_some());
