@@ -1,5 +1,5 @@
 //! **A dead server does not count as healthy for ever.** If no member receives heartbeats from a node with an instance, the node is
-//! judged, or the leader gives a reason why not. That reason ends within a bounded time once no new fault occurs and the members
+//! judged, or the leader gives a reason why not. That reason ends within a bounded time once no new fault occurs, no node returns, and the members
 //! receive heartbeats from most nodes that carry instances. (`docs/development/decisions.md`.)
 
 use super::{CheckContext, Checker, Fact};
@@ -17,8 +17,10 @@ const REASON_MAX: u64 = 50_000_000;
 pub(super) struct JudgedChecker {
     /// The leadership and the end of the log at the last view.
     last: (Option<LeaderEpoch>, LogIndex),
-    /// The last moment of trouble or deafness.
+    /// The last moment of trouble or deafness, or at which a node has returned.
     calm_since: u64,
+    /// The number of healthy nodes at the last view.
+    healthy: usize,
     /// Silent nodes without a verdict: since when, and how many views in a row gave no reason.
     owed: BTreeMap<NodeId, (u64, u32)>,
 }
@@ -48,6 +50,13 @@ impl Checker for JudgedChecker {
         if up.iter().any(|member| missed(*member) * 2 > serving.len()) {
             self.calm_since = context.now;
         }
+
+        // A node that returns gives those that were lost with it the time to follow.
+        let healthy = state.nodes.values().filter(|it| it.verdict == Verdict::Healthy).count();
+        if std::mem::replace(&mut self.healthy, healthy) < healthy {
+            self.calm_since = context.now;
+        }
+
         let before = std::mem::take(&mut self.owed);
         for record in serving {
             if record.verdict == Verdict::Degraded
