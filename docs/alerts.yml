@@ -12,7 +12,7 @@ groups:
           summary: "{{ $labels.name }} has been down for 5 minutes."
           action: "`hactl status` says why, and what to do."
       - alert: HaSecondWriter
-        expr: max by (severity, name, node) (ha_problem{code=~"strays|volume_claimed",severity!="info"})
+        expr: max by (severity, name, node) (ha_problem{code=~"strays|address_claimed|volume_claimed",severity!="info"})
         annotations:
           summary: "A volume, an address or a unit of {{ $labels.name }} is also in use elsewhere."
           action: "`hactl status` says what {{ $labels.node }} has found, and what to do."
@@ -44,6 +44,12 @@ groups:
         annotations:
           summary: "The service of {{ $labels.name }} has failed on {{ $labels.node }}."
           action: "`hactl explain instance/{{ $labels.name }}` says why."
+      - alert: HaServiceUnreachable
+        expr: max by (severity, name, node) (ha_problem{code="service_unreachable",severity!="info"})
+        for: 30s
+        annotations:
+          summary: "A spare does not reach {{ $labels.name }} on {{ $labels.node }}, so its clients may not either."
+          action: "`hactl status` says which switch ports and firewalls to check."
       - alert: HaServiceUnknown
         expr: max by (severity, name, node) (ha_problem{code="service_unknown",severity!="info"})
         for: 2m
@@ -135,7 +141,7 @@ groups:
           action: "`hactl instance show {{ $labels.name }}` says why."
       # Every code that has no alert of its own.
       - alert: HaProblem
-        expr: max by (severity, code, about) (ha_problem{code!~"strays|volume_claimed|not_blocklisted|split_brain|failover_stuck|instance_down|dependency_failed|service_failed|service_unknown|disarmed|unverified|unprotected|unfenceable|fencing_at_risk|unjudged|never_heard|drill_failed|hardware_mismatch|unclean|member_silent|member_unheard|quarantined|not_isolated|quarantined_running|agent_silent|degraded|user_expiring|backup_failed|certificate_expiring|untold",severity!="info"})
+        expr: max by (severity, code, about) (ha_problem{code!~"strays|address_claimed|volume_claimed|not_blocklisted|split_brain|failover_stuck|instance_down|dependency_failed|service_failed|service_unreachable|service_unknown|disarmed|unverified|unprotected|unfenceable|fencing_at_risk|unjudged|never_heard|drill_failed|hardware_mismatch|unclean|member_silent|member_unheard|quarantined|not_isolated|quarantined_running|agent_silent|degraded|user_expiring|backup_failed|certificate_expiring|untold",severity!="info"})
         for: 10m
         annotations:
           summary: "{{ $labels.about }} has the problem {{ $labels.code }}."

@@ -400,6 +400,23 @@ tests:
             exp_annotations: {summary: b has been down for 5 minutes., action: "`hactl status` says why, and what to do."}
           - exp_labels: {severity: critical, name: c}
             exp_annotations: {summary: c has been down for 5 minutes., action: "`hactl status` says why, and what to do."}
+  - name: a service that a spare does not reach alerts after half a minute, and a claimed address at once
+    interval: 15s
+    input_series:
+      - {series: 'ha_raft_has_leader{instance="m1"}', values: '1+0x10'}
+      - {series: 'ha_problem{instance="m1",code="service_unreachable",severity="critical",about="instance/a",name="a",node="n1"}', values: '1+0x10'}
+      - {series: 'ha_problem{instance="m1",code="address_claimed",severity="critical",about="instance/b",name="b",node="n2"}', values: '1+0x10'}
+    promql_expr_test:
+      - {expr: 'count(ALERTS{alertstate="firing",alertname="HaSecondWriter"})', eval_time: 0s, exp_samples: [{value: 1}]}
+    alert_rule_test:
+      - {eval_time: 15s, alertname: HaServiceUnreachable, exp_alerts: []}
+      - eval_time: 2m
+        alertname: HaServiceUnreachable
+        exp_alerts:
+          - exp_labels: {severity: critical, name: "a", node: "n1"}
+            exp_annotations:
+              summary: "A spare does not reach a on n1, so its clients may not either."
+              action: "`hactl status` says which switch ports and firewalls to check."
   - name: an engine that does not answer counts as no leader only while its member leads
     interval: 15s
     input_series:

@@ -34,13 +34,9 @@ use run_dir::RunDir;
 use std::convert::Infallible;
 use std::fmt;
 use std::io::{self, Write};
-use std::path::{Path, PathBuf};
-use std::sync::OnceLock;
+use std::path::Path;
 use std::time::Duration;
 use vocabulary::{Millis, UnitName};
-
-/// The file that this process was started with.
-static CONFIG_FILE: OnceLock<PathBuf> = OnceLock::new();
 
 /// Runs until the process is ended.
 ///
@@ -53,7 +49,6 @@ pub fn run(file: &Path, config: Config) -> Result<Infallible, String> {
         report_panic(panic);
         std::process::abort();
     }));
-    CONFIG_FILE.get_or_init(|| std::path::absolute(file).unwrap_or_else(|_| file.to_owned()));
     let config = wait_for_section(file, config)?;
     let run_dir = RunDir::lock(config.hold.clone().unwrap_or_default().run_dir())?;
     log_line(format_args!("node {} {}: asking the members what to hold", config.node, config.boot));

@@ -25,6 +25,9 @@ use std::path::PathBuf;
 use std::sync::mpsc;
 use std::{fmt, thread};
 
+/// Has the file of each resource.
+pub(crate) const DEFINITIONS: &str = "/etc/ha-agent/ocf";
+
 /// `Check` is for operators; the others are run by the unit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OcfVerb {
@@ -45,7 +48,7 @@ struct Directories {
 impl Directories {
     fn of_node() -> Directories {
         Directories {
-            definitions: "/etc/ha-agent/ocf".into(),
+            definitions: DEFINITIONS.into(),
             ocf_root: "/usr/lib/ocf".into(),
             agent_state: "/run/resource-agents".into(),
             records: "/run/ha-ocf".into(),

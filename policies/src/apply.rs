@@ -139,6 +139,9 @@ impl ClusterState {
             Command::Adopt { instance, node, epoch, reason } => {
                 self.adopt(events, (instance, node, *epoch), &order(reason))?;
             }
+            Command::AcceptSpare { instance, node, reason } => {
+                self.accept_spare(events, (instance, node), &order(reason))?;
+            }
             Command::VerifyDisk { instance, repair, reason } => {
                 self.verify_disk(events, instance, *repair, &order(reason))?;
             }

@@ -29,12 +29,15 @@ pub use dependencies::{
 pub use holders::HolderRecord;
 pub use holders::binding::HolderBinding;
 pub use holders::claims::FoundWwids;
+pub use holders::differences::DifferenceRecord;
 pub use holders::leftovers::Leftovers;
+pub use holders::reachability::{NetworkRecord, NodeMac};
 pub use instance::approval::{ApprovalOccasion, ApprovalTerms, DataLoss};
 pub use instance::backup::Backup;
 pub use instance::disk_copy::DiskCopy;
 pub use instance::replication::{OwnCopy, PeerCopy, PeerState, Replication};
 pub use instance::reservation::{ReservationDrill, Reservations};
+pub use instance::runs::{FailedStart, RunHistory, RunStage};
 pub use instance::{Destination, Evacuation, InstanceRecord};
 pub use ledger::NodeOperation;
 pub use node::blocklist::Blocklisting;

@@ -409,6 +409,7 @@ impl NodeConverter<'_> {
             mounts: vec![],
             units: vec![],
             addresses_after: None,
+            compare: Default::default(),
             check: None,
             checks: BTreeMap::new(),
         }))

@@ -107,6 +107,11 @@ export function ofWaiting({ kind, name, restore, waiting, until, ...order }) {
   };
 }
 
+function lastRun({ runs }, spare) {
+  const at = runs?.last_ran?.[spare];
+  return at ? `${moment(at)} UTC` : 'no run on record';
+}
+
 /** The power commands are the node's. Those from before the instance came there, and those that the cluster gave, did not concern it. */
 export function ownOrders(orders, { record, failovers }, events) {
   const arrival = failovers.find(({ spare, phase }) => spare === record.node && phase !== 'cancelled');
@@ -169,6 +174,7 @@ export async function instancePage(name, view) {
       stack(!isService && servicePanel(parts, line), mayOrder() && panel('Actions', null, actions(line, power, policy.backups?.kept, can_release, record.instance)), panel('Details', null, pairs(
         ['Node', nodeLink(line.node)],
         line.spare && ['Spare', nodeLink(line.spare)],
+        line.spare && isService && !isOwner() && ['Last ran there', lastRun(record, line.spare)],
         ['Policy', isOwner() ? line.policy : link(`policies/${line.policy}`, line.policy)],
         line.project && ['Tenant', line.project],
         ...networks.map(({ vif, vlan, mac }) => (vif ? ['Port', vif] : [`VLAN ${vlan}`, mac])),

@@ -124,8 +124,12 @@ pub async fn run(home: &Home, config: Config, stop: watch::Receiver<bool>) -> Re
     };
     let tls = secrets.credentials.api_server(store.clone()).map_err(DaemonError::Tls)?;
     // The other half of the connections is for reports and logins.
-    let holders =
-        Arc::new(Holders::new(store.clone(), api_ends.reports, state.config.api.connections_max / 2));
+    let holders = Arc::new(Holders::new(
+        store.clone(),
+        &state.seal,
+        api_ends.reports,
+        state.config.api.connections_max / 2,
+    ));
     let mut member = Member { home, state, holders, pools: &pools, tasks: JoinSet::new() };
 
     member.spawn_tasks();

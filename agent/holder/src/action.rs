@@ -5,8 +5,10 @@
 use crate::check::{CheckError, CheckPace};
 use crate::record::{PlacedAddress, VolumeConnection};
 use core::net::IpAddr;
+use std::collections::BTreeSet;
 use vocabulary::{
-    Address, LogIndex, Millis, Mount, MountPath, Owners, Service, ServiceCheck, ServiceMount, UnitName, Wwid,
+    Address, LogIndex, Mac, Millis, Mount, MountPath, Owners, Service, ServiceCheck, ServiceMount, UnitName,
+    Wwid,
 };
 
 /// Unless its comment names an outcome, an action ends with [`Outcome::Done`].
@@ -20,7 +22,11 @@ pub enum Action<Target> {
         mounts: Vec<ServiceMount>,
     },
     /// Asks whether another machine has one of the addresses. Reports progress once the first probe has gone unanswered.
-    ProbeAddresses(Vec<PlacedAddress>),
+    ProbeAddresses {
+        addresses: Vec<PlacedAddress>,
+        /// An answer with one of these MAC addresses does not count.
+        ignored: BTreeSet<Mac>,
+    },
     AddAddress(PlacedAddress),
     RemoveAddress(PlacedAddress),
     /// Ends with [`Outcome::VolumeLocated`]. If the volume is no longer at the `recorded` target, disconnects that first. Without a
@@ -200,7 +206,7 @@ impl<Target> Action<Target> {
             | Action::Stop(_)
             | Action::Clear => true,
             Action::Admit(_)
-            | Action::ProbeAddresses(_)
+            | Action::ProbeAddresses { .. }
             | Action::Start(_)
             | Action::CheckService { .. }
             | Action::FindOwners(_)

@@ -4,6 +4,7 @@ use crate::action::{Action, ActionError, ActionResult, Outcome};
 use crate::error::HoldError;
 use crate::inspection::{Device, MountReading, Presence, Scope, Unknown};
 use crate::instance::{Halt, HeldInstance, Progress};
+use crate::reachability::{ClientWatch, client_probes};
 use crate::record::{HoldRecord, HoldStage, PlacedAddress, units_and_check, without_reservation_keys};
 use crate::round::{Instructions, Round};
 use crate::strays::{Finding, Part, find_parts, strays_of};
@@ -11,8 +12,9 @@ use crate::tasks::{TaskId, Tasks};
 use crate::time::{TICK, after, has_lasted};
 use std::collections::BTreeMap;
 use vocabulary::{
-    BootId, Handover, HolderOrder, HolderStatus, HolderVersion, Holding, INSPECTION_AGE_MAX, InstanceId,
-    LogIndex, Millis, Owners, Service, ServiceAssignment, ServiceMount, SpareReadiness, Strays, UnitName,
+    AddressReport, BootId, Handover, HolderOrder, HolderStatus, HolderVersion, Holding, INSPECTION_AGE_MAX,
+    InstanceId, LogIndex, Millis, Owners, Service, ServiceAssignment, ServiceMount, SpareReadiness, Strays,
+    UnitName,
 };
 
 /// Interval between the rounds of a node that holds nothing. Higher: a stray is noticed later. Lower: more processor time on every spare.
@@ -34,6 +36,7 @@ pub struct Holder<Target> {
     /// The handover's token and the watch list's revision that `devices_after` allows for.
     asked_for: (Option<LogIndex>, Option<LogIndex>),
     strays: BTreeMap<InstanceId, Strays>,
+    clients: ClientWatch,
     inspected: LogIndex,
     /// The last round in which every unit, address and mount point could be read.
     complete_at: Millis,
@@ -75,6 +78,7 @@ impl<Target: Clone> Holder<Target> {
             devices_after: Millis(0),
             asked_for: (None, None),
             strays: BTreeMap::new(),
+            clients: ClientWatch::default(),
             inspected: LogIndex::default(),
             complete_at: now,
             lines: Vec::new(),
@@ -154,6 +158,8 @@ impl<Target: Clone> Holder<Target> {
             scope.addresses.extend(record.all_addresses().map(|it| it.address.ip));
             scope.placed.extend(record.addresses.iter().map(|it| it.placed.clone()));
             scope.paths.extend(record.volumes.iter().map(|it| (it.path().clone(), it.connection.clone())));
+        } else {
+            scope.clients = client_probes(instructions);
         }
         scope
     }
@@ -180,7 +186,9 @@ impl<Target: Clone> Holder<Target> {
             prepared: self.readiness(round),
             reservations: vec![],
             tested: vec![],
+            addresses: self.address_reports(round),
             replicas: vec![],
+            compared: BTreeMap::new(),
             strays: self.strays.clone(),
             inspected: Some(self.inspected),
             stale: self.staleness(round),
@@ -211,6 +219,16 @@ impl<Target: Clone> Holder<Target> {
             Presence::Present(_) | Presence::Absent => None,
         }));
         Some(holding)
+    }
+
+    fn address_reports(&mut self, round: &Round<'_>) -> Vec<AddressReport> {
+        match &mut self.instance {
+            Some(instance) => {
+                self.clients = ClientWatch::default();
+                instance.address_reports(round)
+            }
+            None => self.clients.observe(&client_probes(&round.instructions), round.inspection, round.now),
+        }
     }
 
     /// Returns the token of a handover that is complete.
@@ -423,7 +441,10 @@ impl<Target: Clone> Holder<Target> {
             }
             lacks.splice(0..0, in_use);
         }
-        lacks.into_iter().map(|(instance, lacks)| (instance, SpareReadiness { lacks })).collect()
+        lacks
+            .into_iter()
+            .map(|(instance, lacks)| (instance, SpareReadiness { lacks, warnings: vec![] }))
+            .collect()
     }
 
     fn staleness(&mut self, round: &Round<'_>) -> Option<String> {

@@ -5,7 +5,10 @@ use crate::unit::{Activity, LastStop, UnitReading};
 use core::net::IpAddr;
 use core::num::NonZeroU8;
 use std::collections::{BTreeMap, BTreeSet};
-use vocabulary::{Address, Dependency, Millis, MountPath, ServiceMount, Symptom, UnitName, Volume};
+use vocabulary::{
+    Address, Dependency, Epoch, InstanceId, Mac, Millis, MountPath, ServiceCheck, ServiceMount, Surroundings,
+    Symptom, UnitName, Volume, Witnesses,
+};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Presence<T> {
@@ -62,6 +65,8 @@ pub struct Scope {
     /// If false, [`Inspection::is_shutting_down`] and [`Inspection::is_changing_packages`] are not needed.
     pub has_instance: bool,
     pub probes: Probes,
+    /// The executor asks these in the background, for as long as they are listed.
+    pub clients: Vec<ClientProbe>,
 }
 
 /// What the node's own instance depends on. The executor probes it in the background, for as long as it is listed.
@@ -74,12 +79,63 @@ pub struct Probes {
     pub after: Millis,
 }
 
-/// Yields a reading of [`Dependency::Link`] and, if the address or else its link has a gateway, of [`Dependency::Gateway`].
+/// Yields a [`HeldReading`], and readings of [`Dependency::Link`], of [`Dependency::Gateway`] if the address has a gateway or a router that
+/// has answered, and of [`Dependency::Neighbour`] for the first of the witnesses' neighbours.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LinkProbe {
     pub address: Address,
     /// `None` until the holder has chosen the interface.
     pub placed: Option<PlacedAddress>,
+    pub witnesses: Witnesses,
+}
+
+/// Has a spare ask one address of a running service. Yields a [`ClientReading`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ClientProbe {
+    pub instance: InstanceId,
+    /// No reading of an earlier epoch counts.
+    pub epoch: Epoch,
+    pub address: Address,
+    pub witnesses: Witnesses,
+    /// A check of the instance that asks this address.
+    pub check: Option<ServiceCheck>,
+}
+
+/// The newest round of requests to an address's witnesses.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct NetworkSample {
+    /// When it began.
+    pub at: Millis,
+    pub surroundings: Surroundings,
+}
+
+/// What the network shows of an address of the node's own instance.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct HeldReading {
+    pub sample: NetworkSample,
+    pub mac: Option<Mac>,
+    /// As in [`AddressRole::Holder`](vocabulary::AddressRole::Holder).
+    pub claimed_by: Option<Mac>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ClientReading {
+    pub sample: NetworkSample,
+    pub own_address: Option<IpAddr>,
+    pub lacks_carrier: bool,
+    /// The router among the probe's witnesses was asked from `own_address`, and has not answered.
+    pub misses_router: bool,
+    /// To the request for the address's MAC address, in the round of `sample`.
+    pub neighbour: Reply,
+    /// With the time at which the check began. `None` until the first has ended.
+    pub check: Option<(Millis, Reply)>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Reply {
+    Answered,
+    Silent(String),
+    NotAsked(String),
 }
 
 /// Yields a reading of [`Dependency::Volume`] once the volume is connected. While it is not, or that reading is a failure, also yields one
@@ -123,6 +179,8 @@ pub struct Inspection {
     pub dependencies: BTreeMap<Dependency, (Millis, DependencyReading)>,
     /// The failure of each probed file system: present if it has aborted or turned read-only. The sentence says which.
     pub file_system_failures: BTreeMap<MountPath, Observation<String>>,
+    pub held: BTreeMap<IpAddr, HeldReading>,
+    pub clients: BTreeMap<IpAddr, ClientReading>,
     pub is_shutting_down: bool,
     /// dpkg or rpm is changing packages. Read only if [`Scope::has_instance`].
     pub is_changing_packages: bool,

@@ -24,6 +24,7 @@ use crate::action::{Action, ActionError};
 use crate::error::HoldError;
 use crate::inspection::Unknown;
 use crate::lifecycle::Lifecycle;
+use crate::reachability::WitnessWatch;
 use crate::record::{Additions, HoldRecord, HoldStage, units_and_check, without_parts};
 use crate::round::Round;
 use crate::tasks::Tasks;
@@ -69,6 +70,7 @@ pub(crate) struct HeldInstance<Target> {
     reconnection: Reconnection,
     supervisor: Supervisor,
     dependencies: DependencyWatch,
+    witnesses: BTreeMap<IpAddr, WitnessWatch>,
     volume_watches: BTreeMap<MountPath, VolumeWatch>,
     parts: PartsReport,
 }
@@ -151,6 +153,7 @@ impl<Target: Clone> HeldInstance<Target> {
             reconnection: Reconnection::default(),
             supervisor: Supervisor::default(),
             dependencies: DependencyWatch::default(),
+            witnesses: BTreeMap::new(),
             volume_watches: BTreeMap::new(),
             parts: PartsReport::default(),
         }
@@ -161,6 +164,7 @@ impl<Target: Clone> HeldInstance<Target> {
         self.needs_round = false;
 
         let has_recovered = self.dependencies.observe(&self.probes(), round.inspection, round.now);
+        self.dependencies.count_failures(self.record.fault_limits, round.now);
         if has_recovered {
             self.retry_at_once();
             self.record.lifecycle.end_pause(round.now);
@@ -201,7 +205,7 @@ impl<Target: Clone> HeldInstance<Target> {
         }
 
         let watches = self.volume_watches.values().map(VolumeWatch::due);
-        let faults = self.dependencies.due(self.record.fault_limits);
+        let faults = self.dependencies.due(self.record.fault_limits, now);
         let minor_failures = self.addition_failure.iter().chain(&self.housekeeping_failure);
         let retries = minor_failures.map(|it| it.retry_at).chain([self.retry_at]);
         let times = watches.chain(faults).chain(retries).chain(self.supervisor.due());
@@ -265,7 +269,7 @@ impl<Target: Clone> HeldInstance<Target> {
         self.is_permitted = false;
         self.housekeeping_failure = None;
         self.supervisor.forget_service(tasks);
-        tasks.abandon(|it| matches!(it, Action::ProbeAddresses(_)));
+        tasks.abandon(|it| matches!(it, Action::ProbeAddresses { .. }));
     }
 
     /// Begins to give everything up.

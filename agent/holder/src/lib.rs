@@ -15,11 +15,13 @@
 mod action;
 mod check;
 mod error;
+mod history;
 mod holder;
 mod inspection;
 mod instance;
 mod lifecycle;
 mod link;
+mod reachability;
 mod record;
 mod round;
 mod strays;
@@ -31,8 +33,8 @@ pub use action::{Action, ActionError, ActionResult, Outcome, VolumeReading};
 pub use check::{CheckError, CheckPace};
 pub use holder::{Decision, Holder};
 pub use inspection::{
-    AddressReading, DependencyReading, Device, Inspection, LinkProbe, MountReading, Observation, Presence,
-    Probes, Scope, VolumeProbe,
+    AddressReading, ClientProbe, ClientReading, DependencyReading, Device, HeldReading, Inspection,
+    LinkProbe, MountReading, NetworkSample, Observation, Presence, Probes, Reply, Scope, VolumeProbe,
 };
 pub use link::{Link, Outgoing, PollResult, RESPONSE_MAX, SentPoll, TaggedOrder, sequence_at};
 pub use record::{HoldRecord, MountSource, PlacedAddress, VolumeConnection, units_and_check};

@@ -252,6 +252,11 @@ impl Lifecycle {
         self.advance(seen)
     }
 
+    /// Takes the place of [`Self::step`] while the units cannot be read.
+    pub(crate) fn note_answers(&mut self, seen: &ServiceObservation<'_>) {
+        self.checks.note_answers(seen);
+    }
+
     fn observe(&mut self, seen: &ServiceObservation<'_>) {
         let changes = self.units.observe(seen, self.is_stopping_units());
         self.checks.observe(seen, &changes.started_anew);

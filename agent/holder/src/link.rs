@@ -11,9 +11,9 @@ use rest::{Rest, is_idle};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use vocabulary::{
-    BootId, HOLDER_POLL, Hello, HelloReply, HelloReplyKind, HolderOrder, HolderPoll, HolderReport,
-    HolderResponse, HolderStatus, INSPECTION_AGE_MAX, LogIndex, MachineId, Millis, ReplicaWatch, RestOffer,
-    WatchList,
+    BootId, ComparisonTask, HOLDER_POLL, Hello, HelloReply, HelloReplyKind, HolderOrder, HolderPoll,
+    HolderReport, HolderResponse, HolderStatus, INSPECTION_AGE_MAX, LogIndex, MachineId, Millis,
+    ReplicaWatch, RestOffer, WatchList,
 };
 
 /// After this long, the executor gives a poll up. Lower: a busy leader never responds in time. Higher: a dead connection is noticed later.
@@ -31,6 +31,7 @@ pub struct TaggedOrder {
     pub content: HolderOrder,
     pub watch: Option<WatchList>,
     pub replicas: Vec<ReplicaWatch>,
+    pub comparisons: Vec<ComparisonTask>,
 }
 
 /// A poll for the executor to send, and to return to [`Link::finish`].
@@ -214,11 +215,14 @@ impl<Member: Copy + Ord> Link<Member> {
             self.look_for_next_leader(sent.to);
         }
 
-        let Some(HolderResponse { index, tag, order, retry_after, rest, watch, replicas }) = response else {
+        let Some(HolderResponse { index, tag, order, retry_after, rest, watch, replicas, comparisons }) =
+            response
+        else {
             return PollResult::Failed;
         };
         let known = sent.order.clone().filter(|known| known.tag == tag);
-        let received = order.map(|content| Arc::new(TaggedOrder { tag, content, watch, replicas }));
+        let received =
+            order.map(|content| Arc::new(TaggedOrder { tag, content, watch, replicas, comparisons }));
         let Some(order) = received.or(known) else { return PollResult::Failed };
 
         let (sequence, is_older) = (sent.poll.report.sequence, index < self.seen);

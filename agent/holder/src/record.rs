@@ -7,12 +7,13 @@ pub(crate) use additions::Additions;
 
 use crate::inspection::Device;
 use crate::lifecycle::{Lifecycle, read_any_release};
+use core::net::IpAddr;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use vocabulary::{
-    Address, BootId, Epoch, FaultLimits, Holding, LogIndex, Milestone, Millis, MountPath, Owners, Service,
-    ServiceAssignment, ServiceChecks, ServiceMount, ServiceState, SignedAssignment, Supervision, UnitName,
-    UsedElsewhere, VolumeId, VolumeSource, Wwid,
+    Address, BootId, Epoch, FaultLimits, Holding, LogIndex, Mac, Milestone, Millis, MountPath, Owners,
+    Service, ServiceAssignment, ServiceChecks, ServiceMount, ServiceState, SignedAssignment, Supervision,
+    UnitName, UsedElsewhere, VolumeId, VolumeSource, Witnesses, Wwid,
 };
 
 /// The next version of the holder reads this after an upgrade, so a new field needs a default.
@@ -65,6 +66,12 @@ pub struct HoldRecord<Target> {
     pub(crate) additions: Additions,
     #[serde(default)]
     pub(crate) fault_limits: FaultLimits,
+    /// As in [`ServiceAssignment::witnesses`].
+    #[serde(default)]
+    pub(crate) witnesses: BTreeMap<IpAddr, Witnesses>,
+    /// As in [`ServiceAssignment::former_macs`].
+    #[serde(default)]
+    pub(crate) former_macs: BTreeSet<Mac>,
     /// The token of the newest restart that has begun, or 0. The first order sets it: a restart from before this record needs no doing.
     #[serde(default)]
     pub(crate) restarted: Option<LogIndex>,
@@ -165,6 +172,8 @@ impl<Target> HoldRecord<Target> {
             erased_stops: BTreeSet::new(),
             additions: Additions::default(),
             fault_limits: FaultLimits::default(),
+            witnesses: BTreeMap::new(),
+            former_macs: BTreeSet::new(),
             restarted: None,
             signed: None,
             has_tenant: false,
@@ -215,6 +224,8 @@ impl<Target> HoldRecord<Target> {
         self.supervision = assignment.supervision;
         self.claims.clone_from(&assignment.claims);
         self.fault_limits = assignment.fault_limits;
+        self.witnesses.clone_from(&assignment.witnesses);
+        self.former_macs.clone_from(&assignment.former_macs);
         self.signed.clone_from(&assignment.signed);
         self.has_tenant = assignment.has_tenant;
     }
@@ -371,6 +382,7 @@ pub(crate) fn without_parts(service: &Service) -> Service {
         checks: ServiceChecks::default(),
         owners: Owners::default(),
         has_tenant: false,
+        client_test: None,
     }
 }
 

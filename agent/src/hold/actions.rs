@@ -57,10 +57,12 @@ pub(super) fn perform(
         Action::LocateAddress { address, mounts } => {
             locate_address(node, &address, &mounts).map(Outcome::AddressLocated).map_err(node_fault)
         }
-        Action::ProbeAddresses(addresses) => match network::probe(&addresses, report_progress) {
-            Err(taken @ ProbeError::Taken { .. }) => Err(ActionError::AddressTaken(taken.to_string())),
-            other => done(other),
-        },
+        Action::ProbeAddresses { addresses, ignored } => {
+            match network::probe(&addresses, &ignored, report_progress) {
+                Err(taken @ ProbeError::Taken { .. }) => Err(ActionError::AddressTaken(taken.to_string())),
+                other => done(other),
+            }
+        }
         Action::AddAddress(placed) => done(network::ensure(&placed).map(|_| node.announcer.again())),
         Action::RemoveAddress(placed) => done(network::remove(&placed)),
 

@@ -16,7 +16,7 @@ mod unit;
 use crate::config::CheckServer;
 use connection::{Connection, Deadline};
 use failure::Failure;
-use holder::{CheckError, CheckPace};
+use holder::{CheckError, CheckPace, Reply};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::num::NonZeroU16;
 use std::time::{Duration, Instant};
@@ -44,6 +44,17 @@ pub fn perform(check: &ServiceCheck, addresses: &[IpAddr], pace: CheckPace) -> R
     }
 }
 
+/// Runs the check from another machine. Any answer will do, because the service may refuse that machine.
+pub(super) fn ask_as_client(check: &ServiceCheck, address: IpAddr) -> Reply {
+    match ask(check, &[address]) {
+        Err(Failure::NotListening(_) | Failure::TimedOut) => {
+            Reply::Silent(format!("the check ({}) gets no answer", check.method))
+        }
+        Err(Failure::NotAsked(why)) => Reply::NotAsked(why),
+        Ok(()) | Err(_) => Reply::Answered,
+    }
+}
+
 /// The server that the check would ask in place of the instance that has these `addresses`. Only a URL can name one.
 pub(super) fn foreign_server(check: &ServiceCheck, addresses: &[IpAddr]) -> Option<CheckServer> {
     let CheckMethod::Http(url) = &check.method else { return None };
@@ -54,6 +65,7 @@ fn ask(check: &ServiceCheck, addresses: &[IpAddr]) -> Result<(), Failure> {
     let timeout = Duration::from_millis(check.timeout().0);
     let deadline = Deadline::after(timeout);
 
+    let addresses = if check.address.is_some() { check.address.as_slice() } else { addresses };
     let host = addresses.first().copied().unwrap_or(Ipv4Addr::LOCALHOST.into());
     let server = |port: &NonZeroU16| SocketAddr::new(host, port.get());
     let connect = |port| Connection::open(server(port), deadline);

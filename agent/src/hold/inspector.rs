@@ -3,7 +3,7 @@
 
 use super::context::NodeContext;
 use super::network::{Network, NetworkError};
-use super::probes::Prober;
+use super::probes::{LinkReadings, Prober};
 use super::storage::{DeviceUse, StorageError, StorageTarget};
 use super::system::mounts::MountTable;
 use super::system::{packages, systemd, volume_links};
@@ -87,7 +87,12 @@ impl Inspector {
         let mounts = inspect_mounts(scope, || &*table);
 
         let (mut dependencies, file_system_failures) = self.prober.observe_volumes(&scope.probes, || &*table);
-        dependencies.extend(self.prober.observe_links(&scope.probes, || &*network));
+        let members = node.client.member_addresses();
+        let LinkReadings { dependencies: of_links, mut held } =
+            self.prober.observe_links(&scope.probes, &members, || &*network);
+        dependencies.extend(of_links);
+        held.iter_mut().for_each(|(ip, it)| it.claimed_by = node.announcer.claimed_by(*ip));
+        let clients = self.prober.observe_services(&scope.clients, &members, || &*network);
 
         Inspection {
             units,
@@ -96,6 +101,8 @@ impl Inspector {
             devices,
             dependencies,
             file_system_failures,
+            held,
+            clients,
             // Asked last: a shutdown or an upgrade that has stopped a unit has begun before.
             is_shutting_down: scope.has_instance && systemd::is_shutting_down().is_ok_and(|it| it),
             is_changing_packages: scope.has_instance && packages::is_changing(),

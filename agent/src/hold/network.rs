@@ -5,6 +5,7 @@
 
 mod address;
 mod announcer;
+mod claims;
 mod error;
 mod frames;
 mod gateway;
@@ -20,13 +21,14 @@ mod vlan;
 
 pub use announcer::Announcer;
 pub use error::NetworkError;
-pub(crate) use gateway_probe::{GatewayError, GatewayProbe, GatewayRequest, KnownGateways, NodeRole};
+pub(crate) use gateway_probe::{GatewayError, GatewayProbe, GatewayRequest, KnownGateways, NodeRole, Target};
 pub use holder::PlacedAddress;
 pub(crate) use link_events::{LinkEvent, LinkEvents};
 pub use probe::{ProbeError, probe};
 pub use snapshot::{LinkFault, Network};
 
 use interface::Interface;
+use std::collections::BTreeSet;
 use vocabulary::Cidr;
 
 /// Adds the VLAN interface, the address and its gateway where they are missing. Returns whether anything was changed.
@@ -44,6 +46,16 @@ pub fn ensure(placed: &PlacedAddress) -> Result<bool, NetworkError> {
 
     let has_added_routes = network.tables.ensure(&placed.address, interface)?;
     Ok(has_made_interface || needs_address || has_added_routes)
+}
+
+/// Creates the address's VLAN interface if it is missing, without the address. Returns whether it has done so.
+pub(crate) fn join_vlan(placed: &PlacedAddress) -> Result<bool, NetworkError> {
+    vlan::ensure(&mut Network::read()?, placed)
+}
+
+/// Undoes [`join_vlan`], unless the interface has an address by now.
+pub(crate) fn leave_vlan(placed: &PlacedAddress) -> Result<(), NetworkError> {
+    vlan::remove_if_unused(&Network::read()?, placed)
 }
 
 fn expect_no_other_prefix(interface: &Interface, wanted: Cidr) -> Result<(), NetworkError> {
@@ -71,7 +83,7 @@ pub fn restore_prefix(placed: &PlacedAddress) -> Result<(), ProbeError> {
         network.interfaces.iter().try_for_each(|it| address::restore_prefix(it, wanted))?;
     } else {
         let interface = network.expect_interface(&placed.interface).map_err(NetworkError::from)?;
-        probe(std::slice::from_ref(placed), || ())?;
+        probe(std::slice::from_ref(placed), &BTreeSet::new(), || ())?;
         address::add_with_prefix(interface, wanted)?;
     }
 

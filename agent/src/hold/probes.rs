@@ -3,6 +3,8 @@
 //! A [`Prober`] watches them on the active node, and a [`DependencyTester`] tests them on a spare. A server is powered off if the two
 //! disagree, so a probe that shows nothing for certain says that it cannot tell. Whatever may block runs in a thread of its own.
 
+mod clients;
+mod comparison;
 mod file_system;
 mod gateway_check;
 mod hang;
@@ -12,10 +14,13 @@ mod portals;
 mod replicas;
 mod tester;
 mod volumes;
+mod witnesses;
 mod worker;
 mod write_stall;
 
+pub(super) use comparison::Comparer;
 pub use gateway_check::GatewayCheck;
+pub use links::LinkReadings;
 pub use pauses::{Pauses, Probed};
 pub(super) use replicas::ReplicaWatcher;
 pub use tester::DependencyTester;
@@ -23,9 +28,11 @@ pub use tester::DependencyTester;
 use super::network::{KnownGateways, Network, NetworkError};
 use super::storage::StorageTarget;
 use super::system::mounts::MountTable;
-use holder::{DependencyReading, Observation, Probes};
+use clients::ClientProber;
+use holder::{ClientProbe, ClientReading, DependencyReading, Observation, Probes};
 use links::LinkProber;
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::sync::Arc;
 use vocabulary::{Dependency, Millis, MountPath, ServiceMount};
 use volumes::VolumeProber;
@@ -60,24 +67,40 @@ impl ProbeContext {
     }
 }
 
-/// Probes what the last call of each method has listed. Neither method waits for a probe.
+/// Probes what the last call of each method has listed. No method waits for a probe.
 pub struct Prober {
     links: LinkProber,
     volumes: VolumeProber,
+    clients: ClientProber,
 }
 
 impl Prober {
     pub fn new(context: &Arc<ProbeContext>) -> Prober {
-        Prober { links: LinkProber::new(context.clone()), volumes: VolumeProber::new(context.clone()) }
+        Prober {
+            links: LinkProber::new(context.clone()),
+            volumes: VolumeProber::new(context.clone()),
+            clients: ClientProber::new(context.clone()),
+        }
     }
 
     /// `network` is called only if there is a link to probe.
     pub fn observe_links<'a>(
         &mut self,
         probes: &Probes,
+        members: &[IpAddr],
         network: impl Fn() -> &'a Result<Network, NetworkError>,
-    ) -> DependencyReadings {
-        self.links.observe(&probes.links, probes.interval, network)
+    ) -> LinkReadings {
+        self.links.observe(probes, members, network)
+    }
+
+    /// `network` is called only if there is a service to ask.
+    pub fn observe_services<'a>(
+        &mut self,
+        probes: &[ClientProbe],
+        members: &[IpAddr],
+        network: impl Fn() -> &'a Result<Network, NetworkError>,
+    ) -> BTreeMap<IpAddr, ClientReading> {
+        self.clients.observe(probes, members, network)
     }
 
     /// `table` is called only if there is a file system to probe.

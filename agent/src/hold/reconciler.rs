@@ -9,7 +9,7 @@ use super::context::NodeContext;
 use super::exchange::{HolderExchange, TaggedOrder};
 use super::inspector::Inspector;
 use super::network::Announcer;
-use super::probes::{DependencyTester, ReplicaWatcher};
+use super::probes::{Comparer, DependencyTester, ReplicaWatcher};
 use super::run_dir::RunDir;
 use super::settings::Settings;
 use super::spare::Spare;
@@ -25,7 +25,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, Sender};
 use std::time::Duration;
-use vocabulary::{DependencyReport, DependencyTest, HolderOrder, HolderStatus};
+use vocabulary::{AddressReport, AddressRole, DependencyReport, DependencyTest, HolderOrder, HolderStatus};
 
 enum TaskEvent {
     Progressed(TaskId),
@@ -41,6 +41,7 @@ pub(super) struct HoldReconciler {
     spare: Spare,
     tester: DependencyTester,
     replicas: ReplicaWatcher,
+    comparer: Comparer,
     events: (Sender<TaskEvent>, Receiver<TaskEvent>),
     /// A task sees that its result is no longer wanted when its entry is dropped.
     running: BTreeMap<TaskId, Arc<()>>,
@@ -66,7 +67,10 @@ impl HoldReconciler {
         let exchange = Arc::new(HolderExchange::new(config.boot, crate::node::hardware::machine_id()));
         let client = Client::start(&config, exchange.clone());
         let to_wake = exchange.clone();
-        let replicas = ReplicaWatcher::start(move || to_wake.wake());
+        let config_file = std::path::absolute(&file).unwrap_or_else(|_| file.clone());
+        let replicas = ReplicaWatcher::start(config_file, move || to_wake.wake());
+        let to_wake = exchange.clone();
+        let comparer = Comparer::start(move || to_wake.wake());
         let node = Arc::new(NodeContext::new(exchange, client, announcer, run_dir.path().to_owned()));
 
         Ok(HoldReconciler {
@@ -77,6 +81,7 @@ impl HoldReconciler {
             spare: Spare::default(),
             tester: DependencyTester::new(&node.probes),
             replicas,
+            comparer,
             node,
             events: mpsc::channel(),
             running: BTreeMap::new(),
@@ -141,6 +146,8 @@ impl HoldReconciler {
         lines.iter().for_each(|line| self.node.log_once(line));
         status.tested = self.tester.follow(ordered_tests(order, &status));
         status.replicas = self.replicas.follow(order.map_or(&[], |it| &it.replicas));
+        status.compared = self.comparer.follow(order.map_or(&[], |it| &it.comparisons));
+        self.spare.add_warnings(&mut status.prepared);
         status.config_fault = self.settings.fault();
         self.log_state(&status);
         self.running.retain(|task, _| self.holder.awaits(*task));
@@ -219,6 +226,17 @@ impl HoldReconciler {
 
         for fault in status.holding.iter().flat_map(|it| &it.faults) {
             self.node.log_once(&format!("{} fails: {}", fault.dependency, fault.why));
+        }
+        for AddressReport { instance, address, role, .. } in &status.addresses {
+            match role {
+                AddressRole::Holder { claimed_by: Some(mac), .. } => {
+                    self.node.log_once(&format!("{mac} claims {address}"));
+                }
+                AddressRole::Client { why: Some(why), .. } => {
+                    self.node.log_once(&format!("asking {instance} at {address}: {why}"));
+                }
+                AddressRole::Holder { .. } | AddressRole::Client { .. } => {}
+            }
         }
         for DependencyReport { instance, dependency, result, .. } in &status.tested {
             let result = result.text().unwrap_or("it works here");

@@ -12,7 +12,9 @@ use reservation_tasks::ReservationTasks;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use vocabulary::{HolderOrder, InstanceId, ReservationReport, ReservationTask, Service, Strays};
+use vocabulary::{
+    HolderOrder, InstanceId, ReservationReport, ReservationTask, Service, SpareReadiness, Strays,
+};
 
 /// Interval between advance checks. Each opens connections to the storage.
 const CHECK_EVERY: Duration = Duration::from_secs(10);
@@ -34,6 +36,12 @@ pub(super) struct Spare {
 impl Spare {
     pub(super) fn lacks(&self) -> &Lacks {
         &self.readiness.lacks
+    }
+
+    pub(super) fn add_warnings(&self, prepared: &mut BTreeMap<InstanceId, SpareReadiness>) {
+        for (instance, readiness) in prepared {
+            readiness.warnings = self.readiness.warnings.get(instance).cloned().unwrap_or_default();
+        }
     }
 
     pub(super) fn check_again(&mut self) {

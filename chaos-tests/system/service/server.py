@@ -11,7 +11,7 @@ from rig.container import Container
 from rig.wait import until
 
 from .disk import DEVICE, Disk
-from .network import CLIENTS, HEARTBEATS, Port
+from .network import CLIENTS, GATEWAY, HEARTBEATS, Port
 
 DBUS_CGROUP = "system.slice/dbus.service"
 HOST_FILES = (
@@ -31,6 +31,8 @@ class Server(Container):
         self.address, self.disk = HEARTBEATS.address(host), disk
         # Its views of further volumes, from its next boot on.
         self.more_disks: list[Disk] = []
+        # Its default route leads through the clients' network, from its next boot on.
+        self.has_default_router = False
         self.clients_port = Port(CLIENTS, name, host)
         self.heartbeats_port = Port(HEARTBEATS, name, host)
         self._ports = [self.heartbeats_port, self.clients_port]
@@ -64,6 +66,8 @@ class Server(Container):
             shell(f"ip netns add {name}; ip -netns {name} link set lo up")
             for port in self._ports:
                 port.create()
+            if self.has_default_router:
+                shell(f"ip -netns {name} route add default via {GATEWAY}")
 
             network = f"--network-namespace-path /run/netns/{name} --capability CAP_NET_ADMIN"
             # The network namespace outlives a server that shuts down, and would go on answering pings.

@@ -3,9 +3,12 @@
 mod binding;
 mod claims;
 mod dependencies;
+mod differences;
 mod leftovers;
+mod reachability;
 mod replication;
 mod reservations;
+mod runs;
 mod strays;
 
 use crate::apply::events::{Events, about_instance, about_node, about_plan};
@@ -85,6 +88,9 @@ impl ClusterState {
 
         self.conclude_restart(events, node);
         self.note_faults(events, node, &old_status);
+        self.note_address_reports(node, &old_status, status);
+        self.note_run(node, events.at);
+        self.note_differences(node, events.at);
         self.review_faults_at(events, node)?;
 
         self.grant_claims(events, node);
@@ -233,7 +239,7 @@ fn push_holder_events(
     {
         push_event(now, Some(&now.state));
     }
-    for (instance, SpareReadiness { lacks }) in &new.prepared {
+    for (instance, SpareReadiness { lacks, .. }) in &new.prepared {
         let known = old.and_then(|old| old.status.prepared.get(instance)).map_or(&[][..], |it| &it.lacks);
         if known != lacks {
             let text = match lacks.is_empty() {

@@ -143,6 +143,7 @@ pub enum EventKind {
     HolderSilent { node: NodeId },
     SecondHolder { node: NodeId, is_reporting: bool },
     ServiceChanged { instance: InstanceId, node: NodeId, epoch: Epoch, state: ServiceCondition, why: Option<String> },
+    SpareAccepted { instance: InstanceId, node: NodeId },
     SpareChecked { node: NodeId, instance: InstanceId, lacks: Vec<String> },
     StraysChanged { instance: InstanceId, node: NodeId, parts: Option<String> },
     NodesInspected { instance: InstanceId, node: NodeId },

@@ -226,6 +226,12 @@ pub enum Command {
         to: IpAddr,
         reason: String,
     },
+    /// Let a node count as a spare for the instance again (`holders/runs.rs`).
+    AcceptSpare {
+        instance: InstanceId,
+        node: NodeId,
+        reason: String,
+    },
     /// Compare an instance's local disk with its copy (`disk_copy/checks.rs`).
     VerifyDisk {
         instance: InstanceId,

@@ -59,7 +59,13 @@ impl PlanContext<'_> {
 
         let record = self.state.carried(plan)?;
         let blocks = |fault: &&DependencyFault| {
-            let is_hopeless = fault.symptom.is_hang() || stopping_for >= STOP_WITH_ERRORS_MAX;
+            // A fault that comes and goes is reported for a while after its last failure. Only a failure during the stop outlasts that.
+            let limit = policy.fault_limits().of(&fault.dependency, fault.symptom);
+            let may_be_over = fault.is_intermittent
+                && stopping_for <= Millis(FaultLimits::settle_time(limit).0 + HOLDER_POLL.0);
+
+            let is_hopeless =
+                !may_be_over && (fault.symptom.is_hang() || stopping_for >= STOP_WITH_ERRORS_MAX);
             matches!(fault.dependency, Dependency::Volume { .. }) && fault.is_confirmed && is_hopeless
         };
         let fault = from.faults_of(record).iter().find(blocks)?;

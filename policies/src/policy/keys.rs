@@ -321,8 +321,8 @@ pub const KEYS: &[PolicyKey] = &[
     optional(
         "services.fault_after",
         ValueKind::Time,
-        "how long a link or volume may return errors before that counts as a fault, from `500ms` to `1h`; unset: a fifth of \
-         `detection.gray_after`, which is itself the limit for one that does not answer",
+        "for how much of a minute a link, router or volume may fail before that is a fault, from `500ms` to `1h`; unset: a fifth of \
+         `detection.gray_after`, which is itself the limit for a volume that does not answer",
     ),
     optional(
         "services.move_on_node_fault",

@@ -19,7 +19,7 @@ use crate::preflight::risk::{LastResort, Risk};
 use crate::rules::leader_state::{BRAKE_WINDOW, LastPower, Presence};
 use crate::rules::limits::FailureCounts;
 use crate::rules::placement::{PlacementRequest, SpareCandidate, candidates, choose, choose_named};
-use crate::state::{ClusterState, InstanceRecord};
+use crate::state::{ClusterState, InstanceRecord, NodeState};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use utoipa::ToSchema;
@@ -43,6 +43,13 @@ pub struct Coverage {
     /// The instances that would wait for an operator if their server died together with its BMC, each with the reasons.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub needs_power_off: BTreeMap<InstanceId, Vec<PowerNeed>>,
+    /// What the spare of each covered instance cannot test of the way from the clients to the service.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub untested: BTreeMap<InstanceId, Vec<String>>,
+    /// For each service that is covered: when its spare and the other spares last ran it. `None`: no run is on record.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[schema(value_type = BTreeMap<String, BTreeMap<String, Option<u64>>>)]
+    pub last_ran: BTreeMap<InstanceId, BTreeMap<NodeId, Option<Wall>>>,
     /// Instances whose spare would be powered on, but not configured to run the instance.
     #[serde(rename = "untold", default, skip_serializing_if = "BTreeSet::is_empty")]
     pub power_on_only: BTreeSet<InstanceId>,
@@ -99,10 +106,36 @@ impl Coverage {
         let mut coverage = Coverage::without_delays(state, view);
         coverage.add_power_needs(state, view);
         coverage.uncover_delayed(state, view);
+        coverage.add_evidence(state);
         coverage
     }
 
-    /// Like `of`, but leaves `needs_power_off` empty. It is expensive, and no problem or metric depends on it.
+    /// Adds what is known of each spare beyond the fact that it fits.
+    fn add_evidence(&mut self, state: &ClusterState) {
+        for (name, cover) in &self.instances {
+            let (Cover::Spare(spare) | Cover::Lesser { spare, .. }) = cover else { continue };
+            let Some((spare, record)) = state.nodes.get(spare).zip(state.instances.get(name)) else {
+                continue;
+            };
+
+            let untested = state.untested_from(spare, &record.instance);
+            if !untested.is_empty() {
+                self.untested.insert(name.clone(), untested);
+            }
+
+            if record.instance.is_held() && state.level.has(LevelRule::RunHistory) {
+                let is_spare =
+                    |node: &NodeId| state.nodes.get(node).is_some_and(|it| it.state == NodeState::Spare);
+                let ran = record.runs.last_ran.iter().filter(|(node, _)| is_spare(node));
+
+                let mut last_ran = BTreeMap::from([(spare.node.name.clone(), None)]);
+                last_ran.extend(ran.map(|(node, at)| (node.clone(), Some(*at))));
+                self.last_ran.insert(name.clone(), last_ran);
+            }
+        }
+    }
+
+    /// Like `of`, but leaves `needs_power_off`, `untested` and `last_ran` empty. They are expensive, and no problem or metric depends on them.
     pub fn without_power_needs(state: &ClusterState, view: &View) -> Coverage {
         let mut coverage = Coverage::without_delays(state, view);
         coverage.uncover_delayed(state, view);

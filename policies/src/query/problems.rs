@@ -7,9 +7,11 @@ mod advice;
 mod cluster;
 mod dependencies;
 mod devices;
+mod differences;
 mod failovers;
 mod instances;
 mod nodes;
+mod reachability;
 mod services;
 mod writers;
 
@@ -65,6 +67,8 @@ pub enum ProblemCode {
     NotJudging,
     /// A node uses a volume, an address or a unit of an instance that it does not hold.
     Strays,
+    /// A machine outside the cluster's control claims an address that a node holds.
+    AddressClaimed,
     /// A volume is the same disk as another volume.
     VolumeClaimed,
     /// A fenced node that may still run has lost its blocklist entry.
@@ -83,6 +87,8 @@ pub enum ProblemCode {
     ServiceFailed,
     /// A service restarts, was stopped on its node, or does not start.
     ServiceDown,
+    /// A spare does not reach a running service, and the fault may be on either side.
+    ServiceUnreachable,
     /// A silent node gets no verdict.
     Unjudged,
     /// No fence device of a node works.
@@ -105,6 +111,10 @@ pub enum ProblemCode {
     NeverHeard,
     /// A spare has failed.
     SpareFailed,
+    /// A spare does not reach the network of an instance's address.
+    SpareCutOff,
+    /// A spare's units, packages or configuration differ from those of an instance's node.
+    SpareDiffers,
     /// A node has not been released.
     Quarantined,
     /// Its cloud could not clean a released node.
@@ -198,6 +208,8 @@ impl ProblemCode {
                 | ProblemCode::MemberLearner
                 | ProblemCode::MemberOutdated
                 | ProblemCode::Unprotected
+                | ProblemCode::SpareCutOff
+                | ProblemCode::SpareDiffers
                 | ProblemCode::DeviceFault
                 | ProblemCode::AgentSilent
                 | ProblemCode::AgentMisconfigured

@@ -11,10 +11,11 @@ use crate::model::StartMethod;
 use crate::policy::Spares;
 use crate::policy::relaxation::{Relaxation, format_relaxations};
 use crate::policy::relaxation_levels::RelaxationLevel;
+use crate::policy::window::second;
 use crate::preflight::readiness::{TroubleLookup, taken, unusable_ports};
 use crate::preflight::risk::{Risk, safest};
 use crate::rules::leader_state::Presence;
-use crate::state::{ClusterState, NodeRecord, pairs};
+use crate::state::{ClusterState, FailedStart, NodeRecord, pairs};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use vocabulary::*;
@@ -44,9 +45,12 @@ impl Choice {
 }
 
 /// A spare, with the data that placement needs.
+#[derive(Clone)]
 pub(crate) struct SpareCandidate<'a> {
     pub(crate) record: &'a NodeRecord,
     pub(crate) presence: Presence,
+    /// An operator has asked for this very spare.
+    is_named: bool,
     /// A running failover that involves the node although it is a spare.
     plan: Option<PlanId>,
     /// Its hardware. `mismatch` is what it lacks compared with the declared hardware.
@@ -86,12 +90,65 @@ impl SpareCandidate<'_> {
         })
     }
 
-    /// A spare without the gateway still serves its own network, which is better than a node that is down.
+    /// Why the service may not start on the spare, although it lacks nothing for certain.
+    fn start_risk(&self, instance: &Instance) -> Option<String> {
+        let record = self.state.instances.get(&instance.name)?;
+        if let Some(FailedStart { at, why, .. }) = record.runs.failed_starts.get(&self.record.node.name) {
+            return Some(format!("the service failed to start there at {}: {why}", second(*at)));
+        }
+
+        Some(self.prepared(instance).filter(|it| !it.warnings.is_empty())?.warnings.join("; "))
+    }
+
+    fn differs(&self, instance: &Instance) -> bool {
+        let record = self.state.instances.get(&instance.name);
+        record.and_then(|it| self.state.differences(it, self.record)).is_some_and(|it| !it.is_empty())
+    }
+
+    /// A try is better than a node that is down, and is how an operator shows that the spare is repaired.
+    fn disqualifying_risk(&self, request: &PlacementRequest) -> Option<String> {
+        let may_try = request.from.is_down() || self.is_named;
+        if may_try { None } else { self.start_risk(request.instance) }
+    }
+
+    /// Why the spare could not serve the instance's clients, by what it has found as a client itself.
+    fn network_fault(&self, instance: &Instance) -> Option<String> {
+        self.state.reachability_from(self.record, instance).find_map(|(view, it)| it.fault_of_spare(&view))
+    }
+
+    /// A holder takes no address on which another machine answers.
+    fn rival(&self, instance: &Instance) -> Option<String> {
+        let (address, mac) = self.state.claimed_addresses(self.state.instances.get(&instance.name)?).pop()?;
+        Some(format!("it would not take {address} while {mac} claims that"))
+    }
+
+    /// True if the spare reaches nothing in one of the instance's networks, whoever is at fault.
+    fn is_alone(&self, instance: &Instance) -> bool {
+        let is_of_network =
+            |report: &AddressReport| instance.addresses.iter().any(|it| it.address.contains(report.address));
+        let mut reports = self.record.holder.iter().flat_map(|it| &it.status.addresses);
+
+        reports.any(|report| {
+            let is_silent = matches!(
+                report.role,
+                AddressRole::Client { answer: Answer::NoCarrier | Answer::Silence, .. }
+            );
+            is_silent && report.surroundings.witness.is_none() && is_of_network(report)
+        })
+    }
+
+    /// A spare that gets no answers in the network may still serve some clients, which is better than a node that is down.
     fn disqualifying_test(&self, request: &PlacementRequest) -> Option<String> {
-        let is_tolerated =
-            |it: &Dependency| matches!(it, Dependency::Gateway { .. }) && request.from.is_down();
-        let (dependency, why) = self.failed_tests(request.instance).find(|(it, _)| !is_tolerated(it))?;
-        Some(format!("{dependency} fails there: {why}"))
+        let is_unanswered =
+            |it: &Dependency| matches!(it, Dependency::Gateway { .. } | Dependency::Neighbour { .. });
+        let is_tolerated = |it: &Dependency| is_unanswered(it) && request.from.is_down();
+
+        let failed = self.failed_tests(request.instance).find(|(it, _)| !is_tolerated(it));
+        match failed {
+            Some((dependency, why)) => Some(format!("{dependency} fails there: {why}")),
+            None if request.from.is_down() => None,
+            None => self.network_fault(request.instance).or_else(|| self.rival(request.instance)),
+        }
     }
 
     /// True if the holder has yet to check the instance. One that has checked [`PREPARED_MAX`] others never will.
@@ -124,6 +181,7 @@ pub(crate) fn candidates<'a>(
     let candidate = |record| SpareCandidate {
         record,
         presence: presence(&record.node.name),
+        is_named: false,
         plan: plans.get(&record.node.name).copied(),
         capabilities: record.capabilities(),
         mismatch: record.mismatch(),
@@ -144,6 +202,7 @@ pub(crate) fn location_misfit(request: &PlacementRequest, spare: &SpareCandidate
         .or_else(|| replica_misfit(request, spare))
         .or_else(|| spare.lacks(request.instance))
         .or_else(|| spare.disqualifying_test(request))
+        .or_else(|| spare.disqualifying_risk(request))
         .or_else(|| spare.record.needs_new_key(request.instance))
         .or_else(|| strays_misfit(request, spare))
         .or_else(|| domain_misfit(request, spare))
@@ -238,7 +297,7 @@ pub(crate) fn choose_named(
         return Err(vec![(name.clone(), misfit)]);
     }
 
-    choose(state, std::slice::from_ref(named), request)
+    choose(state, &[SpareCandidate { is_named: true, ..named.clone() }], request)
 }
 
 /// Chooses a spare at exactly this relaxation level.
@@ -291,10 +350,14 @@ fn choose_by(
 fn why_not_taken(other: Preference, chosen: Preference, request: &PlacementRequest, also: &str) -> String {
     let from = &request.from.node.name;
     match other {
+        Preference { may_not_start: true, .. } => "the service may not start there".to_owned(),
         Preference { risk: Some(risk), .. } => format!("last resort: {risk}"),
-        Preference { fails_test: true, .. } => "it does not reach the gateway".to_owned(),
+        Preference { fails_test: true, .. } => "it gets no answer in the instance's network".to_owned(),
         Preference { shared: 0, start, .. } if start > chosen.start => {
             format!("fits, but would start later{also}")
+        }
+        Preference { shared: 0, differs: true, .. } if !chosen.differs => {
+            format!("fits, but its files or packages differ from {from}'s{also}")
         }
         Preference { shared: 0, .. } => format!("fits as well{also}"),
         Preference { shared, .. } => {
@@ -306,12 +369,15 @@ fn why_not_taken(other: Preference, chosen: Preference, request: &PlacementReque
 /// A spare's rank: less is better.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Preference<'a> {
+    may_not_start: bool,
     pub(crate) risk: Option<Risk>,
     fails_test: bool,
     /// The number of failure domains shared with the failed node. Fewer is better: the fault may reach its neighbours.
     shared: usize,
     /// Quicker start methods rank first. A hot spare is also known to work.
     start: StartMethod,
+    /// Its files or packages differ. This comes after `start`, because nothing is known of a cold spare's.
+    differs: bool,
     /// A spare that runs a member ranks lower: if it failed too, the cluster would lose a vote.
     has_member: bool,
     pub(crate) node: &'a NodeId,
@@ -320,8 +386,9 @@ pub(crate) struct Preference<'a> {
 impl Preference<'_> {
     /// Whether no later candidate can be better, given that hot spares come first.
     pub(crate) fn is_best(&self) -> bool {
-        let is_sound = self.risk.is_none() && !self.fails_test;
-        is_sound && self.shared == 0 && !self.has_member && self.start <= StartMethod::PowerOn
+        let is_sound = self.risk.is_none() && !self.fails_test && !self.may_not_start;
+        let is_apart = self.shared == 0 && !self.has_member;
+        is_sound && is_apart && !self.differs && self.start <= StartMethod::PowerOn
     }
 }
 
@@ -344,12 +411,15 @@ pub(crate) fn preference<'a>(request: &PlacementRequest, spare: &SpareCandidate<
     };
     let unchecked = spare.has_yet_to_check(request.instance).then_some(Risk::Unchecked);
     let risk = Risk::of(spare.record, spare.presence.boot_risk, start).max(unchecked);
-    let fails_test = spare.failed_tests(request.instance).next().is_some();
+    let fails_test =
+        spare.failed_tests(request.instance).next().is_some() || spare.is_alone(request.instance);
     Preference {
+        may_not_start: spare.start_risk(request.instance).is_some(),
         risk,
         fails_test,
         shared: shared.count(),
         start,
+        differs: spare.differs(request.instance),
         has_member: node.member.is_some(),
         node: &node.name,
     }

@@ -119,7 +119,7 @@ mod tests {
             apply(&mut state, describe(&format!("[[node]]\nname = 's{n}'\nfencing = [{bmc}]"))).unwrap();
 
             let lacks = Vec::from_iter((n <= lacking).then(|| "no route to the storage".to_owned()));
-            let prepared = [("db".parse().unwrap(), SpareReadiness { lacks })].into();
+            let prepared = [("db".parse().unwrap(), SpareReadiness { lacks, warnings: vec![] })].into();
             let status =
                 Box::new(HolderStatus { prepared, inspected: Some(LogIndex(0)), ..HolderStatus::default() });
             let (node, seen) = (format!("s{n}").parse().unwrap(), state.applied);

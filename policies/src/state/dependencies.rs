@@ -6,7 +6,7 @@
 mod moves;
 
 use crate::model::{Cause, Verdict, Waiting};
-use crate::state::{ClusterState, InstanceRecord, NodeRecord, NodeState};
+use crate::state::{ClusterState, InstanceRecord, NetworkRecord, NodeRecord, NodeState};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use utoipa::ToSchema;
@@ -34,6 +34,8 @@ pub struct DependencyRecord {
     /// The spares that the instance has left for a fault, and that have not reported it gone.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub retests: BTreeMap<NodeId, Retest>,
+    #[serde(skip_serializing_if = "NetworkRecord::is_empty")]
+    pub network: NetworkRecord,
     /// Set only in a tenant's part of the state, which lacks the spares whose tests the blame follows from.
     #[serde(skip)]
     pub known_blame: Option<Box<Blame>>,

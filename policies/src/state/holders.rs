@@ -6,8 +6,10 @@
 
 pub(crate) mod binding;
 pub(crate) mod claims;
+pub(crate) mod differences;
 pub(crate) mod leftovers;
 mod missing_parts;
+pub(crate) mod reachability;
 pub(crate) mod report;
 mod rest;
 mod spare_tasks;
@@ -99,6 +101,10 @@ impl NodeRecord {
         matches!(self.verdict, Verdict::Failed(_)) || self.has_failed_service()
     }
 
+    pub(crate) fn ignores_check_addresses(&self) -> bool {
+        self.holder.as_ref().is_some_and(|it| !it.has(Feature::ClientTests))
+    }
+
     /// True unless the holder process is known to be newer than release 0.3, which reports no inspections.
     pub(crate) fn may_have_old_holder(&self) -> bool {
         self.holder.as_ref().is_some_and(|it| !it.has(Feature::Inspections))
@@ -120,8 +126,12 @@ impl ClusterState {
         if let (HolderOrder::Release { prepare, .. }, Some(record)) = (&mut order, self.nodes.get(node))
             && matches!(record.state, NodeState::Spare | NodeState::Reserved { .. })
         {
-            prepare.extend(self.instances_visible_to(record).map(|it| Service {
+            let visible = Vec::from_iter(self.instances_visible_to(record));
+            let mut tests = self.client_tests(record, &visible);
+
+            prepare.extend(visible.iter().map(|it| Service {
                 has_tenant: it.instance.tenant.is_some(),
+                client_test: tests.remove(&it.instance.name),
                 ..self.service_on(it, &record.node)
             }));
         }
@@ -210,6 +220,8 @@ impl ClusterState {
             used_elsewhere: self.used_elsewhere(placed),
             claims: self.claims_of(&placed.instance),
             fault_limits: policy.map(Policy::fault_limits).unwrap_or_default(),
+            witnesses: placed.witnesses(),
+            former_macs: self.former_macs(placed, record),
             restart: placed.restart.clone(),
             has_tenant: placed.instance.tenant.is_some(),
         }))
@@ -261,15 +273,26 @@ impl ClusterState {
             let link = address.link.as_ref().map(|link| node.links.get(link).unwrap_or(link).clone());
             Address { link, ..address.clone() }
         };
+
+        // An older holder could not read the order, and at another address the check would restart a healthy service.
+        let mut checks = instance.all_checks();
+        if checks.name_address()
+            && self.nodes.get(&node.name).is_some_and(NodeRecord::ignores_check_addresses)
+        {
+            checks.of_service.take_if(|it| it.address.is_some());
+            checks.of_units.retain(|_, it| it.address.is_none());
+        }
+
         Service {
             instance: instance.name.clone(),
             mounts: instance.links_and_mounts().filter_map(mount).collect(),
             addresses: instance.addresses.iter().map(address).collect(),
             units: instance.units.clone(),
             addresses_after: instance.addresses_after.clone(),
-            checks: instance.all_checks(),
+            checks,
             owners: Owners::default(),
             has_tenant: false,
+            client_test: None,
         }
     }
 

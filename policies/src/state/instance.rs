@@ -7,9 +7,13 @@ mod pause;
 pub(super) mod replication;
 pub(super) mod reservation;
 mod resumption;
+pub(super) mod runs;
 mod stored;
 
-use crate::state::{Backup, DependencyRecord, DiskCopy, NodeRecord, Order, Replication, Reservations};
+use crate::state::{
+    Backup, DependencyRecord, DifferenceRecord, DiskCopy, NodeRecord, Order, Replication, Reservations,
+    RunHistory,
+};
 use crate::util::records::{Indexed, Tag};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -79,6 +83,10 @@ pub struct InstanceRecord {
     /// One for each of its DRBD volumes.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub replications: BTreeMap<VolumeId, Replication>,
+    #[serde(skip_serializing_if = "RunHistory::is_empty")]
+    pub runs: RunHistory,
+    #[serde(skip_serializing_if = "DifferenceRecord::is_empty")]
+    pub differences: DifferenceRecord,
 }
 
 impl InstanceRecord {

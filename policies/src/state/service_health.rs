@@ -243,7 +243,10 @@ fn is_aborted_while_down(state: &ClusterState, home: &NodeRecord) -> bool {
 }
 
 fn describe(faults: &[DependencyFault]) -> String {
-    let each = faults.iter().map(|fault| format!("{} fails ({})", fault.dependency, fault.why));
+    let each = faults.iter().map(|DependencyFault { dependency, is_intermittent, why, .. }| {
+        let how = if *is_intermittent { "fails again and again" } else { "fails" };
+        format!("{dependency} {how} ({why})")
+    });
     Vec::from_iter(each).join(", ")
 }
 

@@ -51,7 +51,7 @@
 //! * `member=2`: the member runs inside it, and stops and starts with its node.
 //! * `held`, `held=STORAGE`, `address=50`: has a unit, a check, an address, and mounts on `nas` or on that
 //!   `storage`; the last byte of the address, or of several (`50+60`).
-//! * `gateway`: the address of a held instance has a gateway.
+//! * `gateway`, `tcp=8080`: the address of a held instance has a gateway; its check is that port.
 //! * `cloud`: uses a cloud for volumes, networks and boot.
 //! * `tenant=T`, `label.K=V`, `K=V`: its tenant; its own label; a label that its spare needs.
 //!
@@ -72,6 +72,11 @@
 //!   processes`, `cannot inspect`, `inspects slowly`: faults of its holder and its machine.
 //! * `n1 holder loses its carrier`, `loses its gateway`, `gets volume errors`, `finds the volume hanging`, `finds its
 //!   writes hanging`: faults of what a service depends on. A spare finds all but the last in its tests.
+//! * `lan`, `lan routes n1 s1`: the holders play the clients' network, in which `loses its gateway` is a dead switch port; the default
+//!   route of these nodes leads through it. Also valid before the timeline.
+//! * `lan router dies`, `router returns`, `isolates its ports`, `gets a firewall`, `foreign machine comes`, `foreign machine goes`,
+//!   `answers from its cache`, `splits off s1 s2`: what happens in that network.
+//! * `n1 holder fails its check`: the service gives no answer, although its unit is active.
 //! * `n1 holder recovers`, `restarts`: an administrator repairs all of that; the process starts again.
 //! * `n1 holder finds db mounted`, `finds nothing`, `finds wwid WWID`: what it finds on its machine.
 //! * `n1 holder finds db address`, `loses its mounts`, `loses its addresses`: an administrator adds or removes them. Of several volumes or

@@ -2,6 +2,7 @@
 
 pub(crate) mod agent;
 pub(crate) mod cloud_inventory;
+pub(crate) mod compared_paths;
 pub(crate) mod device;
 pub(crate) mod drbd_volume;
 pub(crate) mod identity;
@@ -17,6 +18,7 @@ use crate::base::capability::{Bytes, Capabilities};
 use crate::base::http_url::HttpUrl;
 use crate::base::mac::Mac;
 use crate::base::primitives::*;
+use compared_paths::ComparedPaths;
 use core::net::IpAddr;
 use device::FenceDevice;
 use identity::Identity;
@@ -221,6 +223,9 @@ pub struct Instance {
     /// A check for each of some of its units. If one fails, only that unit is restarted.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub checks: BTreeMap<UnitName, ServiceCheck>,
+    /// Files and folders that its nodes compare besides the usual ones, and those that they leave out.
+    #[serde(default, skip_serializing_if = "ComparedPaths::is_empty")]
+    pub compare: ComparedPaths,
 }
 
 fn one_member<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Option<MemberId>, D::Error> {
@@ -327,6 +332,7 @@ impl Instance {
             addresses_after: _,
             check: _,
             checks: _,
+            compare: _,
         } = self;
         let booted_by = |boot: &Option<Boot>| boot.as_ref().map(|boot| boot.provider.clone());
         let stores_within = |a: &Instance, b: &Instance| {

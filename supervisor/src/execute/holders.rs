@@ -7,9 +7,11 @@ mod order;
 mod resting;
 
 use super::assignments::AssignmentKey;
+use super::comparisons::ComparisonSecret;
 use super::open_polls::OpenPolls;
 use crate::base::clock;
 use crate::detect::ingest::{self, ReceivedHello};
+use crate::security::seal::Seal;
 use order::{rest_digest, tagged_order};
 use parking_lot::Mutex;
 use policies::{
@@ -40,6 +42,7 @@ pub(crate) fn leadership(store: &Store) -> Option<LeaderEpoch> {
 
 pub struct Holders {
     store: Store,
+    comparison_secret: ComparisonSecret,
     to_engine: mpsc::Sender<Input>,
     /// The last poll found no room in that queue.
     is_dropping: AtomicBool,
@@ -51,10 +54,11 @@ pub struct Holders {
 }
 
 impl Holders {
-    pub fn new(store: Store, to_engine: mpsc::Sender<Input>, open_polls_max: usize) -> Holders {
+    pub fn new(store: Store, seal: &Seal, to_engine: mpsc::Sender<Input>, open_polls_max: usize) -> Holders {
         let places = Semaphore::new(open_polls_max);
         Holders {
             store,
+            comparison_secret: ComparisonSecret::of(seal),
             to_engine,
             is_dropping: AtomicBool::new(false),
             open_polls: OpenPolls::default(),
@@ -179,11 +183,14 @@ impl Holders {
             rest: None,
             watch: None,
             replicas: vec![],
+            comparisons: vec![],
         };
         if known != Some(response.tag.as_str()) {
             response.order = Some(order);
             if state.check_holder_bound(node, report).is_ok() {
                 (response.watch, response.replicas) = (state.holder_watch(node), state.replica_watches(node));
+                response.comparisons = state.comparison_tasks(node);
+                response.comparisons.iter_mut().for_each(|it| self.comparison_secret.add_key(state, it));
             }
         } else if let Some(digest) = at_rest.and_then(|it| rest_digest(state, &it, &order, &response.tag)) {
             response.rest =

@@ -2,6 +2,7 @@
 
 pub(crate) mod agents;
 pub mod assignments;
+mod comparisons;
 pub mod consoles;
 pub mod disks;
 pub(crate) mod drift;

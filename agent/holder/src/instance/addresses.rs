@@ -4,14 +4,14 @@ use super::gate::Acquisition;
 use super::{Halt, HeldInstance, Progress, Purpose, act};
 use crate::action::Action;
 use crate::error::HoldError;
-use crate::inspection::Inspection;
+use crate::inspection::{HeldReading, Inspection};
 use crate::record::{PlacedAddress, TakenAddress};
 use crate::round::Round;
 use crate::tasks::Tasks;
-use vocabulary::Address;
+use vocabulary::{Address, AddressReport, AddressRole};
 
 fn is_probe<Target>(action: &Action<Target>) -> bool {
-    matches!(action, Action::ProbeAddresses(_))
+    matches!(action, Action::ProbeAddresses { .. })
 }
 
 impl<Target: Clone> HeldInstance<Target> {
@@ -42,9 +42,13 @@ impl<Target: Clone> HeldInstance<Target> {
             for placed in &unprobed {
                 self.may_acquire(round, Acquisition::Address(placed.address.address))?;
             }
-            tasks.start(round.now, Action::ProbeAddresses(unprobed));
+            tasks.start(round.now, self.probe_of(unprobed));
         }
         Ok(())
+    }
+
+    fn probe_of(&self, addresses: Vec<PlacedAddress>) -> Action<Target> {
+        Action::ProbeAddresses { addresses, ignored: self.record.former_macs.clone() }
     }
 
     /// Keeps the volumes untouched while another machine may answer on an address, because that machine may still have the volumes too. It
@@ -98,7 +102,7 @@ impl<Target: Clone> HeldInstance<Target> {
                 return act(Action::AddAddress(taken.placed.clone()));
             }
             if !tasks.has(is_probe) {
-                tasks.start(round.now, Action::ProbeAddresses(vec![taken.placed.clone()]));
+                tasks.start(round.now, self.probe_of(vec![taken.placed.clone()]));
             }
             return Err(Halt::Wait);
         }
@@ -124,6 +128,31 @@ impl<Target: Clone> HeldInstance<Target> {
 
     fn is_wanted(&self, taken: &TakenAddress) -> bool {
         self.record.service.addresses.contains(&taken.wanted)
+    }
+
+    /// What the network shows of the addresses. A take-over has added them first, so that this costs it no log entry.
+    pub(crate) fn address_reports(&mut self, round: &Round<'_>) -> Vec<AddressReport> {
+        let (mut earlier, mut reports) = (std::mem::take(&mut self.witnesses), Vec::new());
+        if !self.record.has_run() {
+            return reports;
+        }
+
+        for address in self.record.service.addresses.iter().map(|it| it.address.ip) {
+            let Some(&HeldReading { sample, mac, claimed_by }) = round.inspection.held.get(&address) else {
+                continue;
+            };
+
+            let mut witness = earlier.remove(&address).unwrap_or_default();
+            reports.push(AddressReport {
+                instance: self.record.service.instance.clone(),
+                epoch: self.record.epoch,
+                address,
+                surroundings: witness.observe(&sample, round.now),
+                role: AddressRole::Holder { mac, claimed_by },
+            });
+            self.witnesses.insert(address, witness);
+        }
+        reports
     }
 
     /// The addresses to announce to the neighbours: those that the node has, and is to keep.

@@ -3,8 +3,9 @@
 //! It never says whose fault one is. Only the leader knows that, from the spares.
 
 use super::volumes::VolumeStage;
+use crate::history::FaultClock;
 use crate::inspection::{DependencyReading, Inspection, Presence, Probes};
-use crate::time::{after, has_lasted};
+use crate::time::has_lasted;
 use std::collections::BTreeMap;
 use vocabulary::{
     Dependency, DependencyFault, FAULTS_MAX, FaultLimits, INSPECTION_AGE_MAX, Millis, Symptom, VolumeId,
@@ -12,7 +13,10 @@ use vocabulary::{
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct DependencyWatch {
+    /// What fails at this moment.
     failing: BTreeMap<Dependency, Failing>,
+    /// What has failed lately.
+    recent: BTreeMap<Dependency, RecentFault>,
     unreachable: BTreeMap<VolumeId, Unreachable>,
     /// For each thing that cannot be probed, since when and why.
     unknown: BTreeMap<String, (Millis, String)>,
@@ -34,14 +38,10 @@ struct Unreachable {
     stage: VolumeStage,
 }
 
-impl Failing {
-    fn reported_at(&self, limits: FaultLimits) -> Millis {
-        after(self.since, Millis(limits.of(self.symptom).0 / 2))
-    }
-
-    fn confirmed_at(&self, limits: FaultLimits) -> Millis {
-        after(self.since, limits.of(self.symptom))
-    }
+#[derive(Clone, Debug)]
+struct RecentFault {
+    clock: FaultClock,
+    newest: Failing,
 }
 
 impl DependencyWatch {
@@ -89,7 +89,22 @@ impl DependencyWatch {
 
         let has_recovered = self.failing.keys().any(|it| !failing.contains_key(it));
         self.failing = failing;
+        self.recent.retain(|dependency, _| is_probed(dependency, probes));
         has_recovered
+    }
+
+    /// Called after each [`Self::observe`].
+    pub(super) fn count_failures(&mut self, limits: FaultLimits, now: Millis) {
+        for (dependency, failing) in &self.failing {
+            let clock = self.recent.remove(dependency).map(|it| it.clock).unwrap_or_default();
+            self.recent.insert(dependency.clone(), RecentFault { clock, newest: failing.clone() });
+        }
+
+        self.recent.retain(|dependency, RecentFault { clock, newest }| {
+            let failing_since = self.failing.get(dependency).map(|it| it.since);
+            clock.observe(failing_since, limits.of(dependency, newest.symptom), now);
+            !clock.is_clear()
+        });
     }
 
     pub(super) fn note_unreachable(
@@ -113,16 +128,11 @@ impl DependencyWatch {
 
     /// True from the first failed or overdue probe.
     pub(super) fn has_failing_volume(&self) -> bool {
-        self.failing_volumes().next().is_some()
+        self.failing.keys().any(is_volume)
     }
 
     pub(super) fn has_confirmed_volume_fault(&self, limits: FaultLimits, now: Millis) -> bool {
-        self.failing_volumes().any(|it| now >= it.confirmed_at(limits))
-    }
-
-    fn failing_volumes(&self) -> impl Iterator<Item = &Failing> {
-        let of_volumes = self.failing.iter().filter(|(it, _)| matches!(it, Dependency::Volume { .. }));
-        of_volumes.map(|(_, failing)| failing)
+        self.reported(limits, now).any(|it| is_volume(&it.dependency) && it.is_confirmed)
     }
 
     pub(super) fn has_failing_network(&self) -> bool {
@@ -140,20 +150,25 @@ impl DependencyWatch {
         failing.is_some_and(|it| it.symptom.is_hang())
     }
 
-    pub(super) fn faults(&self, limits: FaultLimits, now: Millis) -> Vec<DependencyFault> {
-        let reported = self.failing.iter().filter(|(_, it)| now >= it.reported_at(limits));
-        let mut faults = Vec::from_iter(reported.map(|(dependency, it)| DependencyFault {
+    fn reported(&self, limits: FaultLimits, now: Millis) -> impl Iterator<Item = DependencyFault> {
+        let reported = self.recent.iter().filter(|(_, it)| it.clock.is_reported());
+        reported.map(move |(dependency, RecentFault { clock, newest })| DependencyFault {
             dependency: dependency.clone(),
-            symptom: it.symptom,
-            is_confirmed: now >= it.confirmed_at(limits),
-            why: it.why.clone(),
-        }));
+            symptom: newest.symptom,
+            is_confirmed: clock.is_confirmed(limits.of(dependency, newest.symptom), now),
+            is_intermittent: clock.is_intermittent(),
+            why: newest.why.clone(),
+        })
+    }
+
+    pub(super) fn faults(&self, limits: FaultLimits, now: Millis) -> Vec<DependencyFault> {
+        let mut faults = Vec::from_iter(self.reported(limits, now));
 
         // A volume stays beside its portal, so that a cut list has both.
         faults.sort_by_key(|it| {
             let volume = match &it.dependency {
                 Dependency::Portal { volume } | Dependency::Volume { volume } => Some(volume.clone()),
-                Dependency::Link { .. } | Dependency::Gateway { .. } => None,
+                Dependency::Link { .. } | Dependency::Gateway { .. } | Dependency::Neighbour { .. } => None,
             };
             (!it.dependency.is_storage(), !it.is_confirmed, volume)
         });
@@ -162,8 +177,9 @@ impl DependencyWatch {
     }
 
     /// The times at which [`Self::faults`] changes if the readings do not.
-    pub(super) fn due(&self, limits: FaultLimits) -> impl Iterator<Item = Millis> {
-        self.failing.values().flat_map(move |it| [it.reported_at(limits), it.confirmed_at(limits)])
+    pub(super) fn due(&self, limits: FaultLimits, now: Millis) -> impl Iterator<Item = Millis> {
+        let recent = self.recent.iter();
+        recent.filter_map(move |(dependency, it)| it.clock.due(limits.of(dependency, it.newest.symptom), now))
     }
 
     pub(super) fn warnings(&self, now: Millis) -> impl Iterator<Item = String> {
@@ -173,11 +189,19 @@ impl DependencyWatch {
     }
 }
 
+fn is_volume(dependency: &Dependency) -> bool {
+    matches!(dependency, Dependency::Volume { .. })
+}
+
 /// The executor chooses the gateway of an address that names none.
 fn is_probed(dependency: &Dependency, probes: &Probes) -> bool {
     match dependency {
         Dependency::Link { address } | Dependency::Gateway { address, .. } => {
             probes.links.iter().any(|it| it.address.address.ip == *address)
+        }
+        Dependency::Neighbour { address, neighbour } => {
+            let mut links = probes.links.iter().filter(|it| it.address.address.ip == *address);
+            links.any(|it| it.witnesses.neighbours.contains(neighbour))
         }
         Dependency::Portal { volume } | Dependency::Volume { volume } => {
             probes.volumes.iter().any(|it| it.wanted.mount.volume == *volume)

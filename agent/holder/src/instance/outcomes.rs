@@ -67,7 +67,7 @@ impl<Target: Clone> HeldInstance<Target> {
             (Action::LocateAddress { address, .. }, Outcome::AddressLocated(placed)) => {
                 self.record.addresses.push(TakenAddress { wanted: address, placed, is_probed: false });
             }
-            (Action::ProbeAddresses(probed), _) => {
+            (Action::ProbeAddresses { addresses: probed, .. }, _) => {
                 let addresses = self.record.addresses.iter_mut();
                 addresses.filter(|it| probed.contains(&it.placed)).for_each(|it| it.is_probed = true);
                 self.attempt.probed.extend(probed.iter().map(|it| it.address.address.ip));
@@ -172,7 +172,7 @@ impl<Target: Clone> HeldInstance<Target> {
                 self.attempt.address_error.get_or_insert(error.into());
                 Ok(None)
             }
-            Action::ProbeAddresses(probed)
+            Action::ProbeAddresses { addresses: probed, .. }
                 if self.defers_address_errors() && self.is_repeated_probe(probed) =>
             {
                 self.attempt.added.extend(probed.iter().map(|it| it.address.address.ip));
@@ -210,7 +210,7 @@ impl<Target: Clone> HeldInstance<Target> {
             | Action::FindWarnings(_)
             | Action::DescribeVolume { .. } => Ok(Some(error.to_string())),
             Action::LocateAddress { .. }
-            | Action::ProbeAddresses(_)
+            | Action::ProbeAddresses { .. }
             | Action::AddAddress(_)
             | Action::RemoveAddress(_)
             | Action::LocateVolume { .. }

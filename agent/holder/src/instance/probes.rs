@@ -34,7 +34,8 @@ impl<Target: Clone> HeldInstance<Target> {
             let ip = address.address.ip;
             let is_listed = probes.iter().any(|it| it.address.address.ip == ip);
             if !is_listed && !record.additions.addresses.contains(&ip) {
-                probes.push(LinkProbe { address: address.clone(), placed: placed.cloned() });
+                let witnesses = record.witnesses.get(&ip).cloned().unwrap_or_default();
+                probes.push(LinkProbe { address: address.clone(), placed: placed.cloned(), witnesses });
             }
         }
         probes

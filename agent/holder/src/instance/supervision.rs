@@ -65,6 +65,15 @@ pub(super) fn is_start_of<Target>(action: &Action<Target>, unit: &UnitName) -> b
     matches!(action, Action::Start(starting) if starting == unit)
 }
 
+/// The units, taken for active. Only the checks of those that were last seen active are run.
+fn presumed_units(service: &Service) -> Vec<ObservedUnit<'_>> {
+    let presume = |name| {
+        let reading = UnitReading { activity: Activity::Active, ..UnitReading::inactive(name) };
+        ObservedUnit { name, reading, check: service.checks.of_units.get(name) }
+    };
+    service.units.iter().map(presume).collect()
+}
+
 impl<Target: Clone> HeldInstance<Target> {
     /// Begins a restart that an operator has ordered, unless that was done before.
     pub(super) fn follow_restart(&mut self, restart: Option<&Restart>, round: &Round<'_>) {
@@ -90,7 +99,7 @@ impl<Target: Clone> HeldInstance<Target> {
         }
     }
 
-    /// One round for the units and the checks. Nothing is restarted while the inspection cannot tell.
+    /// One round for the units and the checks. While the inspection cannot tell, the checks go on and nothing is restarted.
     pub(super) fn supervise(&mut self, round: &Round<'_>, tasks: &mut Tasks<Target>) {
         // An addition or a new connection may take minutes, and touches nothing that the units use.
         let is_stopping = tasks.has(|it| matches!(it, Action::Stop(_)));
@@ -102,7 +111,9 @@ impl<Target: Clone> HeldInstance<Target> {
         if !self.may_run(&service, round) {
             return;
         }
-        let Some(units) = self.observe_units(&service, round, tasks) else { return };
+        let read_units = self.observe_units(&service, round, tasks);
+        let are_units_known = read_units.is_some();
+        let units = read_units.unwrap_or_else(|| presumed_units(&service));
 
         let answers = self.supervisor.checks.take_answers();
         let mut paths = service.mounts.iter().map(|it| &it.mount.path);
@@ -120,6 +131,12 @@ impl<Target: Clone> HeldInstance<Target> {
             start_blocker: start_blocker.as_deref(),
         };
 
+        if !are_units_known {
+            self.record.lifecycle.note_answers(&seen);
+            self.supervisor.due = self.keep_checking(&service, &seen, round, tasks);
+            return;
+        }
+
         if let Some(action) = self.record.lifecycle.step(&seen) {
             self.start_unit_action(action, &seen, tasks);
         }
@@ -132,7 +149,8 @@ impl<Target: Clone> HeldInstance<Target> {
         }
 
         let check_due = self.keep_checking(&service, &seen, round, tasks);
-        if has_all_units && self.record.lifecycle.state() == ServiceState::Running {
+        let state = self.record.lifecycle.state();
+        if (has_all_units && state == ServiceState::Running) || matches!(state, ServiceState::Failed { .. }) {
             self.keep_reading_settings(&service, round.now, tasks);
         }
 
@@ -216,7 +234,8 @@ impl<Target: Clone> HeldInstance<Target> {
         self.supervisor.checks.follow(&plans, &addresses, round.now, tasks)
     }
 
-    /// Reads what only a later failover needs. That waits until the service runs, so that it delays no take-over.
+    /// Reads what only a later failover needs. That waits until the service runs, so that it delays no take-over, or until it has
+    /// failed, as for a full volume.
     fn keep_reading_settings(&mut self, service: &Service, now: Millis, tasks: &mut Tasks<Target>) {
         for wanted in &service.mounts {
             if let Some(connection) = self.connection(wanted).cloned()

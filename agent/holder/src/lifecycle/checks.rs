@@ -6,6 +6,7 @@
 use super::SLOW_START;
 use super::observation::{CheckAnswer, ServiceObservation};
 use crate::check::{CheckError, CheckPace};
+use crate::history::FailureHistory;
 use crate::time::{TICK, has_lasted};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -14,6 +15,9 @@ use vocabulary::{Millis, PartCondition, ServiceCheck, UnitName};
 /// The pause between tries of a pending check: in the first seconds of a start, when every millisecond counts, and later.
 const PAUSE_QUICK: Millis = Millis(20);
 const PAUSE_SLOW: Millis = Millis(500);
+/// Failures with passes between them count like failures in a row once they fill this much of the last minute. Lower: a few slow answers
+/// of a busy service restart it. Higher: one that refuses two requests of three is left alone.
+const FAILED_TIME_MAX: Millis = Millis::secs(20);
 
 /// The checks whose units are active, in the order of [`ServiceObservation::checks`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,6 +35,9 @@ struct CheckRecord {
     starting_since: Option<Millis>,
     /// The failures in a row that have counted.
     failures: u32,
+    /// All failures that have counted lately.
+    #[serde(default)]
+    history: FailureHistory,
     /// Why the last answer was no pass.
     error: Option<String>,
     /// A later check has begun to fail. This one is asked again first: if its unit hangs, it is the slower one to say so.
@@ -114,6 +121,7 @@ impl Checks {
     pub(super) fn renew_grace(&mut self, now: Millis) {
         for record in self.0.iter_mut().filter(|it| !it.passes()) {
             (record.since, record.pending_since, record.failures) = (now, Some(now), 0);
+            record.history = FailureHistory::default();
         }
     }
 
@@ -132,7 +140,10 @@ impl Checks {
             }
         };
         self.0 = seen.checks().map(|(unit, _)| unit).filter(|it| seen.can_answer(*it)).map(current).collect();
+        self.note_answers(seen);
+    }
 
+    pub(super) fn note_answers(&mut self, seen: &ServiceObservation<'_>) {
         // In start order, so that each answer is judged by the newest ones before it.
         for (unit, check) in seen.checks() {
             if let Some(answer) = seen.answers.iter().find(|it| it.unit.as_ref() == unit) {
@@ -150,7 +161,7 @@ impl Checks {
         record.needs_answer = false;
 
         let why = match &answer.result {
-            Ok(()) => return record.note_pass(),
+            Ok(()) => return record.note_pass(now),
             Err(CheckError::Unknown(_)) => return,
             Err(CheckError::Starting(why)) => return record.note_starting(why, now),
             Err(CheckError::NeedsRepair(why)) => return record.note_needs_repair(why, now),
@@ -161,6 +172,7 @@ impl Checks {
             && earlier.iter().all(|it| it.pending_since.is_none());
         if !are_earlier_ready {
             (record.pending_since, record.failures) = (Some(now), 0);
+            record.history = FailureHistory::default();
         }
         // The text stays from here on, because each change of it is a log entry.
         if record.failures >= check.failures() {
@@ -169,10 +181,10 @@ impl Checks {
         record.error = Some(why.clone());
 
         if !record.is_in_grace(check, now) && earlier.iter().all(CheckRecord::passes) {
-            record.failures += 1;
-            if record.failures == 1 {
+            if record.failures == 0 {
                 earlier.iter_mut().for_each(|it| it.needs_answer = true);
             }
+            record.count_failure(check, answer.began, now);
         }
     }
 }
@@ -186,20 +198,32 @@ impl CheckRecord {
         self.pending_since.is_some_and(|since| !has_lasted(since, check.grace(), now))
     }
 
-    fn note_pass(&mut self) {
-        *self = CheckRecord { unit: self.unit.take(), since: self.since, ..CheckRecord::default() };
+    fn note_pass(&mut self, now: Millis) {
+        let mut history = std::mem::take(&mut self.history);
+        history.observe(None, now);
+        *self = CheckRecord { unit: self.unit.take(), since: self.since, history, ..CheckRecord::default() };
+    }
+
+    fn count_failure(&mut self, check: &ServiceCheck, began: Millis, now: Millis) {
+        self.history.observe(Some(began), now);
+
+        let is_frequent = self.history.count() >= check.failures() as usize;
+        let has_failed_for_long = self.history.failed_time(now) >= FAILED_TIME_MAX;
+        self.failures = if is_frequent && has_failed_for_long { check.failures() } else { self.failures + 1 };
     }
 
     fn note_starting(&mut self, why: &str, now: Millis) {
         self.pending_since.get_or_insert(now);
         self.starting_since.get_or_insert(now);
         self.failures = 0;
+        self.history.observe(None, now);
         self.error = Some(why.to_owned());
     }
 
     /// Keeps the check pending, with no deadline running.
     fn note_needs_repair(&mut self, why: &str, now: Millis) {
         (self.pending_since, self.starting_since, self.failures) = (Some(now), None, 0);
+        self.history.observe(None, now);
         self.error = Some(why.to_owned());
     }
 

@@ -112,6 +112,7 @@ fn response(index: u64) -> HolderResponse {
         rest: None,
         watch: None,
         replicas: vec![],
+        comparisons: vec![],
     }
 }
 

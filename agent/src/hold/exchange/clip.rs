@@ -2,8 +2,8 @@
 
 use std::mem;
 use vocabulary::{
-    DEPENDENCY_TESTS_MAX, DependencyResult, FAULTS_MAX, HolderStatus, Holding, LACKS_MAX, LIST_MAX,
-    PREPARED_MAX, ReplicaReading, ReservationResult, SENTENCE_MAX, ServiceState,
+    AddressRole, DEPENDENCY_TESTS_MAX, DependencyResult, FAULTS_MAX, HolderStatus, Holding, LACKS_MAX,
+    LIST_MAX, PREPARED_MAX, ReplicaReading, ReservationResult, SENTENCE_MAX, ServiceState,
 };
 
 /// During a configuration change, a node may have both the old and the new parts.
@@ -11,7 +11,7 @@ const PARTS_MAX: usize = 2 * LIST_MAX;
 
 pub(super) fn clip(status: &mut HolderStatus) {
     keep_first(&mut status.prepared, PREPARED_MAX);
-    status.prepared.values_mut().for_each(|it| clip_sentences(&mut it.lacks));
+    status.prepared.values_mut().flat_map(|it| [&mut it.lacks, &mut it.warnings]).for_each(clip_sentences);
 
     keep_first(&mut status.strays, PREPARED_MAX);
     status.strays.values_mut().for_each(|it| clip_sentences(&mut it.findings));
@@ -31,6 +31,12 @@ pub(super) fn clip(status: &mut HolderStatus) {
         }
     }
 
+    for report in &mut status.addresses {
+        if let AddressRole::Client { why: Some(why), .. } = &mut report.role {
+            clip_text(why);
+        }
+    }
+
     for report in &mut status.replicas {
         match &mut report.reading {
             ReplicaReading::Up(replica) => replica.fault.iter_mut().for_each(clip_text),
@@ -47,7 +53,7 @@ fn clip_holding(holding: &mut Holding) {
     keep_first(&mut holding.volumes, PARTS_MAX);
     keep_first(&mut holding.addresses, PARTS_MAX);
 
-    for ids in [&mut holding.owners.users, &mut holding.owners.groups] {
+    for ids in holding.owners.lists_mut() {
         ids.retain(|name, _| name.len() <= SENTENCE_MAX);
         keep_first(ids, PARTS_MAX);
     }
@@ -102,7 +108,7 @@ mod tests {
 
     #[test]
     fn a_long_status_is_cut_to_the_limits_and_keeps_the_advice() {
-        let readiness = SpareReadiness { lacks: vec![long_text(); 20] };
+        let readiness = SpareReadiness { lacks: vec![long_text(); 20], warnings: vec![] };
         let prepared = (0..300).map(|n| (format!("i{n}").parse().unwrap(), readiness.clone()));
         let mut status = HolderStatus { prepared: prepared.collect(), ..HolderStatus::default() };
 
@@ -118,6 +124,7 @@ mod tests {
             dependency: dependency.clone(),
             symptom: Symptom::Error,
             is_confirmed: true,
+            is_intermittent: false,
             why: long_text(),
         };
         let part = ServicePart::Unit { unit: "db.service".parse().unwrap() };

@@ -1,19 +1,24 @@
-//! Announces the addresses' new location to the neighbours, repeatedly.
+//! Announces the addresses' new location to the neighbours, repeatedly, and at once if another machine claims one.
 //!
 //! A switch port may forward only seconds after the link is up, and a router that misses the announcement keeps the old MAC
 //! address for hours.
 
+use super::claims::ClaimWatch;
 use super::{LinkEvent, LinkEvents, PlacedAddress, frames};
 use socket2::Socket;
 use std::io;
+use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::thread;
 use std::time::{Duration, Instant};
+use vocabulary::Mac;
 
 /// Number of initial announcements, sent a second apart. Classic spanning tree blocks a port for up to 50 s.
 const BURST: u32 = 60;
 const IN_BURST: Duration = Duration::from_secs(1);
 const AFTER_BURST: Duration = Duration::from_secs(60);
+/// Minimum interval between answers to claims, so that two machines that both defend an address do not flood the network.
+const DEFEND_EVERY: Duration = Duration::from_millis(500);
 /// Maximum delay of a repeated announcement.
 const TICK: Duration = Duration::from_millis(200);
 
@@ -32,6 +37,9 @@ struct Announcement {
     sent: u32,
     due: Instant,
     failure: Option<String>,
+    claims: ClaimWatch,
+    defended_at: Option<Instant>,
+    watch_failure: Option<String>,
 }
 
 impl Announcer {
@@ -49,7 +57,7 @@ impl Announcer {
         state.entries.retain(|it| all.contains(&it.placed));
         for placed in all {
             if state.entries.iter().all(|it| it.placed != placed) {
-                state.entries.push(Announcement { placed, sent: 0, due: Instant::now(), failure: None });
+                state.entries.push(Announcement::new(placed));
             }
         }
         state.send_due();
@@ -62,9 +70,20 @@ impl Announcer {
         state.send_due();
     }
 
-    /// An error message for each address whose last announcement could not be sent.
+    /// An error message for each address that cannot be announced or watched.
     pub fn failures(&self) -> Vec<String> {
-        lock(&self.0).entries.iter().filter_map(|it| it.failure.clone()).collect()
+        lock(&self.0)
+            .entries
+            .iter()
+            .filter_map(|it| it.failure.clone().or(it.watch_failure.clone()))
+            .collect()
+    }
+
+    /// The other machine that has lately claimed this address.
+    pub fn claimed_by(&self, ip: IpAddr) -> Option<Mac> {
+        let state = lock(&self.0);
+        let entry = state.entries.iter().find(|it| it.placed.address.address.ip == ip)?;
+        entry.claims.claimed_by().map(Mac::from)
     }
 }
 
@@ -91,12 +110,37 @@ fn repeat(shared: &Weak<Mutex<AnnouncerState>>, events: &LinkEvents) {
             Some(LinkEvent::Lost) => state.restart(|_| true),
             Some(LinkEvent::Changed { has_carrier: false, .. }) | None => {}
         }
+        state.entries.iter_mut().for_each(Announcement::defend);
         state.send_due();
     }
 }
 
 fn pause_after(sent: u32) -> Duration {
     if sent <= BURST { IN_BURST } else { AFTER_BURST }
+}
+
+impl Announcement {
+    fn new(placed: PlacedAddress) -> Announcement {
+        let (due, claims) = (Instant::now(), ClaimWatch::new());
+        Announcement { placed, sent: 0, due, failure: None, claims, defended_at: None, watch_failure: None }
+    }
+
+    /// Makes an announcement due if another machine has claimed the address, which has turned the neighbours away from this node.
+    fn defend(&mut self) {
+        let polled = self.claims.poll(&self.placed);
+        if matches!(polled, Ok(true)) {
+            let now = Instant::now();
+            let allowed_at = self.defended_at.map_or(now, |at| now.max(at + DEFEND_EVERY));
+            if allowed_at < self.due {
+                (self.due, self.defended_at) = (allowed_at, Some(allowed_at));
+            }
+        }
+
+        let (ip, name) = (self.placed.address.address.ip, &self.placed.interface);
+        self.watch_failure = polled
+            .err()
+            .map(|reason| format!("cannot watch for other machines with {ip}: {reason}; check {name}"));
+    }
 }
 
 impl AnnouncerState {

@@ -1,12 +1,13 @@
 //! The Ethernet frames that probe for an address, ask for a gateway and announce an address: ARP (RFC 5227) and neighbour discovery (RFC 4861).
 
-use nix::libc::ARPHRD_ETHER;
-use nix::sys::socket::{LinkAddr, MsgFlags, sendto};
+use nix::errno::Errno;
+use nix::libc::{ARPHRD_ETHER, PACKET_OTHERHOST};
+use nix::sys::socket::{LinkAddr, MsgFlags, recvfrom, sendto};
 use socket2::{Domain, SockFilter, Socket, Type};
 use std::collections::BTreeMap;
-use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::os::fd::AsRawFd;
+use std::{io, thread};
 
 pub(super) type Mac = [u8; 6];
 
@@ -47,6 +48,36 @@ pub(super) fn advertisements() -> io::Result<Socket> {
 
 pub(super) fn arp_replies() -> io::Result<Socket> {
     filtered(ARP, &[(21, ARP_REPLY)])
+}
+
+/// A socket that receives the frames in which a machine [claims](claim) this address.
+pub(super) fn claims_of(ip: IpAddr) -> io::Result<Socket> {
+    match ip {
+        IpAddr::V4(ip) => filtered(ARP, &Vec::from_iter((28..).zip(ip.octets()))),
+        IpAddr::V6(ip) => {
+            let target = (62..).zip(ip.octets());
+            filtered(IPV6, &Vec::from_iter([(20, ICMPV6), (54, ADVERTISEMENT)].into_iter().chain(target)))
+        }
+    }
+}
+
+/// The next frame that the socket has received, with the index of its interface. `None` if there is none.
+///
+/// Frames of a VLAN that has no interface here arrive marked as for another host. They have no index.
+pub(super) fn receive(socket: &Socket) -> io::Result<Option<([u8; 128], Option<usize>)>> {
+    let mut frame = [0; 128];
+    match recvfrom::<LinkAddr>(socket.as_raw_fd(), &mut frame) {
+        Ok((_, from)) => {
+            Ok(Some((frame, from.filter(|it| it.pkttype() != PACKET_OTHERHOST).map(|it| it.ifindex()))))
+        }
+        Err(Errno::EAGAIN) => Ok(None),
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Closes the sockets in another thread, because closing a packet socket waits up to 30 ms for the kernel.
+pub(super) fn close_in_background(sockets: impl Send + 'static) -> io::Result<()> {
+    thread::Builder::new().spawn(move || drop(sockets)).map(drop)
 }
 
 /// A socket that receives the start of each frame that has all these bytes, given by offset and value.

@@ -1,4 +1,4 @@
-//! Asks a gateway for its MAC address, as the kernel does to see that a neighbour is still there. Unlike a ping, no firewall drops that.
+//! Asks a gateway or another neighbour for its MAC address, as the kernel does to see that a neighbour is still there. Unlike a ping, no firewall drops that.
 //!
 //! A request names only an address that this node has, so no neighbour cache learns anything false. A node that has no IPv4 address in the
 //! gateway's network sends *anonymous* requests, from 0.0.0.0 (RFC 5227, 2.1.1). IPv6 has no such form: a solicitation from `::` would make
@@ -13,11 +13,11 @@ use nix::libc::ENOBUFS;
 use nix::sys::socket::{LinkAddr, MsgFlags, bind, recv};
 use socket2::Socket;
 use std::collections::BTreeMap;
-use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 use std::os::fd::AsRawFd;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
+use std::{fmt, io};
 
 /// How long each of a probe's three requests waits for the reply. Lower: a busy router counts as silent.
 const REPLY_MAX: Duration = Duration::from_millis(300);
@@ -29,15 +29,39 @@ const FRAMES_MAX: usize = 1024;
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum GatewayError {
-    #[error("gateway {gateway} does not answer on {interface}")]
-    Silent { gateway: IpAddr, interface: String },
-    #[error("cannot test gateway {gateway}: {reason}")]
-    NotTested { gateway: IpAddr, reason: String },
+    #[error("{target} does not answer on {interface}")]
+    Silent { target: Target, interface: String },
+    #[error("cannot test {target}: {reason}")]
+    NotTested { target: Target, reason: String },
+}
+
+/// The machine that is asked.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Target {
+    Gateway(IpAddr),
+    Neighbour(IpAddr),
+}
+
+impl Target {
+    pub(crate) fn ip(self) -> IpAddr {
+        let (Target::Gateway(ip) | Target::Neighbour(ip)) = self;
+        ip
+    }
+}
+
+impl fmt::Display for Target {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Target::Gateway(ip) => write!(f, "gateway {ip}"),
+            Target::Neighbour(ip) => write!(f, "{ip}"),
+        }
+    }
 }
 
 /// How this node asks one gateway.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct GatewayRequest {
+    target: Target,
     interface: String,
     /// Changes if the interface is made anew.
     index: u32,
@@ -68,11 +92,11 @@ impl GatewayRequest {
     pub(crate) fn new(
         network: &Network,
         placed: &PlacedAddress,
-        gateway: IpAddr,
+        target: Target,
         role: NodeRole,
     ) -> Result<GatewayRequest, GatewayError> {
-        let name = &placed.interface;
-        let not_tested = |reason: String| GatewayError::NotTested { gateway, reason };
+        let (name, gateway) = (&placed.interface, target.ip());
+        let not_tested = |reason: String| GatewayError::NotTested { target, reason };
         if network.find(gateway).is_some() {
             return Err(not_tested("it is an address of this node".to_owned()));
         }
@@ -87,11 +111,15 @@ impl GatewayRequest {
             (Some(IpAddr::V6(sender)), IpAddr::V6(target)) => Solicitation::V6 { sender, target },
             (_, IpAddr::V6(_)) => return Err(not_tested(format!("{name} has no usable IPv6 address"))),
         };
-        Ok(GatewayRequest { interface: name.clone(), index: interface.index, own_mac, solicitation })
+        Ok(GatewayRequest { target, interface: name.clone(), index: interface.index, own_mac, solicitation })
     }
 
     pub(crate) fn gateway(&self) -> IpAddr {
         self.solicitation.target()
+    }
+
+    pub(crate) fn is_anonymous(&self) -> bool {
+        self.solicitation.is_anonymous()
     }
 
     fn key(&self) -> (String, IpAddr) {
@@ -139,7 +167,10 @@ impl KnownGateways {
 
 /// Keeps its socket from one probe to the next, because closing a packet socket waits up to 30 ms for the kernel.
 #[derive(Default)]
-pub(crate) struct GatewayProbe(Option<GatewaySocket>);
+pub(crate) struct GatewayProbe {
+    socket: Option<GatewaySocket>,
+    service_mac: Option<Mac>,
+}
 
 impl GatewayProbe {
     /// Blocks for up to a second.
@@ -148,8 +179,8 @@ impl GatewayProbe {
         request: &GatewayRequest,
         gateways: &KnownGateways,
     ) -> Result<(), GatewayError> {
-        let (gateway, known) = (request.gateway(), gateways.get(request));
-        let not_tested = |reason: String| GatewayError::NotTested { gateway, reason };
+        let (target, known) = (request.target, gateways.get(request));
+        let not_tested = |reason: String| GatewayError::NotTested { target, reason };
         let is_anonymous = request.solicitation.is_anonymous();
         let has_just_failed = known.anonymous_failed_at.is_some_and(|at| at.elapsed() < ANONYMOUS_PAUSE);
 
@@ -166,12 +197,25 @@ impl GatewayProbe {
                 "this node has no address in its network, and gets no reply without one".to_owned(),
             ));
         }
-        Err(GatewayError::Silent { gateway, interface: request.interface.clone() })
+        Err(GatewayError::Silent { target, interface: request.interface.clone() })
+    }
+
+    /// Like [`Self::run`], for an address that a holder has. That answers anonymous requests, and takes none for a conflict.
+    pub(crate) fn run_for_service(&mut self, request: &GatewayRequest) -> Result<(), GatewayError> {
+        let target = request.target;
+        match self.ask(request, self.service_mac) {
+            Ok(Some(mac)) => {
+                self.service_mac = Some(mac);
+                Ok(())
+            }
+            Ok(None) => Err(GatewayError::Silent { target, interface: request.interface.clone() }),
+            Err(error) => Err(GatewayError::NotTested { target, reason: error.to_string() }),
+        }
     }
 
     /// Returns the gateway's MAC address if it answers.
     fn ask(&mut self, request: &GatewayRequest, known_mac: Option<Mac>) -> io::Result<Option<Mac>> {
-        let socket = match self.0.take().filter(|it| it.request == *request) {
+        let socket = match self.socket.take().filter(|it| it.request == *request) {
             Some(socket) => socket,
             None => GatewaySocket::open(request)?,
         };
@@ -187,7 +231,7 @@ impl GatewayProbe {
             }
         }
 
-        self.0 = Some(socket);
+        self.socket = Some(socket);
         Ok(reply)
     }
 }

@@ -2,11 +2,9 @@
 
 use super::frames::{self, ARP, Mac};
 use super::{Network, NetworkError, PlacedAddress, vlan};
-use nix::errno::Errno;
-use nix::libc::PACKET_OTHERHOST;
-use nix::sys::socket::{LinkAddr, recvfrom};
+use nix::sys::socket::LinkAddr;
 use socket2::Socket;
-use std::os::fd::AsRawFd;
+use std::collections::BTreeSet;
 use std::time::Duration;
 use std::{io, thread};
 
@@ -30,10 +28,14 @@ impl From<NetworkError> for ProbeError {
     }
 }
 
-/// `Err` if another machine answers for one of the addresses. Leaves the node as it was.
+/// `Err` if another machine answers for one of the addresses, with a MAC address that is not `ignored`. Leaves the node as it was.
 ///
 /// Calls `after_first_round` once the first round has passed without a reply, or at once if no address needs a probe.
-pub fn probe(all: &[PlacedAddress], after_first_round: impl FnOnce()) -> Result<(), ProbeError> {
+pub fn probe(
+    all: &[PlacedAddress],
+    ignored: &BTreeSet<vocabulary::Mac>,
+    after_first_round: impl FnOnce(),
+) -> Result<(), ProbeError> {
     // Create missing VLAN interfaces: network cards drop the frames of a VLAN that has no interface, so tagging the probe is not enough.
     let (mut network, mut made) = (Network::read()?, Vec::new());
     let prepared = all.iter().try_for_each(|placed| {
@@ -41,10 +43,10 @@ pub fn probe(all: &[PlacedAddress], after_first_round: impl FnOnce()) -> Result<
         Ok(())
     });
 
-    let verdict = prepared.and_then(|()| match find_duplicate(all, after_first_round) {
+    let verdict = prepared.and_then(|()| match find_duplicate(all, ignored, after_first_round) {
         Ok(None) => Ok(()),
         Ok(Some((PlacedAddress { address, interface }, mac))) => {
-            let (ip, mac) = (address.address.ip, mac.map(|byte| format!("{byte:02x}")).join(":"));
+            let (ip, mac) = (address.address.ip, vocabulary::Mac::from(mac));
             Err(ProbeError::Taken(format!(
                 "{ip} is in use by {mac} on {interface}; remove it from that machine"
             )))
@@ -58,10 +60,11 @@ pub fn probe(all: &[PlacedAddress], after_first_round: impl FnOnce()) -> Result<
     verdict.and(removed.map_err(ProbeError::from))
 }
 
-fn find_duplicate(
-    all: &[PlacedAddress],
+fn find_duplicate<'a>(
+    all: &'a [PlacedAddress],
+    ignored: &BTreeSet<vocabulary::Mac>,
     after_first_round: impl FnOnce(),
-) -> io::Result<Option<(&PlacedAddress, Mac)>> {
+) -> io::Result<Option<(&'a PlacedAddress, Mac)>> {
     let links = frames::links()?;
     let targets = Vec::from_iter(all.iter().filter_map(|it| Some((it, (*links.get(&it.interface)?)?))));
     if targets.is_empty() {
@@ -70,17 +73,18 @@ fn find_duplicate(
     }
     // Ignore replies from this node's own MAC addresses: Linux answers ARP for any of its addresses on every interface.
     let own = Vec::from_iter(links.values().flatten().filter_map(LinkAddr::addr));
+    let is_foreign = |mac: &Mac| !own.contains(mac) && !ignored.contains(&(*mac).into());
+
     let sockets = [frames::socket(ARP)?, frames::advertisements()?];
-    let found = send_probes(&sockets, &targets, &own, after_first_round);
-    // Close the sockets in another thread, because closing a packet socket waits up to 30 ms for the kernel.
-    thread::Builder::new().spawn(move || drop(sockets))?;
+    let found = send_probes(&sockets, &targets, is_foreign, after_first_round);
+    frames::close_in_background(sockets)?;
     found
 }
 
 fn send_probes<'a>(
     sockets: &[Socket; 2],
     targets: &[(&'a PlacedAddress, LinkAddr)],
-    own: &[Mac],
+    is_foreign: impl Fn(&Mac) -> bool,
     after_first_round: impl FnOnce(),
 ) -> io::Result<Option<(&'a PlacedAddress, Mac)>> {
     let mut after_first_round = Some(after_first_round);
@@ -92,15 +96,8 @@ fn send_probes<'a>(
         thread::sleep(ROUND);
         for socket in sockets {
             for _ in 0..FRAMES_MAX {
-                let mut frame = [0; 128];
-                let from = match recvfrom::<LinkAddr>(socket.as_raw_fd(), &mut frame) {
-                    Ok((_, from)) => from,
-                    Err(Errno::EAGAIN) => break,
-                    Err(error) => return Err(error.into()),
-                };
-                // Ignore frames marked as for another host: frames of a VLAN that has no interface here arrive that way.
-                let index = from.filter(|it| it.pkttype() != PACKET_OTHERHOST).map(|it| it.ifindex());
-                let Some((ip, mac)) = frames::claim(&frame).filter(|(_, mac)| !own.contains(mac)) else {
+                let Some((frame, index)) = frames::receive(socket)? else { break };
+                let Some((ip, mac)) = frames::claim(&frame).filter(|(_, mac)| is_foreign(mac)) else {
                     continue;
                 };
                 let mut on_link = targets.iter().filter(|(_, link)| Some(link.ifindex()) == index);

@@ -1,7 +1,7 @@
 //! The part of a spare's advance check that asks the addresses' gateways.
 
 use super::ProbeContext;
-use crate::hold::network::{GatewayError, GatewayProbe, GatewayRequest, Network, NodeRole};
+use crate::hold::network::{GatewayError, GatewayProbe, GatewayRequest, Network, NodeRole, Target};
 use vocabulary::Address;
 
 /// Asks each gateway once, however many addresses have it.
@@ -20,7 +20,8 @@ impl<'a> GatewayCheck<'a> {
     pub fn lack(&mut self, network: &Network, address: &Address) -> Option<String> {
         let gateway = address.gateway?;
         let placed = network.locate(address).ok().filter(|it| network.expect_link(it).is_ok())?;
-        let request = GatewayRequest::new(network, &placed, gateway, NodeRole::Spare).ok()?;
+        let request =
+            GatewayRequest::new(network, &placed, Target::Gateway(gateway), NodeRole::Spare).ok()?;
         if let Some((_, lack)) = self.results.iter().find(|(asked, _)| *asked == request) {
             return lack.clone();
         }

@@ -1,28 +1,35 @@
-//! Probes the active node's links and gateways. A link is judged from the round's own reading of the network, and its changes start a round.
+//! Probes the active node's links, gateways and witnesses. A link is judged from the round's own reading of the network, and its changes start a round.
 
+use super::witnesses::{self, DefaultRouter, ROUTER_EVERY, WitnessProbe};
 use super::worker::{Attempt, Failure, Pace, Worker};
-use super::{DependencyReadings, ProbeContext, age};
+use super::{DependencyReadings, ProbeContext};
 use crate::hold::network::{
     GatewayError, GatewayProbe, GatewayRequest, LinkEvent, LinkEvents, Network, NetworkError, NodeRole,
-    PlacedAddress,
+    PlacedAddress, Target,
 };
 use crate::hold::{log_line, now, spawn};
-use holder::{DependencyReading, LinkProbe};
+use holder::{DependencyReading, HeldReading, LinkProbe, NetworkSample, Probes};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
-use vocabulary::{Dependency, Millis, Symptom};
+use vocabulary::{Address, Cidr, Dependency, Millis, Surroundings, Symptom, Witnesses};
 
 /// Minimum interval between requests to a gateway, whose processor answers them for the whole network.
 const GATEWAY_EVERY: Millis = Millis::secs(1);
-/// Interval between searches for the default router, and between requests to one that has never answered.
-const ROUTER_EVERY: Millis = Millis::secs(10);
 /// How long the thread for link events may outlive its prober.
 const EVENT_WAIT: Duration = Duration::from_secs(30);
 
 type Reading = (Millis, DependencyReading);
 type InterfaceIndexes = Mutex<BTreeSet<u32>>;
+type MemberWorker = Worker<Vec<GatewayRequest>, Option<IpAddr>>;
+
+#[derive(Default)]
+pub struct LinkReadings {
+    pub dependencies: DependencyReadings,
+    /// Without `claimed_by`, which the announcer knows.
+    pub held: BTreeMap<IpAddr, HeldReading>,
+}
 
 pub(super) struct LinkProber {
     context: Arc<ProbeContext>,
@@ -35,16 +42,32 @@ pub(super) struct LinkProber {
 #[derive(Default)]
 struct LinkRound {
     fails_since: BTreeMap<IpAddr, Millis>,
-    /// The default router for each address that has no `gateway`, and when it was looked up.
-    routers: BTreeMap<IpAddr, (Option<IpAddr>, Millis)>,
+    /// For each address that has no `gateway`.
+    routers: BTreeMap<IpAddr, DefaultRouter>,
     /// By interface and gateway, so that addresses in one network share a probe.
     gateways: BTreeMap<(String, IpAddr), ProbedGateway>,
+    /// By address.
+    members: BTreeMap<IpAddr, MemberWorker>,
     indexes: BTreeSet<u32>,
 }
 
 struct ProbedGateway {
     worker: Worker<GatewayRequest>,
     reading: Option<Reading>,
+}
+
+/// The network of an address whose link works.
+struct AskedNetwork<'a> {
+    network: &'a Network,
+    placed: &'a PlacedAddress,
+    witnesses: &'a Witnesses,
+    interval: Millis,
+}
+
+impl AskedNetwork<'_> {
+    fn request(&self, target: Target) -> Option<GatewayRequest> {
+        GatewayRequest::new(self.network, self.placed, target, NodeRole::Active).ok()
+    }
 }
 
 impl LinkProber {
@@ -54,36 +77,47 @@ impl LinkProber {
 
     pub(super) fn observe<'a>(
         &mut self,
-        probes: &[LinkProbe],
-        interval: Millis,
+        probes: &Probes,
+        members: &[IpAddr],
         network: impl Fn() -> &'a Result<Network, NetworkError>,
-    ) -> DependencyReadings {
-        let (mut round, mut readings) = (LinkRound::default(), DependencyReadings::new());
-        for probe in probes {
+    ) -> LinkReadings {
+        let (mut round, mut readings) = (LinkRound::default(), LinkReadings::default());
+        for probe in &probes.links {
             let (address, at) = (probe.address.address.ip, now());
             let link = Dependency::Link { address };
 
             let (network, placed) = match place(probe, network()) {
                 Ok(found) => found,
                 Err(error) => {
-                    readings.insert(link, (at, DependencyReading::Unknown(error.to_string())));
+                    readings.dependencies.insert(link, (at, DependencyReading::Unknown(error.to_string())));
                     continue;
                 }
             };
             round.indexes.extend(network.link_indexes(&placed));
 
+            let mut sample = NetworkSample { at, surroundings: Surroundings::default() };
             if let Err(fault) = network.expect_link(&placed) {
                 let since = self.last_round.fails_since.get(&address).copied().unwrap_or(at);
                 round.fails_since.insert(address, since);
-                let why = fault.to_string();
-                readings.insert(link, (at, DependencyReading::Fails { since, symptom: Symptom::Error, why }));
-                continue;
-            }
 
-            readings.insert(link, (at, DependencyReading::Works));
-            if let Some((gateway, reading)) = self.observe_gateway(&mut round, network, &placed, interval) {
-                readings.insert(Dependency::Gateway { address, gateway }, reading);
+                let why = fault.to_string();
+                readings
+                    .dependencies
+                    .insert(link, (at, DependencyReading::Fails { since, symptom: Symptom::Error, why }));
+            } else {
+                readings.dependencies.insert(link, (at, DependencyReading::Works));
+
+                let asked = AskedNetwork {
+                    network,
+                    placed: &placed,
+                    witnesses: &probe.witnesses,
+                    interval: probes.interval,
+                };
+                sample = self.observe_network(&mut round, &asked, members, &mut readings.dependencies);
             }
+            readings
+                .held
+                .insert(address, HeldReading { sample, mac: network.mac(&placed), claimed_by: None });
         }
 
         self.watch(&round.indexes);
@@ -91,53 +125,97 @@ impl LinkProber {
         readings
     }
 
-    /// `None` if the address has no gateway that can be asked, or the first probe has not ended.
-    fn observe_gateway(
+    /// Adds the readings of the machines that the node must reach. If there is none, any member will do as a witness.
+    fn observe_network(
         &mut self,
         round: &mut LinkRound,
-        network: &Network,
-        placed: &PlacedAddress,
-        interval: Millis,
-    ) -> Option<(IpAddr, Reading)> {
-        let gateway = placed.address.gateway.or_else(|| self.default_router(round, network, placed))?;
-        let request = GatewayRequest::new(network, placed, gateway, NodeRole::Active).ok()?;
-        // Nobody has said that the service needs the default router, so one that never answers is no fault.
-        let counts = placed.address.gateway.is_some() || self.context.gateways.has_answered(&request);
+        asked: &AskedNetwork<'_>,
+        members: &[IpAddr],
+        dependencies: &mut DependencyReadings,
+    ) -> NetworkSample {
+        let Address { address: Cidr { ip: address, .. }, gateway: named, .. } = asked.placed.address;
+        let default_router = if named.is_some() { None } else { self.default_router(round, asked) };
 
-        let key = (placed.interface.clone(), gateway);
+        let gateway = named.or(default_router).or(asked.witnesses.router);
+        let gateway =
+            gateway.map(|gateway| (Target::Gateway(gateway), Dependency::Gateway { address, gateway }));
+        let neighbour = asked.witnesses.neighbours.first().copied();
+        let neighbour = neighbour
+            .map(|neighbour| (Target::Neighbour(neighbour), Dependency::Neighbour { address, neighbour }));
+
+        let mut answers = Vec::new();
+        for (target, dependency) in gateway.into_iter().chain(neighbour) {
+            let interval = asked.interval.max(GATEWAY_EVERY);
+            let Some(request) = asked.request(target) else { continue };
+            let Some((at, reading)) = self.ask(round, asked, request, interval) else { continue };
+
+            let works = reading == DependencyReading::Works;
+            if !works {
+                // The router may have been replaced by another, so look again in the next round.
+                round.routers.remove(&address);
+            }
+            answers.push((at, works.then_some(target.ip())));
+            dependencies.insert(dependency, (at, reading));
+        }
+
+        let best = answers.into_iter().min_by_key(|(_, witness)| witness.is_none());
+        let (at, witness) = best.or_else(|| self.ask_members(round, asked, members)).unwrap_or((now(), None));
+        NetworkSample { at, surroundings: Surroundings { witness, default_router } }
+    }
+
+    /// The node's default router, once that has answered this node or another. Nobody has said that the service needs it, so one that
+    /// never answers is no fault.
+    fn default_router(&mut self, round: &mut LinkRound, asked: &AskedNetwork<'_>) -> Option<IpAddr> {
+        let address = asked.placed.address.address.ip;
+        let found =
+            DefaultRouter::find(self.last_round.routers.get(&address).copied(), asked.network, asked.placed);
+        round.routers.insert(address, found);
+
+        let request = asked.request(Target::Gateway(found.router?))?;
+        if found.router == asked.witnesses.router || self.context.gateways.has_answered(&request) {
+            return found.router;
+        }
+        self.ask(round, asked, request, ROUTER_EVERY);
+        None
+    }
+
+    /// `None` until the first probe has ended.
+    fn ask(
+        &mut self,
+        round: &mut LinkRound,
+        asked: &AskedNetwork<'_>,
+        request: GatewayRequest,
+        interval: Millis,
+    ) -> Option<Reading> {
+        let key = (asked.placed.interface.clone(), request.gateway());
         let probed = round.gateways.entry(key.clone()).or_insert_with(|| {
             let earlier = self.last_round.gateways.remove(&key);
             let mut worker = earlier.map_or_else(|| gateway_worker(&self.context), |it| it.worker);
-            let interval = if counts { interval.max(GATEWAY_EVERY) } else { ROUTER_EVERY };
             let status = worker.assign(Some(request), Pace::every(interval));
             ProbedGateway { worker, reading: status.newest.map(|it| it.reading()) }
         });
+        probed.reading.clone()
+    }
 
-        if !counts {
+    /// When the newest round began, and the member that has answered in it. A member that is silent is no fault of this node.
+    fn ask_members(
+        &mut self,
+        round: &mut LinkRound,
+        asked: &AskedNetwork<'_>,
+        members: &[IpAddr],
+    ) -> Option<(Millis, Option<IpAddr>)> {
+        let requests =
+            witnesses::requests((asked.network, asked.placed), NodeRole::Active, [], members.iter().copied());
+        if requests.is_empty() {
             return None;
         }
 
-        let reading = probed.reading.clone()?;
-        if reading.1 != DependencyReading::Works {
-            // The router may have been replaced by another, so look again in the next round.
-            round.routers.remove(&placed.address.address.ip);
-        }
-        Some((gateway, reading))
-    }
+        let address = asked.placed.address.address.ip;
+        let worker = self.last_round.members.remove(&address).unwrap_or_else(|| member_worker(&self.context));
+        let worker = round.members.entry(address).or_insert(worker);
 
-    fn default_router(
-        &self,
-        round: &mut LinkRound,
-        network: &Network,
-        placed: &PlacedAddress,
-    ) -> Option<IpAddr> {
-        let address = placed.address.address.ip;
-        let recent = self.last_round.routers.get(&address).filter(|(_, at)| age(*at, now()) < ROUTER_EVERY);
-
-        // A router that cannot be looked up is not probed, like one that is not there.
-        let known = recent.copied().unwrap_or_else(|| (network.default_router(placed).ok().flatten(), now()));
-        round.routers.insert(address, known);
-        known.0
+        let newest = worker.assign(Some(requests), Pace::every(asked.interval.max(GATEWAY_EVERY))).newest?;
+        Some((newest.began, newest.result.ok()?))
     }
 
     fn watch(&mut self, indexes: &BTreeSet<u32>) {
@@ -191,6 +269,13 @@ fn gateway_worker(context: &Arc<ProbeContext>) -> Worker<GatewayRequest> {
     let mut probe = GatewayProbe::default();
     Worker::new(context, move |request: &GatewayRequest, attempt: &Attempt<GatewayRequest>| {
         attempt.finish(probe.run(request, &attempt.context().gateways).map_err(Failure::from));
+    })
+}
+
+fn member_worker(context: &Arc<ProbeContext>) -> MemberWorker {
+    let mut probe = WitnessProbe::default();
+    Worker::new(context, move |requests: &Vec<GatewayRequest>, attempt: &Attempt<_, _>| {
+        attempt.finish(Ok(probe.first_answering(requests, attempt.context())));
     })
 }
 

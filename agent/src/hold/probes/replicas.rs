@@ -1,9 +1,10 @@
 //! Reads the DRBD replicas that the leader asks for, in a thread of its own: `drbdsetup` may hang together with a disk.
 
-use crate::hold::{CONFIG_FILE, spawn};
+use crate::hold::spawn;
 use crate::node::drbd::status::{Device, Resource, Status};
 use crate::node::drbd::{self, settings};
 use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -26,8 +27,8 @@ pub(in crate::hold) struct ReplicaWatcher {
 }
 
 impl ReplicaWatcher {
-    /// `wake` is called when a report has changed.
-    pub(in crate::hold) fn start(wake: impl Fn() + Send + 'static) -> ReplicaWatcher {
+    /// `config_file` is the holder's. `wake` is called when a report has changed.
+    pub(in crate::hold) fn start(config_file: PathBuf, wake: impl Fn() + Send + 'static) -> ReplicaWatcher {
         let ((to_reader, watches), reports) = (mpsc::channel(), Arc::<Mutex<Vec<_>>>::default());
         let newest = reports.clone();
         let publish = move |reports: Vec<ReplicaReport>| {
@@ -39,7 +40,7 @@ impl ReplicaWatcher {
             }
         };
 
-        spawn("replicas", move || keep_reading(&watches, publish));
+        spawn("replicas", move || keep_reading(&config_file, &watches, publish));
         ReplicaWatcher { watches: vec![], to_reader, reports }
     }
 
@@ -54,13 +55,17 @@ impl ReplicaWatcher {
     }
 }
 
-fn keep_reading(changes: &Receiver<Vec<ReplicaWatch>>, publish: impl Fn(Vec<ReplicaReport>)) {
-    let (mut watches, mut reader) = (vec![], Reader::default());
+fn keep_reading(
+    config_file: &Path,
+    changes: &Receiver<Vec<ReplicaWatch>>,
+    publish: impl Fn(Vec<ReplicaReport>),
+) {
+    let (mut watches, mut reader) = (vec![], Reader::new(config_file));
     loop {
         let pause = if watches.is_empty() { Duration::MAX } else { READ_EVERY };
         match changes.recv_timeout(pause) {
             Ok(changed) => {
-                (watches, reader) = (changes.try_iter().last().unwrap_or(changed), Reader::default());
+                (watches, reader) = (changes.try_iter().last().unwrap_or(changed), Reader::new(config_file));
             }
             Err(RecvTimeoutError::Timeout) => {}
             Err(RecvTimeoutError::Disconnected) => return,
@@ -69,8 +74,10 @@ fn keep_reading(changes: &Receiver<Vec<ReplicaWatch>>, publish: impl Fn(Vec<Repl
     }
 }
 
-#[derive(Default)]
-struct Reader(BTreeMap<DrbdVolume, LastReading>);
+struct Reader<'a> {
+    config_file: &'a Path,
+    last: BTreeMap<DrbdVolume, LastReading>,
+}
 
 struct LastReading {
     read_at: Instant,
@@ -93,16 +100,24 @@ struct Details {
 }
 
 impl Details {
-    fn read(volume: &DrbdVolume, resource: &Resource, device: &Device) -> Result<Details, String> {
+    fn read(
+        volume: &DrbdVolume,
+        resource: &Resource,
+        device: &Device,
+        config_file: &Path,
+    ) -> Result<Details, String> {
         let has_disk = device.disk != ReplicaDisk::Diskless;
         let generation = has_disk.then(|| drbd::generation(volume)).transpose()?;
 
-        let config_file = CONFIG_FILE.get_or_init(|| crate::config::SYSTEM_FILE.into());
         Ok(Details { generation, fault: settings::fault(&volume.resource, resource, config_file)? })
     }
 }
 
-impl Reader {
+impl Reader<'_> {
+    fn new(config_file: &Path) -> Reader<'_> {
+        Reader { config_file, last: BTreeMap::new() }
+    }
+
     fn read(&mut self, watches: &[ReplicaWatch]) -> Vec<ReplicaReport> {
         if watches.is_empty() {
             return vec![];
@@ -163,12 +178,12 @@ impl Reader {
         };
         let state = (resource.is_primary, device.disk, peer);
 
-        let known = self.0.remove(volume).filter(|it| it.state == state && it.is_recent());
+        let known = self.last.remove(volume).filter(|it| it.state == state && it.is_recent());
         let reading = known.unwrap_or_else(|| LastReading {
             read_at: Instant::now(),
             state,
-            details: Details::read(volume, resource, device),
+            details: Details::read(volume, resource, device, self.config_file),
         });
-        self.0.entry(volume.clone()).or_insert(reading).details.as_ref().map_err(String::clone)
+        self.last.entry(volume.clone()).or_insert(reading).details.as_ref().map_err(String::clone)
     }
 }

@@ -5,7 +5,7 @@
 use super::worker::{Attempt, Failure, Pace, Worker, WorkerStatus};
 use super::{ProbeContext, age, portals};
 use crate::hold::network::{
-    GatewayProbe, GatewayRequest, LinkFault, Network, NetworkError, NodeRole, PlacedAddress,
+    GatewayProbe, GatewayRequest, LinkFault, Network, NetworkError, NodeRole, PlacedAddress, Target,
 };
 use crate::hold::storage::{self, StorageError, StorageFault, StorageTarget, VolumeLocation};
 use crate::hold::{log_line, now};
@@ -45,7 +45,7 @@ struct TestJob {
 #[derive(Clone, PartialEq)]
 enum Subject {
     Link(Address),
-    Gateway(Address, IpAddr),
+    Machine(Address, Target),
     Portal(ServiceMount),
     Disk {
         target: StorageTarget,
@@ -148,7 +148,10 @@ impl Subject {
         let subject = match dependency {
             Dependency::Link { address } => find_address(address).map(Subject::Link),
             Dependency::Gateway { address, gateway } => {
-                find_address(address).map(|it| Subject::Gateway(it, *gateway))
+                find_address(address).map(|it| Subject::Machine(it, Target::Gateway(*gateway)))
+            }
+            Dependency::Neighbour { address, neighbour } => {
+                find_address(address).map(|it| Subject::Machine(it, Target::Neighbour(*neighbour)))
             }
             Dependency::Portal { volume } => find_mount(volume).cloned().map(Subject::Portal),
             Dependency::Volume { volume } => find_mount(volume).map(Subject::of_volume),
@@ -174,8 +177,8 @@ fn run(subject: &Subject, attempt: &Attempt<TestJob>, gateway_probe: &mut Gatewa
     let context = attempt.context();
     let result = match subject {
         Subject::Link(address) => test_link(address).map(drop),
-        Subject::Gateway(address, gateway) => test_link(address).and_then(|(network, placed)| {
-            let request = GatewayRequest::new(&network, &placed, *gateway, NodeRole::Spare)?;
+        Subject::Machine(address, target) => test_link(address).and_then(|(network, placed)| {
+            let request = GatewayRequest::new(&network, &placed, *target, NodeRole::Spare)?;
             Ok(gateway_probe.run(&request, &context.gateways)?)
         }),
         Subject::Portal(wanted) => portals::probe(context, wanted).unwrap_or_else(|| {

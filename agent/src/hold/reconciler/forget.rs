@@ -228,7 +228,10 @@ mod tests {
 
     fn judge(content: HolderOrder, listed: Option<Vec<Service>>) -> Result<(), ForgetError> {
         let watch = listed.map(|services| WatchList { revision: LogIndex(7), services });
-        expect_deleted(&held(), &TaggedOrder { tag: String::new(), content, watch, replicas: vec![] })
+        expect_deleted(
+            &held(),
+            &TaggedOrder { tag: String::new(), content, watch, replicas: vec![], comparisons: vec![] },
+        )
     }
 
     #[test]

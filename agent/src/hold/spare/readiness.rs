@@ -22,6 +22,8 @@ pub(super) type Lacks = BTreeMap<InstanceId, Vec<String>>;
 #[derive(Default)]
 pub(super) struct Readiness {
     pub(super) lacks: Lacks,
+    /// What the services may not need.
+    pub(super) warnings: Lacks,
     /// A volume or an address lacks something. That may be an outage, which ends by itself.
     pub(super) may_recover: bool,
 }
@@ -64,7 +66,7 @@ impl ReadinessCheck {
             may_recover |= !outside.is_empty();
 
             lacks.extend(outside);
-            lacks.extend(owners::differences(&service.owners));
+            lacks.extend(owners::differences(&service.owners.users, &service.owners.groups));
             all_lacks.insert(service.instance.clone(), lacks);
         }
 
@@ -80,7 +82,11 @@ impl ReadinessCheck {
             lacks.extend(common.iter().cloned());
             lacks.retain(|it| seen.insert(it.clone()));
         }
-        Some(Readiness { lacks: all_lacks, may_recover })
+
+        let warnings = |it: &Service| {
+            (it.instance.clone(), owners::differences(&it.owners.file_users, &it.owners.file_groups))
+        };
+        Some(Readiness { lacks: all_lacks, warnings: services.iter().map(warnings).collect(), may_recover })
     }
 
     /// Returns the problems with the service's units and mount points. If there are none, adds its unit files to `files`.

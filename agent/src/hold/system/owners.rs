@@ -61,6 +61,7 @@ fn look_up(database: &str, key: &str) -> Option<Entry> {
 /// What the searches so far have found of the instance that this node holds.
 #[derive(Default)]
 struct Search {
+    /// With the owners of the mounts' roots.
     of_units: Sightings,
     of_files: Sightings,
     /// A container has accounts of its own. Those of the node that have the same ids are nothing to the service.
@@ -138,6 +139,11 @@ impl Search {
         self.walks.retain(|path, _| paths.contains(&path));
 
         for path in &paths {
+            // The service cannot do without the owner of a mount's root.
+            if let Ok(root) = fs::metadata(path.as_str()) {
+                self.of_units.note(Ids::of(&root), now);
+            }
+
             let walk = self.walks.entry((*path).clone()).or_insert_with(|| Walk::below(path));
             for ids in walk.advance(paths.len(), &mount_points, pauses) {
                 self.of_files.note(ids, now);
@@ -153,19 +159,24 @@ impl Search {
         }
 
         let accounts = |kind: &AccountKind, ids_of: fn(&Sightings) -> Vec<u32>| {
-            let foreign = ids_of(&self.of_containers);
-            let of_files = ids_of(&self.of_files).into_iter().filter(|id| !foreign.contains(id));
-            let ids = ids_of(&self.of_units).into_iter().chain(of_files);
-            ids.filter_map(|id| look_up(kind.database, &id.to_string())).collect()
+            let (of_units, foreign) = (ids_of(&self.of_units), ids_of(&self.of_containers));
+            let mut of_files = ids_of(&self.of_files);
+            of_files.retain(|id| !foreign.contains(id) && !of_units.contains(id));
+
+            [of_units, of_files]
+                .map(|ids| ids.iter().filter_map(|id| look_up(kind.database, &id.to_string())).collect())
         };
-        Owners { users: accounts(&USER, Sightings::users), groups: accounts(&GROUP, Sightings::groups) }
+
+        let [users, file_users] = accounts(&USER, Sightings::users);
+        let [groups, file_groups] = accounts(&GROUP, Sightings::groups);
+        Owners { users, groups, file_users, file_groups }
     }
 }
 
 /// How this node's ids differ from those of the node that holds the instance.
-pub(crate) fn differences(owners: &Owners) -> Vec<String> {
-    let users = owners.users.iter().map(|account| (&USER, account));
-    let groups = owners.groups.iter().map(|account| (&GROUP, account));
+pub(crate) fn differences(users: &BTreeMap<String, u32>, groups: &BTreeMap<String, u32>) -> Vec<String> {
+    let users = users.iter().map(|account| (&USER, account));
+    let groups = groups.iter().map(|account| (&GROUP, account));
     let differs = |(kind, (name, id)): (&AccountKind, (&String, &u32))| {
         let own_id = look_up(kind.database, name).map(|(_, id)| id);
         difference(kind, name, *id, own_id)

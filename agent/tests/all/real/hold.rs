@@ -2,6 +2,7 @@
 
 mod additions;
 mod adoption;
+mod comparison;
 mod dependencies;
 mod failed_stops;
 mod fencing;
@@ -410,6 +411,7 @@ fn a_late_order_of_an_old_leader_is_ignored() {
     let order = Some(hold(1, &db()));
     late.answer(Some(&HolderResponse {
         replicas: vec![],
+        comparisons: vec![],
         index: LogIndex(0),
         tag: "old".into(),
         order,

@@ -1,5 +1,6 @@
 //! The holder's addresses against the real kernel: two nodes and a client on a bridge, each in a network namespace.
 
+mod clients;
 mod gateways;
 mod prefixes;
 mod probes;
@@ -126,7 +127,7 @@ fn lacks(address: &Address) -> Vec<String> {
 }
 
 fn probe(all: &[PlacedAddress]) -> Result<(), ProbeError> {
-    network::probe(all, || ())
+    network::probe(all, &[].into(), || ())
 }
 
 fn ip(placed: &PlacedAddress) -> IpAddr {
@@ -287,7 +288,7 @@ fn a_probe_calls_back_only_after_a_round_without_a_reply() {
         let (capture, mut probes) = (Capture::start(), None);
         let is_probe = |it: &Vec<u8>| it[12..14] == [8, 6] && it[28..32] == [0; 4];
         let count = || capture.frames().into_iter().filter(is_probe).count();
-        assert_eq!(new.run(|| network::probe(&wanted, || probes = Some(count()))), Ok(()));
+        assert_eq!(new.run(|| network::probe(&wanted, &[].into(), || probes = Some(count()))), Ok(()));
         assert!(probes > Some(0), "it called back before its first probe");
         wait_until("the other rounds follow", || count() > 0);
 
@@ -295,7 +296,7 @@ fn a_probe_calls_back_only_after_a_round_without_a_reply() {
         // On a busy host the answer may come after the first round.
         wait_until("a reply prevents the call", || {
             let mut has_called = false;
-            new.run(|| network::probe(&wanted, || has_called = true)).is_err() && !has_called
+            new.run(|| network::probe(&wanted, &[].into(), || has_called = true)).is_err() && !has_called
         });
     });
 }

@@ -342,6 +342,7 @@ impl InstanceDescription {
             mounts: vec![],
             units: vec![],
             addresses_after: None,
+            compare: Default::default(),
             check: None,
             checks: BTreeMap::new(),
             name: self.name.clone(),

@@ -23,7 +23,9 @@ impl Outage {
     pub(super) fn affecting(dependency: &Dependency) -> &'static [Outage] {
         match dependency {
             Dependency::Link { .. } => &[Outage::NoCarrier],
-            Dependency::Gateway { .. } => &[Outage::NoCarrier, Outage::SilentGateway],
+            Dependency::Gateway { .. } | Dependency::Neighbour { .. } => {
+                &[Outage::NoCarrier, Outage::SilentGateway]
+            }
             Dependency::Portal { .. } | Dependency::Volume { .. } => Outage::OF_STORAGE,
         }
     }

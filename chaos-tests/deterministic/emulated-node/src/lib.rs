@@ -4,7 +4,7 @@
 
 mod machine;
 
-pub use machine::{Fault, Machine, UnitState};
+pub use machine::{Fault, Lan, Machine, UnitState};
 
 use holder::{Action, ActionError, ActionResult, HoldRecord, Holder, Instructions, Link, Round, TaskId};
 use std::collections::BTreeMap;
@@ -81,6 +81,7 @@ impl EmulatedNode {
     /// The holder process is killed, and the next one starts from the saved record.
     pub fn restart_holder(&mut self, now: Millis) {
         self.holder = Holder::new(self.boot, self.saved.clone(), now);
+        self.machine.has_router_answered = false;
         self.running.clear();
         self.status = None;
     }

@@ -1,6 +1,9 @@
 //! What is set up on an emulated node, and what the holder's actions do to it. A test may change all of it, as an administrator would.
 
+mod network;
 mod probes;
+
+pub use network::Lan;
 
 use core::net::IpAddr;
 use holder::{
@@ -42,6 +45,7 @@ pub enum Fault {
     UnreadableDevices,
     /// The link of the addresses is down. No address can be added, and no gateway answers.
     NoCarrier,
+    /// The link's switch port forwards nothing.
     SilentGateway,
     /// Each read of a volume fails, and so do checks and starts. Whether a file system aborts is up to [`Machine::aborted`].
     VolumeErrors,
@@ -80,6 +84,10 @@ pub struct Machine {
     pub addresses: BTreeSet<IpAddr>,
     /// It is probed for the addresses that name no gateway.
     pub default_router: Option<IpAddr>,
+    /// Only the holder process knows this.
+    pub(crate) has_router_answered: bool,
+    /// `None` in a world that does not play the clients' network. The node then reports nothing of it.
+    pub lan: Option<Lan>,
     pub connected: BTreeSet<Volume>,
     /// What the volumes show. One that is not listed has no WWID.
     pub wwids: BTreeMap<Volume, Wwid>,
@@ -118,8 +126,8 @@ fn node_fault(why: String) -> ActionResult<Volume> {
 
 impl Machine {
     pub(crate) fn rebooted(&self) -> Machine {
-        let Machine { faults, wwids, own_units, check_errors, .. } = self.clone();
-        Machine { faults, wwids, own_units, check_errors, ..Machine::default() }
+        let Machine { faults, wwids, own_units, check_errors, default_router, lan, .. } = self.clone();
+        Machine { faults, wwids, own_units, check_errors, default_router, lan, ..Machine::default() }
     }
 
     fn has(&self, fault: Fault) -> bool {
@@ -247,7 +255,14 @@ impl Machine {
 
         let is_changing_packages = scope.has_instance && self.is_changing_packages;
         let mut inspection = Inspection { is_changing_packages, ..Inspection::default() };
+        self.has_router_answered |= self.default_router.is_some_and(|it| self.reaches(it));
         self.probe(&scope.probes, now, &mut inspection);
+        for probe in &scope.probes.links {
+            inspection.held.extend(self.read_held(probe, now).map(|it| (probe.address.address.ip, it)));
+        }
+        for probe in &scope.clients {
+            inspection.clients.extend(self.ask_service(probe, now).map(|it| (probe.address.address.ip, it)));
+        }
 
         for unit in &scope.units {
             inspection.units.insert(unit.clone(), Observation { at: now, presence: self.read_unit(unit) });
@@ -332,7 +347,7 @@ impl Machine {
                 address: address.clone(),
                 interface: INTERFACE.to_owned(),
             })),
-            Action::ProbeAddresses(_) if self.has(Fault::AddressTaken) => {
+            Action::ProbeAddresses { ignored, .. } if self.is_probe_answered(ignored) => {
                 Err(ActionError::AddressTaken("another machine answers on the address".to_owned()))
             }
             Action::AddAddress(_) if self.has(Fault::NoCarrier) => node_fault(format!("{INTERFACE} is down")),
@@ -404,7 +419,7 @@ impl Machine {
                 let wwid = self.devices.get(&connection.source.what).and_then(|it| self.wwids.get(it));
                 Ok(Outcome::VolumeDescribed { wwid: wwid.cloned(), warnings: vec![] })
             }
-            Action::ProbeAddresses(_) | Action::CompareStorageAddresses { .. } => Ok(Outcome::Done),
+            Action::ProbeAddresses { .. } | Action::CompareStorageAddresses { .. } => Ok(Outcome::Done),
         }
     }
 

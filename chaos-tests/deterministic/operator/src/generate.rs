@@ -262,6 +262,12 @@ impl<'a> OrderGenerator<'a> {
             Kind::OfferDisk => {
                 Command::OfferDisk { node: self.node(is_fenced)?, to: [192, 0, 2, 9].into(), reason }
             }
+            Kind::AcceptSpare => {
+                let instance = self.instance(|it| !it.runs.failed_starts.is_empty())?;
+                let failed = &self.state.instances.get(&instance)?.runs.failed_starts;
+                let node = self.node(|it| failed.contains_key(&it.node.name))?;
+                Command::AcceptSpare { instance, node, reason }
+            }
             Kind::VerifyDisk => {
                 Command::VerifyDisk { instance: self.instance(|_| true)?, repair: false, reason }
             }

@@ -23,7 +23,7 @@ kinds! {
     Arm 8, Disarm 2, Cordon 1, Uncordon 8, BeginMaintenance 3, EndMaintenance 8, Pause 1, Stop 4, Start 8, Rename 2,
     ConfirmStep 3, Abort 2, Evacuate 3, Drain 3, Move 3, Fence 3, ConfirmOff 3, Cancel 2, Approve 3, Release 12,
     PowerOn 2, PowerOff 2, ShutDown 1, Interrupt 1, Backup 3, Restore 3, OfferDisk 1, VerifyDisk 1, Disk 1, Drill 2, Withdraw 3,
-    Webhook 1, Distrust 1, Adopt 1, Retire 1, Access 1, CheckProvider 1, Restart 4,
+    Webhook 1, Distrust 1, Adopt 1, Retire 1, Access 1, CheckProvider 1, Restart 4, AcceptSpare 1,
 }
 
 impl Kind {
@@ -68,6 +68,7 @@ impl Kind {
             Command::Restore { .. } => Kind::Restore,
             Command::OfferDisk { .. } => Kind::OfferDisk,
             Command::CheckProvider { .. } => Kind::CheckProvider,
+            Command::AcceptSpare { .. } => Kind::AcceptSpare,
             Command::VerifyDisk { .. } => Kind::VerifyDisk,
             Command::Disk { .. } => Kind::Disk,
             Command::Drill { .. } => Kind::Drill,

@@ -89,6 +89,7 @@ class SitePlan:
     machines: list[MachinePlan]
     has_pair: bool
     has_gateway: bool
+    has_default_router: bool
     bmc_ms: int
     boot_ms: int
     port_delay_ms: int
@@ -102,6 +103,10 @@ class SitePlan:
     @property
     def nodes(self) -> int:
         return sum(it.is_node for it in self.machines)
+
+    @property
+    def has_router(self) -> bool:
+        return self.has_gateway or self.has_default_router
 
     def machines_of(self, target: Any) -> list[int | None]:
         """`None` stands for the instance."""
@@ -123,7 +128,8 @@ class SitePlan:
             lines.append(f"{name_of(number)}: {it.role}, switch {it.switch}{member}")
 
         times = f"a BMC takes {seconds(self.bmc_ms)}, a boot {seconds(self.boot_ms)}, a port {seconds(self.port_delay_ms)}"
-        return [*lines, f"policy {self.policy.name}, pair: {self.has_pair}, gateway: {self.has_gateway}; {times}"]
+        routers = f"gateway: {self.has_gateway}, default router: {self.has_default_router}"
+        return [*lines, f"policy {self.policy.name}, pair: {self.has_pair}, {routers}; {times}"]
 
 
 @dataclass(frozen=True)

@@ -88,6 +88,7 @@ class DrawnSite(Site):
         self.callback(self._save_logs, server)
         self.enter_context(closing(server))
         server.more_disks.append(logs)
+        server.has_default_router = self.plan.has_default_router
         server.write("/etc/tmpfiles.d/second-volume.conf", f"L {LOGS.device} - - - - {logs.path}\n")
 
         self.machines.append(self.enter_context(closing(Machine(self.plan, number, server, paths, self._timeline))))

@@ -132,6 +132,7 @@ impl ClusterState {
         self.end_restart(events, instance, RestartFailure::Moved);
         self.node_mut(spare)?.state = NodeState::Active { instance: instance.clone() };
         if let Some(record) = self.known_instance_mut(instance) {
+            record.runs.note_departure(&decision.from, events.at);
             record.move_to(spare, plan, events);
         }
         if decision.is_resumption() {

@@ -268,13 +268,16 @@ impl ClusterState {
         let (node, dependencies) = (&decision.from, &mut record.dependencies);
 
         (dependencies.episode, dependencies.recovery) = (None, None);
+        dependencies.network.forget_answers();
         dependencies.retests.retain(|spare, _| *spare != record.node && self.nodes.contains_key(spare));
         let kept = if decision.cause == Cause::Ordered { 0 } else { recent };
         dependencies.left.drain(..dependencies.left.len() - kept);
 
         let Some(fault) = &decision.fault else { return };
         dependencies.left.push(Departure { node: node.clone(), at: events.at });
-        if is_released {
+
+        // A neighbour may be gone for good. As a spare, the node asks the service itself.
+        if is_released && !matches!(fault.dependency, Dependency::Neighbour { .. }) {
             let retest = Retest { token: events.index, dependency: fault.dependency.clone() };
             dependencies.retests.insert(node.clone(), retest);
         }

@@ -29,6 +29,13 @@ pub(super) fn validate_checks(instance: &Instance) -> Result<(), String> {
         return Err(why.to_owned());
     }
 
+    let mut named = checks.iter().filter_map(|(_, check)| check.address);
+    if let Some(ip) = named.find(|ip| instance.addresses.iter().all(|it| it.address.ip != *ip)) {
+        return Err(format!(
+            "a check's `address` is {ip}, which is not among its `addresses`; name one of those"
+        ));
+    }
+
     let bytes = serde_json::to_vec(&(&instance.check, &instance.checks)).map_or(0, |json| json.len());
     if bytes > CHECKS_BYTES_MAX {
         return Err(format!(

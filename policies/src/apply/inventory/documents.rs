@@ -342,6 +342,8 @@ impl ClusterState {
             restart: None,
             dependencies: Default::default(),
             replications: Default::default(),
+            runs: Default::default(),
+            differences: Default::default(),
         };
         record.renew_reservation_key(index);
         self.instances.insert(instance.name.clone(), record);

@@ -37,6 +37,10 @@ impl ClusterState {
         for record in self.instances.values_mut() {
             rename(&mut record.node);
             record.dependencies.rename_node(old, name);
+            record.runs.rename_node(old, name);
+            if let Some(since) = record.differences.patching_since.remove(old) {
+                record.differences.patching_since.insert(name.clone(), since);
+            }
             record
                 .replications
                 .values_mut()
@@ -89,6 +93,13 @@ impl DependencyRecord {
         }
         if let Some(retest) = self.retests.remove(old) {
             self.retests.insert(new.clone(), retest);
+        }
+
+        for mac in self.network.macs.iter_mut().filter(|it| it.node == *old) {
+            mac.node.clone_from(new);
+        }
+        if let Some(answers) = self.network.answers.remove(old) {
+            self.network.answers.insert(new.clone(), answers);
         }
     }
 }

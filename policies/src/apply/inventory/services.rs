@@ -85,6 +85,7 @@ impl ClusterState {
         self.check_drbd_volumes(instance)?;
         validate_checks(instance)?;
         validate_address_order(instance)?;
+        instance.compare.check()?;
         if !instance.is_held() {
             return Ok(());
         }

@@ -93,6 +93,8 @@ impl ClusterState {
         (from.withheld, from.approved) = (None, None);
         self.node_mut(node)?.state = NodeState::Active { instance: name.clone() };
         if let Some(record) = self.known_instance_mut(name) {
+            record.runs.note_departure(&old, events.at);
+            record.dependencies.network.forget_answers();
             (record.node, record.epoch, record.evacuate) = (node.clone(), epoch, None);
             (record.pause, record.is_new) = (None, false);
             for replication in record.replications.values_mut() {

@@ -12,6 +12,7 @@ impl Command {
             Command::Lead { step, .. } => step.required_level(),
             Command::Access(change) => change.required_level(),
             Command::SetPolicy { policy, .. } => policy.required_level(),
+            Command::AcceptSpare { .. } => Level::APPROVALS,
             Command::Restart { .. }
             | Command::WriteAlone { .. }
             | Command::Cordon { reason: Some(_), .. } => Level::INSPECTIONS,

@@ -94,6 +94,9 @@ impl FenceProof {
     pub(crate) fn leaves_nothing_held(&self) -> bool {
         !matches!(self.accepted, ProofMethod::IsolationAlone { .. } | ProofMethod::Aborted { .. })
     }
+    pub(crate) fn rests_on_operator(&self) -> bool {
+        matches!(self.accepted, ProofMethod::OperatorAndIsolation { .. })
+    }
     /// True if the node might reach a volume or network again as soon as it has power.
     pub fn holds_only_while_off(&self) -> bool {
         !self.unproven.is_empty() || !self.unrevoked.is_empty() || self.is_aborted()

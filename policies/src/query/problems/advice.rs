@@ -29,6 +29,7 @@ pub enum Remedy {
     Restart(InstanceId, Option<UnitName>),
     Evacuate(InstanceId),
     Approve(InstanceId),
+    AcceptSpare(InstanceId, NodeId),
     ConfirmOff(NodeId),
     ConfirmStep(PlanId, LogIndex),
     Cancel(PlanId),
@@ -109,6 +110,7 @@ impl Advice {
             Remedy::Restart(instance, unit) => Command::Restart { instance, unit, reason },
             Remedy::Evacuate(instance) => Command::Evacuate { instance, reason },
             Remedy::Approve(instance) => Command::Approve { instance, reason },
+            Remedy::AcceptSpare(instance, node) => Command::AcceptSpare { instance, node, reason },
             Remedy::ConfirmOff(node) => Command::ConfirmOff { node, reason },
             Remedy::ConfirmStep(plan, token) => Command::ConfirmStep { plan, token, reason },
             Remedy::Cancel(plan) => Command::Cancel { plan, reason },
@@ -165,6 +167,7 @@ impl fmt::Display for Advice {
             Remedy::Restart(name, Some(unit)) => format!("instance restart {name} --unit {unit}"),
             Remedy::Evacuate(name) => format!("instance evacuate {name}"),
             Remedy::Approve(name) => format!("failover approve {name}"),
+            Remedy::AcceptSpare(name, node) => format!("instance accept {name} --spare {node}"),
             Remedy::ConfirmOff(node) => format!("confirm-off {node}"),
             Remedy::ConfirmStep(plan, token) => format!("failover confirm {plan} {token}"),
             Remedy::Cancel(plan) => format!("failover cancel {plan}"),
@@ -236,6 +239,11 @@ impl ProblemContext<'_> {
         let (name, home) = (&record.instance.name, &record.node);
         Some(Advice::manual(match reason {
             Waiting::NoFittingSpare { missing } => {
+                if let Some((spare, _)) = missing.iter().find(|(it, _)| record.runs.failed_starts.contains_key(it)) {
+                    let condition = format!("repair {spare}, and try it with `hactl instance move {name} --to {spare}`; or without a trial");
+                    return Some(Advice::when(condition, Remedy::AcceptSpare(name.clone(), spare.clone())));
+                }
+
                 // A spare that failed its fence check has a problem of its own. Give the same next step for both.
                 let is_unfenceable = |spare: &&NodeId| {
                     let fence = self.view.nodes.get(*spare).and_then(|it| it.fence.as_ref());

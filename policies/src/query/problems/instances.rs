@@ -24,6 +24,9 @@ impl ProblemContext<'_> {
             all.extend(self.suspended_replica(record).or_else(|| self.own_replica(record)));
             all.extend(self.service_warnings(record));
         }
+        self.of_addresses(all);
+        self.of_differences(all);
+
         let warning = |code, name: &InstanceId, text| {
             Problem::new(code, Severity::Warning, ProblemSubject::Instance(name.clone()), text)
         };

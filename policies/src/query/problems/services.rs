@@ -43,6 +43,13 @@ pub fn outage(state: &ClusterState, record: &InstanceRecord, now: Wall) -> Optio
         | (ServiceCondition::Restarting | ServiceCondition::Failed, _) => Outage::Down,
     };
 
+    if health.condition == ServiceCondition::Unknown
+        && let Some((trouble, why)) =
+            health.trouble.as_mut().zip(home.holding_of(record).and_then(failing_check))
+    {
+        *trouble = format!("{why}, and {trouble}");
+    }
+
     if kind == Outage::Starting
         && let Some(why) = unplanned_start(state, record, home, health.since, now)
     {
@@ -52,8 +59,13 @@ pub fn outage(state: &ClusterState, record: &InstanceRecord, now: Wall) -> Optio
     state.plan_of_instance(&record.instance.name).is_none().then_some((kind, health))
 }
 
-/// False if the holder is silent, and either the service did not run at its last report, or the node's heartbeats are missing too.
+/// False if a check fails. Also if the holder is silent, and either the service did not run at its last report, or the node's heartbeats
+/// are missing too.
 fn may_still_run(state: &ClusterState, record: &InstanceRecord, home: &NodeRecord) -> bool {
+    if home.holding_of(record).and_then(failing_check).is_some() {
+        return false;
+    }
+
     // A node that the operator has just started may not be running its holder process yet.
     if !home.has_silent_holder() || state.may_be_silent(home) {
         return true;
@@ -62,6 +74,12 @@ fn may_still_run(state: &ClusterState, record: &InstanceRecord, home: &NodeRecor
     let was_running = home.holding_of(record).is_some_and(|it| it.state == ServiceState::Running);
     let sends_heartbeats = home.evidence.members.values().any(|it| matches!(it, Observation::Alive { .. }));
     was_running && (sends_heartbeats || !home.is_degraded())
+}
+
+/// The holder runs the checks even while it cannot read the units.
+fn failing_check(holding: &Holding) -> Option<&str> {
+    let failed = holding.parts.iter().filter(|it| it.condition == PartCondition::Failed);
+    failed.filter(|it| matches!(it.part, ServicePart::Check { .. })).find_map(|it| it.why.as_deref())
 }
 
 /// Why a start counts as an outage. `began` is the time of its first report.
@@ -251,17 +269,21 @@ impl ProblemContext<'_> {
     }
 }
 
-/// The problem of a node with a holder of release 0.3, if it runs one of these instances or is a spare.
+/// The problem of a node whose holder is too old for the checks of one of these instances, if it runs that or is a spare.
 pub(super) fn outdated_holder(record: &NodeRecord, with_newer_checks: &[&InstanceRecord]) -> Option<Problem> {
-    let node = &record.node.name;
-    let concerned =
-        with_newer_checks.iter().filter(|it| record.state == NodeState::Spare || it.node == *node);
+    let (node, is_of_0_3) = (&record.node.name, record.may_have_old_holder());
+    let concerned = with_newer_checks
+        .iter()
+        .filter(|it| record.state == NodeState::Spare || it.node == *node)
+        .filter(|it| is_of_0_3 || it.instance.all_checks().name_address());
     let names = crate::first_of(concerned.map(|it| it.instance.name.to_string()), NAMED_MAX);
     if names.is_empty() {
         return None;
     }
 
-    let text = format!("its holder is of release 0.3, and cannot run the checks of {}", names.join(", "));
+    let release = if is_of_0_3 { "0.3" } else { "0.4" };
+    let text =
+        format!("its holder is of release {release}, and cannot run the checks of {}", names.join(", "));
     let severity = if record.maintenance.is_some() { Severity::Info } else { Severity::Warning };
     let subject = ProblemSubject::Node(node.clone());
     let next = Advice::manual(format!("upgrade ha-agent on {node}"));

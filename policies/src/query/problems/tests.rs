@@ -248,8 +248,13 @@ fn a_lost_volume_is_one_problem_that_says_whose_fault_it_is() {
     ] {
         let mut cluster = Cluster::new();
         let (symptom, why) = (Symptom::Silence, "no answer".to_owned());
-        let faults =
-            vec![DependencyFault { dependency: dependency.clone(), symptom, is_confirmed: true, why }];
+        let faults = vec![DependencyFault {
+            dependency: dependency.clone(),
+            symptom,
+            is_confirmed: true,
+            is_intermittent: false,
+            why,
+        }];
         let warnings = vec!["cannot read the reservation".to_owned()];
         let token = cluster.holds(Holding { faults, warnings, ..holding(ServiceState::Running) });
         cluster.lead(Step::TestDependencies {
@@ -261,7 +266,8 @@ fn a_lost_volume_is_one_problem_that_says_whose_fault_it_is() {
 
         let tested =
             vec![DependencyReport { token, instance: name("shop"), dependency: dependency.clone(), result }];
-        let prepared = [(name("shop"), SpareReadiness { lacks: vec![no_path.clone()] })].into();
+        let prepared =
+            [(name("shop"), SpareReadiness { lacks: vec![no_path.clone()], warnings: vec![] })].into();
         cluster.report("n2", HolderStatus { tested, prepared, ..HolderStatus::default() });
         cluster.view.instances.insert(name("shop"), vec![Waiting::FaultMovesOff { policy: name("quick") }]);
 
@@ -333,6 +339,87 @@ fn a_configuration_that_the_next_start_would_refuse_is_a_warning_until_it_is_cor
 
     report(&mut cluster, None);
     assert_eq!(cluster.codes(), []);
+}
+
+/// n1 has `item` with the digest `a`.
+fn cluster_with_manifest(item: &str) -> Cluster {
+    let mut cluster = Cluster::new();
+    cluster.lead(Step::Raise { level: Level::APPROVALS });
+
+    let items = [(ComparedItem(item.to_owned()), Digest("a".to_owned()))].into();
+    let manifest = Manifest { digest: Digest("all".to_owned()), roots: Default::default(), items };
+    let compared = [(name("shop"), ComparisonResult::Manifest(manifest))].into();
+
+    let (version, holding) = (Some(HolderVersion::CURRENT), Some(holding(ServiceState::Running)));
+    cluster.report("n1", HolderStatus { version, holding, compared, ..HolderStatus::default() });
+    cluster
+}
+
+fn report_digest_of_spare(cluster: &mut Cluster, item: &str, own: Option<&str>) {
+    let digest = |text: &str| Digest(text.to_owned());
+    let difference =
+        Difference { item: ComparedItem(item.to_owned()), active: Some(digest("a")), spare: own.map(digest) };
+    let first = Vec::from_iter((own != Some("a")).then_some(difference));
+
+    let compared = [(name("shop"), ComparisonResult::Differences { reference: digest("all"), first })].into();
+    let prepared = [(name("shop"), SpareReadiness::default())].into();
+    cluster.report(
+        "n2",
+        HolderStatus { version: Some(HolderVersion::CURRENT), prepared, compared, ..HolderStatus::default() },
+    );
+}
+
+fn accept_spare(cluster: &mut Cluster) {
+    apply(
+        &mut cluster.state,
+        Command::AcceptSpare { instance: name("shop"), node: name("n2"), reason: "intended".into() },
+    );
+}
+
+#[test]
+fn a_differing_file_is_a_warning_until_it_is_accepted_and_again_when_it_changes() {
+    let mut cluster = cluster_with_manifest("/etc/shop.conf");
+    report_digest_of_spare(&mut cluster, "/etc/shop.conf", None);
+    assert_eq!(cluster.codes(), [(ProblemCode::SpareDiffers, Severity::Warning)]);
+    assert!(cluster.alarms()[0].text.ends_with("differs from n1 in /etc/shop.conf (only on n1)"));
+    assert!(cluster.next().contains("hactl instance accept shop --spare n2"), "{}", cluster.next());
+
+    accept_spare(&mut cluster);
+    assert_eq!(cluster.codes(), []);
+    let tasks = ["n1", "n2"].map(|it| cluster.state.comparison_tasks(&name(it)).remove(0));
+    assert_eq!(tasks.map(|it| (it.reference.is_some(), it.accepted.len())), [(false, 0), (true, 1)]);
+
+    report_digest_of_spare(&mut cluster, "/etc/shop.conf", Some("b"));
+    assert_eq!(cluster.codes(), [(ProblemCode::SpareDiffers, Severity::Warning)]);
+}
+
+#[test]
+fn another_version_of_a_package_is_a_warning_only_after_a_day() {
+    let mut cluster = cluster_with_manifest("nginx");
+    report_digest_of_spare(&mut cluster, "nginx", Some("b"));
+    let since = cluster.shop().differences.patching_since[&name::<NodeId>("n2")];
+
+    for (hours, expected) in [(23, 0), (24, 1)] {
+        cluster.view.at = Wall(since.0 + hours * 3_600_000);
+        assert_eq!(cluster.codes().len(), expected, "after {hours} h");
+    }
+}
+
+#[test]
+fn a_failed_start_is_forgotten_when_what_differed_then_is_equal() {
+    for (digests, is_forgotten) in [([None, None, Some("a")], true), ([Some("a"), None, Some("a")], false)] {
+        let mut cluster = cluster_with_manifest("/etc/shop.pem");
+        let failure =
+            crate::state::FailedStart { at: Wall(0), why: "no certificate".to_owned(), has_differed: None };
+        let record = cluster.state.instances.get_mut(&name::<InstanceId>("shop")).unwrap();
+        record.runs.failed_starts.insert(name("n2"), failure);
+
+        for own in digests {
+            assert!(!cluster.shop().runs.failed_starts.is_empty());
+            report_digest_of_spare(&mut cluster, "/etc/shop.pem", own);
+        }
+        assert_eq!(cluster.shop().runs.failed_starts.is_empty(), is_forgotten, "{digests:?}");
+    }
 }
 
 /// The source files at or below this path, without tests.

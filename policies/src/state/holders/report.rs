@@ -3,7 +3,7 @@
 use crate::model::command::status_at_level_4;
 use crate::model::{Cause, Phase, Plan};
 use crate::state::{ClusterState, NodeRecord};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use vocabulary::{HolderStatus, LevelRule, NodeId, Obstacle, Owners, ServiceState, Wall};
 
 /// Why a node cannot run an instance that [needs a newer holder](vocabulary::Instance::needs_newer_holder).
@@ -99,11 +99,11 @@ impl ClusterState {
 /// The reported users and groups that may be passed on to a spare. Its holder puts them into commands for an operator to paste, and one of
 /// release 0.3 does so unchecked. Root is the same everywhere, and no holder reports it.
 pub(crate) fn plain_owners(owners: &Owners) -> Owners {
-    let plain = |ids: &BTreeMap<String, u32>| {
-        let kept = ids.iter().filter(|(name, id)| is_plain_account(name) && *name != "root" && **id != 0);
-        kept.map(|(name, id)| (name.clone(), *id)).collect()
-    };
-    Owners { users: plain(&owners.users), groups: plain(&owners.groups) }
+    let mut plain = owners.clone();
+    for ids in plain.lists_mut() {
+        ids.retain(|name, id| is_plain_account(name) && name != "root" && *id != 0);
+    }
+    plain
 }
 
 /// True if a shell reads the name as one literal word, and `useradd` takes it for neither an option nor an id.
@@ -117,6 +117,7 @@ fn is_plain_account(name: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::collections::BTreeMap;
 
     #[test]
     fn only_plain_names_of_users_and_groups_are_passed_on() {
@@ -126,7 +127,10 @@ mod tests {
 
         let mut all = ids(&[&plain[..], &others[..]].concat());
         all.insert("toor".to_owned(), 0);
-        let passed = plain_owners(&Owners { users: all.clone(), groups: all });
-        assert_eq!(passed, Owners { users: ids(&plain), groups: ids(&plain) });
+        let mut owners = Owners::default();
+        for list in owners.lists_mut() {
+            list.clone_from(&all);
+        }
+        assert_eq!(plain_owners(&owners).lists(), [&ids(&plain); 4]);
     }
 }

@@ -16,7 +16,11 @@ impl ClusterState {
         records.sort_by_key(|record| !record.dependencies.testers().any(|it| it == name));
 
         let test = |record: &InstanceRecord| {
-            let (token, dependencies) = self.dependencies_to_test(record, name)?;
+            let (token, mut dependencies) = self.dependencies_to_test(record, name)?;
+            if !spare.holder.as_ref().is_some_and(|it| it.has(Feature::ClientTests)) {
+                dependencies.retain(|it| !matches!(it, Dependency::Neighbour { .. }));
+            }
+
             let service = self.service_on(record, &spare.node);
             Some(DependencyTest { token, service, dependencies, time_limit: self.test_time_limit(record) })
         };
@@ -95,7 +99,7 @@ impl ClusterState {
 fn depends_on(instance: &Instance, dependency: &Dependency) -> bool {
     let find = |ip| instance.addresses.iter().find(|it| it.address.ip == ip);
     match dependency {
-        Dependency::Link { address } => find(*address).is_some(),
+        Dependency::Link { address } | Dependency::Neighbour { address, .. } => find(*address).is_some(),
         Dependency::Gateway { address, gateway } => {
             find(*address).is_some_and(|it| it.gateway.is_none_or(|it| it == *gateway))
         }

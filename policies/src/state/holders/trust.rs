@@ -81,7 +81,9 @@ impl ClusterState {
 
         status.strays.retain(|name, _| self.is_trusted_with_name(node, name));
         status.prepared.retain(|name, _| self.is_trusted_with_name(node, name));
+        status.compared.retain(|name, _| self.is_trusted_with_name(node, name));
         status.tested.retain(|it| self.is_trusted_with_name(node, &it.instance));
+        status.addresses.retain(|it| self.is_trusted_with_name(node, &it.instance));
         status.replicas.retain(|it| self.is_trusted_with_name(node, &it.instance));
     }
 

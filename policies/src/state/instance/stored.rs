@@ -1,7 +1,9 @@
 //! Reads an instance's record from a snapshot of any release.
 
 use super::{Evacuation, InstanceRecord};
-use crate::state::{Backup, DependencyRecord, DiskCopy, Order, Replication, Reservations};
+use crate::state::{
+    Backup, DependencyRecord, DifferenceRecord, DiskCopy, Order, Replication, Reservations, RunHistory,
+};
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -36,6 +38,10 @@ pub(super) struct StoredInstance {
     dependencies: DependencyRecord,
     #[serde(default)]
     replications: BTreeMap<VolumeId, Replication>,
+    #[serde(default)]
+    runs: RunHistory,
+    #[serde(default)]
+    differences: DifferenceRecord,
 }
 
 impl From<StoredInstance> for InstanceRecord {
@@ -56,6 +62,8 @@ impl From<StoredInstance> for InstanceRecord {
             restart,
             dependencies,
             replications,
+            runs,
+            differences,
         } = stored;
         let policy = policy.or_else(|| instance.policy.clone()).unwrap_or_default();
         InstanceRecord {
@@ -74,6 +82,8 @@ impl From<StoredInstance> for InstanceRecord {
             restart,
             dependencies,
             replications,
+            runs,
+            differences,
         }
     }
 }

@@ -87,6 +87,8 @@ rows! {
     SET_ASIDE       "node cordon, maintenance on" [S, S, A, A, A, A, A, A, A];
 }
 
+type NodesOfCommand<'a> = [Option<&'a NodeId>; 2];
+
 impl ClusterState {
     /// Rejects an order that conflicts with work in progress. An order about an unknown object passes.
     pub(crate) fn admit_command(&self, order: &Order, command: &Command) -> Result<(), Rejected> {
@@ -143,10 +145,7 @@ impl ClusterState {
     }
 
     /// Returns the command's row in the table, and the nodes that the command affects.
-    fn row_of<'a>(
-        &'a self,
-        command: &'a Command,
-    ) -> Option<(&'static AdmissionRow, [Option<&'a NodeId>; 2])> {
+    fn row_of<'a>(&'a self, command: &'a Command) -> Option<(&'static AdmissionRow, NodesOfCommand<'a>)> {
         let home = |name| self.instances.get(name).map(|record| &record.node);
         let (row, node) = match command {
             Command::Adopt { instance, node, .. } => return Some((&ADOPT, [home(instance), Some(node)])),
@@ -179,6 +178,7 @@ impl ClusterState {
             | Command::Withdraw { .. }
             | Command::Release { .. }
             | Command::OfferDisk { .. }
+            | Command::AcceptSpare { .. }
             | Command::VerifyDisk { .. }
             | Command::CheckProvider { .. }
             | Command::Cordon { on: false, .. }

@@ -56,9 +56,9 @@ fn reported(instance: &Instance, holding: &Holding, part: &ServicePart) -> (Part
 
 fn depends_on(instance: &Instance, part: &ServicePart, dependency: &Dependency) -> bool {
     match dependency {
-        Dependency::Link { address } | Dependency::Gateway { address, .. } => {
-            *part == ServicePart::Address { address: *address }
-        }
+        Dependency::Link { address }
+        | Dependency::Gateway { address, .. }
+        | Dependency::Neighbour { address, .. } => *part == ServicePart::Address { address: *address },
         Dependency::Portal { volume } | Dependency::Volume { volume } => is_mount_of(instance, part, volume),
     }
 }

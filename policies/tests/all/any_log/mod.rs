@@ -269,6 +269,7 @@ fn instance(name_: &str, node: &str) -> Instance {
         mounts: vec![],
         units: vec![],
         addresses_after: None,
+        compare: Default::default(),
         check: None,
         checks: Default::default(),
         name: name(name_),

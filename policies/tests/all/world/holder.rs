@@ -174,6 +174,10 @@ impl Holder {
             ["copy", "is", "old"] => self.copy.as_mut().ok_or("it has no copy")?.is_old = true,
             ["finds", instance, "mounted"] => self.mount_by_hand(instance)?,
             ["finds", instance, "address"] => self.add_address_by_hand(instance)?,
+            ["fails", "its", "check"] => {
+                let error = ::holder::CheckError::Failed("the check fails: no connection".to_owned());
+                self.link.node.machine.check_errors.insert(None, error);
+            }
             ["finds", "nothing"] => self.link.unmount_by_hand(),
             ["loses", "its", "mounts"] => self.link.node.machine.mounts.clear(),
             ["loses", "its", "addresses"] => self.link.node.machine.addresses.clear(),
@@ -186,6 +190,10 @@ impl Holder {
         }
         self.next_round = now;
         Ok(())
+    }
+
+    pub(super) fn machine(&mut self) -> &mut emulated_node::Machine {
+        &mut self.link.node.machine
     }
 
     fn add_fault(&mut self, name: &str) -> Result<(), String> {
@@ -210,8 +218,11 @@ impl Holder {
 
         let machine = &mut self.link.node.machine;
         machine.faults.clear();
-        for state in machine.units.values_mut().filter(|it| **it == UnitState::Crashed) {
-            *state = UnitState::Running(now.0);
+        machine.check_errors.clear();
+        for (unit, state) in &mut machine.units {
+            if *state == UnitState::Crashed && machine.permits.contains(unit) {
+                *state = UnitState::Running(now.0);
+            }
         }
         machine.reset_failed();
     }
@@ -413,6 +424,8 @@ pub(super) fn ceph() -> Result<Provider, String> {
 
 impl World {
     pub(super) fn poll_holders(&mut self) {
+        self.update_lan();
+
         // A leader without a lease neither answers nor takes a report.
         let leader = self.leader.and_then(|id| self.members.get(&id));
         let leader = leader.filter(|it| it.up && it.engine.leads().is_some() && self.uncommitted.is_none());

@@ -3,6 +3,7 @@
 //! What it never does: decide anything, or look into an engine; it knows only inputs, outputs and public reasons.
 
 mod holder;
+mod lan;
 mod machine;
 mod replica;
 mod script;
@@ -113,6 +114,7 @@ struct World {
     down_inside: BTreeSet<MemberId>,
     /// Nodes whose switch port is down.
     unplugged: BTreeSet<NodeId>,
+    lan: Option<lan::ClientNetwork>,
     endings: Vec<(String, ScriptedOutcome)>,
     /// Questions to providers, which are answered at the next tick.
     checks: Vec<(MemberId, Output)>,
@@ -138,6 +140,7 @@ impl World {
             machines: BTreeMap::new(),
             down_inside: BTreeSet::new(),
             unplugged: BTreeSet::new(),
+            lan: None,
             endings: vec![],
             checks: vec![],
             log_loses: false,

@@ -43,6 +43,7 @@ pub(super) fn load(world: &mut World, script: &str) -> Result<u64, String> {
                 }
                 ["until", time] => end = Some(SETTLED + millis(time)?),
                 ["check", ..] => check(world, line)?,
+                ["lan", rest @ ..] => world.lan.get_or_insert_default().script(rest)?,
                 ["level", level] => world.cluster.state.level = Level::shared_with(parse(level)?),
                 ["members", count] => {
                     world.members = (1..=parse(count)?).map(MemberId).map(Member::first).collect();
@@ -170,6 +171,7 @@ pub(super) fn act(world: &mut World, line: &str) -> Result<(), String> {
         }
         ["leader", "loses", "its", "quorum"] => lose_quorum(world),
         ["leader", "regains", "its", "quorum"] => regain_quorum(world),
+        ["lan", rest @ ..] => world.lan.get_or_insert_default().script(rest),
         ["status"] => status(world),
         ["coverage"] => coverage(world, false),
         ["verify"] => verify(world),

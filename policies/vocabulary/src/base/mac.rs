@@ -41,6 +41,12 @@ impl TryFrom<String> for Mac {
     }
 }
 
+impl From<[u8; 6]> for Mac {
+    fn from(octets: [u8; 6]) -> Mac {
+        Mac(octets)
+    }
+}
+
 impl From<Mac> for String {
     fn from(mac: Mac) -> String {
         mac.to_string()

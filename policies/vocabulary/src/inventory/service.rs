@@ -6,7 +6,7 @@
 use crate::base::primitives::{LIST_MAX, VolumeId};
 use crate::schema_as;
 use core::net::IpAddr;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, de};
 use std::fmt;
 use std::num::NonZeroU8;
 use std::str::FromStr;
@@ -190,6 +190,11 @@ impl Cidr {
         };
         common >= u32::from(self.prefix)
     }
+
+    /// True for a /32 or a /128.
+    pub fn is_single(&self) -> bool {
+        self.prefix == if self.ip.is_ipv4() { 32 } else { 128 }
+    }
 }
 
 impl FromStr for Cidr {
@@ -275,6 +280,19 @@ impl Address {
     }
 }
 
+impl Address {
+    /// True if both lie in one network, on the same link.
+    pub fn is_beside(&self, other: &Address) -> bool {
+        (&self.link, self.vlan) == (&other.link, other.vlan) && self.address.contains(other.address.ip)
+    }
+
+    /// True if its `gateway` lies outside its network, which no release before 0.5 accepts.
+    pub fn has_outside_gateway(&self) -> bool {
+        let is_link_local = |ip| matches!(ip, IpAddr::V6(it) if it.is_unicast_link_local());
+        self.gateway.is_some_and(|it| !self.address.contains(it) && !is_link_local(it))
+    }
+}
+
 impl fmt::Display for Address {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.address)?;
@@ -300,8 +318,22 @@ pub struct Mount {
     /// The logical volume that has the file system. `volume` is any volume of its group.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lv: Option<LogicalVolume>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "read_mount_options", skip_serializing_if = "Option::is_none")]
     pub options: Option<MountOptions>,
+}
+
+/// Drops `defaults`, which only fills the column in `/etc/fstab` (mount(8)). An error quotes the option that is at fault.
+fn read_mount_options<'de, D: Deserializer<'de>>(from: D) -> Result<Option<MountOptions>, D::Error> {
+    let Some(text) = Option::<String>::deserialize(from)? else { return Ok(None) };
+    let options = Vec::from_iter(text.split(',').filter(|it| *it != "defaults"));
+    if options.is_empty() {
+        return Ok(None);
+    }
+
+    let error_of_one = |option: &&str| option.parse::<MountOptions>().err().filter(|_| !option.is_empty());
+    let parsed =
+        options.join(",").parse().map_err(|error| options.iter().find_map(error_of_one).unwrap_or(error));
+    parsed.map(Some).map_err(de::Error::custom)
 }
 
 impl Mount {
@@ -399,6 +431,19 @@ mod tests {
         for bad in ["192.0.2.5", "192.0.2.5/33", "192.0.2.5/0", "127.0.0.1/8", "ff02::1/64", "fe80::1/64"] {
             assert!(bad.parse::<Cidr>().is_err(), "{bad}");
         }
+    }
+
+    #[test]
+    fn the_mount_option_defaults_is_dropped_and_a_refused_one_is_named() {
+        let options = |text: &str| {
+            let mount = toml::from_str::<Mount>(&format!("volume = 'a'\npath = '/a'\noptions = '{text}'"));
+            mount.map(|it| it.options.map(|it| it.to_string())).map_err(|error| error.message().to_owned())
+        };
+
+        assert_eq!(options("defaults,noatime,nodiratime"), Ok(Some("noatime,nodiratime".to_owned())));
+        assert_eq!(options("defaults"), Ok(None));
+        assert!(options("defaults,noatime,nofail").is_err_and(|it| it.starts_with("\"nofail\" ")));
+        assert!(options("").is_err() && options("noatime,,ro").is_err());
     }
 
     #[test]

@@ -4,6 +4,7 @@ use crate::base::http_url::CheckUrl;
 use crate::base::primitives::Millis;
 use crate::inventory::service::UnitName;
 use crate::schema_as;
+use core::net::IpAddr;
 use serde::de::value::MapAccessDeserializer;
 use serde::de::{self, Deserializer, MapAccess, Visitor};
 use serde::{Deserialize, Serialize};
@@ -23,12 +24,14 @@ const FORMS: &str = "a one-shot unit's name, or a table with one of unit, tcp, p
 #[serde(try_from = "CheckDocument", into = "CheckDocument")]
 pub struct ServiceCheck {
     pub method: CheckMethod,
+    /// One of the instance's addresses.
+    pub address: Option<IpAddr>,
     pub timing: CheckTiming,
 }
 
 schema_as!(ServiceCheck, CheckDocument);
 
-/// A port is at the instance's first address, or else at 127.0.0.1.
+/// A port is at the check's `address`, or else at the instance's first address, or else at 127.0.0.1.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CheckMethod {
     /// This one-shot unit succeeds.
@@ -87,6 +90,22 @@ impl ServiceCheck {
         if let CheckMethod::Unit(unit) = &self.method { Some(unit) } else { None }
     }
 
+    /// Which of the instance's `addresses` the check asks first. `None` if it is a unit, or its URL leads elsewhere.
+    pub fn asked_address(&self, addresses: &[IpAddr]) -> Option<IpAddr> {
+        let named = match &self.method {
+            CheckMethod::Unit(_) => return None,
+            CheckMethod::Http(url) if url.parts().host().eq_ignore_ascii_case("localhost") => return None,
+            CheckMethod::Http(url) => url.parts().host().parse().ok().or(self.address),
+            CheckMethod::Tcp(_)
+            | CheckMethod::Expect { .. }
+            | CheckMethod::Postgresql(_)
+            | CheckMethod::Mariadb(_)
+            | CheckMethod::Mysql(_)
+            | CheckMethod::Redis(_) => self.address,
+        };
+        named.or(addresses.first().copied()).filter(|it| addresses.contains(it))
+    }
+
     /// As much of the check as release 0.3 can read.
     pub fn at_level_3(&self) -> Option<ServiceCheck> {
         let is_known = match &self.method {
@@ -97,13 +116,13 @@ impl ServiceCheck {
             | CheckMethod::Mysql(_)
             | CheckMethod::Redis(_) => false,
         };
-        is_known.then(|| self.method.clone().into())
+        (is_known && self.address.is_none()).then(|| self.method.clone().into())
     }
 }
 
 impl From<CheckMethod> for ServiceCheck {
     fn from(method: CheckMethod) -> ServiceCheck {
-        ServiceCheck { method, timing: CheckTiming::default() }
+        ServiceCheck { method, address: None, timing: CheckTiming::default() }
     }
 }
 
@@ -126,6 +145,7 @@ impl fmt::Display for ServiceCheck {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let CheckTiming { interval, timeout, failures, grace } = self.timing;
         write!(f, "{}", self.method)?;
+        self.address.iter().try_for_each(|it| write!(f, " at {it}"))?;
         interval.iter().try_for_each(|it| write!(f, ", interval {it}"))?;
         timeout.iter().try_for_each(|it| write!(f, ", timeout {it}"))?;
         failures.iter().try_for_each(|it| write!(f, ", failures {it}"))?;
@@ -172,6 +192,10 @@ struct CheckTable {
     /// An HTTP or HTTPS URL that must answer with a status below 400.
     #[serde(skip_serializing_if = "Option::is_none")]
     http: Option<CheckUrl>,
+    /// The address of the instance to ask; absent: its first.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    address: Option<IpAddr>,
     /// The pause between checks; absent: 3s.
     #[serde(skip_serializing_if = "Option::is_none")]
     interval: Option<Millis>,
@@ -248,6 +272,20 @@ impl CheckTable {
         }
     }
 
+    fn address(&self) -> Result<Option<IpAddr>, String> {
+        let host = self.http.as_ref().map(|it| it.parts().host());
+        let names_own_host =
+            |host: &str| host.parse::<IpAddr>().is_ok() || host.eq_ignore_ascii_case("localhost");
+
+        if self.address.is_some() && self.unit.is_some() {
+            return Err("a check with `unit` asks no address; remove `address`".to_owned());
+        }
+        if self.address.is_some() && host.is_some_and(names_own_host) {
+            return Err("the check's URL already says which address to ask; remove `address`".to_owned());
+        }
+        Ok(self.address)
+    }
+
     fn timing(&self) -> Result<CheckTiming, String> {
         let CheckTable { interval, timeout, failures, grace, .. } = *self;
         for (key, time) in [("interval", interval), ("timeout", timeout), ("grace", grace)] {
@@ -264,17 +302,19 @@ impl TryFrom<CheckDocument> for ServiceCheck {
     fn try_from(document: CheckDocument) -> Result<Self, String> {
         match document {
             CheckDocument::Unit(name) => Ok(CheckMethod::Unit(name.try_into()?).into()),
-            CheckDocument::Table(table) => {
-                Ok(ServiceCheck { method: table.method()?, timing: table.timing()? })
-            }
+            CheckDocument::Table(table) => Ok(ServiceCheck {
+                method: table.method()?,
+                address: table.address()?,
+                timing: table.timing()?,
+            }),
         }
     }
 }
 
 impl From<ServiceCheck> for CheckDocument {
-    fn from(ServiceCheck { method, timing }: ServiceCheck) -> Self {
+    fn from(ServiceCheck { method, address, timing }: ServiceCheck) -> Self {
         let CheckTiming { interval, timeout, failures, grace } = timing;
-        let mut table = CheckTable { interval, timeout, failures, grace, ..CheckTable::default() };
+        let mut table = CheckTable { address, interval, timeout, failures, grace, ..CheckTable::default() };
 
         match method {
             CheckMethod::Unit(unit) if timing == CheckTiming::default() => {
@@ -321,6 +361,11 @@ impl ServiceChecks {
         self.of_service.is_some() || self.of_units.contains_key(unit)
     }
 
+    /// True if one names its address, which no release before 0.5 can read.
+    pub fn name_address(&self) -> bool {
+        self.iter().any(|(_, check)| check.address.is_some())
+    }
+
     /// True if release 0.3 can read all of them, with their timing.
     pub fn fit_level_3(&self) -> bool {
         self.of_units.is_empty() && self.of_service.iter().all(|it| it.at_level_3().as_ref() == Some(it))
@@ -360,6 +405,25 @@ mod tests {
 
     fn parse(text: &str) -> Result<ServiceCheck, String> {
         serde_json::from_str(text).map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn a_check_asks_the_address_that_it_names_or_else_the_first() {
+        let addresses: [IpAddr; 2] = ["192.0.2.50", "192.0.2.51"].map(|it| it.parse().unwrap());
+        let asked = |text: &str| parse(text).unwrap().asked_address(&addresses);
+
+        assert_eq!(asked(r#"{"tcp":1883}"#), Some(addresses[0]));
+        assert_eq!(asked(r#"{"tcp":1883,"address":"192.0.2.51"}"#), Some(addresses[1]));
+        assert_eq!(asked(r#"{"http":"http://shop.example/","address":"192.0.2.51"}"#), Some(addresses[1]));
+        assert_eq!(asked(r#"{"http":"http://192.0.2.51/"}"#), Some(addresses[1]));
+        for elsewhere in
+            [r#"{"http":"http://localhost/"}"#, r#"{"http":"http://192.0.2.9/"}"#, r#""a.service""#]
+        {
+            assert_eq!(asked(elsewhere), None, "{elsewhere}");
+        }
+
+        assert!(parse(r#"{"unit":"a.service","address":"192.0.2.51"}"#).is_err());
+        assert!(parse(r#"{"http":"http://192.0.2.50/","address":"192.0.2.51"}"#).is_err());
     }
 
     #[test]

@@ -13,6 +13,12 @@ use utoipa::ToSchema;
 pub const FAULTS_MAX: usize = 8;
 /// Maximum number of instances whose dependencies one spare tests at a time.
 pub const DEPENDENCY_TESTS_MAX: usize = 32;
+/// The shortest limit on silence in the network. Lower: a bond that changes its port, or a router that hands over to its standby, moves a
+/// service.
+const NETWORK_SILENCE_MIN: Millis = Millis::secs(5);
+/// The shortest time for which a fault that comes and goes must stay away. Lower: a link that is up for some seconds between its faults
+/// passes for a sound one. Higher: a repaired one counts as failed for longer.
+const SETTLE_TIME_MIN: Millis = Millis::secs(10);
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case", tag = "kind")]
@@ -28,6 +34,13 @@ pub enum Dependency {
         address: IpAddr,
         #[schema(value_type = String)]
         gateway: IpAddr,
+    },
+    /// Another machine answers on that interface. It stands in for a router while a spare does not reach the service.
+    Neighbour {
+        #[schema(value_type = String)]
+        address: IpAddr,
+        #[schema(value_type = String)]
+        neighbour: IpAddr,
     },
     /// The volume's storage accepts a TCP connection. A spare can test this even if it may not read the volume.
     Portal { volume: VolumeId },
@@ -46,6 +59,7 @@ impl fmt::Display for Dependency {
         match self {
             Dependency::Link { address } => write!(f, "the link of {address}"),
             Dependency::Gateway { gateway, .. } => write!(f, "gateway {gateway}"),
+            Dependency::Neighbour { address, .. } => write!(f, "the network of {address}"),
             Dependency::Portal { volume } => write!(f, "the storage of volume {volume}"),
             Dependency::Volume { volume } => write!(f, "volume {volume}"),
         }
@@ -74,8 +88,8 @@ impl Symptom {
     }
 }
 
-/// How long a dependency must fail before its fault is confirmed. It is reported after half that time, so that the spares test it
-/// while it lasts.
+/// For how long a dependency must fail before its fault is confirmed. Its failures of the last minute add up. It is reported after half
+/// that time, so that the spares test it while it lasts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FaultLimits {
     pub error: Millis,
@@ -83,11 +97,18 @@ pub struct FaultLimits {
 }
 
 impl FaultLimits {
-    pub fn of(&self, symptom: Symptom) -> Millis {
+    /// Storage is silent for long while its path fails over. A network has no such excuse.
+    pub fn of(&self, dependency: &Dependency, symptom: Symptom) -> Millis {
         match symptom {
             Symptom::Error => self.error,
-            Symptom::Silence | Symptom::WritesHang => self.silence,
+            Symptom::Silence | Symptom::WritesHang if dependency.is_storage() => self.silence,
+            Symptom::Silence | Symptom::WritesHang => self.error.max(NETWORK_SILENCE_MIN).min(self.silence),
         }
+    }
+
+    /// For how long something with this `limit` must work before a fault that comes and goes is over.
+    pub fn settle_time(limit: Millis) -> Millis {
+        limit.max(SETTLE_TIME_MIN)
     }
 }
 
@@ -105,6 +126,9 @@ pub struct DependencyFault {
     pub symptom: Symptom,
     /// It has lasted as long as the policy allows.
     pub is_confirmed: bool,
+    /// It comes and goes, so the dependency may work at this moment.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_intermittent: bool,
     /// What the node sees, without a next step: that depends on whose fault it is.
     pub why: String,
 }

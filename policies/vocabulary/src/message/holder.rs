@@ -3,6 +3,7 @@
 //! The holder polls, and the response is a function of the committed state, so an order is never lost and may be repeated. Unknown
 //! fields are ignored, because agents and members are upgraded in any order.
 
+use crate::base::mac::Mac;
 use crate::base::primitives::*;
 use crate::inventory::Volume;
 use crate::inventory::drbd_volume::DrbdVolume;
@@ -10,12 +11,14 @@ use crate::inventory::provider::ProviderKind;
 use crate::inventory::service::{Address, Mount, UnitName};
 use crate::inventory::service_check::ServiceChecks;
 use crate::inventory::shared_volume::{SharedVolume, Wwid};
+use crate::message::comparison::{COMPARED_MAX, ComparisonResult, ComparisonTask};
 use crate::message::dependency::{
     DEPENDENCY_TESTS_MAX, Dependency, DependencyFault, DependencyReport, FAULTS_MAX, FaultLimits,
 };
 use crate::message::disk::VolumeLogin;
 use crate::message::hello::{HELLO_EVERY, RestOffer};
 use crate::message::holder_version::HolderVersion;
+use crate::message::reachability::{AddressReport, ClientTest, Witnesses};
 use crate::message::replica::{REPLICAS_MAX, ReplicaReport, ReplicaWatch, WriteAloneRequest};
 use crate::message::reservation::{ReservationReport, ReservationTask};
 use crate::message::service_part::PartStatus;
@@ -126,6 +129,9 @@ pub struct HolderResponse {
     /// Likewise. The holder reports on each in [`HolderStatus::replicas`], whatever its order.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub replicas: Vec<ReplicaWatch>,
+    /// Likewise. The results are in [`HolderStatus::compared`].
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub comparisons: Vec<ComparisonTask>,
 }
 
 /// The services that a holder looks for on its node in every round, whatever its order. It reports what it finds of those that it does not
@@ -195,6 +201,12 @@ pub struct ServiceAssignment {
     pub claims: Option<BTreeMap<VolumeId, Wwid>>,
     #[serde(default)]
     pub fault_limits: FaultLimits,
+    /// By address. Holders before release 0.5 ignore this, and `former_macs`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub witnesses: BTreeMap<IpAddr, Witnesses>,
+    /// Those of earlier nodes that are proven to have the addresses no longer. An answer with one comes from a switch's cache.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub former_macs: BTreeSet<Mac>,
     /// The newest restart that was ordered in this epoch.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restart: Option<Restart>,
@@ -267,6 +279,9 @@ pub struct Service {
     /// Tells a spare in advance what [`ServiceAssignment::has_tenant`] will say. Set only in `prepare`, and not by members before 0.5.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_tenant: bool,
+    /// Set only in `prepare`, and only while the service runs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub client_test: Option<ClientTest>,
 }
 
 impl Service {
@@ -328,6 +343,22 @@ impl VolumeSource {
 pub struct Owners {
     pub users: BTreeMap<String, u32>,
     pub groups: BTreeMap<String, u32>,
+    /// Those that only own files below the mounts' roots. The service may not need them, so a difference is only a
+    /// [warning](SpareReadiness::warnings).
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub file_users: BTreeMap<String, u32>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub file_groups: BTreeMap<String, u32>,
+}
+
+impl Owners {
+    pub fn lists(&self) -> [&BTreeMap<String, u32>; 4] {
+        [&self.users, &self.groups, &self.file_users, &self.file_groups]
+    }
+
+    pub fn lists_mut(&mut self) -> [&mut BTreeMap<String, u32>; 4] {
+        [&mut self.users, &mut self.groups, &mut self.file_users, &mut self.file_groups]
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -385,9 +416,15 @@ pub struct HolderStatus {
     /// The newest results of the current order's [`DependencyTest`]s.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub tested: Vec<DependencyReport>,
+    /// One for each address of `holding`, or else of the current order's [`ClientTest`]s, once its network has been asked.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub addresses: Vec<AddressReport>,
     /// The newest readings of the response's [`ReplicaWatch`]es.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub replicas: Vec<ReplicaReport>,
+    /// The newest results of the response's [`ComparisonTask`]s.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub compared: BTreeMap<InstanceId, ComparisonResult>,
     /// What is in use on the node of instances that it does not hold. A part stays listed until an inspection shows it absent.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub strays: BTreeMap<InstanceId, Strays>,
@@ -436,6 +473,9 @@ pub struct SpareReadiness {
     /// The reasons why the spare could not take over the instance, one sentence each, with the remedy.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub lacks: Vec<String>,
+    /// The same for what the service may not need. Such a spare protects nothing, but is better than a node that is down.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 /// What a node has of an instance. `volumes` and `addresses` say what it may have, and `parts` says which of that is not in place.
@@ -571,7 +611,7 @@ impl HolderStatus {
     pub fn check(&self) -> Result<(), String> {
         let has_long_list = self.list_lengths().into_iter().any(|(length, max)| length > max);
         let has_long_sentence = self.sentences().any(|text| text.chars().count() > SENTENCE_MAX);
-        if has_long_list || has_long_sentence {
+        if has_long_list || has_long_sentence || !self.compared.values().all(ComparisonResult::fits) {
             Err("the holder's report is too large".to_owned())
         } else {
             Ok(())
@@ -585,6 +625,8 @@ impl HolderStatus {
             (self.strays.len(), PREPARED_MAX),
             (self.reservations.len(), LIST_MAX),
             (self.replicas.len(), REPLICAS_MAX),
+            (self.addresses.len(), LIST_MAX),
+            (self.compared.len(), COMPARED_MAX),
             (self.tested.len(), DEPENDENCY_TESTS_MAX * FAULTS_MAX),
         ];
         lengths.extend(self.sentence_lists().map(|it| (it.len(), LACKS_MAX)));
@@ -596,7 +638,7 @@ impl HolderStatus {
         }
         if let Some(it) = &self.holding {
             let volumes = [it.volumes.len(), it.unreserved.len(), it.wwids.len()];
-            let owners = [it.owners.users.len(), it.owners.groups.len()];
+            let owners = it.owners.lists().map(BTreeMap::len);
             let others = [it.addresses.len(), it.failed_stops.len(), it.parts.len()];
             lengths.extend(volumes.into_iter().chain(owners).chain(others).map(old_and_new));
             lengths.push((it.faults.len(), FAULTS_MAX));
@@ -605,7 +647,7 @@ impl HolderStatus {
     }
 
     fn sentence_lists(&self) -> impl Iterator<Item = &Vec<String>> {
-        let lacks = self.prepared.values().map(|it| &it.lacks);
+        let lacks = self.prepared.values().flat_map(|it| [&it.lacks, &it.warnings]);
         let findings = self.strays.values().map(|it| &it.findings);
         lacks.chain(findings).chain(self.holding.iter().map(|it| &it.warnings))
     }
@@ -615,14 +657,15 @@ impl HolderStatus {
         let reservations = self.reservations.iter().map(|it| it.result.text());
         let tests = self.tested.iter().filter_map(|it| it.result.text());
         let replicas = self.replicas.iter().filter_map(|it| it.reading.trouble());
+        let addresses = self.addresses.iter().filter_map(AddressReport::why);
         let holding = self.holding.iter().flat_map(Holding::sentences);
-        listed.chain(reservations).chain(tests).chain(replicas).chain(holding)
+        listed.chain(reservations).chain(tests).chain(replicas).chain(addresses).chain(holding)
     }
 }
 
 impl Holding {
     fn sentences(&self) -> impl Iterator<Item = &str> {
-        let names = self.owners.users.keys().chain(self.owners.groups.keys());
+        let names = self.owners.lists().into_iter().flat_map(BTreeMap::keys);
         let faults = self.faults.iter().map(|it| &it.why);
         let parts = self.parts.iter().filter_map(|it| it.why.as_ref());
         names.chain(faults).chain(parts).map(String::as_str).chain(self.state.trouble())

@@ -20,6 +20,10 @@ pub enum Feature {
     Inspections,
     /// It acquires nothing that its order names as [used elsewhere](crate::UsedElsewhere).
     UsedElsewhere,
+    /// It asks running services and witnesses, and can read a check's `address`.
+    ClientTests,
+    /// It carries out a [`ComparisonTask`](crate::ComparisonTask).
+    Comparisons,
 }
 
 impl Feature {
@@ -27,7 +31,7 @@ impl Feature {
     fn since(self) -> HolderVersion {
         match self {
             Feature::Inspections => HolderVersion::RELEASE_0_4,
-            Feature::UsedElsewhere => HolderVersion([0, 5, 0]),
+            Feature::UsedElsewhere | Feature::ClientTests | Feature::Comparisons => HolderVersion([0, 5, 0]),
         }
     }
 }

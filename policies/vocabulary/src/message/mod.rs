@@ -2,6 +2,7 @@
 
 pub(crate) mod booting;
 pub(crate) mod check;
+pub(crate) mod comparison;
 pub(crate) mod dependency;
 pub(crate) mod disk;
 pub(crate) mod fence_check;
@@ -9,6 +10,7 @@ pub(crate) mod hello;
 pub(crate) mod holder;
 pub(crate) mod holder_version;
 pub(crate) mod initiators;
+pub(crate) mod reachability;
 pub(crate) mod replica;
 pub(crate) mod reservation;
 pub(crate) mod service_part;

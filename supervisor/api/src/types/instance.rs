@@ -151,6 +151,15 @@ pub struct VerifyDiskRequest {
     pub reason: String,
 }
 
+/// A request to let a node count as a spare for an instance again.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct AcceptSpareRequest {
+    pub spare: NodeId,
+    /// Reason, recorded in the event log.
+    pub reason: String,
+}
+
 /// A request to record the node on which an instance actually runs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]

@@ -185,6 +185,22 @@ pub(crate) fn coverage(coverage: &Coverage, screen: &Screen) -> String {
             ));
         }
     }
+    if !coverage.last_ran.is_empty() {
+        text.push_str(&format!("\n{}\n", screen.tint(Tone::Strong, "When the spares last ran the service")));
+        for (name, spares) in &coverage.last_ran {
+            let runs = spares.iter().map(|(spare, at)| match at {
+                Some(at) => format!("{spare} at {}", screen.at(*at)),
+                None => format!("{spare} has no run on record"),
+            });
+            text.push_str(&format!("  {name}: {}\n", first_of(runs, NAMED_MAX).join(", ")));
+        }
+    }
+    if !coverage.untested.is_empty() {
+        text.push_str(&format!("\n{}\n", screen.tint(Tone::Strong, "Not tested from the clients' side")));
+        for (name, sentences) in &coverage.untested {
+            text.extend(sentences.iter().map(|it| format!("  {name}: {it}\n")));
+        }
+    }
     if !coverage.fences.is_empty() {
         text.push_str(&format!(
             "\n{}\n",

@@ -49,7 +49,13 @@ fn a_service_without_its_link_is_critical_and_shows_which_part_fails() {
     let mut fixture = held();
     fixture.state.level = Level::INSPECTIONS;
     let (dependency, why) = (Dependency::Link { address: name("192.0.2.50") }, "eth1 has no carrier".into());
-    let fault = DependencyFault { dependency, symptom: Symptom::Error, is_confirmed: true, why };
+    let fault = DependencyFault {
+        dependency,
+        symptom: Symptom::Error,
+        is_confirmed: true,
+        is_intermittent: false,
+        why,
+    };
     let mut report = holding(ServiceState::Running, Some(Milestone::CheckPassed), Epoch(1));
     report.inspected = Some(LogIndex(0));
     report.holding.as_mut().unwrap().faults = vec![fault];
@@ -132,7 +138,7 @@ fn a_failed_service_and_a_spare_that_lacks_something() {
     let ready = spare_list(&fixture);
     fixture.service(9, "n1", ServiceState::Failed { why: "postgresql.service: exit status 1".into() });
     let lacks = vec!["postgresql.service is not installed".to_owned()];
-    let prepared = [(name("orders"), SpareReadiness { lacks })].into();
+    let prepared = [(name("orders"), SpareReadiness { lacks, warnings: vec![] })].into();
     fixture.report(10, "n2", HolderStatus { prepared, ..HolderStatus::default() });
     let facts = fixture.facts();
     let screens = [

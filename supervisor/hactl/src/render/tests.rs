@@ -212,6 +212,8 @@ fn wide_lists_have_more_columns() {
         InstanceRecord {
             copy: None,
             replications: Default::default(),
+            runs: Default::default(),
+            differences: Default::default(),
             was_moved: false,
             is_new: false,
             pause: None,
@@ -313,6 +315,8 @@ fn a_node_shows_what_was_declared_what_was_found_and_what_is_missing() {
     let instance = InstanceRecord {
         copy: None,
         replications: Default::default(),
+runs: Default::default(),
+differences: Default::default(),
         was_moved: false,
         pause: None,
         is_new: false,
@@ -414,6 +418,8 @@ fn what_would_happen() {
         power_on_only: [].into(),
         stopped: [].into(),
         unconfirmed_stops: [].into(),
+        untested: Default::default(),
+        last_ran: Default::default(),
         last_resorts: [(db.clone(), LastResort { spare: name("n2"), risk: Risk::DrillFailed })].into(),
         instances: [
             (name("cache"), Cover::Moving(PlanId(9))),

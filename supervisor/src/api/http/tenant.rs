@@ -80,6 +80,7 @@ pub(crate) fn may_order(state: &ClusterState, caller: &Caller, order: &Command) 
         | Command::Disk { .. }
         | Command::WriteAlone { .. }
         | Command::OfferDisk { .. }
+        | Command::AcceptSpare { .. }
         | Command::VerifyDisk { .. }
         | Command::CheckProvider { .. }
         | Command::Retire { .. }

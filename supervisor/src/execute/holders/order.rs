@@ -18,9 +18,11 @@ pub(super) fn tagged_order(
 
     let without_list = state.holder_order_without_list(node, &report.status);
     let revision = state.holder_watch_revision(node).map(|it| format!("{:016x}", it.0));
-    let replicas = state.replica_watches(node);
+    let (replicas, comparisons) = (state.replica_watches(node), state.comparison_tasks(node));
     let replicas = if replicas.is_empty() { String::new() } else { digest(&replicas) };
-    let first_half = format!("{}{}{replicas}.", digest(&without_list), revision.unwrap_or_default());
+    let comparisons = if comparisons.is_empty() { String::new() } else { digest(&comparisons) };
+    let first_half =
+        format!("{}{}{replicas}{comparisons}.", digest(&without_list), revision.unwrap_or_default());
     if !matches!(without_list, HolderOrder::Release { .. }) {
         return (without_list, first_half);
     }

@@ -20,6 +20,7 @@ pub(crate) struct SealKey {
     pub(super) destinations: Zeroizing<[u8; KEY_BYTES]>,
     pub(crate) join_codes: Key,
     pub(crate) watermarks: Key,
+    pub(crate) comparisons: Key,
     /// Changes the incarnation in this key's watermarks. Agents keep one watermark for each incarnation, and must keep that of the
     /// [previous](KeyRing::previous) key too.
     pub(crate) incarnation_mask: u64,
@@ -37,6 +38,7 @@ impl SealKey {
             destinations: derive("ha-supervisor destinations version 1"),
             join_codes: Key::new(*derive("ha-supervisor join codes version 1")),
             watermarks: Key::new(*derive("ha-supervisor marks version 1")),
+            comparisons: Key::new(*derive("ha-supervisor comparisons version 1")),
             incarnation_mask: if is_first { 0 } else { mask },
         })
     }
@@ -72,6 +74,11 @@ impl KeyRing {
             }
         }
         Some(KeyRing { current: current?, previous, others })
+    }
+
+    /// The key that the cluster was founded with.
+    pub(crate) fn first(&self) -> &SealKey {
+        if self.previous.is_some() { self.others.first().unwrap_or(&self.current) } else { &self.current }
     }
 
     /// The current key first.

@@ -19,10 +19,10 @@ const NOT_ACTED_ON: AlertRule = ("HaFailedNodeNotActedOn", Millis::secs(60));
 const OTHER: AlertRule = ("HaProblem", Millis::secs(600));
 
 /// Each rule with its codes and a description. The description is fixed, because a problem's text may quote a device.
-const RULES: [(AlertRule, &[ProblemCode], &str); 21] = [
+const RULES: [(AlertRule, &[ProblemCode], &str); 22] = [
     (
         ("HaSecondWriter", Millis(0)),
-        &[ProblemCode::Strays, ProblemCode::VolumeClaimed],
+        &[ProblemCode::Strays, ProblemCode::AddressClaimed, ProblemCode::VolumeClaimed],
         "has a volume, an address or a unit that is also in use elsewhere",
     ),
     (
@@ -37,6 +37,11 @@ const RULES: [(AlertRule, &[ProblemCode], &str); 21] = [
         ("HaServiceFailed", Millis::secs(30)),
         &[ProblemCode::DependencyFailed, ProblemCode::ServiceFailed],
         "has a failed service",
+    ),
+    (
+        ("HaServiceUnreachable", Millis::secs(30)),
+        &[ProblemCode::ServiceUnreachable],
+        "is not reached by a spare",
     ),
     (
         ("HaServiceUnknown", Millis::secs(120)),

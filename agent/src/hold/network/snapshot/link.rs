@@ -1,7 +1,9 @@
 //! Whether an address's interface can carry its traffic. The active node and the spares are held to the same test.
 
 use super::Network;
-use crate::hold::network::{PlacedAddress, vlan};
+use crate::hold::network::{PlacedAddress, address, vlan};
+use std::net::IpAddr;
+use vocabulary::Mac;
 
 /// The sentence has no next step, because that depends on what the other nodes find.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -49,6 +51,22 @@ impl Network {
             Some(kind) => Err(LinkFault::IsPort { name: placed.interface.clone(), kind }),
             None => Ok(()),
         }
+    }
+
+    /// True if the address's VLAN interface has yet to be created or brought up.
+    pub(crate) fn lacks_vlan(&self, placed: &PlacedAddress) -> bool {
+        matches!(vlan::ready_interface(self, placed), Ok(None))
+    }
+
+    pub(crate) fn mac(&self, placed: &PlacedAddress) -> Option<Mac> {
+        self.interface(&placed.interface)?.mac.map(Mac::from)
+    }
+
+    /// The node's own address in the network of `placed`, on its interface.
+    pub(crate) fn own_address(&self, placed: &PlacedAddress) -> Option<IpAddr> {
+        let wanted = placed.address.address;
+        let own = address::own_addresses(self.interface(&placed.interface)?, wanted);
+        own.map(|it| it.cidr).find(|it| it.contains(wanted.ip)).map(|it| it.ip)
     }
 
     /// The indexes of the interfaces that [`Network::expect_link`] tests.

@@ -64,7 +64,7 @@ pub(crate) struct Description {
     /// Its documentation is systemd.special(7).
     pub(super) is_special: bool,
     pub(super) slice: String,
-    pub(super) file: String,
+    pub(crate) file: String,
 }
 
 /// A `Condition…=` or `Assert…=` line: its key, whether it has the prefixes `|` and `!`, its expanded value, and its last result.

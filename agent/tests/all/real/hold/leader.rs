@@ -8,8 +8,8 @@ use std::net::{TcpListener, TcpStream};
 use std::sync::{Arc, Condvar, Mutex};
 use std::time::Duration;
 use vocabulary::{
-    HOLDER_POLL, HolderOrder, HolderReport, HolderRequest, HolderResponse, HolderStatus, LogIndex,
-    LoginResponse,
+    ComparisonResult, ComparisonTask, HOLDER_POLL, HolderOrder, HolderReport, HolderRequest, HolderResponse,
+    HolderStatus, LogIndex, LoginResponse,
 };
 
 pub(super) fn key() -> Key {
@@ -25,6 +25,7 @@ struct State {
     /// `None`: it does not lead.
     order: Option<HolderOrder>,
     watch: Option<vocabulary::WatchList>,
+    comparisons: Vec<ComparisonTask>,
     reports: Vec<HolderReport>,
     /// The pause for the next response only.
     pause: Option<vocabulary::Millis>,
@@ -93,6 +94,7 @@ impl Leader {
         changed.notify_all();
         let answer = state.order.clone().map(|order| HolderResponse {
             replicas: vec![],
+            comparisons: state.comparisons.clone(),
             watch: state.watch.clone(),
             index: LogIndex(state.index),
             tag: state.index.to_string(),
@@ -129,6 +131,19 @@ impl Leader {
         drop(state);
 
         self.wait_for(|it| it.inspected == Some(revision))
+    }
+
+    /// Returns the task's first result.
+    #[track_caller]
+    pub(super) fn compare(&self, task: ComparisonTask) -> ComparisonResult {
+        let (instance, wants_manifest) = (task.instance.clone(), task.reference.is_none());
+        let mut state = self.0.0.lock().unwrap();
+        (state.index, state.comparisons) = (state.index + 1, vec![task]);
+        self.0.1.notify_all();
+        drop(state);
+
+        let is_result = |it: &ComparisonResult| matches!(it, ComparisonResult::Manifest(_)) == wants_manifest;
+        self.wait_for(|it| it.compared.values().any(is_result)).compared.remove(&instance).unwrap()
     }
 
     /// The newest status, once the holder has seen the present order and the status is as wanted.

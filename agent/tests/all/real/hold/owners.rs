@@ -12,8 +12,9 @@ const MASTER: &str = "[Service]\nKillSignal=SIGKILL\nExecStart=sh -c '\
 
 #[track_caller]
 fn owners_with(rig: &Rig, user: &str) -> Owners {
-    let status =
-        rig.leader.wait_for(|it| it.holding.as_ref().is_some_and(|it| it.owners.users.contains_key(user)));
+    let status = rig
+        .leader
+        .wait_for(|it| it.holding.as_ref().is_some_and(|it| it.owners.file_users.contains_key(user)));
     status.holding.unwrap().owners
 }
 
@@ -35,12 +36,16 @@ fn workers_and_the_owners_of_deep_files_are_reported_and_stay_so() {
          install -o 503 /dev/null of-container; install -o 502 -g 502 /dev/null spool/deferred/mail",
     );
     let owners = owners_with(&rig, "queue");
-    let expected = [("queue".to_owned(), 502), ("worker".to_owned(), 501)];
-    assert_eq!(owners, Owners { users: expected.clone().into(), groups: expected.into() });
+    let [worker, queue] = [("worker", 501), ("queue", 502)].map(|(name, id)| [(name.to_owned(), id)].into());
+    assert_eq!(owners.lists(), [&worker, &worker, &queue, &queue]);
 
     rig.node
         .run("kill $(cat /run/worker); cd /srv/db; umount other; rm -r spool; install -o 506 /dev/null new");
-    assert_eq!(Vec::from_iter(owners_with(&rig, "later").users.into_keys()), ["later", "queue", "worker"]);
+    let owners = owners_with(&rig, "later");
+    assert_eq!(
+        Vec::from_iter(owners.users.keys().chain(owners.file_users.keys())),
+        ["worker", "later", "queue"]
+    );
 
     rig.hand_over(&service);
 }

@@ -263,6 +263,8 @@ pub(super) fn assignment(
         epoch: Epoch(epoch),
         service: service.clone(),
         supervision,
+        witnesses: Default::default(),
+        former_macs: Default::default(),
         fault_limits: FaultLimits { error: Millis::secs(1), ..FaultLimits::default() },
         restart: None,
         signed: None,

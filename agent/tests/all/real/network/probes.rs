@@ -21,8 +21,11 @@ impl<'a> Active<'a> {
         let (wake, woken) = mpsc::channel();
         let context = ProbeContext::new(move || wake.send(()).unwrap_or_default(), |_| None);
 
-        let links =
-            placed.iter().map(|it| LinkProbe { address: it.address.clone(), placed: Some(it.clone()) });
+        let links = placed.iter().map(|it| LinkProbe {
+            address: it.address.clone(),
+            placed: Some(it.clone()),
+            witnesses: Default::default(),
+        });
         let probes = Probes { links: links.collect(), ..Probes::default() };
         Active { machine, prober: Prober::new(&context), probes, woken }
     }
@@ -30,7 +33,7 @@ impl<'a> Active<'a> {
     fn readings(&mut self) -> DependencyReadings {
         self.machine.run(|| {
             let network = Network::read();
-            self.prober.observe_links(&self.probes, || &network)
+            self.prober.observe_links(&self.probes, &[], || &network).dependencies
         })
     }
 

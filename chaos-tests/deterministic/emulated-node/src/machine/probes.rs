@@ -42,12 +42,10 @@ impl Machine {
         let mut failures = Vec::new();
         for link in &probes.links {
             let address = link.address.address.ip;
-            let gateway = link
-                .address
-                .gateway
-                .or(self.default_router)
-                .map(|gateway| Dependency::Gateway { address, gateway });
-            for dependency in gateway.into_iter().chain([Dependency::Link { address }]) {
+            let gateway = self.gateway_of(link).map(|gateway| Dependency::Gateway { address, gateway });
+            let neighbour =
+                link.witnesses.neighbours.first().map(|it| Dependency::Neighbour { address, neighbour: *it });
+            for dependency in gateway.into_iter().chain(neighbour).chain([Dependency::Link { address }]) {
                 failures.push((self.failure(&dependency), dependency));
             }
         }
@@ -103,9 +101,8 @@ impl Machine {
             Dependency::Link { .. } => {
                 self.has(Fault::NoCarrier).then_some((Symptom::Error, "eth0 has no carrier"))
             }
-            Dependency::Gateway { .. } => {
-                let is_silent = self.has(Fault::SilentGateway) || self.has(Fault::NoCarrier);
-                is_silent.then_some((Symptom::Silence, "no reply to ARP"))
+            Dependency::Gateway { gateway: ip, .. } | Dependency::Neighbour { neighbour: ip, .. } => {
+                (!self.reaches(*ip)).then_some((Symptom::Silence, "no reply to ARP"))
             }
             Dependency::Portal { .. } | Dependency::Volume { .. } => self.storage_failure(),
         }

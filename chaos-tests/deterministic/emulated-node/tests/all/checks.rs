@@ -205,3 +205,31 @@ fn a_service_that_needs_a_repair_never_counts_as_failed() {
     rig.expect_trouble("cannot save");
     assert!(rig.changes().is_empty());
 }
+
+#[test]
+fn a_check_that_fails_for_much_of_a_minute_has_failed_although_it_passes_in_between() {
+    let restarts_with_pattern = |pattern: &[bool]| {
+        let mut rig = Rig::running(assignment(&checked_db()));
+        let end = Millis(rig.now.0 + 120_000);
+
+        for passes in pattern.iter().cycle() {
+            if *passes {
+                rig.machine().check_errors.clear();
+            } else {
+                rig.fail_check(None);
+            }
+
+            let runs = runs_of_check(&rig);
+            while runs_of_check(&rig) == runs {
+                rig.run_for(Millis(50));
+            }
+            if rig.now >= end || !rig.changes().is_empty() {
+                break;
+            }
+        }
+        !rig.changes().is_empty()
+    };
+
+    assert!(restarts_with_pattern(&[false, false, true]));
+    assert!(!restarts_with_pattern(&[false, true, true, true]));
+}

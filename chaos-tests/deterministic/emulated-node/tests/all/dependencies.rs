@@ -60,7 +60,7 @@ fn a_fault_is_reported_at_half_its_limit_and_confirmed_at_the_limit() {
         let reports = rig.reports_in(Millis::secs(60));
         let reports =
             Vec::from_iter(reports.iter().map(|(at, it)| (at.0 - began.0, it.faults[0].is_confirmed)));
-        let limit = fault_limits.of(symptom).0;
+        let limit = fault_limits.of(&dependency, symptom).0;
         assert_eq!(reports, [(limit / 2, false), (limit, true)], "{fault:?}");
         assert_eq!(faults(&rig), [(dependency, symptom, true)]);
         rig.expect_running(&db());
@@ -387,6 +387,7 @@ fn an_address_that_its_link_keeps_away_is_no_failure_of_the_service() {
 fn the_default_router_stands_in_for_a_gateway_that_the_address_does_not_name() {
     let (mut rig, gateway) = (Rig::active(), "192.0.2.1".parse().unwrap());
     rig.machine().default_router = Some(gateway);
+    rig.run_for(Millis::secs(5));
     rig.add_fault(Fault::SilentGateway);
     rig.run_for(OUTAGE);
 

@@ -357,6 +357,8 @@ pub(crate) fn assignment(service: &Service) -> ServiceAssignment {
         supervision: Some(SUPERVISION),
         used_elsewhere: UsedElsewhere::default(),
         claims: None,
+        witnesses: Default::default(),
+        former_macs: Default::default(),
         fault_limits: FaultLimits::default(),
         restart: None,
         signed: None,

@@ -27,7 +27,7 @@ impl Surroundings for NodeSurroundings<'_> {
             | Action::Unmount(_)
             | Action::Start(_)
             | Action::Stop(_)
-            | Action::ProbeAddresses(_) => STEP.1,
+            | Action::ProbeAddresses { .. } => STEP.1,
             Action::AddAddress(_)
             | Action::RemoveAddress(_)
             | Action::Reserve { .. }
@@ -44,7 +44,7 @@ impl Surroundings for NodeSurroundings<'_> {
             Action::Connect { target, .. } => self.refusal(&target.volume),
             Action::Mount { mount, .. } => self.refusal(&mount.volume),
             Action::CheckFileSystem { mount, .. } => self.damage(&mount.volume),
-            Action::ProbeAddresses(addresses) => {
+            Action::ProbeAddresses { addresses, .. } => {
                 let is_taken = addresses.iter().any(|it| self.is_taken(&address_part(it.address.address.ip)));
                 is_taken.then(|| {
                     self.world

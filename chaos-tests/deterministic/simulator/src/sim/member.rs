@@ -186,7 +186,7 @@ impl MemberTask {
             return policies::causes(&error);
         }
         let (reporter, reports) = mpsc::channel(REPORTS_MAX);
-        let holders = Arc::new(Holders::new(store.clone(), reporter, OPEN_POLLS_MAX));
+        let holders = Arc::new(Holders::new(store.clone(), &self.setup.seal, reporter, OPEN_POLLS_MAX));
         let for_holders = HolderPort { holders: holders.clone(), seal: self.setup.seal.clone() };
         tokio::spawn(self.answer(store.clone(), for_holders, calls));
         if self.setup.reconciles_issues {

@@ -79,6 +79,7 @@ pub fn inventory(seal: &Seal, script: &Script, dice: &mut Dice) -> SimInventory 
             mounts: vec![],
             units: vec![],
             addresses_after: None,
+            compare: Default::default(),
             check: None,
             checks: BTreeMap::new(),
             name: name(&format!("i{number:02}")),

@@ -21,8 +21,9 @@ def limit_of_product(rule: str, evidence: Evidence) -> str | None:
     def on_home(*defects: Defect) -> list[Episode]:
         return [it for machine, defect, it in history.of_outage() if machine == now.home and defect in defects]
 
-    flaps = any(it.onsets > 1 for it in on_home(*OF_DEPENDENCIES))
     has_dead_port = any(it.present_for > PORT_DELAY_MAX for it in on_home(Defect.DEAD_PORT))
+    has_asking_spare = any(it is not home and not it.defects for it in now.machines[: evidence.site.nodes])
+    has_no_witness = not evidence.site.has_router and not has_asking_spare
     is_busy = on_home(Defect.BUSY_MOUNT) or home.operator_mounts
     is_second_fault = history.has_moved and on_home(*OF_DEPENDENCIES)
     is_started_while_silent = history.has_shutdown and on_home(*OF_SILENCE)
@@ -38,10 +39,9 @@ def limit_of_product(rule: str, evidence: Evidence) -> str | None:
     had_unnoticed_holder = had_new_quorum and on_home(Defect.HOLDER_DOWN)
 
     limits = [
-        (flaps, "known: a link or a volume that flaps never counts as failed"),
-        (has_dead_port, "known: a port that forwards nothing is noticed late or never"),
+        (has_dead_port and has_no_witness, "known: without a router and a sound spare, nobody notices a dead port"),
         (on_home(Defect.SERVICE_BROKEN), "known: a service that cannot run on its node stays there"),
-        (on_home(Defect.SYSTEMD_STALLED), "known: nothing is checked or moved while systemd stalls"),
+        (rule == "service" and on_home(Defect.SYSTEMD_STALLED), "known: nothing is moved while systemd stalls"),
         (is_busy, "known: a move waits for a busy mount"),
         (is_second_fault, "known: a second fault of a link or a volume waits for an hour"),
         (evidence.is_promised and on_home(Defect.BMC_DOWN), "known: a server that dies with its BMC waits for a person"),

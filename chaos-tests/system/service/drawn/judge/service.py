@@ -15,8 +15,11 @@ BASE_TIME = 20_000
 FAILED_MAX = 2
 # What a node gets to recover from a fault of the network or the storage that others had too.
 RECOVERY_TIME = 120_000
+# What it takes at most until a node with a dead port is told to ask a witness.
+WITNESS_TIME = 5_000
 # A holder starts a unit that an operator has stopped after this.
 STOPPED_UNIT_TIME = 60_000
+WITNESSING_NODES = 2
 HARMLESS = {Defect.BMC_DOWN, Defect.MEMBER_DOWN, Defect.AGENT_DOWN, Defect.SERVICE_STOPPED}
 
 
@@ -90,7 +93,9 @@ def time_to_notice(policy: Policy, defect: Defect) -> int:
             return policy.suspect_after
         case Defect.NO_CARRIER | Defect.STORAGE_ERRORS:
             return policy.fault_after
-        case Defect.DEAD_PORT | Defect.STORAGE_HANGS:
+        case Defect.DEAD_PORT:
+            return policy.fault_after + WITNESS_TIME
+        case Defect.STORAGE_HANGS:
             return policy.gray_after
         case Defect.AGENT_DOWN | Defect.HOLDER_DOWN | Defect.SYSTEMD_STALLED | Defect.SERVICE_BROKEN:
             return policy.gray_after
@@ -129,7 +134,11 @@ def can_fail_over(evidence: Evidence) -> bool:
     candidates = nodes[:2] if site.has_pair else nodes
     has_spare = any(is_sound_spare(it, needs_warm_spare) for it in candidates if it is not home)
 
-    return has_spare and keeps_quorum and not is_suspended and not lacks_proof
+    # Without a router, two machines must reach each other to show that a dead port is the third one's.
+    sound_others = sum(it is not home and not it.defects for it in nodes)
+    lacks_witness = not home.is_silent() and home.has(Defect.DEAD_PORT) and not site.has_router and sound_others < WITNESSING_NODES
+
+    return has_spare and not lacks_witness and keeps_quorum and not is_suspended and not lacks_proof
 
 
 def has_failed(node: MachineState) -> bool:

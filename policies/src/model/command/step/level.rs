@@ -57,7 +57,16 @@ impl Step {
 
 /// The status without the fields of level 5. Members of release 0.4 would drop them, and reach another state.
 pub(crate) fn status_at_level_4(status: &HolderStatus) -> HolderStatus {
-    HolderStatus { version: None, config_fault: None, ..status.clone() }
+    let mut status = HolderStatus { version: None, config_fault: None, addresses: vec![], ..status.clone() };
+    status.compared.clear();
+    status.prepared.values_mut().for_each(|it| it.warnings.clear());
+
+    if let Some(holding) = &mut status.holding {
+        holding.faults.iter_mut().for_each(|it| it.is_intermittent = false);
+        holding.owners.file_users.clear();
+        holding.owners.file_groups.clear();
+    }
+    status
 }
 
 /// The status without the fields of level 4 and above. Members of release 0.3 would drop them, and reach another state.
@@ -69,13 +78,15 @@ pub(crate) fn status_at_level_3(status: &HolderStatus) -> HolderStatus {
         prepared,
         reservations,
         tested: _,
+        addresses: _,
         replicas: _,
+        compared: _,
         strays: _,
         inspected: _,
         stale: _,
         config_fault: _,
         signed: _,
-    } = status.clone();
+    } = status_at_level_4(status);
     let holding = holding.map(|holding| Holding {
         obstacle: None,
         failed_stops: Default::default(),

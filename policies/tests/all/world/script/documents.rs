@@ -52,8 +52,10 @@ pub(super) fn describe(world: &mut World, documents: &mut Documents, words: &[&s
             let has_gateway = options.remove("gateway").is_some();
             let [is_unmounted, has_late_address] =
                 ["unmounted", "late-address"].map(|it| options.remove(it).is_some());
+            let port = options.remove("tcp").map(parse).transpose()?;
             let mut instance = instance(parse(name)?, parse(node)?, &mut options)?;
             held.map_or(Ok(()), |storage| holder::hold(&mut instance, storage, address, has_gateway))?;
+            instance.check = port.map(|it| CheckMethod::Tcp(it).into()).or(instance.check);
             instance.mounts.retain(|_| !is_unmounted);
             instance.addresses_after = instance.units.first().filter(|_| has_late_address).cloned();
             let absent = world.endings.iter().any(|(prefix, _)| *prefix == format!("absent {node}"));
@@ -275,6 +277,7 @@ fn instance(name: InstanceId, node: NodeId, options: &mut BTreeMap<&str, &str>) 
         mounts: vec![],
         units: vec![],
         addresses_after: None,
+        compare: Default::default(),
         check: None,
         checks: Default::default(),
     })

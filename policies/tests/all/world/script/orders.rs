@@ -74,6 +74,7 @@ pub(super) fn command(world: &mut World, verb: &str, rest: &[&str]) -> Result<Co
             Command::Restore { instance: parse(first)?, backup: parse(&reason)?, in_place, reason }
         }
         "check" => Command::CheckProvider { provider: parse(first)?, reason },
+        "accept" => Command::AcceptSpare { instance: parse(first)?, node: parse(&reason)?, reason },
         "verify-disk" => Command::VerifyDisk { instance: parse(first)?, repair: reason == "repair", reason },
         "offer-disk" => Command::OfferDisk { node: node()?, to: parse(&reason)?, reason },
         // In the name of the node's guard, which has obeyed the newest orders.

@@ -26,7 +26,7 @@ pub(super) fn fence_warning(world: &mut World, node: &NodeId) -> Result<(), Stri
     Ok(())
 }
 
-/// Prints the condition of each service, and the problems that concern an instance or a copied server.
+/// Prints the condition of each service, and the problems that concern an instance, a copied server or a spare's network.
 pub(super) fn status(world: &mut World) -> Result<(), String> {
     use policies::query::problems::{MemberFacts, ProblemCode, problems};
 
@@ -38,8 +38,9 @@ pub(super) fn status(world: &mut World) -> Result<(), String> {
         }
     }
 
+    let is_of_node = |code| matches!(code, ProblemCode::SecondHolder | ProblemCode::SpareCutOff);
     let all = problems(&state, &view, &Coverage::of(&state, &view), &MemberFacts::default());
-    for problem in all.iter().filter(|it| it.instance.is_some() || it.code == ProblemCode::SecondHolder) {
+    for problem in all.iter().filter(|it| it.instance.is_some() || is_of_node(it.code)) {
         let next = problem.next.as_ref().map(|next| format!(". Next: {next}")).unwrap_or_default();
         let (severity, code) = (variant(&problem.severity), variant(&problem.code));
         world.say("stat", &format!("{severity} [{code}] {}{next}", problem.text));
@@ -67,6 +68,9 @@ pub(super) fn coverage(world: &mut World, with_dead_bmc: bool) -> Result<(), Str
         if coverage.survives_dead_bmc(name) {
             world.say("cov", &format!("{name} survives a dead BMC"));
         }
+    }
+    for (name, sentences) in &coverage.untested {
+        sentences.iter().for_each(|it| world.say("cov", &format!("{name}: {it}")));
     }
     for name in &coverage.unconfirmed_stops {
         world.say("cov", &format!("{name}: may still run"));

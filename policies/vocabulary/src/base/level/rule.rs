@@ -126,6 +126,8 @@ pub enum LevelRule {
     UnplannedStarts,
     /// A mirror copy is not whole if its failover was aborted before the volume was restored.
     AbortedRollbacks,
+    /// An instance records on which nodes its service has run, and on which it has failed to start.
+    RunHistory,
 }
 
 impl LevelRule {
@@ -189,7 +191,8 @@ impl LevelRule {
             | LevelRule::SwitchedOffSpares
             | LevelRule::ConfirmedStops
             | LevelRule::UnplannedStarts
-            | LevelRule::AbortedRollbacks => Level::APPROVALS,
+            | LevelRule::AbortedRollbacks
+            | LevelRule::RunHistory => Level::APPROVALS,
         }
     }
 }

@@ -123,9 +123,11 @@ fn holder(view: &mut DetailView, record: &NodeRecord, screen: &Screen) {
     view.line("Holder", if holder.is_silent { silent() } else { has.clone() });
     let unknown = || "unknown; the holder or a member is older than 0.5".to_owned();
     view.line("Version", holder.status.version.map_or_else(unknown, |it| format!("ha-agent {it}")));
-    let prepared = holder.status.prepared.iter().flat_map(|(name, it)| match it.lacks.as_slice() {
-        [] => vec![format!("{name}: ready")],
-        lacks => lacks.iter().map(|reason| format!("{name}: {}", one_line(reason))).collect(),
+    let prepared = holder.status.prepared.iter().flat_map(|(name, it)| {
+        match [it.lacks.as_slice(), &it.warnings].concat().as_slice() {
+            [] => vec![format!("{name}: ready")],
+            lacks => lacks.iter().map(|reason| format!("{name}: {}", one_line(reason))).collect(),
+        }
     });
     view.lines("Spare for", prepared);
     view.lines("Not freed", record.leftovers.as_deref().map(ToString::to_string));

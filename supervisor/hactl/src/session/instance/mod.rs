@@ -18,8 +18,10 @@ use crate::session::node::power::{PowerOn, PowerOrder};
 use crate::session::{CliResult, Session, segment};
 use clap::Subcommand;
 use ha_api::types::{
-    AdoptRequest, Committed, InstanceDetail, InstanceLine, ReasonRequest, RestoreRequest, VerifyDiskRequest,
+    AcceptSpareRequest, AdoptRequest, Committed, InstanceDetail, InstanceLine, ReasonRequest, RestoreRequest,
+    VerifyDiskRequest,
 };
+use policies::NodeId;
 use reqwest::Method;
 
 #[derive(Debug, Subcommand)]
@@ -123,6 +125,23 @@ pub(crate) enum InstanceVerb {
         reason: String,
         #[command(flatten)]
         wait: Wait,
+    },
+    /// Accept a spare as it is now, and end the warnings about it.
+    ///
+    /// That covers its differing files until one of them changes, a new firewall between the nodes, and a failed start of the service.
+    /// Nothing tests a repair; `instance move --to` does.
+    #[command(
+        after_help = "Example:\n  hactl instance accept shop --spare node-2 --reason 'each has its own host name'"
+    )]
+    Accept {
+        /// Instance name.
+        name: String,
+        /// The spare's name.
+        #[arg(long, value_name = "NODE")]
+        spare: NodeId,
+        /// Reason, recorded in the event log.
+        #[arg(long)]
+        reason: String,
     },
     /// Compare a running instance's local disk with its mirror copy.
     ///
@@ -233,6 +252,10 @@ impl Session {
                 self.order(&format!("/v1/instances/{}/adopt", segment(&name)), &AdoptRequest { node, reason })
                     .await
             }
+            InstanceVerb::Accept { name, spare, reason } => {
+                let path = format!("/v1/instances/{}/accept", segment(&name));
+                self.order(&path, &AcceptSpareRequest { spare, reason }).await
+            }
             InstanceVerb::Backup { name, reason, wait } => {
                 let path = format!("/v1/instances/{}/backup", segment(&name));
                 let order = self.commit(&path, &ReasonRequest { reason }).await?;
@@ -276,6 +299,7 @@ impl Session {
 pub(crate) const OUTPUTS: crate::args::schema::Outputs = {
     use crate::args::schema::*;
     &[
+        ("instance accept", Api("post", "/v1/instances/{name}/accept")),
         ("instance add", DESCRIBED),
         ("instance adopt", COMMITTED),
         ("instance backup", Api("post", "/v1/instances/{name}/backup")),

@@ -202,7 +202,8 @@ fn a_spare_is_unusable_as_soon_as_its_bmc_is_silent_or_a_port_is_missing() {
 fn what_a_spare_lacks_is_a_list() {
     let mut fixture = crate::fixture::held();
     let lacks = ["a.service is missing; install it", "user db is missing; add it"].map(String::from).to_vec();
-    let prepared = [(name("orders"), policies::SpareReadiness { lacks: lacks.clone() })].into();
+    let prepared =
+        [(name("orders"), policies::SpareReadiness { lacks: lacks.clone(), warnings: vec![] })].into();
     fixture.report(9, "n2", policies::HolderStatus { prepared, ..Default::default() });
     assert_eq!(problems(&fixture)[0]["lacks"], json!({ "n2": lacks }));
 

@@ -14,7 +14,9 @@ use crate::api::http::tenant::facts;
 use axum::Json;
 use axum::extract::{Path, Query};
 use ha_api::Problem;
-use ha_api::types::{Committed, InstanceDetail, InstanceLine, ReasonRequest, VerifyDiskRequest};
+use ha_api::types::{
+    AcceptSpareRequest, Committed, InstanceDetail, InstanceLine, ReasonRequest, VerifyDiskRequest,
+};
 use policies::{Command, InstanceId, Object};
 
 pub(super) fn register(table: &mut RouteTable) {
@@ -24,6 +26,7 @@ pub(super) fn register(table: &mut RouteTable) {
     table.add(routes!(evacuate), Operator, Own, Leader);
     table.add(routes!(backup), Operator, Own, Leader);
     table.add(routes!(verify_disk), Operator, Closed, Leader);
+    table.add(routes!(accept_spare), Operator, Closed, Leader);
     table.add(routes!(approve), Operator, Own, Leader);
     console::register(table);
     moves::register(table);
@@ -83,6 +86,17 @@ async fn verify_disk(
 ) -> Result<Json<Committed>, Problem> {
     let (instance, reason) = (parse(&name)?, validate_reason(&reason)?);
     propose(&state, &caller, Command::VerifyDisk { instance, repair, reason }).await
+}
+
+/// Accepts a spare as it is now: its differing files, a firewall between the nodes, and a failed start of the service.
+#[utoipa::path(post, path = "/v1/instances/{name}/accept", params(("name" = String, Path)), request_body = AcceptSpareRequest, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
+async fn accept_spare(
+    Call(state, caller): Call,
+    Path(name): Path<String>,
+    JsonBody(AcceptSpareRequest { spare, reason }): JsonBody<AcceptSpareRequest>,
+) -> Result<Json<Committed>, Problem> {
+    let (instance, reason) = (parse(&name)?, validate_reason(&reason)?);
+    propose(&state, &caller, Command::AcceptSpare { instance, node: spare, reason }).await
 }
 
 /// Approves an instance's pending failover.

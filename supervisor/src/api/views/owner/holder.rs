@@ -111,6 +111,7 @@ pub(super) fn fault(fault: &DependencyFault) -> DependencyFault {
         dependency: fault.dependency.clone(),
         symptom: fault.symptom,
         is_confirmed: fault.is_confirmed,
+        is_intermittent: fault.is_intermittent,
         why: why.to_owned(),
     }
 }

@@ -74,6 +74,9 @@ fn instance(state: &ClusterState, record: &InstanceRecord) -> InstanceRecord {
         restart: record.restart.clone(),
         dependencies: holder::dependencies(state, record),
         replications: record.replications.clone(),
+        // These tell of spares.
+        runs: Default::default(),
+        differences: Default::default(),
     }
 }
 

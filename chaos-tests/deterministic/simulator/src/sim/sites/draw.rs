@@ -30,6 +30,8 @@ pub struct Site {
     pub has_pair: bool,
     /// The service's address names its `gateway`.
     pub has_gateway: bool,
+    /// The nodes' default route leads through the clients' network.
+    pub has_default_router: bool,
     /// From a power-off command to the end of power.
     pub bmc_ms: u64,
     /// From power-on until our processes run.
@@ -153,11 +155,17 @@ impl Site {
             boot_ms: dice.between(5, 25) * 1_000,
             port_delay_ms: *dice.one_of(&[0, 5_000]),
             policy: if dice.chance(850) { Preset::Cautious } else { Preset::Quick },
+            has_default_router: dice.chance(600),
         }
     }
 
     pub fn nodes(&self) -> usize {
         self.machines.iter().filter(|it| it.role != Role::MemberOnly).count()
+    }
+
+    /// True if the nodes know a router in the clients' network.
+    pub fn has_router(&self) -> bool {
+        self.has_gateway || self.has_default_router
     }
 
     pub fn has_two_switches(&self) -> bool {
@@ -309,10 +317,11 @@ impl fmt::Display for Site {
         }
         write!(
             f,
-            "policy {:?}, pair: {}, gateway: {}; a BMC takes {} s, a boot {} s, a port {} s",
+            "policy {:?}, pair: {}, gateway: {}, default router: {}; a BMC takes {} s, a boot {} s, a port {} s",
             self.policy,
             self.has_pair,
             self.has_gateway,
+            self.has_default_router,
             seconds(self.bmc_ms),
             seconds(self.boot_ms),
             seconds(self.port_delay_ms)

@@ -22,6 +22,10 @@ pub enum Kind {
     ClientPortDead,
     /// The two switches do not reach each other.
     UplinkDown,
+    /// A foreign machine has the service's address, and gets the client.
+    AddressClaimed,
+    /// The switch answers for the service's address, with the MAC address that has last had it.
+    SwitchCaches,
 
     /// The process is killed, and cannot start.
     AgentDown,
@@ -97,7 +101,7 @@ const fn row(kind: Kind, scope: Scope, course: Course, weight: usize, shared: u6
     KindRow { kind, scope, course, weight, shared }
 }
 
-pub const KINDS: [KindRow; 33] = [
+pub const KINDS: [KindRow; 35] = [
     row(Kind::PowerLoss, Scope::Machines, Course::Steady, 3, 100),
     row(Kind::FeedLoss, Scope::Machines, Course::Steady, 2, 600),
     row(Kind::Hang, Scope::Machines, Course::MayFlap, 4, 0),
@@ -107,6 +111,8 @@ pub const KINDS: [KindRow; 33] = [
     row(Kind::ClientLinkDown, Scope::Nodes, Course::MayFlap, 4, 150),
     row(Kind::ClientPortDead, Scope::Nodes, Course::MayFlap, 2, 150),
     row(Kind::UplinkDown, Scope::Uplink, Course::MayFlap, 3, 0),
+    row(Kind::AddressClaimed, Scope::Instance, Course::Steady, 1, 0),
+    row(Kind::SwitchCaches, Scope::Instance, Course::Steady, 2, 0),
     row(Kind::AgentDown, Scope::Nodes, Course::MayFlap, 3, 150),
     row(Kind::HolderDown, Scope::Nodes, Course::MayFlap, 2, 150),
     row(Kind::MemberDown, Scope::Members, Course::MayFlap, 3, 300),

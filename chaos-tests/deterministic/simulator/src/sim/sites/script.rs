@@ -6,6 +6,7 @@ use crate::sim::script::{Mode, Script, node_names};
 use crate::sim::setup::name;
 use crate::sim::small_modes::rack;
 use crate::sim::world::WorldState;
+use core::net::{IpAddr, Ipv4Addr};
 use core::num::NonZeroU16;
 use operator::Dice;
 use policies::{
@@ -47,9 +48,11 @@ fn wwid(number: usize) -> Wwid {
     name(&format!("naa.6001405a1b2c3d4e5f60718293a4b5c{number}"))
 }
 
+pub(super) const ROUTER: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 0, 1));
+
 pub(super) fn address(site: &Site, number: u8) -> Address {
     let address = Cidr { ip: [10, 0, 0, 50 + number].into(), prefix: 24 };
-    Address { address, link: None, vlan: None, gateway: site.has_gateway.then(|| [10, 0, 0, 1].into()) }
+    Address { address, link: None, vlan: None, gateway: site.has_gateway.then_some(ROUTER) }
 }
 
 pub(in crate::sim) fn script(seed: u64) -> Script {
@@ -82,8 +85,11 @@ pub(in crate::sim) fn describe(site: &Site, documents: &mut Documents) {
     instance.mounts = vec![mount(0)];
     instance.addresses = vec![address(site, 0)];
     instance.units = vec![name(UNIT)];
-    instance.check =
-        Some(ServiceCheck { method: CheckMethod::Postgresql(PORT), timing: CheckTiming::default() });
+    instance.check = Some(ServiceCheck {
+        address: None,
+        method: CheckMethod::Postgresql(PORT),
+        timing: CheckTiming::default(),
+    });
 
     for (number, (node, machine)) in documents.nodes.iter_mut().zip(&site.machines).enumerate() {
         node.member = machine.member.map(MemberId);

@@ -47,7 +47,12 @@ fn node_level(node: &Node) -> Level {
 }
 
 fn instance_level(instance: &Instance) -> Level {
-    if !instance.all_checks().fit_level_3() || instance.needs_newer_holder() {
+    let checks = instance.all_checks();
+    let has_outside_gateway = instance.addresses.iter().any(vocabulary::Address::has_outside_gateway);
+
+    if checks.name_address() || has_outside_gateway || !instance.compare.is_empty() {
+        Level::APPROVALS
+    } else if !checks.fit_level_3() || instance.needs_newer_holder() {
         Level::INSPECTIONS
     } else if instance.is_held() || instance.check.is_some() {
         Level::SERVICES

@@ -14,7 +14,7 @@ const REPORT_DELAY_MAX: u64 = 10_000;
 const HOLDER_MISSED_AFTER: u64 = 15_000;
 
 pub(super) fn limit_of_product(rule: &str, evidence: Evidence<'_>) -> Option<&'static str> {
-    let Evidence { now, history, is_promised, .. } = evidence;
+    let Evidence { now, history, is_promised, site, .. } = evidence;
     let home = &now.machines[now.home];
     let on_home = |defects: &[Defect], is_such: fn(Episode) -> bool| {
         let mut episodes = history.of_outage();
@@ -22,12 +22,13 @@ pub(super) fn limit_of_product(rule: &str, evidence: Evidence<'_>) -> Option<&'s
     };
     let home_had = |defects: &[Defect]| on_home(defects, |_| true);
 
-    let flaps = on_home(&Defect::OF_DEPENDENCIES, |it| it.onsets > 1);
     let has_dead_port =
         home.has(Defect::DeadPort) || on_home(&[Defect::DeadPort], |it| it.present_for > PORT_DELAY_MAX);
+    let is_asking = |(number, it): (usize, &MachineState)| number != now.home && it.defects.is_empty();
+    let has_no_witness =
+        !site.has_router() && !now.machines[..site.nodes()].iter().enumerate().any(is_asking);
     let is_busy = home_had(&[Defect::BusyMount]) || !home.operator_mounts.is_empty();
     let is_second_fault = history.has_moved && home_had(&Defect::OF_DEPENDENCIES);
-    let has_untested_spare = is_promised && now.home != history.server && home_had(&Defect::OF_DEPENDENCIES);
     let is_started_while_silent = history.has_shutdown && home_had(&Defect::OF_SILENCE);
     let has_fault = |it: &MachineState| it.has_any(&Defect::OF_DEPENDENCIES);
     let is_shared_with_spare = has_fault(home) && now.machines.iter().filter(|it| has_fault(it)).count() > 1;
@@ -42,12 +43,16 @@ pub(super) fn limit_of_product(rule: &str, evidence: Evidence<'_>) -> Option<&'s
     let had_unnoticed_holder = had_new_quorum && home_had(&[Defect::HolderDown]);
 
     let limits = [
-        (flaps, "known: a link or a volume that flaps never counts as failed"),
-        (has_dead_port, "known: a port that forwards nothing is noticed late or never"),
+        (
+            has_dead_port && has_no_witness,
+            "known: without a router and a sound spare, nobody notices a dead port",
+        ),
         (home_had(&[Defect::ServiceBroken]), "known: a service that cannot run on its node stays there"),
-        (home_had(&[Defect::SystemdStalled]), "known: nothing is checked or moved while systemd stalls"),
+        (
+            rule == "service" && home_had(&[Defect::SystemdStalled]),
+            "known: nothing is moved while systemd stalls",
+        ),
         (is_busy, "known: a move waits for a busy mount"),
-        (has_untested_spare, "known: a spare's link and volume are not tested in advance"),
         (is_second_fault, "known: a second fault of a link or a volume waits for an hour"),
         (
             is_promised && home_had(&[Defect::BmcDown]),

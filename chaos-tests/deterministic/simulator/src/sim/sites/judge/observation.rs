@@ -102,6 +102,8 @@ pub(in crate::sim) struct Orders {
     pub parts: BTreeSet<HeldResource>,
     /// One of those volumes has no file system.
     pub has_blank_volume: bool,
+    /// A foreign machine has one of those addresses.
+    pub has_claimed_address: bool,
 }
 
 /// What `hactl status --check` says.

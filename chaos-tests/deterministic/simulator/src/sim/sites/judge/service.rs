@@ -16,6 +16,8 @@ const BASE_TIME: u64 = 20_000;
 const FAILED_MAX: usize = 2;
 /// What a node gets to recover from a fault of the network or the storage that others had too.
 const RECOVERY_TIME: u64 = 120_000;
+/// What it takes at most until a node with a dead port is told to ask a witness.
+const WITNESS_TIME: u64 = 5_000;
 /// A holder starts a unit that an operator has stopped after this.
 const STOPPED_UNIT_TIME: u64 = 60_000;
 
@@ -112,7 +114,9 @@ fn time_to_notice(policy: &Policy, defect: Defect) -> u64 {
         | Defect::FailedStop => 0,
         Defect::Off | Defect::Booting | Defect::Hung | Defect::CutOff => policy.detection.suspect_after.0,
         Defect::NoCarrier | Defect::StorageErrors => policy.fault_limits().error.0,
-        Defect::DeadPort | Defect::StorageHangs => policy.fault_limits().silence.0,
+        // A spare may first have to miss the service.
+        Defect::DeadPort => policy.fault_limits().error.0 + WITNESS_TIME,
+        Defect::StorageHangs => policy.fault_limits().silence.0,
         Defect::AgentDown | Defect::HolderDown | Defect::SystemdStalled | Defect::ServiceBroken => {
             policy.detection.gray_after.0
         }
@@ -129,7 +133,7 @@ fn is_due(evidence: Evidence<'_>) -> bool {
     let home = &now.machines[now.home];
     let is_wanted = now.orders.is_armed && !now.orders.is_shut_down && !home.standing.is_in_maintenance;
     let has_stray = now.machines.iter().any(|it| !it.operator_mounts.is_disjoint(&now.orders.parts));
-    let can_start = !has_stray && !now.orders.has_blank_volume;
+    let can_start = !has_stray && !now.orders.has_blank_volume && !now.orders.has_claimed_address;
 
     now.has_quorum && is_wanted && can_start && (can_serve(home) || can_fail_over(evidence))
 }
@@ -163,7 +167,12 @@ fn can_fail_over(Evidence { now, site, .. }: Evidence<'_>) -> bool {
     let mut spares = candidates.iter().enumerate().filter(|(number, _)| *number != now.home);
     let has_spare = spares.any(|(_, spare)| is_sound_spare(spare, needs_warm_spare));
 
-    has_spare && keeps_quorum && !is_suspended && !lacks_proof
+    // Without a router, two machines must reach each other to show that a dead port is the third one's.
+    let others = nodes.iter().enumerate().filter(|(number, it)| *number != now.home && it.defects.is_empty());
+    let lacks_witness =
+        !home.is_silent() && home.has(Defect::DeadPort) && !site.has_router() && others.count() < 2;
+
+    has_spare && !lacks_witness && keeps_quorum && !is_suspended && !lacks_proof
 }
 
 fn is_sound_spare(spare: &MachineState, must_be_warm: bool) -> bool {

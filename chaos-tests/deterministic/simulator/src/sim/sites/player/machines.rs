@@ -4,12 +4,15 @@ use super::{Hit, Player};
 use crate::sim::machine::{BmcFaultMode, SystemState};
 use crate::sim::sites::draw::{Role, SiteMachine};
 use crate::sim::sites::kind::Kind;
+use crate::sim::sites::script::ROUTER;
 use crate::sim::world::{ExitCause, WorldState};
-use emulated_node::Fault as MachineFault;
-use policies::MemberId;
+use core::net::IpAddr;
+use emulated_node::{Fault as MachineFault, Lan};
+use policies::{Mac, MemberId};
 
 /// The end of what lasts until a later tick ends it, in µs.
 const UNTIL_ENDED: u64 = u64::MAX;
+const FOREIGN_MAC: [u8; 6] = [2, 0, 0, 0, 1, 0];
 
 #[derive(Clone, Debug)]
 pub(super) struct MachineNotes {
@@ -56,6 +59,40 @@ impl Player {
             self.set_holder(world, number);
         }
         self.set_network(world);
+        self.set_clients_network(world);
+    }
+
+    /// Each node has an address of its own there, and the members have none.
+    fn set_clients_network(&mut self, world: &mut WorldState) {
+        let own_address = |number: usize| IpAddr::from([10, 0, 0, 10 + number as u8]);
+        let mac = |number: usize| Mac::from([2, 0, 0, 0, 0, number as u8]);
+        let mut answering = vec![];
+        for (number, node) in self.nodes.iter().enumerate() {
+            if self.machines[number].kernel_runs() && self.forwards(number) {
+                let held = world.holder(node).node.machine.addresses.iter().copied();
+                answering.extend(held.chain([own_address(number)]).map(|ip| (number, ip)));
+            }
+        }
+
+        let with_service = answering.iter().find(|(number, ip)| *ip != own_address(*number));
+        self.last_seen_node = with_service.map_or(self.last_seen_node, |(number, _)| *number);
+        let claimed_by = self.faults.instance_has(Kind::AddressClaimed).then(|| FOREIGN_MAC.into());
+        let cached = self.faults.instance_has(Kind::SwitchCaches).then_some(self.last_seen_node);
+
+        for (number, node) in self.nodes.iter().enumerate() {
+            let of_others = answering.iter().filter(|(owner, _)| *owner != number).map(|(_, ip)| *ip);
+            let machine = &mut world.holder(node).node.machine;
+
+            machine.default_router = self.site.has_default_router.then_some(ROUTER);
+            machine.lan = Some(Lan {
+                own_address: Some(own_address(number)),
+                mac: Some(mac(number)),
+                claimed_by: claimed_by.filter(|_| self.forwards(number)),
+                cached: cached.filter(|it| *it != number && self.forwards(number)).map(mac),
+                answering: of_others.chain([ROUTER]).collect(),
+                ..Lan::default()
+            });
+        }
     }
 
     fn set_power(&mut self, world: &mut WorldState, number: usize) {

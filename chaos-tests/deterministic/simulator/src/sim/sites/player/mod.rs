@@ -81,6 +81,8 @@ pub(in crate::sim) struct Player {
     watched_until: u64,
     faults: Faults,
     machines: Vec<machines::MachineNotes>,
+    /// The node that the switch has last seen with the service's address.
+    last_seen_node: usize,
     operator: operator::OperatorNotes,
     observer: observe::ObserverNotes,
     judge: Judge,
@@ -103,6 +105,7 @@ impl Player {
             nodes: script::nodes(&site),
             watched_until: drawn.iter().map(watched_until).max().unwrap_or(AFTER_END),
             drawn,
+            last_seen_node: 0,
             tests_protection,
             now: 0,
             faults: Faults::default(),

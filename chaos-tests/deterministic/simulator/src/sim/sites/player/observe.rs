@@ -170,7 +170,8 @@ impl Player {
             let is_reached = machines[*number].parts.contains(&address) && self.forwards(*number);
             is_reached && self.machines[*number].kernel_runs() && machine.runs(&unit) && !lacks_storage
         };
-        let server = (0..self.nodes.len()).find(serves);
+        let server =
+            (0..self.nodes.len()).find(serves).filter(|_| !self.faults.instance_has(Kind::AddressClaimed));
 
         let notes = &mut self.observer;
         notes.has_new_server = server.is_some_and(|it| it != notes.server);
@@ -203,6 +204,7 @@ impl Player {
             has_move: self.operator.has_ordered_move,
             parts: mounts.chain(addresses).collect(),
             has_blank_volume: self.faults.instance_has(Kind::AddVolume) && record.instance.mounts.len() > 1,
+            has_claimed_address: self.faults.instance_has(Kind::AddressClaimed),
         }
     }
 

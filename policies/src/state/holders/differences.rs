@@ -1,0 +1,89 @@
+//! What differs between an instance's node and its spares, and what each holder is told to compare (`docs/differences.md`).
+
+use crate::state::{ClusterState, InstanceRecord, NodeRecord, NodeState, RunStage};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use utoipa::ToSchema;
+use vocabulary::*;
+
+/// Empty below cluster level 5.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct DifferenceRecord {
+    /// Oldest first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub accepted: Vec<Difference>,
+    /// By spare: since when it has had another version of a package.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub patching_since: BTreeMap<NodeId, Wall>,
+}
+
+impl DifferenceRecord {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.accepted.is_empty() && self.patching_since.is_empty()
+    }
+}
+
+impl NodeRecord {
+    pub(crate) fn comparisons(&self) -> impl Iterator<Item = (&InstanceId, &ComparisonResult)> {
+        self.holder.iter().flat_map(|it| &it.status.compared)
+    }
+
+    fn comparison(&self, record: &InstanceRecord) -> Option<&ComparisonResult> {
+        self.holder.as_ref()?.status.compared.get(&record.instance.name)
+    }
+}
+
+impl ClusterState {
+    /// The tasks of the node's holder process, without their keys.
+    pub fn comparison_tasks(&self, node: &NodeId) -> Vec<ComparisonTask> {
+        let can_compare =
+            |it: &&NodeRecord| it.holder.as_ref().is_some_and(|it| it.has(Feature::Comparisons));
+        let Some(node) = self.nodes.get(node).filter(can_compare) else { return vec![] };
+
+        if node.state == NodeState::Spare {
+            let visible = self.instances_visible_to(node);
+            let tasks = visible.filter_map(|it| Some(it.comparison_task(Some(self.manifest_of(it)?))));
+            return tasks.take(COMPARED_MAX).collect();
+        }
+
+        // Only a node on which the service has run shows what it needs.
+        let own = self.instance_on(&node.node.name).filter(|it| it.runs.stage != RunStage::Unstarted);
+        Vec::from_iter(own.map(|it| it.comparison_task(None)))
+    }
+
+    fn manifest_of(&self, record: &InstanceRecord) -> Option<&Manifest> {
+        match self.nodes.get(&record.node)?.comparison(record)? {
+            ComparisonResult::Manifest(manifest) => Some(manifest),
+            ComparisonResult::Differences { .. } => None,
+        }
+    }
+
+    /// Those that nobody has accepted. `None` unless the spare has compared what the instance's node has now.
+    pub(crate) fn differences<'a>(
+        &self,
+        record: &InstanceRecord,
+        spare: &'a NodeRecord,
+    ) -> Option<Vec<&'a Difference>> {
+        let ComparisonResult::Differences { reference, first } = spare.comparison(record)? else {
+            return None;
+        };
+
+        let is_current = spare.state == NodeState::Spare && self.manifest_of(record)?.digest == *reference;
+        is_current.then(|| first.iter().filter(|it| !it.is_among(&record.differences.accepted)).collect())
+    }
+}
+
+impl InstanceRecord {
+    fn comparison_task(&self, reference: Option<&Manifest>) -> ComparisonTask {
+        ComparisonTask {
+            instance: self.instance.name.clone(),
+            key: String::new(),
+            units: self.instance.units.clone(),
+            mounts: self.instance.mounts.iter().map(|it| it.path.clone()).collect(),
+            paths: self.instance.compare.clone(),
+            reference: reference.cloned(),
+            accepted: if reference.is_some() { self.differences.accepted.clone() } else { vec![] },
+        }
+    }
+}
