@@ -29,7 +29,8 @@ def prepare(pair: Pair) -> None:
     pair.hactl(f"policy set cautious {POLICY} fencing.isolation_alone=1s spares.strikes_within=1m --reason test")
     pair.on_both(f"sed -i 's/disk {{ /&c-plan-ahead 0; c-min-rate 0; {FAST_RESYNC} /' {RESOURCE_FILE}; drbdadm adjust {INSTANCE}")
     pair.on_both("""cd /etc/postgresql/15/main; echo 'host all all 192.0.2.0/24 trust' >> pg_hba.conf
-        printf '%s\\n' "cluster_name = '$HOSTNAME'" "max_wal_size = 64MB" "min_wal_size = 32MB" > conf.d/test.conf; sync""")
+        echo "cluster_name = '$HOSTNAME'" > /etc/server-name.conf
+        printf '%s\\n' "include '/etc/server-name.conf'" "max_wal_size = 64MB" "min_wal_size = 32MB" > conf.d/test.conf; sync""")
     active.run("systemctl restart postgresql@15-main")
     query("create table rows (n int primary key)")
 

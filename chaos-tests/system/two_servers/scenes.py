@@ -50,11 +50,12 @@ class Pair:
 
 
 def admit_client(site: Site) -> None:
-    """The client sends no password, and asks which server it has reached."""
+    """The client sends no password, and asks which server it has reached. That name lies outside the files that the nodes compare."""
     for name in ("node-1", "node-2"):
         site.machines[name].run(f"""cd /etc/postgresql/15/main
             sed -i '1i host all postgres {CLIENTS.address(0)}/24 trust' pg_hba.conf
-            echo "cluster_name = '{name}'" > conf.d/client.conf""")
+            echo "cluster_name = '{name}'" > /etc/server-name.conf
+            echo "include '/etc/server-name.conf'" > conf.d/client.conf""")
 
 
 @contextmanager
