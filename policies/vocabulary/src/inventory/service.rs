@@ -108,7 +108,7 @@ impl MountPath {
 
     /// True if this path is `other` or lies below it.
     pub fn is_within(&self, other: &MountPath) -> bool {
-        self.0.strip_prefix(&other.0).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+        crate::is_within(&self.0, &other.0)
     }
 }
 
