@@ -6,6 +6,7 @@
 mod clients;
 mod comparison;
 mod file_system;
+mod follower;
 mod gateway_check;
 mod hang;
 mod links;

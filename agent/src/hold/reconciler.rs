@@ -145,7 +145,7 @@ impl HoldReconciler {
         let Decision { mut status, actions, announced, lines, .. } = decision;
         lines.iter().for_each(|line| self.node.log_once(line));
         status.tested = self.tester.follow(ordered_tests(order, &status));
-        status.replicas = self.replicas.follow(order.map_or(&[], |it| &it.replicas));
+        self.replicas.follow(order.map_or(&[], |it| &it.replicas), &mut status);
         status.compared = self.comparer.follow(order.map_or(&[], |it| &it.comparisons));
         self.spare.add_warnings(&mut status.prepared);
         status.config_fault = self.settings.fault();

@@ -3,22 +3,33 @@
 //! The kernel calls it before a promotion, and when a primary loses its peer. A primary's writes wait meanwhile, and stay suspended if the
 //! handler fails, because the kernel does not call it again. So there it asks until it has the permission, or until the peer is back. The
 //! leader answers only a boot whose holder it has heard from, but the holder need not run at that moment.
+//!
+//! The holder also calls it for a trial (`probes/replicas/handler_trials.rs`).
 
-use super::{MemberAddresses, MemberClient};
+use super::{LOGIN_MAX, MemberAddresses, MemberClient};
 use crate::config::Config;
 use crate::hold::{log_line, spawn};
 use crate::node::drbd;
 use crate::node::kernel_log::KernelLog;
 use agent_protocol::sealed::RequestNumber;
+use serde::de::DeserializeOwned;
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::mpsc;
 use std::time::Duration;
-use vocabulary::{DrbdResource, HolderRequest, WriteAloneRequest, WriteAloneResponse, causes};
+use vocabulary::{
+    DrbdResource, HolderRequest, LoginResponse, Volume, WriteAloneRequest, WriteAloneResponse, causes,
+};
+
+/// Set in the environment of a trial.
+pub(in crate::hold) const TRIAL_VARIABLE: &str = "HA_AGENT_TRIAL";
 
 /// `P_OUTDATED` in `drbd.h`: the peer will not be promoted, so this node may write alone.
 const PEER_IS_OUTDATED: u8 = 4;
 /// A code that DRBD does not know. It then refuses the promotion, or keeps the writes suspended.
 const NO_PERMISSION: u8 = 1;
+/// DRBD does not know this code either.
+const TRIAL_PASSED: u8 = 0;
 /// Response timeout. Lower: a busy leader never responds in time. Higher: writes wait longer behind a dead leader.
 const RESPONSE_MAX: Duration = Duration::from_millis(1_500);
 const ASK_AGAIN_AFTER: Duration = Duration::from_millis(250);
@@ -36,6 +47,11 @@ enum Attempt {
 
 /// Returns the handler's exit code. Nobody reads its output, so it writes to the kernel's log, beside DRBD's own lines.
 pub fn fence_peer(config_file: &Path) -> u8 {
+    if std::env::var_os(TRIAL_VARIABLE).is_some() {
+        let result = trial(config_file).inspect_err(|why| log_line(format_args!("the trial fails: {why}")));
+        return if result.is_ok() { TRIAL_PASSED } else { NO_PERMISSION };
+    }
+
     let mut log = KernelLog::default();
     let Some(resource) = std::env::var("DRBD_RESOURCE").ok().and_then(|it| it.parse::<DrbdResource>().ok())
     else {
@@ -81,28 +97,51 @@ fn attempt(config_file: &Path, name: &DrbdResource) -> Attempt {
         disk: resource.worst_disk(),
     };
     let config = Config::read(config_file).map_err(|error| causes(&error));
-    match config.and_then(|config| ask_members(&config, request)) {
+    let request = HolderRequest::WriteAlone(request);
+    let response =
+        config.and_then(|config| ask_members::<WriteAloneResponse>(&config, &request, RESPONSE_MAX));
+
+    match response.flatten() {
         Ok(()) => Attempt::Permitted,
         Err(why) => Attempt::Failed { why, can_wait: resource.is_suspended },
     }
 }
 
+/// Takes the steps of an attempt, but asks for a volume's login. That changes nothing, and the leader's refusal is a response too.
+fn trial(config_file: &Path) -> Result<(), String> {
+    drbd::status()?;
+    let config = Config::read(config_file).map_err(|error| causes(&error))?;
+
+    let name = "handler-trial";
+    let (provider, volume) =
+        name.parse().ok().zip(name.parse().ok()).ok_or("the trial's volume has an invalid name")?;
+    ask_members::<LoginResponse>(&config, &HolderRequest::Login(Volume { provider, volume }), LOGIN_MAX)
+        .map(drop)
+}
+
 /// Asks all members at once. Only the leader responds.
-fn ask_members(config: &Config, request: WriteAloneRequest) -> WriteAloneResponse {
+fn ask_members<Response: DeserializeOwned + Send + 'static>(
+    config: &Config,
+    request: &HolderRequest,
+    limit: Duration,
+) -> Result<Response, String> {
     let (responded, responses) = mpsc::channel();
-    let (request, number) = (
-        HolderRequest::WriteAlone(request),
-        RequestNumber { boot: config.boot, sequence: holder::sequence_at(crate::hold::now()) },
-    );
+    let number = RequestNumber { boot: config.boot, sequence: holder::sequence_at(crate::hold::now()) };
 
     for address in MemberAddresses::of(config).read(&config.key) {
         let member = MemberClient::new(address, &config.node, &config.key);
         let (responded, request) = (responded.clone(), request.clone());
         // Sending fails once another member has responded.
-        spawn("request", move || drop(responded.send(member.send(&request, number, RESPONSE_MAX))));
+        spawn("request", move || drop(responded.send(member.send(&request, number, limit))));
     }
     drop(responded);
 
-    let response = responses.into_iter().find_map(Result::ok);
-    response.unwrap_or_else(|| Err("no leader answers; check `hactl status`".to_owned()))
+    let mut errors = BTreeSet::new();
+    for response in responses {
+        match response {
+            Ok(response) => return Ok(response),
+            Err(error) => drop(errors.insert(error)),
+        }
+    }
+    Err(format!("no leader answers ({}); check `hactl status`", Vec::from_iter(errors).join("; ")))
 }

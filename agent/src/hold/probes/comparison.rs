@@ -7,14 +7,13 @@ mod manifest;
 mod packages;
 mod roots;
 
+use super::follower::{Follower, RepeatedWork};
+use crate::hold::log_line;
 use crate::hold::system::packages::is_changing;
-use crate::hold::{log_line, spawn};
 use manifest::{Contents, DigestKey};
 use packages::Packages;
 use roots::{Origins, Scope};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 use vocabulary::{ComparisonResult, ComparisonTask, InstanceId};
 
@@ -26,39 +25,17 @@ const PAUSE_PER_READING: u32 = 500;
 
 type Results = BTreeMap<InstanceId, ComparisonResult>;
 
-pub(in crate::hold) struct Comparer {
-    tasks: Vec<ComparisonTask>,
-    to_worker: Sender<Vec<ComparisonTask>>,
-    results: Arc<Mutex<Results>>,
-}
+pub(in crate::hold) struct Comparer(Follower<Worker>);
 
 impl Comparer {
     /// `wake` is called when a result has changed.
     pub(in crate::hold) fn start(wake: impl Fn() + Send + 'static) -> Comparer {
-        let ((to_worker, tasks), results) = (mpsc::channel(), Arc::<Mutex<Results>>::default());
-        let newest = results.clone();
-        let publish = move |results: &Results| {
-            let mut newest = newest.lock().unwrap_or_else(PoisonError::into_inner);
-            if *newest != *results {
-                newest.clone_from(results);
-                drop(newest);
-                wake();
-            }
-        };
-
-        spawn("comparison", move || keep_comparing(&tasks, publish));
-        Comparer { tasks: vec![], to_worker, results }
+        Comparer(Follower::start("comparison", Worker::default(), wake))
     }
 
     /// Works on these from now on, and returns their newest results.
     pub(in crate::hold) fn follow(&mut self, tasks: &[ComparisonTask]) -> Results {
-        if self.tasks != tasks {
-            self.tasks = tasks.to_vec();
-            // The worker ends only with the process.
-            self.to_worker.send(tasks.to_vec()).ok();
-        }
-
-        let mut results = self.results.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let mut results = self.0.follow(tasks);
         results.retain(|instance, result| tasks.iter().any(|task| is_result_of(task, instance, result)));
         results
     }
@@ -66,24 +43,6 @@ impl Comparer {
 
 fn is_result_of(task: &ComparisonTask, instance: &InstanceId, result: &ComparisonResult) -> bool {
     task.instance == *instance && task.reference.is_none() == matches!(result, ComparisonResult::Manifest(_))
-}
-
-fn keep_comparing(changes: &Receiver<Vec<ComparisonTask>>, publish: impl Fn(&Results)) {
-    let (mut tasks, mut worker) = (vec![], Worker::default());
-    loop {
-        let pause = (worker.reading_time * PAUSE_PER_READING).clamp(PAUSE_MIN, PAUSE_MAX);
-        match changes.recv_timeout(if tasks.is_empty() { Duration::MAX } else { pause }) {
-            Ok(changed) => tasks = changes.try_iter().last().unwrap_or(changed),
-            Err(RecvTimeoutError::Timeout) => {}
-            Err(RecvTimeoutError::Disconnected) => return,
-        }
-
-        // In the middle of an upgrade, files come and go.
-        if !is_changing() {
-            worker.run(&tasks);
-            publish(&worker.results);
-        }
-    }
 }
 
 #[derive(Default)]
@@ -95,8 +54,25 @@ struct Worker {
     logged_errors: BTreeSet<String>,
 }
 
+impl RepeatedWork for Worker {
+    type Task = ComparisonTask;
+    type Output = Results;
+
+    fn pause(&self) -> Duration {
+        (self.reading_time * PAUSE_PER_READING).clamp(PAUSE_MIN, PAUSE_MAX)
+    }
+
+    fn run(&mut self, tasks: &[ComparisonTask]) -> Results {
+        // In the middle of an upgrade, files come and go.
+        if !is_changing() {
+            self.compare_all(tasks);
+        }
+        self.results.clone()
+    }
+}
+
 impl Worker {
-    fn run(&mut self, tasks: &[ComparisonTask]) {
+    fn compare_all(&mut self, tasks: &[ComparisonTask]) {
         self.results.retain(|instance, _| tasks.iter().any(|it| it.instance == *instance));
         self.origins.retain(|instance, _| tasks.iter().any(|it| it.instance == *instance));
         self.packages.forget_if_changed();

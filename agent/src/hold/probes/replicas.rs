@@ -1,16 +1,17 @@
 //! Reads the DRBD replicas that the leader asks for, in a thread of its own: `drbdsetup` may hang together with a disk.
 
-use crate::hold::spawn;
+mod handler_trials;
+
+use super::follower::{Follower, RepeatedWork};
 use crate::node::drbd::status::{Device, Resource, Status};
 use crate::node::drbd::{self, settings};
+use handler_trials::HandlerTrials;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 use vocabulary::{
-    DataGeneration, DrbdVolume, Replica, ReplicaDisk, ReplicaLink, ReplicaReading, ReplicaReport,
-    ReplicaWatch,
+    DataGeneration, DrbdVolume, HolderStatus, Replica, ReplicaDisk, ReplicaLink, ReplicaReading,
+    ReplicaReport, ReplicaWatch,
 };
 
 /// Higher: a disk that fails is reported later, and DRBD calls no handler for that.
@@ -21,61 +22,46 @@ const DETAILS_KEPT_FOR: Duration = Duration::from_secs(15);
 const FAILURE_KEPT_FOR: Duration = Duration::from_secs(5);
 
 pub(in crate::hold) struct ReplicaWatcher {
-    watches: Vec<ReplicaWatch>,
-    to_reader: Sender<Vec<ReplicaWatch>>,
-    reports: Arc<Mutex<Vec<ReplicaReport>>>,
+    reader: Follower<Reader>,
+    /// In a thread apart, because a trial can take many seconds.
+    trials: Follower<HandlerTrials>,
 }
 
 impl ReplicaWatcher {
     /// `config_file` is the holder's. `wake` is called when a report has changed.
-    pub(in crate::hold) fn start(config_file: PathBuf, wake: impl Fn() + Send + 'static) -> ReplicaWatcher {
-        let ((to_reader, watches), reports) = (mpsc::channel(), Arc::<Mutex<Vec<_>>>::default());
-        let newest = reports.clone();
-        let publish = move |reports: Vec<ReplicaReport>| {
-            let mut newest = newest.lock().unwrap_or_else(PoisonError::into_inner);
-            if *newest != reports {
-                *newest = reports;
-                drop(newest);
-                wake();
-            }
-        };
+    pub(in crate::hold) fn start(
+        config_file: PathBuf,
+        wake: impl Fn() + Clone + Send + 'static,
+    ) -> ReplicaWatcher {
+        let trials = HandlerTrials::new(config_file.clone());
+        let reader = Reader { config_file, watches: vec![], last: BTreeMap::new() };
 
-        spawn("replicas", move || keep_reading(&config_file, &watches, publish));
-        ReplicaWatcher { watches: vec![], to_reader, reports }
+        ReplicaWatcher {
+            reader: Follower::start("replicas", reader, wake.clone()),
+            trials: Follower::start("handler", trials, wake),
+        }
     }
 
-    /// Watches these from now on, and returns the newest readings. Each has the version under which it began.
-    pub(in crate::hold) fn follow(&mut self, watches: &[ReplicaWatch]) -> Vec<ReplicaReport> {
-        if self.watches != watches {
-            self.watches = watches.to_vec();
-            // The reader ends only with the process.
-            self.to_reader.send(watches.to_vec()).ok();
+    /// Watches these from now on, and adds the newest readings to the status. Each has the version under which it began.
+    ///
+    /// A handler that fails is not a replica's `fault`, because it costs no copy any write.
+    pub(in crate::hold) fn follow(&mut self, watches: &[ReplicaWatch], status: &mut HolderStatus) {
+        status.replicas = self.reader.follow(watches);
+
+        for (instance, failure) in self.trials.follow(watches) {
+            if let Some(holding) = status.holding.as_mut().filter(|it| it.instance == instance) {
+                holding.warnings.push(failure);
+            } else if let Some(readiness) = status.prepared.get_mut(&instance) {
+                readiness.lacks.push(failure);
+            }
         }
-        self.reports.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 }
 
-fn keep_reading(
-    config_file: &Path,
-    changes: &Receiver<Vec<ReplicaWatch>>,
-    publish: impl Fn(Vec<ReplicaReport>),
-) {
-    let (mut watches, mut reader) = (vec![], Reader::new(config_file));
-    loop {
-        let pause = if watches.is_empty() { Duration::MAX } else { READ_EVERY };
-        match changes.recv_timeout(pause) {
-            Ok(changed) => {
-                (watches, reader) = (changes.try_iter().last().unwrap_or(changed), Reader::new(config_file));
-            }
-            Err(RecvTimeoutError::Timeout) => {}
-            Err(RecvTimeoutError::Disconnected) => return,
-        }
-        publish(reader.read(&watches));
-    }
-}
-
-struct Reader<'a> {
-    config_file: &'a Path,
+struct Reader {
+    config_file: PathBuf,
+    /// What `last` was read under.
+    watches: Vec<ReplicaWatch>,
     last: BTreeMap<DrbdVolume, LastReading>,
 }
 
@@ -113,12 +99,19 @@ impl Details {
     }
 }
 
-impl Reader<'_> {
-    fn new(config_file: &Path) -> Reader<'_> {
-        Reader { config_file, last: BTreeMap::new() }
+impl RepeatedWork for Reader {
+    type Task = ReplicaWatch;
+    type Output = Vec<ReplicaReport>;
+
+    fn pause(&self) -> Duration {
+        READ_EVERY
     }
 
-    fn read(&mut self, watches: &[ReplicaWatch]) -> Vec<ReplicaReport> {
+    fn run(&mut self, watches: &[ReplicaWatch]) -> Vec<ReplicaReport> {
+        if self.watches != watches {
+            self.watches = watches.to_vec();
+            self.last.clear();
+        }
         if watches.is_empty() {
             return vec![];
         }
@@ -138,7 +131,9 @@ impl Reader<'_> {
         };
         watches.iter().map(report).collect()
     }
+}
 
+impl Reader {
     fn replica(&mut self, status: &Status, volume: &DrbdVolume) -> Result<Replica, String> {
         let (resource, device) = status.volume(volume).ok_or_else(|| drbd::why_not_up(status, volume))?;
         let replica = Replica {
@@ -182,7 +177,7 @@ impl Reader<'_> {
         let reading = known.unwrap_or_else(|| LastReading {
             read_at: Instant::now(),
             state,
-            details: Details::read(volume, resource, device, self.config_file),
+            details: Details::read(volume, resource, device, &self.config_file),
         });
         self.last.entry(volume.clone()).or_insert(reading).details.as_ref().map_err(String::clone)
     }

@@ -7,13 +7,14 @@ use super::status::Resource;
 use crate::config::{Config, SYSTEM_FILE};
 use crate::node::file::text;
 use crate::node::program::{self, LOCAL_MAX};
-use std::path::Path;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
 use vocabulary::{DrbdResource, ReplicaDisk};
 
 /// The program through which the kernel calls all handlers.
 const HELPER_PARAMETER: &str = "/sys/module/drbd/parameters/usermode_helper";
 /// The `PATH` of a handler (`conn_khelper` in `drbd_nl.c`).
-const HANDLER_PATH: [&str; 4] = ["/sbin", "/usr/sbin", "/bin", "/usr/bin"];
+pub(crate) const HANDLER_PATH: [&str; 4] = ["/sbin", "/usr/sbin", "/bin", "/usr/bin"];
 const HANDLER_ARGUMENTS: &str = "drbd fence-peer";
 
 /// What is wrong with the settings, with the next step. `config_file` is the holder's.
@@ -23,7 +24,7 @@ pub(crate) fn fault(
     config_file: &Path,
 ) -> Result<Option<String>, String> {
     let options = program::run("drbdsetup", ["show", name.as_str()], LOCAL_MAX)?;
-    let handler = program::run("drbdadm", ["--dry-run", "fence-peer", name.as_str()], LOCAL_MAX)?;
+    let handler = handler_command(name)?;
     let are_handlers_off = text(HELPER_PARAMETER).is_ok_and(|helper| helper == "disabled");
 
     let fault = if resource.peers > 1 {
@@ -34,9 +35,28 @@ pub(crate) fn fault(
         let has_disks = resource.worst_disk() != ReplicaDisk::Diskless;
         option_fault(&options, has_disks, Version::read()?)
             .map(|fault| format!("{fault}, and run `drbdadm adjust {name}`"))
-            .or_else(|| handler_fault(&handler, config_file, |program| program.exists()))
+            .or_else(|| handler_fault(&handler, config_file, is_executable))
     };
     Ok(fault.map(|fault| format!("DRBD resource {name} {fault}")))
+}
+
+/// The program through which the kernel calls handlers. `None` unless it is `drbdadm`, because what another does is unknown.
+pub(crate) fn drbdadm_of_kernel() -> Option<PathBuf> {
+    let helper = PathBuf::from(text(HELPER_PARAMETER).ok()?);
+    (helper.file_name()? == "drbdadm").then_some(helper)
+}
+
+/// `config_file` is the holder's.
+pub(crate) fn has_our_handler(name: &DrbdResource, config_file: &Path) -> bool {
+    handler_command(name).is_ok_and(|it| handler_fault(&it, config_file, is_executable).is_none())
+}
+
+fn handler_command(name: &DrbdResource) -> Result<String, String> {
+    program::run("drbdadm", ["--dry-run", "fence-peer", name.as_str()], LOCAL_MAX)
+}
+
+fn is_executable(program: &Path) -> bool {
+    program.metadata().is_ok_and(|it| it.is_file() && it.permissions().mode() & 0o111 != 0)
 }
 
 /// `options` is the output of `drbdsetup show`, which leaves out defaults. In DRBD 8.4 `fencing` is an option of the disk, and gone with it.
@@ -115,7 +135,8 @@ fn shell_words(command: &str) -> Vec<String> {
 
     let (mut words, mut kept) = (words.into_iter().filter(|it| !it.is_empty()), vec![]);
     while let Some(word) = words.next() {
-        let is_redirection = word.trim_start_matches(['1', '2']).starts_with('>');
+        let has_second_command = word.replace(">&", ">").contains([';', '&', '|', '`', '$']);
+        let is_redirection = word.trim_start_matches(['1', '2']).starts_with('>') && !has_second_command;
         if !is_redirection {
             kept.push(word);
         } else if word.ends_with('>') {
@@ -228,6 +249,7 @@ mod tests {
             "ha-agent drbd fence-peer --config",
             "ha-agent drbd fence-peer --help",
             "ha-agent drbd fence-peer >/dev/null; exit 4",
+            "ha-agent drbd fence-peer >/dev/null||reboot",
             "exit 4",
             "",
         ] {
