@@ -20,7 +20,7 @@ mod used_elsewhere;
 use crate::model::{Phase, Plan, Verdict};
 use crate::policy::Policy;
 use crate::state::holders::report::OLD_HOLDER;
-use crate::state::{ClusterState, HolderBinding, InstanceRecord, NodeRecord, NodeState};
+use crate::state::{ClusterState, HolderBinding, InstanceRecord, NodeRecord, NodeState, pairs};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use vocabulary::*;
@@ -101,7 +101,8 @@ impl NodeRecord {
         matches!(self.verdict, Verdict::Failed(_)) || self.has_failed_service()
     }
 
-    pub(crate) fn ignores_check_addresses(&self) -> bool {
+    /// True if the holder process is of release 0.4 or older, and does not know all keys of today's checks.
+    pub(crate) fn ignores_newer_checks(&self) -> bool {
         self.holder.as_ref().is_some_and(|it| !it.has(Feature::ClientTests))
     }
 
@@ -112,6 +113,14 @@ impl NodeRecord {
 }
 
 impl ClusterState {
+    /// False if the inventory or a DRBD copy rules the spare out for good. Its differences and its network then concern nobody.
+    pub(crate) fn is_meant_for(&self, spare: &NodeRecord, record: &InstanceRecord) -> bool {
+        let is_of_pair = self.nodes.get(&record.node).is_some_and(|home| pairs::may_stand_in(home, spare));
+        let has_labels = record.instance.needs.iter().all(|(key, it)| spare.node.labels.get(key) == Some(it));
+
+        is_of_pair && has_labels && record.replica_misfit(&spare.node.name).is_none()
+    }
+
     /// The order and the watch list for the holder process that has sent `report`.
     pub fn answer_holder(&self, node: &NodeId, report: &HolderReport) -> (HolderOrder, Option<WatchList>) {
         match self.check_holder_bound(node, report) {
@@ -276,9 +285,7 @@ impl ClusterState {
 
         // An older holder could not read the order, and at another address the check would restart a healthy service.
         let mut checks = instance.all_checks();
-        if checks.name_address()
-            && self.nodes.get(&node.name).is_some_and(NodeRecord::ignores_check_addresses)
-        {
+        if checks.name_address() && self.nodes.get(&node.name).is_some_and(NodeRecord::ignores_newer_checks) {
             checks.of_service.take_if(|it| it.address.is_some());
             checks.of_units.retain(|_, it| it.address.is_none());
         }

@@ -70,12 +70,7 @@ impl ClusterState {
     }
 
     fn witness_of_home(&self, record: &InstanceRecord, address: IpAddr) -> Option<IpAddr> {
-        self.nodes
-            .get(&record.node)?
-            .address_reports(record)
-            .find(|it| it.address == address)?
-            .surroundings
-            .witness
+        self.nodes.get(&record.node)?.surroundings(record, address)?.witness
     }
 
     fn neighbours_to_ask(&self, record: &InstanceRecord) -> BTreeMap<IpAddr, IpAddr> {

@@ -44,6 +44,14 @@ impl ClusterState {
         }
     }
 
+    pub(in crate::apply) fn note_start_order(&mut self, name: &InstanceId, at: Option<Wall>) {
+        if self.level.has(LevelRule::RunHistory)
+            && let Some(record) = self.known_instance_mut(name).filter(|it| it.instance.is_held())
+        {
+            record.runs.start_ordered = at;
+        }
+    }
+
     /// Accepts the node's present differences. Forgets that the service has failed to start there, and that the node has ever reached
     /// more of it than now. Also forgets a router that has gone, which no spare may be able to show.
     pub(in crate::apply) fn accept_spare(
@@ -107,6 +115,7 @@ impl RunHistory {
             self.last_ran.insert(node.clone(), at);
         }
         self.failed_starts.remove(node);
+        self.start_ordered = None;
     }
 
     fn note_end(&mut self, node: &NodeId, at: Wall) {
@@ -119,6 +128,7 @@ impl RunHistory {
     pub(in crate::apply) fn note_departure(&mut self, node: &NodeId, at: Wall) {
         self.note_end(node, at);
         self.stage = RunStage::Unstarted;
+        self.start_ordered = None;
     }
 
     pub(in crate::apply) fn rename_node(&mut self, old: &NodeId, new: &NodeId) {

@@ -50,6 +50,7 @@ impl ClusterState {
         self.set_pause(events, name, Pause::Starting, &order, powers_on.then_some(PowerAction::PowerOn))?;
 
         self.require_inspection(name, events.index);
+        self.note_start_order(name, (!powers_on).then_some(events.at));
         Ok(())
     }
 

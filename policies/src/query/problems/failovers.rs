@@ -1,11 +1,10 @@
 //! Problems of running or stuck failovers, and of operators' orders that are still pending.
 
 use super::advice::{end_abstention, holder_journal, power_alone};
-use super::services::is_start_late;
+use super::services::{PLANNED_OUTAGE_MAX, is_start_late};
 use super::{Advice, Impact, Problem, ProblemCode, ProblemContext, ProblemSubject, Remedy, Severity};
 use crate::model::{Phase, Plan, Request, StartMethod, Verdict, Waiting};
 use crate::policy::window::utc;
-use crate::rules::holder_contacts::REPORT_GAP_MAX;
 use crate::state::service_health::ServiceCondition;
 use crate::state::{ClusterState, InstanceRecord, Order};
 use vocabulary::{Action, LogIndex};
@@ -123,7 +122,8 @@ impl ProblemContext<'_> {
                 let has_fault = should_run.is_some_and(|it| self.state.dependency_outage(it).is_some());
                 let has_error = has_fault || reasons.iter().any(Waiting::is_error);
                 let lacks_holder = should_run.is_some_and(|it| self.waits_for_absent_holder(plan, it));
-                let is_blocked = has_error || lacks_holder || self.starts_late(plan);
+                let is_slow = should_run.is_some_and(|it| self.is_slow(plan, it));
+                let is_blocked = has_error || lacks_holder || is_slow;
                 let severity = if is_planned && !is_blocked { Severity::Info } else { Severity::Warning };
 
                 let mut text = format!("{}: {waits}", plan.phase);
@@ -144,7 +144,7 @@ impl ProblemContext<'_> {
         }
     }
 
-    /// True if the failover waits for a holder that should be running, but is missed, has rebooted, or has not begun its step.
+    /// True if the failover waits for a holder that should be running, but is missed or has rebooted.
     fn waits_for_absent_holder(&self, plan: &Plan, record: &InstanceRecord) -> bool {
         let is_warm = plan.decision.start == StartMethod::Warm;
         let warm_start = plan.service_start().filter(|start| is_warm && start.end.is_none());
@@ -156,18 +156,19 @@ impl ProblemContext<'_> {
         let has_rebooted = node.holder.as_ref().is_some_and(|it| it.is_interrupted)
             || self.unconfirmed_service(record, node).is_some_and(|it| it.is_outage());
 
-        let has_begun = match warm_start {
-            Some(_) => node.holding_of(record).is_some(),
-            None => node.stopping_since().is_some(),
-        };
-        let is_idle = !has_begun && self.view.at.since(step.at) > REPORT_GAP_MAX;
-
-        is_missed || has_rebooted || is_idle
+        is_missed || has_rebooted
     }
 
-    fn starts_late(&self, plan: &Plan) -> bool {
-        let Some((Phase::Starting, since)) = plan.entered.last() else { return false };
-        self.state.carried(plan).is_some_and(|record| is_start_late(self.state, record, *since, self.view.at))
+    /// True if the failover has taken longer than anybody planned for. Whoever orders one that boots a machine expects to wait for that.
+    fn is_slow(&self, plan: &Plan, record: &InstanceRecord) -> bool {
+        let now = self.view.at;
+        let needs_boot = !record.instance.is_held() || plan.decision.start != StartMethod::Warm;
+        if needs_boot && let Some((Phase::Starting, since)) = plan.entered.last() {
+            return is_start_late(self.state, record, *since, now);
+        }
+
+        let first_step = plan.entered.iter().find(|(phase, _)| *phase != Phase::Reserved);
+        record.instance.is_held() && first_step.is_some_and(|(_, at)| now.since(*at) >= PLANNED_OUTAGE_MAX)
     }
 
     /// The least drastic step that unblocks a stuck failover, or else ends it.

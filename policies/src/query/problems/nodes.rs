@@ -35,7 +35,7 @@ impl ProblemContext<'_> {
             if is_in_use {
                 all.extend(device_problem(record, view, &faulty_ports));
             }
-            if record.ignores_check_addresses() {
+            if record.ignores_newer_checks() {
                 all.extend(outdated_holder(record, &with_newer_checks));
             }
             self.writers_on(record, reasons, all);

@@ -14,13 +14,16 @@ const NAMED_MAX: usize = 5;
 /// The members' reports show the epoch of a service at most this long after it has started.
 const EPOCH_DELAY_MAX: Millis = Millis(2 * REPORT_AGE_MAX.0);
 
+/// A start or a move that an operator has ordered is an outage like any other once the clients have waited this long.
+pub(super) const PLANNED_OUTAGE_MAX: Millis = Millis::secs(15);
+
 /// Why a service on a working node does not count as running.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outage {
     /// Also if nothing is heard of it, and nothing suggests that it runs.
     Down,
     Unknown,
-    /// Starting, or restarting on an order, without an error and in time. No action is needed.
+    /// Starting, or restarting on an order, without an error and within its deadline. No action is needed.
     Starting,
 }
 
@@ -44,8 +47,7 @@ pub fn outage(state: &ClusterState, record: &InstanceRecord, now: Wall) -> Optio
     };
 
     if health.condition == ServiceCondition::Unknown
-        && let Some((trouble, why)) =
-            health.trouble.as_mut().zip(home.holding_of(record).and_then(failing_check))
+        && let Some((trouble, why)) = health.trouble.as_mut().zip(sign_of_outage(state, record, home))
     {
         *trouble = format!("{why}, and {trouble}");
     }
@@ -59,10 +61,10 @@ pub fn outage(state: &ClusterState, record: &InstanceRecord, now: Wall) -> Optio
     state.plan_of_instance(&record.instance.name).is_none().then_some((kind, health))
 }
 
-/// False if a check fails. Also if the holder is silent, and either the service did not run at its last report, or the node's heartbeats
-/// are missing too.
+/// False if anything shows an outage. Also if the holder is silent, and either the service did not run at its last report, or the node's
+/// heartbeats are missing too.
 fn may_still_run(state: &ClusterState, record: &InstanceRecord, home: &NodeRecord) -> bool {
-    if home.holding_of(record).and_then(failing_check).is_some() {
+    if sign_of_outage(state, record, home).is_some() {
         return false;
     }
 
@@ -74,6 +76,16 @@ fn may_still_run(state: &ClusterState, record: &InstanceRecord, home: &NodeRecor
     let was_running = home.holding_of(record).is_some_and(|it| it.state == ServiceState::Running);
     let sends_heartbeats = home.evidence.members.values().any(|it| matches!(it, Observation::Alive { .. }));
     was_running && (sends_heartbeats || !home.is_degraded())
+}
+
+/// What shows that a service is down, although its holder cannot say so.
+fn sign_of_outage<'a>(
+    state: &ClusterState,
+    record: &InstanceRecord,
+    home: &'a NodeRecord,
+) -> Option<&'a str> {
+    let of_spares = || state.have_spares_lost(record).then_some("the spares no longer reach it");
+    home.holding_of(record).and_then(failing_check).or_else(of_spares)
 }
 
 /// The holder runs the checks even while it cannot read the units.
@@ -182,6 +194,10 @@ impl ProblemContext<'_> {
     pub(super) fn service(&self, record: &InstanceRecord, home: &NodeRecord) -> Option<Problem> {
         let (kind, health) = outage(self.state, record, self.view.at)?;
         let dependencies = self.state.dependency_outage(record);
+        let began = record.runs.start_ordered.or(health.since);
+        let is_slow_start =
+            kind == Outage::Starting && began.is_some_and(|it| self.view.at.since(it) >= PLANNED_OUTAGE_MAX);
+
         let (code, severity) = match kind {
             Outage::Down if dependencies.is_some() => (ProblemCode::DependencyFailed, Severity::Critical),
             Outage::Down if health.condition == ServiceCondition::Failed => {
@@ -192,6 +208,7 @@ impl ProblemContext<'_> {
             }
             Outage::Down => (ProblemCode::ServiceDown, Severity::Critical),
             Outage::Unknown => (ProblemCode::ServiceUnknown, Severity::Warning),
+            Outage::Starting if is_slow_start => (ProblemCode::ServiceStarting, Severity::Critical),
             Outage::Starting => (ProblemCode::ServiceStarting, Severity::Info),
         };
 
@@ -207,12 +224,18 @@ impl ProblemContext<'_> {
             Some(outage) => text = format!("{text}; {}", self.blame(record, outage, reason)),
             None => text.extend(reason.map(|it| format!("; it is not moved: {}", self.text([it], None)))),
         }
+        if is_slow_start && let Some(why) = self.state.start_blocker(record, home) {
+            text = format!("{text}: {why}");
+        }
 
         let approval =
             reason.filter(|it| awaits_approval(it)).and_then(|it| self.advice_for_blocked(record, it));
+        let of_slow_start = || is_slow_start.then(|| Advice::manual(holder_journal(&record.node)));
         Some(Problem {
-            impact: (kind == Outage::Down).then_some(Impact::ServiceDown),
-            next: approval.or_else(|| service_advice(self.state, record, self.view.at)),
+            impact: (kind == Outage::Down || is_slow_start).then_some(Impact::ServiceDown),
+            next: approval
+                .or_else(|| service_advice(self.state, record, self.view.at))
+                .or_else(of_slow_start),
             since: health.since,
             ..about(record, code, severity, text).because(reason)
         })

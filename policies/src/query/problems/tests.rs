@@ -394,6 +394,42 @@ fn a_differing_file_is_a_warning_until_it_is_accepted_and_again_when_it_changes(
 }
 
 #[test]
+fn a_spare_of_another_pair_compares_nothing() {
+    let mut cluster = cluster_with_manifest("/etc/shop.conf");
+    report_digest_of_spare(&mut cluster, "/etc/shop.conf", None);
+    assert_eq!(cluster.state.comparison_tasks(&name("n2")).len(), 1);
+
+    let mut node = Node::clone(&cluster.state.nodes[&name::<NodeId>("n2")].node);
+    node.labels.insert("pair".to_owned(), "mail".to_owned());
+    cluster.state.nodes.get_mut(&name::<NodeId>("n2")).unwrap().node = node.into();
+    assert_eq!(cluster.state.comparison_tasks(&name("n2")), []);
+}
+
+#[test]
+fn a_spare_that_lacks_the_service_is_not_also_said_to_differ() {
+    let mut cluster = cluster_with_manifest("/etc/shop.conf");
+    report_digest_of_spare(&mut cluster, "/etc/shop.conf", None);
+
+    let mut status = cluster.state.nodes[&name::<NodeId>("n2")].holder.as_ref().unwrap().status.clone();
+    status.prepared.values_mut().for_each(|it| it.lacks.push("db.service is not installed".to_owned()));
+    cluster.report("n2", status);
+    assert_eq!(cluster.codes(), [(ProblemCode::Unprotected, Severity::Warning)]);
+}
+
+#[test]
+fn a_spare_that_gives_an_owner_of_files_another_id_protects_nothing() {
+    let mut cluster = cluster_with_manifest("/etc/shop.conf");
+    let readiness = SpareReadiness { lacks: vec![], warnings: vec!["user anna has another id".to_owned()] };
+    cluster.report(
+        "n2",
+        HolderStatus { prepared: [(name("shop"), readiness)].into(), ..HolderStatus::default() },
+    );
+
+    assert_eq!(cluster.codes(), [(ProblemCode::Unprotected, Severity::Warning)]);
+    assert!(cluster.alarms()[0].text.contains("user anna has another id"), "{:?}", cluster.alarms());
+}
+
+#[test]
 fn another_version_of_a_package_is_a_warning_only_after_a_day() {
     let mut cluster = cluster_with_manifest("nginx");
     report_digest_of_spare(&mut cluster, "nginx", Some("b"));

@@ -42,7 +42,7 @@ impl ClusterState {
         let Some(node) = self.nodes.get(node).filter(can_compare) else { return vec![] };
 
         if node.state == NodeState::Spare {
-            let visible = self.instances_visible_to(node);
+            let visible = self.instances_visible_to(node).filter(|it| self.is_meant_for(node, it));
             let tasks = visible.filter_map(|it| Some(it.comparison_task(Some(self.manifest_of(it)?))));
             return tasks.take(COMPARED_MAX).collect();
         }

@@ -84,6 +84,20 @@ impl ClientView<'_> {
         self.answer > Answer::Silence
     }
 
+    fn best_answer(&self, record: &InstanceRecord) -> Option<Answer> {
+        record.dependencies.network.answers.get(self.spare)?.get(&self.ip()).copied()
+    }
+
+    /// True if the spare has reached more of the service than now, and its own port works.
+    fn has_lost(&self, record: &InstanceRecord) -> bool {
+        let best = self.best_answer(record);
+        match self.answer {
+            Answer::NoConnection => best == Some(Answer::Service),
+            Answer::Silence => best > Some(Answer::Silence) && self.surroundings.witness.is_some(),
+            Answer::Service | Answer::Neighbour | Answer::Untested | Answer::NoCarrier => false,
+        }
+    }
+
     /// Why the answer is not that of the service.
     pub(crate) fn why(&self) -> &str {
         self.why.unwrap_or("its check has not been answered yet")
@@ -98,6 +112,10 @@ impl NodeRecord {
     ) -> impl Iterator<Item = &'a AddressReport> {
         let reports = self.holder.iter().flat_map(|it| &it.status.addresses);
         reports.filter(|it| it.instance == record.instance.name && it.epoch == record.epoch)
+    }
+
+    pub(crate) fn surroundings(&self, record: &InstanceRecord, address: IpAddr) -> Option<Surroundings> {
+        self.address_reports(record).find(|it| it.address == address).map(|it| it.surroundings)
     }
 
     pub(crate) fn client_views<'a>(
@@ -141,10 +159,8 @@ impl ClusterState {
     /// `None` unless the service runs, and its node's report on the address still holds.
     pub(crate) fn reachability(&self, record: &InstanceRecord, view: &ClientView) -> Option<Reachability> {
         let home = self.serving_node(record).filter(|it| it.is_reporting() && it.has_heard_holder())?;
-        let home_witness =
-            home.address_reports(record).find(|it| it.address == view.ip())?.surroundings.witness;
+        let home_witness = home.surroundings(record, view.ip())?.witness;
 
-        let network = &record.dependencies.network;
         if let Some(router) = record.router(view.address).filter(|it| home_witness == Some(*it)) {
             // A spare asks the router before any other witness.
             let reaches_only_others =
@@ -154,18 +170,19 @@ impl ClusterState {
             }
         }
 
-        let best = network.answers.get(view.spare).and_then(|it| it.get(&view.ip())).copied();
-        let has_shared_network = best > Some(Answer::Silence);
+        if view.has_lost(record) {
+            return Some(Reachability::Lost);
+        }
+
+        let has_shared_network = view.best_answer(record) > Some(Answer::Silence);
         let is_reached_by_other =
             || self.client_views(record).any(|it| it.ip() == view.ip() && it.shares_network());
 
         Some(match (view.answer, view.surroundings.witness) {
             (Answer::Service, _) => Reachability::Served,
-            (Answer::NoConnection, _) if best == Some(Answer::Service) => Reachability::Lost,
             (Answer::Neighbour | Answer::NoConnection | Answer::Untested, _) => Reachability::Untested,
 
             (Answer::NoCarrier, _) => Reachability::SpareCutOff,
-            (Answer::Silence, Some(_)) if has_shared_network => Reachability::Lost,
             (Answer::Silence, Some(_)) => Reachability::Untested,
             // A single address may be routed to its node, as hosting providers do, and the spare then lies in another network.
             (Answer::Silence, None) if view.address.address.is_single() && !has_shared_network => {
@@ -176,6 +193,12 @@ impl ClusterState {
             }
             (Answer::Silence, None) => Reachability::Undecided,
         })
+    }
+
+    /// True if some spare has lost the service, and none gets its answer. This needs no report of the instance's node.
+    pub(crate) fn have_spares_lost(&self, record: &InstanceRecord) -> bool {
+        let is_served = self.client_views(record).any(|it| it.answer == Answer::Service);
+        !is_served && self.client_views(record).any(|it| it.has_lost(record))
     }
 
     /// What the spare's tests show of the networks of the instance's addresses, whichever services it has asked there.

@@ -18,6 +18,9 @@ pub struct RunHistory {
     /// How far the service has come on its present node.
     #[serde(skip_serializing_if = "RunStage::is_unstarted")]
     pub stage: RunStage,
+    /// When an operator started it on a node that was up. Kept until it runs there.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub start_ordered: Option<Wall>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
