@@ -18,6 +18,8 @@ class Kind(StrEnum):
     CLIENT_LINK_DOWN = auto()
     CLIENT_PORT_DEAD = auto()
     UPLINK_DOWN = auto()
+    ADDRESS_CLAIMED = auto()
+    SWITCH_CACHES = auto()
 
     AGENT_DOWN = auto()
     HOLDER_DOWN = auto()
@@ -28,6 +30,8 @@ class Kind(StrEnum):
     STORAGE_ERRORS = auto()
     STORAGE_HANGS = auto()
     SERVICE_CRASH = auto()
+    HELPER_CRASH = auto()
+    ID_DIFFERS = auto()
     SERVICE_BROKEN = auto()
     BUSY_MOUNT = auto()
     FAILING_STOP = auto()
@@ -63,13 +67,17 @@ class Policy:
     gray_after: int
     power_effect_max: int
     shutdown_deadline: int
+    retry_after: int
 
     @property
     def fault_after(self) -> int:
         return self.gray_after // 5
 
 
-PRESETS = {it.name: it for it in (Policy("cautious", 2_000, 30_000, 60_000, 300_000), Policy("quick", 500, 5_000, 30_000, 60_000))}
+PRESETS = {
+    "cautious": Policy("cautious", 2_000, 30_000, 60_000, 300_000, 1_000),
+    "quick": Policy("quick", 500, 5_000, 30_000, 60_000, 500),
+}
 
 
 @dataclass(frozen=True)

@@ -33,7 +33,11 @@ ENDED_BY_POWER_LOSS = {Kind.HANG, Kind.HOLDER_PAUSED, Kind.MEMBER_PAUSED, Kind.B
 # Has a file for each present fault. Units look there, also after a boot.
 FLAGS = "/etc/faults"
 STOP_HAS_FAILED = "/run/stop-has-failed"
-SERVICE_DROP_IN = f"""[Service]
+HELPER_UNIT = "helper.service"
+HELPER_UNIT_FILE = f"[Unit]\nPartOf={UNIT}\nBefore={UNIT}\n[Service]\nType=exec\nExecStart=sleep infinity\n"
+SERVICE_DROP_IN = f"""[Unit]
+Wants={HELPER_UNIT}
+[Service]
 ExecStartPre=rm -f {STOP_HAS_FAILED}
 ExecStartPre=test ! -e {FLAGS}/{Kind.SERVICE_BROKEN}
 ExecStop=sh -c 'if [ -e {FLAGS}/{Kind.FAILING_STOP} ]; then touch {STOP_HAS_FAILED}; exit 1; fi'
@@ -56,6 +60,8 @@ class Program:
 AGENT = Program("ha-agent.service", "ha-agent", Kind.AGENT_DOWN, None)
 HOLDER = Program("ha-agent-hold.service", "ha-agent", Kind.HOLDER_DOWN, Kind.HOLDER_PAUSED)
 MEMBER = Program("ha-supervisord.service", "ha-supervisord", Kind.MEMBER_DOWN, Kind.MEMBER_PAUSED)
+# It stands for a part of the service that no check covers. While it is missing, the client does not count as served.
+HELPER = Program(HELPER_UNIT, "sleep", Kind.HELPER_CRASH, None)
 
 
 class Machine:
@@ -69,6 +75,7 @@ class Machine:
 
         self.has_power = True
         self.is_booting = False
+        self.has_other_id = False
         # A fault is here from before its first effect until after its last.
         self.faults: frozenset[Kind] = frozenset()
         # What stopped its thread.
@@ -87,6 +94,7 @@ class Machine:
 
         (server.root / FLAGS[1:]).mkdir()
         server.write(f"/etc/systemd/system/{UNIT}.d/faults.conf", SERVICE_DROP_IN)
+        server.write(f"/etc/systemd/system/{HELPER_UNIT}", HELPER_UNIT_FILE)
         for program in self.programs:
             server.write(f"/etc/systemd/system/{program.unit}.d/faults.conf", program.drop_in())
 
@@ -155,6 +163,7 @@ class Machine:
         self.faults |= begun
 
         self._set_flags(begun, ended)
+        self._set_user_id(begun, ended)
         self._set_bmc(present, begun | ended)
         self._set_storage(present, begun | ended)
         self._set_power(present, begun, ended)
@@ -171,6 +180,15 @@ class Machine:
             (self.server.root / FLAGS[1:] / kind).touch()
         for kind in ended:
             (self.server.root / FLAGS[1:] / kind).unlink()
+
+    def _set_user_id(self, begun: frozenset[Kind], ended: frozenset[Kind]) -> None:
+        """Puts a digit before the id of PostgreSQL's user, or takes it away."""
+        if Kind.ID_DIFFERS in begun and DATA.path not in self.mount_points():
+            self.has_other_id = True
+            shell(f"sed -i 's/^postgres:x:/&7/' {self.server.root}/etc/passwd")
+        elif Kind.ID_DIFFERS in ended and self.has_other_id:
+            shell(f"sed -i 's/^postgres:x:7/postgres:x:/' {self.server.root}/etc/passwd")
+            self.has_other_id = False
 
     def _set_bmc(self, present: frozenset[Kind], changed: frozenset[Kind]) -> None:
         kinds = {Kind.BMC_DOWN, Kind.FEED_LOSS}

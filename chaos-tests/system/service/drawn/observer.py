@@ -11,7 +11,7 @@ from ..client import Client, query
 from ..watcher import has_address, held_by
 from .draw import MEMBERS, Kind, Role, name_of
 from .judge.observation import Defect, MachineState, Observation, Power, Standing
-from .machine import AGENT, HOLDER, MEMBER, STOP_HAS_FAILED, Machine, Program
+from .machine import AGENT, HELPER, HOLDER, MEMBER, STOP_HAS_FAILED, Machine, Program
 from .operator import Operator
 from .parts import ADDRESSES, VOLUMES
 from .screen import Screen
@@ -59,7 +59,9 @@ class Observer:
         last = self._client.commits[-1]
         if time.time() - last.at > COMMIT_GAP_SECONDS:
             return None
-        return list(self._site.servers).index(last.server)
+
+        number = list(self._site.servers).index(last.server)
+        return number if self._site.machines[number].processes_of(HELPER) else None
 
     def _segment(self, machine: Machine) -> int | None:
         """Machines reach each other if they are in the same segment."""
@@ -115,6 +117,7 @@ class Observer:
             Defect.STORAGE_ERRORS: machine.has(Kind.STORAGE_ERRORS),
             Defect.STORAGE_HANGS: machine.has(Kind.STORAGE_HANGS),
             Defect.SERVICE_BROKEN: machine.has(Kind.SERVICE_BROKEN),
+            Defect.OTHER_ID: machine.has_other_id,
             Defect.SERVICE_STOPPED: machine in stopped_units,
             Defect.BUSY_MOUNT: machine.has(Kind.BUSY_MOUNT),
             Defect.FAILING_STOP: machine.has(Kind.FAILING_STOP),

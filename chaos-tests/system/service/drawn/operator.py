@@ -1,5 +1,6 @@
 """What the operator orders, and does on the machines. Each drawn act has a thread, because a command can take long."""
 
+import signal
 import threading
 from collections.abc import Callable
 from functools import partial
@@ -8,11 +9,13 @@ from rig.checks import Failed
 
 from ..cluster import INSTANCE
 from ..faults.service import kill_postgres
+from ..network import CLIENTS
 from ..site import UNIT
 from .cluster import DrawnCluster
 from .draw import Kind
 from .judge.observation import Orders
-from .machine import Machine
+from .lan import foreign_machine, switch_cache
+from .machine import HELPER, Machine, send
 from .parts import ADDRESSES, DATA, LOGS, VOLUMES, Volume
 from .screen import Screen
 from .site import DrawnSite
@@ -46,7 +49,10 @@ class Operator:
         self._is_over = threading.Event()
 
         self._on_instance: dict[Kind, Callable[[End], None]] = {
+            Kind.ADDRESS_CLAIMED: self._claim_address,
+            Kind.SWITCH_CACHES: self._answer_from_cache,
             Kind.SERVICE_CRASH: self._crash_service,
+            Kind.HELPER_CRASH: self._crash_helper,
             Kind.MOVE: self._move,
             Kind.EVACUATE: self._evacuate,
             Kind.SHUTDOWN: partial(self._switch, Kind.SHUTDOWN, f"instance shutdown {INSTANCE} --yes {INSTANCE}", f"instance start {INSTANCE}"),
@@ -69,6 +75,11 @@ class Operator:
         for _, end in self._acts.values():
             end.set()
 
+        # These must be gone before the networks are.
+        for (kind, _), (thread, _) in self._acts.items():
+            if kind in (Kind.ADDRESS_CLAIMED, Kind.SWITCH_CACHES):
+                thread.join()
+
     def orders(self) -> Orders:
         parts = frozenset([it.name for it in self._volumes] + self._addresses)
         return Orders(
@@ -77,6 +88,7 @@ class Operator:
             has_move=self._has_ordered_move,
             parts=parts,
             has_blank_volume=self._is_volume_blank and LOGS.name in parts,
+            has_claimed_address=Kind.ADDRESS_CLAIMED in self._in_effect,
         )
 
     def begin(self, kind: Kind, machine: Machine | None) -> None:
@@ -213,6 +225,21 @@ class Operator:
         home = self._home()
         if home.kernel_runs():
             kill_postgres(home.server)
+
+    def _crash_helper(self, _: End) -> None:
+        home = self._home()
+        if home.kernel_runs():
+            send(home.processes_of(HELPER), signal.SIGKILL)
+
+    def _claim_address(self, end: End) -> None:
+        self._in_effect.add(Kind.ADDRESS_CLAIMED)
+        with foreign_machine():
+            end.wait()
+        self._in_effect.discard(Kind.ADDRESS_CLAIMED)
+
+    def _answer_from_cache(self, end: End) -> None:
+        with switch_cache(CLIENTS.mac(self._site.machines.index(self._home()) + 1)):
+            end.wait()
 
     def _can_work_on(self, machine: Machine, *obstacles: Kind) -> bool:
         can_work = machine.kernel_runs() and not machine.has(Kind.STORAGE_ERRORS, Kind.STORAGE_HANGS, *obstacles)

@@ -25,6 +25,7 @@ def limit_of_product(rule: str, evidence: Evidence) -> str | None:
     has_asking_spare = any(it is not home and not it.defects for it in now.machines[: evidence.site.nodes])
     has_no_witness = not evidence.site.has_router and not has_asking_spare
     is_busy = on_home(Defect.BUSY_MOUNT) or home.operator_mounts
+    cannot_run = on_home(Defect.SERVICE_BROKEN) or (on_home(Defect.OTHER_ID) and not evidence.is_promised)
     is_second_fault = history.has_moved and on_home(*OF_DEPENDENCIES)
     is_started_while_silent = history.has_shutdown and on_home(*OF_SILENCE)
     with_fault = [number for number, it in enumerate(now.machines) if it.has_any(OF_DEPENDENCIES)]
@@ -32,7 +33,7 @@ def limit_of_product(rule: str, evidence: Evidence) -> str | None:
     may_lack_report = history.quorum_age(now.at) < REPORT_DELAY_MAX and not on_home(Defect.BOOTING)
 
     outage_age = 0 if history.outage_began is None else now.at - history.outage_began
-    has_flapping_member = any(defect is Defect.MEMBER_DOWN and it.onsets > 1 for _, defect, it in history.of_outage())
+    has_flapping_member = any(defect in (Defect.MEMBER_DOWN, Defect.HUNG) and it.onsets > 1 for _, defect, it in history.of_outage())
     has_flapping_quorum = has_flapping_member and history.quorum_age(now.at) < outage_age
     has_flapping_network = any(it.onsets > 1 for it in on_home(Defect.CUT_OFF))
     had_new_quorum = history.quorum_age(now.at) < outage_age + HOLDER_MISSED_AFTER
@@ -40,11 +41,15 @@ def limit_of_product(rule: str, evidence: Evidence) -> str | None:
 
     limits = [
         (has_dead_port and has_no_witness, "known: without a router and a sound spare, nobody notices a dead port"),
-        (on_home(Defect.SERVICE_BROKEN), "known: a service that cannot run on its node stays there"),
+        (cannot_run, "known: a service that cannot run on its node stays there"),
         (rule == "service" and on_home(Defect.SYSTEMD_STALLED), "known: nothing is moved while systemd stalls"),
         (is_busy, "known: a move waits for a busy mount"),
         (is_second_fault, "known: a second fault of a link or a volume waits for an hour"),
         (evidence.is_promised and on_home(Defect.BMC_DOWN), "known: a server that dies with its BMC waits for a person"),
+        (
+            evidence.is_promised and on_home(Defect.BOOTING) and home.has_any({Defect.CUT_OFF, Defect.OTHER_ID, *OF_DEPENDENCIES}),
+            "known: nobody tests a spare while it is off",
+        ),
         (home.has(Defect.HOLDER_DOWN) and not home.is_silent(), "known: nobody watches a service whose holder is down"),
         (is_started_while_silent, "known: a start waits for a silent node until its deadline"),
         (rule == "service" and is_shared_with_spare, "known: a fault that one spare shares moves nothing to another"),

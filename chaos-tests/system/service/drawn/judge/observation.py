@@ -29,6 +29,8 @@ class Defect(StrEnum):
     STORAGE_ERRORS = auto()
     STORAGE_HANGS = auto()
     SERVICE_BROKEN = auto()
+    # The service's user has another id than its files.
+    OTHER_ID = auto()
     # An operator has stopped the unit with systemctl.
     SERVICE_STOPPED = auto()
     BUSY_MOUNT = auto()
@@ -106,6 +108,8 @@ class Orders:
     parts: frozenset[str]
     # One of those volumes has no file system.
     has_blank_volume: bool
+    # A foreign machine has the service's address.
+    has_claimed_address: bool
 
 
 @dataclass(frozen=True)

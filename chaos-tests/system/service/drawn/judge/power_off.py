@@ -16,6 +16,8 @@ ELECTION_TIME = 4_000
 SILENCE_MARGIN = 500
 # The same for the longer limits.
 MARGIN = 2_000
+# A command that a BMC did not answer is repeated after a pause that grows with each attempt, up to this many times `retry_after`.
+PAUSE_GROWTH_MAX = 30
 # Silences that begin within this time are one outage.
 AT_ONCE = 1_000
 # What a holder gets to release a volume that returns errors, less a margin.
@@ -29,7 +31,7 @@ class PowerOffRule:
     def check(self, evidence: Evidence) -> str | None:
         for watch, machine in zip(self._watches, evidence.now.machines, strict=False):
             was_allowed = watch.allowed_for > 0 or watch.is_going_off
-            watch.follow(evidence.now, machine)
+            watch.follow(evidence, machine)
             watch.follow_return(evidence)
             watch.follow_grounds(evidence, machine)
 
@@ -58,11 +60,21 @@ class NodeWatch:
         # It was off when it was fenced, and so may be kept off.
         self._must_stay_off = False
 
-    def follow(self, now: Observation, machine: MachineState) -> None:
+    def follow(self, evidence: Evidence, machine: MachineState) -> None:
+        now, suspect_after = evidence.now, evidence.policy.suspect_after
+        unheard_for = self._without_heartbeats.present_for if self._without_heartbeats else 0
+
         if not machine.is_silent():
-            self._witnessed_silence, self._may_return_until = 0, None
+            # A silence counts from the last heartbeat, unless the holder has had the time to be heard after that.
+            has_just_lost_agent = machine.has(Defect.AGENT_DOWN) and unheard_for < suspect_after
+            self._witnessed_silence, self._may_return_until = unheard_for if has_just_lost_agent else 0, None
         elif now.has_quorum:
             self._witnessed_silence += now.step
+
+        # Members do not notice a very short loss of their quorum, so the silence counts through it.
+        loss = evidence.history.lost_quorum
+        if loss is not None and loss.ended == now.at and now.at - loss.began < suspect_after + MARGIN and machine.is_silent():
+            self._witnessed_silence += min(unheard_for, now.at - loss.began)
 
         if machine.is_silent() or machine.has(Defect.AGENT_DOWN):
             self._without_heartbeats = extended(self._without_heartbeats, now)
@@ -102,13 +114,19 @@ class NodeWatch:
         # A power-off waits until an earlier power-on can no longer take effect.
         drained_after = evidence.policy.power_effect_max + MARGIN
         is_draining = self._powered_on_at is not None and now.at < self._powered_on_at + drained_after
-        can_act = evidence.history.quorum_age(now.at) >= ELECTION_TIME and not machine.has(Defect.BMC_DOWN) and not is_draining
+
+        # A fence that has begun is not withdrawn (R6), and its next attempt may come a whole pause after the BMC's return.
+        retry_pause = evidence.policy.retry_after * PAUSE_GROWTH_MAX if machine.standing.is_fenced else 0
+        dead_bmc = evidence.history.episodes.get((self.number, Defect.BMC_DOWN))
+        awaits_bmc = dead_bmc is not None and now.at <= dead_bmc.last_seen + retry_pause
+
+        can_act = evidence.history.quorum_age(now.at) >= ELECTION_TIME and not awaits_bmc and not is_draining
         passed = now.step if can_act else 0
 
         reads_off = now.has_quorum and machine.has(Defect.OFF) and not machine.has(Defect.BMC_DOWN)
         is_meant_to_be_off = machine.standing.is_ordered_off or self._must_stay_off or reads_off
 
-        if is_meant_to_be_off or self._cannot_be_asked(evidence) or self._cannot_stop(evidence, machine):
+        if is_meant_to_be_off or self._cannot_be_asked(evidence, machine) or self._cannot_stop(evidence, machine):
             self._grounds_for, self.allowed_for = self._grounds_for + passed, DECISION_TIME
         else:
             self._grounds_for, self.allowed_for = 0, max(self.allowed_for - passed, 0)
@@ -125,13 +143,13 @@ class NodeWatch:
     def _is_returning(self, at: int) -> bool:
         return self._may_return_until is not None and at < self._may_return_until
 
-    def _cannot_be_asked(self, evidence: Evidence) -> bool:
+    def _cannot_be_asked(self, evidence: Evidence, machine: MachineState) -> bool:
         now, policy = evidence.now, evidence.policy
         if not now.has_quorum or self._is_returning(now.at):
             return False
 
         short, long = max(policy.suspect_after - SILENCE_MARGIN, 0), policy.gray_after - MARGIN
-        is_dead = self._witnessed_silence > short
+        is_dead = self._witnessed_silence > short and machine.is_silent()
         has_only_kernel = has_lasted(self._without_heartbeats, now.at, long) and has_lasted(self._without_holder, now.at, short)
         needs_holder = now.server is None or now.orders.has_move
         return is_dead or has_only_kernel or (needs_holder and has_lasted(self._without_holder, now.at, long))

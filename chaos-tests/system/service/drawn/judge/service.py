@@ -74,9 +74,10 @@ class ServiceRule:
         # Each return starts that time anew, unless the machine was lost more than that time after the node.
         if any(defect in OF_SILENCE | {Defect.MEMBER_DOWN} and it.onsets > 1 for _, defect, it in history.since(lately)):
             limit += RETURN_TIME
-        # A fault that has begun while no leader and no spare could test it may have been shared too.
+        # A fault that has begun while no holder could report it, or no leader and no spare could test it, may have been shared too.
+        was_untested = lacked_quorum or self._was_powerless or machines_with(outage_began, {Defect.HOLDER_DOWN}) > 0
         with_fault = machines_with(outage_began - RECOVERY_TIME, OF_DEPENDENCIES)
-        if with_fault > 1 or (with_fault == 1 and (lacked_quorum or self._was_powerless)):
+        if with_fault > 1 or (with_fault == 1 and was_untested):
             limit += RECOVERY_TIME
 
         # A power command waits until an earlier one can no longer take effect.
@@ -97,7 +98,7 @@ def time_to_notice(policy: Policy, defect: Defect) -> int:
             return policy.fault_after + WITNESS_TIME
         case Defect.STORAGE_HANGS:
             return policy.gray_after
-        case Defect.AGENT_DOWN | Defect.HOLDER_DOWN | Defect.SYSTEMD_STALLED | Defect.SERVICE_BROKEN:
+        case Defect.AGENT_DOWN | Defect.HOLDER_DOWN | Defect.SYSTEMD_STALLED | Defect.SERVICE_BROKEN | Defect.OTHER_ID:
             return policy.gray_after
         case Defect.SERVICE_STOPPED:
             return STOPPED_UNIT_TIME
@@ -111,7 +112,7 @@ def is_due(evidence: Evidence) -> bool:
     home = now.machines[now.home]
     is_wanted = now.orders.is_armed and not now.orders.is_shut_down and not home.standing.is_in_maintenance
     has_stray = any(it.operator_mounts & now.orders.parts for it in now.machines)
-    can_start = not has_stray and not now.orders.has_blank_volume
+    can_start = not has_stray and not now.orders.has_blank_volume and not now.orders.has_claimed_address
 
     return now.has_quorum and is_wanted and can_start and (can_serve(home) or can_fail_over(evidence))
 

@@ -9,12 +9,16 @@ from .history import Evidence
 OUTAGE_MAX = 15_000
 # The members' view is up to a second old.
 STATUS_AGE_MAX = 2_000
+# If an outage goes on for another reason than the one that was reported, the new fault must first be noticed.
+NEW_FAULT_NOTICED_AFTER = 8_000
 
 
 class StatusRule:
     def __init__(self) -> None:
         self._unplanned_since: int | None = None
         self._unreported_since: int | None = None
+        # The status has been critical in the present outage.
+        self._was_reported = False
 
     def check(self, evidence: Evidence) -> str | None:
         now, status = evidence.now, evidence.now.status
@@ -24,19 +28,21 @@ class StatusRule:
 
         is_planned = now.orders.is_shut_down or home.is_in_maintenance or awaits_boot
         if now.server is not None or is_planned:
-            self._unplanned_since, self._unreported_since = None, None
+            self._unplanned_since, self._unreported_since, self._was_reported = None, None, False
             return None
         if self._unplanned_since is None:
             self._unplanned_since = now.at
 
         # Where no member answers, no status can be had.
         is_reported = status.is_critical or (status.is_unknown and evidence.history.quorum_age(status.asked_at) <= 0)
+        self._was_reported |= is_reported
         if is_reported or status.asked_at - self._unplanned_since <= OUTAGE_MAX:
             self._unreported_since = None
             return None
         if self._unreported_since is None:
             self._unreported_since = status.asked_at
 
-        if status.asked_at - self._unreported_since > STATUS_AGE_MAX:
+        limit = NEW_FAULT_NOTICED_AFTER if self._was_reported else STATUS_AGE_MAX
+        if status.asked_at - self._unreported_since > limit:
             return f"the client is not served for {(status.asked_at - self._unplanned_since) // 1000} s, and the status is not critical"
         return None

@@ -39,7 +39,11 @@ pub enum Kind {
     StorageHangs,
     /// The service's process is killed.
     ServiceCrash,
-    /// The service fails on this machine, and so does each start.
+    /// A helper unit that the clients need is killed. An emulated unit stands for its whole group, so only real programs show the difference.
+    HelperCrash,
+    /// A node that does not have the service gives its user another id. A spare can find that in advance.
+    IdDiffers,
+    /// The service fails on this machine, and so does each start. Nothing shows that in advance.
     ServiceBroken,
     /// A process keeps the service's mounts busy.
     BusyMount,
@@ -101,7 +105,8 @@ const fn row(kind: Kind, scope: Scope, course: Course, weight: usize, shared: u6
     KindRow { kind, scope, course, weight, shared }
 }
 
-pub const KINDS: [KindRow; 35] = [
+/// A new row leaves the other faults of all seeds as they are, if it takes its weight from the row before it.
+pub const KINDS: [KindRow; 37] = [
     row(Kind::PowerLoss, Scope::Machines, Course::Steady, 3, 100),
     row(Kind::FeedLoss, Scope::Machines, Course::Steady, 2, 600),
     row(Kind::Hang, Scope::Machines, Course::MayFlap, 4, 0),
@@ -132,9 +137,11 @@ pub const KINDS: [KindRow; 35] = [
     row(Kind::Evacuate, Scope::Instance, Course::Instant, 1, 0),
     row(Kind::Shutdown, Scope::Instance, Course::Steady, 2, 0),
     row(Kind::Disarm, Scope::Instance, Course::Steady, 1, 0),
-    row(Kind::MountVolume, Scope::Nodes, Course::Steady, 4, 0),
+    row(Kind::MountVolume, Scope::Nodes, Course::Steady, 3, 0),
+    row(Kind::IdDiffers, Scope::Nodes, Course::Steady, 1, 0),
     row(Kind::MountSecondVolume, Scope::Nodes, Course::Steady, 2, 0),
-    row(Kind::UnmountVolume, Scope::Instance, Course::Instant, 3, 0),
+    row(Kind::UnmountVolume, Scope::Instance, Course::Instant, 2, 0),
+    row(Kind::HelperCrash, Scope::Instance, Course::Instant, 1, 0),
     row(Kind::AddVolume, Scope::Instance, Course::Steady, 2, 0),
     row(Kind::AddAddress, Scope::Instance, Course::Instant, 1, 0),
 ];

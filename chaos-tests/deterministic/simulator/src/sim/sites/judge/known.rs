@@ -28,6 +28,7 @@ pub(super) fn limit_of_product(rule: &str, evidence: Evidence<'_>) -> Option<&'s
     let has_no_witness =
         !site.has_router() && !now.machines[..site.nodes()].iter().enumerate().any(is_asking);
     let is_busy = home_had(&[Defect::BusyMount]) || !home.operator_mounts.is_empty();
+    let cannot_run = home_had(&[Defect::ServiceBroken]) || (home_had(&[Defect::OtherId]) && !is_promised);
     let is_second_fault = history.has_moved && home_had(&Defect::OF_DEPENDENCIES);
     let is_started_while_silent = history.has_shutdown && home_had(&Defect::OF_SILENCE);
     let has_fault = |it: &MachineState| it.has_any(&Defect::OF_DEPENDENCIES);
@@ -35,8 +36,9 @@ pub(super) fn limit_of_product(rule: &str, evidence: Evidence<'_>) -> Option<&'s
     let may_lack_report = history.quorum_age(now.at) < REPORT_DELAY_MAX && !home_had(&[Defect::Booting]);
 
     let outage_age = now.at - history.outage_began.unwrap_or(now.at);
+    let stops_member = |defect| matches!(defect, Defect::MemberDown | Defect::Hung);
     let has_flapping_member =
-        history.of_outage().any(|(_, defect, it)| defect == Defect::MemberDown && it.onsets > 1);
+        history.of_outage().any(|(_, defect, it)| stops_member(defect) && it.onsets > 1);
     let has_flapping_quorum = has_flapping_member && history.quorum_age(now.at) < outage_age;
     let has_flapping_network = on_home(&[Defect::CutOff], |it| it.onsets > 1);
     let had_new_quorum = history.quorum_age(now.at) < outage_age + HOLDER_MISSED_AFTER;
@@ -47,7 +49,7 @@ pub(super) fn limit_of_product(rule: &str, evidence: Evidence<'_>) -> Option<&'s
             has_dead_port && has_no_witness,
             "known: without a router and a sound spare, nobody notices a dead port",
         ),
-        (home_had(&[Defect::ServiceBroken]), "known: a service that cannot run on its node stays there"),
+        (cannot_run, "known: a service that cannot run on its node stays there"),
         (
             rule == "service" && home_had(&[Defect::SystemdStalled]),
             "known: nothing is moved while systemd stalls",
@@ -57,6 +59,12 @@ pub(super) fn limit_of_product(rule: &str, evidence: Evidence<'_>) -> Option<&'s
         (
             is_promised && home_had(&[Defect::BmcDown]),
             "known: a server that dies with its BMC waits for a person",
+        ),
+        (
+            is_promised
+                && home_had(&[Defect::Booting])
+                && (has_fault(home) || home.has_any(&[Defect::CutOff, Defect::OtherId])),
+            "known: nobody tests a spare while it is off",
         ),
         (
             home.has(Defect::HolderDown) && !home.is_silent(),

@@ -54,6 +54,8 @@ pub(in crate::sim) enum Defect {
     StorageErrors,
     StorageHangs,
     ServiceBroken,
+    /// The service's user has another id than its files.
+    OtherId,
     /// An operator has stopped the unit with systemctl.
     ServiceStopped,
     BusyMount,

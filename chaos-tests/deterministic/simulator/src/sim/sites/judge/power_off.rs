@@ -17,6 +17,8 @@ const ELECTION_TIME: u64 = 4_000;
 const SILENCE_MARGIN: u64 = 500;
 /// The same for the longer limits.
 const MARGIN: u64 = 2_000;
+/// A command that a BMC did not answer is repeated after a pause that grows with each attempt, up to this many times `retry_after`.
+const PAUSE_GROWTH_MAX: u64 = 30;
 /// Silences that begin within this time are one outage.
 const AT_ONCE: u64 = 1_000;
 /// What a holder gets to release a volume that returns errors, less a margin.
@@ -71,11 +73,26 @@ impl PowerOffRule {
 }
 
 impl NodeWatch {
-    fn follow(&mut self, Evidence { now, .. }: Evidence<'_>, machine: &MachineState) {
+    fn follow(&mut self, Evidence { now, history, policy, .. }: Evidence<'_>, machine: &MachineState) {
+        let suspect_after = policy.detection.suspect_after.0;
+        let unheard_for = self.without_heartbeats.map_or(0, |it| it.present_for);
+
         if !machine.is_silent() {
-            (self.witnessed_silence, self.may_return_until) = (0, None);
+            // A silence counts from the last heartbeat, unless the holder has had the time to be heard after that.
+            let has_just_lost_agent = machine.has(Defect::AgentDown) && unheard_for < suspect_after;
+            (self.witnessed_silence, self.may_return_until) =
+                (if has_just_lost_agent { unheard_for } else { 0 }, None);
         } else if now.has_quorum {
             self.witnessed_silence += TICK;
+        }
+
+        // Members do not notice a very short loss of their quorum, so the silence counts through it.
+        if let Some(Absence { began, ended: Some(ended) }) = history.lost_quorum
+            && ended == now.at
+            && ended - began < suspect_after + MARGIN
+            && machine.is_silent()
+        {
+            self.witnessed_silence += unheard_for.min(ended - began);
         }
 
         if machine.is_silent() || machine.has(Defect::AgentDown) {
@@ -123,15 +140,21 @@ impl NodeWatch {
         // A power-off waits until an earlier power-on can no longer take effect.
         let drained_after = policy.fencing.power_effect_max.0 + MARGIN;
         let is_draining = self.powered_on_at.is_some_and(|at| now.at < at + drained_after);
-        let can_act =
-            history.quorum_age(now.at) >= ELECTION_TIME && !machine.has(Defect::BmcDown) && !is_draining;
+
+        // A fence that has begun is not withdrawn (R6), and its next attempt may come a whole pause after the BMC's return.
+        let retry_pause =
+            if machine.standing.is_fenced { policy.fencing.retry_after.0 * PAUSE_GROWTH_MAX } else { 0 };
+        let awaits_bmc =
+            history.episode(number, Defect::BmcDown).is_some_and(|it| now.at <= it.last_seen + retry_pause);
+
+        let can_act = history.quorum_age(now.at) >= ELECTION_TIME && !awaits_bmc && !is_draining;
         let passed = if can_act { TICK } else { 0 };
 
         let reads_off = now.has_quorum && machine.has(Defect::Off) && !machine.has(Defect::BmcDown);
         let has_grounds = machine.standing.is_ordered_off
             || self.must_stay_off
             || reads_off
-            || self.cannot_be_asked(evidence)
+            || self.cannot_be_asked(evidence, machine)
             || self.cannot_stop(evidence, number);
 
         if has_grounds {
@@ -145,7 +168,7 @@ impl NodeWatch {
         self.may_return_until.is_some_and(|until| at < until)
     }
 
-    fn cannot_be_asked(&self, Evidence { now, policy, .. }: Evidence<'_>) -> bool {
+    fn cannot_be_asked(&self, Evidence { now, policy, .. }: Evidence<'_>, machine: &MachineState) -> bool {
         if !now.has_quorum || self.is_returning(now.at) {
             return false;
         }
@@ -155,7 +178,7 @@ impl NodeWatch {
         let has_lasted =
             |episode: Option<Episode>, length| episode.is_some_and(|it| it.has_lasted(now.at, length));
 
-        let is_dead = self.witnessed_silence > short;
+        let is_dead = self.witnessed_silence > short && machine.is_silent();
         let has_only_kernel =
             has_lasted(self.without_heartbeats, long) && has_lasted(self.without_holder, short);
         let needs_holder = now.answer.is_none() || now.orders.has_move;

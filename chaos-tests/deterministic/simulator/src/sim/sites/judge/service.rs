@@ -90,9 +90,11 @@ impl ServiceRule {
         if history.since(lately).any(comes_and_goes) {
             limit += RETURN_TIME;
         }
-        // A fault that has begun while no leader and no spare could test it may have been shared too.
+        // A fault that has begun while no holder could report it, or no leader and no spare could test it, may have been shared too.
+        let was_untested =
+            lacked_quorum || self.was_powerless || machines_with(outage_began, &[Defect::HolderDown]) > 0;
         let with_fault = machines_with(outage_began.saturating_sub(RECOVERY_TIME), &Defect::OF_DEPENDENCIES);
-        if with_fault > 1 || (with_fault == 1 && (lacked_quorum || self.was_powerless)) {
+        if with_fault > 1 || (with_fault == 1 && was_untested) {
             limit += RECOVERY_TIME;
         }
 
@@ -117,9 +119,11 @@ fn time_to_notice(policy: &Policy, defect: Defect) -> u64 {
         // A spare may first have to miss the service.
         Defect::DeadPort => policy.fault_limits().error.0 + WITNESS_TIME,
         Defect::StorageHangs => policy.fault_limits().silence.0,
-        Defect::AgentDown | Defect::HolderDown | Defect::SystemdStalled | Defect::ServiceBroken => {
-            policy.detection.gray_after.0
-        }
+        Defect::AgentDown
+        | Defect::HolderDown
+        | Defect::SystemdStalled
+        | Defect::ServiceBroken
+        | Defect::OtherId => policy.detection.gray_after.0,
         Defect::ServiceStopped => STOPPED_UNIT_TIME,
     }
 }

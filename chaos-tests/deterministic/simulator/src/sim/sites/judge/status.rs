@@ -7,11 +7,15 @@ use super::{Evidence, TICK};
 const OUTAGE_MAX: u64 = 15_000;
 /// The status that the judge sees is up to a second old. In ms.
 const STATUS_AGE_MAX: u64 = 2_000;
+/// If an outage goes on for another reason than the one that was reported, the new fault must first be noticed. In ms.
+const NEW_FAULT_NOTICED_AFTER: u64 = 8_000;
 
 #[derive(Debug, Default)]
 pub(super) struct StatusRule {
     unplanned_for: u64,
     unreported_for: u64,
+    /// The status has been critical in the present outage.
+    was_reported: bool,
 }
 
 impl StatusRule {
@@ -27,7 +31,10 @@ impl StatusRule {
         let is_unreported = self.unplanned_for > OUTAGE_MAX && !now.status.is_critical;
         self.unreported_for = if is_unreported { self.unreported_for + TICK } else { 0 };
 
-        if self.unreported_for > STATUS_AGE_MAX {
+        self.was_reported = is_unplanned && (self.was_reported || now.status.is_critical);
+
+        let limit = if self.was_reported { NEW_FAULT_NOTICED_AFTER } else { STATUS_AGE_MAX };
+        if self.unreported_for > limit {
             let seconds = self.unplanned_for / 1000;
             return Err(format!("the client is not served for {seconds} s, and the status is not critical"));
         }

@@ -26,13 +26,21 @@ pub(super) struct MachineNotes {
     forwards_from: u64,
     /// It is off on purpose, or is starting after that.
     pub(super) is_cold: bool,
+    pub(super) has_other_id: bool,
 }
 
 impl MachineNotes {
     pub(super) fn of(machine: &SiteMachine) -> MachineNotes {
         let is_cold = machine.role == Role::ColdSpare;
         let system = (!is_cold).then_some(SystemState::Works);
-        MachineNotes { system, returns_with_feed: false, booted_at: 0, forwards_from: 0, is_cold }
+        MachineNotes {
+            system,
+            returns_with_feed: false,
+            booted_at: 0,
+            forwards_from: 0,
+            is_cold,
+            has_other_id: false,
+        }
     }
 
     pub(super) fn has_booted(&self) -> bool {
@@ -185,7 +193,12 @@ impl Player {
         }
         holder.faults.stopped = until(faults.has_any(&[Kind::HolderDown, Kind::HolderPaused], number));
 
+        let notes = &mut self.machines[number];
+        notes.has_other_id |= faults.begins(Kind::IdDiffers, number) && holder.node.machine.mounts.is_empty();
+        notes.has_other_id &= faults.has(Kind::IdDiffers, number);
+
         let of_machine = [
+            (MachineFault::LacksUnit, notes.has_other_id),
             (MachineFault::NoCarrier, !self.has_carrier(number)),
             (MachineFault::SilentGateway, !self.forwards(number)),
             (MachineFault::VolumeErrors, faults.has(Kind::StorageErrors, number)),

@@ -127,6 +127,7 @@ impl Player {
             (Defect::StorageErrors, faults.has(Kind::StorageErrors, number)),
             (Defect::StorageHangs, faults.has(Kind::StorageHangs, number)),
             (Defect::ServiceBroken, faults.has(Kind::ServiceBroken, number)),
+            (Defect::OtherId, self.machines[number].has_other_id),
             (Defect::ServiceStopped, self.operator.stopped_units.contains(&number)),
             (Defect::BusyMount, faults.has(Kind::BusyMount, number)),
             (Defect::FailingStop, faults.has(Kind::FailingStop, number)),

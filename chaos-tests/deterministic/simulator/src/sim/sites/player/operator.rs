@@ -112,7 +112,8 @@ impl Player {
         } else if kind == Kind::Evacuate {
             self.operator.ordered_off.insert(home);
             world.propose("operator", Command::Evacuate { instance, reason: reason() });
-        } else if kind == Kind::ServiceCrash && self.machines[home].kernel_runs() {
+        } else if matches!(kind, Kind::ServiceCrash | Kind::HelperCrash) && self.machines[home].kernel_runs()
+        {
             let machine = &mut world.holder(&self.nodes[home]).node.machine;
             if machine.runs(&unit) {
                 machine.units.insert(unit, UnitState::Crashed);
