@@ -238,7 +238,7 @@ test-ocf: tools $(WITH_DEBUG) ## Run real OCF agents, alone and in a cluster ## 
 test-pacemaker: $(WITH_DEBUG) ## Take a running service over from Pacemaker, and return it ## ONLY="way_back reboots"; PROGRAMS=DIR
 	@$(SYSTEM)/service/run $(DEBUG_DIR) pacemaker $(ONLY)
 
-test-two-servers: tools $(WITH_DEBUG) ## Play docs/two-servers.md as written, under a writing client ## ONLY="both-ways switch power-cut second-pair"; PROGRAMS=DIR
+test-two-servers: tools $(WITH_DEBUG) ## Play docs/two-servers.md as written, under a writing client ## ONLY="both-ways normal-work switch power-cut second-pair"; PROGRAMS=DIR
 	@$(SYSTEM)/two_servers/run $(DEBUG_DIR) $(ONLY)
 
 test-packages: tools $(WITH_DEBUG) ## Play docs/members.md with the packages, then alerts, upgrade and removal ## PROGRAMS=DIR
@@ -260,7 +260,7 @@ test-sites: $(WITH_DEBUG) ## Play the recipes for LVM, NFS and ZFS, and fail the
 	@$(SYSTEM)/sites/run $(DEBUG_DIR) $(call failovers_or,4) $(ONLY)
 
 # Unoptimised, a member takes most of an emulated processor, and starves the holder and systemd beside it.
-test-drbd: $(WITH_RELEASE) ## Play docs/own-disks.md as written, then faults under a writing client ## ONLY="lvm settings handler file disk alone faults loss"; FAILOVERS=n; PROGRAMS=DIR
+test-drbd: $(WITH_RELEASE) ## Play docs/own-disks.md as written, then faults under a writing client ## ONLY="normal-work confined lvm settings handler file disk alone faults loss"; FAILOVERS=n; PROGRAMS=DIR
 	@$(SYSTEM)/drbd/run $(RELEASE_DIR) $(call failovers_or,each) $(ONLY)
 
 test-lvm: ## Which Cinder call cuts a writer off, with real LVM, tgt and LIO (Debian 12)
@@ -311,6 +311,13 @@ DRAWN_SEEDS = $(if $(filter file,$(origin SEEDS)),1..30,$(SEEDS))
 soak-faults: $(if $(DRAW),$(WITH_DEBUG),programs) ## The simulator's drawn sites and faults on real programs (root) ## SEEDS=1..30; DRAW=FILE: those in a file; PROGRAMS=DIR
 	@$(if $(DRAW),,mkdir -p target && $(SIMULATOR) draw $(DRAWN_SEEDS) > target/draws.json)
 	@$(SYSTEM)/service/run $(DEBUG_DIR) drawn "$(or $(DRAW),target/draws.json)"
+
+soak-normal-work: export NORMAL_WORK_SECONDS ?= 600
+soak-normal-work: ## Each recipe and both guides for two servers at work beside a backup, without an alarm (root) ## NORMAL_WORK_SECONDS=600
+	@$(MAKE) test-recipes
+	@$(MAKE) test-two-servers ONLY=normal-work
+	@$(MAKE) test-drbd ONLY=normal-work
+	@$(MAKE) test-sites ONLY="mariadb nfs zfs" FAILOVERS=1
 
 soak-scripted: $(WITH_DEBUG) ## Scripted faults against PostgreSQL, one at a time in a random order (root) ## SEED=n; FAULTS=count; ONLY="hang drain"; KEEP_GOING=1; OUTAGE_SECONDS=12; PROGRAMS=DIR
 	@$(SYSTEM)/service/run $(DEBUG_DIR) faults $(ONLY)

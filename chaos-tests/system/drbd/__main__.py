@@ -28,6 +28,8 @@ BENCHMARKS = {"pause"}
 
 def main(programs: str, failovers: str, *names: str) -> None:
     every_trial: dict[str, Callable[[Pair, Client], None]] = {
+        "normal-work": trials.normal_work,
+        "confined": trials.confined_handler,
         "lvm": trials.add_logical_volume,
         "settings": trials.wrong_settings,
         "handler": trials.failing_handler,

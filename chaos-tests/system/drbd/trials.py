@@ -8,6 +8,7 @@ from itertools import cycle, islice
 
 from proofs.cluster import POLICY
 from rig.checks import require
+from rig.normal_work import expect_no_alarm
 from rig.wait import until
 from service.client import Client, query
 
@@ -17,6 +18,7 @@ from .pair import INSTANCE, Machine, Pair
 from .reader import Reader, commands_of
 
 HANDLER = "/usr/bin/ha-agent drbd fence-peer"
+HELPER_PARAMETER = "/sys/module/drbd/parameters/usermode_helper"
 DRAFT_FILE = "/etc/drbd.d/draft.res"
 PAUSES_OF_EACH, PAUSE_RATIO_MAX = 3, 1.25
 
@@ -33,6 +35,11 @@ def prepare(pair: Pair) -> None:
         printf '%s\\n' "include '/etc/server-name.conf'" "max_wal_size = 64MB" "min_wal_size = 32MB" > conf.d/test.conf; sync""")
     active.run("systemctl restart postgresql@15-main")
     query("create table rows (n int primary key)")
+
+
+def normal_work(pair: Pair, _client: Client) -> None:
+    active, _ = pair.wait_until_protected()
+    expect_no_alarm(lambda: pair.hactl("status --check", check=False), active.run, "/etc /srv/orders")
 
 
 def add_logical_volume(pair: Pair, client: Client) -> None:
@@ -70,6 +77,26 @@ def wrong_settings(pair: Pair, _client: Client) -> None:
         pair.wait_for_text("coverage", reason)
         pair.on_both(f"sed -i 's|{wrong}|{right}|' {RESOURCE_FILE}; drbdadm adjust {INSTANCE}; sync")
         print(f"ok: coverage says: {reason}")
+
+
+def confined_handler(pair: Pair, client: Client) -> None:
+    """What the kernel starts cannot reach the members, as under SELinux. The settings are right, so only a call shows that."""
+    active, spare = pair.wait_until_protected()
+    usual_helper = active.run(f"cat {HELPER_PARAMETER}").strip()
+    until("the spare has tried its handler", lambda: "Finished" in spare.run("journalctl --unit ha-drbd-trial"), every=2)
+
+    for node, command in ((spare, "coverage"), (active, "status")):
+        node.run(f"""mkdir -p /opt/confined; echo 'exec unshare --net {usual_helper} "$@"' | sed '1i #!/bin/sh' > /opt/confined/drbdadm
+            chmod +x /opt/confined/drbdadm; echo -n /opt/confined/drbdadm > {HELPER_PARAMETER}""")
+        print(pair.wait_for_text(command, f"the handler of DRBD resource {INSTANCE} fails when it is called as the kernel would"))
+        require("no leader answers" in node.run("journalctl --unit ha-drbd-trial"), "the journal does not say why")
+
+        node.run(f"echo -n {usual_helper} > {HELPER_PARAMETER}")
+        pair.wait_for_text("status --check", "OK - PROTECTED")
+
+    client.next_commit()
+    require(pair.wait_until_protected() == (active, spare), "the instance has moved")
+    print("ok: a handler that cannot reach the leader is reported in advance, on the spare and on the active node")
 
 
 def failing_handler(pair: Pair, client: Client) -> None:

@@ -63,6 +63,7 @@ def set_up(site: Site) -> None:
 
 def fail_over(site: Site, count: int) -> None:
     with closing(Inserter(answer_seconds=5, pause_seconds=0.2)) as client:
+        site.expect_no_alarm(backed_up="/var/lib/mysql")
         for number, fault in enumerate(by_turns(count), 1):
             outage = site.fail_over(fault, client, TARGET, TABLES)
             print(f"ok: MariaDB, failover {number}, {fault.value}: no commit for {outage:.0f} s, then on {client.commits[-1].server}")

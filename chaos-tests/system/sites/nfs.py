@@ -88,6 +88,8 @@ def fail_over(site: Site, count: int) -> None:
         writer.next_commit()
         contender = Contender(machine, writer.file)
         contender.expect_refusal()
+        site.expect_no_alarm(backed_up=SHARE)
+
         for number, fault in enumerate(by_turns(count), 1):
             outage = site.fail_over(fault, writer, TARGET, TABLES)
             contender.expect_refusal()

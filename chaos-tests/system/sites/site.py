@@ -10,6 +10,7 @@ from pathlib import Path
 
 from proofs.cluster import Cluster
 from proofs.machine import WORK, create_networks
+from rig import normal_work
 from rig.checks import Failed, require
 from rig.commands import shell
 from rig.wait import throughout, until
@@ -101,6 +102,10 @@ class Site:
         self.wait_for_text("status", f"{self.instance()} {active.name} healthy {spare.name}")
         self.cluster.wait_until_protected()
         return active, spare
+
+    def expect_no_alarm(self, backed_up: str) -> None:
+        active, _ = self.wait_until_healthy()
+        normal_work.expect_no_alarm(lambda: self.hactl("status --check", check=False), active.run, backed_up)
 
     def move(self) -> Node:
         """Returns the new node. The old one must get by without a fence."""

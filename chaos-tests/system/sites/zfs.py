@@ -55,6 +55,7 @@ def forget_export(site: Site) -> None:
 
 def play(site: Site) -> None:
     set_up(site)
+    site.expect_no_alarm(backed_up="/tank")
     lose_power(site)
     forget_export(site)
     site.delete_instance(TARGET)

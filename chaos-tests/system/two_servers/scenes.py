@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from http.client import HTTPConnection
 
 from rig.checks import require
+from rig.normal_work import expect_no_alarm
 from rig.wait import throughout, until
 from service.client import Client, query
 from service.network import CLIENTS
@@ -94,6 +95,13 @@ def both_ways(site: Site) -> None:
         pair.hang("node-2")
         pair.expect_service_on("node-1")
         require(not site.machines["node-2"].is_on(), "node-2 is still on")
+
+
+def normal_work(site: Site) -> None:
+    with first_pair(site) as pair:
+        third, active = site.machines["third"], site.machines["node-1"]
+        expect_no_alarm(lambda: third.run("hactl status --check", check=False), active.run, "/etc /srv/orders")
+        pair.expect_service_on("node-1")
 
 
 def has_unacknowledged_data(machine: Machine) -> bool:
@@ -190,6 +198,7 @@ def second_pair(site: Site) -> None:
 
 SCENES: dict[str, Callable[[Site], None]] = {
     "both-ways": both_ways,
+    "normal-work": normal_work,
     "switch": switch,
     "power-cut": power_cut,
     "second-pair": second_pair,

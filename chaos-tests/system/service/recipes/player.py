@@ -19,6 +19,7 @@ from pathlib import Path
 
 from guide.page import Line
 from rig.checks import Failed, require
+from rig.normal_work import expect_no_alarm
 from rig.wait import until
 
 from ..client import SERVICE_ADDRESS
@@ -79,6 +80,7 @@ def follow_page(recipe: Recipe, cluster: Cluster, writer: Writer) -> None:
         watcher.start()
         first, second = cluster.nodes.values()
         check_service(first, writer, watcher)
+        expect_no_alarm(lambda: cluster.hactl("status --check", check=False), first.run, f"/etc $(findmnt -rn -o TARGET -S {DEVICE})")
 
         type_in(cluster, move)
         check_service(second, writer, watcher)
