@@ -148,7 +148,10 @@ impl StorageTarget {
     /// The device to mount, given a path to the volume.
     fn device(&self, path: &BlockDevice) -> Result<BlockDevice, StorageError> {
         if let Some(wwid) = self.wwid() {
-            path.expect_wwid(wwid).map_err(|error| unless_unreadable(&path.node, error))?;
+            // Just after a login, the kernel can list a disk whose WWID cannot be read yet.
+            let compare = || path.expect_wwid(wwid);
+            let compared = if path.wwid().is_some() { compare() } else { wait_for(compare) };
+            compared.map_err(|error| unless_unreadable(&path.node, error))?;
         }
         self.usable(path)
     }
