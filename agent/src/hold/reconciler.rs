@@ -145,9 +145,9 @@ impl HoldReconciler {
         let Decision { mut status, actions, announced, lines, .. } = decision;
         lines.iter().for_each(|line| self.node.log_once(line));
         status.tested = self.tester.follow(ordered_tests(order, &status));
+        self.spare.add_warnings(&mut status.prepared);
         self.replicas.follow(order.map_or(&[], |it| &it.replicas), &mut status);
         status.compared = self.comparer.follow(order.map_or(&[], |it| &it.comparisons));
-        self.spare.add_warnings(&mut status.prepared);
         status.config_fault = self.settings.fault();
         self.log_state(&status);
         self.running.retain(|task, _| self.holder.awaits(*task));

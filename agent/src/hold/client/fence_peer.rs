@@ -108,7 +108,7 @@ fn attempt(config_file: &Path, name: &DrbdResource) -> Attempt {
 }
 
 /// Takes the steps of an attempt, but asks for a volume's login. That changes nothing, and the leader's refusal is a response too.
-fn trial(config_file: &Path) -> Result<(), String> {
+pub(in crate::hold) fn trial(config_file: &Path) -> Result<(), String> {
     drbd::status()?;
     let config = Config::read(config_file).map_err(|error| causes(&error))?;
 

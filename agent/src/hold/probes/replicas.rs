@@ -44,7 +44,8 @@ impl ReplicaWatcher {
 
     /// Watches these from now on, and adds the newest readings to the status. Each has the version under which it began.
     ///
-    /// A handler that fails is not a replica's `fault`, because it costs no copy any write.
+    /// A handler that fails is not a replica's `fault`, because it costs no copy any write. Nor is it a lack: no trial can show a repair
+    /// once the peer is dead, and the real call guards the promotion.
     pub(in crate::hold) fn follow(&mut self, watches: &[ReplicaWatch], status: &mut HolderStatus) {
         status.replicas = self.reader.follow(watches);
 
@@ -52,7 +53,7 @@ impl ReplicaWatcher {
             if let Some(holding) = status.holding.as_mut().filter(|it| it.instance == instance) {
                 holding.warnings.push(failure);
             } else if let Some(readiness) = status.prepared.get_mut(&instance) {
-                readiness.lacks.push(failure);
+                readiness.warnings.push(failure);
             }
         }
     }

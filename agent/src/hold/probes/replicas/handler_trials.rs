@@ -4,7 +4,7 @@
 //! transient unit: LINBIT's `drbd.te` gives what systemd starts the same domain as what the kernel starts.
 
 use super::super::follower::RepeatedWork;
-use crate::hold::client::fence_peer::TRIAL_VARIABLE;
+use crate::hold::client::fence_peer::{TRIAL_VARIABLE, trial};
 use crate::hold::log_line;
 use crate::node::drbd::settings::{self, HANDLER_PATH};
 use crate::node::{drbd, program};
@@ -69,7 +69,7 @@ impl HandlerTrials {
         }
 
         let through_helper = || self.call_through(&helper, resource);
-        let result = match compare_calls(through_helper, || self.call_directly(resource)) {
+        let result = match compare_calls(through_helper, || trial(&self.config_file).is_ok()) {
             Some(true) => TrialResult::Passed { at: Instant::now(), helper },
             Some(false) => TrialResult::Failed,
             None => return,
@@ -80,23 +80,17 @@ impl HandlerTrials {
     /// `None` if the call might do harm: another handler may fence the peer, and one of release 0.4 knows no trial, and asks for the
     /// permission unless the resource is connected.
     fn call_through(&self, helper: &Path, name: &DrbdResource) -> Option<bool> {
-        let status = drbd::status().ok()?;
-        let is_harmless =
-            status.resource(name)?.is_connected() && settings::has_our_handler(name, &self.config_file);
+        let is_connected = drbd::status().ok()?.resource(name)?.is_connected();
+        if !is_connected || !settings::has_our_handler(name, &self.config_file) {
+            return None;
+        }
 
-        is_harmless.then(|| call(name, &[helper.as_os_str(), "fence-peer".as_ref(), name.as_str().as_ref()]))
-    }
-
-    fn call_directly(&self, name: &DrbdResource) -> bool {
-        // This path also names a program that an upgrade has replaced.
-        let own_program = format!("/proc/{}/exe", std::process::id());
-        let words = [own_program.as_str(), "drbd", "fence-peer", "--config"].map(OsStr::new);
-
-        call(name, &[&words[..], &[self.config_file.as_os_str()]].concat())
+        let ended = call_as_kernel(helper, name);
+        ended.inspect_err(|error| log_line(format_args!("cannot try DRBD's handler: {error}"))).ok()
     }
 }
 
-/// Whether the handler works when the kernel calls it. `None` if a call fails for another reason, as while there is no leader.
+/// Whether the handler works when the kernel calls it. `None` if the holder cannot do the same `directly`, as while there is no leader.
 fn compare_calls(through_helper: impl Fn() -> Option<bool>, directly: impl Fn() -> bool) -> Option<bool> {
     if through_helper()? {
         return Some(true);
@@ -110,8 +104,8 @@ fn compare_calls(through_helper: impl Fn() -> Option<bool>, directly: impl Fn() 
     (works || directly()).then_some(works)
 }
 
-/// True if the command succeeds in the environment that the kernel gives it (`conn_khelper` in `drbd_nl.c`).
-fn call(resource: &DrbdResource, command: &[&OsStr]) -> bool {
+/// True if the handler succeeds in the environment that the kernel gives it (`conn_khelper` in `drbd_nl.c`).
+fn call_as_kernel(helper: &Path, resource: &DrbdResource) -> Result<bool, String> {
     let options = [
         format!("--unit={UNIT}"),
         format!("--description=Trial of the fence-peer handler of DRBD resource {resource}"),
@@ -124,12 +118,10 @@ fn call(resource: &DrbdResource, command: &[&OsStr]) -> bool {
         "--collect".to_owned(),
         "--quiet".to_owned(),
     ];
-    let arguments = options.iter().map(OsStr::new).chain(command.iter().copied());
+    let command = [helper.as_os_str(), "fence-peer".as_ref(), resource.as_str().as_ref()];
+    let arguments = options.iter().map(OsStr::new).chain(command);
 
-    let ended = program::output("systemd-run", arguments, CALL_MAX + program::LOCAL_MAX);
-    ended
-        .inspect_err(|error| log_line(format_args!("cannot try DRBD's handler: {error}")))
-        .is_ok_and(|it| it.is_success())
+    Ok(program::output("systemd-run", arguments, CALL_MAX + program::LOCAL_MAX)?.is_success())
 }
 
 fn describe_failure(resource: &DrbdResource) -> String {
