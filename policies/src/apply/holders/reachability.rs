@@ -83,11 +83,11 @@ impl ClusterState {
             let witness =
                 view.surroundings.witness.filter(|it| is_unanswered && view.address.address.contains(*it))?;
 
-            // A node that reaches its router is in the right network, however many spares reach only each other.
+            // A node that reaches its router, or that a spare reaches, is not cut off, however many spares reach only each other.
             let router = record.router(view.address);
             let is_decided_by_router =
                 router.is_some_and(|it| it == witness || self.witness_of_home(record, view.ip()) == Some(it));
-            (!is_decided_by_router).then_some((view.ip(), witness))
+            (!is_decided_by_router && !self.is_answered_at(record, view.ip())).then_some((view.ip(), witness))
         };
 
         // A change would begin the node's clock anew, so a neighbour stays for as long as any spare names it.

@@ -73,10 +73,14 @@ impl ClusterState {
         let has_record =
             record.runs.failed_starts.contains_key(node) || has_worse_answers || has_unused_router;
 
-        let differences = Vec::from_iter(self.differences(record, spare).into_iter().flatten().cloned());
+        let differences = Vec::from_iter(self.shown_differences(record, spare).into_iter().cloned());
         let items = Vec::from_iter(differences.iter().map(|it| it.item.to_string())).join(", ");
 
         if let Some(record) = self.instances.get_mut(name) {
+            // An accepted difference is accepted for all spares. One on which the service has failed would then seem to be repaired.
+            if !differences.is_empty() {
+                record.runs.failed_starts.values_mut().for_each(|it| it.has_differed = Some(false));
+            }
             record.differences.accept(differences);
             record.dependencies.network.routers = routers;
             record.runs.failed_starts.remove(node);

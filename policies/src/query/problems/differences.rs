@@ -20,14 +20,8 @@ impl ProblemContext<'_> {
     }
 
     fn differing_spare(&self, record: &InstanceRecord, spare: &NodeRecord) -> Option<Problem> {
-        let differences = self.state.differences(record, spare).filter(|it| !it.is_empty())?;
+        let differences = Some(self.state.shown_differences(record, spare)).filter(|it| !it.is_empty())?;
         let (name, home, node) = (&record.instance.name, &record.node, &spare.node.name);
-
-        // The coverage names what such a spare lacks, if that matters.
-        let prepared = spare.holder.as_ref()?.status.prepared.get(name);
-        if prepared.is_some_and(|it| !it.lacks.is_empty()) {
-            return None;
-        }
 
         let is_worked_on = |it: &NodeRecord| it.maintenance.is_some() || it.cordoned;
         let patching_since = record.differences.patching_since.get(node);

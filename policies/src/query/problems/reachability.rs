@@ -32,9 +32,6 @@ impl ProblemContext<'_> {
         if self.plans.contains_key(&record.node) || record.has_faults_on(home) {
             return None;
         }
-        if !self.state.is_meant_for(spare, record) {
-            return None;
-        }
 
         let problem = describe(record, view, self.state.reachability(record, view)?)?;
         let is_planned = home.maintenance.is_some() || spare.maintenance.is_some();

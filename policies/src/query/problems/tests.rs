@@ -175,8 +175,11 @@ fn a_start_or_an_ordered_restart_is_no_alarm_until_it_is_late() {
     restarts.holds(Holding { restarted, ..holding(ServiceState::Starting { trouble: None }) });
 
     for mut cluster in [starts, restarts] {
-        cluster.view.at = Wall(119_000);
+        cluster.view.at = Wall(14_000);
         assert_eq!(cluster.codes(), []);
+
+        cluster.view.at = Wall(15_000);
+        assert_eq!(cluster.codes(), [(ProblemCode::ServiceStarting, Severity::Critical)]);
 
         cluster.view.at = Wall(120_000);
         assert_eq!(cluster.codes(), [SERVICE_DOWN]);
@@ -456,6 +459,19 @@ fn a_failed_start_is_forgotten_when_what_differed_then_is_equal() {
         }
         assert_eq!(cluster.shop().runs.failed_starts.is_empty(), is_forgotten, "{digests:?}");
     }
+}
+
+#[test]
+fn accepting_another_spare_ends_no_failed_start() {
+    let mut cluster = cluster_with_manifest("/etc/shop.pem");
+    report_digest_of_spare(&mut cluster, "/etc/shop.pem", None);
+    let failure =
+        crate::state::FailedStart { at: Wall(0), why: "no certificate".to_owned(), has_differed: Some(true) };
+    let record = cluster.state.instances.get_mut(&name::<InstanceId>("shop")).unwrap();
+    record.runs.failed_starts.insert(name("n3"), failure);
+
+    accept_spare(&mut cluster);
+    assert_eq!(cluster.shop().runs.failed_starts[&name::<NodeId>("n3")].has_differed, Some(false));
 }
 
 /// The source files at or below this path, without tests.

@@ -72,6 +72,19 @@ impl ClusterState {
         let is_current = spare.state == NodeState::Spare && self.manifest_of(record)?.digest == *reference;
         is_current.then(|| first.iter().filter(|it| !it.is_among(&record.differences.accepted)).collect())
     }
+
+    /// Those that an operator sees, and can accept. While the spare lacks something, the coverage names that instead.
+    pub(crate) fn shown_differences<'a>(
+        &self,
+        record: &InstanceRecord,
+        spare: &'a NodeRecord,
+    ) -> Vec<&'a Difference> {
+        let prepared = spare.holder.as_ref().and_then(|it| it.status.prepared.get(&record.instance.name));
+        if prepared.is_some_and(|it| !it.lacks.is_empty()) {
+            return vec![];
+        }
+        self.differences(record, spare).unwrap_or_default()
+    }
 }
 
 impl InstanceRecord {

@@ -66,7 +66,7 @@ pub(crate) enum Reachability {
     Untested,
     /// The spare has reached the service before, and still reaches a witness.
     Lost,
-    /// The spare reaches nothing on this link, while others do.
+    /// The spare reaches nothing on this link, while others do. Or it has lost the address, which another spare still reaches.
     SpareCutOff,
     /// The spare reaches the service or other spares, but not this router, which answers the instance's node.
     SpareMissesRouter(IpAddr),
@@ -171,7 +171,8 @@ impl ClusterState {
         }
 
         if view.has_lost(record) {
-            return Some(Reachability::Lost);
+            let is_alone = view.answer == Answer::Silence && self.is_answered_at(record, view.ip());
+            return Some(if is_alone { Reachability::SpareCutOff } else { Reachability::Lost });
         }
 
         let has_shared_network = view.best_answer(record) > Some(Answer::Silence);
@@ -195,10 +196,16 @@ impl ClusterState {
         })
     }
 
-    /// True if some spare has lost the service, and none gets its answer. This needs no report of the instance's node.
+    /// True if a spare gets all the answer that it asks for.
+    pub(crate) fn is_answered_at(&self, record: &InstanceRecord, address: IpAddr) -> bool {
+        let is_answered =
+            |it: ClientView| it.ip() == address && matches!(it.answer, Answer::Service | Answer::Neighbour);
+        self.client_views(record).any(is_answered)
+    }
+
+    /// True if some spare has lost an address of the service, and none gets an answer there. This needs no report of the instance's node.
     pub(crate) fn have_spares_lost(&self, record: &InstanceRecord) -> bool {
-        let is_served = self.client_views(record).any(|it| it.answer == Answer::Service);
-        !is_served && self.client_views(record).any(|it| it.has_lost(record))
+        self.client_views(record).any(|it| it.has_lost(record) && !self.is_answered_at(record, it.ip()))
     }
 
     /// What the spare's tests show of the networks of the instance's addresses, whichever services it has asked there.
@@ -238,6 +245,11 @@ impl Reachability {
     /// Why the spare could not serve the instance's clients, if that follows.
     pub(crate) fn fault_of_spare(self, view: &ClientView) -> Option<String> {
         match self {
+            Reachability::SpareCutOff
+                if view.answer == Answer::Silence && view.surroundings.witness.is_some() =>
+            {
+                Some(format!("it no longer reaches {}, which another spare does", view.ip()))
+            }
             Reachability::SpareCutOff => Some(format!(
                 "it reaches nothing in the network of {} ({})",
                 view.address.address,

@@ -28,7 +28,8 @@ pub struct FailedStart {
     pub at: Wall,
     /// The holder's words for the first failure.
     pub why: String,
-    /// The node differed from the one that runs the service, when it first compared itself afterwards.
+    /// The node differed from the one that runs the service, when it first compared itself afterwards. False again once differences have
+    /// been accepted, because being equal then shows no repair.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub has_differed: Option<bool>,
 }

@@ -13,7 +13,7 @@ const ALL_ASKED_MAX: usize = 8;
 const NEIGHBOURS_MAX: usize = 2;
 
 impl ClusterState {
-    /// The tests of a spare that may get these instances.
+    /// The tests of a spare that sees these instances.
     pub(crate) fn client_tests<'a>(
         &self,
         spare: &NodeRecord,
@@ -24,10 +24,12 @@ impl ClusterState {
             return tests;
         }
 
+        let meant = Vec::from_iter(visible.iter().filter(|it| self.is_meant_for(spare, it)));
+
         // Each spare begins elsewhere in the list, so that no service is asked by all of them.
         let offset = spread(spare.node.name.as_str(), Millis(PREPARED_MAX as u64)).0;
         let records =
-            visible.iter().cycle().skip(usize::try_from(offset).unwrap_or_default()).take(visible.len());
+            meant.iter().cycle().skip(usize::try_from(offset).unwrap_or_default()).take(meant.len());
 
         let mut asked: Vec<&Address> = Vec::new();
         for record in records.filter(|it| self.serving_node(it).is_some()) {
@@ -35,8 +37,7 @@ impl ClusterState {
             for address in
                 record.instance.addresses.iter().filter(|it| why_not_asked(&record.instance, it).is_none())
             {
-                let is_covered =
-                    visible.len() > ALL_ASKED_MAX && asked.iter().any(|it| it.is_beside(address));
+                let is_covered = meant.len() > ALL_ASKED_MAX && asked.iter().any(|it| it.is_beside(address));
                 if !is_covered && asked.len() < ASKED_ADDRESSES_MAX {
                     asked.push(address);
                     addresses.insert(address.address.ip, self.witnesses_of_spare(record, address, spare));
