@@ -113,6 +113,11 @@ class SitePlan:
         return sum(it.is_node for it in self.machines)
 
     @property
+    def candidates(self) -> int:
+        """The first so many nodes may get the service."""
+        return 2 if self.has_pair else self.nodes
+
+    @property
     def has_router(self) -> bool:
         return self.has_gateway or self.has_default_router
 

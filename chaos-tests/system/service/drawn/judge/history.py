@@ -64,6 +64,8 @@ class History:
         self.has_moved = False
         # An operator has had the service shut down in the present outage.
         self.has_shutdown = False
+        # The machines that were off on purpose when the client was last served.
+        self.cold: set[int] = set()
 
     def add(self, now: Observation) -> None:
         for number, machine in enumerate(now.machines):
@@ -79,6 +81,7 @@ class History:
             if self.outage_began is not None:
                 self.outage_began, self.served_since = None, now.at
             self.has_moved |= now.server != 0
+            self.cold = {number for number, it in enumerate(now.machines) if it.standing.is_cold}
         elif self.outage_began is None:
             self.outage_began = now.at
 

@@ -22,7 +22,7 @@ def limit_of_product(rule: str, evidence: Evidence) -> str | None:
         return [it for machine, defect, it in history.of_outage() if machine == now.home and defect in defects]
 
     has_dead_port = any(it.present_for > PORT_DELAY_MAX for it in on_home(Defect.DEAD_PORT))
-    has_asking_spare = any(it is not home and not it.defects for it in now.machines[: evidence.site.nodes])
+    has_asking_spare = any(it is not home and not it.defects for it in now.machines[: evidence.site.candidates])
     has_no_witness = not evidence.site.has_router and not has_asking_spare
     is_busy = on_home(Defect.BUSY_MOUNT) or home.operator_mounts
     cannot_run = on_home(Defect.SERVICE_BROKEN) or (on_home(Defect.OTHER_ID) and not evidence.is_promised)
@@ -33,7 +33,8 @@ def limit_of_product(rule: str, evidence: Evidence) -> str | None:
     may_lack_report = history.quorum_age(now.at) < REPORT_DELAY_MAX and not on_home(Defect.BOOTING)
 
     outage_age = 0 if history.outage_began is None else now.at - history.outage_began
-    has_flapping_member = any(defect in (Defect.MEMBER_DOWN, Defect.HUNG) and it.onsets > 1 for _, defect, it in history.of_outage())
+    of_members = [(defect, it) for machine, defect, it in history.of_outage() if evidence.site.machines[machine].member]
+    has_flapping_member = any(defect in (Defect.MEMBER_DOWN, Defect.HUNG) and it.onsets > 1 for defect, it in of_members)
     has_flapping_quorum = has_flapping_member and history.quorum_age(now.at) < outage_age
     has_flapping_network = any(it.onsets > 1 for it in on_home(Defect.CUT_OFF))
     had_new_quorum = history.quorum_age(now.at) < outage_age + HOLDER_MISSED_AFTER
@@ -47,7 +48,7 @@ def limit_of_product(rule: str, evidence: Evidence) -> str | None:
         (is_second_fault, "known: a second fault of a link or a volume waits for an hour"),
         (evidence.is_promised and on_home(Defect.BMC_DOWN), "known: a server that dies with its BMC waits for a person"),
         (
-            evidence.is_promised and on_home(Defect.BOOTING) and home.has_any({Defect.CUT_OFF, Defect.OTHER_ID, *OF_DEPENDENCIES}),
+            evidence.is_promised and now.home in history.cold and home.has_any({Defect.CUT_OFF, Defect.OTHER_ID, *OF_DEPENDENCIES}),
             "known: nobody tests a spare while it is off",
         ),
         (home.has(Defect.HOLDER_DOWN) and not home.is_silent(), "known: nobody watches a service whose holder is down"),

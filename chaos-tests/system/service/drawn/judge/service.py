@@ -132,11 +132,11 @@ def can_fail_over(evidence: Evidence) -> bool:
 
     # Only a running spare can show that a link or a volume fails for the active node alone.
     needs_warm_spare = not home.is_silent() and home.has_any(OF_DEPENDENCIES)
-    candidates = nodes[:2] if site.has_pair else nodes
+    candidates = nodes[: site.candidates]
     has_spare = any(is_sound_spare(it, needs_warm_spare) for it in candidates if it is not home)
 
     # Without a router, two machines must reach each other to show that a dead port is the third one's.
-    sound_others = sum(it is not home and not it.defects for it in nodes)
+    sound_others = sum(it is not home and not it.defects for it in candidates)
     lacks_witness = not home.is_silent() and home.has(Defect.DEAD_PORT) and not site.has_router and sound_others < WITNESSING_NODES
 
     return has_spare and not lacks_witness and keeps_quorum and not is_suspended and not lacks_proof

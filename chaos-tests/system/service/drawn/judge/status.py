@@ -42,7 +42,8 @@ class StatusRule:
         if self._unreported_since is None:
             self._unreported_since = status.asked_at
 
-        limit = NEW_FAULT_NOTICED_AFTER if self._was_reported else STATUS_AGE_MAX
+        has_other_cause = self._was_reported and any(machine == now.home for machine, _, _ in evidence.history.since(self._unreported_since))
+        limit = NEW_FAULT_NOTICED_AFTER if has_other_cause else STATUS_AGE_MAX
         if status.asked_at - self._unreported_since > limit:
             return f"the client is not served for {(status.asked_at - self._unplanned_since) // 1000} s, and the status is not critical"
         return None

@@ -163,6 +163,11 @@ impl Site {
         self.machines.iter().filter(|it| it.role != Role::MemberOnly).count()
     }
 
+    /// The first so many nodes may get the service.
+    pub fn candidates(&self) -> usize {
+        if self.has_pair { 2 } else { self.nodes() }
+    }
+
     /// True if the nodes know a router in the clients' network.
     pub fn has_router(&self) -> bool {
         self.has_gateway || self.has_default_router

@@ -1,7 +1,7 @@
 //! What the judge remembers of earlier observations. All times are in ms.
 
 use super::{Defect, Observation, TICK};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A defect that returns within this time has not ended: it flaps.
 const GAP_MAX: u64 = 10_000;
@@ -68,6 +68,8 @@ pub(super) struct History {
     pub(super) has_moved: bool,
     /// An operator has had the service shut down in the present outage.
     pub(super) has_shutdown: bool,
+    /// The machines that were off on purpose when the client was last served.
+    pub(super) cold: BTreeSet<usize>,
 }
 
 impl History {
@@ -96,6 +98,7 @@ impl History {
                 }
                 self.has_moved |= answer.machine != self.server;
                 self.server = answer.machine;
+                self.cold = (0..now.machines.len()).filter(|it| now.machines[*it].standing.is_cold).collect();
             }
             None => self.outage_began = self.outage_began.or(Some(now.at)),
         }

@@ -26,7 +26,7 @@ pub(super) fn limit_of_product(rule: &str, evidence: Evidence<'_>) -> Option<&'s
         home.has(Defect::DeadPort) || on_home(&[Defect::DeadPort], |it| it.present_for > PORT_DELAY_MAX);
     let is_asking = |(number, it): (usize, &MachineState)| number != now.home && it.defects.is_empty();
     let has_no_witness =
-        !site.has_router() && !now.machines[..site.nodes()].iter().enumerate().any(is_asking);
+        !site.has_router() && !now.machines[..site.candidates()].iter().enumerate().any(is_asking);
     let is_busy = home_had(&[Defect::BusyMount]) || !home.operator_mounts.is_empty();
     let cannot_run = home_had(&[Defect::ServiceBroken]) || (home_had(&[Defect::OtherId]) && !is_promised);
     let is_second_fault = history.has_moved && home_had(&Defect::OF_DEPENDENCIES);
@@ -36,9 +36,11 @@ pub(super) fn limit_of_product(rule: &str, evidence: Evidence<'_>) -> Option<&'s
     let may_lack_report = history.quorum_age(now.at) < REPORT_DELAY_MAX && !home_had(&[Defect::Booting]);
 
     let outage_age = now.at - history.outage_began.unwrap_or(now.at);
-    let stops_member = |defect| matches!(defect, Defect::MemberDown | Defect::Hung);
+    let stops_member = |machine: usize, defect| {
+        site.machines[machine].member.is_some() && matches!(defect, Defect::MemberDown | Defect::Hung)
+    };
     let has_flapping_member =
-        history.of_outage().any(|(_, defect, it)| stops_member(defect) && it.onsets > 1);
+        history.of_outage().any(|(machine, defect, it)| stops_member(machine, defect) && it.onsets > 1);
     let has_flapping_quorum = has_flapping_member && history.quorum_age(now.at) < outage_age;
     let has_flapping_network = on_home(&[Defect::CutOff], |it| it.onsets > 1);
     let had_new_quorum = history.quorum_age(now.at) < outage_age + HOLDER_MISSED_AFTER;
@@ -62,7 +64,7 @@ pub(super) fn limit_of_product(rule: &str, evidence: Evidence<'_>) -> Option<&'s
         ),
         (
             is_promised
-                && home_had(&[Defect::Booting])
+                && history.cold.contains(&now.home)
                 && (has_fault(home) || home.has_any(&[Defect::CutOff, Defect::OtherId])),
             "known: nobody tests a spare while it is off",
         ),

@@ -167,12 +167,13 @@ fn can_fail_over(Evidence { now, site, .. }: Evidence<'_>) -> bool {
 
     // Only a running spare can show that a link or a volume fails for the active node alone.
     let needs_warm_spare = !home.is_silent() && home.has_any(&Defect::OF_DEPENDENCIES);
-    let candidates = if site.has_pair { &nodes[..2] } else { nodes };
+    let candidates = &nodes[..site.candidates()];
     let mut spares = candidates.iter().enumerate().filter(|(number, _)| *number != now.home);
     let has_spare = spares.any(|(_, spare)| is_sound_spare(spare, needs_warm_spare));
 
     // Without a router, two machines must reach each other to show that a dead port is the third one's.
-    let others = nodes.iter().enumerate().filter(|(number, it)| *number != now.home && it.defects.is_empty());
+    let others =
+        candidates.iter().enumerate().filter(|(number, it)| *number != now.home && it.defects.is_empty());
     let lacks_witness =
         !home.is_silent() && home.has(Defect::DeadPort) && !site.has_router() && others.count() < 2;
 

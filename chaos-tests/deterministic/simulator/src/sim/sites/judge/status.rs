@@ -19,7 +19,7 @@ pub(super) struct StatusRule {
 }
 
 impl StatusRule {
-    pub(super) fn check(&mut self, Evidence { now, .. }: Evidence<'_>) -> Result<(), String> {
+    pub(super) fn check(&mut self, Evidence { now, history, .. }: Evidence<'_>) -> Result<(), String> {
         let home = now.machines[now.home].standing;
         let is_evacuated = now.machines.iter().any(|it| it.standing.is_ordered_off && it.standing.is_fenced);
         let awaits_boot = home.is_cold && (now.orders.has_move || is_evacuated);
@@ -33,7 +33,10 @@ impl StatusRule {
 
         self.was_reported = is_unplanned && (self.was_reported || now.status.is_critical);
 
-        let limit = if self.was_reported { NEW_FAULT_NOTICED_AFTER } else { STATUS_AGE_MAX };
+        let gap_began = now.at.saturating_sub(self.unreported_for);
+        let has_other_cause =
+            self.was_reported && history.since(gap_began).any(|(machine, ..)| machine == now.home);
+        let limit = if has_other_cause { NEW_FAULT_NOTICED_AFTER } else { STATUS_AGE_MAX };
         if self.unreported_for > limit {
             let seconds = self.unplanned_for / 1000;
             return Err(format!("the client is not served for {seconds} s, and the status is not critical"));
