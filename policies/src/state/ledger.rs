@@ -94,16 +94,16 @@ impl NodeRecord {
         self.operation_intents().filter(|intent| matches!(intent.action, Action::PowerOff { .. }))
     }
 
-    /// True for a spare that an operator's command has switched off, and that has not been judged since. Nobody learns the outcome of a
-    /// command if the leader changes meanwhile. Such a command counts as long as a shutdown may take.
+    /// True for a spare that an operator's command has switched off, and that has not been judged since. The outcome of a command is
+    /// unknown if the BMC is slow, or the leader changes meanwhile. Such a command counts as long as a shutdown may take.
     pub(crate) fn is_switched_off_spare(&self, shutdown_deadline: Millis, now: Wall) -> bool {
         let is_power =
             |it: &&NodeOperation| it.intent.turns_off() || matches!(it.intent.action, Action::PowerOn { .. });
         let Some(last) = self.operations.iter().rfind(is_power) else { return false };
         let Some((outcome, ended_at)) = &last.intent.end else { return false };
 
-        let is_unrecorded = *outcome == Outcome::Unknown(UnknownReason::LeadershipEnded);
-        let may_still_work = is_unrecorded && now.since(*ended_at) <= shutdown_deadline;
+        let may_still_work =
+            matches!(outcome, Outcome::Unknown(_)) && now.since(*ended_at) <= shutdown_deadline;
         let is_off = last.is_manual() && last.intent.turns_off() && (last.intent.is_done() || may_still_work);
         self.state == NodeState::Spare && is_off && *ended_at >= self.judged
     }

@@ -509,7 +509,11 @@ impl Machine {
     fn answer_check(&self, unit: &Option<UnitName>, addresses: &[IpAddr]) -> Result<(), CheckError> {
         let lacks_address = addresses.first().is_some_and(|it| !self.addresses.contains(it));
         let lacks_volume = self.mount_has(Fault::VolumeErrors) || self.mount_has(Fault::VolumeHangs);
-        if self.has(Fault::BrokenService) || lacks_address || lacks_volume {
+        let is_asked = |name: &UnitName| unit.as_ref().is_none_or(|it| it == name);
+        let has_crashed =
+            self.units.iter().any(|(name, state)| is_asked(name) && *state == UnitState::Crashed);
+
+        if self.has(Fault::BrokenService) || has_crashed || lacks_address || lacks_volume {
             return Err(CheckError::Failed("the check fails".to_owned()));
         }
         self.check_errors.get(unit).cloned().map_or(Ok(()), Err)

@@ -122,7 +122,8 @@ impl NodeRecord {
         &'a self,
         record: &'a InstanceRecord,
     ) -> impl Iterator<Item = ClientView<'a>> {
-        let reports = self.can_test().then(|| self.address_reports(record));
+        // The last report of a spare that was switched off stays in the state.
+        let reports = (self.can_test() && self.has_heard_holder()).then(|| self.address_reports(record));
         reports.into_iter().flatten().filter_map(|report| {
             let AddressRole::Client { answer, why, misses_router, own_address } = &report.role else {
                 return None;
@@ -171,8 +172,13 @@ impl ClusterState {
         }
 
         if view.has_lost(record) {
+            // A fault that the node has found itself explains the silence, whatever another spare still reports.
             let is_alone = view.answer == Answer::Silence && self.is_answered_at(record, view.ip());
-            return Some(if is_alone { Reachability::SpareCutOff } else { Reachability::Lost });
+            return Some(if is_alone && !record.has_faults_on(home) {
+                Reachability::SpareCutOff
+            } else {
+                Reachability::Lost
+            });
         }
 
         let has_shared_network = view.best_answer(record) > Some(Answer::Silence);
