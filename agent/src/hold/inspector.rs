@@ -104,7 +104,7 @@ impl Inspector {
             held,
             clients,
             // Asked last: a shutdown or an upgrade that has stopped a unit has begun before.
-            is_shutting_down: scope.has_instance && systemd::is_shutting_down().is_ok_and(|it| it),
+            is_shutting_down: scope.has_instance && is_shutting_down(),
             is_changing_packages: scope.has_instance && packages::is_changing(),
         }
     }
@@ -261,13 +261,19 @@ fn read_usage(
     storage::usage(targets, &own, table).into_iter().map(presence).collect()
 }
 
+fn is_shutting_down() -> bool {
+    systemd::expect_responsive().and_then(|()| systemd::is_shutting_down()).is_ok_and(|it| it)
+}
+
 fn inspect_units(scope: &Scope) -> Observations<UnitName, UnitReading> {
     let at = now();
     if scope.units.is_empty() {
         return Observations::new();
     }
 
-    match systemd::read(&Vec::from_iter(scope.units.iter().cloned())) {
+    // Waiting for a stalled systemd in every round would delay all other findings.
+    let units = Vec::from_iter(scope.units.iter().cloned());
+    match systemd::expect_responsive().and_then(|()| systemd::read(&units)) {
         Ok(units) => {
             units.into_iter().map(|(unit, it)| (unit, Observation { at, presence: it.into() })).collect()
         }

@@ -74,6 +74,12 @@ pub(crate) fn generation() -> u64 {
     progress().generation
 }
 
+/// Fails at once while systemd owes the answer to a request that has timed out.
+pub(crate) fn expect_responsive() -> Result<(), SystemdError> {
+    let is_stalled = lock(&BUS).requests.values().any(|it| matches!(it, Request::Abandoned));
+    if is_stalled { Err(SystemdError::NoAnswer { waited: ANSWER_MAX }) } else { Ok(()) }
+}
+
 pub(super) fn progress() -> Progress {
     lock(&BUS).progress
 }
