@@ -17,6 +17,7 @@ use std::io::{self, Write};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
+use std::sync::{Mutex, PoisonError};
 
 /// Name of the rack's own file in its directory.
 pub const RACK_FILE: &str = "rack.toml";
@@ -185,9 +186,9 @@ impl Description {
             (BmcKind::Own, _) => return wrong("the cipher suite has to be 17 or 3"),
             (BmcKind::IpmiSim, _) => return wrong("ipmi_sim knows no cipher suite 17; use --suite 3"),
         }
-        let mut ports = Ports { address: spec.address, given: BTreeSet::new() };
+        let ports = Ports { address: spec.address };
         let machines: Result<_, _> =
-            (1..=spec.machines).map(|number| MachineDescription::draw(number, &mut ports)).collect();
+            (1..=spec.machines).map(|number| MachineDescription::draw(number, &ports)).collect();
         let instances: Result<_, _> =
             (1..=spec.machines - spec.spares).map(|number| InstanceDescription::new(number, spec)).collect();
         Ok(Description {
@@ -268,7 +269,7 @@ impl Description {
 }
 
 impl MachineDescription {
-    fn draw(number: usize, ports: &mut Ports) -> Result<Self, DescriptionError> {
+    fn draw(number: usize, ports: &Ports) -> Result<Self, DescriptionError> {
         Ok(MachineDescription {
             name: format!("node-{number}").parse()?,
             bmc: ports.draw()?,
@@ -361,14 +362,17 @@ impl InstanceDescription {
     }
 }
 
+/// The ports of all racks of this process. A machine that is off does not hold its own, so another rack would find them free.
+static GIVEN_PORTS: Mutex<BTreeSet<u16>> = Mutex::new(BTreeSet::new());
+
 /// Free ports, each given out once. They are tried, not held: whoever starts the rack binds them again.
 struct Ports {
     address: IpAddr,
-    given: BTreeSet<u16>,
 }
 
 impl Ports {
-    fn draw(&mut self) -> Result<SocketAddr, DescriptionError> {
+    fn draw(&self) -> Result<SocketAddr, DescriptionError> {
+        let mut given = GIVEN_PORTS.lock().unwrap_or_else(PoisonError::into_inner);
         for _ in 0..PORT_TRIES_MAX {
             let address = SocketAddr::from((self.address, rand::random_range(PORTS)));
             // An address that is not ours is in another namespace, where the rack will be alone.
@@ -377,8 +381,8 @@ impl Ports {
                 TcpListener::bind(address).is_ok() && UdpSocket::bind(address).is_ok()
                     || TcpListener::bind(address).is_err_and(|error| foreign(&error))
             };
-            if !self.given.contains(&address.port()) && free() {
-                self.given.insert(address.port());
+            if !given.contains(&address.port()) && free() {
+                given.insert(address.port());
                 return Ok(address);
             }
         }
