@@ -84,8 +84,10 @@ fn sign_of_outage<'a>(
     record: &InstanceRecord,
     home: &'a NodeRecord,
 ) -> Option<&'a str> {
+    // The holder probes its links and volumes even while it cannot read the units.
+    let of_probes = || home.faults_of(record).first().map(|it| it.why.as_str());
     let of_spares = || state.have_spares_lost(record).then_some("the spares no longer reach it");
-    home.holding_of(record).and_then(failing_check).or_else(of_spares)
+    home.holding_of(record).and_then(failing_check).or_else(of_probes).or_else(of_spares)
 }
 
 /// The holder runs the checks even while it cannot read the units.
