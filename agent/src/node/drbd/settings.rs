@@ -135,7 +135,7 @@ fn shell_words(command: &str) -> Vec<String> {
 
     let (mut words, mut kept) = (words.into_iter().filter(|it| !it.is_empty()), vec![]);
     while let Some(word) = words.next() {
-        let has_second_command = word.replace(">&", ">").contains([';', '&', '|', '`', '$']);
+        let has_second_command = word.replace(">&", ">").contains([';', '&', '|', '`', '(']);
         let is_redirection = word.trim_start_matches(['1', '2']).starts_with('>') && !has_second_command;
         if !is_redirection {
             kept.push(word);
@@ -237,6 +237,7 @@ mod tests {
             "ha-agent drbd fence-peer",
             "/opt/ha-agent drbd fence-peer --config '/etc/ha-agent/agent.toml'",
             "ha-agent  drbd fence-peer >> /var/log/fence 2>&1",
+            "ha-agent drbd fence-peer >>/var/log/fence-$DRBD_RESOURCE",
         ] {
             assert_eq!(fault_of(right, Path::new(SYSTEM_FILE)), None, "{right}");
         }
@@ -250,6 +251,7 @@ mod tests {
             "ha-agent drbd fence-peer --help",
             "ha-agent drbd fence-peer >/dev/null; exit 4",
             "ha-agent drbd fence-peer >/dev/null||reboot",
+            "ha-agent drbd fence-peer >$(reboot)",
             "exit 4",
             "",
         ] {
