@@ -141,22 +141,37 @@ impl Client {
         Some(self.members().into_iter().map(error).collect::<Option<Vec<_>>>()?.join("; "))
     }
 
-    /// Sends the request to all members, and returns the first response.
     pub(super) fn login(&self, volume: &Volume, request: LoginRequest) -> Result<StorageLogin, String> {
-        let ((responded, responses), number) = (mpsc::channel(), self.exchange.next_number());
-        for member in self.members().into_values() {
-            let (responded, request) = (responded.clone(), request(volume.clone()));
-            // Sending fails once another member has responded.
-            spawn("login", move || {
-                drop(responded.send(member.send::<LoginResponse>(&request, number, LOGIN_MAX)));
-            });
-        }
-        drop(responded);
-        let response = responses.into_iter().find_map(Result::ok);
-        response
-            .unwrap_or_else(|| Err("no leader answers; check `hactl status`".to_owned()))
+        let (members, number) = (self.members().into_values(), self.exchange.next_number());
+        ask_leader::<LoginResponse>(members, &request(volume.clone()), number, LOGIN_MAX)
+            .flatten()
             .map_err(|reason| format!("cannot get the address of volume {}: {reason}", volume.volume))
     }
+}
+
+/// Asks all members at once. Only the leader responds.
+fn ask_leader<Response: DeserializeOwned + Send + 'static>(
+    members: impl Iterator<Item = Arc<MemberClient>>,
+    request: &HolderRequest,
+    number: RequestNumber,
+    limit: Duration,
+) -> Result<Response, String> {
+    let (responded, responses) = mpsc::channel();
+    for member in members {
+        let (responded, request) = (responded.clone(), request.clone());
+        // Sending fails once another member has responded.
+        spawn("request", move || drop(responded.send(member.send(&request, number, limit))));
+    }
+    drop(responded);
+
+    let mut errors = BTreeSet::new();
+    for response in responses {
+        match response {
+            Ok(response) => return Ok(response),
+            Err(error) => drop(errors.insert(error)),
+        }
+    }
+    Err(format!("no leader answers ({}); check `hactl status`", Vec::from_iter(errors).join("; ")))
 }
 
 /// [`HolderRequest::Login`] or [`HolderRequest::Connect`].

@@ -3,6 +3,7 @@
 use super::meta_data::MetaData;
 use super::{Definition, Directories, OcfError, ResourceName};
 use crate::node::child::wait;
+use crate::node::program::is_executable;
 use nix::sys::memfd::{MFdFlags, memfd_create};
 use nix::sys::signal::SigSet;
 use std::collections::BTreeMap;
@@ -82,9 +83,11 @@ impl Agent {
     }
 
     pub(super) fn require_installed(&self) -> Result<(), OcfError> {
-        let is_executable =
-            fs::metadata(&self.program).is_ok_and(|it| it.is_file() && it.mode() & 0o111 != 0);
-        if is_executable { Ok(()) } else { Err(OcfError::NotInstalled { program: self.program.clone() }) }
+        if is_executable(&self.program) {
+            Ok(())
+        } else {
+            Err(OcfError::NotInstalled { program: self.program.clone() })
+        }
     }
 
     /// Agents expect `HA_RSCTMP` to exist, but their package may create it only at the next boot.

@@ -6,16 +6,15 @@
 //!
 //! The holder also calls it for a trial (`probes/replicas/handler_trials.rs`).
 
-use super::{LOGIN_MAX, MemberAddresses, MemberClient};
+use super::{LOGIN_MAX, MemberAddresses, MemberClient, ask_leader};
 use crate::config::Config;
-use crate::hold::{log_line, spawn};
+use crate::hold::log_line;
 use crate::node::drbd;
 use crate::node::kernel_log::KernelLog;
 use agent_protocol::sealed::RequestNumber;
 use serde::de::DeserializeOwned;
-use std::collections::BTreeSet;
 use std::path::Path;
-use std::sync::mpsc;
+use std::sync::Arc;
 use std::time::Duration;
 use vocabulary::{
     DrbdResource, HolderRequest, LoginResponse, Volume, WriteAloneRequest, WriteAloneResponse, causes,
@@ -119,29 +118,14 @@ pub(in crate::hold) fn trial(config_file: &Path) -> Result<(), String> {
         .map(drop)
 }
 
-/// Asks all members at once. Only the leader responds.
+/// Asks the members that the holder would ask.
 fn ask_members<Response: DeserializeOwned + Send + 'static>(
     config: &Config,
     request: &HolderRequest,
     limit: Duration,
 ) -> Result<Response, String> {
-    let (responded, responses) = mpsc::channel();
     let number = RequestNumber { boot: config.boot, sequence: holder::sequence_at(crate::hold::now()) };
-
-    for address in MemberAddresses::of(config).read(&config.key) {
-        let member = MemberClient::new(address, &config.node, &config.key);
-        let (responded, request) = (responded.clone(), request.clone());
-        // Sending fails once another member has responded.
-        spawn("request", move || drop(responded.send(member.send(&request, number, limit))));
-    }
-    drop(responded);
-
-    let mut errors = BTreeSet::new();
-    for response in responses {
-        match response {
-            Ok(response) => return Ok(response),
-            Err(error) => drop(errors.insert(error)),
-        }
-    }
-    Err(format!("no leader answers ({}); check `hactl status`", Vec::from_iter(errors).join("; ")))
+    let addresses = MemberAddresses::of(config).read(&config.key).into_iter();
+    let members = addresses.map(|address| Arc::new(MemberClient::new(address, &config.node, &config.key)));
+    ask_leader(members, request, number, limit)
 }

@@ -6,8 +6,7 @@ use super::Version;
 use super::status::Resource;
 use crate::config::{Config, SYSTEM_FILE};
 use crate::node::file::text;
-use crate::node::program::{self, LOCAL_MAX};
-use std::os::unix::fs::PermissionsExt;
+use crate::node::program::{self, LOCAL_MAX, is_executable};
 use std::path::{Path, PathBuf};
 use vocabulary::{DrbdResource, ReplicaDisk};
 
@@ -53,10 +52,6 @@ pub(crate) fn has_our_handler(name: &DrbdResource, config_file: &Path) -> bool {
 
 fn handler_command(name: &DrbdResource) -> Result<String, String> {
     program::run("drbdadm", ["--dry-run", "fence-peer", name.as_str()], LOCAL_MAX)
-}
-
-fn is_executable(program: &Path) -> bool {
-    program.metadata().is_ok_and(|it| it.is_file() && it.permissions().mode() & 0o111 != 0)
 }
 
 /// `options` is the output of `drbdsetup show`, which leaves out defaults. In DRBD 8.4 `fencing` is an option of the disk, and gone with it.
