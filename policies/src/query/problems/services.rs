@@ -25,6 +25,8 @@ pub enum Outage {
     Unknown,
     /// Starting, or restarting on an order, without an error and within its deadline. No action is needed.
     Starting,
+    /// The same, but the clients have waited for [`PLANNED_OUTAGE_MAX`].
+    SlowStart,
 }
 
 /// The outage of the instance's service, if any. Returns `None` while the node is down or the instance is stopped or moving, because those
@@ -56,6 +58,11 @@ pub fn outage(state: &ClusterState, record: &InstanceRecord, now: Wall) -> Optio
         && let Some(why) = unplanned_start(state, record, home, health.since, now)
     {
         (kind, health.trouble) = (Outage::Down, Some(why));
+    }
+
+    let began = record.runs.start_ordered.or(health.since);
+    if kind == Outage::Starting && began.is_some_and(|it| now.since(it) >= PLANNED_OUTAGE_MAX) {
+        kind = Outage::SlowStart;
     }
 
     state.plan_of_instance(&record.instance.name).is_none().then_some((kind, health))
@@ -128,7 +135,7 @@ pub fn service_advice(state: &ClusterState, record: &InstanceRecord, now: Wall) 
 
     match kind {
         Outage::Starting => None,
-        Outage::Unknown => Some(Advice::manual(holder_journal(node))),
+        Outage::SlowStart | Outage::Unknown => Some(Advice::manual(holder_journal(node))),
         Outage::Down if health.condition == ServiceCondition::Unknown => {
             Some(Advice::manual(holder_journal(node)))
         }
@@ -196,9 +203,6 @@ impl ProblemContext<'_> {
     pub(super) fn service(&self, record: &InstanceRecord, home: &NodeRecord) -> Option<Problem> {
         let (kind, health) = outage(self.state, record, self.view.at)?;
         let dependencies = self.state.dependency_outage(record);
-        let began = record.runs.start_ordered.or(health.since);
-        let is_slow_start =
-            kind == Outage::Starting && began.is_some_and(|it| self.view.at.since(it) >= PLANNED_OUTAGE_MAX);
 
         let (code, severity) = match kind {
             Outage::Down if dependencies.is_some() => (ProblemCode::DependencyFailed, Severity::Critical),
@@ -210,7 +214,7 @@ impl ProblemContext<'_> {
             }
             Outage::Down => (ProblemCode::ServiceDown, Severity::Critical),
             Outage::Unknown => (ProblemCode::ServiceUnknown, Severity::Warning),
-            Outage::Starting if is_slow_start => (ProblemCode::ServiceStarting, Severity::Critical),
+            Outage::SlowStart => (ProblemCode::ServiceStarting, Severity::Critical),
             Outage::Starting => (ProblemCode::ServiceStarting, Severity::Info),
         };
 
@@ -226,18 +230,17 @@ impl ProblemContext<'_> {
             Some(outage) => text = format!("{text}; {}", self.blame(record, outage, reason)),
             None => text.extend(reason.map(|it| format!("; it is not moved: {}", self.text([it], None)))),
         }
-        if is_slow_start && let Some(why) = self.state.start_blocker(record, home) {
+        if kind == Outage::SlowStart
+            && let Some(why) = self.state.start_blocker(record, home)
+        {
             text = format!("{text}: {why}");
         }
 
         let approval =
             reason.filter(|it| awaits_approval(it)).and_then(|it| self.advice_for_blocked(record, it));
-        let of_slow_start = || is_slow_start.then(|| Advice::manual(holder_journal(&record.node)));
         Some(Problem {
-            impact: (kind == Outage::Down || is_slow_start).then_some(Impact::ServiceDown),
-            next: approval
-                .or_else(|| service_advice(self.state, record, self.view.at))
-                .or_else(of_slow_start),
+            impact: matches!(kind, Outage::Down | Outage::SlowStart).then_some(Impact::ServiceDown),
+            next: approval.or_else(|| service_advice(self.state, record, self.view.at)),
             since: health.since,
             ..about(record, code, severity, text).because(reason)
         })

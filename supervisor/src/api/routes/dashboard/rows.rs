@@ -237,7 +237,7 @@ pub(super) fn instance_entry(
         None if matches!(of_node, RowCondition::Fencing | RowCondition::Fenced) => RowCondition::Down,
         None if of_node == RowCondition::Maintenance => of_node,
         None => match (outage(state, record, now).map(|(kind, _)| kind), of_node) {
-            (Some(Outage::Down), _) => RowCondition::ServiceDown,
+            (Some(Outage::Down | Outage::SlowStart), _) => RowCondition::ServiceDown,
             (Some(Outage::Unknown), RowCondition::Running) => RowCondition::ServiceUnknown,
             (Some(Outage::Starting), RowCondition::Running) => RowCondition::ServiceStarting,
             (Some(Outage::Unknown | Outage::Starting) | None, _) => of_node,
