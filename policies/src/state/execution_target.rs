@@ -134,18 +134,14 @@ impl ClusterState {
 
         !spare.cordoned
             && self.nodes.get(&record.node).is_none_or(|home| pairs::misfit(home, spare).is_none())
-            && instance.needs.iter().all(|label| has(spare, label))
-            && pool.into_iter().flatten().all(|label| has(spare, label))
+            && spare.missing_label(&instance.needs).is_none()
+            && pool.is_none_or(|labels| spare.missing_label(labels).is_none())
             && has_hardware()
     }
 }
 
 fn named(record: &NodeRecord, provider: &Provider) -> Option<(NodeId, String)> {
     Some((record.node.name.clone(), record.node.name_at(provider)?))
-}
-
-fn has(record: &NodeRecord, (key, value): (&String, &String)) -> bool {
-    record.node.labels.get(key) == Some(value)
 }
 
 #[cfg(test)]

@@ -116,7 +116,7 @@ impl ClusterState {
     /// False if the inventory or a DRBD copy rules the spare out for good. It then neither asks the service nor compares it.
     pub(crate) fn is_meant_for(&self, spare: &NodeRecord, record: &InstanceRecord) -> bool {
         let is_of_pair = self.nodes.get(&record.node).is_some_and(|home| pairs::may_stand_in(home, spare));
-        let has_labels = record.instance.needs.iter().all(|(key, it)| spare.node.labels.get(key) == Some(it));
+        let has_labels = spare.missing_label(&record.instance.needs).is_none();
 
         is_of_pair && has_labels && record.replica_misfit(&spare.node.name).is_none()
     }

@@ -14,7 +14,7 @@ use crate::state::{ClusterState, Order, *};
 use crate::util::records::{Indexed, Tag};
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 use utoipa::ToSchema;
@@ -153,6 +153,14 @@ impl Indexed for NodeRecord {
 }
 
 impl NodeRecord {
+    /// The first of the required labels that the node lacks, with its value.
+    pub(crate) fn missing_label<'a>(
+        &self,
+        required: &'a BTreeMap<String, String>,
+    ) -> Option<(&'a String, &'a String)> {
+        required.iter().find(|(key, value)| self.node.labels.get(*key) != Some(*value))
+    }
+
     /// The proof that the node is fenced. Covers all fences since the node last left quarantine.
     pub fn proof(&self) -> Option<&FenceProof> {
         match &self.state {

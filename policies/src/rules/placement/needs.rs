@@ -253,19 +253,15 @@ fn takes_disk(instance: &Instance, _: &Spares, spare: &SpareCandidate) -> Option
 }
 
 fn labels(instance: &Instance, _: &Spares, spare: &SpareCandidate) -> Option<String> {
-    missing_label(instance.needs.iter(), spare)
+    missing_label(&instance.needs, spare)
 }
 
 fn pool(_: &Instance, spares: &Spares, spare: &SpareCandidate) -> Option<String> {
-    missing_label(spares.labels.iter(), spare).map(|missing| format!("{missing} (required by the policy)"))
+    missing_label(&spares.labels, spare).map(|missing| format!("{missing} (required by the policy)"))
 }
 
-fn missing_label<'a>(
-    mut required: impl Iterator<Item = (&'a String, &'a String)>,
-    spare: &SpareCandidate,
-) -> Option<String> {
-    let missing = required.find(|(key, value)| spare.record.node.labels.get(*key) != Some(*value));
-    missing.map(|(key, value)| format!("label {key}={value} is missing"))
+fn missing_label(required: &BTreeMap<String, String>, spare: &SpareCandidate) -> Option<String> {
+    spare.record.missing_label(required).map(|(key, value)| format!("label {key}={value} is missing"))
 }
 
 /// Rejects a spare with missing hardware even if the instance does not require it: the next part may fail soon.
