@@ -24,6 +24,13 @@ units = ['db.service', 'web.service']
 check = { redis = 6379 }
 ";
 
+fn node(number: usize, labels: &str) -> String {
+    format!(
+        "[[node]]\nname = 'n{number}'\nagent_key = 'sealed:v1:00'\ninitiator = 'iqn.n{number}'\nlabels = {{ {labels} }}\n\
+         [[node.fencing]]\ndriver = 'ipmi'\naddress = '10.1.0.{number}:623'\nuser = 'ha'\npassword = 'sealed:v1:00'\n"
+    )
+}
+
 /// `shop` runs on n1, and n2 is its spare.
 struct Cluster {
     state: ClusterState,
@@ -32,13 +39,7 @@ struct Cluster {
 
 impl Cluster {
     fn new() -> Cluster {
-        let node = |number| {
-            format!(
-                "[[node]]\nname = 'n{number}'\nagent_key = 'sealed:v1:00'\ninitiator = 'iqn.n{number}'\n[[node.fencing]]\n\
-                 driver = 'ipmi'\naddress = '10.1.0.{number}:623'\nuser = 'ha'\npassword = 'sealed:v1:00'\n"
-            )
-        };
-        let documents = toml::from_str(&[node(1), node(2), SITE.to_owned()].concat()).unwrap();
+        let documents = toml::from_str(&[node(1, ""), node(2, ""), SITE.to_owned()].concat()).unwrap();
 
         let mut state = ClusterState { level: Level::INSPECTIONS, ..ClusterState::default() };
         apply(&mut state, Command::ApplyInventory(Box::new(documents)));
@@ -406,6 +407,38 @@ fn a_spare_of_another_pair_compares_nothing() {
     node.labels.insert("pair".to_owned(), "mail".to_owned());
     cluster.state.nodes.get_mut(&name::<NodeId>("n2")).unwrap().node = node.into();
     assert_eq!(cluster.state.comparison_tasks(&name("n2")), []);
+}
+
+#[test]
+fn with_many_pairs_in_one_network_each_spare_asks_the_service_of_its_own() {
+    let mut cluster = Cluster::new();
+    cluster.lead(Step::Raise { level: Level::APPROVALS });
+
+    let status = HolderStatus { version: Some(HolderVersion::CURRENT), ..HolderStatus::default() };
+    let actives = (10..30).step_by(2);
+
+    for active in actives.clone() {
+        let (instance, address) = (format!("shop{active}"), format!("192.0.2.1{active}"));
+        let pair = [active, active + 1].map(|number| node(number, &format!("pair = '{instance}'"))).concat();
+        let documents = format!(
+            "{pair}[[instance]]\nname = '{instance}'\nnode = 'n{active}'\npolicy = 'quick'\n\
+             addresses = [{{ address = '{address}/24' }}]\nunits = ['web.service']\n"
+        );
+        apply(&mut cluster.state, Command::ApplyInventory(Box::new(toml::from_str(&documents).unwrap())));
+
+        let (instance, volumes, addresses) = (name(&instance), [].into(), [name(&address)].into());
+        let holding = Some(Holding { instance, volumes, addresses, ..holding(ServiceState::Running) });
+        cluster.report(&format!("n{active}"), HolderStatus { holding, ..status.clone() });
+        cluster.report(&format!("n{}", active + 1), status.clone());
+    }
+
+    for active in actives {
+        let order = cluster.state.holder_order(&name(&format!("n{}", active + 1)), &status);
+        let HolderOrder::Release { prepare, .. } = order else { panic!("{order:?}") };
+
+        let asked = prepare.iter().filter(|it| it.client_test.is_some()).map(|it| it.instance.to_string());
+        assert_eq!(Vec::from_iter(asked), [format!("shop{active}")]);
+    }
 }
 
 #[test]
