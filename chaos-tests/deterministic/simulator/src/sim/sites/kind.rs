@@ -105,7 +105,8 @@ const fn row(kind: Kind, scope: Scope, course: Course, weight: usize, shared: u6
     KindRow { kind, scope, course, weight, shared }
 }
 
-/// A new row leaves the other faults of all seeds as they are, if it takes its weight from the row before it.
+/// A new row leaves the other faults of all seeds as they are, if it takes its weight from the row before it. After any change, the
+/// sites in `seeds/failed.txt` must still have the faults that their comments name.
 pub const KINDS: [KindRow; 37] = [
     row(Kind::PowerLoss, Scope::Machines, Course::Steady, 3, 100),
     row(Kind::FeedLoss, Scope::Machines, Course::Steady, 2, 600),
@@ -117,8 +118,10 @@ pub const KINDS: [KindRow; 37] = [
     row(Kind::ClientPortDead, Scope::Nodes, Course::MayFlap, 2, 150),
     row(Kind::UplinkDown, Scope::Uplink, Course::MayFlap, 3, 0),
     row(Kind::AddressClaimed, Scope::Instance, Course::Steady, 1, 0),
-    row(Kind::SwitchCaches, Scope::Instance, Course::Steady, 2, 0),
-    row(Kind::AgentDown, Scope::Nodes, Course::MayFlap, 3, 150),
+    row(Kind::SwitchCaches, Scope::Instance, Course::Steady, 1, 0),
+    row(Kind::HelperCrash, Scope::Instance, Course::Instant, 1, 0),
+    row(Kind::AgentDown, Scope::Nodes, Course::MayFlap, 2, 150),
+    row(Kind::IdDiffers, Scope::Nodes, Course::Steady, 1, 0),
     row(Kind::HolderDown, Scope::Nodes, Course::MayFlap, 2, 150),
     row(Kind::MemberDown, Scope::Members, Course::MayFlap, 3, 300),
     row(Kind::HolderPaused, Scope::Nodes, Course::MayFlap, 1, 0),
@@ -137,11 +140,9 @@ pub const KINDS: [KindRow; 37] = [
     row(Kind::Evacuate, Scope::Instance, Course::Instant, 1, 0),
     row(Kind::Shutdown, Scope::Instance, Course::Steady, 2, 0),
     row(Kind::Disarm, Scope::Instance, Course::Steady, 1, 0),
-    row(Kind::MountVolume, Scope::Nodes, Course::Steady, 3, 0),
-    row(Kind::IdDiffers, Scope::Nodes, Course::Steady, 1, 0),
+    row(Kind::MountVolume, Scope::Nodes, Course::Steady, 4, 0),
     row(Kind::MountSecondVolume, Scope::Nodes, Course::Steady, 2, 0),
-    row(Kind::UnmountVolume, Scope::Instance, Course::Instant, 2, 0),
-    row(Kind::HelperCrash, Scope::Instance, Course::Instant, 1, 0),
+    row(Kind::UnmountVolume, Scope::Instance, Course::Instant, 3, 0),
     row(Kind::AddVolume, Scope::Instance, Course::Steady, 2, 0),
     row(Kind::AddAddress, Scope::Instance, Course::Instant, 1, 0),
 ];
