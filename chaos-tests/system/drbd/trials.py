@@ -85,18 +85,37 @@ def confined_handler(pair: Pair, client: Client) -> None:
     usual_helper = active.run(f"cat {HELPER_PARAMETER}").strip()
     until("the spare has tried its handler", lambda: "Finished" in spare.run("journalctl --unit ha-drbd-trial"), every=2)
 
-    for node, command in ((spare, "coverage"), (active, "status")):
-        node.run(f"""mkdir -p /opt/confined; echo 'exec unshare --net {usual_helper} "$@"' | sed '1i #!/bin/sh' > /opt/confined/drbdadm
+    # A network namespace would also hide the kernel's DRBD from the handler. The journal would file the handler's own output under the scope.
+    confined_call = f'said=$(systemd-run --quiet --scope --property=IPAddressDeny=any {usual_helper} "$@" 2>&1); code=$?; echo "$said"; exit $code'
+
+    def confine(node: Machine, command: str) -> None:
+        node.run(f"""mkdir -p /opt/confined; printf '%s\\n' '#!/bin/sh' '{confined_call}' > /opt/confined/drbdadm
             chmod +x /opt/confined/drbdadm; echo -n /opt/confined/drbdadm > {HELPER_PARAMETER}""")
         print(pair.wait_for_text(command, f"the handler of DRBD resource {INSTANCE} fails when it is called as the kernel would"))
         require("no leader answers" in node.run("journalctl --unit ha-drbd-trial"), "the journal does not say why")
 
+    def end_confinement(node: Machine) -> None:
         node.run(f"echo -n {usual_helper} > {HELPER_PARAMETER}")
+
+    for node, command in ((spare, "coverage"), (active, "status")):
+        confine(node, command)
+        end_confinement(node)
         pair.wait_for_text("status --check", "OK - PROTECTED")
 
     client.next_commit()
     require(pair.wait_until_protected() == (active, spare), "the instance has moved")
     print("ok: a handler that cannot reach the leader is reported in advance, on the spare and on the active node")
+
+    def active_dies_after_failed_trial(pair: Pair, client: Client, active: Machine, spare: Machine) -> None:
+        """No trial runs without the peer, so none can show that the handler works again."""
+        confine(spare, "coverage")
+        pair.make_leader(pair.third)
+        active.power_off()
+        end_confinement(spare)
+        faults.expect_failover(pair, client, active)
+
+    faults.play(pair, client, active_dies_after_failed_trial)
+    print("ok: a spare whose handler has failed its trial is still tried")
 
 
 def failing_handler(pair: Pair, client: Client) -> None:
