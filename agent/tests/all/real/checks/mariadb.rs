@@ -42,10 +42,13 @@ impl<'a> Mariadb<'a> {
         wait_until("all connections have ended", || self.query(connections).as_deref() == Some("1"));
     }
 
+    /// Without InnoDB's, which come at any time, as when the machine is short of memory.
     fn warnings(&self) -> usize {
         // The server logs a connection after it has answered it.
         self.wait_until_idle();
-        fs::read_to_string(self.folder.join("log.err")).unwrap().matches("[Warning]").count()
+
+        let log = fs::read_to_string(self.folder.join("log.err")).unwrap();
+        log.lines().filter(|it| it.contains("[Warning]") && !it.contains("[Warning] InnoDB:")).count()
     }
 
     fn warnings_from_many_checks(&self, address: &str, keys: &str) -> usize {
@@ -67,8 +70,12 @@ impl<'a> Mariadb<'a> {
 
 /// What the server sends first to a client at the instance's address. It counts as an error of that host.
 fn greeting() -> String {
+    greeting_on(&TcpStream::connect((V4, 3306)).unwrap())
+}
+
+fn greeting_on(mut connection: &TcpStream) -> String {
     let mut buffer = [0; 200];
-    let length = TcpStream::connect((V4, 3306)).unwrap().read(&mut buffer).unwrap();
+    let length = connection.read(&mut buffer).unwrap();
     String::from_utf8_lossy(&buffer[..length]).into()
 }
 
@@ -126,19 +133,24 @@ fn when_frozen(mariadb: &Mariadb<'_>) {
 
 fn when_full(mariadb: &Mariadb<'_>) {
     mariadb.query("SET GLOBAL connect_timeout = 600").unwrap();
-    mariadb.wait_until_idle();
-    let _clients = Vec::from_iter((0..20).map(|_| TcpStream::connect("127.0.0.1:3306").unwrap()));
+    let mut clients = vec![];
+    wait_until("the server is full", || {
+        let client = TcpStream::connect("127.0.0.1:3306").unwrap();
+        let is_refused = greeting_on(&client).contains("Too many connections");
+        clients.push(client);
+        is_refused
+    });
 
-    assert!(greeting().contains("Too many connections"));
     assert_eq!(check(CHECK), Ok(()));
 }
 
 /// As with a port that is forwarded to a container.
 fn when_loopback_cannot_reach_it(mariadb: &Mariadb<'_>) {
+    // The rule would also drop the end of an earlier connection, which would then stay.
+    mariadb.wait_until_idle();
     sh(
         "nft 'add table ip test; add chain ip test in { type filter hook input priority 0; }; add rule ip test in ip saddr 127.0.0.1 drop'",
     );
-    mariadb.wait_until_idle();
     assert_eq!(check(CHECK), Ok(()));
 
     wait_until("the host is blocked", || greeting().contains("is blocked"));
