@@ -10,6 +10,7 @@ use super::system::systemd::{self, Description, Group, LeftOut, SystemdError};
 use super::system::unit_files::{self, GUARD};
 use super::system::{conditions, mounts};
 use crate::config::{Allowance, CheckServer, HoldConfig, toml_list};
+use crate::node::program::{self, Unusable};
 use crate::ocf;
 use holder::units_and_check;
 use std::collections::BTreeSet;
@@ -172,13 +173,20 @@ pub(super) fn unit_lacks(
 fn missing_program(name: &str, unit: &Description, later: &[&Path]) -> Option<String> {
     let program = unit.program.as_ref()?;
     let comes_later = later.iter().any(|it| Path::new(program).starts_with(it));
-    (!comes_later && !is_installed(program))
-        .then(|| format!("{name} runs {program}, which is not installed; install it"))
+    if comes_later {
+        return None;
+    }
+
+    Some(match program::search(program, PROGRAM_DIRS).err()? {
+        Unusable::NotInstalled => format!("{name} runs {program}, which is not installed; install it"),
+        Unusable::NotExecutable(file) => {
+            format!("{name} runs {program}, which is not executable; run `chmod +x {}`", file.display())
+        }
+    })
 }
 
 pub(super) fn is_installed(program: &str) -> bool {
-    // If `program` is an absolute path, `join` ignores the directory.
-    PROGRAM_DIRS.iter().any(|dir| Path::new(dir).join(program).is_file())
+    program::search(program, PROGRAM_DIRS).is_ok()
 }
 
 pub(super) fn not_loaded(name: &str, unit: &Description) -> Option<String> {

@@ -9,7 +9,7 @@ use std::os::fd::OwnedFd;
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus, Stdio};
 use std::sync::{Mutex, PoisonError};
 use std::thread::JoinHandle;
@@ -140,11 +140,36 @@ pub(crate) fn is_executable(program: &Path) -> bool {
     program.metadata().is_ok_and(|it| it.is_file() && it.permissions().mode() & 0o111 != 0)
 }
 
-/// Returns installation advice if `program` is not on the `PATH`.
+/// Why a search finds no program to run.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Unusable {
+    NotInstalled,
+    NotExecutable(PathBuf),
+}
+
+/// Succeeds if one of `directories` has `program`, and it is executable. An absolute path is not searched for.
+pub(crate) fn search(
+    program: &str,
+    directories: impl IntoIterator<Item = impl AsRef<Path>>,
+) -> Result<(), Unusable> {
+    let places = Vec::from_iter(directories.into_iter().map(|it| it.as_ref().join(program)));
+    if places.iter().any(|it| is_executable(it)) {
+        return Ok(());
+    }
+
+    Err(places.into_iter().find(|it| it.is_file()).map_or(Unusable::NotInstalled, Unusable::NotExecutable))
+}
+
+/// Returns advice if `program` cannot be run from the `PATH`.
 pub(crate) fn missing(program: &str) -> Option<String> {
     let path = std::env::var_os("PATH").unwrap_or_default();
-    let is_there = std::env::split_paths(&path).any(|directory| is_executable(&directory.join(program)));
-    (!is_there).then(|| not_installed(program))
+    match search(program, std::env::split_paths(&path)) {
+        Ok(()) => None,
+        Err(Unusable::NotInstalled) => Some(not_installed(program)),
+        Err(Unusable::NotExecutable(file)) => {
+            Some(format!("{0} is not executable; run `chmod +x {0}`", file.display()))
+        }
+    }
 }
 
 fn not_installed(program: &str) -> String {
@@ -209,6 +234,19 @@ mod tests {
         assert_eq!(reason, "sh failed (exit status: 3): no such");
         assert_eq!(run("no-such-program", ["a"], LONG).unwrap_err(), missing("no-such-program").unwrap());
         assert_eq!(missing("sh"), None);
+    }
+
+    #[test]
+    fn a_file_that_is_not_executable_is_named_unless_a_later_directory_has_the_program() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("sh");
+        std::fs::write(&file, "").unwrap();
+
+        assert_eq!(search("sh", [directory.path(), Path::new("/bin")]), Ok(()));
+        assert_eq!(search("sh", [directory.path()]), Err(Unusable::NotExecutable(file.clone())));
+
+        let file = file.to_str().unwrap();
+        assert_eq!(missing(file).unwrap(), format!("{file} is not executable; run `chmod +x {file}`"));
     }
 
     #[test]

@@ -202,6 +202,22 @@ fn a_unit_that_is_installed_without_a_reload_is_noticed() {
 }
 
 #[test]
+fn a_program_that_is_not_executable_is_named_with_the_command_that_mends_it() {
+    let Some((rig, service)) = Rig::with_files(&[("app.service", "[Service]\nExecStart=/etc/app\n")]) else {
+        return;
+    };
+    rig.node.write("/etc/app", "#!/bin/sh\nexec sleep infinity\n");
+    rig.start_holder();
+    assert_eq!(
+        rig.lacks(&service),
+        "app.service runs /etc/app, which is not executable; run `chmod +x /etc/app`"
+    );
+
+    rig.node.run("chmod +x /etc/app");
+    rig.leader.wait_for(|it| it.prepared[&service.instance].lacks.is_empty());
+}
+
+#[test]
 fn a_member_that_runs_on_a_spare_is_a_stray() {
     let Some((rig, service)) = Rig::with_files(&[TARGET, ("worker.service", DAEMON)]) else { return };
     rig.start_holder();
