@@ -1,5 +1,6 @@
 """What is played after the guide."""
 
+import shlex
 import statistics
 import time
 from dataclasses import replace
@@ -21,6 +22,15 @@ HANDLER = "/usr/bin/ha-agent drbd fence-peer"
 HELPER_PARAMETER = "/sys/module/drbd/parameters/usermode_helper"
 DRAFT_FILE = "/etc/drbd.d/draft.res"
 PAUSES_OF_EACH, PAUSE_RATIO_MAX = 3, 1.25
+
+# Stands in for `drbdadm`. A network namespace would also hide the kernel's DRBD from the handler, so a scope denies it all addresses.
+# The script repeats the output, so that the journal has it under the calling unit and not under the scope.
+CONFINED_HELPER = """#!/bin/sh
+{condition} || exec {helper} "$@"
+said=$(systemd-run --quiet --scope --property=IPAddressDeny=any {helper} "$@" 2>&1)
+code=$?
+echo "$said"
+exit $code"""
 
 
 def prepare(pair: Pair) -> None:
@@ -85,14 +95,13 @@ def confined_handler(pair: Pair, client: Client) -> None:
     usual_helper = active.run(f"cat {HELPER_PARAMETER}").strip()
     until("the spare has tried its handler", lambda: "Finished" in spare.run("journalctl --unit ha-drbd-trial"), every=2)
 
-    # A network namespace would also hide the kernel's DRBD from the handler. The journal would file the handler's own output under the scope.
-    confined_call = f'said=$(systemd-run --quiet --scope --property=IPAddressDeny=any {usual_helper} "$@" 2>&1); code=$?; echo "$said"; exit $code'
-
-    def confine(node: Machine, command: str) -> None:
-        node.run(f"""mkdir -p /opt/confined; printf '%s\\n' '#!/bin/sh' '{confined_call}' > /opt/confined/drbdadm
+    def confine(node: Machine, command: str, condition: str = "true") -> None:
+        script = shlex.quote(CONFINED_HELPER.format(condition=condition, helper=usual_helper))
+        node.run(f"""mkdir -p /opt/confined; echo {script} > /opt/confined/drbdadm
             chmod +x /opt/confined/drbdadm; echo -n /opt/confined/drbdadm > {HELPER_PARAMETER}""")
+
         print(pair.wait_for_text(command, f"the handler of DRBD resource {INSTANCE} fails when it is called as the kernel would"))
-        require("no leader answers" in node.run("journalctl --unit ha-drbd-trial"), "the journal does not say why")
+        until("the journal says why", lambda: "no leader answers" in node.run("journalctl --unit ha-drbd-trial"), every=2)
 
     def end_confinement(node: Machine) -> None:
         node.run(f"echo -n {usual_helper} > {HELPER_PARAMETER}")
@@ -107,12 +116,10 @@ def confined_handler(pair: Pair, client: Client) -> None:
     print("ok: a handler that cannot reach the leader is reported in advance, on the spare and on the active node")
 
     def active_dies_after_failed_trial(pair: Pair, client: Client, active: Machine, spare: Machine) -> None:
-        """No trial runs without the peer, so none can show that the handler works again."""
-        confine(spare, "coverage")
-        pair.make_leader(pair.third)
-        active.power_off()
+        """Only the trials fail, and they do so until the failover is over."""
+        confine(spare, "coverage", condition='[ -n "$HA_AGENT_TRIAL" ]')
+        faults.power_loss(pair, client, active, spare)
         end_confinement(spare)
-        faults.expect_failover(pair, client, active)
 
     faults.play(pair, client, active_dies_after_failed_trial)
     print("ok: a spare whose handler has failed its trial is still tried")
