@@ -150,8 +150,13 @@ impl Program {
 }
 
 impl Bug {
+    /// `None` if the seeded operator must find it.
+    pub(crate) fn simulator_mode(&self) -> Option<Mode> {
+        self.mode.of_simulator()
+    }
+
     pub fn program(&self) -> Program {
-        self.mode.of_simulator().map_or(Program::Operator, |_| Program::Simulator)
+        self.simulator_mode().map_or(Program::Operator, |_| Program::Simulator)
     }
 }
 
@@ -499,7 +504,7 @@ pub fn hunt(programs: &Path, bug: &Bug, jobs: usize) -> BugOutcome {
 /// One seed of the program that is to find the bug. `switched_on`: the bug's name, or nothing.
 fn play(programs: &Path, bug: &Bug, switched_on: &str, seed: u64) -> Option<BugFinding> {
     let program = programs.join(bug.program().name());
-    let Some(mode) = bug.mode.of_simulator() else {
+    let Some(mode) = bug.simulator_mode() else {
         let mut operator = Command::new(program);
         operator.args(["run", "--seeds", &format!("{seed}..{seed}")]).env(SWITCH, switched_on);
         return match operator.output() {

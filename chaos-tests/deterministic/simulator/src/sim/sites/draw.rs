@@ -2,6 +2,7 @@
 //!
 //! It is plain data, so that `make soak-faults` can play the same seed on real programs. It never depends on what happens.
 
+use super::kept;
 use super::kind::{Course, KINDS, Kind, KindRow, Scope};
 use operator::Dice;
 use serde::{Deserialize, Serialize};
@@ -107,6 +108,10 @@ pub enum Shape {
 
 impl Draw {
     pub fn of(seed: u64) -> Draw {
+        kept::draw_of(seed).unwrap_or_else(|| Draw::new(seed))
+    }
+
+    fn new(seed: u64) -> Draw {
         let site = Site::draw(&mut Dice::of(seed, "site"));
 
         let dice = &mut Dice::of(seed, "faults of a site");

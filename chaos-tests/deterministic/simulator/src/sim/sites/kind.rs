@@ -105,8 +105,7 @@ const fn row(kind: Kind, scope: Scope, course: Course, weight: usize, shared: u6
     KindRow { kind, scope, course, weight, shared }
 }
 
-/// A new row leaves the other faults of all seeds as they are, if it takes its weight from the row before it. After any change, the
-/// sites in `seeds/failed.txt` must still have the faults that their comments name.
+/// A new row leaves the other faults of all seeds as they are, if it takes its weight from the row before it.
 pub const KINDS: [KindRow; 37] = [
     row(Kind::PowerLoss, Scope::Machines, Course::Steady, 3, 100),
     row(Kind::FeedLoss, Scope::Machines, Course::Steady, 2, 600),

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! kind, draw   what a seed decides: a site and its faults, as plain data
+//! kept         the draws of the seeds that have found a bug
 //! script       the site as a script and an inventory of the simulator
 //! player       makes the faults true in the world, and reports what the machines and the client show
 //! judge        five rules on those reports; it never learns which fault was drawn
@@ -10,6 +11,7 @@
 
 pub mod draw;
 mod judge;
+mod kept;
 pub mod kind;
 pub mod overlaps;
 mod player;
