@@ -2,7 +2,7 @@ use super::search::SearchQuery;
 use super::*;
 use crate::fixture::{ClusterFixture, configured_node, healthy, mid_failover, name};
 use policies::query::problems::{MemberFault, ProblemCode};
-use policies::{Cause, Command, Documents, Event, Evidence, Level, MemberId, Step, Verdict};
+use policies::{Cause, Command, Documents, Event, Evidence, Level, MemberId, Step, Verdict, Wall};
 use serde_json::{Value, json};
 
 fn dashboard(fixture: &ClusterFixture) -> Dashboard {
@@ -43,6 +43,17 @@ fn a_failed_service_is_a_problem_although_its_node_runs() {
         (&problem["problem"], &problem["text"]),
         (&json!("service_failed"), &json!("service failed: exit status 1"))
     );
+}
+
+#[test]
+fn a_start_that_takes_long_shows_as_an_outage() {
+    let mut fixture = crate::fixture::held();
+    fixture.service(9, "n1", policies::ServiceState::Starting { trouble: None });
+    fixture.view.at = Wall(0);
+    assert_eq!(dashboard(&fixture).instances[0].condition, RowCondition::ServiceStarting);
+
+    fixture.view.at = crate::fixture::NOW;
+    assert_eq!(dashboard(&fixture).instances[0].condition, RowCondition::ServiceDown);
 }
 
 fn fail(fixture: &mut ClusterFixture, node: &str, reason: Waiting) {
