@@ -122,19 +122,13 @@ impl SpareCandidate<'_> {
         Some(format!("it would not take {address} while {mac} claims that"))
     }
 
-    /// True if the spare reaches nothing in one of the instance's networks, whoever is at fault.
-    fn is_alone(&self, instance: &Instance) -> bool {
+    /// True if the spare is cut off from one of the instance's networks. This needs no report of the instance's node.
+    fn is_cut_off(&self, instance: &Instance) -> bool {
         let is_of_network =
             |report: &AddressReport| instance.addresses.iter().any(|it| it.address.contains(report.address));
         let mut reports = self.record.holder.iter().flat_map(|it| &it.status.addresses);
 
-        reports.any(|report| {
-            let is_silent = matches!(
-                report.role,
-                AddressRole::Client { answer: Answer::NoCarrier | Answer::Silence, .. }
-            );
-            is_silent && report.surroundings.witness.is_none() && is_of_network(report)
-        })
+        reports.any(|report| self.state.is_cut_off(report) && is_of_network(report))
     }
 
     /// A spare that gets no answers in the network may still serve some clients, which is better than a node that is down.
@@ -412,7 +406,7 @@ pub(crate) fn preference<'a>(request: &PlacementRequest, spare: &SpareCandidate<
     let unchecked = spare.has_yet_to_check(request.instance).then_some(Risk::Unchecked);
     let risk = Risk::of(spare.record, spare.presence.boot_risk, start).max(unchecked);
     let fails_test =
-        spare.failed_tests(request.instance).next().is_some() || spare.is_alone(request.instance);
+        spare.failed_tests(request.instance).next().is_some() || spare.is_cut_off(request.instance);
     Preference {
         may_not_start: spare.start_risk(request.instance).is_some(),
         risk,

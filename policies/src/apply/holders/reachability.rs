@@ -87,7 +87,7 @@ impl ClusterState {
             let router = record.router(view.address);
             let is_decided_by_router =
                 router.is_some_and(|it| it == witness || self.witness_of_home(record, view.ip()) == Some(it));
-            (!is_decided_by_router && !self.is_answered_at(record, view.ip())).then_some((view.ip(), witness))
+            (!is_decided_by_router && !self.has_better_answer(record, &view)).then_some((view.ip(), witness))
         };
 
         // A change would begin the node's clock anew, so a neighbour stays for as long as any spare names it.

@@ -1,4 +1,4 @@
-//! Whether the spares reach a running service, and whose fault it is if one does not (`docs/service-failures.md`).
+//! Whether the spares reach a running service, and whose fault it is if one does not (`docs/clients.md`).
 //!
 //! This module compares the reports. It moves nothing: a node that seems cut off is told to ask the spare's witness, and a silence there is
 //! a fault like any other (`dependencies.rs`). `apply/holders/reachability.rs` keeps the record.
@@ -173,7 +173,7 @@ impl ClusterState {
 
         if view.has_lost(record) {
             // A fault that the node has found itself explains the silence, whatever another spare still reports.
-            let is_alone = view.answer == Answer::Silence && self.is_answered_at(record, view.ip());
+            let is_alone = view.answer == Answer::Silence && self.has_better_answer(record, view);
             return Some(if is_alone && !record.has_faults_on(home) {
                 Reachability::SpareCutOff
             } else {
@@ -202,16 +202,29 @@ impl ClusterState {
         })
     }
 
-    /// True if a spare gets all the answer that it asks for.
-    pub(crate) fn is_answered_at(&self, record: &InstanceRecord, address: IpAddr) -> bool {
-        let is_answered =
-            |it: ClientView| it.ip() == address && matches!(it.answer, Answer::Service | Answer::Neighbour);
-        self.client_views(record).any(is_answered)
+    /// True if another spare gets more from the address than this one does, and has lost nothing itself.
+    pub(crate) fn has_better_answer(&self, record: &InstanceRecord, view: &ClientView) -> bool {
+        let mut views = self.client_views(record).filter(|it| it.ip() == view.ip());
+        views.any(|it| it.answer > view.answer && it.shares_network() && !it.has_lost(record))
     }
 
-    /// True if some spare has lost an address of the service, and none gets an answer there. This needs no report of the instance's node.
+    /// True if the spare that reports this reaches neither the address nor the rest of its network, whoever is at fault. If the address
+    /// has a router, no other witness will do: spares that are cut off together reach each other.
+    pub(crate) fn is_cut_off(&self, report: &AddressReport) -> bool {
+        let is_silent =
+            matches!(report.role, AddressRole::Client { answer: Answer::NoCarrier | Answer::Silence, .. });
+        let router = || {
+            let record = self.instances.get(&report.instance)?;
+            record.router(record.instance.addresses.iter().find(|it| it.address.ip == report.address)?)
+        };
+
+        is_silent
+            && report.surroundings.witness.is_none_or(|witness| router().is_some_and(|it| it != witness))
+    }
+
+    /// True if some spare has lost an address of the service, and none gets a better answer there. This needs no report of the instance's node.
     pub(crate) fn have_spares_lost(&self, record: &InstanceRecord) -> bool {
-        self.client_views(record).any(|it| it.has_lost(record) && !self.is_answered_at(record, it.ip()))
+        self.client_views(record).any(|it| it.has_lost(record) && !self.has_better_answer(record, &it))
     }
 
     /// What the spare's tests show of the networks of the instance's addresses, whichever services it has asked there.
