@@ -116,7 +116,8 @@ fn handler_fault(command: &str, config_file: &Path, exists: impl Fn(&Path) -> bo
     Some(format!("{fault}; set `fence-peer \"{}\"` in its `handlers`", right_handler(config_file)))
 }
 
-/// The words of a simple command, without their quotes and without redirections of its output.
+/// The words of a simple command, without their quotes and without redirections of its output. Empty if a quote is not closed,
+/// because the shell then runs nothing.
 fn shell_words(command: &str) -> Vec<String> {
     let (mut words, mut word, mut quote) = (vec![], String::new(), None);
     for char in command.chars().chain([' ']) {
@@ -128,15 +129,19 @@ fn shell_words(command: &str) -> Vec<String> {
         }
     }
 
-    let (mut words, mut kept) = (words.into_iter().filter(|it| !it.is_empty()), vec![]);
+    if quote.is_some() {
+        return vec![];
+    }
+
+    let has_second_command = |word: &str| word.replace(">&", ">").contains([';', '&', '|', '`', '(']);
+    let (mut words, mut kept) = (words.into_iter().filter(|it| !it.is_empty()).peekable(), vec![]);
     while let Some(word) = words.next() {
-        let has_second_command = word.replace(">&", ">").contains([';', '&', '|', '`', '(']);
-        let is_redirection = word.trim_start_matches(['1', '2']).starts_with('>') && !has_second_command;
+        let is_redirection =
+            word.trim_start_matches(['1', '2']).starts_with('>') && !has_second_command(&word);
         if !is_redirection {
             kept.push(word);
         } else if word.ends_with('>') {
-            // The name of the file.
-            words.next();
+            words.next_if(|file| !has_second_command(file));
         }
     }
     kept
@@ -169,6 +174,7 @@ fn right_handler(config_file: &Path) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use proptest::prelude::*;
 
     #[test]
     fn only_protocol_c_with_fencing_and_one_primary_passes() {
@@ -232,6 +238,7 @@ mod tests {
             "ha-agent drbd fence-peer",
             "/opt/ha-agent drbd fence-peer --config '/etc/ha-agent/agent.toml'",
             "ha-agent  drbd fence-peer >> /var/log/fence 2>&1",
+            "ha-agent drbd fence-peer > '/var/log/our fence'",
             "ha-agent drbd fence-peer >>/var/log/fence-$DRBD_RESOURCE",
         ] {
             assert_eq!(fault_of(right, Path::new(SYSTEM_FILE)), None, "{right}");
@@ -247,6 +254,8 @@ mod tests {
             "ha-agent drbd fence-peer >/dev/null; exit 4",
             "ha-agent drbd fence-peer >/dev/null||reboot",
             "ha-agent drbd fence-peer >$(reboot)",
+            "ha-agent drbd fence-peer > /dev/null;true",
+            "ha-agent drbd fence-peer 'unclosed",
             "exit 4",
             "",
         ] {
@@ -282,5 +291,13 @@ mod tests {
         assert!(
             fault_of("ha-agent drbd fence-peer", &own).unwrap().contains("reads /etc/ha-agent/agent.toml")
         );
+    }
+
+    proptest! {
+        #[test]
+        fn no_redirection_or_quote_hides_a_second_command(rest in "( |>|>>|2>|>&|log|'|\"|é){0,6}") {
+            let handler = format!("ha-agent drbd fence-peer {rest};true");
+            prop_assert!(fault_of(&handler, Path::new(SYSTEM_FILE)).is_some());
+        }
     }
 }
