@@ -78,6 +78,7 @@ fn attribute<'a>(attributes: &'a str, key: &str) -> Option<&'a str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use proptest::prelude::*;
 
     #[test]
     fn a_required_parameter_is_missing_only_if_nothing_gives_it_a_value() {
@@ -94,5 +95,15 @@ mod tests {
         assert_eq!(meta_data.missing(|_| false), ["binfile", "ip"]);
         assert_eq!(meta_data.missing(|name| name == "address"), ["binfile"]);
         assert_eq!(meta_data.missing(|name| name == "binfile"), ["ip"]);
+    }
+
+    proptest! {
+        #[test]
+        fn no_malformed_text_hides_a_later_parameter(
+            text in "(<|>|/|<!--|-->|parameter|content|deprecated|name|default|=|'|\"| |.){0,40}",
+        ) {
+            let meta_data = MetaData::parse(&format!("{text}<parameter name='ip' required='1'/>"));
+            prop_assert_eq!(meta_data.missing(|_| false).pop(), Some("ip"));
+        }
     }
 }

@@ -221,6 +221,7 @@ fn at<const N: usize>(frame: &[u8], offset: usize) -> Option<[u8; N]> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use proptest::prelude::*;
 
     #[test]
     fn an_announcement_claims_its_address_and_a_probe_or_a_fragment_does_not() {
@@ -231,6 +232,28 @@ mod tests {
             assert_eq!(reply_to([2, 0, 0, 0, 0, 2], &frame), None);
             assert_ne!(claim(&probe(mac, ip)), Some((ip, mac)));
             assert!((0..32).all(|length| claim(&frame[..length]).is_none()));
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn a_changed_frame_claims_only_an_address_that_it_contains(
+            ip in any::<IpAddr>(),
+            changes in proptest::collection::vec(any::<(prop::sample::Index, u8)>(), 0..4),
+            length in 0..128usize,
+        ) {
+            let mut frame = announcement([2, 0, 0, 0, 0, 1], ip);
+            for (place, byte) in changes {
+                *place.get_mut(&mut frame) = byte;
+            }
+            frame.truncate(length);
+
+            // The offsets are those of the filter in `claims_of`.
+            match claim(&frame) {
+                Some((IpAddr::V4(claimed), _)) => prop_assert_eq!(&frame[28..32], claimed.octets()),
+                Some((IpAddr::V6(claimed), _)) => prop_assert_eq!(&frame[62..78], claimed.octets()),
+                None => prop_assert_eq!(reply_to(BROADCAST, &frame), None),
+            }
         }
     }
 }

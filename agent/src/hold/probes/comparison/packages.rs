@@ -118,11 +118,21 @@ pub(super) fn is_package_name(name: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use proptest::prelude::*;
 
     #[test]
     fn owners_are_read_from_both_programs() {
         let of_dpkg = "diversion by dash from: /bin/sh\ndash: /bin/sh\nlibc6:amd64, libc6:i386: /lib/x\n";
         assert_eq!(parse_owners(of_dpkg), ["dash", "libc6", "libc6"]);
         assert_eq!(parse_owners("postfix: \nfile /opt/x is not owned by any package\n"), ["postfix"]);
+    }
+
+    proptest! {
+        #[test]
+        fn no_answer_gives_an_option_or_a_pattern_as_an_owner(answer in "(dash|-|\\*|:|: |, |\n|.){0,30}") {
+            for owner in parse_owners(&answer) {
+                prop_assert!(!owner.is_empty() && !owner.starts_with('-') && !owner.contains(['*', '?', '[']));
+            }
+        }
     }
 }
