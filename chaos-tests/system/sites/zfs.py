@@ -1,5 +1,7 @@
 """docs/recipes/zfs-samba.md, a power loss, and a pool that its unit has not exported."""
 
+from concurrent.futures import ThreadPoolExecutor
+
 from rig.checks import require
 from rig.wait import until
 
@@ -32,6 +34,19 @@ def set_up(site: Site) -> None:
     expect_pool_only_on(site, active)
 
 
+def work_beside_backup(site: Site) -> None:
+    """The spare stands in for a client that saves a document again and again."""
+    _, spare = site.wait_until_healthy()
+    save = f"head --bytes 1M /dev/urandom > /run/document; {SMBCLIENT} 'put /run/document document'"
+    spare.run(save)
+
+    with ThreadPoolExecutor() as pool:
+        watching = pool.submit(site.expect_no_alarm, backed_up="/tank")
+        while not watching.done():
+            spare.run(save)
+    watching.result()
+
+
 def lose_power(site: Site) -> None:
     old, new = site.wait_until_healthy()
     old.power_off()
@@ -55,7 +70,7 @@ def forget_export(site: Site) -> None:
 
 def play(site: Site) -> None:
     set_up(site)
-    site.expect_no_alarm(backed_up="/tank")
+    work_beside_backup(site)
     lose_power(site)
     forget_export(site)
     site.delete_instance(TARGET)
