@@ -1,6 +1,6 @@
 //! Thousands of emulated servers in one process, on loopback: heartbeats, a holder and an IPMI BMC each, with their storage and switches.
 //!
-//! The rack runs processes for each machine, which is too expensive at this scale. These servers answer no probe and write no data.
+//! The rack runs processes for each machine, which is too expensive at this scale. These servers write no data, and only the spares answer a probe.
 
 mod devices;
 mod heartbeats;
@@ -57,8 +57,10 @@ pub(crate) struct EmulatedFleet {
     devices_thread: TaskThread,
     /// The source of all heartbeats and hellos.
     socket: std::net::UdpSocket,
-    /// Every node's probe address. Connections time out, as they do at a dead server.
-    _probe: TcpListener,
+    /// The active nodes' probe address. Connections time out, as they do at a dead server.
+    _silent_probe: TcpListener,
+    /// The spares' probe address. Connections are refused, as by a living kernel. A failover waits for that answer.
+    _answering_probe: TcpSocket,
     /// Keeps the port of dead devices from being used for anything else.
     _dead_port: Option<TcpSocket>,
 }
@@ -135,8 +137,12 @@ impl EmulatedFleet {
     ) -> io::Result<EmulatedFleet> {
         let (_, hard) = getrlimit(Resource::RLIMIT_NOFILE)?;
         setrlimit(Resource::RLIMIT_NOFILE, hard, hard)?;
-        let probe = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
-        fall_silent(&probe).await?;
+
+        let silent_probe = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
+        fall_silent(&silent_probe).await?;
+        let answering_probe = TcpSocket::new_v4()?;
+        answering_probe.bind((Ipv4Addr::LOCALHOST, 0).into())?;
+
         let api = TcpSocket::new_v4()?;
         api.bind((Ipv4Addr::LOCALHOST, 0).into())?;
         let (mut inventory, mut tasks) = (layout.providers(api.local_addr()?), JoinSet::new());
@@ -148,7 +154,9 @@ impl EmulatedFleet {
         let devices_thread = TaskThread::start("fleet-devices")?;
         for (n, ip) in (0..layout.nodes).zip(FIRST_BMC..) {
             let (secrets, bmc) = (inventory::Secrets::draw(), SocketAddr::from((ip, bmc_port)));
-            inventory += &layout.documents(n, &secrets, bmc, probe.local_addr()?);
+            let probe =
+                if n < layout.active { silent_probe.local_addr() } else { answering_probe.local_addr() };
+            inventory += &layout.documents(n, &secrets, bmc, probe?);
             site.servers.lock().push(Server {
                 tag: NodeTag::of(&inventory::node(n)),
                 key: Key::new(secrets.agent_key),
@@ -189,7 +197,8 @@ impl EmulatedFleet {
             holders_thread: TaskThread::start("fleet-holders")?,
             devices_thread,
             socket,
-            _probe: probe,
+            _silent_probe: silent_probe,
+            _answering_probe: answering_probe,
             _dead_port: dead_port,
         })
     }
