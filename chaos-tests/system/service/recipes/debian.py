@@ -47,5 +47,7 @@ def prepare(server: Server, recipe: Recipe) -> None:
 
 
 def substitute(command: str) -> str:
-    install = f"DEBIAN_FRONTEND=noninteractive dpkg --install --force-confmiss --no-triggers {ON_SERVER}/*.deb > /dev/null; ldconfig"
+    # apt has downloaded all dependencies. dpkg unpacks them in the order of their names, so a `Pre-Depends` may come too late.
+    options = "--force-confmiss --force-depends --no-triggers"
+    install = f"DEBIAN_FRONTEND=noninteractive dpkg --install {options} {ON_SERVER}/*.deb > /dev/null; ldconfig"
     return install if INSTALL.fullmatch(command) else command
