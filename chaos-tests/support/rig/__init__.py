@@ -6,6 +6,7 @@ commands    running a command to its end
 container   a machine as a systemd-nspawn container
 qemu        a machine in QEMU; also `python3 -m rig.qemu`
 bmc         a machine's BMC as ipmi_sim; also `python3 -m rig.bmc`
+slow_bmc    a BMC and firmware that take as long as real ones
 
 It uses only Python's standard library, and knows no rig.
 """

@@ -8,6 +8,7 @@ import os
 import subprocess
 import threading
 import time
+from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Protocol
@@ -36,6 +37,8 @@ class IpmiSim:
     user: str = USER
     password: str = PASSWORD
     privilege: str = "operator"
+    # Further commands of ipmi_sim_cmd(5), such as those that add sensors.
+    more_emulation: Sequence[str] = ()
 
     def start(self) -> subprocess.Popen[bytes]:
         self.write_files()
@@ -45,7 +48,7 @@ class IpmiSim:
         emulation = ["mc_setbmc 0x20", "mc_add 0x20 0 no-device-sdrs 0x23 9 8 0x9f 0x1291 0xf02"]
         if self.has_device_guid:
             emulation.append(f"mc_set_guid 0x20 {self.guid}")
-        emulation += ["sel_enable 0x20 1000 0x0a", "mc_enable 0x20"]
+        emulation += ["sel_enable 0x20 1000 0x0a", "mc_enable 0x20", *self.more_emulation]
         (self.folder / "bmc.emu").write_text("\n".join(emulation) + "\n")
 
         (self.folder / "lan.conf").write_text(f"""name "{self.name}"
@@ -82,7 +85,7 @@ class Command:
 class Bmc:
     """The BMC of a machine that this process owns, at a new address on `lo`. ipmi_sim's program asks us through a pair of pipes."""
 
-    def __init__(self, machine: Machine, address: str) -> None:
+    def __init__(self, machine: Machine, address: str, port: int = IPMI_PORT, more_emulation: Sequence[str] = ()) -> None:
         self.machine, self.address, self.guid = machine, address, os.urandom(16).hex()
         # Each `set` that it has got.
         self.commands: list[Command] = []
@@ -93,8 +96,10 @@ class Bmc:
         self._thread = threading.Thread(target=self._serve, daemon=True)
         self._thread.start()
 
-        self.process = IpmiSim(name=machine.name, folder=machine.dir, address=address, guid=self.guid, chassis=str(chassis)).start()
-        until(f"the BMC at {address} listens", lambda: shell(f"ss -Hlun src {address}:{IPMI_PORT}"))
+        self.process = IpmiSim(
+            name=machine.name, folder=machine.dir, address=address, port=port, guid=self.guid, chassis=str(chassis), more_emulation=more_emulation
+        ).start()
+        until(f"the BMC at {address} listens", lambda: shell(f"ss -Hlun src {address}:{port}"))
 
     def close(self) -> None:
         self.process.kill()
