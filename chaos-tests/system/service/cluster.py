@@ -65,9 +65,7 @@ class Cluster:
         if settings.policy:
             self.set_policy(settings.policy)
             self.hactl(f"policy set cautious {settings.policy} --reason test")
-        self.hactl("apply -f -", "".join(map(self._node_document, self.nodes.values())))
-        with ThreadPoolExecutor() as pool:
-            list(pool.map(self._join, self.nodes.values()))
+        self._add_nodes()
         self._add_service()
         self.hactl("arm --reason test")
 
@@ -174,6 +172,11 @@ class Cluster:
             server.run("ha-supervisord join", first.run(f"ha-supervisord invite --id {number} --host {host}"))
             server.run(f"{append}; {START_MEMBER}", raft)
             self.hactl(f"member add {number} --member-addr {host}:7101 --api-addr {host}:7201 --wait=80s")
+
+    def _add_nodes(self) -> None:
+        self.hactl("apply -f -", "".join(map(self._node_document, self.nodes.values())))
+        with ThreadPoolExecutor() as pool:
+            list(pool.map(self._join, self.nodes.values()))
 
     def _add_service(self) -> None:
         self.hactl("apply -f -", instance_document("n2", self.settings.instance_policy))

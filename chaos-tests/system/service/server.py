@@ -86,6 +86,12 @@ class Server(Container):
             self._wait_until_frozen()
             return began
 
+    def freeze_processes(self) -> None:
+        """As `hang`, but its kernel still answers, as when its memory is exhausted or its root disk is dead."""
+        with self.power:
+            (self.cgroup() / "cgroup.freeze").write_text("1")
+            self._wait_until_frozen()
+
     def cut_cable(self) -> None:
         """To both networks, until `mend_cable` or its next boot. It runs on and still reaches the volume, as over Fibre Channel."""
         for port in self._ports:

@@ -73,8 +73,11 @@ class Site(ExitStack):
             server.power_on()
 
         for number, server in enumerate(self.servers.values(), 101):
-            self.bmcs[server.name] = self.enter_context(closing(Bmc(server, HEARTBEATS.address(number))))
+            self.bmcs[server.name] = self.enter_context(closing(self._new_bmc(server, HEARTBEATS.address(number))))
             server.wait_for_boot()
+
+    def _new_bmc(self, server: Server, address: str) -> Bmc:
+        return Bmc(server, address)
 
     def _prepare_service(self) -> None:
         """Creates the database on the volume."""
