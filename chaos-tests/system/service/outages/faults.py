@@ -62,8 +62,10 @@ def move(play: Play, server: Server, ends_users: bool = False) -> None:
 
 def open_shell(play: Play, server: Server) -> None:
     """It stands for a shell or a backup, and ends on SIGTERM."""
-    server.run(f"systemd-run --quiet --unit admin-shell --service-type exec --working-directory {MOUNT_POINT} sleep infinity")
+    # With `--working-directory`, the unit would depend on the mount, and systemd would stop it before an unmount.
+    server.run(f"systemd-run --quiet --unit admin-shell sh -c 'cd {MOUNT_POINT} && exec sleep infinity'")
     play.client.keep_writing(SHELL_SECONDS)
+    server.run("systemctl is-active admin-shell")
 
 
 def prevent_start(server: Server) -> None:
