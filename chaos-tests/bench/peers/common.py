@@ -2,6 +2,7 @@
 
 import contextlib
 import json
+import math
 import random
 import re
 import subprocess
@@ -55,6 +56,11 @@ def find(pattern: str, text: str) -> str:
     if match := re.search(pattern, text, re.MULTILINE):
         return match[1]
     raise Failed(f"cannot find {pattern!r} in:\n{text[-3000:]}")
+
+
+def number(value: float) -> str:
+    """Three significant digits, without an exponent."""
+    return f"{value:.{max(0, 2 - math.floor(math.log10(value or 1)))}f}"
 
 
 def connect(cluster: Members) -> dict[int, HTTPConnection]:

@@ -1,6 +1,5 @@
 """Runs the parts and prints their rows. `run` starts this in new namespaces, with our programs first in PATH."""
 
-import math
 import os
 import signal
 import sys
@@ -12,16 +11,12 @@ import commit
 import dependencies
 import failover
 import heartbeats
+import outages
 import postgres
 import power
-from common import find, run
+from common import find, number, run
 
 UNITS = {"s": 1, "ms": 1e3, "µs/s": 1e6, "kB": 1e-3}
-
-
-def number(value: float) -> str:
-    """Three significant digits, without an exponent."""
-    return f"{value:.{max(0, 2 - math.floor(math.log10(value or 1)))}f}"
 
 
 def spread(samples: Sequence[float], unit: str) -> str:
@@ -29,12 +24,7 @@ def spread(samples: Sequence[float], unit: str) -> str:
     return f"{middle} {unit} " + (f"({least}-{most}, n={len(samples)})" if len(samples) > 1 else "(n=1)")
 
 
-def main(runs: int, nodes: int, only: str) -> None:
-    began, load = time.monotonic(), os.getloadavg()[0]
-    run("ip link set lo up")
-    run("mount -t tmpfs tmpfs /run")
-    # The servers of `service` and `dependencies` have cgroups on the host, which must be removed after a signal too.
-    signal.signal(signal.SIGTERM, signal.default_int_handler)
+def print_parts(runs: int, nodes: int, only: str) -> None:
     notes: list[str] = []
     parts = {
         "failover": failover.rows(runs),
@@ -51,6 +41,21 @@ def main(runs: int, nodes: int, only: str) -> None:
             print(f"| {what} | {spread(ours, unit)} | {peer} | {spread(theirs, unit)} | {ratio} |")
     if notes:
         print("", *notes, sep="\n")
+
+
+def main(runs: int, nodes: int, only: str) -> None:
+    began, load = time.monotonic(), os.getloadavg()[0]
+    run("ip link set lo up")
+    run("mount -t tmpfs tmpfs /run")
+    # Servers in containers have cgroups on the host, which must be removed after a signal too.
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+
+    # It takes hours and has columns of its own, so it runs only when it is named.
+    if only == "outages":
+        outages.print_table(outages.Options.from_environment(runs))
+    else:
+        print_parts(runs, nodes, only)
+
     cpu = find(r"Model name: +(.*)", run("env LC_ALL=C lscpu"))
     print(f"\nMedian (range, samples). {len(os.sched_getaffinity(0))} cores, {cpu}, Linux {os.uname().release}.")
     print(f"Load average at the start: {load:.1f}. Duration: {time.monotonic() - began:.0f} s.")

@@ -114,10 +114,10 @@ def ours(site: Site, client: Client) -> Times:
     return finish(site, client, victim, hung, lambda: float(cluster.node(victim.name)["judged"]) / 1e3)
 
 
-def start_pacemaker(site: Site, client: Client) -> tuple[Server, Server]:
-    """Returns the database's server and the DC."""
+def form_pacemaker_cluster(site: Site, settings: pacemaker.Settings) -> Server:
+    """It has no resources yet. Returns the DC."""
     with Trial("pacemaker"):
-        pacemaker.configure(pacemaker.TUNED, {name: it.address for name, it in site.servers.items()})
+        pacemaker.configure(settings, {name: it.address for name, it in site.servers.items()})
         for server in site.servers.values():
             server.write("/var/lib/pacemaker/cib/cib.xml", Path("cib.xml").read_text())
             server.write("/etc/corosync/corosync.conf", Path("corosync.conf").read_text())
@@ -126,7 +126,12 @@ def start_pacemaker(site: Site, client: Client) -> tuple[Server, Server]:
                 chown -R hacluster:haclient /var/{lib,log}/pacemaker; systemctl start --no-block pacemaker""")
     first = site.servers["n1"]
     until("three nodes online", lambda: "Online: [ n1 n2 n3 ]" in first.run("crm_mon -1"))
-    dc = site.servers[find(r"Current DC: (n\d)", first.run("crm_mon -1"))]
+    return site.servers[find(r"Current DC: (n\d)", first.run("crm_mon -1"))]
+
+
+def start_pacemaker(site: Site, client: Client) -> tuple[Server, Server]:
+    """Returns the database's server and the DC."""
+    dc = form_pacemaker_cluster(site, pacemaker.TUNED)
     # Losing the DC would add an election, and our leader survives too.
     victim, spare = (it for it in site.servers.values() if it is not dc)
     dc.run("cibadmin --modify --allow-create --xml-pipe", resources(site, dc, victim, spare))
@@ -186,8 +191,8 @@ def attributes(owner: str, options: dict[str, object]) -> str:
     return f'<instance_attributes id="{owner}-options">{values}</instance_attributes>'
 
 
-def primitive(name: str, kind: str, options: dict[str, object]) -> str:
-    return f'<primitive id="{name}" {kind}>{attributes(name, options)}</primitive>'
+def primitive(name: str, kind: str, options: dict[str, object], operations: str = "") -> str:
+    return f'<primitive id="{name}" {kind}>{attributes(name, options)}{operations}</primitive>'
 
 
 def resources(site: Site, dc: Server, victim: Server, spare: Server) -> str:
