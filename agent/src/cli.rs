@@ -55,6 +55,8 @@ pub enum Invocation {
     Hold(PathBuf),
     /// For the holder's udev rule. Succeeds if the holder has connected the device.
     HasConnected(PathBuf),
+    /// For the unit by which the holder delays a shutdown. Names the holder's `run_dir`.
+    AwaitMove(PathBuf),
     Forget(PathBuf),
     Spare(PathBuf),
     ReportDown(DownReport, PathBuf),
@@ -87,10 +89,10 @@ impl Invocation {
     /// # Errors
     /// A message for the user that says what is wrong with the arguments.
     pub fn parse(arguments: &[String]) -> Result<Invocation, String> {
-        if let [verb, device] = arguments
-            && verb == "has-connected"
-        {
-            return Ok(Invocation::HasConnected(device.into()));
+        match arguments {
+            [verb, device] if verb == "has-connected" => return Ok(Invocation::HasConnected(device.into())),
+            [verb, run_dir] if verb == "await-move" => return Ok(Invocation::AwaitMove(run_dir.into())),
+            _ => {}
         }
 
         let (mut verb, mut file, mut down_report) = (None, None, None);

@@ -26,6 +26,7 @@ mod task;
 
 pub use client::fence_peer::fence_peer;
 pub use reconciler::forget::{ForgetError, forget};
+pub use reconciler::shutdown::await_move;
 
 use crate::config::{Config, HoldConfig};
 use nix::time::{ClockId, clock_gettime};

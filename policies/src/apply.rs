@@ -105,8 +105,8 @@ impl ClusterState {
             Command::Pause { node, pause, reason, until } => {
                 self.pause(events, node, *pause, Order { until: *until, ..order(reason) })?;
             }
-            Command::Drain { node, reason, shutdown } => {
-                self.order_drain(events, node, *shutdown, order(reason))?;
+            Command::Drain { node, reason, shutdown, ends_users } => {
+                self.order_drain(events, node, *shutdown, *ends_users, order(reason))?;
             }
             Command::Fence { node, reason } => self.order_fence(events, node, order(reason))?,
             Command::ConfirmOff { node, reason } => self.confirm_off(events, node, order(reason))?,
@@ -128,8 +128,8 @@ impl ClusterState {
             Command::Evacuate { instance, reason } => {
                 self.order_evacuation(events, instance, order(reason))?;
             }
-            Command::Move { instance, to, reason } => {
-                self.order_move(events, instance, to.as_ref(), order(reason))?;
+            Command::Move { instance, to, reason, ends_users } => {
+                self.order_move(events, instance, to.as_ref(), *ends_users, order(reason))?;
             }
             Command::Approve { instance, reason } => self.approve(events, instance, order(reason))?,
             Command::Backup { instance, reason } => self.back_up(events, by, instance, reason)?,

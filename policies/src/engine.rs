@@ -232,7 +232,8 @@ impl Engine {
                 if let WatchChange::Silent { .. } | WatchChange::NeverSeen { .. } = change {
                     self.probe_spares(&node, outputs);
                 }
-                if self.observations.change(&node, &change, has_probe, now) {
+                let needs_probe = self.observations.change(&node, &change, has_probe, now);
+                if needs_probe || self.expire_shutdown_notice(&node, now) {
                     self.probe(&node, now, outputs);
                 }
                 self.update_liveness(&node, now);

@@ -63,6 +63,7 @@ pub use state::ledger::Operation;
 pub use state::orders::ORDER_WAIT_MAX;
 pub use state::orders::admission::{ADMISSION, AdmissionRow, AdmissionRule, SITUATIONS, Situation};
 pub use state::select::*;
+pub use state::service_health::escalation::Escalation;
 pub use state::service_health::{ServiceCondition, ServiceHealth};
 pub use state::*;
 pub use util::invariant::BrokenInvariants;

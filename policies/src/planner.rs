@@ -159,6 +159,9 @@ impl<'a> PlanContext<'a> {
     fn plan_node(&self, record: &NodeRecord, output: &mut PlanOutput) {
         let subject = Subject::Node(record.node.name.clone());
         match &record.state {
+            NodeState::Quarantined { .. } if self.state.releasing_policy(record, self.wall).is_some() => {
+                output.propose(self.leader, Step::Release { node: record.node.name.clone() });
+            }
             NodeState::Quarantined { proof, unclean, .. } => {
                 self.quarantined(record, proof, unclean.as_deref(), output);
             }

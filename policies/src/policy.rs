@@ -373,6 +373,10 @@ pub struct Services {
     /// Move a service whose node has lost a link or a volume that a spare reaches; absent: true.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub move_on_node_fault: Option<bool>,
+    /// Release a node this long after it was fenced for a failure; absent: only an operator does. Lower: a broken server is used again
+    /// before anybody has looked at it. Higher: the service is unprotected for longer.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub release_after: Option<Millis>,
     /// After a power cut, power on the nodes that ran before.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub power_on: bool,
@@ -565,7 +569,9 @@ impl Policy {
     pub(crate) fn required_level(&self) -> Level {
         let drills = !self.spares.drill_windows.is_empty() || self.spares.drill_every.is_some();
         let is_scheduled = drills || self.backups.every.is_some();
-        if self.services.fault_after.is_some() || self.services.move_on_node_fault.is_some() {
+        if self.services.release_after.is_some() {
+            Level::APPROVALS
+        } else if self.services.fault_after.is_some() || self.services.move_on_node_fault.is_some() {
             Level::INSPECTIONS
         } else if !self.services.is_default()
             || !self.addresses.is_default()

@@ -196,6 +196,9 @@ pub(crate) fn holding(state: ServiceState, reached: Option<Milestone>, epoch: Ep
         faults: vec![],
         parts: vec![],
         restarted: None,
+        is_shutting_down: false,
+        escalation: None,
+        other_users: None,
     };
     HolderStatus { holding: Some(holding), ..HolderStatus::default() }
 }
@@ -264,7 +267,7 @@ pub(crate) fn moved() -> ClusterFixture {
     let order = fixture.apply(
         59,
         "admin",
-        Command::Move { instance: instance.clone(), to: None, reason: "patch".into() },
+        Command::Move { instance: instance.clone(), to: None, reason: "patch".into(), ends_users: false },
     );
     let decision = Decision {
         instance: Some(instance.clone()),

@@ -11,6 +11,10 @@ use vocabulary::{
     Wwid,
 };
 
+/// How long the executor waits for a stop. The holder then waits again or, if the unit serves nobody, kills it. Lower: a database that was
+/// about to finish must recover. Higher: a deadlock lasts longer.
+pub const STOP_MAX: Millis = Millis::secs(10);
+
 /// Unless its comment names an outcome, an action ends with [`Outcome::Done`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action<Target> {
@@ -81,7 +85,17 @@ pub enum Action<Target> {
     /// Makes systemd refuse to start these units, so that a start that is still on its way has no effect.
     Revoke(Vec<UnitName>),
     Start(UnitName),
+    /// Fails if the unit has not stopped within [`STOP_MAX`]. Its stop goes on.
     Stop(UnitName),
+    /// Like `Stop`, but first kills the unit's processes. Its stop commands are left to finish.
+    Kill(UnitName),
+    /// Ends with [`Outcome::Users`]: the processes outside these units that would keep one of the file systems from being unmounted.
+    FindUsers {
+        volumes: Vec<VolumeConnection>,
+        units: Vec<UnitName>,
+    },
+    /// Kills every process that uses one of the file systems. Ends with [`Outcome::Users`].
+    EndUsers(Vec<VolumeConnection>),
     /// Ends with [`Outcome::Checked`]. Fails if the check is a unit that has no permit.
     CheckService {
         /// `None` for the check of the whole service.
@@ -137,6 +151,8 @@ pub enum Outcome<Target> {
     Checked(Result<(), CheckError>),
     Owners(Owners),
     Warnings(Vec<String>),
+    /// One sentence for each.
+    Users(Vec<String>),
 }
 
 /// Whether the storage would let a spare cut this node off, and whether it has done so.
@@ -204,12 +220,15 @@ impl<Target> Action<Target> {
             | Action::Permit { .. }
             | Action::Revoke(_)
             | Action::Stop(_)
+            | Action::Kill(_)
+            | Action::EndUsers(_)
             | Action::Clear => true,
             Action::Admit(_)
             | Action::ProbeAddresses { .. }
             | Action::Start(_)
             | Action::CheckService { .. }
             | Action::FindOwners(_)
+            | Action::FindUsers { .. }
             | Action::FindWarnings(_)
             | Action::DescribeVolume { .. }
             | Action::WatchVolume { .. }

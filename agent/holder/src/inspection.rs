@@ -99,6 +99,8 @@ pub struct ClientProbe {
     pub witnesses: Witnesses,
     /// A check of the instance that asks this address.
     pub check: Option<ServiceCheck>,
+    /// As in [`ClientTest::is_urgent`](vocabulary::ClientTest::is_urgent). `check` has that timeout.
+    pub is_urgent: bool,
 }
 
 /// The newest round of requests to an address's witnesses.

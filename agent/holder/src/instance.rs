@@ -37,9 +37,11 @@ use parts::PartsReport;
 use reconnection::Reconnection;
 use std::collections::{BTreeMap, BTreeSet};
 use supervision::Supervisor;
+use supervision::escalation::ReportedEscalation;
 use vocabulary::{
     Holding, Milestone, Millis, MountPath, Service, ServiceAssignment, ServiceState, Supervision, UnitName,
 };
+use volumes::other_users::OtherUsers;
 use volumes::{AwaitedClaim, VolumeStage};
 
 #[derive(Clone, Debug)]
@@ -59,6 +61,10 @@ pub(crate) struct HeldInstance<Target> {
     is_permitted: bool,
     /// The units whose permits this process has taken away since.
     revoked: BTreeSet<UnitName>,
+    /// The units that have outlasted a stop, and have not been seen to end since.
+    slow_to_stop: BTreeSet<UnitName>,
+    other_users: OtherUsers,
+    escalation: Option<ReportedEscalation>,
     /// Since when each unit of [`HoldRecord::failed_stops`] has been active again.
     active_since: BTreeMap<UnitName, Millis>,
     /// When this process last mounted a volume. An older observation of a file system may be of the mount before.
@@ -145,6 +151,9 @@ impl<Target: Clone> HeldInstance<Target> {
             needs_round: false,
             is_permitted: false,
             revoked: BTreeSet::new(),
+            slow_to_stop: BTreeSet::new(),
+            other_users: OtherUsers::default(),
+            escalation: None,
             active_since: BTreeMap::new(),
             mounted_at: Millis(0),
             lacks_mount_since: None,
@@ -162,6 +171,7 @@ impl<Target: Clone> HeldInstance<Target> {
     /// Takes the probes' readings. Called in every round, whatever the order is and whichever step is running.
     pub(crate) fn begin_round(&mut self, round: &Round<'_>) {
         self.needs_round = false;
+        self.forget_ended_stops(round);
 
         let has_recovered = self.dependencies.observe(&self.probes(), round.inspection, round.now);
         self.dependencies.count_failures(self.record.fault_limits, round.now);
@@ -182,6 +192,9 @@ impl<Target: Clone> HeldInstance<Target> {
         holding.unreserved = self.unreserved_volumes();
         holding.obstacle = self.obstacle(round, tasks);
         holding.faults = self.dependencies.faults(self.record.fault_limits, round.now);
+        holding.other_users.clone_from(&self.other_users.found);
+        holding.is_shutting_down = round.inspection.is_shutting_down;
+        holding.escalation = self.report_escalation(round, tasks);
 
         holding.parts = self.report_parts(&holding, round, tasks);
         holding
@@ -267,6 +280,7 @@ impl<Target: Clone> HeldInstance<Target> {
         self.forget_failure();
         self.retry_at = Millis(0);
         self.is_permitted = false;
+        self.other_users = OtherUsers::default();
         self.housekeeping_failure = None;
         self.supervisor.forget_service(tasks);
         tasks.abandon(|it| matches!(it, Action::ProbeAddresses { .. }));
@@ -289,6 +303,7 @@ impl<Target: Clone> HeldInstance<Target> {
     /// One round of taking, keeping or repairing the instance.
     pub(crate) fn hold(&mut self, round: &Round<'_>, tasks: &mut Tasks<Target>) {
         self.follow_use_elsewhere(round);
+        self.keep_listing_users(round, tasks);
 
         // The shutdown stops the units and unmounts. That is no failure, and must not be undone.
         if round.inspection.is_shutting_down {
@@ -389,6 +404,7 @@ impl<Target: Clone> HeldInstance<Target> {
         }
         self.drop_surplus_units(round, &self.record.units.clone())?;
         self.drop_surplus_addresses()?;
+        self.end_users_in_the_way(round)?;
         self.drop_surplus_volumes(round)
     }
 

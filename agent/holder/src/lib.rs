@@ -29,7 +29,7 @@ mod tasks;
 mod time;
 mod unit;
 
-pub use action::{Action, ActionError, ActionResult, Outcome, VolumeReading};
+pub use action::{Action, ActionError, ActionResult, Outcome, STOP_MAX, VolumeReading};
 pub use check::{CheckError, CheckPace};
 pub use holder::{Decision, Holder};
 pub use inspection::{

@@ -14,7 +14,7 @@ pub(crate) use checks::CheckPlan;
 pub(crate) use observation::{CheckAnswer, ObservedUnit, ServiceObservation};
 pub(crate) use release_0_3::read_any_release;
 
-use crate::time::has_lasted;
+use crate::time::{after, has_lasted};
 use crate::unit::Activity;
 use budget::RestartBudget;
 use checks::Checks;
@@ -28,6 +28,9 @@ const SLOW_START: Millis = Millis::secs(10);
 /// A unit that a person has stopped is started again after this time. Lower: the holder interferes with a script that stops the unit,
 /// works on its files and starts it. Higher: a stop by mistake lasts longer.
 const LEFT_STOPPED_FOR: Millis = Millis::secs(60);
+/// A service counts as failed if the stop in its restart takes longer, although its processes are killed. Lower: it moves for a stop command
+/// that was about to finish. Higher: a process that cannot be killed keeps it down for longer.
+const FAILED_STOP_MAX: Millis = Millis::secs(30);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum UnitAction {
@@ -72,6 +75,9 @@ enum Phase {
         why: String,
         units: Vec<UnitName>,
         is_ordered: bool,
+        /// An operator has ordered the restart of a service that was running, so its units keep their time to stop.
+        #[serde(default)]
+        was_running: bool,
     },
     Remounting {
         why: String,
@@ -120,6 +126,16 @@ impl Lifecycle {
 
     fn is_stopping_units(&self) -> bool {
         matches!(self.phase, Phase::Stopping { .. })
+    }
+
+    pub(crate) fn restarts_failed_service(&self) -> bool {
+        matches!(self.phase, Phase::Stopping { was_running: false, .. })
+    }
+
+    /// When a restart whose units do not stop is given up. `None` while that time stands still, and once the service has failed.
+    pub(crate) fn stop_overdue_at(&self) -> Option<Millis> {
+        let Phase::Stopping { since, was_running: false, .. } = self.phase else { return None };
+        (self.outage_since.is_none() && !self.has_no_restart_left()).then(|| after(since, FAILED_STOP_MAX))
     }
 
     /// A failure that was seen at this time counts only once the volumes have been probed after it.
@@ -232,7 +248,9 @@ impl Lifecycle {
         self.budget = RestartBudget::default();
         if self.remount_reason().is_none() {
             let why = "an operator has ordered a restart".to_owned();
-            self.phase = Phase::Stopping { since: now, why, units, is_ordered: true };
+            let was_running =
+                matches!(self.phase, Phase::Running | Phase::Stopping { was_running: true, .. });
+            self.phase = Phase::Stopping { since: now, why, units, is_ordered: true, was_running };
         }
     }
 }
@@ -293,7 +311,8 @@ impl Lifecycle {
                 Some(UnitAction::Remount)
             }
             Remedy::Restart(units) => {
-                self.phase = Phase::Stopping { since: seen.now, why, units, is_ordered: false };
+                self.phase =
+                    Phase::Stopping { since: seen.now, why, units, is_ordered: false, was_running: false };
                 self.continue_restart(seen).or_else(|| self.advance(seen))
             }
         }
@@ -319,15 +338,21 @@ impl Lifecycle {
         self.packages_since.is_some_and(|since| self.exceeded_limit(since, seen).is_none())
     }
 
-    /// `start_max`, if a wait has lasted that long. The clock stands still while a volume fails.
+    /// The time for deadlines. It stands still while a volume fails.
+    fn clock(&self, seen: &ServiceObservation<'_>) -> Millis {
+        self.outage_since.unwrap_or(seen.now)
+    }
+
+    /// `start_max`, if a wait has lasted that long.
     fn exceeded_limit(&self, since: Millis, seen: &ServiceObservation<'_>) -> Option<Millis> {
-        let clock = self.outage_since.unwrap_or(seen.now);
-        seen.limits.map(|it| it.start_max).filter(|start_max| has_lasted(since, *start_max, clock))
+        seen.limits.map(|it| it.start_max).filter(|start_max| has_lasted(since, *start_max, self.clock(seen)))
     }
 
     /// The next stop of a restart. `None` if no restart is under way, or all its units are stopped.
     fn continue_restart(&mut self, seen: &ServiceObservation<'_>) -> Option<UnitAction> {
-        let Phase::Stopping { since, why, mut units, is_ordered } = self.phase.clone() else { return None };
+        let Phase::Stopping { since, why, mut units, is_ordered, was_running } = self.phase.clone() else {
+            return None;
+        };
 
         let may_continue = if is_ordered { seen.start_blocker.is_none() } else { seen.limits.is_some() };
         if !may_continue {
@@ -342,7 +367,8 @@ impl Lifecycle {
             return None;
         };
 
-        if self.exceeded_limit(since, seen).is_some() {
+        let is_overdue = !was_running && has_lasted(since, FAILED_STOP_MAX, self.clock(seen));
+        if is_overdue || self.exceeded_limit(since, seen).is_some() {
             self.budget.exhaust(format!("its units do not stop, so it cannot be restarted: {why}"));
         }
         // What is left of a unit that is down gets one stop. A start may succeed even if that fails.
@@ -354,7 +380,7 @@ impl Lifecycle {
         self.checks.forget(Some(last.name));
         self.checks.forget(None);
 
-        self.phase = Phase::Stopping { since, why, units, is_ordered };
+        self.phase = Phase::Stopping { since, why, units, is_ordered, was_running };
         Some(UnitAction::Stop(last.name.clone()))
     }
 

@@ -9,12 +9,13 @@ use core::net::IpAddr;
 use std::collections::BTreeMap;
 use vocabulary::{
     ASKED_ADDRESSES_MAX, AddressReport, AddressRole, Answer, Epoch, HolderOrder, InstanceId, Millis, Service,
-    Surroundings,
+    Surroundings, URGENT_CHECK_MAX,
 };
 
 /// The limits of the clocks. A silence is reported at half of each. Lower: a lost frame, or a restart of the service, raises an alarm.
 const NEIGHBOUR_LIMIT: Millis = Millis::secs(6);
 const CHECK_LIMIT: Millis = Millis::secs(30);
+const URGENT_CHECK_LIMIT: Millis = Millis(2 * URGENT_CHECK_MAX.0);
 
 /// The witness of one address.
 #[derive(Clone, Debug, Default)]
@@ -50,12 +51,18 @@ fn probes_of(service: &Service) -> Vec<ClientProbe> {
         let Some(witnesses) = test.addresses.get(&ip) else { continue };
 
         let mut checks = service.checks.iter().map(|(_, check)| check);
+        let mut check = checks.find(|it| it.asked_address(&all) == Some(ip)).cloned();
+        if let Some(check) = check.as_mut().filter(|_| test.is_urgent) {
+            check.timing.timeout = Some(URGENT_CHECK_MAX);
+        }
+
         probes.push(ClientProbe {
             instance: service.instance.clone(),
             epoch: test.epoch,
             address: address.clone(),
             witnesses: witnesses.clone(),
-            check: checks.find(|it| it.asked_address(&all) == Some(ip)).cloned(),
+            check,
+            is_urgent: test.is_urgent,
         });
     }
     probes
@@ -90,12 +97,13 @@ impl ClientWatch {
         now: Millis,
     ) -> Vec<AddressReport> {
         let (mut earlier, mut reports) = (std::mem::take(&mut self.0), Vec::new());
-        for ClientProbe { instance, epoch, address, .. } in probes {
+        for ClientProbe { instance, epoch, address, is_urgent, .. } in probes {
             let address = address.address.ip;
             let key = (instance.clone(), *epoch, address);
             let mut asked = earlier.remove(&key).unwrap_or_default();
 
-            let found = asked.observe(inspection.clients.get(&address), now);
+            let check_limit = if *is_urgent { URGENT_CHECK_LIMIT } else { CHECK_LIMIT };
+            let found = asked.observe(inspection.clients.get(&address), check_limit, now);
             reports.extend(found.map(|(surroundings, role)| AddressReport {
                 instance: instance.clone(),
                 epoch: *epoch,
@@ -114,6 +122,7 @@ impl AskedAddress {
     fn observe(
         &mut self,
         reading: Option<&ClientReading>,
+        check_limit: Millis,
         now: Millis,
     ) -> Option<(Surroundings, AddressRole)> {
         let ClientReading { sample, own_address, lacks_carrier, misses_router, neighbour, check } = reading?;
@@ -122,7 +131,7 @@ impl AskedAddress {
         self.router.observe(misses_router.then_some(sample.at), NEIGHBOUR_LIMIT, now);
 
         let neighbour = self.neighbour.observe(neighbour, sample.at, NEIGHBOUR_LIMIT, now);
-        let check = check.as_ref().and_then(|(at, reply)| self.check.observe(reply, *at, CHECK_LIMIT, now));
+        let check = check.as_ref().and_then(|(at, reply)| self.check.observe(reply, *at, check_limit, now));
         let (answer, why) = match (neighbour?, check) {
             (Reply::NotAsked(why), _) => (Answer::Untested, Some(why)),
             (Reply::Silent(why), _) if self.carrier.is_reported() => (Answer::NoCarrier, Some(why)),

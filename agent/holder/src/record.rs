@@ -326,6 +326,9 @@ impl<Target> HoldRecord<Target> {
             faults: vec![],
             parts: vec![],
             restarted: self.restarted.filter(|it| *it > LogIndex::default()),
+            other_users: None,
+            is_shutting_down: false,
+            escalation: None,
         }
     }
 

@@ -3,7 +3,8 @@
 use crate::inspection::Inspection;
 use std::collections::BTreeMap;
 use vocabulary::{
-    Handover, HolderOrder, InstanceId, Millis, Service, ServiceAssignment, UnitName, UsedElsewhere, WatchList,
+    Handover, HolderOrder, InstanceId, Millis, Service, ServiceAssignment, StopForce, UnitName,
+    UsedElsewhere, WatchList,
 };
 
 /// The leader's order counts as confirmed for this long after the request that fetched it. This time must cover two polls and an election.
@@ -55,6 +56,10 @@ impl<'a> Instructions<'a> {
             HolderOrder::Release { handover, .. } => handover.as_deref(),
             HolderOrder::Hold(_) | HolderOrder::Wait { .. } => None,
         }
+    }
+
+    pub(crate) fn force(&self) -> StopForce {
+        self.handover().map_or(StopForce::None, |it| it.force)
     }
 
     /// The services to look for. Members of release 0.3 send no watch list, but name the services that a spare may get.

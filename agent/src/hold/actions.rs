@@ -7,8 +7,8 @@ use super::context::NodeContext;
 use super::exchange::TaggedOrder;
 use super::network::{self, Network, NetworkError, ProbeError};
 use super::storage::{self, StorageTarget};
-use super::system::{mounts, owners, space, systemd, unit_files};
-use super::{admission, check, run_dir, settings};
+use super::system::{mounts, owners, space, systemd, unit_files, volume_users};
+use super::{admission, check, log_line, run_dir, settings};
 use crate::config::HoldConfig;
 use holder::{Action, ActionError, ActionResult, Outcome, PlacedAddress, VolumeConnection};
 use std::fmt::Display;
@@ -92,6 +92,14 @@ pub(super) fn perform(
 
         Action::Start(unit) => done(systemd::start(&unit, context.follows_failed_stop)),
         Action::Stop(unit) => done(systemd::stop(&unit)),
+        Action::Kill(unit) => {
+            log_line(format_args!("killing the processes of {unit}, which serves nobody"));
+            done(systemd::kill(&unit))
+        }
+        Action::FindUsers { volumes, units } => {
+            volume_users::outside(&volumes, &units).map(Outcome::Users).map_err(node_fault)
+        }
+        Action::EndUsers(volumes) => volume_users::end(&volumes).map(Outcome::Users).map_err(node_fault),
         Action::CheckService { check, addresses, pace, .. } => {
             if let Some(unit) = check.unit() {
                 expect_permit(node, unit)?;

@@ -2,6 +2,7 @@
 
 mod foreign_logins;
 pub(super) mod forget;
+pub(super) mod shutdown;
 
 use super::actions::{self, TaskContext};
 use super::client::Client;
@@ -61,6 +62,7 @@ impl HoldReconciler {
         if let Err(error) = storage::udev::install_rule() {
             log_line(format_args!("udev may activate LVM or RAID when this node tests a volume: {error}"));
         }
+        shutdown::prepare(run_dir.path().to_owned());
 
         let announcer =
             Announcer::start().map_err(|error| format!("cannot start to announce addresses: {error}"))?;
@@ -164,6 +166,11 @@ impl HoldReconciler {
             }
             Some((_, HolderOrder::Hold(_))) => self.spare = Spare::default(),
             Some((_, HolderOrder::Release { .. } | HolderOrder::Wait { .. })) | None => {}
+        }
+
+        let is_moving = order.is_some_and(|it| it.content.token().is_some());
+        if let Err(error) = shutdown::note_move(self.run_dir.path(), is_moving) {
+            self.node.log_once(&error);
         }
 
         // The record and the status name what an action may acquire before it starts.

@@ -9,6 +9,7 @@ pub(crate) mod iscsi;
 pub(crate) mod kernel_log;
 pub mod kexec;
 pub(crate) mod mountinfo;
+pub(crate) mod process;
 pub(crate) mod program;
 pub(crate) mod unit_name;
 pub mod watched;

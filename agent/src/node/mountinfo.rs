@@ -12,6 +12,8 @@ pub(crate) struct MountLine<'a> {
     pub(crate) point: &'a str,
     pub(crate) file_system: &'a str,
     pub(crate) source: &'a str,
+    /// It is a peer or a slave of another mount, and so goes when that is unmounted (mount_namespaces(7)).
+    pub(crate) is_propagated: bool,
 }
 
 impl MountLine<'_> {
@@ -31,8 +33,9 @@ fn parse_line(line: &str) -> Option<MountLine<'_>> {
     let (before, after) = line.split_once(" - ")?;
     let [id, _parent, device, _root, point, ..] = *Vec::from_iter(before.split(' ')) else { return None };
     let [file_system, source, ..] = *Vec::from_iter(after.split(' ')) else { return None };
+    let is_propagated = before.split(' ').any(|it| it.starts_with("shared:") || it.starts_with("master:"));
 
-    Some(MountLine { id: id.parse().ok()?, device, point, file_system, source })
+    Some(MountLine { id: id.parse().ok()?, device, point, file_system, source, is_propagated })
 }
 
 /// Unescapes a path from fstab(5) or mountinfo.
@@ -56,5 +59,6 @@ mod tests {
         assert_eq!(disk.device_number(), Some(makedev(8, 2)));
         assert_eq!(unescaped(disk.point), PathBuf::from("/my data"));
         assert_eq!((memory.point, memory.file_system, memory.source), ("/tmp", "tmpfs", ""));
+        assert!(disk.is_propagated && !memory.is_propagated);
     }
 }

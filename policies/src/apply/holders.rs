@@ -58,6 +58,7 @@ impl ClusterState {
             is_outdated: false,
             had_inspection: false,
             is_interrupted,
+            escalates_at: escalates_at(old.as_deref(), status, events.at),
         }));
         record.leftovers = record.leftovers_after(seen, status);
         if record.is_unmapped_by(seen, status) {
@@ -256,6 +257,17 @@ fn push_holder_events(
     }
 }
 
+/// The time in a report counts from the first one that had it.
+fn escalates_at(old: Option<&HolderRecord>, status: &HolderStatus, now: Wall) -> Option<Wall> {
+    let escalation_in = |status: &HolderStatus| status.holding.as_ref()?.escalation;
+    let escalation = escalation_in(status)?;
+
+    match old.filter(|it| escalation_in(&it.status) == Some(escalation)) {
+        Some(old) => old.escalates_at,
+        None => Some(Wall(now.0.saturating_add(escalation.after.0))),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -290,6 +302,9 @@ mod tests {
             faults: vec![],
             parts: vec![],
             restarted: None,
+            is_shutting_down: false,
+            escalation: None,
+            other_users: None,
         };
         HolderStatus { holding: Some(holding), ..HolderStatus::default() }
     }

@@ -49,6 +49,7 @@ impl ClusterState {
             Step::Unguarded { node, version } => self.note_unguarded(events, node, *version)?,
             Step::GuardAbsent { node } => self.note_guard_absent(events, node),
             Step::Started { node } => self.started(events, node)?,
+            Step::Release { node } => self.release_by_policy(events, node)?,
             Step::Cleaned { node } => self.finish_cleaning(events, node)?,
             Step::Drill { node, step } => self.drill_step(events, node, step)?,
 

@@ -32,6 +32,12 @@ impl ClusterState {
         let begins_approval_terms =
             !self.level.has(LevelRule::ApprovalTerms) && level.has(LevelRule::ApprovalTerms);
 
+        // The presets' files are the state before the first entry, so a change there would reach every existing cluster.
+        let is_new = self.nodes.is_empty() && self.policies.values().all(|it| it.version == LogIndex(0));
+        if is_new && level.has(LevelRule::MovingPresets) {
+            self.policies.values_mut().for_each(|it| it.policy.services.moves = true);
+        }
+
         self.level = level;
         self.revise_watch_lists(events.index);
         if reaches_level_3 {

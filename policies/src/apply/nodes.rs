@@ -80,8 +80,10 @@ impl ClusterState {
 
         let has_not_acted = plan.phase == Phase::Reserved && plan.decision.from == *node;
         let is_for_verdict = match plan.decision.cause {
-            Cause::Silent | Cause::PowerOff | Cause::ReportedDown | Cause::DegradedTooLong => true,
-            Cause::Ordered | Cause::DidNotStart | Cause::ServiceFailed => false,
+            Cause::Silent | Cause::PowerOff | Cause::ReportedDown | Cause::DegradedTooLong | Cause::Hung => {
+                true
+            }
+            Cause::Ordered | Cause::DidNotStart | Cause::ServiceFailed | Cause::ShuttingDown => false,
         };
         if !has_not_acted || !is_for_verdict {
             return Ok(());

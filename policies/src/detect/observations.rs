@@ -202,28 +202,29 @@ impl Observations {
         }
     }
 
-    /// If the node's notice of a shutdown is older than `after`, the node becomes silent like any other, and is probed.
+    /// If the node's notice of a shutdown is older than `after`, the node becomes silent like any other. Returns true if it must be probed now.
     pub(crate) fn expire_shutdown_notice(
         &mut self,
         node: &NodeId,
         after: Millis,
         has_probe: bool,
         now: Mono,
-    ) {
-        let Some(local) = self.nodes.get_mut(node) else { return };
+    ) -> bool {
+        let Some(local) = self.nodes.get_mut(node) else { return false };
         let ObservedState::ReportedDown { report: DownReport::Shutdown, silent_since: Some(since) } =
             local.state
         else {
-            return;
+            return false;
         };
         if now.since(since) < after {
-            return;
+            return false;
         }
 
         local.state = ObservedState::Silent { since, never: false };
-        self.change(node, &WatchChange::Silent { since }, has_probe, now);
+        let needs_probe = self.change(node, &WatchChange::Silent { since }, has_probe, now);
         self.nodes.entry(node.clone()).and_modify(|local| local.is_announced = true);
         self.fallen_silent.remove(node);
+        needs_probe
     }
 
     /// The silent nodes that are due for another probe.

@@ -6,7 +6,7 @@ mod outcomes;
 
 use super::*;
 use crate::planner::{plan_steps, round};
-use crate::rules::judge::{has_started, is_settled, judge};
+use crate::rules::judge::{Circumstances, has_started, is_settled, judge};
 use crate::rules::leader_state::deadlines::Task;
 use crate::state::Order;
 
@@ -302,9 +302,14 @@ impl Engine {
             expected = None;
         }
 
-        let colocated = self.state.member_on(node);
+        let mut spares =
+            self.state.instance_on(node).into_iter().flat_map(|it| self.state.spares_that_have_lost(it));
+        let is_service_lost = spares.any(|spare| self.leader_state.holders.is_fresh(spare, now));
+
+        let circumstances =
+            Circumstances { colocated: self.state.member_on(node), expected, is_service_lost };
         let rules = &self.state.policy_of_node(node)?.1.policy.detection;
-        let judgement = judge(record, colocated, expected, rules, &self.leader_state, now);
+        let judgement = judge(record, circumstances, rules, &self.leader_state, now);
         let counts = !may_be_off || judgement.verdict == Some(Verdict::Healthy);
         Some(if counts { judgement } else { Judgement::default() })
     }

@@ -224,6 +224,7 @@ impl Engine {
             | Step::CutAgain { .. }
             | Step::Claim { .. }
             | Step::Clean { .. }
+            | Step::Release { .. }
             | Step::Drill { .. }
             | Step::Withhold { .. }
             | Step::MarkStuck { .. }

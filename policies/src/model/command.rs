@@ -161,6 +161,9 @@ pub enum Command {
         reason: String,
         /// How long the node's OS has to shut down.
         shutdown: Millis,
+        /// See [`Evacuation::ends_users`](crate::Evacuation::ends_users).
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        ends_users: bool,
     },
     /// Move an instance as a drain does, without the cordon. If a holder process runs the instance, that process stops it and the node stays
     /// on.
@@ -169,6 +172,9 @@ pub enum Command {
         /// The spare to move to; `None` selects the best spare.
         to: Option<NodeId>,
         reason: String,
+        /// See [`Evacuation::ends_users`](crate::Evacuation::ends_users).
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        ends_users: bool,
     },
     /// Fence a node, whatever its health. If it carries an instance, a failover follows.
     Fence {

@@ -63,12 +63,21 @@ pub enum Cause {
     DidNotStart,
     /// The node runs, but its service does not work: restarts did not help, or the node has lost a link or a volume ([`Decision::fault`]).
     ServiceFailed,
+    /// The node answers probes, but its agent, its holder and its member are silent, and its service does not answer a spare.
+    Hung,
+    /// Somebody has told the node to reboot or power off, and its holder offers to release the instance first.
+    ShuttingDown,
 }
 
 impl Cause {
+    /// True if a node with this verdict still answers probes.
+    pub(crate) fn is_reachable(&self) -> bool {
+        matches!(self, Cause::DegradedTooLong | Cause::Hung)
+    }
+
     /// True if a healthy node gets this verdict when only the network between it and the members fails.
     pub(crate) fn may_be_outage(&self) -> bool {
-        matches!(self, Cause::Silent | Cause::DegradedTooLong)
+        *self == Cause::Silent || self.is_reachable()
     }
 }
 
@@ -82,6 +91,8 @@ impl fmt::Display for Cause {
             Cause::Ordered => "requested by an operator",
             Cause::DidNotStart => "it did not start in time",
             Cause::ServiceFailed => "its service has failed",
+            Cause::Hung => "reachable, but neither our processes nor its service answer",
+            Cause::ShuttingDown => "it is shutting down",
         })
     }
 }
@@ -176,7 +187,7 @@ pub const OWNERS_ORDER: &str = "requested by its owner";
 impl Decision {
     /// True if the instance goes down because of an operator's or owner's order, not because of a failure.
     pub fn is_planned(&self) -> bool {
-        self.cause == Cause::Ordered && !self.was_down
+        matches!(self.cause, Cause::Ordered | Cause::ShuttingDown) && !self.was_down
     }
 
     pub fn cause_text(&self) -> String {

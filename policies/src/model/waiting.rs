@@ -85,6 +85,8 @@ pub enum Waiting {
     },
     /// The move does not begin: the node is healthy, but its holder process could not confirm the release, so the node would be fenced.
     WouldPowerOff { node: NodeId, why: String },
+    /// The ordered move does not begin, because these processes would keep the node from unmounting. The service runs on.
+    VolumeInUse { node: NodeId, users: Vec<String> },
     /// The node is degraded: it is reachable, so the longer timeout applies.
     #[serde(rename = "gray")]
     Degraded { after: Millis },

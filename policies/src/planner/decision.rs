@@ -71,6 +71,10 @@ impl PlanContext<'_> {
             return Some(cause.clone());
         }
 
+        if self.offers_release(record, from) {
+            return Some(Cause::ShuttingDown);
+        }
+
         let has_service_failed = record.has_faults_on(from) || self.moves_failed_service(record, from);
         has_service_failed.then_some(Cause::ServiceFailed)
     }
@@ -225,9 +229,10 @@ impl PlanContext<'_> {
             return Ok(());
         }
 
-        // A node with a fault is left by a fence if need be.
-        let is_for_fault = candidate.working_spares()?.is_some();
-        if shutdown.is_some() && !is_for_fault {
+        // A node on which the service cannot run is left by a fence if need be.
+        let is_for_failure = *cause == Cause::ServiceFailed && self.state.level.has(LevelRule::ForcedStops);
+        let may_fence = candidate.working_spares()?.is_some() || is_for_failure;
+        if shutdown.is_some() && !may_fence {
             self.check_keeps_power(record, from)?;
         }
         self.can_finish(record, from, shutdown.is_some())
@@ -382,11 +387,12 @@ fn time_to_stop(
 
     match cause {
         Cause::Ordered => record.evacuate.as_ref()?.shutdown,
-        Cause::ServiceFailed => Some(policy.takeover.shutdown_deadline),
+        Cause::ServiceFailed | Cause::ShuttingDown => Some(policy.takeover.shutdown_deadline),
         Cause::Silent
         | Cause::PowerOff
         | Cause::ReportedDown
         | Cause::DegradedTooLong
+        | Cause::Hung
         | Cause::DidNotStart => None,
     }
 }

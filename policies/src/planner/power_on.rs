@@ -1,5 +1,5 @@
-//! Powers nodes on automatically in two cases: after a power cut, if the policy enables that, and when a member's node is released from
-//! quarantine.
+//! Powers nodes on automatically in two cases: after a power cut, if the policy enables that, and after a release from quarantine, if
+//! the node runs a member or a policy has released it.
 
 use super::{PlanContext, PlanOutput};
 use crate::model::{Intent, Verdict};

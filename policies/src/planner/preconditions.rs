@@ -84,7 +84,10 @@ impl PlanContext<'_> {
         }
         let other_user = || from.other_user().map(str::to_owned);
         let why = from.holder_fault().or_else(|| from.failed_stop_with_remedy()).or_else(other_user);
-        why.map_or(Ok(()), |why| Err(Waiting::WouldPowerOff { node: from.node.name.clone(), why }))
+        match why {
+            Some(why) => Err(Waiting::WouldPowerOff { node: from.node.name.clone(), why }),
+            None => self.state.check_no_other_users(record, from),
+        }
     }
 
     /// Plans while the state is unverified: only operators' own device commands run.

@@ -221,19 +221,22 @@ impl PlanContext<'_> {
         episode.map(|it| it.since).or(from.holder.as_ref().map(|it| it.since))
     }
 
-    /// True if the service has failed for good and the policy moves it. A service is moved only once: a corrupt database would fail on every
-    /// node.
-    pub(super) fn moves_failed_service(&self, record: &InstanceRecord, from: &NodeRecord) -> bool {
-        let is_allowed = self.state.policy_of(record).is_some_and(|it| it.policy.services.moves);
-        let may_move = is_allowed && record.instance.is_held() && !record.was_moved;
+    /// True if the node is shutting down, and its holder process still waits for an order. The log's report outlasts the boot that made it.
+    pub(super) fn offers_release(&self, record: &InstanceRecord, from: &NodeRecord) -> bool {
+        let is_waiting =
+            from.is_shutting_down() && self.leader_state.holders.is_fresh(&from.node.name, self.now);
+        is_waiting && from.holding_of(record).is_some() && self.state.can_release(record)
+    }
 
+    /// True if the service has failed for good and the policy moves it.
+    pub(super) fn moves_failed_service(&self, record: &InstanceRecord, from: &NodeRecord) -> bool {
         let has_failed = from.holding_of(record).is_some() && from.has_failed_service();
 
         // In maintenance the holder process restarts nothing, so a failure that it reported then says little.
         let is_supervised = from.holder.as_ref().is_some_and(|it| !it.is_silent && !it.in_maintenance);
         let is_report_valid = is_supervised && from.maintenance.is_none();
 
-        may_move && has_failed && is_report_valid
+        self.state.may_move_failed_service(record) && has_failed && is_report_valid
     }
 }
 

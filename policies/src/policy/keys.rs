@@ -317,7 +317,11 @@ pub const KEYS: &[PolicyKey] = &[
         ValueKind::Time,
         "how long a service may say that it is starting; unset: `1h`",
     ),
-    key("services.move", ValueKind::Bool, "move a service once if restarts do not help; unset: `false`"),
+    key(
+        "services.move",
+        ValueKind::Bool,
+        "move a service once if restarts do not help; unset: `false`, but the presets of a new cluster set it",
+    ),
     optional(
         "services.fault_after",
         ValueKind::Time,
@@ -328,6 +332,11 @@ pub const KEYS: &[PolicyKey] = &[
         "services.move_on_node_fault",
         ValueKind::Bool,
         "move a service whose node has lost a link or volume that a spare reaches, by a fence if it cannot stop; unset: `true`",
+    ),
+    optional(
+        "services.release_after",
+        ValueKind::Time,
+        "release a service's node this long after it was fenced for a failure, unless it exceeds `spares.strikes_max`; unset: only an operator does",
     ),
     key(
         "services.power_on",

@@ -34,6 +34,7 @@ fn the_list_of_keys_is_the_document() {
     };
     let time = Some(a_week());
     policy.services = Services {
+        release_after: Some(Millis(600_000)),
         restarts_max: Some(1),
         restarts_within: time,
         start_max: time,

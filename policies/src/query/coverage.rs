@@ -46,6 +46,9 @@ pub struct Coverage {
     /// What the spare of each covered instance cannot test of the way from the clients to the service.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub untested: BTreeMap<InstanceId, Vec<String>>,
+    /// For each service that is covered: the faults for which it would not move now. It would still fail over if its node died.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub move_limits: BTreeMap<InstanceId, Vec<String>>,
     /// For each service that is covered: when its spare and the other spares last ran it. `None`: no run is on record.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schema(value_type = BTreeMap<String, BTreeMap<String, Option<u64>>>)]
@@ -106,12 +109,12 @@ impl Coverage {
         let mut coverage = Coverage::without_delays(state, view);
         coverage.add_power_needs(state, view);
         coverage.uncover_delayed(state, view);
-        coverage.add_evidence(state);
+        coverage.add_evidence(state, view.at);
         coverage
     }
 
     /// Adds what is known of each spare beyond the fact that it fits.
-    fn add_evidence(&mut self, state: &ClusterState) {
+    fn add_evidence(&mut self, state: &ClusterState, now: Wall) {
         for (name, cover) in &self.instances {
             let (Cover::Spare(spare) | Cover::Lesser { spare, .. }) = cover else { continue };
             let Some((spare, record)) = state.nodes.get(spare).zip(state.instances.get(name)) else {
@@ -121,6 +124,11 @@ impl Coverage {
             let untested = state.untested_from(spare, &record.instance);
             if !untested.is_empty() {
                 self.untested.insert(name.clone(), untested);
+            }
+
+            let limits = state.move_limits(record, &spare.node.name, now);
+            if !limits.is_empty() {
+                self.move_limits.insert(name.clone(), limits);
             }
 
             if record.instance.is_held() && state.level.has(LevelRule::RunHistory) {
@@ -135,7 +143,7 @@ impl Coverage {
         }
     }
 
-    /// Like `of`, but leaves `needs_power_off`, `untested` and `last_ran` empty. They are expensive, and no problem or metric depends on them.
+    /// Like `of`, but leaves `needs_power_off`, `untested`, `move_limits` and `last_ran` empty. They are expensive, and no problem or metric depends on them.
     pub fn without_power_needs(state: &ClusterState, view: &View) -> Coverage {
         let mut coverage = Coverage::without_delays(state, view);
         coverage.uncover_delayed(state, view);

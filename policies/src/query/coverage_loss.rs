@@ -266,6 +266,7 @@ mod tests {
             node: node.parse().unwrap(),
             reason: "new DIMMs".to_owned(),
             shutdown: Millis(1000),
+            ends_users: false,
         };
         assert_eq!(loss_messages(&state, drain("n1")), [""; 0], "s2 is left for both");
         apply(&mut state, cordon("s2"));
@@ -287,6 +288,7 @@ mod tests {
             node: node.parse().unwrap(),
             reason: "patches".to_owned(),
             shutdown: Millis(1000),
+            ends_users: false,
         };
         let maintain = |node: &str| Command::Maintain {
             node: node.parse().unwrap(),

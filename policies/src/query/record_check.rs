@@ -157,6 +157,7 @@ mod tests {
                 is_outdated: false,
                 had_inspection: false,
                 is_interrupted: false,
+                escalates_at: None,
             };
             let record = NodeRecord {
                 state: NodeState::Spare,

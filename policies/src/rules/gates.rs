@@ -56,7 +56,9 @@ impl Trigger {
             | Cause::PowerOff
             | Cause::ReportedDown
             | Cause::DegradedTooLong
-            | Cause::ServiceFailed => Failure,
+            | Cause::Hung
+            | Cause::ServiceFailed
+            | Cause::ShuttingDown => Failure,
         }
     }
 }

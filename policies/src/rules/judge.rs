@@ -127,12 +127,21 @@ pub(crate) fn is_settled(
     is_healthy && is_seen && all_agree && !was_degraded
 }
 
-/// Judges one node that is expected to be alive. `colocated` is the member that runs on the node. A node that reports any epoch other than
-/// `expected` is degraded.
+/// What the rest of the state says about a node.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Circumstances {
+    /// The member that runs on the node.
+    pub(crate) colocated: Option<MemberId>,
+    /// A node that reports any other epoch is degraded.
+    pub(crate) expected: Option<Epoch>,
+    /// A spare that used to get answers from the node's service has just reported that it gets none.
+    pub(crate) is_service_lost: bool,
+}
+
+/// Judges one node that is expected to be alive.
 pub(crate) fn judge(
     record: &NodeRecord,
-    colocated: Option<MemberId>,
-    expected: Option<Epoch>,
+    Circumstances { colocated, expected, is_service_lost }: Circumstances,
     rules: &Detection,
     leader_state: &LeaderState,
     now: Mono,
@@ -140,7 +149,14 @@ pub(crate) fn judge(
     let case = Case { record, expected, rules, leader_state, now };
     let votes = case.count_votes(colocated);
 
-    let (verdict, waiting) = case.conclude(&votes);
+    let (verdict, waiting) = match case.conclude(&votes) {
+        (_, Some(Waiting::Degraded { .. }))
+            if is_service_lost && case.are_all_processes_silent(&votes, colocated) =>
+        {
+            (Some(Verdict::Failed(Cause::Hung)), None)
+        }
+        conclusion => conclusion,
+    };
     let is_degraded = votes.is_degraded();
 
     let is_away = matches!(waiting, Some(Waiting::ExpectedBack { .. })) && !votes.is_holder_heard();
@@ -287,8 +303,11 @@ impl<'a> Case<'a> {
     }
 
     fn is_silent_voter(&self, member: MemberId) -> bool {
-        let has_reported = self.leader_state.fresh_reports(self.now).any(|report| report.member == member);
-        self.leader_state.voters.contains(&member) && !has_reported
+        self.leader_state.voters.contains(&member) && !self.has_reported(member)
+    }
+
+    fn has_reported(&self, member: MemberId) -> bool {
+        self.leader_state.fresh_reports(self.now).any(|report| report.member == member)
     }
 
     /// The node's power, if the reading is evidence.
@@ -466,6 +485,18 @@ impl<'a> Case<'a> {
         }
 
         (Some(Verdict::Degraded), Some(Waiting::Degraded { after: self.rules.gray_after }))
+    }
+
+    /// True if the node's agent, its holder and its member have all stopped, for as long as its service has had to answer a spare.
+    fn are_all_processes_silent(&self, votes: &Votes, colocated: Option<MemberId>) -> bool {
+        let is_agent_silent =
+            votes.evidence.members.values().all(|it| matches!(it, Observation::Silent { .. }));
+
+        let heard_at = self.leader_state.holder_heard_at(self.record).unwrap_or(self.leader_state.took_over);
+        let is_holder_silent = self.leader_state.listened_since(heard_at, self.now) > REPORT_GAP_MAX;
+        let is_member_silent = colocated.is_none_or(|member| !self.has_reported(member));
+
+        is_agent_silent && is_holder_silent && is_member_silent && self.degraded_for() >= URGENT_CHECK_MAX
     }
 
     /// The holder of a node that returns may be heard just before its heartbeats, so those get the usual time.

@@ -29,7 +29,7 @@ pub(crate) struct TesterRequest<'a> {
 /// Less is better.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct TesterRank<'a> {
-    /// The instance has just left the spare, and will not go back.
+    /// The instance has just left the spare, which may still have its fault.
     was_left: bool,
     has_lacks: bool,
     /// How many of the policy's preferences the spare does not meet.

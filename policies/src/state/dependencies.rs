@@ -5,7 +5,7 @@
 
 mod moves;
 
-use crate::model::{Cause, Verdict, Waiting};
+use crate::model::{Verdict, Waiting};
 use crate::state::{ClusterState, InstanceRecord, NetworkRecord, NodeRecord, NodeState};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -209,7 +209,7 @@ impl NodeRecord {
 
     /// True if the node is fenced or has failed. A node that is only degraded may still run, and its holder process may still report.
     pub(crate) fn is_down(&self) -> bool {
-        let has_died = matches!(&self.verdict, Verdict::Failed(cause) if *cause != Cause::DegradedTooLong);
+        let has_died = matches!(&self.verdict, Verdict::Failed(cause) if !cause.is_reachable());
         has_died || matches!(self.state, NodeState::Fencing { .. } | NodeState::Quarantined { .. })
     }
 

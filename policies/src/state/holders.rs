@@ -13,6 +13,7 @@ pub(crate) mod reachability;
 pub(crate) mod report;
 mod rest;
 mod spare_tasks;
+mod stops;
 pub(crate) mod strays;
 mod trust;
 mod used_elsewhere;
@@ -48,6 +49,9 @@ pub struct HolderRecord {
     /// The node has rebooted while it held its service, which has not run since.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_interrupted: bool,
+    /// When [`Holding::escalation`] is due.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub escalates_at: Option<Wall>,
 }
 
 impl HolderRecord {
@@ -202,9 +206,10 @@ impl ClusterState {
             | NodeState::Cleaning { .. } => None,
         };
         let Some(placed) = placed.filter(|it| it.instance.is_held() && !self.is_stopped(it)) else {
-            let handover = stop.zip(plan.and_then(|plan| self.carried(plan))).map(|(stop, carried)| {
-                let service = self.service_on(carried, &record.node);
-                Box::new(Handover { token: stop.token, epoch: carried.epoch, service })
+            let handover = stop.zip(plan).and_then(|(stop, plan)| {
+                let carried = self.carried(plan)?;
+                let (service, force) = (self.service_on(carried, &record.node), self.stop_force(plan));
+                Some(Box::new(Handover { token: stop.token, epoch: carried.epoch, service, force }))
             });
             return HolderOrder::Release { handover, prepare: vec![], reservations: vec![], tests: vec![] };
         };
@@ -233,6 +238,7 @@ impl ClusterState {
             former_macs: self.former_macs(placed, record),
             restart: placed.restart.clone(),
             has_tenant: placed.instance.tenant.is_some(),
+            lists_users: self.needs_other_users(placed, record),
         }))
     }
 

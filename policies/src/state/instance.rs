@@ -128,6 +128,9 @@ pub struct Evacuation {
     /// Set by `hactl instance move`, which unlike a drain leaves the node in use.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub destination: Option<Destination>,
+    /// The move does not wait for the other users of the service's file systems, but has them killed.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub ends_users: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -149,7 +152,14 @@ impl Destination {
 impl Evacuation {
     /// An immediate move to any spare, without a restore.
     pub fn new(order: Order) -> Self {
-        Evacuation { order, shutdown: None, restore: None, in_place: false, destination: None }
+        Evacuation {
+            order,
+            shutdown: None,
+            restore: None,
+            in_place: false,
+            destination: None,
+            ends_users: false,
+        }
     }
 
     pub fn is_release(&self) -> bool {

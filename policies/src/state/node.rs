@@ -7,9 +7,11 @@ pub(crate) mod document;
 pub(super) mod drill;
 mod members;
 pub(super) mod old_disk;
+mod release;
 mod wiring;
 
 use crate::model::{Evidence, FenceProof, Phase, Plan, StartMethod, Verdict, Waiting};
+use crate::policy::Spares;
 use crate::state::{ClusterState, Order, *};
 use crate::util::records::{Indexed, Tag};
 use serde::{Deserialize, Serialize};
@@ -79,7 +81,7 @@ pub struct NodeRecord {
     /// Since when its `probe.http` has been failing while its heartbeats arrive.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub http_failing: Option<Wall>,
-    /// The node runs a member, was released from quarantine, and has not been seen alive since.
+    /// The node was released from quarantine, and has not been seen alive since. Set only if it runs a member, or a policy has released it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub awaits_power_on: bool,
     /// Its name before it was renamed, which its agent uses until it joins again.
@@ -149,10 +151,17 @@ impl Indexed for NodeRecord {
             || self.leftovers.is_some()
             || self.strays().next().is_some()
             || self.has_failed_service()
+            || self.is_shutting_down()
     }
 }
 
 impl NodeRecord {
+    /// How often the node was recently fenced for a failure, if that is more than the policy allows for a spare.
+    pub(crate) fn excess_strikes(&self, spares: &Spares, now: Wall) -> Option<usize> {
+        let count = self.strikes.iter().filter(|at| now.since(**at) < spares.strikes_within).count();
+        (count > spares.strikes_max? as usize).then_some(count)
+    }
+
     /// The first of the required labels that the node lacks, with its value.
     pub(crate) fn missing_label<'a>(
         &self,

@@ -140,7 +140,7 @@ fn a_holder_that_cannot_stop() {
 
 #[test]
 fn a_holder_that_has_died_at_rest() {
-    let timeline = "at 0s n1 holder rests\nat 1s n1 holder stops\nat 1s operator: move db";
+    let timeline = "at 0s n1 holder rests\nat 1s n1 holder stops\nat 1s operator: move db --end-users";
     Deadline { site: SERVICE, timeline, length: 70, given_up: "power off n1" }.cross_with_every_outage();
 }
 

@@ -76,6 +76,8 @@
 //!   route of these nodes leads through it. Also valid before the timeline.
 //! * `lan router dies`, `router returns`, `isolates its ports`, `gets a firewall`, `foreign machine comes`, `foreign machine goes`,
 //!   `answers from its cache`, `splits off s1 s2`: what happens in that network.
+//! * `n1 holder has a shell in the mount`, `finds the service deadlocked`: faults that a kill ends.
+//! * `n1 holder sees a shutdown`: systemd has begun one. `n1 shuts down` is its end.
 //! * `n1 holder fails its check`: the service gives no answer, although its unit is active.
 //! * `n1 holder recovers`, `restarts`: an administrator repairs all of that; the process starts again.
 //! * `n1 holder finds db mounted`, `finds nothing`, `finds wwid WWID`: what it finds on its machine.
@@ -112,6 +114,7 @@
 //! * `leader loses its quorum`, `regains its quorum`: meanwhile it has no lease, nothing commits, and holders
 //!   follow their last order.
 //! * `status`: prints each service's condition and the instances' problems, as `stat` lines.
+//! * `next`: prints what will be done for each service that is down.
 //! * `leadership moves to m2 [late]`: with `late`, the old leader's proposals reach the log after the
 //!   takeover.
 //! * `all members are upgraded`: raises the cluster level.
@@ -143,7 +146,7 @@
 //! rename NODE NEW
 //! fence|confirm-off|release|power-on|power-off|power-shutdown|nmi|drill NODE WHY
 //! drain NODE WHY                     allows 30 s for the shutdown
-//! move INSTANCE [to=NODE]
+//! move INSTANCE [to=NODE] [--end-users]    a drain has that option too
 //! evacuate|approve|backup INSTANCE WHY
 //! restore|restore-in-place INSTANCE BACKUP
 //! check PROVIDER WHY

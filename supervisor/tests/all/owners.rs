@@ -309,6 +309,7 @@ fn view(plan: PlanId) -> View {
         },
         Waiting::Unclean { why: text() },
         Waiting::WouldPowerOff { node: node(), why: text() },
+        Waiting::VolumeInUse { node: node(), users: vec![text()] },
         Waiting::ServiceStopping { node: node(), max: Millis(1), trouble: Some(text()) },
         Waiting::ServiceStarting { node: node(), reached: None, trouble: Some(text()) },
         Waiting::HeldElsewhere { node: node(), what: text() },

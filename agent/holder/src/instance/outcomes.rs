@@ -24,6 +24,8 @@ impl<Target: Clone> HeldInstance<Target> {
             self.is_permitted = false;
         }
 
+        self.note_resistance(&action, &result);
+
         if let Some((path, stage)) = volume_step(&action) {
             match (self.purpose, &result) {
                 (Purpose::Reconnection, _) => return self.note_reconnection(path, result),
@@ -54,6 +56,20 @@ impl<Target: Clone> HeldInstance<Target> {
         };
         self.fail(&error, now, self.record.supervision, tasks);
         None
+    }
+
+    /// Remembers what did not end when it was asked to, so that the next attempt may use force.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "no other action ends anything")]
+    fn note_resistance(&mut self, action: &Action<Target>, result: &ActionResult<Target>) {
+        match action {
+            Action::Stop(unit) if result.is_err() => drop(self.slow_to_stop.insert(unit.clone())),
+            Action::Start(unit) => drop(self.slow_to_stop.remove(unit)),
+            Action::Unmount(_) | Action::Disconnect { .. } => {
+                self.other_users.are_in_the_way |= result.is_err();
+            }
+            Action::EndUsers(_) => self.other_users.are_in_the_way = false,
+            _ => {}
+        }
     }
 
     fn note_outcome(
@@ -132,10 +148,14 @@ impl<Target: Clone> HeldInstance<Target> {
             }
             (Action::Revoke(units), _) => self.note_revoked(units, tasks),
             (Action::Start(unit), _) => self.note_start_after_failed_stop(&unit),
-            (Action::Stop(unit), _) if self.revoked.contains(&unit) => {
+            (Action::Stop(unit) | Action::Kill(unit), _) if self.revoked.contains(&unit) => {
                 self.attempt.stopped.insert(unit);
             }
-            (Action::Stop(unit), _) => self.record.lifecycle.note_stopped(&unit),
+            (Action::Stop(unit) | Action::Kill(unit), _) => self.record.lifecycle.note_stopped(&unit),
+            (Action::FindUsers { .. }, Outcome::Users(users)) => self.other_users.note_search(users, now),
+            (Action::EndUsers(_), Outcome::Users(users)) if !users.is_empty() => {
+                return Ok(Some(format!("killed what kept a volume mounted: {}", users.join("; "))));
+            }
 
             (Action::CheckService { unit, .. }, Outcome::Checked(result)) => {
                 self.supervisor.checks.note_result(unit, result, now);
@@ -192,7 +212,7 @@ impl<Target: Clone> HeldInstance<Target> {
                 Ok(None)
             }
             // The stop of a restart, which the life cycle limits.
-            Action::Stop(unit) if !self.revoked.contains(unit) => {
+            Action::Stop(unit) | Action::Kill(unit) if !self.revoked.contains(unit) => {
                 self.stop_at = after(now, TICK);
                 Ok(Some(error.to_string()))
             }
@@ -207,6 +227,8 @@ impl<Target: Clone> HeldInstance<Target> {
             Action::Admit(_)
             | Action::Start(_)
             | Action::FindOwners(_)
+            | Action::FindUsers { .. }
+            | Action::EndUsers(_)
             | Action::FindWarnings(_)
             | Action::DescribeVolume { .. } => Ok(Some(error.to_string())),
             Action::LocateAddress { .. }
@@ -225,6 +247,7 @@ impl<Target: Clone> HeldInstance<Target> {
             | Action::Permit { .. }
             | Action::Revoke(_)
             | Action::Stop(_)
+            | Action::Kill(_)
             | Action::Clear => Err(error),
         }
     }

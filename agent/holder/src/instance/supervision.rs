@@ -1,5 +1,7 @@
 //! Starts and watches an instance's units, as [`Lifecycle`](crate::lifecycle::Lifecycle) decides.
 
+pub(super) mod escalation;
+
 use super::checks::CheckRuns;
 use super::probes::storage_probed_at;
 use super::{HeldInstance, Purpose};
@@ -102,7 +104,7 @@ impl<Target: Clone> HeldInstance<Target> {
     /// One round for the units and the checks. While the inspection cannot tell, the checks go on and nothing is restarted.
     pub(super) fn supervise(&mut self, round: &Round<'_>, tasks: &mut Tasks<Target>) {
         // An addition or a new connection may take minutes, and touches nothing that the units use.
-        let is_stopping = tasks.has(|it| matches!(it, Action::Stop(_)));
+        let is_stopping = tasks.has(|it| matches!(it, Action::Stop(_) | Action::Kill(_)));
         if is_stopping || (tasks.has_step() && self.purpose == Purpose::Upkeep) {
             return;
         }
@@ -210,7 +212,8 @@ impl<Target: Clone> HeldInstance<Target> {
             UnitAction::Stop(_) if seen.now < self.stop_at => {}
             UnitAction::Stop(unit) => {
                 tasks.abandon(|it| is_start_of(it, &unit));
-                tasks.start(seen.now, Action::Stop(unit));
+                let serves_nobody = self.record.lifecycle.restarts_failed_service();
+                tasks.start(seen.now, self.stop_of(unit, serves_nobody, seen.now));
             }
             UnitAction::Remount => self.needs_round = true,
         }

@@ -1,7 +1,9 @@
-//! Connects, checks and mounts an instance's volumes, and undoes that. Never formats, unmounts lazily or kills processes.
+//! Connects, checks and mounts an instance's volumes, and undoes that. Never formats or unmounts lazily.
 //!
 //! A volume that is not mounted itself takes the same steps, and gets a link in place of a mount. A logical volume lies on such volumes:
 //! it is activated where another is connected, and is deactivated when they are disconnected.
+
+pub(super) mod other_users;
 
 use super::gate::Acquisition;
 use super::{Halt, HeldInstance, Progress, act};

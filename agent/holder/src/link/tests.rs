@@ -103,7 +103,12 @@ fn response(index: u64) -> HolderResponse {
     let service =
         serde_json::json!({ "instance": "db", "mounts": [], "addresses": [], "units": [], "owners": {} });
     let service = serde_json::from_value(service).unwrap();
-    let handover = Some(Box::new(Handover { token: LogIndex(index), epoch: Epoch(1), service }));
+    let handover = Some(Box::new(Handover {
+        token: LogIndex(index),
+        epoch: Epoch(1),
+        service,
+        force: vocabulary::StopForce::None,
+    }));
     HolderResponse {
         index: LogIndex(index),
         tag: index.to_string(),

@@ -1,4 +1,4 @@
-//! Connects, checks and mounts a volume, and undoes that. Never formats, unmounts lazily or kills processes.
+//! Connects, checks and mounts a volume, and undoes that. Never formats or unmounts lazily.
 
 use super::{Performed, done, node_fault};
 use crate::hold::context::NodeContext;

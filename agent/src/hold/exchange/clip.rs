@@ -50,6 +50,7 @@ pub(super) fn clip(status: &mut HolderStatus) {
 
 fn clip_holding(holding: &mut Holding) {
     clip_sentences(&mut holding.warnings);
+    holding.other_users.iter_mut().for_each(clip_sentences);
     keep_first(&mut holding.volumes, PARTS_MAX);
     keep_first(&mut holding.addresses, PARTS_MAX);
 

@@ -9,3 +9,4 @@ pub(crate) mod space;
 pub(crate) mod systemd;
 pub(crate) mod unit_files;
 pub(crate) mod volume_links;
+pub(crate) mod volume_users;

@@ -28,6 +28,13 @@ struct MountEntry {
     path: String,
     source: String,
     is_nfs: bool,
+    is_propagated: bool,
+}
+
+pub(crate) struct VolumeMount {
+    pub(crate) point: PathBuf,
+    /// As in [`MountLine::is_propagated`].
+    pub(crate) is_propagated: bool,
 }
 
 pub(crate) struct NfsMount<'a> {
@@ -72,6 +79,16 @@ impl MountTable {
         })
     }
 
+    /// Wherever one of the volumes is mounted, bind mounts included.
+    pub(crate) fn mounts_of(&self, volumes: &[VolumeConnection]) -> Vec<VolumeMount> {
+        let is_of_volume =
+            |entry: &&MountEntry| volumes.iter().any(|it| entry.is_of(&it.source.what, it.device));
+        let entries = self.entries.iter().filter(is_of_volume);
+        entries
+            .map(|it| VolumeMount { point: mountinfo::unescaped(&it.path), is_propagated: it.is_propagated })
+            .collect()
+    }
+
     /// The kernel's ID of the uppermost mount at `path`, if that is the volume.
     pub(crate) fn id_of(&self, path: &MountPath, volume: &VolumeConnection) -> Option<u32> {
         let top = self.entries.iter().rfind(|it| it.path == path.as_str())?;
@@ -102,6 +119,7 @@ impl MountEntry {
             path: line.point.to_owned(),
             source: line.source.to_owned(),
             is_nfs: ["nfs", "nfs4"].contains(&line.file_system),
+            is_propagated: line.is_propagated,
         })
     }
 

@@ -1,7 +1,6 @@
 //! The holder's requests to systemd, over one D-Bus connection to its private socket. Any thread may call these functions.
 //!
 //! A unit that a service names is started, read and stopped together with its *members*: the units that it starts ([`group`]).
-//! Nothing here starts a program or kills a process.
 
 mod bus;
 mod cgroup;
@@ -9,6 +8,7 @@ mod description;
 mod ending;
 mod group;
 mod jobs;
+mod kill;
 mod last_stop;
 mod properties;
 mod reading;
@@ -23,6 +23,7 @@ pub(crate) use bus::{expect_responsive, generation};
 pub(crate) use description::{Condition, Description, describe};
 pub(crate) use group::{Group, LeftOut, group, is_node_unit_name};
 pub(crate) use jobs::{MountProgress, run_once, start, start_mount, stop, stop_mount};
+pub(crate) use kill::kill;
 pub(crate) use reading::{read, read_failure, unstarted_helpers};
 pub(crate) use results::{JobResult, UnitResult};
 
@@ -56,6 +57,8 @@ pub(crate) enum SystemdError {
         "{unit} has stopped and left processes behind; end them (`systemctl status '{unit}'`), and check its KillMode="
     )]
     ProcessesLeft { unit: String },
+    #[error("cannot kill process {process} of {unit}: {reason}; see `systemctl status '{unit}'`")]
+    NotKilled { unit: String, process: u32, reason: String },
 }
 
 impl SystemdError {

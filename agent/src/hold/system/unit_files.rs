@@ -28,7 +28,7 @@ const BINDING: &str = "51-ha-agent-mounts.conf";
 /// Marks the mount units that the holder has written.
 const HEADER: &str = "# Written by `ha-agent hold`, which overwrites changes.\n";
 /// A shutdown stops these only after what uses a volume.
-const STORAGE_UNITS: &str =
+pub(crate) const STORAGE_UNITS: &str =
     "iscsid.service iscsi.service open-iscsi.service iscsi-shutdown.service multipathd.service";
 const NFS_PORT: u16 = 2049;
 /// How soon a guard is put back that was removed by hand, if nothing else changes.

@@ -6,6 +6,7 @@ mod comparison;
 mod dependencies;
 mod failed_stops;
 mod fencing;
+mod force;
 mod helpers;
 mod leader;
 mod links;

@@ -1,10 +1,12 @@
 //! **A service leaves a node for a link, a gateway or a volume only if the fault is that node's.** The node has really had the fault, and the
 //! chosen spare has not. An outage of all nodes moves nothing, also while the service's node takes longer than the others to recover. Until
-//! an operator moves it, an instance does not go back for a fault to a node that it has left for one, and leaves at most two nodes on which
-//! it had started. No run lasts the hour after which it may. `power` judges the fences. (`docs/services.md`.)
+//! an operator moves it, an instance leaves at most two nodes on which it had started, and below cluster level 5 it does not go back to one
+//! of them. No run lasts the hour after which it may. `power` judges the fences. (`docs/services.md`.)
 
 use super::{CheckContext, Checker, Fact, Outage};
-use policies::{Cause, Command, Decision, Dependency, InstanceId, NodeId, Plan, ProofMethod, Step, Waiting};
+use policies::{
+    Cause, Command, Decision, Dependency, InstanceId, LevelRule, NodeId, Plan, ProofMethod, Step, Waiting,
+};
 use std::collections::BTreeMap;
 
 const MOVES_MAX: usize = 2;
@@ -82,7 +84,7 @@ impl DependenciesChecker {
         spare: &NodeId,
     ) -> Result<(), &'static str> {
         let left = self.left.get(instance).map(Vec::as_slice).unwrap_or_default();
-        if left.contains(spare) {
+        if left.contains(spare) && !context.state.level.has(LevelRule::ReturnAfterTest) {
             return Err("it has left that spare for a fault");
         }
 

@@ -23,11 +23,11 @@ impl Checker for HealthyChecker {
         let (node, known_after) = (&decision.from, KNOWN_AFTER + context.on_its_way);
         match decision.cause {
             Cause::Silent => {}
-            Cause::PowerOff | Cause::ReportedDown | Cause::DegradedTooLong
+            Cause::PowerOff | Cause::ReportedDown | Cause::DegradedTooLong | Cause::Hung
                 if is_sound(context, node, known_after) => {}
-            Cause::PowerOff | Cause::ReportedDown | Cause::DegradedTooLong => return Ok(()),
+            Cause::PowerOff | Cause::ReportedDown | Cause::DegradedTooLong | Cause::Hung => return Ok(()),
             // These claim nothing about the node's heartbeats.
-            Cause::Ordered | Cause::DidNotStart | Cause::ServiceFailed => return Ok(()),
+            Cause::Ordered | Cause::DidNotStart | Cause::ServiceFailed | Cause::ShuttingDown => return Ok(()),
         }
         let hears =
             |member: &&MemberId| context.truth.hears_for(node, **member, context.now) > Some(known_after);

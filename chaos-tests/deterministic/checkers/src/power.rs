@@ -84,8 +84,10 @@ impl PowerChecker {
             return Ok(());
         };
         match plan.decision.cause {
-            Cause::Silent | Cause::PowerOff | Cause::ReportedDown | Cause::DegradedTooLong => return Ok(()),
-            Cause::Ordered | Cause::DidNotStart | Cause::ServiceFailed => {}
+            Cause::Silent | Cause::PowerOff | Cause::ReportedDown | Cause::DegradedTooLong | Cause::Hung => {
+                return Ok(());
+            }
+            Cause::Ordered | Cause::DidNotStart | Cause::ServiceFailed | Cause::ShuttingDown => {}
         }
 
         let was_unheard = context.truth.may_seem_impaired(node, Impairment::Unheard, notes.decided_at);

@@ -38,7 +38,9 @@ fn begins(plan: &Plan) -> Result<(), String> {
     let seen = decision.evidence.members.len() + usize::from(decision.evidence.power.is_some());
     match decision.cause {
         _ if decision.gates.is_empty() => Err(format!("{} names no gate", plan.id)),
-        Cause::Silent | Cause::PowerOff | Cause::ReportedDown | Cause::DegradedTooLong if seen == 0 => {
+        Cause::Silent | Cause::PowerOff | Cause::ReportedDown | Cause::DegradedTooLong | Cause::Hung
+            if seen == 0 =>
+        {
             Err(format!("{} rests on no evidence", plan.id))
         }
         _ => Ok(()),

@@ -208,7 +208,12 @@ impl EmulatedNode {
                 self.holder.finish(task, Err(error), now);
                 next_round = now;
             } else {
-                let ends_at = Millis(now.0 + surroundings.duration(&action).0);
+                let duration = if self.machine.resists_stop(&action) {
+                    holder::STOP_MAX
+                } else {
+                    surroundings.duration(&action)
+                };
+                let ends_at = Millis(now.0 + duration.0);
                 self.running.push(Running { task, action, ends_at });
             }
         }

@@ -26,7 +26,12 @@ pub enum Fault {
     DamagedVolume,
     /// The file system check lasts as long as this fault.
     SlowCheck,
+    /// No process can be found that keeps the mount busy.
     BusyMount,
+    /// A shell has its working directory in the mount. A kill ends this fault.
+    ShellInMount,
+    /// The units' processes end only by a kill, which ends this fault, and with `SurvivingProcesses` not at all. Their checks fail.
+    Deadlock,
     /// Another machine answers the probe.
     AddressTaken,
     /// A start lasts as long as this fault.
@@ -100,6 +105,9 @@ pub struct Machine {
     /// The checks that do not pass, by their unit. The check of the whole service has none.
     pub check_errors: BTreeMap<Option<UnitName>, CheckError>,
     pub is_changing_packages: bool,
+    pub is_shutting_down: bool,
+    /// The holder has killed the shell of [`Fault::ShellInMount`].
+    pub has_killed_shell: bool,
     /// The mounts that the units are bound to.
     pub bound: BTreeSet<MountPath>,
     /// The units that somebody, perhaps the holder, has stopped since they last ran.
@@ -236,7 +244,8 @@ impl Machine {
         let is_slow_start = matches!(action, Action::Start(_)) && self.has(Fault::SlowStart);
 
         let opens_volume = matches!(action, Action::CheckFileSystem { .. } | Action::Mount { .. });
-        let uses_mount = matches!(action, Action::Start(_) | Action::Stop(_) | Action::Unmount(_));
+        let uses_mount =
+            matches!(action, Action::Start(_) | Action::Stop(_) | Action::Kill(_) | Action::Unmount(_));
         let hangs = [Fault::VolumeHangs, Fault::WritesHang]
             .into_iter()
             .any(|hang| (opens_volume && self.has(hang)) || (uses_mount && self.mount_has(hang)));
@@ -254,7 +263,8 @@ impl Machine {
         }
 
         let is_changing_packages = scope.has_instance && self.is_changing_packages;
-        let mut inspection = Inspection { is_changing_packages, ..Inspection::default() };
+        let is_shutting_down = scope.has_instance && self.is_shutting_down;
+        let mut inspection = Inspection { is_changing_packages, is_shutting_down, ..Inspection::default() };
         self.has_router_answered |= self.default_router.is_some_and(|it| self.reaches(it));
         self.probe(&scope.probes, now, &mut inspection);
         for probe in &scope.probes.links {
@@ -333,7 +343,12 @@ impl Machine {
     pub(crate) fn perform(&mut self, action: &Action<Volume>) -> ActionResult<Volume> {
         let needs_systemd = matches!(
             action,
-            Action::Admit(_) | Action::Mount { .. } | Action::Unmount(_) | Action::Start(_) | Action::Stop(_)
+            Action::Admit(_)
+                | Action::Mount { .. }
+                | Action::Unmount(_)
+                | Action::Start(_)
+                | Action::Stop(_)
+                | Action::Kill(_)
         );
         if needs_systemd && self.has(Fault::StalledSystemd) {
             return node_fault("systemd does not answer".to_owned());
@@ -405,9 +420,23 @@ impl Machine {
                 self.start_unit(unit);
                 Ok(Outcome::Done)
             }
+            Action::Stop(unit) | Action::Kill(unit) if self.resists_stop(action) => {
+                node_fault(format!("{unit} has not stopped yet"))
+            }
             Action::Stop(unit) => {
                 self.stop_unit(unit);
                 Ok(Outcome::Done)
+            }
+            Action::Kill(unit) => {
+                self.faults.remove(&Fault::Deadlock);
+                self.stop_unit(unit);
+                Ok(Outcome::Done)
+            }
+            Action::FindUsers { .. } => Ok(Outcome::Users(self.other_users())),
+            Action::EndUsers(_) => {
+                let users = self.other_users();
+                self.has_killed_shell |= self.faults.remove(&Fault::ShellInMount);
+                Ok(Outcome::Users(users))
             }
 
             Action::CheckService { unit, addresses, .. } => {
@@ -421,6 +450,19 @@ impl Machine {
             }
             Action::ProbeAddresses { .. } | Action::CompareStorageAddresses { .. } => Ok(Outcome::Done),
         }
+    }
+
+    /// True for a stop that the executor would give up waiting for.
+    pub(crate) fn resists_stop(&self, action: &Action<Volume>) -> bool {
+        let (Action::Stop(unit) | Action::Kill(unit)) = action else { return false };
+        let is_killed = matches!(action, Action::Kill(_)) && !self.has(Fault::SurvivingProcesses);
+        self.has(Fault::Deadlock) && self.runs(unit) && !is_killed
+    }
+
+    fn other_users(&self) -> Vec<String> {
+        Vec::from_iter(
+            self.mount_has(Fault::ShellInMount).then(|| "process 4711 (bash) uses the mount".to_owned()),
+        )
     }
 
     fn connect(&mut self, volume: &Volume) -> ActionResult<Volume> {
@@ -482,7 +524,8 @@ impl Machine {
     }
 
     fn unmount(&mut self, path: &MountPath) -> ActionResult<Volume> {
-        let is_busy = self.has(Fault::BusyMount) || self.probed.busy.contains(path);
+        let is_busy =
+            self.has(Fault::BusyMount) || self.has(Fault::ShellInMount) || self.probed.busy.contains(path);
         if is_busy && self.mounts.contains_key(path) {
             return node_fault(format!("{path} is busy"));
         }
@@ -513,7 +556,12 @@ impl Machine {
         let has_crashed =
             self.units.iter().any(|(name, state)| is_asked(name) && *state == UnitState::Crashed);
 
-        if self.has(Fault::BrokenService) || has_crashed || lacks_address || lacks_volume {
+        if self.has(Fault::BrokenService)
+            || self.has(Fault::Deadlock)
+            || has_crashed
+            || lacks_address
+            || lacks_volume
+        {
             return Err(CheckError::Failed("the check fails".to_owned()));
         }
         self.check_errors.get(unit).cloned().map_or(Ok(()), Err)

@@ -231,11 +231,17 @@ impl<'a> OrderGenerator<'a> {
             Kind::Abort => Command::Abort { plan: self.plan()?.id, reason },
             Kind::Cancel => Command::Cancel { plan: self.plan()?.id, reason },
             Kind::Evacuate => Command::Evacuate { instance: self.instance(|_| true)?, reason },
-            Kind::Drain => Command::Drain { node: self.node(is_active)?, reason, shutdown: Millis::secs(30) },
+            Kind::Drain => Command::Drain {
+                node: self.node(is_active)?,
+                reason,
+                shutdown: Millis::secs(30),
+                ends_users: false,
+            },
             Kind::Move => Command::Move {
                 instance: self.instance(|_| true)?,
                 to: self.node(is_free).filter(|_| self.dice.chance(500)),
                 reason,
+                ends_users: false,
             },
             Kind::Fence => Command::Fence { node: self.node(|_| true)?, reason },
             Kind::ConfirmOff => Command::ConfirmOff {

@@ -89,7 +89,12 @@ fn all_nodes_are_patched_without_force_and_without_a_failure() {
 
         for node in (0..instances).map(node) {
             wait_until(world, "protected between the nodes", is_protected);
-            let drain = Command::Drain { node: node.clone(), reason: reason(), shutdown: Millis::secs(30) };
+            let drain = Command::Drain {
+                node: node.clone(),
+                reason: reason(),
+                shutdown: Millis::secs(30),
+                ends_users: false,
+            };
             assert_eq!(order(world, drain), instances);
             wait_until(world, "the drain is done", |it| {
                 it.cluster.state.instance_on(&node).is_none() && serves_all(it)

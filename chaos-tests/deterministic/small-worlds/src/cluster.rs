@@ -80,7 +80,7 @@ pub(crate) fn described(rules: &WorldSpec) -> ClusterState {
     }
     let documents: Documents = toml::from_str(&document(rules)).unwrap();
     let orders = (0..rules.instances).map(|number| match rules.held {
-        true => Command::Move { instance: instance(number), to: None, reason: "o".into() },
+        true => Command::Move { instance: instance(number), to: None, reason: "o".into(), ends_users: false },
         false => Command::Evacuate { instance: instance(number), reason: "o".into() },
     });
     let commands =

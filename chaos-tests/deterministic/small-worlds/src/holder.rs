@@ -85,6 +85,9 @@ impl HolderSnapshot {
             faults: vec![],
             parts: vec![],
             restarted: None,
+            is_shutting_down: false,
+            escalation: None,
+            other_users: None,
         };
         let (holding, released) = match self.stage {
             HolderPhase::Empty { released } => (None, released),

@@ -1,4 +1,4 @@
-//! Returns a fenced node to service: an operator releases it from quarantine, its cloud cleans it, and it becomes a spare again.
+//! Returns a fenced node to service: an operator or a policy releases it from quarantine, its cloud cleans it, and it becomes a spare again.
 //!
 //! A failed node still has the disks, firmware settings and credentials of its last user. If a cloud can erase them, it does so before
 //! anyone else uses the node. A node that cannot be cleaned returns to quarantine, with the reason. A node is never cleaned without an
@@ -6,7 +6,7 @@
 
 use crate::apply::events::{Events, about_node};
 use crate::event::EventKind;
-use crate::model::{Intent, Rejected, Verdict};
+use crate::model::{Actor, Intent, Rejected, Verdict};
 use crate::state::{ClusterState, NodeState, wrong_state};
 use vocabulary::*;
 
@@ -18,9 +18,10 @@ impl ClusterState {
         node: &NodeId,
     ) -> Result<(), Rejected> {
         let record = self.node_mut(node)?;
-        let NodeState::Cleaning { .. } = record.state else {
+        let NodeState::Cleaning { order, .. } = &record.state else {
             return Err(wrong_state(record, "being cleaned"));
         };
+        let is_unattended = matches!(order.by, Actor::Policy(_));
         let is_clean =
             record.clean_action().is_none() || record.cleans().next_back().is_some_and(Intent::is_done);
         if !is_clean {
@@ -34,7 +35,7 @@ impl ClusterState {
         record.verdict = Verdict::Unknown;
         record.withheld = None;
         record.old_disk = None;
-        record.awaits_power_on = record.node.member.is_some();
+        record.awaits_power_on = record.node.member.is_some() || is_unattended;
 
         let kind = EventKind::NodeCleaned { node: node.clone() };
         events.push(&[about_node(node)], kind, format!("{node} is a spare again"));

@@ -2,7 +2,7 @@
 
 use crate::apply::events::{Events, about_instance, about_node};
 use crate::event::EventKind;
-use crate::model::{PowerAction, Rejected, Request};
+use crate::model::{Actor, PowerAction, Rejected, Request};
 use crate::state::steps::node_operation::admit_order;
 use crate::state::{ClusterState, Evacuation, NodeState, Order, node_key, wrong_state};
 use vocabulary::*;
@@ -104,6 +104,21 @@ impl ClusterState {
         let kind = EventKind::Released { by, node: node.clone(), instance: None, reason };
         events.push(&[about_node(node)], kind, text);
         Ok(())
+    }
+
+    pub(in crate::apply) fn release_by_policy(
+        &mut self,
+        events: &mut Events,
+        node: &NodeId,
+    ) -> Result<(), Rejected> {
+        let record = self.node(node)?;
+        let policy = self
+            .releasing_policy(record, events.at)
+            .ok_or_else(|| wrong_state(record, "due for its release"))?;
+
+        let order =
+            Order::new(&Actor::Policy(policy.clone()), "services.release_after has passed", events.at);
+        self.release(events, node, order)
     }
 
     /// Orders the failover in which the node gets its instance back (`state/instance/resumption.rs`). It stays quarantined until then.

@@ -30,6 +30,7 @@ impl ClusterState {
         events: &mut Events,
         node: &NodeId,
         shutdown: Millis,
+        ends_users: bool,
         order: Order,
     ) -> Result<(), Rejected> {
         let (by, reason) = (order.by.clone(), order.reason.clone());
@@ -46,7 +47,7 @@ impl ClusterState {
         self.queue_move(
             events,
             &instance,
-            Evacuation { shutdown: Some(shutdown), ..Evacuation::new(order) },
+            Evacuation { shutdown: Some(shutdown), ends_users, ..Evacuation::new(order) },
         )?;
 
         let about = [about_instance(&instance), about_node(node)];
@@ -64,6 +65,7 @@ impl ClusterState {
         events: &mut Events,
         name: &InstanceId,
         to: Option<&NodeId>,
+        ends_users: bool,
         order: Order,
     ) -> Result<(), Rejected> {
         let record = self.instances.get(name).ok_or_else(|| not_found("instance", name))?;
@@ -77,8 +79,11 @@ impl ClusterState {
         let (by, reason) = (order.by.clone(), order.reason.clone());
         let shutdown = self.policy_of(record).map(|it| it.policy.takeover.shutdown_deadline);
         let destination = Some(to.cloned().map_or(Destination::AnySpare, Destination::Spare));
-        let node =
-            self.queue_move(events, name, Evacuation { shutdown, destination, ..Evacuation::new(order) })?;
+        let node = self.queue_move(
+            events,
+            name,
+            Evacuation { shutdown, destination, ends_users, ..Evacuation::new(order) },
+        )?;
 
         let about = [about_instance(name), about_node(&node)];
         let target = to.map(|to| format!(" to {to}")).unwrap_or_default();

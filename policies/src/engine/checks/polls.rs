@@ -87,6 +87,7 @@ mod tests {
             is_outdated: false,
             had_inspection: true,
             is_interrupted: false,
+            escalates_at: None,
         }));
         state
     }

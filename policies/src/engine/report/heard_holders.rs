@@ -5,7 +5,7 @@
 use crate::engine::Engine;
 use crate::state::NodeRecord;
 use std::collections::{BTreeMap, BTreeSet};
-use vocabulary::{Mono, NodeId};
+use vocabulary::{Millis, Mono, NodeId};
 
 #[derive(Clone, Debug, Default)]
 pub(in crate::engine) struct HeardHolders {
@@ -59,14 +59,17 @@ impl Engine {
         }
     }
 
-    /// A node that still runs `gray_after` after its notice has only stopped its agent.
-    fn expire_shutdown_notice(&mut self, node: &NodeId, now: Mono) {
+    /// Treats a node that has announced its shutdown like any silent one, if waiting is of no use. Returns true if it must be probed now.
+    ///
+    /// A node that still runs after `gray_after` has only stopped its agent. A service need not wait for its node's reboot at all.
+    pub(in crate::engine) fn expire_shutdown_notice(&mut self, node: &NodeId, now: Mono) -> bool {
         let Some((record, (_, policy))) = self.state.nodes.get(node).zip(self.state.policy_of_node(node))
         else {
-            return;
+            return false;
         };
 
-        let has_probe = !record.node.probe.is_empty();
-        self.observations.expire_shutdown_notice(node, policy.policy.detection.gray_after, has_probe, now);
+        let has_service = self.state.instance_on(node).is_some_and(|it| it.instance.is_held());
+        let after = if has_service { Millis(0) } else { policy.policy.detection.gray_after };
+        self.observations.expire_shutdown_notice(node, after, !record.node.probe.is_empty(), now)
     }
 }

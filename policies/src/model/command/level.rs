@@ -12,7 +12,9 @@ impl Command {
             Command::Lead { step, .. } => step.required_level(),
             Command::Access(change) => change.required_level(),
             Command::SetPolicy { policy, .. } => policy.required_level(),
-            Command::AcceptSpare { .. } => Level::APPROVALS,
+            Command::AcceptSpare { .. }
+            | Command::Move { ends_users: true, .. }
+            | Command::Drain { ends_users: true, .. } => Level::APPROVALS,
             Command::Restart { .. }
             | Command::WriteAlone { .. }
             | Command::Cordon { reason: Some(_), .. } => Level::INSPECTIONS,

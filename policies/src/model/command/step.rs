@@ -135,6 +135,10 @@ pub enum Step {
     Started {
         node: NodeId,
     },
+    /// The time of `services.release_after` has passed for a quarantined node.
+    Release {
+        node: NodeId,
+    },
     /// A node that was released from quarantine is a spare again: no older command can affect it, and its cloud, if any, has cleaned it.
     Cleaned {
         node: NodeId,

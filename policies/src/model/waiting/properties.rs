@@ -141,6 +141,7 @@ impl Waiting {
                 closes(Gate::Finish, Level::SERVICES).class(Error).containing(why)
             }
             Waiting::WouldPowerOff { .. } => closes(Gate::Finish, Level::INSPECTIONS).class(Error),
+            Waiting::VolumeInUse { .. } => closes(Gate::Finish, Level::APPROVALS).class(Error),
             Waiting::PartMissing { why: None, .. } => closes(Gate::Finish, Level::APPROVALS).brief(),
             Waiting::PartMissing { why: Some(_), .. } => closes(Gate::Finish, Level::APPROVALS).class(Error),
             Waiting::ServiceStarting { trouble: None, .. } => {

@@ -65,6 +65,14 @@ impl fmt::Display for Waiting {
                 )?;
                 why.fmt(f)
             }
+            Waiting::VolumeInUse { node, users } => {
+                write!(
+                    f,
+                    "the move waits, and the service runs on, while others use its volumes on {node}: {}",
+                    users.join("; ")
+                )?;
+                advise(f, format_args!("; end them, or repeat the order with `--end-users`"))
+            }
             Waiting::WouldPowerOff { node, why } => {
                 write!(f, "the move waits, because it would end in a power-off of {node}: {why}")?;
                 advise(f, format_args!("; repair that, and the move begins"))

@@ -291,7 +291,7 @@ impl ProblemContext<'_> {
                     .to_owned()
             }
             Waiting::HeldElsewhere { node, .. } | Waiting::WouldPowerOff { node, .. } => holder_journal(node),
-            Waiting::Strays { node, .. } => format!("end that use on {node}"),
+            Waiting::Strays { node, .. } | Waiting::VolumeInUse { node, .. } => format!("end that use on {node}"),
             Waiting::PartMissing { what, .. } => {
                 format!("repair that, or remove {what} from {name} with `hactl instance set`")
             }

@@ -280,6 +280,9 @@ impl ProblemContext<'_> {
             let severity = if has_error { Severity::Warning } else { Severity::Info };
             let condition = match reasons.first() {
                 Some(Waiting::WouldPowerOff { .. }) => "repair that, and the move begins; or withdraw it",
+                Some(Waiting::VolumeInUse { .. }) => {
+                    "end those processes, or repeat the order with `--end-users`; or withdraw it"
+                }
                 Some(_) | None => "to withdraw it",
             };
             let problem = Problem::new(ProblemCode::OrderWaiting, severity, subject, text)

@@ -124,6 +124,9 @@ fn holding(state: ServiceState) -> Holding {
         faults: vec![],
         parts: vec![],
         restarted: None,
+        is_shutting_down: false,
+        escalation: None,
+        other_users: None,
     }
 }
 

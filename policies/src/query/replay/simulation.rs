@@ -12,7 +12,7 @@ use crate::detect::observations::LocalObservation;
 use crate::detect::watch::WatchChange;
 use crate::model::{RETURN_TIME, Verdict};
 use crate::policy::{Detection, Policy};
-use crate::rules::judge::judge;
+use crate::rules::judge::{Circumstances, judge};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap, VecDeque};
 use vocabulary::*;
@@ -521,7 +521,8 @@ impl<'a> Simulation<'a> {
             return;
         }
         replay_node.refresh(&self.timeline.members, &self.members, now);
-        let judgement = judge(&replay_node.record, None, None, rules, &replay_node.leader_state, now);
+        let judgement =
+            judge(&replay_node.record, Circumstances::default(), rules, &replay_node.leader_state, now);
         let name = replay_node.record.node.name.clone();
         judgement.track_degraded(&name, &mut replay_node.leader_state, now);
         let due = replay_node.leader_state.degraded_since.get(&name).map(|since| *since + rules.gray_after);

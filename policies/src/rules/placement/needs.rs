@@ -72,8 +72,8 @@ fn healthy(_: &Instance, _: &Spares, spare: &SpareCandidate) -> Option<String> {
 /// now.
 fn strikes(_: &Instance, spares: &Spares, spare: &SpareCandidate) -> Option<String> {
     let (max, within) = (spares.strikes_max?, spares.strikes_within);
-    let count = spare.record.strikes.iter().filter(|at| spare.now.since(**at) < within).count();
-    (count > max as usize).then(|| format!("fenced {} within {within} (limit {max})", counted(count, "time")))
+    let count = spare.record.excess_strikes(spares, spare.now)?;
+    Some(format!("fenced {} within {within} (limit {max})", counted(count, "time")))
 }
 
 fn fenceable(_: &Instance, _: &Spares, spare: &SpareCandidate) -> Option<String> {

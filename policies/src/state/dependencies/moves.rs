@@ -2,11 +2,12 @@
 
 use super::{Comparison, OutageKind, RECOVERY_MAX, WorkingSpares};
 use crate::model::{Cause, Verdict, Waiting};
+use crate::policy::window::second;
 use crate::state::{ClusterState, InstanceRecord, NodeRecord};
 use vocabulary::*;
 
-/// How long a move for a node's fault keeps the instance from going back, and counts towards [`MOVES_MAX`]. Lower: a loose cable moves a
-/// service to and fro. Higher: a repaired node protects it later.
+/// How long a move for a node's fault counts towards [`MOVES_MAX`]. Lower: loose cables move a service to and fro. Higher: after a bad hour,
+/// a further fault waits longer.
 const MOVES_WITHIN: Millis = Millis::secs(3_600);
 /// Maximum number of such moves in that time. Higher: a fault that the service itself causes takes more nodes out of use.
 const MOVES_MAX: usize = 2;
@@ -40,10 +41,12 @@ impl ClusterState {
             Cause::ServiceFailed => self.check_failed_service(record, now)?,
             Cause::DidNotStart if self.can_release_untested(record) => return Ok(None),
             Cause::DidNotStart => self.check_take_over(record, now)?,
-            Cause::DegradedTooLong => None,
+            Cause::DegradedTooLong | Cause::Hung => None,
             Cause::Ordered if is_planned && self.can_release_untested(record) => return Ok(None),
             Cause::Ordered if is_planned => None,
-            Cause::Ordered | Cause::Silent | Cause::PowerOff | Cause::ReportedDown => return Ok(None),
+            Cause::Ordered | Cause::Silent | Cause::PowerOff | Cause::ReportedDown | Cause::ShuttingDown => {
+                return Ok(None);
+            }
         };
 
         self.storage_outage(record).map_or(Ok(spares), Err)
@@ -52,7 +55,7 @@ impl ClusterState {
     /// Why the instance's node must keep its power although it cannot stop, or its writes are stale: the storage may be failing for all.
     pub(crate) fn storage_outage(&self, record: &InstanceRecord) -> Option<Waiting> {
         let home = self.nodes.get(&record.node).filter(|home| !home.is_down())?;
-        let is_degraded = home.verdict == Verdict::Failed(Cause::DegradedTooLong);
+        let is_degraded = matches!(&home.verdict, Verdict::Failed(cause) if cause.is_reachable());
         let recovery = record.recovering_from(OutageKind::Storage);
 
         // The workload's writes resume only some time after the volume works again.
@@ -79,13 +82,61 @@ impl ClusterState {
         };
         let spares = comparison.into_node_fault(&record.node)?;
 
-        if !self.policies.get(&record.policy).is_some_and(|it| it.policy.services.moves_on_node_fault()) {
-            return Err(Waiting::FaultMovesOff { policy: record.policy.clone() });
+        if let Some(limit) = self.limit_on_fault_moves(record, now) {
+            return Err(limit);
         }
-        if let Some((_, until)) = record.recent_departures(now).nth_back(MOVES_MAX - 1) {
-            return Err(Waiting::MovedRecently { until });
+        self.without_recently_left(spares, record, now).map(Some)
+    }
+
+    /// What would keep the instance on a node that has lost a link or a volume, whichever spares there are.
+    pub(crate) fn limit_on_fault_moves(&self, record: &InstanceRecord, now: Wall) -> Option<Waiting> {
+        if !self.policy_of(record).is_some_and(|it| it.policy.services.moves_on_node_fault()) {
+            return Some(Waiting::FaultMovesOff { policy: record.policy.clone() });
         }
-        without_recently_left(spares, record, now).map(Some)
+
+        let (_, until) = record.recent_departures(now).nth_back(MOVES_MAX - 1)?;
+        Some(Waiting::MovedRecently { until })
+    }
+
+    /// A service is moved for its own failure only once: a corrupt database would fail on every node.
+    pub(crate) fn may_move_failed_service(&self, record: &InstanceRecord) -> bool {
+        let is_allowed = self.policy_of(record).is_some_and(|it| it.policy.services.moves);
+        is_allowed && record.instance.is_held() && !record.was_moved
+    }
+
+    /// The faults for which a service would not move to this spare now, one sentence each. The death of its node is never among them.
+    pub(crate) fn move_limits(&self, record: &InstanceRecord, spare: &NodeId, now: Wall) -> Vec<String> {
+        let Some(policy) = self.policy_of(record).filter(|_| record.instance.is_held()) else {
+            return vec![];
+        };
+        let mut limits = vec![];
+
+        let is_barred =
+            |(node, _): &(&NodeId, Wall)| *node == spare && !self.level.has(LevelRule::ReturnAfterTest);
+        let barred = record.recent_departures(now).rfind(is_barred);
+        let limit = self
+            .limit_on_fault_moves(record, now)
+            .or(barred.map(|(_, until)| Waiting::MovedRecently { until }));
+        if let Some(Waiting::MovedRecently { until }) = limit {
+            limits.push(format!(
+                "a lost link or volume: it has moved for such faults too recently, until {}",
+                second(until)
+            ));
+        } else if limit.is_some() {
+            limits.push(format!(
+                "a lost link or volume: policy {} has services.move_on_node_fault=false",
+                record.policy
+            ));
+        }
+
+        if !policy.policy.services.moves {
+            limits
+                .push(format!("a service that cannot run: policy {} has services.move=false", record.policy));
+        } else if record.was_moved {
+            let why = "it has moved for that once, and does again after a day of running or an ordered move";
+            limits.push(format!("a service that cannot run: {why}"));
+        }
+        limits
     }
 
     /// A failover only rolls forward (R4), so no limit on moves keeps the instance on a spare that cannot start it.
@@ -99,7 +150,29 @@ impl ClusterState {
         }
         let Some(comparison) = self.compare_faults(record) else { return Ok(None) };
 
-        without_recently_left(comparison.into_node_fault(&record.node)?, record, now).map(Some)
+        self.without_recently_left(comparison.into_node_fault(&record.node)?, record, now).map(Some)
+    }
+
+    /// Below cluster level 5, an instance does not go back to a node that it has recently left, even if that node's test passes.
+    fn without_recently_left<'a>(
+        &self,
+        mut spares: WorkingSpares<'a>,
+        record: &InstanceRecord,
+        now: Wall,
+    ) -> Result<WorkingSpares<'a>, Waiting> {
+        if self.level.has(LevelRule::ReturnAfterTest) {
+            return Ok(spares);
+        }
+
+        // Newest first, so that the last one removed is the first to be allowed again.
+        let mut first_allowed = now;
+        for (node, until) in record.recent_departures(now).rev() {
+            if spares.remove(node).is_some() {
+                first_allowed = until;
+            }
+        }
+
+        if spares.is_empty() { Err(Waiting::MovedRecently { until: first_allowed }) } else { Ok(spares) }
     }
 
     /// True if no spare can test the faults of the instance's node, and that node can still release the instance. Trying a spare then cuts
@@ -115,20 +188,4 @@ impl ClusterState {
 
 fn is_heard(home: &NodeRecord) -> bool {
     home.is_reporting() && !matches!(home.verdict, Verdict::Failed(_))
-}
-
-fn without_recently_left<'a>(
-    mut spares: WorkingSpares<'a>,
-    record: &InstanceRecord,
-    now: Wall,
-) -> Result<WorkingSpares<'a>, Waiting> {
-    // Newest first, so that the last one removed is the first to be allowed again.
-    let mut first_allowed = now;
-    for (node, until) in record.recent_departures(now).rev() {
-        if spares.remove(node).is_some() {
-            first_allowed = until;
-        }
-    }
-
-    if spares.is_empty() { Err(Waiting::MovedRecently { until: first_allowed }) } else { Ok(spares) }
 }

@@ -224,7 +224,15 @@ impl ClusterState {
 
     /// True if some spare has lost an address of the service, and none gets a better answer there. This needs no report of the instance's node.
     pub(crate) fn have_spares_lost(&self, record: &InstanceRecord) -> bool {
-        self.client_views(record).any(|it| it.has_lost(record) && !self.has_better_answer(record, &it))
+        self.spares_that_have_lost(record).next().is_some()
+    }
+
+    pub(crate) fn spares_that_have_lost<'a>(
+        &'a self,
+        record: &'a InstanceRecord,
+    ) -> impl Iterator<Item = &'a NodeId> {
+        let views = self.client_views(record);
+        views.filter(|it| it.has_lost(record) && !self.has_better_answer(record, it)).map(|it| it.spare)
     }
 
     /// What the spare's tests show of the networks of the instance's addresses, whichever services it has asked there.

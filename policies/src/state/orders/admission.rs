@@ -267,7 +267,7 @@ impl ClusterState {
     }
 }
 
-/// Whether the command repeats the pending order. A repeat is accepted and changes nothing.
+/// Whether the command repeats the pending order. A repeat is accepted, and can change only whether the move ends other users.
 fn is_repeated(waiting: &Evacuation, command: &Command) -> bool {
     let Evacuation { shutdown, restore, in_place, destination, .. } = waiting;
     #[expect(clippy::wildcard_enum_match_arm, reason = "no other command moves an instance")]

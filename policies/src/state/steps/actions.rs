@@ -35,12 +35,13 @@ pub(super) fn start_service(state: &ClusterState, plan: &Plan) -> Vec<Action> {
 /// The action that reads the old node's diagnosis from its BMC. A planned move needs none, because the node did not die.
 pub(super) fn diagnose(state: &ClusterState, plan: &Plan) -> Vec<Action> {
     match plan.decision.cause {
-        Cause::Ordered | Cause::ServiceFailed => vec![],
+        Cause::Ordered | Cause::ServiceFailed | Cause::ShuttingDown => vec![],
         Cause::DidNotStart if plan.decision.is_giveback() => vec![],
         Cause::Silent
         | Cause::PowerOff
         | Cause::ReportedDown
         | Cause::DegradedTooLong
+        | Cause::Hung
         | Cause::DidNotStart => at_old_bmc(state, plan, |node| Action::Diagnose { node }),
     }
 }
@@ -49,9 +50,13 @@ pub(super) fn diagnose(state: &ClusterState, plan: &Plan) -> Vec<Action> {
 /// whose instance an operator moves, has nothing to dump.
 pub(super) fn crash_dump(state: &ClusterState, plan: &Plan) -> Vec<Action> {
     match plan.decision.cause {
-        Cause::Ordered | Cause::ServiceFailed | Cause::PowerOff | Cause::ReportedDown => vec![],
+        Cause::Ordered
+        | Cause::ServiceFailed
+        | Cause::ShuttingDown
+        | Cause::PowerOff
+        | Cause::ReportedDown => vec![],
         Cause::DidNotStart if plan.decision.is_giveback() => vec![],
-        Cause::Silent | Cause::DegradedTooLong | Cause::DidNotStart => {
+        Cause::Silent | Cause::DegradedTooLong | Cause::Hung | Cause::DidNotStart => {
             at_old_bmc(state, plan, |node| Action::Interrupt { node })
         }
     }

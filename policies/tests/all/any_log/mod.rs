@@ -395,7 +395,9 @@ pub fn command(state: &ClusterState, want: &CommandSpec) -> Command {
             Command::Maintain { node: node(at), reason: on.then(reason), until: None }
         }
         CommandSpec::Evacuate(at) => Command::Evacuate { instance: instance(at), reason: reason() },
-        CommandSpec::Drain(at) => Command::Drain { node: node(at), reason: reason(), shutdown: Millis(1000) },
+        CommandSpec::Drain(at) => {
+            Command::Drain { node: node(at), reason: reason(), shutdown: Millis(1000), ends_users: false }
+        }
         CommandSpec::Fence(at) => Command::Fence { node: node(at), reason: reason() },
         CommandSpec::ConfirmOff(at) => Command::ConfirmOff { node: node(at), reason: reason() },
         CommandSpec::Cancel(at) => Command::Cancel { plan: plan(at), reason: reason() },
@@ -409,9 +411,12 @@ pub fn command(state: &ClusterState, want: &CommandSpec) -> Command {
         }
         CommandSpec::Started(at) => lead(Step::Started { node: node(at) }),
         CommandSpec::Lapse(at) => lead(Step::Expire { node: Some(node(at)) }),
-        CommandSpec::Move(at, to) => {
-            Command::Move { instance: instance(at), to: to.as_ref().map(node), reason: reason() }
-        }
+        CommandSpec::Move(at, to) => Command::Move {
+            instance: instance(at),
+            to: to.as_ref().map(node),
+            reason: reason(),
+            ends_users: false,
+        },
         CommandSpec::Restore(at, in_place) => {
             let newest = state.instances.get(&instance(at)).and_then(|record| record.backups.last());
             let backup = newest.map_or(BackupId(0), |backup| backup.id);

@@ -14,9 +14,11 @@ const STEP: u64 = 100;
 const COPY: u32 = 1_000;
 
 /// The faults of the machine, as the script names them.
-const MACHINE_FAULTS: [(&str, Fault); 17] = [
+const MACHINE_FAULTS: [(&str, Fault); 19] = [
     ("cannot end the processes", Fault::SurvivingProcesses),
     ("cannot unmount", Fault::BusyMount),
+    ("has a shell in the mount", Fault::ShellInMount),
+    ("finds the service deadlocked", Fault::Deadlock),
     ("lacks a unit", Fault::LacksUnit),
     ("starts slowly", Fault::SlowStart),
     ("cannot run the service", Fault::BrokenService),
@@ -161,6 +163,7 @@ impl Holder {
             ["loses", "its", "polls"] => self.contact = Contact::LosesPolls,
             ["is", "queued"] => self.contact = Contact::Queued,
             ["restarts"] => self.restart(now),
+            ["sees", "a", "shutdown"] => self.link.node.machine.is_shutting_down = true,
             ["recovers"] => self.recover(now),
             ["replica", "is", state @ ..] => self.replica.script("db", state)?,
             ["replica", resource, "is", state @ ..] => self.replica.script(resource, state)?,

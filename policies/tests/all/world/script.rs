@@ -15,7 +15,7 @@ use engine_world::{BmcMode, Submission, System};
 use faults::{machine, move_leadership};
 use orders::{command, order};
 use policies::*;
-use queries::{coverage, fence_warning, status, verify};
+use queries::{coverage, escalations, fence_warning, status, verify};
 use std::collections::BTreeMap;
 use std::str::FromStr;
 
@@ -173,6 +173,7 @@ pub(super) fn act(world: &mut World, line: &str) -> Result<(), String> {
         ["leader", "regains", "its", "quorum"] => regain_quorum(world),
         ["lan", rest @ ..] => world.lan.get_or_insert_default().script(rest),
         ["status"] => status(world),
+        ["next"] => escalations(world),
         ["coverage"] => coverage(world, false),
         ["verify"] => verify(world),
         ["before", "fencing", node] => fence_warning(world, &parse(node)?),

@@ -3,8 +3,10 @@
 //! The holder polls, and the response is a function of the committed state, so an order is never lost and may be repeated. Unknown
 //! fields are ignored, because agents and members are upgraded in any order.
 
+mod escalation;
 mod report;
 
+pub use escalation::*;
 pub use report::*;
 
 use crate::base::mac::Mac;
@@ -210,6 +212,9 @@ pub struct ServiceAssignment {
     /// only the servers that the node lists.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_tenant: bool,
+    /// An ordered move waits for [`Holding::other_users`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub lists_users: bool,
 }
 
 /// An order to stop a service's units and start them again, once. Mounts and addresses stay.
@@ -241,6 +246,28 @@ pub struct Handover {
     pub token: LogIndex,
     pub epoch: Epoch,
     pub service: Service,
+    /// Holders before release 0.5 ignore this.
+    #[serde(default, skip_serializing_if = "StopForce::is_none")]
+    pub force: StopForce,
+}
+
+/// What a holder may kill in order to release a service. Each value allows what the earlier ones do.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum StopForce {
+    #[default]
+    None,
+    /// The processes that still use a file system once the units have stopped.
+    OtherUsers,
+    /// A unit that does not stop promptly. It serves nobody, so that costs no more than a fence would.
+    Units,
+}
+
+impl StopForce {
+    #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
+    fn is_none(&self) -> bool {
+        *self == StopForce::None
+    }
 }
 
 /// The policy's limits for a service that fails.

@@ -24,6 +24,8 @@ pub enum Feature {
     ClientTests,
     /// It carries out a [`ComparisonTask`](crate::ComparisonTask).
     Comparisons,
+    /// It lists the [other users](crate::Holding::other_users) of a file system.
+    OtherUsers,
 }
 
 impl Feature {
@@ -31,7 +33,9 @@ impl Feature {
     fn since(self) -> HolderVersion {
         match self {
             Feature::Inspections => HolderVersion::RELEASE_0_4,
-            Feature::UsedElsewhere | Feature::ClientTests | Feature::Comparisons => HolderVersion([0, 5, 0]),
+            Feature::UsedElsewhere | Feature::ClientTests | Feature::Comparisons | Feature::OtherUsers => {
+                HolderVersion([0, 5, 0])
+            }
         }
     }
 }

@@ -4,7 +4,7 @@
 //! another spare. If the service does not answer, the witness shows on which side the fault is.
 
 use crate::base::mac::Mac;
-use crate::base::primitives::{Epoch, InstanceId};
+use crate::base::primitives::{Epoch, InstanceId, Millis};
 use core::net::IpAddr;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,7 +21,14 @@ pub struct ClientTest {
     pub epoch: Epoch,
     /// The addresses to ask.
     pub addresses: BTreeMap<IpAddr, Witnesses>,
+    /// The service's node may hang. The spare runs the check at once, and gives it [`URGENT_CHECK_MAX`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_urgent: bool,
 }
+
+/// How long a service has to answer a spare while none of our processes on its node does. Lower: a node that stalls for a moment is fenced.
+/// Higher: a node that hangs is replaced later.
+pub const URGENT_CHECK_MAX: Millis = Millis::secs(3);
 
 /// The witnesses that the cluster knows for one address. A holder adds its own default router, and the members.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -2,8 +2,8 @@
 
 use crate::types::FailoverLine;
 use policies::{
-    CheckResult, InstanceId, InstanceRecord, LogIndex, NodeId, Order, PartStatus, PlanId, PolicyId,
-    SelectionReason, ServiceHealth, TenantId, Verdict, Wall,
+    CheckResult, Escalation, InstanceId, InstanceRecord, LogIndex, NodeId, Order, PartStatus, PlanId,
+    PolicyId, SelectionReason, ServiceHealth, TenantId, Verdict, Wall,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -70,6 +70,9 @@ pub struct InstanceDetail {
     /// True if a move or a drain would stop the instance through the node's holder process, so that the node stays on.
     #[serde(default)]
     pub can_release: bool,
+    /// What the cluster will do to end its outage, mildest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub escalations: Vec<Escalation>,
     /// Its failovers, newest first.
     pub failovers: Vec<FailoverLine>,
     /// Provider checks of its volumes and boot source; reported only by the leader.
@@ -124,6 +127,9 @@ pub struct MoveRequest {
     /// The spare. Defaults to the one that a failover would take.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub to: Option<NodeId>,
+    /// Kill the processes outside the service that use its file systems. Otherwise the move waits for them.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub end_users: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

@@ -189,6 +189,9 @@ pub struct DrainRequest {
     /// Time allowed for the shutdown before the node is fenced, e.g. `5m`. Defaults to the policy's value.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shutdown: Option<Millis>,
+    /// Kill the processes outside the service that use its file systems. Otherwise the move waits for them.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub end_users: bool,
 }
 
 /// A request to power a node on or off.

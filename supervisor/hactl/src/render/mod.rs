@@ -29,7 +29,7 @@ pub(crate) use layout::sanitize;
 pub(crate) use list::{contexts, failovers, instances, members, nodes, operations, policies};
 pub(crate) use live::{LiveView, live};
 pub(crate) use preview::{
-    coverage, isolation_notes, losing, policy_lint, policy_plan, power_on_only_warning,
+    coverage, isolation_notes, losing, move_notes, policy_lint, policy_plan, power_on_only_warning,
 };
 pub(crate) use replay::{ReplayOutput, replay_report};
 pub(crate) use spares::{providers, spares};

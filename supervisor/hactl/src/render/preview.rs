@@ -91,6 +91,23 @@ pub(crate) fn isolation_notes(
     policies.iter().filter(|it| it.policy.fencing.isolation_alone != After::Never).filter_map(note).collect()
 }
 
+/// One line for each policy that leaves a service on a node where it cannot run.
+pub(crate) fn move_notes(
+    coverage: &Coverage,
+    policies: &[PolicyDetail],
+    instances: &[InstanceLine],
+) -> Vec<String> {
+    let note = |PolicyDetail { name, .. }: &PolicyDetail| {
+        let services =
+            instances.iter().filter(|it| it.policy == *name && coverage.move_limits.contains_key(&it.name));
+        let names = first_of(services.map(|it| it.name.to_string()), NAMED_MAX).join(", ");
+        (!names.is_empty()).then(|| format!(
+            "note: policy {name} leaves {names} down on a node where it cannot run. Recommended: hactl policy set {name} services.move=true --reason TEXT"
+        ))
+    };
+    policies.iter().filter(|it| !it.policy.services.moves).filter_map(note).collect()
+}
+
 fn change_lines<K: Display, T>(
     changed: &BTreeMap<K, BeforeAfter<T>>,
     format_value: impl Fn(&T) -> String,
@@ -195,9 +212,13 @@ pub(crate) fn coverage(coverage: &Coverage, screen: &Screen) -> String {
             text.push_str(&format!("  {name}: {}\n", first_of(runs, NAMED_MAX).join(", ")));
         }
     }
-    if !coverage.untested.is_empty() {
-        text.push_str(&format!("\n{}\n", screen.tint(Tone::Strong, "Not tested from the clients' side")));
-        for (name, sentences) in &coverage.untested {
+    let remarks = [
+        ("Would not be moved for", &coverage.move_limits),
+        ("Not tested from the clients' side", &coverage.untested),
+    ];
+    for (title, by_instance) in remarks.into_iter().filter(|(_, it)| !it.is_empty()) {
+        text.push_str(&format!("\n{}\n", screen.tint(Tone::Strong, title)));
+        for (name, sentences) in by_instance {
             text.extend(sentences.iter().map(|it| format!("  {name}: {it}\n")));
         }
     }

@@ -192,3 +192,20 @@ fn lint_notes_an_isolation_that_cannot_stand_alone() {
         "{found:?}"
     );
 }
+
+#[test]
+fn lint_recommends_to_move_a_failed_service() {
+    let mut fixture = held();
+    let mut notes = |moves| {
+        fixture.state.policies.get_mut(&name("quick")).unwrap().policy.services.moves = moves;
+        let facts = fixture.facts();
+        move_notes(&Coverage::of(facts.state, facts.view), &facts.policies(), &facts.instances())
+    };
+
+    assert_eq!(notes(true), [""; 0]);
+    let found = notes(false);
+    assert!(
+        matches!(&found[..], [note] if note.contains("policy set quick services.move=true")),
+        "{found:?}"
+    );
+}

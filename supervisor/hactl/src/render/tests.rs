@@ -419,6 +419,7 @@ fn what_would_happen() {
         stopped: [].into(),
         unconfirmed_stops: [].into(),
         untested: Default::default(),
+        move_limits: Default::default(),
         last_ran: Default::default(),
         last_resorts: [(db.clone(), LastResort { spare: name("n2"), risk: Risk::DrillFailed })].into(),
         instances: [

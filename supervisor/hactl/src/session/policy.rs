@@ -248,10 +248,11 @@ impl Session {
         self.printer.print(&findings, |findings| render::policy_lint(findings, &self.printer.screen()))?;
         let coverage: policies::Coverage = self.client.get("/v1/coverage").await?;
         let mut notes = Vec::from_iter(render::power_on_only_warning(&coverage));
-        if !coverage.needs_power_off.is_empty() {
+        if !coverage.needs_power_off.is_empty() || !coverage.move_limits.is_empty() {
             let policies: Vec<PolicyDetail> = self.client.get("/v1/policies").await?;
             let instances: Vec<InstanceLine> = self.client.get("/v1/instances").await?;
             notes.extend(render::isolation_notes(&coverage, &policies, &instances));
+            notes.extend(render::move_notes(&coverage, &policies, &instances));
         }
         crate::session::follow::wait::ProgressLog::default().print(notes)?;
         Ok(if findings.is_empty() { ExitCode::SUCCESS } else { ExitCode::from(1) })

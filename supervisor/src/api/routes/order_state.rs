@@ -205,7 +205,12 @@ mod tests {
         let mut fixture = healthy();
         let first =
             fixture.apply(5, "admin", Command::Evacuate { instance: name("web"), reason: "fans".into() });
-        let drain = Command::Drain { node: name("n1"), reason: "DIMMs".into(), shutdown: Millis(1000) };
+        let drain = Command::Drain {
+            node: name("n1"),
+            reason: "DIMMs".into(),
+            shutdown: Millis(1000),
+            ends_users: false,
+        };
         let second = fixture.apply(6, "bob", drain);
         assert!(state(&fixture, first).trouble.unwrap().starts_with("bob requested a drain of n1"));
         assert_eq!(state(&fixture, second).stage, OrderStage::UnderWay);

@@ -163,6 +163,7 @@ impl Facts<'_> {
             parts: self.parts(record),
             because: self.state.selection(name).map(|selection| selection.reason),
             can_release: self.state.can_release(record),
+            escalations: self.state.escalations(record, self.now),
             failovers: its.map(|plan| self.failover_line(plan)).collect(),
             checks: self.checks_matching(|check| check.belongs_to(&record.instance)),
             now: self.now,

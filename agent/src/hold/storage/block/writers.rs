@@ -3,6 +3,7 @@
 use super::file_name;
 use crate::hold::storage::DeviceUse;
 use crate::node::file::entries;
+use crate::node::process::Process;
 use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
@@ -25,7 +26,7 @@ impl Writers {
 
     /// Leaves out the holder's own programs. `sg_persist` opens a disk for writing, also on a spare.
     pub(in crate::hold::storage) fn without_own(mut self) -> Writers {
-        self.0.retain(|(pid, _)| parent_of(*pid) != Some(std::process::id()));
+        self.0.retain(|(pid, _)| Process(*pid).parent() != Some(Process::own()));
         self
     }
 
@@ -35,12 +36,6 @@ impl Writers {
             Some(DeviceUse::OpenForWriting { device: devices.get(number)?.clone(), pid: *pid })
         })
     }
-}
-
-fn parent_of(pid: u32) -> Option<u32> {
-    // The process's name in that file need not be UTF-8.
-    let status = fs::read(format!("/proc/{pid}/status")).ok()?;
-    String::from_utf8_lossy(&status).lines().find_map(|it| it.strip_prefix("PPid:"))?.trim().parse().ok()
 }
 
 /// `descriptor` is a link in `/proc/PID/fd`. Its own mode shows how the file was opened (`proc_pid_fd(5)`).

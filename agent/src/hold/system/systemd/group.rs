@@ -85,6 +85,12 @@ impl Group {
         [&self.unit].into_iter().chain(self.members.iter().map(|it| &it.unit))
     }
 
+    /// True for the unit, its members, and the instances of its templates.
+    pub(crate) fn contains(&self, id: &str) -> bool {
+        let template = id.split_once('@').map(|(prefix, _)| format!("{prefix}@.service"));
+        self.units().any(|it| it.id == id) || template.is_some_and(|it| self.templates.contains(&it))
+    }
+
     /// The unit itself, then the members without which it does not count as active.
     pub(crate) fn watched_units(&self) -> impl Iterator<Item = &Arc<Description>> {
         [&self.unit].into_iter().chain(self.members_with(Need::Essential))

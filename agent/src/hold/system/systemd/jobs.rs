@@ -11,8 +11,8 @@ use zbus::zvariant::OwnedObjectPath;
 
 /// How long one call waits for a start. The job continues afterwards.
 const START_MAX: Duration = Duration::from_secs(600);
-/// How long one call waits for a stop. The job continues afterwards, and the holder waits again.
-const STOP_MAX: Duration = Duration::from_secs(10);
+/// How long one call waits for a stop. The job continues afterwards.
+const STOP_MAX: Duration = Duration::from_millis(holder::STOP_MAX.0);
 /// Rounds of stop requests in one call. A socket or a timer may start one more unit while it is being stopped.
 const STOP_ROUNDS_MAX: usize = 3;
 
@@ -124,7 +124,7 @@ pub(crate) fn stop_mount(name: &str) -> Result<(), SystemdError> {
     }
 }
 
-fn read_group(unit: &UnitName) -> Result<(Vec<Arc<Group>>, States), SystemdError> {
+pub(super) fn read_group(unit: &UnitName) -> Result<(Vec<Arc<Group>>, States), SystemdError> {
     States::read(|| Ok(vec![group(unit)?]))
 }
 

@@ -27,7 +27,7 @@ struct Run {
     start: Vec<Command>,
     stop: Vec<Command>,
     stop_post: Vec<Command>,
-    /// The main process had ended when the stop began, and that is what stopped the unit.
+    /// The main process had ended when the stop began, or the holder has killed it. The stop command then finds nothing to stop.
     had_crashed: bool,
     success_statuses: Vec<i32>,
     stop_max: u64,
@@ -42,7 +42,8 @@ struct Command {
     took: u64,
 }
 
-pub(super) fn failure(unit: &str) -> Result<Failure, SystemdError> {
+/// `was_killed`: the holder has killed the processes of this run.
+pub(super) fn failure(unit: &str, was_killed: bool) -> Result<Failure, SystemdError> {
     let mut all = Properties::of_unit(unit)?;
 
     // Older versions of systemd keep the statuses of earlier runs.
@@ -66,7 +67,7 @@ pub(super) fn failure(unit: &str) -> Result<Failure, SystemdError> {
         start,
         stop,
         stop_post,
-        had_crashed: needs_main_process && (1..=stop_began_at).contains(&main_exited_at),
+        had_crashed: needs_main_process && (was_killed || (1..=stop_began_at).contains(&main_exited_at)),
         success_statuses,
         stop_max: all.take("TimeoutStopUSec")?,
     };

@@ -7,7 +7,7 @@
 use super::bus::{self, Progress};
 use super::group::Group;
 use super::last_stop::{self, Failure};
-use super::{ANSWER_MAX, SystemdError, cgroup, lock, properties};
+use super::{ANSWER_MAX, SystemdError, cgroup, kill, lock, properties};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use zbus::zvariant::OwnedObjectPath;
@@ -133,7 +133,7 @@ impl State {
             return Ok(failure.clone());
         }
 
-        let failure = last_stop::failure(&self.id)?;
+        let failure = last_stop::failure(&self.id, kill::was_killed(&self.id, &self.invocation))?;
         let mut failures = lock(&FAILURES);
         failures.retain(|[unit, ..], _| *unit != self.id);
         if failures.len() < FAILURES_MAX {

@@ -6,7 +6,7 @@ use serde_json::json;
 use std::net::TcpListener;
 use vocabulary::{
     Epoch, FaultLimits, Handover, HolderOrder, HolderStatus, Holding, LogIndex, Millis, Service,
-    ServiceAssignment, ServiceCheck, ServiceChecks, ServiceMount, Supervision,
+    ServiceAssignment, ServiceCheck, ServiceChecks, ServiceMount, StopForce, Supervision,
 };
 
 pub(super) const LIMITS: Supervision =
@@ -26,7 +26,8 @@ const UNITS: [(&str, &str); 5] = [
     ("meta", "[Service]\nType=oneshot\nRemainAfterExit=yes\nExecStart=true\n"),
 ];
 /// With `WorkingDirectory`, systemd would stop it together with the mount.
-const MOUNT_USER: &str = "[Service]\nType=forking\nExecStart=sh -c 'cd /srv/db; sleep infinity &'\n";
+pub(super) const MOUNT_USER: &str =
+    "[Service]\nType=forking\nExecStart=sh -c 'cd /srv/db; sleep infinity &'\n";
 pub(super) const DAEMON: &str = "[Service]\nExecStart=sleep infinity\n";
 pub(super) const HAS_ADDRESS: &str = "ip -o address show eth0 | grep -q 192.0.2.50/";
 pub(super) const IS_MOUNTED: &str = "mountpoint -q /srv/db";
@@ -268,6 +269,7 @@ pub(super) fn assignment(
         fault_limits: FaultLimits { error: Millis::secs(1), ..FaultLimits::default() },
         restart: None,
         signed: None,
+        lists_users: false,
     }
 }
 
@@ -285,7 +287,7 @@ pub(super) fn hold(epoch: u64, service: &Service) -> HolderOrder {
 }
 
 pub(super) fn release() -> HolderOrder {
-    let handover = Handover { token: LogIndex(77), epoch: Epoch(1), service: db() };
+    let handover = Handover { token: LogIndex(77), epoch: Epoch(1), service: db(), force: StopForce::None };
     HolderOrder::Release {
         handover: Some(Box::new(handover)),
         prepare: vec![],

@@ -22,6 +22,7 @@ impl<'a> Spare<'a> {
             address: address(cidr, "link = 'eth0'"),
             witnesses: Witnesses { router: Some(router), ..Witnesses::default() },
             check: Some(CheckMethod::Tcp(port.try_into().unwrap()).into()),
+            is_urgent: false,
         };
         Spare { machine, prober: Prober::new(&ProbeContext::new(|| (), |_| None)), probe }
     }

@@ -362,6 +362,7 @@ pub(crate) fn assignment(service: &Service) -> ServiceAssignment {
         fault_limits: FaultLimits::default(),
         restart: None,
         signed: None,
+        lists_users: false,
     }
 }
 
@@ -381,7 +382,12 @@ pub(crate) fn release() -> HolderOrder {
 }
 
 pub(crate) fn hand_over(service: &Service) -> HolderOrder {
-    let handover = Handover { token: TOKEN, epoch: Epoch(1), service: service.clone() };
+    let handover = Handover {
+        token: TOKEN,
+        epoch: Epoch(1),
+        service: service.clone(),
+        force: vocabulary::StopForce::None,
+    };
     HolderOrder::Release {
         handover: Some(Box::new(handover)),
         prepare: vec![],

@@ -288,7 +288,10 @@ impl WorldState {
                 }
             }
             OperatorAction::Drain { node, shutdown } => {
-                self.propose("operator", Command::Drain { node, reason: reason(), shutdown });
+                self.propose(
+                    "operator",
+                    Command::Drain { node, reason: reason(), shutdown, ends_users: false },
+                );
             }
             OperatorAction::Fence(node) => {
                 self.propose("operator", Command::Fence { node, reason: reason() });

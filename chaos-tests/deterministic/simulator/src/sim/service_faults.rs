@@ -63,7 +63,10 @@ impl WorldState {
             ServiceFault::StallFollowers { length } => self.stall_followers(length),
             ServiceFault::Move { instance, to } => {
                 let (instance, to) = (instance_name(instance), to.and_then(|role| self.node_in(role)));
-                self.propose("operator", Command::Move { instance, to, reason: "sim".to_owned() });
+                self.propose(
+                    "operator",
+                    Command::Move { instance, to, reason: "sim".to_owned(), ends_users: false },
+                );
             }
             ServiceFault::Restart { instance } => {
                 let instance = instance_name(instance);

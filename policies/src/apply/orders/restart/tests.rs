@@ -74,6 +74,9 @@ fn holding(state: ServiceState, restarted: Option<LogIndex>) -> HolderStatus {
         faults: vec![],
         parts: vec![],
         restarted,
+        is_shutting_down: false,
+        escalation: None,
+        other_users: None,
     };
     HolderStatus { holding: Some(holding), inspected: Some(LogIndex(1)), ..HolderStatus::default() }
 }

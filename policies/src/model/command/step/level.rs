@@ -7,6 +7,7 @@ impl Step {
     pub(crate) fn required_level(&self) -> Level {
         match self {
             Step::Holder { status, .. } if **status != status_at_level_4(status) => Level::APPROVALS,
+            Step::Release { .. } => Level::APPROVALS,
             Step::Holder { sender: Some(_), .. } | Step::SecondHolder { .. } => Level::INSPECTIONS,
             Step::Holder { status, .. } if **status != status_at_level_3(status) => Level::INSPECTIONS,
             Step::Operate { action: Action::Block { .. }, .. } => Level::INSPECTIONS,
@@ -65,6 +66,7 @@ pub(crate) fn status_at_level_4(status: &HolderStatus) -> HolderStatus {
         holding.faults.iter_mut().for_each(|it| it.is_intermittent = false);
         holding.owners.file_users.clear();
         holding.owners.file_groups.clear();
+        (holding.other_users, holding.is_shutting_down, holding.escalation) = (None, false, None);
     }
     status
 }

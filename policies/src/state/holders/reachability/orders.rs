@@ -1,6 +1,6 @@
 //! What the holders' orders say about the networks of addresses: what a spare asks, and what an instance's node must know.
 
-use crate::model::FenceProof;
+use crate::model::{FenceProof, Verdict};
 use crate::state::{ClusterState, InstanceRecord, NodeRecord};
 use crate::util::schedule::spread;
 use core::net::IpAddr;
@@ -45,7 +45,8 @@ impl ClusterState {
             }
 
             if !addresses.is_empty() {
-                tests.insert(&record.instance.name, ClientTest { epoch: record.epoch, addresses });
+                let is_urgent = self.nodes.get(&record.node).is_some_and(NodeRecord::may_hang);
+                tests.insert(&record.instance.name, ClientTest { epoch: record.epoch, addresses, is_urgent });
             }
         }
         tests
@@ -110,6 +111,18 @@ impl ClusterState {
             }
         });
         not_asked.chain(untested).collect()
+    }
+}
+
+impl NodeRecord {
+    /// True if the node answers probes, and the members have lost its heartbeats.
+    fn may_hang(&self) -> bool {
+        let is_reachable = match &self.verdict {
+            Verdict::Degraded => true,
+            Verdict::Failed(cause) => cause.is_reachable(),
+            Verdict::Unknown | Verdict::Healthy => false,
+        };
+        is_reachable && self.evidence.members.values().any(|it| matches!(it, Observation::Silent { .. }))
     }
 }
 

@@ -29,7 +29,8 @@ pub(super) fn command(world: &mut World, verb: &str, rest: &[&str]) -> Result<Co
     let is_until = |word: &&&str| word.starts_with("until=");
     let until = rest.iter().find(is_until).map(|word| parse::<Millis>(word.trim_start_matches("until=")));
     let until = until.transpose()?.map(|time| Wall(SETTLED + world.cluster.wall_ahead + time.0));
-    let rest: Vec<&str> = rest.iter().filter(|word| !is_until(word)).copied().collect();
+    let ends_users = rest.contains(&"--end-users");
+    let rest = Vec::from_iter(rest.iter().filter(|word| !is_until(word) && **word != "--end-users").copied());
     let rest = rest.as_slice();
     let reason = rest.get(1..).unwrap_or_default().join(" ");
     let first = rest.first().copied().unwrap_or_default();
@@ -107,7 +108,7 @@ pub(super) fn command(world: &mut World, verb: &str, rest: &[&str]) -> Result<Co
         "evacuate" => Command::Evacuate { instance: parse(first)?, reason },
         "drain" => {
             let shutdown = Millis::secs(30);
-            Command::Drain { node: node()?, reason, shutdown }
+            Command::Drain { node: node()?, reason, shutdown, ends_users }
         }
         "fence" => Command::Fence { node: node()?, reason },
         "confirm-off" => Command::ConfirmOff { node: node()?, reason },
@@ -143,7 +144,7 @@ pub(super) fn command(world: &mut World, verb: &str, rest: &[&str]) -> Result<Co
         }
         "move" => {
             let to = rest.iter().find_map(|word| word.strip_prefix("to=")).map(parse).transpose()?;
-            Command::Move { instance: parse(first)?, to, reason }
+            Command::Move { instance: parse(first)?, to, reason, ends_users }
         }
         "delete-policy" => Command::DeletePolicy { name: parse(first)?, check: None, reason },
         "policy" => {

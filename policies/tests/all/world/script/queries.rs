@@ -48,6 +48,22 @@ pub(super) fn status(world: &mut World) -> Result<(), String> {
     Ok(())
 }
 
+/// Prints the lines `Next` of `hactl instance show`.
+pub(super) fn escalations(world: &mut World) -> Result<(), String> {
+    let (state, now) = (world.cluster.state.clone(), leaders_view(world)?.at);
+    for (name, record) in &state.instances {
+        let escalations = state.escalations(record, now);
+        if escalations.is_empty() {
+            world.say("stat", &format!("{name}: nothing is next"));
+        }
+        for policies::Escalation { step, at, condition } in escalations {
+            let time = at.map(|at| format!(" in {}", at.since(now))).unwrap_or_default();
+            world.say("stat", &format!("{name}: {step}{time}, {condition}"));
+        }
+    }
+    Ok(())
+}
+
 /// Prints the leader's answer to `hactl coverage`.
 pub(super) fn coverage(world: &mut World, with_dead_bmc: bool) -> Result<(), String> {
     let view = leaders_view(world)?;
@@ -61,6 +77,9 @@ pub(super) fn coverage(world: &mut World, with_dead_bmc: bool) -> Result<(), Str
         };
         let kind = if matches!(cover, Cover::Uncovered(_)) { "wait" } else { "cov" };
         world.say(kind, &format!("{name}: {text}"));
+    }
+    for (name, limits) in &coverage.move_limits {
+        limits.iter().for_each(|limit| world.say("cov", &format!("{name} would not be moved for {limit}")));
     }
     for name in coverage.instances.keys().filter(|_| with_dead_bmc) {
         let needs = coverage.needs_power_off.get(name).into_iter().flatten();

@@ -128,6 +128,12 @@ pub enum LevelRule {
     AbortedRollbacks,
     /// An instance records on which nodes its service has run, and on which it has failed to start.
     RunHistory,
+    /// A holder may kill what keeps it from a release, and a failed service is moved even if its node cannot stop it.
+    ForcedStops,
+    /// An instance may return to a node that it has left for a fault, once that node's test passes.
+    ReturnAfterTest,
+    /// The presets of a new cluster move a service that has failed.
+    MovingPresets,
 }
 
 impl LevelRule {
@@ -192,7 +198,10 @@ impl LevelRule {
             | LevelRule::ConfirmedStops
             | LevelRule::UnplannedStarts
             | LevelRule::AbortedRollbacks
-            | LevelRule::RunHistory => Level::APPROVALS,
+            | LevelRule::RunHistory
+            | LevelRule::ForcedStops
+            | LevelRule::ReturnAfterTest
+            | LevelRule::MovingPresets => Level::APPROVALS,
         }
     }
 }

@@ -1,6 +1,6 @@
 //! What a holder process reports of its node and of its service.
 
-use super::{Owners, PREPARED_MAX};
+use super::{HolderEscalation, Owners, PREPARED_MAX};
 use crate::base::primitives::*;
 use crate::inventory::Volume;
 use crate::inventory::service::UnitName;
@@ -185,6 +185,15 @@ pub struct Holding {
     /// The token of the newest [`Restart`] that has begun. From then on, `state` is `Running` only once the units have started again.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restarted: Option<LogIndex>,
+    /// The processes outside the service that use its file systems, one sentence each. Absent unless the order asks, and the holder has
+    /// looked.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub other_users: Option<Vec<String>>,
+    /// The node reboots or powers off, and waits a moment for the order to release the instance.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_shutting_down: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub escalation: Option<HolderEscalation>,
 }
 
 /// What keeps a take-over from its mounts and addresses, or a release from its end. The holder names a fault only once it has outlasted a
@@ -315,7 +324,8 @@ impl HolderStatus {
     fn sentence_lists(&self) -> impl Iterator<Item = &Vec<String>> {
         let lacks = self.prepared.values().flat_map(|it| [&it.lacks, &it.warnings]);
         let findings = self.strays.values().map(|it| &it.findings);
-        lacks.chain(findings).chain(self.holding.iter().map(|it| &it.warnings))
+        let of_holding = self.holding.iter().flat_map(|it| it.other_users.iter().chain([&it.warnings]));
+        lacks.chain(findings).chain(of_holding)
     }
 
     fn sentences(&self) -> impl Iterator<Item = &str> {

@@ -6,7 +6,9 @@ use crate::render::layout::one_line;
 use crate::render::list::failovers;
 use crate::render::{Screen, Tone, checked, user_name};
 use ha_api::types::{InstanceDetail, PartLine};
-use policies::{Backup, Order, PartCondition, Pause, ServiceCondition, ServiceHealth, ServicePart};
+use policies::{
+    Backup, Escalation, Order, PartCondition, Pause, ServiceCondition, ServiceHealth, ServicePart,
+};
 
 pub(crate) fn instance(detail: &InstanceDetail, screen: &Screen) -> String {
     let record = &detail.record;
@@ -19,6 +21,7 @@ pub(crate) fn instance(detail: &InstanceDetail, screen: &Screen) -> String {
         detail.line.verdict.to_string(),
     );
     view.lines("Service", detail.line.service.iter().flat_map(|health| service(health, screen)));
+    view.lines("Next", detail.escalations.iter().map(|it| escalation(it, screen)));
     if let Some(Order { by, reason, at, pause, .. }) = &record.pause {
         let label = if *pause == Some(Pause::ShutDown) { "Stopped by" } else { "Started by" };
         view.line(label, format!("{}: {reason}, {}", user_name(by), screen.at(*at)));
@@ -92,6 +95,11 @@ fn service(health: &ServiceHealth, screen: &Screen) -> Vec<String> {
     lines.extend(health.trouble.iter().map(|trouble| one_line(trouble)));
     lines.extend(health.warnings.iter().map(|warning| format!("warning: {}", one_line(warning))));
     lines
+}
+
+fn escalation(Escalation { step, at, condition }: &Escalation, screen: &Screen) -> String {
+    let time = at.map(|at| format!(" at {}", screen.deadline(at))).unwrap_or_default();
+    format!("{step}{time}, {}", one_line(condition))
 }
 
 /// Adds the mounts, addresses, units and checks of a service.

@@ -19,6 +19,9 @@ pub(crate) struct InstanceMove {
     /// Reason, recorded in the event log.
     #[arg(long)]
     pub(crate) reason: String,
+    /// Kill other processes that use the service's file systems (default: the move waits for them).
+    #[arg(long)]
+    pub(crate) end_users: bool,
     #[command(flatten)]
     pub(crate) yes: Yes,
     #[command(flatten)]
@@ -28,14 +31,15 @@ pub(crate) struct InstanceMove {
 impl Session {
     pub(crate) async fn move_instance(
         &self,
-        InstanceMove { name, to, reason, yes, wait }: InstanceMove,
+        InstanceMove { name, to, reason, end_users, yes, wait }: InstanceMove,
     ) -> CliResult {
         let fences = self.find_instance(&name).await?.is_some_and(|it| !it.can_release);
         if fences || yes.yes.is_some() {
             self.confirm_node_of(&name, yes, "Its node will be shut down, then fenced").await?;
         }
         let path = format!("/v1/instances/{}/move", segment(&name));
-        let committed = self.client.order(reqwest::Method::POST, &path, &MoveRequest { reason, to }).await;
+        let committed =
+            self.client.order(reqwest::Method::POST, &path, &MoveRequest { reason, to, end_users }).await;
         let committed: Committed = committed.map_err(crate::session::inventory::with_upgrade_hint)?;
         self.print(&committed, crate::render::committed)?;
         self.wait_for_order(wait.wait, committed.index, OrderKind::Move, &name).await

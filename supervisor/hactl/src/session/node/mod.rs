@@ -144,6 +144,9 @@ pub(crate) enum NodeVerb {
         /// Time allowed to stop or shut down, e.g. 10m (default: the policy's takeover.shutdown_deadline).
         #[arg(long, value_name = "TIME")]
         shutdown: Option<policies::Millis>,
+        /// Kill other processes that use the service's file systems (default: the move waits for them).
+        #[arg(long)]
+        end_users: bool,
         #[command(flatten)]
         yes: Yes,
         #[command(flatten)]
@@ -253,10 +256,10 @@ impl Session {
                     .await?;
                 self.print_deadline("maintenance ends", until.filter(|_| on))
             }
-            NodeVerb::Drain { name, reason, shutdown, yes, force, wait } => {
+            NodeVerb::Drain { name, reason, shutdown, end_users, yes, force, wait } => {
                 self.confirm_node(&name, yes, self.drain_warning(&name).await?).await?;
                 let node: NodeDetail = self.client.get(&format!("/v1/nodes/{}", segment(&name))).await?;
-                let (path, request) = (path(&name, "drain"), DrainRequest { reason, shutdown });
+                let (path, request) = (path(&name, "drain"), DrainRequest { reason, shutdown, end_users });
                 let committed: Committed =
                     self.order_gated(Method::POST, &path, &request, force.force).await?;
                 self.print(&committed, render::committed)?;

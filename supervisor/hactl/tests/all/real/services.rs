@@ -45,6 +45,9 @@ fn holding(state: ServiceState, restarted: Option<LogIndex>) -> Holding {
         faults: vec![],
         parts: vec![],
         restarted,
+        is_shutting_down: false,
+        escalation: None,
+        other_users: None,
     }
 }
 

@@ -19,11 +19,12 @@ pub(super) fn register(table: &mut RouteTable) {
 async fn move_instance(
     Call(state, caller): Call,
     Path(name): Path<String>,
-    JsonBody(MoveRequest { reason, to }): JsonBody<MoveRequest>,
+    JsonBody(MoveRequest { reason, to, end_users }): JsonBody<MoveRequest>,
 ) -> Result<Json<Committed>, Problem> {
     let (instance, reason) = (parse(&name)?, validate_reason(&reason)?);
-    let command =
-        state.assess_order(move |it| command(&it.state, &it.view, instance, to.as_ref(), reason)).await?;
+    let command = state
+        .assess_order(move |it| command(&it.state, &it.view, instance, to.as_ref(), end_users, reason))
+        .await?;
     propose(&state, &caller, command?).await
 }
 
@@ -34,12 +35,13 @@ fn command(
     view: &View,
     instance: InstanceId,
     to: Option<&NodeId>,
+    ends_users: bool,
     reason: String,
 ) -> Result<Command, Problem> {
     let record = state.instances.get(&instance);
     let record =
         record.ok_or_else(|| Problem::not_found(&format!("instance {instance}"), "instance list"))?;
-    let command = Command::Move { instance, to: to.cloned(), reason };
+    let command = Command::Move { instance, to: to.cloned(), reason, ends_users };
     if let Some(cause) = rejection(state.clone(), command.clone()) {
         return Err(Problem::rejected(&cause));
     }

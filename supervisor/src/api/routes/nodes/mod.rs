@@ -135,14 +135,15 @@ async fn drain(
     Call(state, caller): Call,
     Path(name): Path<String>,
     Query(force): Query<ForceQuery>,
-    JsonBody(DrainRequest { reason, shutdown }): JsonBody<DrainRequest>,
+    JsonBody(DrainRequest { reason, shutdown, end_users }): JsonBody<DrainRequest>,
 ) -> Result<Json<Committed>, Problem> {
     let (node, reason) = (parse(&name)?, validate_reason(&reason)?);
     let by_policy = |state: &ClusterState| {
         state.policy_of_node(&node).map(|(_, record)| record.policy.takeover.shutdown_deadline)
     };
     let shutdown = shutdown.or_else(|| state.store.read(by_policy)).unwrap_or_default();
-    propose_gated(&state, &caller, Command::Drain { node, reason, shutdown }, force).await
+    propose_gated(&state, &caller, Command::Drain { node, reason, shutdown, ends_users: end_users }, force)
+        .await
 }
 
 /// Confirms manually that a node is off.

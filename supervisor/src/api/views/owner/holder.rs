@@ -24,6 +24,7 @@ pub(super) fn record(state: &ClusterState, tenant: &TenantId, holder: &HolderRec
         is_outdated: holder.is_outdated,
         had_inspection: holder.had_inspection,
         is_interrupted: holder.is_interrupted,
+        escalates_at: holder.escalates_at,
     }
 }
 
@@ -46,7 +47,10 @@ fn holding(holding: &Holding) -> Holding {
         faults: holding.faults.iter().map(fault).collect(),
         parts: holding.parts.iter().map(part).collect(),
         restarted: holding.restarted,
+        is_shutting_down: holding.is_shutting_down,
+        escalation: holding.escalation,
 
+        other_users: None,
         owners: Owners::default(),
         wwids: Default::default(),
     }

@@ -45,6 +45,7 @@ pub(crate) fn reason(waiting: Waiting) -> Waiting {
         Waiting::UnknownFault { node, dependency, why: _ } => {
             Waiting::UnknownFault { node, dependency, why: "no spare's test settles that".to_owned() }
         }
+        Waiting::VolumeInUse { node, users: _ } => Waiting::VolumeInUse { node, users: vec![hidden()] },
         Waiting::WouldPowerOff { node, why: _ } => {
             Waiting::WouldPowerOff { node, why: "its holder could not confirm the stop".to_owned() }
         }

@@ -101,6 +101,7 @@ fn a_tenant_s_node_names_no_other_instance_that_its_holder_knows() {
         is_outdated: false,
         had_inspection: false,
         is_interrupted: false,
+        escalates_at: None,
     }));
     node.leftovers = Some(Box::new(policies::Leftovers { volumes, ..Default::default() }));
     let own = serde_json::to_string(&part(&state, &view, &name("shop")).0).unwrap();

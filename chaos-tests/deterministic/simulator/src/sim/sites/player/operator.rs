@@ -77,7 +77,7 @@ impl Player {
         if kind == Kind::Drain {
             self.operator.has_ordered_move = true;
             let shutdown = script::policy(&self.site).takeover.shutdown_deadline;
-            world.propose("operator", Command::Drain { node, reason: reason(), shutdown });
+            world.propose("operator", Command::Drain { node, reason: reason(), shutdown, ends_users: false });
         } else if kind == Kind::SparePowerOff
             && world.checkers.scene.state.nodes[&node].state == NodeState::Spare
         {
@@ -108,7 +108,10 @@ impl Player {
 
         if kind == Kind::Move {
             self.operator.has_ordered_move = true;
-            world.propose("operator", Command::Move { instance, to: None, reason: reason() });
+            world.propose(
+                "operator",
+                Command::Move { instance, to: None, reason: reason(), ends_users: false },
+            );
         } else if kind == Kind::Evacuate {
             self.operator.ordered_off.insert(home);
             world.propose("operator", Command::Evacuate { instance, reason: reason() });

@@ -1,0 +1,112 @@
+//! What `/proc` shows of a process. One that has ended meanwhile shows nothing. No reading here touches the process's files, which may be on
+//! storage that does not answer.
+
+use super::file::entries;
+use nix::errno::Errno;
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use std::fs;
+use std::path::PathBuf;
+
+/// The `loginuid` of a process that descends from no login.
+const NO_LOGIN: &str = "4294967295";
+/// No chain of parents is followed further, in case an id is reused meanwhile.
+const ANCESTORS_MAX: usize = 64;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Process(pub(crate) u32);
+
+impl Process {
+    pub(crate) fn all() -> Vec<Process> {
+        let id = |entry: &PathBuf| entry.file_name()?.to_str()?.parse().ok();
+        entries("/proc").iter().filter_map(id).map(Process).collect()
+    }
+
+    pub(crate) fn own() -> Process {
+        Process(std::process::id())
+    }
+
+    fn file(self, name: &str) -> PathBuf {
+        format!("/proc/{}/{name}", self.0).into()
+    }
+
+    /// Names and paths in these files need not be UTF-8.
+    fn text(self, name: &str) -> String {
+        String::from_utf8_lossy(&fs::read(self.file(name)).unwrap_or_default()).into_owned()
+    }
+
+    /// The process has chosen it, so it is cleared of control characters.
+    pub(crate) fn name(self) -> String {
+        self.text("comm").trim_end().replace(char::is_control, "?")
+    }
+
+    pub(crate) fn parent(self) -> Option<Process> {
+        self.text("status").lines().find_map(|it| it.strip_prefix("PPid:"))?.trim().parse().ok().map(Process)
+    }
+
+    /// True also for the process itself.
+    pub(crate) fn descends_from(self, ancestor: Process) -> bool {
+        std::iter::successors(Some(self), |it| it.parent()).take(ANCESTORS_MAX).any(|it| it == ancestor)
+    }
+
+    /// The services and scopes whose control groups it is in, outermost first.
+    pub(crate) fn units(self) -> Vec<String> {
+        units_in(&self.text("cgroup"))
+    }
+
+    pub(crate) fn descends_from_login(self) -> bool {
+        !["", NO_LOGIN].contains(&self.text("loginuid").trim())
+    }
+
+    pub(crate) fn mount_namespace(self) -> Option<PathBuf> {
+        fs::read_link(self.file("ns/mnt")).ok()
+    }
+
+    /// Its working and root directories, and the files that it has open or mapped.
+    pub(crate) fn used_paths(self) -> impl Iterator<Item = PathBuf> {
+        let directories = ["cwd", "root"].map(|it| self.file(it));
+        let files = ["fd", "map_files"].into_iter().flat_map(move |it| entries(self.file(it)));
+        directories.into_iter().chain(files).filter_map(|link| fs::read_link(link).ok())
+    }
+
+    /// A process that has ended already is no error.
+    pub(crate) fn kill(self) -> Result<(), Errno> {
+        // 0 and negative ids would name whole groups.
+        let id = i32::try_from(self.0).ok().filter(|it| *it > 0).ok_or(Errno::EINVAL)?;
+        match kill(Pid::from_raw(id), Signal::SIGKILL) {
+            Ok(()) | Err(Errno::ESRCH) => Ok(()),
+            Err(error) => Err(error),
+        }
+    }
+}
+
+/// `cgroups` has one line for each hierarchy (cgroups(7)). systemd's is the unified one, or has its name. The other may exist unused.
+fn units_in(cgroups: &str) -> Vec<String> {
+    let path_after = |mark| cgroups.lines().find_map(|it| Some(it.split_once(mark)?.1));
+    let paths = ["::", ":name=systemd:"].into_iter().filter_map(path_after);
+    let path = paths.max_by_key(|it| it.len()).unwrap_or_default();
+
+    let units = path.split('/').filter(|it| it.ends_with(".service") || it.ends_with(".scope"));
+    // systemd puts `_` before a name that could be one of the kernel's files.
+    units.map(|it| it.strip_prefix('_').unwrap_or(it).replace(char::is_control, "?")).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_units_of_a_process_are_read_in_each_layout() {
+        assert_eq!(units_in("0::/system.slice/_memory.service/payload\n"), ["memory.service"]);
+        assert_eq!(
+            units_in("3:cpu:/\n1:name=systemd:/user.slice/session-4.scope\n0::/\n"),
+            ["session-4.scope"]
+        );
+        assert_eq!(
+            units_in("0::/user.slice/user@0.service/app.slice/a.scope"),
+            ["user@0.service", "a.scope"]
+        );
+        assert_eq!(units_in("1:name=systemd:/\n0::/system.slice/a.service\n"), ["a.service"]);
+        assert_eq!(units_in(""), [""; 0]);
+    }
+}

@@ -1,0 +1,113 @@
+//! What the holder kills, and when: a unit that serves nobody, and the processes that keep a volume mounted.
+
+use super::rig::{DAEMON, LIMITS, MOUNT_USER, Rig, assignment, db, hold, release};
+use vocabulary::{HolderOrder, Service, ServiceAssignment, StopForce};
+
+/// Like Debian's PostgreSQL in a deadlock: the stop command waits for the daemon, and fails if that was killed.
+const DEADLOCKED: &str = "[Service]\nExecStart=sh -c 'trap \"\" TERM; sleep infinity & wait'\nTimeoutStopSec=1h\n\
+    ExecStop=sh -c 'while kill -0 $MAINPID; do sleep 0.1; done; touch /run/cleaned-up; false'\n";
+const PRIVATE_MOUNT: &str = "[Service]\nType=notify\nNotifyAccess=all\n\
+    ExecStart=unshare --mount --propagation private sh -c 'systemd-notify --ready; exec sleep infinity'\n";
+
+fn release_with(service: &Service, force: StopForce) -> HolderOrder {
+    let mut order = release();
+    if let HolderOrder::Release { handover: Some(handover), .. } = &mut order {
+        (handover.service, handover.force) = (service.clone(), force);
+    }
+    order
+}
+
+/// Two services that use the volume, and one whose copy of the mount goes with the holder's.
+fn start_other_services(rig: &Rig) {
+    let sandboxed = format!("{DAEMON}PrivateTmp=yes\n");
+    rig.install(&[
+        ("shell.service", MOUNT_USER),
+        ("monitor.service", PRIVATE_MOUNT),
+        ("sandboxed.service", &sandboxed),
+    ]);
+    rig.node.run("systemctl start shell monitor sandboxed");
+}
+
+#[test]
+fn a_unit_that_fails_its_check_is_killed_whatever_its_file_allows() {
+    let Some(rig) = Rig::new(1) else { return };
+    rig.install(&[("db.service", DEADLOCKED)]);
+    rig.node.run("systemctl daemon-reload");
+    rig.start_holder();
+    rig.run_service(&db());
+    let pid = rig.property("db", "MainPID");
+
+    rig.node.run("touch /run/mute");
+    rig.state("restarting");
+    rig.node.wait_until("systemctl show -p SubState db | grep -x SubState=stop");
+    rig.node.run("rm /run/mute");
+
+    assert!(rig.state("running").failed_stops.is_empty());
+    assert_ne!(rig.property("db", "MainPID"), pid);
+    rig.node.run("test -e /run/cleaned-up");
+}
+
+#[test]
+fn only_a_release_for_a_failure_kills_a_unit() {
+    let Some((rig, service)) = Rig::running(&[("app.service", DEADLOCKED)]) else { return };
+    let pid = rig.property("app", "MainPID");
+
+    rig.leader.order(release_with(&service, StopForce::OtherUsers));
+    rig.state("has not stopped yet");
+    rig.expect_steady();
+    assert_eq!(rig.property("app", "MainPID"), pid);
+
+    rig.leader.order(release_with(&service, StopForce::Units));
+    rig.expect_released();
+    rig.node.run("test -e /run/cleaned-up");
+}
+
+#[test]
+fn other_users_are_named_while_the_order_asks_and_the_service_is_not() {
+    let Some(rig) = Rig::holding(&db()) else { return };
+    start_other_services(&rig);
+    let listed = |count| {
+        let users = |status: &vocabulary::HolderStatus| status.holding.clone()?.other_users;
+        users(&rig.leader.wait_for(|it| users(it).map(|it| it.len()) == count))
+    };
+
+    let asking = ServiceAssignment { lists_users: true, ..assignment(1, &db(), Some(LIMITS)) };
+    rig.leader.order(HolderOrder::Hold(Box::new(asking)));
+    let users = listed(Some(2)).unwrap().join("\n");
+    assert!(users.contains("in shell.service uses /srv/db"), "{users}");
+    assert!(users.contains("in monitor.service has a mount of its own at /srv/db"), "{users}");
+
+    rig.node.run("systemctl stop shell monitor");
+    listed(Some(0));
+    rig.leader.order(hold(1, &db()));
+    listed(None);
+}
+
+#[test]
+fn a_release_kills_other_users_only_if_its_order_allows_that() {
+    let Some(rig) = Rig::holding(&db()) else { return };
+    start_other_services(&rig);
+
+    rig.leader.order(release());
+    rig.state("cannot unmount /srv/db");
+    rig.expect_steady();
+    rig.node.run("systemctl is-active shell; systemctl is-active monitor");
+
+    rig.leader.order(release_with(&db(), StopForce::OtherUsers));
+    rig.expect_released();
+    rig.node.wait_until("! systemctl is-active shell monitor");
+    rig.node.run("systemctl is-active sandboxed");
+}
+
+#[test]
+fn a_shutdown_waits_for_the_release() {
+    let Some(rig) = Rig::holding(&db()) else { return };
+    rig.node.wait_until("systemctl is-active ha-agent-shutdown");
+    rig.node.run("systemctl start --no-block --job-mode replace-irreversibly shutdown.target umount.target");
+
+    rig.leader.wait_for(|it| it.holding.as_ref().is_some_and(|it| it.is_shutting_down));
+    rig.hand_over(&db());
+
+    rig.leader.order(HolderOrder::wait("it is a spare"));
+    rig.node.wait_until("! systemctl is-active ha-agent-hold");
+}

@@ -1,0 +1,65 @@
+//! What a holder is asked before it stops a service, and what it may kill in the stop.
+//!
+//! A service that works is stopped only once nothing else uses its file systems, and its units keep their time. One that serves nobody has
+//! nothing to lose.
+
+use crate::model::{Cause, Plan, Waiting};
+use crate::state::{ClusterState, InstanceRecord, NodeRecord};
+use vocabulary::{Feature, LevelRule, StopForce};
+
+impl NodeRecord {
+    /// True if the last report says that the node is shutting down with its instance.
+    pub(crate) fn is_shutting_down(&self) -> bool {
+        self.holding().is_some_and(|it| it.is_shutting_down)
+    }
+}
+
+impl ClusterState {
+    /// True while an ordered move depends on what else uses the service's file systems.
+    pub(super) fn needs_other_users(&self, record: &InstanceRecord, home: &NodeRecord) -> bool {
+        let is_ordered =
+            record.has_planned_move() && record.evacuate.as_ref().is_some_and(|it| !it.ends_users);
+        let can_look = home.holder.as_ref().is_some_and(|it| it.has(Feature::OtherUsers));
+        let may_serve = home.holding_of(record).is_some()
+            && !self.is_stopped(record)
+            && !home.has_failed_service()
+            && !home.is_shutting_down();
+
+        is_ordered && can_look && may_serve && !record.instance.mounts.is_empty()
+    }
+
+    /// Fails until the holder has found no other user of the service's file systems.
+    pub(crate) fn check_no_other_users(
+        &self,
+        record: &InstanceRecord,
+        home: &NodeRecord,
+    ) -> Result<(), Waiting> {
+        if !self.needs_other_users(record, home) {
+            return Ok(());
+        }
+
+        let node = home.node.name.clone();
+        match home.holding_of(record).and_then(|it| it.other_users.as_deref()) {
+            None => Err(Waiting::HolderReport { node }),
+            Some([]) => Ok(()),
+            Some(users) => Err(Waiting::VolumeInUse { node, users: users.to_vec() }),
+        }
+    }
+
+    /// What the holder of the plan's old node may kill.
+    pub(super) fn stop_force(&self, plan: &Plan) -> StopForce {
+        let decision = &plan.decision;
+        if !self.level.has(LevelRule::ForcedStops) {
+            return StopForce::None;
+        }
+
+        if decision.cause == Cause::ServiceFailed || decision.fault.is_some() {
+            StopForce::Units
+        } else if decision.is_giveback() || decision.stays_stopped {
+            // The service does not run, so whoever uses the volume may be repairing it.
+            StopForce::None
+        } else {
+            StopForce::OtherUsers
+        }
+    }
+}
