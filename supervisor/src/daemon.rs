@@ -3,6 +3,8 @@
 //! Start-up order matters: the ports are bound first, then the store opens, and systemd is notified once the API is served. A failed part
 //! is never restarted; the process exits and its service manager restarts it.
 
+mod stop;
+
 use crate::api::{self, ApiState};
 use crate::base::config::{Config, Home};
 use crate::base::pool::Pool;
@@ -133,6 +135,7 @@ pub async fn run(home: &Home, config: Config, stop: watch::Receiver<bool>) -> Re
     let mut member = Member { home, state, holders, pools: &pools, tasks: JoinSet::new() };
 
     member.spawn_tasks();
+    let stop = stop::after_handover(store.clone(), stop);
     let servers = member.serve(ports, tls, joins, &stop)?;
     if let Err(error) = notify::ready() {
         tracing::warn!(%error, "cannot notify systemd of start-up");

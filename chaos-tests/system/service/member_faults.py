@@ -1,4 +1,4 @@
-"""The scenes in which the members' own firewalls are at fault. No node may lose its power."""
+"""The scenes in which a member stops, or the members' own firewalls are at fault. No node may lose its power."""
 
 from contextlib import ExitStack
 
@@ -25,6 +25,18 @@ def a_leader_that_only_its_own_holder_reaches_hands_over(trial: Trial) -> None:
         require(trial.check() is spare, "it has not moved")
 
     require(trial.power_commands() == commands, f"a BMC got a command: {trial.power_commands()}")
+
+
+def a_leader_that_stops_hands_over_first(trial: Trial) -> None:
+    cluster, leader = trial.cluster, trial.cluster.leader()
+
+    leader.run("systemctl stop ha-supervisord")
+    journal = leader.run("journalctl --no-pager --unit ha-supervisord --lines 30")
+    leader.run("systemctl start ha-supervisord")
+
+    require("handing the leadership over before stopping" in journal, journal)
+    require("cannot hand the leadership over" not in journal and "before another member leads" not in journal, journal)
+    require(cluster.leader() is not leader, "it leads again")
 
 
 def members_that_hear_no_node_do_not_fence_the_one_with_a_faster_policy(trial: Trial) -> None:

@@ -13,6 +13,7 @@ from .faults.soak import short_run
 from .hellos import a_holder_that_loses_its_polls_during_a_stop_keeps_its_power, holders_rest_and_are_woken
 from .member_faults import (
     a_leader_that_only_its_own_holder_reaches_hands_over,
+    a_leader_that_stops_hands_over_first,
     members_that_hear_no_node_do_not_fence_the_one_with_a_faster_policy,
 )
 from .server import Server
@@ -368,4 +369,8 @@ ON_FOUR_SERVERS = [
     a_join_fails_if_the_holder_cannot_report,
     everything_returns_after_a_power_cut,
 ]
-ON_TWO_SERVERS = [two_servers_and_a_small_third_member, a_leader_that_only_its_own_holder_reaches_hands_over]
+ON_TWO_SERVERS = [
+    two_servers_and_a_small_third_member,
+    a_leader_that_only_its_own_holder_reaches_hands_over,
+    a_leader_that_stops_hands_over_first,
+]
