@@ -60,8 +60,6 @@ class History:
         # Since when the client is not served.
         self.outage_began: int | None = None
         self.served_since = 0
-        # The service has come to serve from another machine than the first.
-        self.has_moved = False
         # An operator has had the service shut down in the present outage.
         self.has_shutdown = False
         # The machines that were off on purpose when the client was last served.
@@ -80,7 +78,6 @@ class History:
         if now.server is not None:
             if self.outage_began is not None:
                 self.outage_began, self.served_since = None, now.at
-            self.has_moved |= now.server != 0
             self.cold = {number for number, it in enumerate(now.machines) if it.standing.is_cold}
         elif self.outage_began is None:
             self.outage_began = now.at

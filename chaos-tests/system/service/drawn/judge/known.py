@@ -24,9 +24,6 @@ def limit_of_product(rule: str, evidence: Evidence) -> str | None:
     has_dead_port = any(it.present_for > PORT_DELAY_MAX for it in on_home(Defect.DEAD_PORT))
     has_asking_spare = any(it is not home and not it.defects for it in now.machines[: evidence.site.candidates])
     has_no_witness = not evidence.site.has_router and not has_asking_spare
-    is_busy = on_home(Defect.BUSY_MOUNT) or home.operator_mounts
-    cannot_run = on_home(Defect.SERVICE_BROKEN) or (on_home(Defect.OTHER_ID) and not evidence.is_promised)
-    is_second_fault = history.has_moved and on_home(*OF_DEPENDENCIES)
     is_started_while_silent = history.has_shutdown and on_home(*OF_SILENCE)
     with_fault = [number for number, it in enumerate(now.machines) if it.has_any(OF_DEPENDENCIES)]
     is_shared_with_spare = now.home in with_fault and len(with_fault) > 1
@@ -42,10 +39,7 @@ def limit_of_product(rule: str, evidence: Evidence) -> str | None:
 
     limits = [
         (has_dead_port and has_no_witness, "known: without a router and a sound spare, nobody notices a dead port"),
-        (cannot_run, "known: a service that cannot run on its node stays there"),
         (rule == "service" and on_home(Defect.SYSTEMD_STALLED), "known: nothing is moved while systemd stalls"),
-        (is_busy, "known: a move waits for a busy mount"),
-        (is_second_fault, "known: a second fault of a link or a volume waits for an hour"),
         (evidence.is_promised and on_home(Defect.BMC_DOWN), "known: a server that dies with its BMC waits for a person"),
         (
             evidence.is_promised and now.home in history.cold and home.has_any({Defect.CUT_OFF, Defect.OTHER_ID, *OF_DEPENDENCIES}),

@@ -32,7 +32,11 @@ pub(super) fn policy(site: &Site) -> Policy {
         Preset::Cautious => 0,
         Preset::Quick => 1,
     };
-    Policy::presets().swap_remove(position).1
+    let mut policy = Policy::presets().swap_remove(position).1;
+
+    // As in every new cluster.
+    policy.services.moves = true;
+    policy
 }
 
 pub(super) fn volume(number: usize) -> Volume {

@@ -64,8 +64,6 @@ pub(super) struct History {
     pub(super) served_since: u64,
     /// The machine that has served the client last.
     pub(super) server: usize,
-    /// The service has come to serve from another machine than the first.
-    pub(super) has_moved: bool,
     /// An operator has had the service shut down in the present outage.
     pub(super) has_shutdown: bool,
     /// The machines that were off on purpose when the client was last served.
@@ -96,7 +94,6 @@ impl History {
                 if self.outage_began.take().is_some() {
                     self.served_since = now.at;
                 }
-                self.has_moved |= answer.machine != self.server;
                 self.server = answer.machine;
                 self.cold = (0..now.machines.len()).filter(|it| now.machines[*it].standing.is_cold).collect();
             }

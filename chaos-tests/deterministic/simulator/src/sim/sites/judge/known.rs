@@ -27,9 +27,6 @@ pub(super) fn limit_of_product(rule: &str, evidence: Evidence<'_>) -> Option<&'s
     let is_asking = |(number, it): (usize, &MachineState)| number != now.home && it.defects.is_empty();
     let has_no_witness =
         !site.has_router() && !now.machines[..site.candidates()].iter().enumerate().any(is_asking);
-    let is_busy = home_had(&[Defect::BusyMount]) || !home.operator_mounts.is_empty();
-    let cannot_run = home_had(&[Defect::ServiceBroken]) || (home_had(&[Defect::OtherId]) && !is_promised);
-    let is_second_fault = history.has_moved && home_had(&Defect::OF_DEPENDENCIES);
     let is_started_while_silent = history.has_shutdown && home_had(&Defect::OF_SILENCE);
     let has_fault = |it: &MachineState| it.has_any(&Defect::OF_DEPENDENCIES);
     let is_shared_with_spare = has_fault(home) && now.machines.iter().filter(|it| has_fault(it)).count() > 1;
@@ -51,13 +48,10 @@ pub(super) fn limit_of_product(rule: &str, evidence: Evidence<'_>) -> Option<&'s
             has_dead_port && has_no_witness,
             "known: without a router and a sound spare, nobody notices a dead port",
         ),
-        (cannot_run, "known: a service that cannot run on its node stays there"),
         (
             rule == "service" && home_had(&[Defect::SystemdStalled]),
             "known: nothing is moved while systemd stalls",
         ),
-        (is_busy, "known: a move waits for a busy mount"),
-        (is_second_fault, "known: a second fault of a link or a volume waits for an hour"),
         (
             is_promised && home_had(&[Defect::BmcDown]),
             "known: a server that dies with its BMC waits for a person",

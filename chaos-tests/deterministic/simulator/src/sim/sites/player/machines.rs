@@ -197,6 +197,10 @@ impl Player {
         notes.has_other_id |= faults.begins(Kind::IdDiffers, number) && holder.node.machine.mounts.is_empty();
         notes.has_other_id &= faults.has(Kind::IdDiffers, number);
 
+        let machine = &mut holder.node.machine;
+        machine.has_killed_shell &= faults.has(Kind::BusyMount, number);
+        let has_shell = faults.has(Kind::BusyMount, number) && !machine.has_killed_shell;
+
         let of_machine = [
             (MachineFault::LacksUnit, notes.has_other_id),
             (MachineFault::NoCarrier, !self.has_carrier(number)),
@@ -204,7 +208,7 @@ impl Player {
             (MachineFault::VolumeErrors, faults.has(Kind::StorageErrors, number)),
             (MachineFault::VolumeHangs, faults.has(Kind::StorageHangs, number)),
             (MachineFault::BrokenService, faults.has(Kind::ServiceBroken, number)),
-            (MachineFault::BusyMount, faults.has(Kind::BusyMount, number)),
+            (MachineFault::ShellInMount, has_shell),
             (MachineFault::FailingStop, faults.has(Kind::FailingStop, number)),
             (MachineFault::StalledSystemd, faults.has(Kind::SystemdStalls, number)),
         ];
