@@ -229,6 +229,9 @@ test-static: $(if $(PROGRAMS),,packages) ## The static programs of `make package
 test-service: $(WITH_DEBUG) ## Fail PostgreSQL over under a writing client ## ONLY="hang drain"; PROGRAMS=DIR; OLD_PROGRAMS=DIR: also upgrade holders from those
 	@$(REPORT_SKIPS) $(SYSTEM)/service/run $(DEBUG_DIR) test $(ONLY)
 
+test-outages: $(WITH_DEBUG) ## Each fault of the site of docs/two-servers.md, with the default policy and a slow BMC ## ONLY="reboot deadlock"; PROGRAMS=DIR
+	@$(SYSTEM)/service/run $(DEBUG_DIR) outages $(ONLY)
+
 test-recipes: $(WITH_DEBUG) ## Play recipes as written, then hang a server under a client ## ONLY="redis podman"; PROGRAMS=DIR
 	@$(SYSTEM)/service/run $(DEBUG_DIR) recipes $(ONLY)
 

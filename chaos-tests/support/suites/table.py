@@ -56,6 +56,7 @@ SUITES = [
     Suite("lint-packages", Selection.CI),
     Suite("test-released", Selection.CI, needs_root=True, in_ci="BUILD_RELEASES=0", may_skip_in_ci=True),
     Suite("test-openstack", Selection.CI, needs_root=True, in_ci="TRIALS=hang"),
+    Suite("test-outages", Selection.ALL, needs_root=True),
     Suite("test-ocf", Selection.ALL, needs_root=True),
     Suite("test-recipes", Selection.ALL, needs_root=True),
     Suite("test-pacemaker", Selection.ALL, needs_root=True),

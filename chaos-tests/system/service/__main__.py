@@ -19,6 +19,7 @@ from .cluster import SOAK, TEST, Cluster
 from .drawn.soak import soak_draws
 from .faults.soak import Options, soak_faults
 from .ocf import suite as ocf_suite
+from .outages.suite import play_outages
 from .pacemaker import scenes as pacemaker_scenes
 from .recipes.table import play_recipes
 from .rest import measure_rest
@@ -94,6 +95,8 @@ def main(programs: str, mode: str, *more: str) -> None:
         sys.exit(0 if soak_draws(Path(more[0]), usr, WORK, LOGS) else 1)
     elif mode == "ocf":
         ocf_suite.play(usr, WORK, LOGS, list(more))
+    elif mode == "outages":
+        play_outages(list(more), usr, WORK, LOGS)
     elif mode == "recipes":
         play_recipes(list(more), usr, WORK, LOGS)
     elif mode == "pacemaker":

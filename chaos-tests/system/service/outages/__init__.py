@@ -4,12 +4,8 @@ site     the servers, with BMCs and firmware that take their time
 guide    our cluster, set up with the guide's commands
 play     one fault under a writing client and the watcher
 faults   the table of faults
+suite    what we promise for each
 jam      a program that keeps processes from running, as a deadlock does
 
-A test plays a fault like this, in the namespaces that `run` makes:
-
-    with GuideSite(usr, work, logs, fault.needs_storage_paths) as site, playing(site, GuideCluster.start) as play:
-        outage = play.measure(fault)
-
-`make bench-peers PART=outages` does so for us and for Pacemaker.
+`make test-outages` plays the suite. `make bench-peers PART=outages` plays all faults, for us and for Pacemaker.
 """
