@@ -92,6 +92,8 @@
 //! * `n1 reboots without its guard`: its heartbeats then have the epoch 0.
 //! * `n1 holder replica [logs] is in sync`, `disconnected`, `suspended`, `alone in generation 4`, `consistent`, `the source`,
 //!   `the target`, `diskless [and disconnected]`, `outdated`, `standalone`, `misconfigured`: what it reads of DRBD from now on.
+//! * `n1 holder replica is [alone and] waiting for its disk`, `waiting for its peer`, `suspended in sync`, `left without a disk`,
+//!   `left without disk and peer`, `the only disk`: the same, once a stall or the loss of a disk has lasted for some seconds.
 //! * `n1 will not boot`, `will boot`, `will not kexec`: the result of later starts.
 //! * `n1 bmc dies`, `bmc recovers`, `bmc lies`, `bmc reads off`: a lying BMC reports off without cutting the
 //!   power.

@@ -1,14 +1,19 @@
 //! Reads the DRBD replicas that the leader asks for, in a thread of its own: `drbdsetup` may hang together with a disk.
 
 mod handler_trials;
+mod symptoms;
 
 use super::follower::{Follower, RepeatedWork};
+use crate::hold::now;
+use crate::hold::storage::has_writes_in_flight;
+use crate::hold::system::mounts::device_of;
 use crate::node::drbd::status::{Device, Resource, Status};
 use crate::node::drbd::{self, settings};
 use handler_trials::HandlerTrials;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
+use symptoms::SymptomWatch;
 use vocabulary::{
     DataGeneration, DrbdVolume, HolderStatus, Replica, ReplicaDisk, ReplicaLink, ReplicaReading,
     ReplicaReport, ReplicaWatch,
@@ -34,7 +39,8 @@ impl ReplicaWatcher {
         wake: impl Fn() + Clone + Send + 'static,
     ) -> ReplicaWatcher {
         let trials = HandlerTrials::new(config_file.clone());
-        let reader = Reader { config_file, watches: vec![], last: BTreeMap::new() };
+        let reader =
+            Reader { config_file, watches: vec![], last: BTreeMap::new(), symptoms: BTreeMap::new() };
 
         ReplicaWatcher {
             reader: Follower::start("replicas", reader, wake.clone()),
@@ -64,6 +70,7 @@ struct Reader {
     /// What `last` was read under.
     watches: Vec<ReplicaWatch>,
     last: BTreeMap<DrbdVolume, LastReading>,
+    symptoms: BTreeMap<DrbdVolume, SymptomWatch>,
 }
 
 struct LastReading {
@@ -112,6 +119,7 @@ impl RepeatedWork for Reader {
         if self.watches != watches {
             self.watches = watches.to_vec();
             self.last.clear();
+            self.symptoms.retain(|volume, _| watches.iter().any(|it| it.location == *volume));
         }
         if watches.is_empty() {
             return vec![];
@@ -137,6 +145,9 @@ impl RepeatedWork for Reader {
 impl Reader {
     fn replica(&mut self, status: &Status, volume: &DrbdVolume) -> Result<Replica, String> {
         let (resource, device) = status.volume(volume).ok_or_else(|| drbd::why_not_up(status, volume))?;
+        let is_writing = device_of(device.node()).is_some_and(has_writes_in_flight);
+        let watch = self.symptoms.entry(volume.clone()).or_default();
+
         let replica = Replica {
             is_primary: resource.is_primary,
             is_suspended: resource.is_suspended,
@@ -144,6 +155,7 @@ impl Reader {
             link: resource.link(device),
             generation: None,
             fault: None,
+            symptom: watch.observe(resource, device, is_writing, now()),
         };
 
         let name = &volume.resource;
@@ -156,7 +168,10 @@ impl Reader {
                 Ok(Replica { generation: *generation, fault: fault.clone().or(difference), ..replica })
             }
             // A fault would void the peer's copy, just when this node may be about to fail.
-            Err(error) if replica.is_in_sync() && difference.is_none() => Err(error),
+            Err(error) if replica.is_in_sync() && difference.is_none() => {
+                // A disk that hangs may be why the details cannot be read.
+                if replica.symptom.is_some() { Ok(replica) } else { Err(error) }
+            }
             // The leader must learn that the peer may lack writes.
             Err(error) => Ok(Replica { fault: Some(error), ..replica }),
         }

@@ -27,8 +27,31 @@ pub(crate) struct Device {
     pub(super) minor: u32,
     pub(crate) disk: ReplicaDisk,
     kib: u64,
+    pub(crate) disk_io: DiskIo,
     /// Set while data is replicated.
     peer: Option<PeerDevice>,
+}
+
+/// The counters of a device's own disk. Those that DRBD does not show are 0.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct DiskIo {
+    /// `lower-pending`. It also counts requests that DRBD holds back from the disk, as while its activity log is full.
+    pub(crate) pending: u64,
+    /// Changes with each completed read.
+    pub(crate) reads: u64,
+    /// Changes with each completed write, also of DRBD's metadata.
+    pub(crate) writes: u64,
+}
+
+/// The counters of a device's connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct PeerIo {
+    /// The requests that the peer has not answered.
+    pub(crate) pending: u64,
+    /// Changes with all data that is sent or received.
+    pub(crate) traffic: u64,
+    /// Neither a resynchronization nor a verification runs.
+    pub(crate) is_established: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,6 +59,7 @@ struct PeerDevice {
     disk: ReplicaDisk,
     is_syncing: bool,
     out_of_sync_kib: u64,
+    io: PeerIo,
 }
 
 impl Status {
@@ -71,7 +95,14 @@ impl Status {
             }
             "device" => {
                 let (minor, disk) = (fields.number("minor")?, parse_disk(fields.text("disk")?)?);
-                let device = Device { minor, disk, kib: fields.number("size").unwrap_or(0), peer: None };
+                let disk_io = DiskIo {
+                    pending: fields.sum(&["lower-pending"]),
+                    reads: fields.sum(&["read"]),
+                    writes: fields.sum(&["written", "al-writes", "bm-writes"]),
+                };
+
+                let device =
+                    Device { minor, disk, kib: fields.number("size").unwrap_or(0), disk_io, peer: None };
                 resource.devices.insert(fields.number("volume")?, device);
             }
             "peer-device" => {
@@ -81,6 +112,11 @@ impl Status {
                         disk: parse_disk(disk)?,
                         is_syncing: !["Established", "VerifyS", "VerifyT"].contains(&replication),
                         out_of_sync_kib: fields.number("out-of-sync").unwrap_or(0),
+                        io: PeerIo {
+                            pending: fields.sum(&["pending"]),
+                            traffic: fields.sum(&["sent", "received"]),
+                            is_established: replication == "Established",
+                        },
                     });
                 }
             }
@@ -131,6 +167,11 @@ impl Device {
         format!("/dev/drbd{}", self.minor).into()
     }
 
+    /// `None` unless data is replicated.
+    pub(crate) fn peer_io(&self) -> Option<PeerIo> {
+        self.peer.as_ref().map(|it| it.io)
+    }
+
     /// True if blocks differ although both disks count as up to date, as after `drbdadm verify`.
     pub(crate) fn differs_from_peer(&self) -> bool {
         let is_settled = |peer: &&PeerDevice| !peer.is_syncing && peer.disk == ReplicaDisk::UpToDate;
@@ -155,6 +196,10 @@ impl Fields<'_> {
     fn number<T: std::str::FromStr>(&self, key: &str) -> Option<T> {
         self.text(key)?.parse().ok()
     }
+
+    fn sum(&self, counters: &[&str]) -> u64 {
+        counters.iter().filter_map(|it| self.number(it)).fold(0, u64::wrapping_add)
+    }
 }
 
 /// The replication states from `Established` on (`drbd_strings.c`).
@@ -174,9 +219,37 @@ fn parse_disk(state: &str) -> Option<ReplicaDisk> {
     })
 }
 
+/// What DRBD 9.2.18 with drbd-utils 9.22 has printed on an idle secondary.
+#[cfg(test)]
+pub(crate) const OUTPUT_OF_9_2: &str = "\
+exists resource name:orders role:Secondary suspended:no force-io-failures:no write-ordering:flush may_promote:yes promotion_score:10102
+exists connection name:orders peer-node-id:0 conn-name:node-1 connection:Connected role:Secondary congested:no ap-in-flight:0 rs-in-flight:0
+exists device name:orders volume:0 minor:0 backing_dev:/dev/disk/by-partlabel/orders disk:UpToDate client:no quorum:yes size:262100 \
+read:0 written:283676 al-writes:0 bm-writes:7 upper-pending:0 lower-pending:0 al-suspended:no blocked:no
+exists peer-device name:orders peer-node-id:0 conn-name:node-1 volume:0 replication:Established peer-disk:UpToDate peer-client:no \
+resync-suspended:no received:0 sent:0 out-of-sync:0 pending:0 unacked:0
+exists path name:orders peer-node-id:0 conn-name:node-1 local:ipv4:10.0.1.2:7789 peer:ipv4:10.0.1.1:7789 established:yes
+exists -
+";
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_output_of_drbd_9_is_read() {
+        let status = Status::parse(OUTPUT_OF_9_2).unwrap();
+        let (resource, device) = status.volume(&"orders".parse().unwrap()).unwrap();
+
+        assert_eq!((resource.is_primary, resource.is_suspended, resource.peers), (false, false, 1));
+        assert_eq!((device.node(), device.disk), ("/dev/drbd0".into(), ReplicaDisk::UpToDate));
+        assert_eq!(
+            resource.link(device),
+            ReplicaLink::Connected { peer: ReplicaDisk::UpToDate, percent: None }
+        );
+        assert_eq!(device.disk_io, DiskIo { pending: 0, reads: 0, writes: 283_676 + 7 });
+        assert_eq!(device.peer_io(), Some(PeerIo { pending: 0, traffic: 0, is_established: true }));
+    }
 
     fn read(connection: &str, peer: &str) -> (ReplicaLink, bool) {
         let text = format!(

@@ -124,7 +124,9 @@ impl ClusterState {
     ) {
         for report @ ReplicaReport { instance, volume, .. } in reports {
             let Some(record) = self.instances.get(instance) else { continue };
-            let is_own_change = record.node == *node && !before.contains(report);
+            // A symptom says nothing about who the peer is.
+            let is_known = |it: &ReplicaReport| it.without_symptom() == report.without_symptom();
+            let is_own_change = record.node == *node && !before.iter().any(is_known);
 
             let new = self
                 .after_writing_alone(record, volume, events.at)

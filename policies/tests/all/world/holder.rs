@@ -278,6 +278,7 @@ impl Holder {
         let is_primary =
             status.holding.is_some() && !self.storage.faults.contains(&StorageFault::NoPromotion);
         status.replicas = self.replica.reports(is_primary);
+        self.replica.void_tests(&mut status.tested);
 
         if self.is_old || self.lacks_gate {
             status.version = None;

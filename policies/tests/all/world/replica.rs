@@ -13,6 +13,7 @@ const IN_SYNC: Replica = Replica {
     link: ReplicaLink::Connected { peer: ReplicaDisk::UpToDate, percent: None },
     generation: Some(DataGeneration { current: SHARED, base: None, history: [0; 2] }),
     fault: None,
+    symptom: None,
 };
 
 #[derive(Default)]
@@ -25,12 +26,15 @@ pub(super) struct EmulatedReplica {
 impl EmulatedReplica {
     pub(super) fn script(&mut self, resource: &str, words: &[&str]) -> Result<(), String> {
         let disconnected = Replica { link: ReplicaLink::Connecting, ..IN_SYNC };
+        let symptom = Some(ReplicaSymptom::DiskFailed);
+        let failed = Replica { disk: ReplicaDisk::Diskless, generation: None, symptom, ..IN_SYNC };
         let resynchronizing = |peer| ReplicaLink::Connected { peer, percent: Some(40) };
 
         let state = match words {
             ["in", "sync"] => IN_SYNC,
             ["disconnected"] => disconnected,
             ["suspended"] => Replica { is_suspended: true, ..disconnected },
+            ["suspended", "in", "sync"] => Replica { is_suspended: true, ..IN_SYNC },
             ["alone", "in", "generation", current] => {
                 let current = current.parse().map_err(|_| *current)?;
                 Replica {
@@ -47,6 +51,21 @@ impl EmulatedReplica {
             ["diskless", "and", "disconnected"] => {
                 Replica { disk: ReplicaDisk::Diskless, generation: None, ..disconnected }
             }
+            ["waiting", "for", "its", "disk"] => {
+                Replica { symptom: Some(ReplicaSymptom::DiskHangs), ..IN_SYNC }
+            }
+            ["waiting", "for", "its", "peer"] => {
+                Replica { symptom: Some(ReplicaSymptom::PeerHangs), ..IN_SYNC }
+            }
+            ["alone", "and", "waiting", "for", "its", "disk"] => {
+                Replica { symptom: Some(ReplicaSymptom::DiskHangs), ..disconnected }
+            }
+            ["left", "without", "a", "disk"] => failed,
+            ["left", "without", "disk", "and", "peer"] => Replica { link: ReplicaLink::Connecting, ..failed },
+            ["the", "only", "disk"] => Replica {
+                link: ReplicaLink::Connected { peer: ReplicaDisk::Diskless, percent: None },
+                ..IN_SYNC
+            },
             ["outdated"] => Replica { disk: ReplicaDisk::Outdated, ..disconnected },
             ["standalone"] => Replica { link: ReplicaLink::StandAlone, ..IN_SYNC },
             ["the", "source"] => Replica { link: resynchronizing(ReplicaDisk::Inconsistent), ..IN_SYNC },
@@ -64,15 +83,30 @@ impl EmulatedReplica {
         Ok(())
     }
 
+    /// A secondary cannot be read, which the emulated machine does not know.
+    pub(super) fn void_tests(&self, tests: &mut [DependencyReport]) {
+        let is_replica = |test: &&mut DependencyReport| {
+            self.watches.iter().any(|it| test.dependency == Dependency::Volume { volume: it.volume.clone() })
+        };
+        for test in tests.iter_mut().filter(is_replica) {
+            test.result =
+                DependencyResult::Unknown("only the instance's node can read the volume".to_owned());
+        }
+    }
+
     pub(super) fn reports(&self, is_primary: bool) -> Vec<ReplicaReport> {
         let state = |watch: &ReplicaWatch| {
             self.states.get(watch.location.resource.as_str()).cloned().unwrap_or(IN_SYNC)
         };
-        let report = |watch: &ReplicaWatch| ReplicaReport {
-            instance: watch.instance.clone(),
-            volume: watch.volume.clone(),
-            version: watch.version,
-            reading: ReplicaReading::Up(Replica { is_primary, ..state(watch) }),
+        let report = |watch: &ReplicaWatch| {
+            let replica = state(watch);
+            let symptom = replica.symptom.filter(|it| is_primary || *it != ReplicaSymptom::DiskFailed);
+            ReplicaReport {
+                instance: watch.instance.clone(),
+                volume: watch.volume.clone(),
+                version: watch.version,
+                reading: ReplicaReading::Up(Replica { is_primary, symptom, ..replica }),
+            }
         };
         self.watches.iter().map(report).collect()
     }

@@ -48,6 +48,32 @@ pub struct Replica {
     pub generation: Option<DataGeneration>,
     /// Why the peer may lack acknowledged writes although DRBD calls it up to date, such as another protocol than C. With the next step.
     pub fault: Option<String>,
+    /// Absent below cluster level 5, and from a holder of release 0.4.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub symptom: Option<ReplicaSymptom>,
+}
+
+/// What has been wrong with a replica's I/O for some seconds. A volume that hangs looks the same from above, whatever it waits for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum ReplicaSymptom {
+    /// Requests wait for this node's disk, which completes none. None waits for the peer.
+    DiskHangs,
+    /// DRBD has given up the disk of this primary, which now depends on its peer's.
+    DiskFailed,
+    /// Requests wait for the peer, and no data is exchanged. The cause is that node, its disk or the link.
+    PeerHangs,
+}
+
+impl ReplicaReport {
+    #[must_use]
+    pub fn without_symptom(&self) -> ReplicaReport {
+        let mut report = self.clone();
+        if let ReplicaReading::Up(replica) = &mut report.reading {
+            replica.symptom = None;
+        }
+        report
+    }
 }
 
 impl Replica {

@@ -186,6 +186,7 @@ fn replica(is_primary: bool, reading: Reading) -> Replica {
         link,
         generation: Some(DataGeneration { current: 2, base: None, history: [0; 2] }),
         fault: None,
+        symptom: None,
     }
 }
 

@@ -61,6 +61,7 @@ pub(crate) fn status_at_level_4(status: &HolderStatus) -> HolderStatus {
     let mut status = HolderStatus { version: None, config_fault: None, addresses: vec![], ..status.clone() };
     status.compared.clear();
     status.prepared.values_mut().for_each(|it| it.warnings.clear());
+    status.replicas.iter_mut().for_each(|it| *it = it.without_symptom());
 
     if let Some(holding) = &mut status.holding {
         holding.faults.iter_mut().for_each(|it| it.is_intermittent = false);
