@@ -26,8 +26,8 @@ pub(crate) fn fault(
     let handler = handler_command(name)?;
     let are_handlers_off = text(HELPER_PARAMETER).is_ok_and(|helper| helper == "disabled");
 
-    let fault = if resource.peers > 1 {
-        Some(format!("has {} replicas; only two are supported", resource.peers + 1))
+    let fault = if let Some(fault) = peer_fault(resource) {
+        Some(fault)
     } else if are_handlers_off {
         Some("calls no handler; remove `usermode_helper=disabled` from the module's options".to_owned())
     } else {
@@ -52,6 +52,22 @@ pub(crate) fn has_our_handler(name: &DrbdResource, config_file: &Path) -> bool {
 
 fn handler_command(name: &DrbdResource) -> Result<String, String> {
     program::run("drbdadm", ["--dry-run", "fence-peer", name.as_str()], LOCAL_MAX)
+}
+
+fn peer_fault(resource: &Resource) -> Option<String> {
+    if resource.peers <= 1 {
+        return None;
+    }
+
+    Some(match &resource.diskless_peer {
+        Some(peer) => format!(
+            "has the diskless tie-breaker {peer}, which is not supported; remove it and set `quorum off`, because the cluster's members decide who may write"
+        ),
+        None => format!(
+            "has {} nodes; only two replicas are supported, without a diskless tie-breaker",
+            resource.peers + 1
+        ),
+    })
 }
 
 /// `options` is the output of `drbdsetup show`, which leaves out defaults. In DRBD 8.4 `fencing` is an option of the disk, and gone with it.
@@ -174,7 +190,28 @@ fn right_handler(config_file: &Path) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::node::drbd::status::{OUTPUT_OF_9_2, Status};
     use proptest::prelude::*;
+
+    #[test]
+    fn a_third_node_is_refused_and_a_tie_breaker_by_its_name() {
+        let fault = |lines: &str| {
+            let status =
+                Status::parse(&OUTPUT_OF_9_2.replace("exists -", &format!("{lines}exists -"))).unwrap();
+            peer_fault(status.resource(&"orders".parse().unwrap()).unwrap())
+        };
+        let third = |disk: &str| {
+            format!(
+                "exists connection name:orders peer-node-id:2 conn-name:third connection:Connected role:Secondary\n\
+                 exists peer-device name:orders peer-node-id:2 conn-name:third volume:0 replication:Established {disk}\n"
+            )
+        };
+
+        assert_eq!(fault(""), None);
+        let tie_breaker = fault(&third("peer-disk:Diskless peer-client:yes")).unwrap();
+        assert!(tie_breaker.starts_with("has the diskless tie-breaker third,"), "{tie_breaker}");
+        assert!(fault(&third("peer-disk:UpToDate peer-client:no")).unwrap().starts_with("has 3 nodes"));
+    }
 
     #[test]
     fn only_protocol_c_with_fencing_and_one_primary_passes() {

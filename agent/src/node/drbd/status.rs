@@ -18,6 +18,8 @@ pub(crate) struct Resource {
     pub(crate) is_suspended: bool,
     /// Its connections. DRBD 8.4 lists none while it is `StandAlone`.
     pub(crate) peers: usize,
+    /// The name of a peer that is meant to have no disk. Only DRBD 9 has those.
+    pub(super) diskless_peer: Option<String>,
     is_seeking_peer: bool,
     pub(crate) devices: BTreeMap<u16, Device>,
 }
@@ -107,6 +109,10 @@ impl Status {
             }
             "peer-device" => {
                 let (replication, disk) = (fields.text("replication")?, fields.text("peer-disk")?);
+                if fields.text("peer-client") == Some("yes") {
+                    resource.diskless_peer = Some(fields.text("conn-name")?.to_owned());
+                }
+
                 if is_replicating(replication) && disk != "DUnknown" {
                     resource.devices.get_mut(&fields.number("volume")?)?.peer = Some(PeerDevice {
                         disk: parse_disk(disk)?,
