@@ -147,7 +147,8 @@ impl DependencyTracker {
         let mut known = std::mem::take(&mut self.recoveries);
         for record in records.iter().filter(|it| it.dependencies.recovery.is_some()) {
             let name = &record.instance.name;
-            let is_reporting = state.nodes.get(&record.node).is_some_and(|home| home.is_reporting());
+            let home = state.nodes.get(&record.node);
+            let is_reporting = home.is_some_and(|it| it.is_reporting() && !it.has_failed_in_silence());
             let begun = |is_faulty| Some(RecoveryTimer { since: now, is_faulty });
 
             let timer = match (state.compare_faults(record), known.remove(name)) {

@@ -1,9 +1,11 @@
 //! Whose fault it is that a link, a gateway or a volume fails on an instance's node (`docs/services.md`).
 //!
 //! The node's holder process reports the faults, and a few spares test the same dependencies. This module compares their reports. It never
-//! takes a missing result for a success or a failure. `moves.rs` has what may follow, and `apply/holders/dependencies.rs` keeps the record.
+//! takes a missing result for a success or a failure. `replicas.rs` stands in for the test of a DRBD volume, `moves.rs` has what may
+//! follow, and `apply/holders/dependencies.rs` keeps the record.
 
 mod moves;
+mod replicas;
 
 use crate::model::{Verdict, Waiting};
 use crate::state::{ClusterState, InstanceRecord, NetworkRecord, NodeRecord, NodeState};
@@ -127,6 +129,28 @@ pub(crate) enum Comparison<'a> {
     },
 }
 
+/// Whether one spare has one fault of the instance's node.
+enum Finding<'a> {
+    Absent,
+    Present { why: &'a str },
+    Pending,
+    Untestable { why: &'a str },
+}
+
+impl<'a> Finding<'a> {
+    fn of_test(fault: &DependencyFault, result: Option<&'a DependencyResult>) -> Finding<'a> {
+        match result {
+            None => Finding::Pending,
+            Some(DependencyResult::Works) if fault.symptom == Symptom::WritesHang => Finding::Untestable {
+                why: "only writes hang, as when the storage is full, and a spare never writes",
+            },
+            Some(DependencyResult::Works) => Finding::Absent,
+            Some(DependencyResult::Fails(why)) => Finding::Present { why },
+            Some(DependencyResult::Unknown(why)) => Finding::Untestable { why },
+        }
+    }
+}
+
 /// What one spare has found.
 enum SpareResult<'a> {
     /// The spare does not have this fault of the node, and fails no test.
@@ -213,6 +237,13 @@ impl NodeRecord {
         has_died || matches!(self.state, NodeState::Fencing { .. } | NodeState::Quarantined { .. })
     }
 
+    /// True if the node was judged failed without any heartbeat. The log then does not record that its holder is silent too.
+    pub(crate) fn has_failed_in_silence(&self) -> bool {
+        let sends_heartbeats =
+            self.evidence.members.values().any(|it| matches!(it, Observation::Alive { .. }));
+        matches!(self.verdict, Verdict::Failed(_)) && !sends_heartbeats
+    }
+
     /// True if the holder's last report still describes the node, as far as the log shows.
     pub(crate) fn is_reporting(&self) -> bool {
         self.has_current_report() && !self.is_down() && self.holder.as_ref().is_some_and(|it| !it.is_outdated)
@@ -285,13 +316,21 @@ impl ClusterState {
         let faults = home.faults_of(record);
         let dependency = faults.iter().map(|it| &it.dependency).find(|it| counts(it))?;
 
+        if let Some(shared) = faults.iter().find_map(|it| self.shared_replica_fault(record, home, it)) {
+            return Some(shared);
+        }
+
         let (mut working, mut is_pending) = (WorkingSpares::new(), episode.testers.is_none());
         let (mut shared, mut untestable) = (None, None);
         for tester in self.testers_of(record) {
             let spare = &tester.node.name;
-            let result_of = |it: &Dependency| tester.test_result(&record.instance.name, episode.token, it);
+            let finding_of = |fault: &DependencyFault| {
+                let tested = tester.test_result(&record.instance.name, episode.token, &fault.dependency);
+                self.replica_finding(record, home, tester, fault)
+                    .unwrap_or_else(|| Finding::of_test(fault, tested))
+            };
 
-            match spare_result(faults, counts, result_of) {
+            match spare_result(faults, counts, finding_of) {
                 SpareResult::Works(fault) => drop(working.insert(spare, fault)),
                 SpareResult::Fails { dependency, why } => {
                     shared.get_or_insert(Comparison::Shared { spare, dependency, why });
@@ -358,20 +397,17 @@ fn compare_with_working<'a>(
 fn spare_result<'a>(
     faults: &'a [DependencyFault],
     counts: fn(&Dependency) -> bool,
-    result_of: impl Fn(&Dependency) -> Option<&'a DependencyResult>,
+    finding_of: impl Fn(&DependencyFault) -> Finding<'a>,
 ) -> SpareResult<'a> {
     let (mut absent, mut is_pending, mut untestable) = (vec![], false, "");
     for fault in faults {
         let dependency = &fault.dependency;
-        match result_of(dependency) {
-            Some(DependencyResult::Fails(why)) => return SpareResult::Fails { dependency, why },
-            None => is_pending = true,
-            Some(_) if !counts(dependency) => {}
-            Some(DependencyResult::Works) if fault.symptom == Symptom::WritesHang => {
-                untestable = "only writes hang, as when the storage is full, and a spare never writes";
-            }
-            Some(DependencyResult::Works) => absent.push(fault),
-            Some(DependencyResult::Unknown(why)) => untestable = why,
+        match finding_of(fault) {
+            Finding::Present { why } => return SpareResult::Fails { dependency, why },
+            Finding::Pending => is_pending = true,
+            Finding::Absent | Finding::Untestable { .. } if !counts(dependency) => {}
+            Finding::Absent => absent.push(fault),
+            Finding::Untestable { why } => untestable = why,
         }
     }
 

@@ -46,6 +46,10 @@ pub(super) fn advice(record: &InstanceRecord, outage: &DependencyOutage) -> Advi
     let (name, node, place) = (&record.instance.name, &record.node, place(outage));
     let failing = Vec::from_iter(outage.faults.iter().map(|it| it.dependency.to_string())).join(", ");
 
+    if outage.faults.iter().all(|it| record.failing_replica(it).is_some()) {
+        return advice_for_drbd(record, &outage.blame, &failing);
+    }
+
     Advice::manual(match outage.blame {
         Blame::Node { .. } => format!(
             "repair {node}'s connection to the {place} ({failing}), or move it: hactl instance move {name} --reason TEXT"
@@ -53,6 +57,21 @@ pub(super) fn advice(record: &InstanceRecord, outage: &DependencyOutage) -> Advi
         Blame::Shared { .. } => format!("repair the {place} ({failing}); the service then returns by itself"),
         Blame::Unknown { .. } => format!(
             "check the {place}, and {node}'s connection to it ({failing}); the service returns by itself once that works"
+        ),
+    })
+}
+
+fn advice_for_drbd(record: &InstanceRecord, blame: &Blame, failing: &str) -> Advice {
+    let (name, node) = (&record.instance.name, &record.node);
+
+    Advice::manual(match blame {
+        Blame::Node { .. } => format!("repair the disk of {node} ({failing}); see `journalctl -k` there"),
+        Blame::Shared { .. } => format!(
+            "see `drbdadm status` and `journalctl -k` on both nodes ({failing}); the service returns by itself once DRBD goes on"
+        ),
+        Blame::Unknown { .. } => format!(
+            "see `drbdadm status` on {node} ({failing}); only if its own disk is at fault (this cuts its power): \
+             hactl instance evacuate {name} --reason TEXT"
         ),
     })
 }

@@ -132,6 +132,8 @@ pub enum LevelRule {
     ForcedStops,
     /// An instance may return to a node that it has left for a fault, once that node's test passes.
     ReturnAfterTest,
+    /// The readings of its two replicas decide whose fault it is that a DRBD volume fails.
+    ReplicaSymptoms,
     /// The presets of a new cluster move a service that has failed.
     MovingPresets,
 }
@@ -201,6 +203,7 @@ impl LevelRule {
             | LevelRule::RunHistory
             | LevelRule::ForcedStops
             | LevelRule::ReturnAfterTest
+            | LevelRule::ReplicaSymptoms
             | LevelRule::MovingPresets => Level::APPROVALS,
         }
     }

@@ -1,0 +1,92 @@
+//! Whose fault it is that a DRBD volume fails (`docs/devices/drbd.md`).
+//!
+//! A spare cannot test such a volume, because a secondary cannot be read. What the two replicas wait for takes the place of that test.
+//! Whether the spare's copy has every write is not decided here: each failover asks `state/instance/replication.rs`.
+
+use super::{Comparison, Finding};
+use crate::state::{ClusterState, InstanceRecord, NodeRecord};
+use vocabulary::*;
+
+impl ClusterState {
+    /// Set if the fault is that of a DRBD volume which waits for the other node or the link, or which is suspended.
+    pub(super) fn shared_replica_fault<'a>(
+        &'a self,
+        record: &'a InstanceRecord,
+        home: &NodeRecord,
+        fault: &'a DependencyFault,
+    ) -> Option<Comparison<'a>> {
+        let (instance, volume) = (&record.instance.name, self.compared_replica(record, fault)?);
+        let spare = &record.replications.get(volume)?.peer.as_ref()?.node;
+
+        // The last reading of a silent holder would excuse its node for ever.
+        let is_heard = !home.has_silent_holder() && !home.has_failed_in_silence();
+        let own = home.replica(instance, volume).filter(|_| is_heard);
+        let peer = self.nodes.get(spare).filter(|it| it.can_test());
+        let hangs_on = |node: &NodeRecord, volume| {
+            node.replica(instance, volume).is_some_and(|it| it.symptom == Some(ReplicaSymptom::DiskHangs))
+        };
+
+        let why = if own.is_some_and(|it| it.is_suspended) {
+            "DRBD has suspended the writes"
+        } else if peer.is_some_and(|peer| record.replications.keys().any(|it| hangs_on(peer, it))) {
+            "DRBD waits for the disk of that node"
+        } else if own.is_some_and(|it| it.symptom == Some(ReplicaSymptom::PeerHangs)) {
+            "DRBD waits for that node, or for the link to it"
+        } else {
+            return None;
+        };
+        Some(Comparison::Shared { spare, dependency: &fault.dependency, why })
+    }
+
+    /// `None` unless the fault is that of a DRBD volume. It must not be a [shared one](Self::shared_replica_fault).
+    pub(super) fn replica_finding(
+        &self,
+        record: &InstanceRecord,
+        home: &NodeRecord,
+        spare: &NodeRecord,
+        fault: &DependencyFault,
+    ) -> Option<Finding<'static>> {
+        let (instance, volume) = (&record.instance.name, self.compared_replica(record, fault)?);
+
+        let is_of_own_disk = match home.replica(instance, volume).and_then(|it| it.symptom) {
+            Some(ReplicaSymptom::DiskHangs) => fault.symptom.is_hang(),
+            // Without a disk, all that can hang is the peer or the link.
+            Some(ReplicaSymptom::DiskFailed) => !fault.symptom.is_hang(),
+            Some(ReplicaSymptom::PeerHangs) | None => false,
+        };
+        let has_copy =
+            record.replica_misfit(&spare.node.name).is_none() && spare.replica(instance, volume).is_some();
+
+        // The spare would not be promoted, so a fence would help nobody.
+        let loses_nothing = self.plan_of_instance(instance).is_some_and(|it| it.decision.rollback.is_none());
+        let has_fallen_behind = loses_nothing && self.replica_obstacle(record).is_some();
+
+        let why = if !is_of_own_disk {
+            "a secondary cannot be read, and DRBD shows no fault of the primary's disk"
+        } else if !has_copy {
+            "it reports no DRBD copy of the volume"
+        } else if has_fallen_behind {
+            "its DRBD copy is no longer current"
+        } else {
+            return Some(Finding::Absent);
+        };
+        Some(Finding::Untestable { why })
+    }
+
+    /// The DRBD volume that the fault is of, if the cluster compares its replicas.
+    fn compared_replica<'a>(
+        &self,
+        record: &InstanceRecord,
+        fault: &'a DependencyFault,
+    ) -> Option<&'a VolumeId> {
+        record.failing_replica(fault).filter(|_| self.level.has(LevelRule::ReplicaSymptoms))
+    }
+}
+
+impl InstanceRecord {
+    /// The DRBD volume that the fault is of.
+    pub(crate) fn failing_replica<'a>(&self, fault: &'a DependencyFault) -> Option<&'a VolumeId> {
+        let Dependency::Volume { volume } = &fault.dependency else { return None };
+        self.replications.contains_key(volume).then_some(volume)
+    }
+}
