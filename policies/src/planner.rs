@@ -203,8 +203,11 @@ impl<'a> PlanContext<'a> {
             return;
         }
 
+        // A service that works has no failure to which a committed refusal would belong, and nothing would clear it.
+        let still_serves = cause == Cause::DiskFailed;
         match self.decide_move(record, from, cause) {
             Ok(decision) => self.begin(record, decision, output),
+            Err(reason) if still_serves => output.wait(Subject::Instance(name.clone()), reason),
             Err(reason) => self.withhold(record, from, reason, output),
         }
     }

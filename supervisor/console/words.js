@@ -114,6 +114,7 @@ export const CAUSES = {
   ordered: 'was fenced on request',
   did_not_start: 'did not start in time',
   service_failed: 'could not keep the service running',
+  disk_failed: 'lost its disk',
 };
 
 export const whyLeft = ({ from, cause, clean }) => (cause === 'ordered' ? `somebody ${clean ? 'asked for the move' : 'ordered it'}` : `${from} ${CAUSES[cause]}`);

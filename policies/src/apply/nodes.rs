@@ -83,7 +83,11 @@ impl ClusterState {
             Cause::Silent | Cause::PowerOff | Cause::ReportedDown | Cause::DegradedTooLong | Cause::Hung => {
                 true
             }
-            Cause::Ordered | Cause::DidNotStart | Cause::ServiceFailed | Cause::ShuttingDown => false,
+            Cause::Ordered
+            | Cause::DidNotStart
+            | Cause::ServiceFailed
+            | Cause::ShuttingDown
+            | Cause::DiskFailed => false,
         };
         if !has_not_acted || !is_for_verdict {
             return Ok(());

@@ -67,6 +67,8 @@ pub enum Cause {
     Hung,
     /// Somebody has told the node to reboot or power off, and its holder offers to release the instance first.
     ShuttingDown,
+    /// The node's disk under a DRBD volume has failed. The service still works, through the disk of the other node.
+    DiskFailed,
 }
 
 impl Cause {
@@ -93,6 +95,7 @@ impl fmt::Display for Cause {
             Cause::ServiceFailed => "its service has failed",
             Cause::Hung => "reachable, but neither our processes nor its service answer",
             Cause::ShuttingDown => "it is shutting down",
+            Cause::DiskFailed => "its disk has failed",
         })
     }
 }

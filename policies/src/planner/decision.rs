@@ -76,7 +76,11 @@ impl PlanContext<'_> {
         }
 
         let has_service_failed = record.has_faults_on(from) || self.moves_failed_service(record, from);
-        has_service_failed.then_some(Cause::ServiceFailed)
+        if has_service_failed {
+            return Some(Cause::ServiceFailed);
+        }
+
+        self.leaves_failed_disk(record, from).then_some(Cause::DiskFailed)
     }
 
     /// Like `decide`, but a planned move that has to wait does not keep the instance on a node that has a fault.
@@ -224,7 +228,7 @@ impl PlanContext<'_> {
 
     fn check_would_finish(&self, candidate: &Candidate) -> Result<(), Waiting> {
         let Candidate { record, from, cause, shutdown, .. } = candidate;
-        let node_may_work = matches!(cause, Cause::Ordered | Cause::ServiceFailed);
+        let node_may_work = matches!(cause, Cause::Ordered | Cause::ServiceFailed | Cause::DiskFailed);
         if !node_may_work {
             return Ok(());
         }
@@ -387,7 +391,9 @@ fn time_to_stop(
 
     match cause {
         Cause::Ordered => record.evacuate.as_ref()?.shutdown,
-        Cause::ServiceFailed | Cause::ShuttingDown => Some(policy.takeover.shutdown_deadline),
+        Cause::ServiceFailed | Cause::ShuttingDown | Cause::DiskFailed => {
+            Some(policy.takeover.shutdown_deadline)
+        }
         Cause::Silent
         | Cause::PowerOff
         | Cause::ReportedDown

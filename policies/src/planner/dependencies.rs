@@ -6,8 +6,8 @@
 use super::PlanContext;
 use crate::model::{Plan, Waiting};
 use crate::policy::{Mode, Policy};
-use crate::state::NodeRecord;
 use crate::state::dependencies::Comparison;
+use crate::state::{InstanceRecord, NodeRecord};
 use vocabulary::*;
 
 /// How long a holder gets to release a volume that returns errors. Lower: a node that could stop cleanly loses its power. Higher: a longer
@@ -29,6 +29,23 @@ impl PlanContext<'_> {
             Some(spare) => Err(Waiting::HolderReport { node: spare.clone() }),
             None => Err(Waiting::HolderReport { node: node.clone() }),
         }
+    }
+
+    /// True if the service runs on a DRBD primary that has lost its disk, and may move to a current copy without a person. Until it does,
+    /// it depends on both nodes and on their link.
+    pub(super) fn leaves_failed_disk(&self, record: &InstanceRecord, from: &NodeRecord) -> bool {
+        if !from.has_failed_disk() || !self.leader_state.holders.is_fresh(&record.node, self.now) {
+            return false;
+        }
+
+        let is_allowed = self.state.policy_of(record).is_some_and(|it| {
+            let acting = &it.policy.acting;
+            it.policy.services.moves_on_node_fault()
+                && acting.mode_in(&acting.hour(self.wall)) == Mode::Automatic
+        });
+        let is_running = from.holding_of(record).is_some_and(|it| it.state == ServiceState::Running);
+
+        is_allowed && is_running && self.state.replica_obstacle(record).is_none()
     }
 
     /// Checks the first step of a move for a fault, which an earlier leader may have decided.

@@ -58,7 +58,8 @@ impl Trigger {
             | Cause::DegradedTooLong
             | Cause::Hung
             | Cause::ServiceFailed
-            | Cause::ShuttingDown => Failure,
+            | Cause::ShuttingDown
+            | Cause::DiskFailed => Failure,
         }
     }
 }

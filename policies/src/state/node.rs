@@ -152,6 +152,7 @@ impl Indexed for NodeRecord {
             || self.strays().next().is_some()
             || self.has_failed_service()
             || self.is_shutting_down()
+            || self.has_failed_disk()
     }
 }
 

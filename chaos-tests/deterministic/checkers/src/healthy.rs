@@ -27,7 +27,11 @@ impl Checker for HealthyChecker {
                 if is_sound(context, node, known_after) => {}
             Cause::PowerOff | Cause::ReportedDown | Cause::DegradedTooLong | Cause::Hung => return Ok(()),
             // These claim nothing about the node's heartbeats.
-            Cause::Ordered | Cause::DidNotStart | Cause::ServiceFailed | Cause::ShuttingDown => return Ok(()),
+            Cause::Ordered
+            | Cause::DidNotStart
+            | Cause::ServiceFailed
+            | Cause::ShuttingDown
+            | Cause::DiskFailed => return Ok(()),
         }
         let hears =
             |member: &&MemberId| context.truth.hears_for(node, **member, context.now) > Some(known_after);

@@ -87,7 +87,11 @@ impl PowerChecker {
             Cause::Silent | Cause::PowerOff | Cause::ReportedDown | Cause::DegradedTooLong | Cause::Hung => {
                 return Ok(());
             }
-            Cause::Ordered | Cause::DidNotStart | Cause::ServiceFailed | Cause::ShuttingDown => {}
+            Cause::Ordered
+            | Cause::DidNotStart
+            | Cause::ServiceFailed
+            | Cause::ShuttingDown
+            | Cause::DiskFailed => {}
         }
 
         let was_unheard = context.truth.may_seem_impaired(node, Impairment::Unheard, notes.decided_at);

@@ -85,6 +85,12 @@ impl NodeRecord {
     pub(crate) fn replica(&self, instance: &InstanceId, volume: &VolumeId) -> Option<&Replica> {
         self.replica_report(instance, volume)?.reading.replica()
     }
+
+    /// True if the last report says that a primary on this node has lost its disk.
+    pub(crate) fn has_failed_disk(&self) -> bool {
+        let reports = self.holder.iter().flat_map(|it| &it.status.replicas);
+        reports.filter_map(|it| it.reading.replica()).any(|it| it.symptom == Some(ReplicaSymptom::DiskFailed))
+    }
 }
 
 impl InstanceRecord {

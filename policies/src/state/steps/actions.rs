@@ -35,7 +35,7 @@ pub(super) fn start_service(state: &ClusterState, plan: &Plan) -> Vec<Action> {
 /// The action that reads the old node's diagnosis from its BMC. A planned move needs none, because the node did not die.
 pub(super) fn diagnose(state: &ClusterState, plan: &Plan) -> Vec<Action> {
     match plan.decision.cause {
-        Cause::Ordered | Cause::ServiceFailed | Cause::ShuttingDown => vec![],
+        Cause::Ordered | Cause::ServiceFailed | Cause::ShuttingDown | Cause::DiskFailed => vec![],
         Cause::DidNotStart if plan.decision.is_giveback() => vec![],
         Cause::Silent
         | Cause::PowerOff
@@ -53,6 +53,7 @@ pub(super) fn crash_dump(state: &ClusterState, plan: &Plan) -> Vec<Action> {
         Cause::Ordered
         | Cause::ServiceFailed
         | Cause::ShuttingDown
+        | Cause::DiskFailed
         | Cause::PowerOff
         | Cause::ReportedDown => vec![],
         Cause::DidNotStart if plan.decision.is_giveback() => vec![],

@@ -50,9 +50,11 @@ impl Replicas<'_> {
 
     pub(super) fn own_trouble(&self) -> Option<String> {
         let own = self.own?;
-        let is_diskless = own.replica().is_some_and(|it| it.disk == ReplicaDisk::Diskless);
+        let has_failed =
+            |it: &Replica| it.disk == ReplicaDisk::Diskless || it.symptom == Some(ReplicaSymptom::DiskFailed);
+        let lacks_disk = own.replica().is_some_and(has_failed);
 
-        let why = own.trouble().or(is_diskless.then_some("its disk has failed, or is detached"))?;
+        let why = own.trouble().or(lacks_disk.then_some("its disk has failed, or is detached"))?;
         Some(format!("on {}, {why}", self.home))
     }
 
