@@ -114,6 +114,8 @@ export const CAUSES = {
   ordered: 'was fenced on request',
   did_not_start: 'did not start in time',
   service_failed: 'could not keep the service running',
+  hung: 'answered on the network, but ran nothing',
+  shutting_down: 'was told to shut down',
   disk_failed: 'lost its disk',
 };
 

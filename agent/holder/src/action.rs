@@ -187,6 +187,9 @@ pub enum ActionError {
     /// Another node may succeed.
     #[error("{0}")]
     Node(String),
+    /// A unit has not stopped, and its processes have done nothing during the whole attempt.
+    #[error("{0}")]
+    Stalled(String),
     /// The volume cannot be connected or read. Only the other nodes can show whether that is this node's fault or the storage's.
     #[error("{0}")]
     Unreachable(String),

@@ -94,7 +94,9 @@ impl HoldError {
             HoldError::Action(ActionError::Volume(_)) | HoldError::ReservationRefused { .. } => {
                 Some(Obstacle::Volume)
             }
-            HoldError::Action(ActionError::Node(_) | ActionError::Unreachable(_))
+            HoldError::Action(
+                ActionError::Node(_) | ActionError::Stalled(_) | ActionError::Unreachable(_),
+            )
             | HoldError::Forbidden(_)
             | HoldError::RepairForbidden { .. }
             | HoldError::OtherMount { .. }

@@ -38,6 +38,7 @@ use reconnection::Reconnection;
 use std::collections::{BTreeMap, BTreeSet};
 use supervision::Supervisor;
 use supervision::escalation::ReportedEscalation;
+use units::force::SlowStops;
 use vocabulary::{
     Holding, Milestone, Millis, MountPath, Service, ServiceAssignment, ServiceState, Supervision, UnitName,
 };
@@ -61,8 +62,7 @@ pub(crate) struct HeldInstance<Target> {
     is_permitted: bool,
     /// The units whose permits this process has taken away since.
     revoked: BTreeSet<UnitName>,
-    /// The units that have outlasted a stop, and have not been seen to end since.
-    slow_to_stop: BTreeSet<UnitName>,
+    slow_stops: SlowStops,
     other_users: OtherUsers,
     escalation: Option<ReportedEscalation>,
     /// Since when each unit of [`HoldRecord::failed_stops`] has been active again.
@@ -151,7 +151,7 @@ impl<Target: Clone> HeldInstance<Target> {
             needs_round: false,
             is_permitted: false,
             revoked: BTreeSet::new(),
-            slow_to_stop: BTreeSet::new(),
+            slow_stops: SlowStops::default(),
             other_users: OtherUsers::default(),
             escalation: None,
             active_since: BTreeMap::new(),
@@ -171,7 +171,7 @@ impl<Target: Clone> HeldInstance<Target> {
     /// Takes the probes' readings. Called in every round, whatever the order is and whichever step is running.
     pub(crate) fn begin_round(&mut self, round: &Round<'_>) {
         self.needs_round = false;
-        self.forget_ended_stops(round);
+        self.slow_stops.forget_ended(round);
 
         let has_recovered = self.dependencies.observe(&self.probes(), round.inspection, round.now);
         self.dependencies.count_failures(self.record.fault_limits, round.now);

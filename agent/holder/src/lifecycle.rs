@@ -75,7 +75,7 @@ enum Phase {
         why: String,
         units: Vec<UnitName>,
         is_ordered: bool,
-        /// An operator has ordered the restart of a service that was running, so its units keep their time to stop.
+        /// An operator has ordered the restart of a service that was running, so its units keep their time while they make progress.
         #[serde(default)]
         was_running: bool,
     },
@@ -130,6 +130,11 @@ impl Lifecycle {
 
     pub(crate) fn restarts_failed_service(&self) -> bool {
         matches!(self.phase, Phase::Stopping { was_running: false, .. })
+    }
+
+    /// True if the service is down by its own failure, and nobody's stop or slow start.
+    pub(crate) fn has_found_failure(&self) -> bool {
+        self.restarts_failed_service() || self.restart_at().is_some() || self.has_no_restart_left()
     }
 
     /// When a restart whose units do not stop is given up. `None` while that time stands still, and once the service has failed.
@@ -431,6 +436,14 @@ impl Lifecycle {
         let has_upgrade_ended = is_by_package && !seen.is_changing_packages;
         if is_stuck || has_waited || has_upgrade_ended {
             return None;
+        }
+
+        let stopping_since = self.units.changing_since(name).filter(|_| !unit.is_down());
+        if stopping_since.is_some_and(|it| has_lasted(it, FAILED_STOP_MAX, seen.now)) {
+            let why = format!(
+                "{name} was stopped on the node, and still runs; to kill it, use `hactl instance restart {instance}`"
+            );
+            return Some(Phase::Waiting { why });
         }
 
         let pause = if is_by_package { String::new() } else { format!(" after {LEFT_STOPPED_FOR},") };

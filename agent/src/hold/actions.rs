@@ -7,6 +7,7 @@ use super::context::NodeContext;
 use super::exchange::TaggedOrder;
 use super::network::{self, Network, NetworkError, ProbeError};
 use super::storage::{self, StorageTarget};
+use super::system::systemd::SystemdError;
 use super::system::{mounts, owners, space, systemd, unit_files, volume_users};
 use super::{admission, check, log_line, run_dir, settings};
 use crate::config::HoldConfig;
@@ -91,9 +92,12 @@ pub(super) fn perform(
         }
 
         Action::Start(unit) => done(systemd::start(&unit, context.follows_failed_stop)),
-        Action::Stop(unit) => done(systemd::stop(&unit)),
+        Action::Stop(unit) => match systemd::stop_and_watch(&unit) {
+            Err(stalled @ SystemdError::Stalled { .. }) => Err(ActionError::Stalled(stalled.to_string())),
+            result => done(result),
+        },
         Action::Kill(unit) => {
-            log_line(format_args!("killing the processes of {unit}, which serves nobody"));
+            log_line(format_args!("killing the processes of {unit}"));
             done(systemd::kill(&unit))
         }
         Action::FindUsers { volumes, units } => {

@@ -1,4 +1,4 @@
-//! What `/proc` shows of a process. One that has ended meanwhile shows nothing. No reading here touches the process's files, which may be on
+//! What `/proc` shows of a process. One that has ended meanwhile shows nothing. No reading here opens the process's files, which may be on
 //! storage that does not answer.
 
 use super::file::entries;
@@ -6,7 +6,9 @@ use nix::errno::Errno;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use std::fs;
-use std::path::PathBuf;
+use std::os::fd::AsRawFd;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
 
 /// The `loginuid` of a process that descends from no login.
 const NO_LOGIN: &str = "4294967295";
@@ -15,6 +17,13 @@ const ANCESTORS_MAX: usize = 64;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Process(pub(crate) u32);
+
+/// Counters that change while a process computes, reads or writes. One that only wakes up now and then hardly changes them.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Work {
+    processor_ticks: [u64; 2],
+    io: String,
+}
 
 impl Process {
     pub(crate) fn all() -> Vec<Process> {
@@ -44,6 +53,21 @@ impl Process {
         self.text("status").lines().find_map(|it| it.strip_prefix("PPid:"))?.trim().parse().ok().map(Process)
     }
 
+    /// `None` if it has ended, or one of its threads waits for a disk.
+    pub(crate) fn work(self) -> Option<Work> {
+        let waits_for_disk = |thread: &PathBuf| {
+            let stat = fs::read(thread.join("stat")).unwrap_or_default();
+            fields_after_name(&String::from_utf8_lossy(&stat)).first() == Some(&"D")
+        };
+        if entries(self.file("task")).iter().any(waits_for_disk) {
+            return None;
+        }
+
+        let stat = self.text("stat");
+        let [user, system] = *fields_after_name(&stat).get(11..13)? else { return None };
+        Some(Work { processor_ticks: [user.parse().ok()?, system.parse().ok()?], io: self.text("io") })
+    }
+
     /// True also for the process itself.
     pub(crate) fn descends_from(self, ancestor: Process) -> bool {
         std::iter::successors(Some(self), |it| it.parent()).take(ANCESTORS_MAX).any(|it| it == ancestor)
@@ -62,11 +86,16 @@ impl Process {
         fs::read_link(self.file("ns/mnt")).ok()
     }
 
-    /// Its working and root directories, and the files that it has open or mapped.
-    pub(crate) fn used_paths(self) -> impl Iterator<Item = PathBuf> {
+    /// The ids of the mounts with its working and root directories, and with the files that it has open or mapped. Only for the paths
+    /// that `is_wanted` selects, because an NFS server may be asked for those.
+    pub(crate) fn used_mounts(self, is_wanted: impl Fn(&Path) -> bool) -> impl Iterator<Item = u32> {
         let directories = ["cwd", "root"].map(|it| self.file(it));
         let files = ["fd", "map_files"].into_iter().flat_map(move |it| entries(self.file(it)));
-        directories.into_iter().chain(files).filter_map(|link| fs::read_link(link).ok())
+
+        let links = directories.into_iter().chain(files);
+        links
+            .filter(move |it| fs::read_link(it).is_ok_and(|path| is_wanted(&path)))
+            .filter_map(|it| mount_id(&it))
     }
 
     /// A process that has ended already is no error.
@@ -78,6 +107,18 @@ impl Process {
             Err(error) => Err(error),
         }
     }
+}
+
+/// `O_PATH` does not open the file itself (open(2), `proc_pid_fdinfo(5)`).
+fn mount_id(link: &Path) -> Option<u32> {
+    let place = fs::File::options().read(true).custom_flags(nix::libc::O_PATH).open(link).ok()?;
+    let details = fs::read_to_string(format!("/proc/self/fdinfo/{}", place.as_raw_fd())).ok()?;
+    details.lines().find_map(|it| it.strip_prefix("mnt_id:"))?.trim().parse().ok()
+}
+
+/// From the state on. The name may contain spaces and brackets (`proc_pid_stat(5)`).
+fn fields_after_name(stat: &str) -> Vec<&str> {
+    stat.rsplit_once(") ").map(|(_, fields)| fields.split(' ').collect()).unwrap_or_default()
 }
 
 /// `cgroups` has one line for each hierarchy (cgroups(7)). systemd's is the unified one, or has its name. The other may exist unused.

@@ -17,6 +17,7 @@ use crate::rules::gates::checks::Checks;
 use crate::rules::gates::{GateInput, Passage, Trigger};
 use crate::rules::placement::{Choice, PlacementRequest};
 use crate::state::dependencies::WorkingSpares;
+use crate::state::holders::stops::FORCED_STOP_MAX;
 use crate::state::{InstanceRecord, NodeRecord, NodeState, PolicyRecord};
 use checks::LeaderChecks;
 use std::cell::OnceCell;
@@ -83,7 +84,7 @@ impl PlanContext<'_> {
         self.leaves_failed_disk(record, from).then_some(Cause::DiskFailed)
     }
 
-    /// Like `decide`, but a planned move that has to wait does not keep the instance on a node that has a fault.
+    /// Like `decide`, but a planned move that has to wait does not keep the instance on a node that has a fault or shuts down.
     pub(super) fn decide_move(
         &self,
         record: &InstanceRecord,
@@ -91,6 +92,9 @@ impl PlanContext<'_> {
         cause: Cause,
     ) -> Result<Decision, Waiting> {
         match self.decide(record, from, cause) {
+            Err(reason) if record.has_planned_move() && self.offers_release(record, from) => {
+                self.decide(record, from, Cause::ShuttingDown).or(Err(reason))
+            }
             Err(reason) if record.has_planned_move() && record.has_faults_on(from) => {
                 self.decide(record, from, Cause::ServiceFailed).or(Err(reason))
             }
@@ -183,7 +187,9 @@ impl PlanContext<'_> {
         let shutdown = if gives_back {
             Some(policy.policy.takeover.shutdown_deadline)
         } else {
-            time_to_stop(record, from, &cause, &policy.policy)
+            let time = time_to_stop(record, from, &cause, &policy.policy);
+            let is_forced = cause == Cause::ServiceFailed && self.state.can_force_stop(from);
+            if is_forced { time.map(|it| it.min(FORCED_STOP_MAX)) } else { time }
         };
 
         let stays_stopped = record.pause.as_ref().is_some_and(|order| !order.is_start());

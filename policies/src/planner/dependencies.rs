@@ -7,12 +7,9 @@ use super::PlanContext;
 use crate::model::{Plan, Waiting};
 use crate::policy::{Mode, Policy};
 use crate::state::dependencies::Comparison;
+use crate::state::holders::stops::STOP_WITH_ERRORS_MAX;
 use crate::state::{InstanceRecord, NodeRecord};
 use vocabulary::*;
-
-/// How long a holder gets to release a volume that returns errors. Lower: a node that could stop cleanly loses its power. Higher: a longer
-/// outage if it cannot.
-const STOP_WITH_ERRORS_MAX: Millis = Millis::secs(5);
 
 impl PlanContext<'_> {
     /// Checks that the node and one of the spares have just repeated to this leader what the log says.

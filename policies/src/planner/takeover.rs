@@ -87,6 +87,9 @@ impl PlanContext<'_> {
         if spare.is_checking_file_system() {
             return NextStep::Wait;
         }
+        if self.offers_release(record, spare) {
+            return NextStep::GiveUp;
+        }
         if !self.can_be_asked(plan, spare) {
             return if is_late { NextStep::GiveUp } else { NextStep::Wait };
         }

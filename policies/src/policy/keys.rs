@@ -336,7 +336,7 @@ pub const KEYS: &[PolicyKey] = &[
     optional(
         "services.release_after",
         ValueKind::Time,
-        "release a service's node this long after it was fenced for a failure, unless it exceeds `spares.strikes_max`; unset: only an operator does",
+        "release a service's node this long after it was fenced for a failure, unless it exceeds `spares.strikes_max`, or else 3 strikes; unset: only an operator does",
     ),
     key(
         "services.power_on",

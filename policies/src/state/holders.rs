@@ -13,7 +13,7 @@ pub(crate) mod reachability;
 pub(crate) mod report;
 mod rest;
 mod spare_tasks;
-mod stops;
+pub(crate) mod stops;
 pub(crate) mod strays;
 mod trust;
 mod used_elsewhere;

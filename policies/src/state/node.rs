@@ -159,8 +159,12 @@ impl Indexed for NodeRecord {
 impl NodeRecord {
     /// How often the node was recently fenced for a failure, if that is more than the policy allows for a spare.
     pub(crate) fn excess_strikes(&self, spares: &Spares, now: Wall) -> Option<usize> {
-        let count = self.strikes.iter().filter(|at| now.since(**at) < spares.strikes_within).count();
+        let count = self.recent_strikes(spares, now);
         (count > spares.strikes_max? as usize).then_some(count)
+    }
+
+    fn recent_strikes(&self, spares: &Spares, now: Wall) -> usize {
+        self.strikes.iter().filter(|at| now.since(**at) < spares.strikes_within).count()
     }
 
     /// The first of the required labels that the node lacks, with its value.

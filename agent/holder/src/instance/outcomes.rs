@@ -62,8 +62,12 @@ impl<Target: Clone> HeldInstance<Target> {
     #[expect(clippy::wildcard_enum_match_arm, reason = "no other action ends anything")]
     fn note_resistance(&mut self, action: &Action<Target>, result: &ActionResult<Target>) {
         match action {
-            Action::Stop(unit) if result.is_err() => drop(self.slow_to_stop.insert(unit.clone())),
-            Action::Start(unit) => drop(self.slow_to_stop.remove(unit)),
+            Action::Stop(unit) => {
+                if let Err(error) = result {
+                    self.slow_stops.note_failure(unit, error);
+                }
+            }
+            Action::Start(unit) => self.slow_stops.forget(unit),
             Action::Unmount(_) | Action::Disconnect { .. } => {
                 self.other_users.are_in_the_way |= result.is_err();
             }

@@ -140,7 +140,7 @@ impl<Target: Clone> HeldInstance<Target> {
         }
 
         if let Some(action) = self.record.lifecycle.step(&seen) {
-            self.start_unit_action(action, &seen, tasks);
+            self.start_unit_action(action, &seen, round, tasks);
         }
         let has_all_units = self.record.early_units().is_none();
         if has_all_units && seen.are_active() {
@@ -199,6 +199,7 @@ impl<Target: Clone> HeldInstance<Target> {
         &mut self,
         action: UnitAction,
         seen: &ServiceObservation<'_>,
+        round: &Round<'_>,
         tasks: &mut Tasks<Target>,
     ) {
         match action {
@@ -212,8 +213,7 @@ impl<Target: Clone> HeldInstance<Target> {
             UnitAction::Stop(_) if seen.now < self.stop_at => {}
             UnitAction::Stop(unit) => {
                 tasks.abandon(|it| is_start_of(it, &unit));
-                let serves_nobody = self.record.lifecycle.restarts_failed_service();
-                tasks.start(seen.now, self.stop_of(unit, serves_nobody, seen.now));
+                tasks.start(seen.now, self.stop_of(unit, round));
             }
             UnitAction::Remount => self.needs_round = true,
         }

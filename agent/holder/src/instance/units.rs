@@ -1,12 +1,14 @@
 //! Permits an instance's units to start, and stops them for good.
 
+pub(super) mod force;
+
 use super::{Halt, HeldInstance, Progress, act};
 use crate::action::Action;
 use crate::error::HoldError;
 use crate::record::units_and_check;
 use crate::round::Round;
 use crate::unit::Activity;
-use vocabulary::{Millis, Service, StopForce, UnitName};
+use vocabulary::{Service, UnitName};
 
 impl<Target: Clone> HeldInstance<Target> {
     pub(super) fn permit(&self, round: &Round<'_>) -> Progress<Target> {
@@ -79,28 +81,8 @@ impl<Target: Clone> HeldInstance<Target> {
             if self.attempt.stopped.contains(unit) {
                 return Err(HoldError::StillRuns(in_use.clone()).into());
             }
-            return act(self.stop_of(unit.clone(), self.may_kill_dropped_units(round), round.now));
+            return act(self.stop_of(unit.clone(), round));
         }
         Ok(())
-    }
-
-    /// A repair stops the units only if they have lost a file system.
-    pub(super) fn may_kill_dropped_units(&self, round: &Round<'_>) -> bool {
-        self.is_repairing() || round.instructions.force() >= StopForce::Units
-    }
-
-    /// A unit that serves nobody gets one chance to stop cleanly, whatever its file allows. On a dead volume it gets none, because it could
-    /// save nothing.
-    pub(super) fn stop_of(&self, unit: UnitName, serves_nobody: bool, now: Millis) -> Action<Target> {
-        let has_dead_volume = self.dependencies.has_confirmed_volume_fault(self.record.fault_limits, now);
-        let is_clean_stop_useless = has_dead_volume || self.slow_to_stop.contains(&unit);
-
-        if serves_nobody && is_clean_stop_useless { Action::Kill(unit) } else { Action::Stop(unit) }
-    }
-
-    /// A stop that has failed while systemd does not answer says nothing about the unit.
-    pub(super) fn forget_ended_stops(&mut self, round: &Round<'_>) {
-        self.slow_to_stop
-            .retain(|unit| matches!(round.inspection.unit(unit), Ok(Some(it)) if it.in_use.is_some()));
     }
 }

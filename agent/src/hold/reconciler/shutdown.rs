@@ -19,8 +19,9 @@ const MOVE_MARK: &str = "moving";
 /// How long a shutdown waits for the leader, before the release and after it. Lower: an election costs the node its power. Higher: a node
 /// without a spare takes longer to shut down.
 const LEADER_WAIT_MAX: Duration = Duration::from_secs(5);
-/// How long a shutdown waits for the release itself.
-const RELEASE_MAX: &str = "5min";
+/// How long a shutdown waits for the release itself, which the leader ends at the policy's deadline. systemd forces a reboot after this time
+/// anyway (`reboot.target`).
+const RELEASE_MAX: &str = "30min";
 const POLL: Duration = Duration::from_millis(20);
 const RETRY: Duration = Duration::from_secs(15);
 

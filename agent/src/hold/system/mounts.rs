@@ -32,6 +32,7 @@ struct MountEntry {
 }
 
 pub(crate) struct VolumeMount {
+    pub(crate) id: u32,
     pub(crate) point: PathBuf,
     /// As in [`MountLine::is_propagated`].
     pub(crate) is_propagated: bool,
@@ -85,7 +86,11 @@ impl MountTable {
             |entry: &&MountEntry| volumes.iter().any(|it| entry.is_of(&it.source.what, it.device));
         let entries = self.entries.iter().filter(is_of_volume);
         entries
-            .map(|it| VolumeMount { point: mountinfo::unescaped(&it.path), is_propagated: it.is_propagated })
+            .map(|it| VolumeMount {
+                id: it.id,
+                point: mountinfo::unescaped(&it.path),
+                is_propagated: it.is_propagated,
+            })
             .collect()
     }
 

@@ -23,7 +23,7 @@ pub(crate) use bus::{expect_responsive, generation};
 pub(crate) use description::{Condition, Description, describe};
 pub(crate) use group::{Group, LeftOut, group, is_node_unit_name};
 pub(crate) use jobs::{MountProgress, run_once, start, start_mount, stop, stop_mount};
-pub(crate) use kill::kill;
+pub(crate) use kill::{kill, stop_and_watch};
 pub(crate) use reading::{read, read_failure, unstarted_helpers};
 pub(crate) use results::{JobResult, UnitResult};
 
@@ -53,6 +53,8 @@ pub(crate) enum SystemdError {
     StillStarting { unit: String, waited: Duration },
     #[error("{unit} has not stopped yet; see `systemctl status '{unit}'`")]
     StillRunning { unit: String },
+    #[error("{unit} has not stopped yet, and its processes are idle; see `systemctl status '{unit}'`")]
+    Stalled { unit: String },
     #[error(
         "{unit} has stopped and left processes behind; end them (`systemctl status '{unit}'`), and check its KillMode="
     )]

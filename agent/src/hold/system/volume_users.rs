@@ -2,12 +2,12 @@
 //!
 //! A process does that by an open file or a directory, or by living in a mount namespace that an unmount here does not reach.
 
-use super::mounts::{self, MountTable};
+use super::mounts::{self, MountTable, VolumeMount};
 use super::systemd;
 use crate::node::process::Process;
 use holder::VolumeConnection;
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use vocabulary::UnitName;
 
 /// The cluster needs these in order to move the instance at all.
@@ -44,32 +44,46 @@ pub(crate) fn end(volumes: &[VolumeConnection]) -> Result<Vec<String>, String> {
 }
 
 fn find(volumes: &[VolumeConnection]) -> Result<Vec<User>, String> {
-    let points = Vec::from_iter(MountTable::read()?.mounts_of(volumes).into_iter().map(|it| it.point));
-    let namespaces = detached_namespaces(volumes, !points.is_empty());
+    let here = MountTable::read()?.mounts_of(volumes);
+    let elsewhere = other_namespaces(volumes);
 
     let usage_of = |process: Process| {
-        if let Some(point) = process.mount_namespace().and_then(|it| namespaces.get(&it)) {
-            return Some(format!("has a mount of its own at {}", shown(point)));
+        let of_namespace = process.mount_namespace().and_then(|it| elsewhere.get(&it));
+        if let Some(mount) = of_namespace.into_iter().flatten().find(|it| outlasts_unmount(it, &here)) {
+            return Some(format!("has a mount of its own at {}", shown(&mount.point)));
         }
-        let point = process.used_paths().find_map(|path| points.iter().find(|it| path.starts_with(it)))?;
-        Some(format!("uses {}", shown(point)))
+
+        // The path alone may also be that of a container's directory, or of one below the mount.
+        let mounts = of_namespace.unwrap_or(&here);
+        let is_near = |path: &Path| mounts.iter().any(|it| path.starts_with(&it.point));
+        let mount = process.used_mounts(is_near).find_map(|id| mounts.iter().find(|it| it.id == id))?;
+        Some(format!("uses {}", shown(&mount.point)))
     };
 
     // The holder's own probes end before an unmount, and systemd's use ends with the units.
     let is_other = |it: &Process| it.0 != 1 && *it != Process::own() && it.parent() != Some(Process::own());
     let user = |process: Process| Some(User { usage: usage_of(process)?, units: process.units(), process });
-    Ok(Process::all().into_iter().filter_map(user).filter(|it| is_other(&it.process)).collect())
+    Ok(Process::all().into_iter().filter(is_other).filter_map(user).collect())
 }
 
-/// The other mount namespaces in which a volume stays mounted after its unmount here, each with the mount point.
-fn detached_namespaces(volumes: &[VolumeConnection], is_mounted_here: bool) -> BTreeMap<PathBuf, PathBuf> {
+/// The volumes' mounts in each mount namespace but ours.
+fn other_namespaces(volumes: &[VolumeConnection]) -> BTreeMap<PathBuf, Vec<VolumeMount>> {
     let own = Process::own().mount_namespace();
-    let detached = |(id, table): (u32, MountTable)| {
-        let namespace = Process(id).mount_namespace().filter(|it| Some(it) != own.as_ref())?;
-        let mount = table.mounts_of(volumes).into_iter().find(|it| !is_mounted_here || !it.is_propagated)?;
-        Some((namespace, mount.point))
-    };
-    mounts::of_processes().into_iter().filter_map(detached).collect()
+    let mut namespaces = BTreeMap::<_, Vec<_>>::new();
+
+    for (id, table) in mounts::of_processes() {
+        if let Some(namespace) = Process(id).mount_namespace().filter(|it| Some(it) != own.as_ref()) {
+            namespaces.entry(namespace).or_default().extend(table.mounts_of(volumes));
+        }
+    }
+    namespaces
+}
+
+/// An unmount reaches only the copies of that mount, which may be below another root. It does not reach a bind mount at another place.
+fn outlasts_unmount(mount: &VolumeMount, here: &[VolumeMount]) -> bool {
+    let is_copy_of =
+        |ours: &VolumeMount| ours.point.strip_prefix("/").is_ok_and(|it| mount.point.ends_with(it));
+    !(mount.is_propagated && here.iter().any(is_copy_of))
 }
 
 impl User {
@@ -92,6 +106,6 @@ fn describe(users: &[User]) -> Vec<String> {
     firsts.map(sentence).collect()
 }
 
-fn shown(path: &std::path::Path) -> String {
+fn shown(path: &Path) -> String {
     path.to_string_lossy().replace(char::is_control, "?")
 }

@@ -48,7 +48,9 @@ impl FailedServiceChecker {
                         context.sometimes("a failed service is moved");
                         self.moved.insert(instance.clone());
                     }
-                    Some((instance, Cause::Ordered)) => drop(self.moved.remove(instance)),
+                    Some((instance, Cause::Ordered | Cause::ShuttingDown)) => {
+                        drop(self.moved.remove(instance))
+                    }
                     Some(_) | None => {}
                 }
             }

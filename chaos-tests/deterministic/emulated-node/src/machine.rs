@@ -421,7 +421,7 @@ impl Machine {
                 Ok(Outcome::Done)
             }
             Action::Stop(unit) | Action::Kill(unit) if self.resists_stop(action) => {
-                node_fault(format!("{unit} has not stopped yet"))
+                Err(ActionError::Stalled(format!("{unit} has not stopped yet")))
             }
             Action::Stop(unit) => {
                 self.stop_unit(unit);

@@ -225,8 +225,8 @@ impl InstanceRecord {
             self.pause = None;
         }
 
-        // A failed service is moved only once, until an operator has moved it.
-        if decision.cause == Cause::Ordered {
+        // A failed service is moved only once, until an operator has moved it or rebooted its node.
+        if matches!(decision.cause, Cause::Ordered | Cause::ShuttingDown) {
             self.was_moved = false;
         } else if decision.cause == Cause::ServiceFailed && decision.fault.is_none() {
             self.was_moved = true;

@@ -5,7 +5,14 @@
 
 use crate::model::{Cause, Plan, Waiting};
 use crate::state::{ClusterState, InstanceRecord, NodeRecord};
-use vocabulary::{Feature, LevelRule, StopForce};
+use vocabulary::{Feature, LevelRule, Millis, StopForce};
+
+/// How long a holder that may kill gets to release a service that serves nobody. Lower: a node that still writes its cache back loses its
+/// power. Higher: a process that survives a kill, or a stop command that hangs, keeps the service down for longer.
+pub(crate) const FORCED_STOP_MAX: Millis = Millis::secs(60);
+/// How long a holder gets to release a volume that returns errors. Lower: a node that could stop cleanly loses its power. Higher: a longer
+/// outage if it cannot.
+pub(crate) const STOP_WITH_ERRORS_MAX: Millis = Millis::secs(5);
 
 impl NodeRecord {
     /// True if the last report says that the node is shutting down with its instance.
@@ -44,6 +51,12 @@ impl ClusterState {
             Some([]) => Ok(()),
             Some(users) => Err(Waiting::VolumeInUse { node, users: users.to_vec() }),
         }
+    }
+
+    /// True if the node's holder would kill the units of a service that has failed.
+    pub(crate) fn can_force_stop(&self, home: &NodeRecord) -> bool {
+        self.level.has(LevelRule::ForcedStops)
+            && home.holder.as_ref().is_some_and(|it| it.has(Feature::OtherUsers))
     }
 
     /// What the holder of the plan's old node may kill.

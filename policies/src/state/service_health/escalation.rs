@@ -1,9 +1,11 @@
 //! Which step comes next for a service that is down, and when.
 
+use crate::model::Plan;
+use crate::state::holders::stops::STOP_WITH_ERRORS_MAX;
 use crate::state::{ClusterState, InstanceRecord, NodeRecord};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
-use vocabulary::{EscalationStep, NodeId, ServiceState, Symptom, Wall};
+use vocabulary::{Dependency, DependencyFault, EscalationStep, ServiceState, Symptom, Wall};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Escalation {
@@ -20,11 +22,12 @@ impl ClusterState {
         let Some(home) = self.nodes.get(&record.node).filter(|it| !it.is_down()) else { return vec![] };
         let of_holder = self.holders_escalation(record, home);
 
-        let of_leader = match self.plan_of_instance(&record.instance.name) {
-            Some(plan) => plan.open_service_stop().zip(plan.decision.shutdown).map(|(stop, limit)| {
-                fence_after_stop(&plan.decision.from, Wall(stop.at.0.saturating_add(limit.0)))
-            }),
-            None if of_holder.as_ref().is_some_and(|it| it.step == EscalationStep::Move) => None,
+        let plan = self.plan_of_instance(&record.instance.name);
+        let is_move_announced = of_holder.as_ref().is_some_and(|it| it.step == EscalationStep::Move);
+
+        let of_leader = match plan.filter(|it| it.service_start().is_none()) {
+            Some(plan) => fence_after_stop(plan, home.faults_of(record)),
+            None if is_move_announced => None,
             None => self.pending_move(record, home, now),
         };
         of_holder.into_iter().chain(of_leader).collect()
@@ -62,8 +65,9 @@ impl ClusterState {
         }
         match holding.state {
             ServiceState::Failed { .. } => pending("as soon as a spare can take it".to_owned()),
-            ServiceState::Restarting { .. } | ServiceState::Starting { trouble: Some(_) } => {
-                pending("once its restarts are used up".to_owned())
+            ServiceState::Restarting { .. } => pending("if its restarts are used up".to_owned()),
+            ServiceState::Starting { trouble: Some(_) } => {
+                pending("if its restarts are used up, or its start outlasts services.start_max".to_owned())
             }
             ServiceState::Starting { trouble: None }
             | ServiceState::Running
@@ -72,7 +76,15 @@ impl ClusterState {
     }
 }
 
-fn fence_after_stop(node: &NodeId, deadline: Wall) -> Escalation {
-    let condition = format!("unless {node} releases the service");
-    Escalation { step: EscalationStep::Fence, at: Some(deadline), condition }
+fn fence_after_stop(plan: &Plan, faults: &[DependencyFault]) -> Option<Escalation> {
+    let (stop, node) = (plan.open_service_stop()?, &plan.decision.from);
+    let has_dead_volume = plan.decision.fault.is_some()
+        && faults.iter().any(|it| it.is_confirmed && matches!(it.dependency, Dependency::Volume { .. }));
+    let limit = if has_dead_volume { STOP_WITH_ERRORS_MAX } else { plan.decision.shutdown? };
+
+    Some(Escalation {
+        step: EscalationStep::Fence,
+        at: Some(Wall(stop.at.0.saturating_add(limit.0))),
+        condition: format!("unless {node} releases the service"),
+    })
 }

@@ -1,9 +1,9 @@
 //! Tells the leader what the holder will do next for a service that is down, and when.
 
-use crate::action::{Action, STOP_MAX};
+use crate::action::Action;
 use crate::instance::HeldInstance;
 use crate::round::Round;
-use crate::tasks::Tasks;
+use crate::tasks::{Task, Tasks};
 use crate::time::{TICK, after, has_lasted};
 use vocabulary::{EscalationStep, HolderEscalation, Millis};
 
@@ -32,13 +32,13 @@ impl<Target: Clone> HeldInstance<Target> {
     fn next_escalation(&self, round: &Round<'_>, tasks: &Tasks<Target>) -> Option<(EscalationStep, Millis)> {
         let lifecycle = &self.record.lifecycle;
 
-        if let Some(stop) = tasks.find(|it| matches!(it, Action::Stop(_))) {
-            let may_kill = lifecycle.restarts_failed_service() || self.may_kill_dropped_units(round);
-            let is_slow = has_lasted(stop.started_at, TICK, round.now);
-            return (may_kill && is_slow).then(|| (EscalationStep::Kill, after(stop.started_at, STOP_MAX)));
+        let stop = tasks.find(|it| matches!(it, Action::Stop(_)));
+        if let Some(Task { action: Action::Stop(unit), started_at, .. }) = stop {
+            let due = after(*started_at, self.time_until_kill(unit, round)?);
+            return has_lasted(*started_at, TICK, round.now).then_some((EscalationStep::Kill, due));
         }
 
-        let has_slow_unit = !self.slow_to_stop.is_empty();
+        let has_slow_unit = !self.slow_stops.is_empty();
         match (round.instructions.assignment(), lifecycle.stop_overdue_at()) {
             (Some(_), Some(due)) => has_slow_unit.then_some((EscalationStep::Move, due)),
             (Some(_), None) => lifecycle.restart_at().map(|due| (EscalationStep::Restart, due)),

@@ -6,8 +6,14 @@ use vocabulary::{HolderOrder, Service, ServiceAssignment, StopForce};
 /// Like Debian's PostgreSQL in a deadlock: the stop command waits for the daemon, and fails if that was killed.
 const DEADLOCKED: &str = "[Service]\nExecStart=sh -c 'trap \"\" TERM; sleep infinity & wait'\nTimeoutStopSec=1h\n\
     ExecStop=sh -c 'while kill -0 $MAINPID; do sleep 0.1; done; touch /run/cleaned-up; false'\n";
+const SAVES_FOR_EVER: &str = "[Service]\nExecStart=sh -c 'trap \"\" TERM; while sleep 0.1; do echo > /run/saved; done'\nTimeoutStopSec=1h\n";
 const PRIVATE_MOUNT: &str = "[Service]\nType=notify\nNotifyAccess=all\n\
     ExecStart=unshare --mount --propagation private sh -c 'systemd-notify --ready; exec sleep infinity'\n";
+const BOUND_ELSEWHERE: &str = "[Service]\nType=notify\nNotifyAccess=all\nExecStart=unshare --mount --propagation slave \
+    sh -c 'mount --bind /srv/db /mnt; systemd-notify --ready; exec sleep infinity'\n";
+/// Like a container that has a directory of its own at the volume's path.
+const SAME_PATH: &str = "[Service]\nType=notify\nNotifyAccess=all\nExecStart=unshare --mount --propagation private \
+    sh -c 'umount -l /srv/db; mount -t tmpfs own /srv/db; cd /srv/db; systemd-notify --ready; exec sleep infinity'\n";
 
 fn release_with(service: &Service, force: StopForce) -> HolderOrder {
     let mut order = release();
@@ -17,15 +23,17 @@ fn release_with(service: &Service, force: StopForce) -> HolderOrder {
     order
 }
 
-/// Two services that use the volume, and one whose copy of the mount goes with the holder's.
+/// Three services that use the volume, one whose copy of the mount goes with the holder's, and one that only seems to use it.
 fn start_other_services(rig: &Rig) {
     let sandboxed = format!("{DAEMON}PrivateTmp=yes\n");
     rig.install(&[
         ("shell.service", MOUNT_USER),
         ("monitor.service", PRIVATE_MOUNT),
+        ("backup.service", BOUND_ELSEWHERE),
+        ("bystander.service", SAME_PATH),
         ("sandboxed.service", &sandboxed),
     ]);
-    rig.node.run("systemctl start shell monitor sandboxed");
+    rig.node.run("systemctl start shell monitor backup sandboxed bystander");
 }
 
 #[test]
@@ -48,16 +56,24 @@ fn a_unit_that_fails_its_check_is_killed_whatever_its_file_allows() {
 }
 
 #[test]
-fn only_a_release_for_a_failure_kills_a_unit() {
-    let Some((rig, service)) = Rig::running(&[("app.service", DEADLOCKED)]) else { return };
+fn only_a_release_for_a_failure_kills_a_unit_that_makes_progress() {
+    let Some((rig, service)) = Rig::running(&[("app.service", SAVES_FOR_EVER)]) else { return };
     let pid = rig.property("app", "MainPID");
 
     rig.leader.order(release_with(&service, StopForce::OtherUsers));
-    rig.state("has not stopped yet");
-    rig.expect_steady();
-    assert_eq!(rig.property("app", "MainPID"), pid);
+    let holding = rig.state("has not stopped yet; see");
+    assert_eq!((holding.escalation, rig.property("app", "MainPID")), (None, pid));
 
     rig.leader.order(release_with(&service, StopForce::Units));
+    rig.expect_released();
+}
+
+#[test]
+fn a_planned_move_kills_a_unit_that_makes_no_progress() {
+    let Some((rig, service)) = Rig::running(&[("app.service", DEADLOCKED)]) else { return };
+
+    rig.leader.order(release_with(&service, StopForce::OtherUsers));
+    rig.state("its processes are idle");
     rig.expect_released();
     rig.node.run("test -e /run/cleaned-up");
 }
@@ -73,11 +89,12 @@ fn other_users_are_named_while_the_order_asks_and_the_service_is_not() {
 
     let asking = ServiceAssignment { lists_users: true, ..assignment(1, &db(), Some(LIMITS)) };
     rig.leader.order(HolderOrder::Hold(Box::new(asking)));
-    let users = listed(Some(2)).unwrap().join("\n");
+    let users = listed(Some(3)).unwrap().join("\n");
     assert!(users.contains("in shell.service uses /srv/db"), "{users}");
     assert!(users.contains("in monitor.service has a mount of its own at /srv/db"), "{users}");
+    assert!(users.contains("in backup.service has a mount of its own at /mnt"), "{users}");
 
-    rig.node.run("systemctl stop shell monitor");
+    rig.node.run("systemctl stop shell monitor backup");
     listed(Some(0));
     rig.leader.order(hold(1, &db()));
     listed(None);
@@ -95,8 +112,8 @@ fn a_release_kills_other_users_only_if_its_order_allows_that() {
 
     rig.leader.order(release_with(&db(), StopForce::OtherUsers));
     rig.expect_released();
-    rig.node.wait_until("! systemctl is-active shell monitor");
-    rig.node.run("systemctl is-active sandboxed");
+    rig.node.wait_until("! systemctl is-active shell monitor backup");
+    rig.node.run("systemctl is-active sandboxed; systemctl is-active bystander");
 }
 
 #[test]
