@@ -263,7 +263,7 @@ test-sites: $(WITH_DEBUG) ## Play the recipes for LVM, NFS and ZFS, and fail the
 	@$(SYSTEM)/sites/run $(DEBUG_DIR) $(call failovers_or,4) $(ONLY)
 
 # Unoptimised, a member takes most of an emulated processor, and starves the holder and systemd beside it.
-test-drbd: $(WITH_RELEASE) ## Play docs/own-disks.md as written, then faults under a writing client ## ONLY="confined lvm settings handler disk faults loss"; FAILOVERS=n; PROGRAMS=DIR
+test-drbd: $(WITH_RELEASE) ## Play docs/own-disks.md as written, then faults under a writing client ## ONLY="hang disk spare-hang link suspension lvm faults loss"; FAILOVERS=n; PROGRAMS=DIR
 	@$(SYSTEM)/drbd/run $(RELEASE_DIR) $(call failovers_or,each) $(ONLY)
 
 test-lvm: ## Which Cinder call cuts a writer off, with real LVM, tgt and LIO (Debian 12)

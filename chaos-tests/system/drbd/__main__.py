@@ -16,7 +16,7 @@ from rig.commands import shell
 from service.client import Client
 from service.site import REPOSITORY
 
-from . import trials
+from . import stalls, trials
 from .faults import FAULTS
 from .pair import Pair
 from .reader import Reader, commands_of
@@ -24,6 +24,14 @@ from .reader import Reader, commands_of
 LOGS = REPOSITORY / "target/drbd"
 # These only measure, and run only when they are named.
 BENCHMARKS = {"pause"}
+# These come first, while the policy is still the default one.
+STALLS = {
+    "hang": stalls.active_disk_hangs,
+    "disk": stalls.active_disk_fails,
+    "spare-hang": stalls.spare_disk_hangs,
+    "link": stalls.link_is_cut,
+    "suspension": stalls.writes_are_suspended,
+}
 
 
 def main(programs: str, failovers: str, *names: str) -> None:
@@ -34,15 +42,15 @@ def main(programs: str, failovers: str, *names: str) -> None:
         "settings": trials.wrong_settings,
         "handler": trials.failing_handler,
         "file": trials.broken_file,
-        "disk": trials.failed_disk,
         "alone": trials.start_alone,
         "faults": partial(trials.fail_over, count=len(FAULTS) if failovers == "each" else int(failovers)),
         "pause": trials.compare_pauses,
         "loss": trials.accept_loss,
     }
     require(os.getpid() == 1, "this needs its own namespaces; start it with chaos-tests/system/drbd/run")
-    require(set(names) <= every_trial.keys(), f"the trials are: {' '.join(every_trial)}")
-    wanted = set(names) or every_trial.keys() - BENCHMARKS
+    known = [*STALLS, *every_trial]
+    require(set(names) <= set(known), f"the trials are: {' '.join(known)}")
+    wanted = set(names) or set(known) - BENCHMARKS
     chosen = [trial for name, trial in every_trial.items() if name in wanted]
 
     signal.signal(signal.SIGTERM, signal.default_int_handler)
@@ -58,6 +66,11 @@ def main(programs: str, failovers: str, *names: str) -> None:
 
         trials.prepare(pair)
         with closing(Client(connect_seconds=1, answer_seconds=10, pause_seconds=0.2)) as client:
+            for name, stall in STALLS.items():
+                if name in wanted:
+                    stalls.play(pair, client, stall)
+
+            trials.change_policy(pair)
             for trial in chosen:
                 trial(pair, client)
     except Failed:

@@ -2,12 +2,14 @@
 
 import json
 import shlex
+import socket
 import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
 from proofs.machine import WORK, create_networks
+from rig import wait
 from rig.bmc import Bmc
 from rig.checks import Failed, require
 from rig.commands import shell
@@ -36,7 +38,27 @@ class Machine(Server):
         disk = self.dir / "data.img"
         table = "".join(f"name={name}, size={size}\n" for name, size in PARTITIONS.items())
         shell(f"truncate --size 300M {disk}; echo '{table}' | sfdisk --quiet --label gpt {disk}")
-        self.options += ["-drive", f"file={disk},format=raw,if=virtio,cache=unsafe"]
+        self.options += ["-drive", f"file={disk},format=raw,if=virtio,cache=unsafe,id=data", "-qmp", "unix:qmp,server,nowait"]
+
+    def hang_disk(self) -> None:
+        """Until the machine is off, or `resume_disk`. At this rate, each request keeps the next waiting for more than an hour."""
+        self._limit_disk(bytes_per_second=1)
+
+    def resume_disk(self) -> None:
+        self._limit_disk(bytes_per_second=0)
+
+    def _limit_disk(self, bytes_per_second: int) -> None:
+        """A limit of 0 is none."""
+        limits = dict.fromkeys(("bps_rd", "bps_wr", "iops", "iops_rd", "iops_wr"), 0) | {"bps": bytes_per_second}
+        commands = {"qmp_capabilities": {}, "block_set_io_throttle": {"device": "data", **limits}}
+
+        with socket.socket(socket.AF_UNIX) as monitor, monitor.makefile("r") as lines:
+            monitor.settimeout(wait.USUAL.seconds)
+            monitor.connect(str(self.dir / "qmp"))
+            for command, arguments in commands.items():
+                monitor.sendall(json.dumps({"execute": command, "arguments": arguments}).encode())
+                answer = next(it for it in map(json.loads, lines) if "return" in it or "error" in it)
+                require("return" in answer, f"QEMU refuses {command}: {answer}")
 
     def clock_options(self) -> list[str]:
         """Its clock begins at the time of the other machines, whose slowed clocks lag behind the host's."""

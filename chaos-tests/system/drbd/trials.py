@@ -34,17 +34,21 @@ exit $code"""
 
 
 def prepare(pair: Pair) -> None:
-    """Lets the client in, and shortens the waits for a real BMC, for DRBD and for a boot."""
+    """Lets the client in, and shortens the waits for a resynchronization and for a boot."""
     pair.copy_context()
     pair.on_both("rm /etc/systemd/system/*.wants/{ssh,rpcbind,nfs-client}.*")
     active, _ = pair.wait_until_protected()
-    pair.hactl(f"policy set cautious {POLICY} fencing.isolation_alone=1s spares.strikes_within=1m --reason test")
     pair.on_both(f"sed -i 's/disk {{ /&c-plan-ahead 0; c-min-rate 0; {FAST_RESYNC} /' {RESOURCE_FILE}; drbdadm adjust {INSTANCE}")
     pair.on_both("""cd /etc/postgresql/15/main; echo 'host all all 192.0.2.0/24 trust' >> pg_hba.conf
         echo "cluster_name = '$HOSTNAME'" > /etc/server-name.conf
         printf '%s\\n' "include '/etc/server-name.conf'" "max_wal_size = 64MB" "min_wal_size = 32MB" > conf.d/test.conf; sync""")
     active.run("systemctl restart postgresql@15-main")
     query("create table rows (n int primary key)")
+
+
+def change_policy(pair: Pair) -> None:
+    """Shortens the waits for a real BMC, and lengthens those that a busy host would exceed."""
+    pair.hactl(f"policy set cautious {POLICY} fencing.isolation_alone=1s spares.strikes_within=1m --reason test")
 
 
 def normal_work(pair: Pair, _client: Client) -> None:
@@ -160,18 +164,6 @@ def broken_file(pair: Pair, client: Client) -> None:
     client.next_commit()
     pair.wait_until_protected()
     print("ok: with an error in another resource's file, a move fences nobody, and status reports suspended writes")
-
-
-def failed_disk(pair: Pair, client: Client) -> None:
-    active, _ = pair.wait_until_protected()
-    active.run(f"drbdadm detach --force {INSTANCE}")
-    pair.wait_for_text("status", f"on {active.name}, its disk has failed")
-    client.next_commit()
-
-    active.run(f"drbdadm attach {INSTANCE}")
-    until(f"the disk of {active.name} has caught up", lambda: active.drbd("dstate") == "UpToDate/UpToDate", every=1)
-    pair.wait_until_protected()
-    print("ok: status names the failed disk of the active node, which writes on to its peer")
 
 
 def fail_over(pair: Pair, client: Client, count: int) -> None:
