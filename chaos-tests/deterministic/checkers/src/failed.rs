@@ -49,7 +49,7 @@ impl FailedServiceChecker {
                         self.moved.insert(instance.clone());
                     }
                     Some((instance, Cause::Ordered | Cause::ShuttingDown)) => {
-                        drop(self.moved.remove(instance))
+                        self.moved.remove(instance);
                     }
                     Some(_) | None => {}
                 }

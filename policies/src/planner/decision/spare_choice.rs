@@ -27,9 +27,9 @@ impl PlanContext<'_> {
             return self.choose_next_spare(request, is_clean);
         }
 
-        // Use the requested destination only for a clean shutdown. Once the node has failed, any spare is better than none.
+        // Use the requested destination only for a clean shutdown. Once the node fails or reboots, any spare is better than none.
         match record.evacuate.as_ref().and_then(|order| order.destination.as_ref()) {
-            Some(Destination::Spare(to)) if is_clean => {
+            Some(Destination::Spare(to)) if is_clean && *cause != Cause::ShuttingDown => {
                 choose_named(self.state, self.candidates(), request, to)
             }
             Some(Destination::Spare(_) | Destination::AnySpare) | None => {

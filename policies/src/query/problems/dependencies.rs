@@ -70,8 +70,8 @@ fn advice_for_drbd(record: &InstanceRecord, blame: &Blame, failing: &str) -> Adv
             "see `drbdadm status` and `journalctl -k` on both nodes ({failing}); the service returns by itself once DRBD goes on"
         ),
         Blame::Unknown { .. } => format!(
-            "see `drbdadm status` on {node} ({failing}); only if its own disk is at fault (this cuts its power): \
-             hactl instance evacuate {name} --reason TEXT"
+            "see `drbdadm status` on {node} ({failing}); \
+             only if its own disk is at fault (this cuts its power): hactl instance evacuate {name} --reason TEXT"
         ),
     })
 }

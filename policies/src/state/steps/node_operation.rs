@@ -200,7 +200,7 @@ impl ClusterState {
 /// The operation that powers the node on, if the committed state allows it. `planner/power_on.rs` decides whether to begin it.
 fn power_on(state: &ClusterState, record: &NodeRecord, at: Wall) -> Result<DueOperation, Rejected> {
     let node = &record.node.name;
-    if record.node.member.is_none() && !state.powers_on_after_cut(record) {
+    if record.node.member.is_none() && !record.awaits_power_on && !state.powers_on_after_cut(record) {
         return only_on_order(state, record, at);
     }
     state.check_no_plan(node)?;
@@ -216,6 +216,7 @@ fn power_on(state: &ClusterState, record: &NodeRecord, at: Wall) -> Result<DueOp
     }
     let reason = match record.node.member {
         Some(member) => format!("member {} runs on it", member.0),
+        None if record.awaits_power_on => "its policy has released it".to_owned(),
         None => "it ran before the power cut".to_owned(),
     };
     let action = Action::PowerOn { node: node.clone() };
