@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 from rig.checks import require
-from rig.wait import until
+from rig.wait import throughout, until
 from service.client import Client
 
 from . import faults
@@ -12,6 +12,8 @@ from .pair import INSTANCE, Machine, Pair
 
 # In seconds of the machines' clocks.
 OUTAGE_MAX = 60
+# A fault is shown after half of `detection.gray_after`. This is the other half, and time for a failover to begin.
+UNTIL_CONFIRMED = 20
 
 
 @contextmanager
@@ -67,8 +69,8 @@ def writes_are_suspended(pair: Pair, client: Client, active: Machine, spare: Mac
     """The spare's copy stays current, so nothing but the stall's cause speaks against a failover."""
     with no_failover(pair):
         active.run(f"drbdadm suspend-io {INSTANCE}")
-        pair.wait_for_text("status", "service failed")
         print(pair.wait_for_text("status", f"({spare.name}: DRBD has suspended the writes)"))
+        throughout(UNTIL_CONFIRMED * Machine.slowdown, f"{active.name} stays on", active.is_on)
 
         active.run(f"drbdadm resume-io {INSTANCE}")
         client.next_commit()
