@@ -42,8 +42,9 @@ BENCHMARK = Settings()
 DEFAULTS = Settings(heartbeat="", instance_policy="cautious")
 SOAK = Settings(f"{INSTANT_BMC} {NO_BRAKES}")
 # With the usual timeouts, a loaded host would get healthy servers fenced and leaders replaced.
+# A failed service stays, so that a scene can look at it. `make test-outages` has the default.
 TEST = Settings(
-    f"{SOAK.policy} detection.suspect_after=2s detection.gray_after=30s",
+    f"{SOAK.policy} detection.suspect_after=2s detection.gray_after=30s services.move=false",
     'heartbeat = "200ms"\nelection_min = "1s"\nelection_max = "1500ms"',
     "250ms",
 )

@@ -43,7 +43,6 @@ def expect_failed(play: Play) -> None:
 def database_is_frozen(play: Play) -> None:
     """The kernel still accepts its connections. Debian's unit would wait a minute for it to stop."""
     play.describe({CHECK_ENTRY: QUICK_CHECK_ENTRY})
-    add_drop_in(play, "[Service]\nTimeoutStopSec=2s\n")
 
     before = play.client.commits[-1]
     with play.judges.in_place(play.active):

@@ -84,7 +84,11 @@ def check_is_periodic(play: Play) -> None:
 
 def stays_busy_during_move(play: Play) -> None:
     visitor = f"systemd-run --collect --unit visitor --service-type exec sh -c 'cd {MOUNT_POINT}; exec sleep infinity'"
-    play.change(play.active, visitor, "systemctl stop visitor")
-    play.shorten_deadlines()
-    play.begin_move_that_cannot_stop()
+    play.change(play.active, visitor, "! systemctl is-active visitor || systemctl stop visitor")
+
+    with play.undisturbed():
+        play.begin_move()
+        play.until("the status names the visitor", lambda: "visitor.service" in play.cluster.ask("status").text, every=0.5)
+
+    play.order(f"instance move {INSTANCE} --to {play.spare.name} --end-users")
     play.expect_service(not_on=play.active)
