@@ -257,7 +257,7 @@ pub struct Handover {
 pub enum StopForce {
     #[default]
     None,
-    /// The processes that still use a file system once the units have stopped.
+    /// A unit whose stop makes no progress, and the processes that still use a file system once the units have stopped.
     OtherUsers,
     /// A unit that does not stop promptly. It serves nobody, so that costs no more than a fence would.
     Units,
