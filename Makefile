@@ -346,7 +346,7 @@ NODES ?= 10000
 bench-scale: rig-demo ## Processor, memory and the loss of a rack with many nodes ## NODES=10000; PART=live, dead or rack; PROGRAMS=DIR
 	@target/release/demo --bench-scale $(NODES) $(if $(PART),--part $(PART)) $(if $(PROGRAMS),--programs "$(PROGRAMS)")
 
-bench-peers: $(if $(filter outages,$(PART)),$(WITH_RELEASE),$(WITH_CLUSTER)) ## Beside Pacemaker, IPMI tools, etcd and a bare UDP loop (root) ## RUNS=10; PART=failover, service, dependencies, power, commit or heartbeats; PART=outages, with ONLY="hang reboot", PRODUCT=ours or pacemaker, LIMIT_SECONDS=120; PROGRAMS=DIR
+bench-peers: $(if $(filter outages,$(PART)),$(WITH_RELEASE),$(WITH_CLUSTER)) ## Beside Pacemaker, IPMI tools, etcd and a bare UDP loop (root) ## PART=outages|failover|service|dependencies|power|commit|heartbeats; RUNS=10; PROGRAMS=DIR
 	@NODES=$(NODES) chaos-tests/bench/peers/run $(RELEASE_DIR) $(RUNS) $(PART)
 
 bench-console: $(WITH_CLUSTER) ## The web console's first paint, delay and search ## RUNS=10; PROGRAMS=DIR
