@@ -53,6 +53,10 @@ pub(super) fn limit_of_product(rule: &str, evidence: Evidence<'_>) -> Option<&'s
             "known: nothing is moved while systemd stalls",
         ),
         (
+            is_promised && home_had(&[Defect::ServiceBroken]),
+            "known: a spare on which the service cannot run counts as sound",
+        ),
+        (
             is_promised && home_had(&[Defect::BmcDown]),
             "known: a server that dies with its BMC waits for a person",
         ),
