@@ -53,16 +53,25 @@ impl Process {
         self.text("status").lines().find_map(|it| it.strip_prefix("PPid:"))?.trim().parse().ok().map(Process)
     }
 
-    /// `None` if it has ended, or one of its threads waits for a disk.
-    pub(crate) fn work(self) -> Option<Work> {
-        let waits_for_disk = |thread: &PathBuf| {
+    /// True if one of its threads does.
+    pub(crate) fn waits_for_disk(self) -> bool {
+        entries(self.file("task")).iter().any(|thread| {
             let stat = fs::read(thread.join("stat")).unwrap_or_default();
             fields_after_name(&String::from_utf8_lossy(&stat)).first() == Some(&"D")
-        };
-        if entries(self.file("task")).iter().any(waits_for_disk) {
-            return None;
-        }
+        })
+    }
 
+    /// A counter that rises when it writes, also through a mapping. It includes the children that have ended (proc_pid_io(5)).
+    pub(crate) fn written(self) -> u64 {
+        let io = self.text("io");
+        let fields = io.lines().filter_map(|it| it.split_once(": "));
+
+        let of_writes = fields.filter(|(name, _)| ["wchar", "write_bytes"].contains(name));
+        of_writes.filter_map(|(_, bytes)| bytes.parse().ok()).fold(0, u64::wrapping_add)
+    }
+
+    /// `None` if it has ended.
+    pub(crate) fn work(self) -> Option<Work> {
         let stat = self.text("stat");
         let [user, system] = *fields_after_name(&stat).get(11..13)? else { return None };
         Some(Work { processor_ticks: [user.parse().ok()?, system.parse().ok()?], io: self.text("io") })

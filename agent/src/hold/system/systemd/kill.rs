@@ -14,7 +14,22 @@ const PROCESSES_MAX: usize = 1 << 16;
 /// By unit: the invocation whose processes were killed last.
 static KILLED: Mutex<BTreeMap<String, String>> = Mutex::new(BTreeMap::new());
 
-/// Stops the unit. If that takes too long, the error tells whether the processes that a kill would end have done anything meanwhile.
+/// What shows that a stop makes progress.
+#[derive(Default, PartialEq, Eq)]
+struct StopWork {
+    of_service: BTreeMap<Process, Work>,
+    /// Only its writes count, because a stop command that waits for a deadlocked service polls it.
+    written_by_stop_command: u64,
+}
+
+/// A service's processes. They are sorted before the first signal, which may give a process another parent.
+struct ServiceProcesses {
+    /// A running `ExecStop=` or `ExecStopPost=`, and its children.
+    of_stop_command: Vec<Process>,
+    others: Vec<Process>,
+}
+
+/// Stops the unit. If that takes too long, the error tells whether its processes have done anything meanwhile.
 pub(crate) fn stop_and_watch(unit: &UnitName) -> Result<(), SystemdError> {
     // A stop must not fail for a reading that only a kill would need.
     let work_before = work_of(unit).ok().flatten();
@@ -30,14 +45,20 @@ pub(crate) fn stop_and_watch(unit: &UnitName) -> Result<(), SystemdError> {
 }
 
 /// `None` if there is nothing to kill, or a process waits for a disk.
-fn work_of(unit: &UnitName) -> Result<Option<BTreeMap<Process, Work>>, SystemdError> {
-    let mut processes = vec![];
+fn work_of(unit: &UnitName) -> Result<Option<StopWork>, SystemdError> {
+    let mut work = StopWork::default();
     for (service, _) in services_in_use(unit)? {
-        processes.extend(processes_to_kill(&service)?);
+        let ServiceProcesses { of_stop_command, others } = processes_of(&service)?;
+        if of_stop_command.iter().chain(&others).any(|it| it.waits_for_disk()) {
+            return Ok(None);
+        }
+
+        work.of_service.extend(others.into_iter().filter_map(|it| Some((it, it.work()?))));
+        let written = of_stop_command.into_iter().map(Process::written);
+        work.written_by_stop_command = written.fold(work.written_by_stop_command, u64::wrapping_add);
     }
 
-    let work = processes.into_iter().map(|it| Some((it, it.work()?))).collect::<Option<BTreeMap<_, _>>>();
-    Ok(work.filter(|it| !it.is_empty()))
+    Ok((!work.of_service.is_empty()).then_some(work))
 }
 
 /// Kills the processes of the unit and its members, and then stops them as usual.
@@ -67,7 +88,7 @@ fn kill_service(id: &str, invocation: String) -> Result<(), SystemdError> {
         lock(&KILLED).insert(id.to_owned(), invocation);
     }
 
-    processes_to_kill(id)?.into_iter().try_for_each(|process| {
+    processes_of(id)?.others.into_iter().try_for_each(|process| {
         process.kill().map_err(|error| SystemdError::NotKilled {
             unit: id.to_owned(),
             process: process.0,
@@ -76,14 +97,15 @@ fn kill_service(id: &str, invocation: String) -> Result<(), SystemdError> {
     })
 }
 
-/// All but a stop command and its children. They are sorted out before the first signal, which may give a process another parent.
-fn processes_to_kill(id: &str) -> Result<Vec<Process>, SystemdError> {
+fn processes_of(id: &str) -> Result<ServiceProcesses, SystemdError> {
     // Listed first: a stop command that begins afterwards is not among them, and one that has begun is named below.
     let slice: String = properties::of_unit(id, "Service", "Slice")?;
     let processes = cgroup::processes(id, &slice, PROCESSES_MAX)?.into_iter().map(Process);
     let stop_command = stop_command(id)?;
 
-    Ok(processes.filter(|it| !stop_command.is_some_and(|root| it.descends_from(root))).collect())
+    let (of_stop_command, others) =
+        processes.partition(|it| stop_command.is_some_and(|root| it.descends_from(root)));
+    Ok(ServiceProcesses { of_stop_command, others })
 }
 
 /// The running `ExecStop=` or `ExecStopPost=`.

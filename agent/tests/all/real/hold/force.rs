@@ -7,6 +7,8 @@ use vocabulary::{HolderOrder, Service, ServiceAssignment, StopForce};
 const DEADLOCKED: &str = "[Service]\nExecStart=sh -c 'trap \"\" TERM; sleep infinity & wait'\nTimeoutStopSec=1h\n\
     ExecStop=sh -c 'while kill -0 $MAINPID; do sleep 0.1; done; touch /run/cleaned-up; false'\n";
 const SAVES_FOR_EVER: &str = "[Service]\nExecStart=sh -c 'trap \"\" TERM; while sleep 0.1; do echo > /run/saved; done'\nTimeoutStopSec=1h\n";
+const SAVED_BY_STOP_COMMAND: &str = "[Service]\nExecStart=sleep infinity\nTimeoutStopSec=1h\n\
+    ExecStop=sh -c 'until test -e /run/enough; do date > /run/saved; sleep 0.1; done'\n";
 const PRIVATE_MOUNT: &str = "[Service]\nType=notify\nNotifyAccess=all\n\
     ExecStart=unshare --mount --propagation private sh -c 'systemd-notify --ready; exec sleep infinity'\n";
 const BOUND_ELSEWHERE: &str = "[Service]\nType=notify\nNotifyAccess=all\nExecStart=unshare --mount --propagation slave \
@@ -65,6 +67,18 @@ fn only_a_release_for_a_failure_kills_a_unit_that_makes_progress() {
     assert_eq!((holding.escalation, rig.property("app", "MainPID")), (None, pid));
 
     rig.leader.order(release_with(&service, StopForce::Units));
+    rig.expect_released();
+}
+
+#[test]
+fn a_stop_command_that_writes_is_progress() {
+    let Some((rig, service)) = Rig::running(&[("app.service", SAVED_BY_STOP_COMMAND)]) else { return };
+
+    rig.leader.order(release_with(&service, StopForce::OtherUsers));
+    let holding = rig.state("has not stopped yet");
+    assert!(!holding.state.to_string().contains("idle"), "{}", holding.state);
+
+    rig.node.run("touch /run/enough");
     rig.expect_released();
 }
 
