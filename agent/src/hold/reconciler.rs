@@ -15,6 +15,7 @@ use super::run_dir::RunDir;
 use super::settings::Settings;
 use super::spare::Spare;
 use super::storage::{self, StorageTarget};
+use super::system::systemd;
 use super::{admission, log_line, now, spawn};
 use crate::config::Config;
 use foreign_logins::ForeignLogins;
@@ -73,6 +74,8 @@ impl HoldReconciler {
         let replicas = ReplicaWatcher::start(config_file, move || to_wake.wake());
         let to_wake = exchange.clone();
         let comparer = Comparer::start(move || to_wake.wake());
+        let to_wake = exchange.clone();
+        systemd::on_shutdown(move || to_wake.wake());
         let node = Arc::new(NodeContext::new(exchange, client, announcer, run_dir.path().to_owned()));
 
         Ok(HoldReconciler {

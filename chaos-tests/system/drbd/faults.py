@@ -61,6 +61,19 @@ def planned_move(pair: Pair, client: Client, active: Machine, spare: Machine) ->
     require(len(pair.bmcs[active.name].commands) == orders, f"the move has fenced {active.name}")
 
 
+def shutdown(pair: Pair, client: Client, active: Machine, _spare: Machine) -> None:
+    """The old primary must stay connected until its release, or the spare's copy would count as unproven."""
+    orders = len(pair.bmcs[active.name].commands)
+    order = active.run(f"systemctl show --value -p Before drbd@{INSTANCE}")
+    require("ha-agent-shutdown.service" in order, f"a shutdown takes DRBD down before the move; it stops after {order}")
+
+    active.run("systemd-run --on-active=1 --timer-property=AccuracySec=100ms systemctl poweroff")
+    client.next_commit(not_on=active.name)
+    until(f"{active.name} is off", lambda: not active.is_on())
+    require(len(pair.bmcs[active.name].commands) == orders, f"the shutdown has fenced {active.name}")
+    active.power_on()
+
+
 def power_loss(pair: Pair, client: Client, active: Machine, _spare: Machine) -> None:
     pair.make_leader(pair.third)
     active.power_off()
@@ -134,6 +147,7 @@ FAULTS: list[Fault] = [
     both_lose_power,
     active_is_cut_off,
     planned_move,
+    shutdown,
 ]
 
 

@@ -4,14 +4,13 @@
 //! storage's daemons, makes it wait with those while the holder releases the instance. That unit's stop runs [`await_move`].
 
 use crate::hold::system::systemd;
-use crate::hold::system::unit_files::STORAGE_UNITS;
+use crate::hold::system::unit_files::{SHUTDOWN_UNIT, STORAGE_UNITS};
 use crate::hold::{log_line, run_dir, spawn};
 use crate::node::program;
 use std::path::{Path, PathBuf};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-const UNIT: &str = "ha-agent-shutdown.service";
 const NEEDED_UNITS: &str =
     "ha-agent-hold.service ha-agent.service ha-supervisord.service network-online.target drbd.service";
 /// Exists while the leader waits for this node's release.
@@ -40,13 +39,13 @@ pub(super) fn prepare(run_dir: PathBuf) {
 }
 
 fn start_unit(run_dir: &Path) -> Result<(), String> {
-    if systemd::is_enabled_or_active(UNIT)? {
+    if systemd::is_enabled_or_active(SHUTDOWN_UNIT)? {
         return Ok(());
     }
 
     let agent = std::env::current_exe().map_err(|error| format!("cannot find this program: {error}"))?;
     let arguments = [
-        format!("--unit={UNIT}"),
+        format!("--unit={SHUTDOWN_UNIT}"),
         "--description=Move of this node's instance in a shutdown".to_owned(),
         "--service-type=oneshot".to_owned(),
         "--remain-after-exit".to_owned(),
@@ -61,7 +60,9 @@ fn start_unit(run_dir: &Path) -> Result<(), String> {
 
     match program::output("systemd-run", arguments, program::LOCAL_MAX)?.is_success() {
         true => Ok(()),
-        false => Err(format!("`systemd-run` cannot start {UNIT}; see `systemctl status {UNIT}`")),
+        false => {
+            Err(format!("`systemd-run` cannot start {SHUTDOWN_UNIT}; see `systemctl status {SHUTDOWN_UNIT}`"))
+        }
     }
 }
 

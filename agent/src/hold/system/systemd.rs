@@ -19,7 +19,7 @@ mod stop_log;
 mod stop_request;
 mod wire;
 
-pub(crate) use bus::{expect_responsive, generation};
+pub(crate) use bus::{expect_responsive, generation, on_shutdown};
 pub(crate) use description::{Condition, Description, describe};
 pub(crate) use group::{Group, LeftOut, group, is_node_unit_name};
 pub(crate) use jobs::{MountProgress, run_once, start, start_mount, stop, stop_mount};

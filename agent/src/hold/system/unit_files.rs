@@ -27,6 +27,8 @@ pub(crate) const GUARD: &str = "50-ha-agent-guard.conf";
 const BINDING: &str = "51-ha-agent-mounts.conf";
 /// Marks the mount units that the holder has written.
 const HEADER: &str = "# Written by `ha-agent hold`, which overwrites changes.\n";
+/// Its stop waits for the move of the node's instance (`reconciler/shutdown.rs`).
+pub(crate) const SHUTDOWN_UNIT: &str = "ha-agent-shutdown.service";
 /// A shutdown stops these only after what uses a volume.
 pub(crate) const STORAGE_UNITS: &str =
     "iscsid.service iscsi.service open-iscsi.service iscsi-shutdown.service multipathd.service";
@@ -140,6 +142,12 @@ fn with_unbound_mounts(
             files.insert(drop_in(RUNTIME, unit, BINDING), format!("{HEADER}[Unit]\n{lines}"));
         }
     };
+
+    // The spare is promoted while the old primary is still connected.
+    for unit in service.mounts.iter().filter_map(resource_unit) {
+        add(&unit, &format!("Before={SHUTDOWN_UNIT}\n"));
+    }
+
     let mut binding = String::new();
     if !bound.is_empty() {
         binding = format!("BindsTo={0}\nAfter={0}\n", bound.join(" "));
@@ -164,9 +172,14 @@ fn with_unbound_mounts(
 
 /// The units of drbd-utils that may have brought the volume up, each after a space. They can take it down only once it is unused.
 fn drbd_units(wanted: &ServiceMount) -> String {
+    resource_unit(wanted).map(|it| format!(" drbd.service {it}")).unwrap_or_default()
+}
+
+/// The unit of drbd-utils for the volume's resource alone.
+fn resource_unit(wanted: &ServiceMount) -> Option<String> {
     match &wanted.source {
-        VolumeSource::Drbd(volume) => format!(" drbd.service {}.service", drbd::unit_stem(&volume.resource)),
-        VolumeSource::Shared(_) | VolumeSource::Provider => String::new(),
+        VolumeSource::Drbd(volume) => Some(format!("{}.service", drbd::unit_stem(&volume.resource))),
+        VolumeSource::Shared(_) | VolumeSource::Provider => None,
     }
 }
 

@@ -11,7 +11,7 @@ use std::convert::Infallible;
 use std::io::{self, BufReader, ErrorKind, Write};
 use std::net::Shutdown;
 use std::os::unix::net::UnixStream;
-use std::sync::{Condvar, Mutex, MutexGuard, Once, PoisonError};
+use std::sync::{Condvar, Mutex, MutexGuard, Once, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 use zbus::Message;
 use zbus::zvariant::{DynamicType, OwnedObjectPath};
@@ -32,6 +32,7 @@ static BUS: Mutex<Bus> = Mutex::new(Bus {
     finished: VecDeque::new(),
 });
 static CHANGED: Condvar = Condvar::new();
+static ON_SHUTDOWN: OnceLock<Box<dyn Fn() + Send + Sync>> = OnceLock::new();
 
 struct Bus {
     link: Link,
@@ -72,6 +73,11 @@ struct FinishedJob {
 /// Rises with each reload and each lost connection. What was learned in another generation may be wrong.
 pub(crate) fn generation() -> u64 {
     progress().generation
+}
+
+/// Calls `notify` when a shutdown of the node begins. Only the process's first call counts.
+pub(crate) fn on_shutdown(notify: impl Fn() + Send + Sync + 'static) {
+    ON_SHUTDOWN.get_or_init(|| Box::new(notify));
 }
 
 /// Fails at once while systemd owes the answer to a request that has timed out.
@@ -213,8 +219,14 @@ fn handle_signal(name: &str, object: String, body: Body) -> Result<(), SystemdEr
     match name {
         "PropertiesChanged" => stop_log::note_change(object, body),
         "JobNew" => {
-            let (id, _path, _unit): (u32, OwnedObjectPath, String) = body.decode("JobNew")?;
+            let (id, _path, unit): (u32, OwnedObjectPath, String) = body.decode("JobNew")?;
             stop_log::note_new_job(id);
+
+            if unit == "shutdown.target"
+                && let Some(notify) = ON_SHUTDOWN.get()
+            {
+                notify();
+            }
         }
         "JobRemoved" => {
             let (id, path, unit, result): (u32, _, String, String) = body.decode("JobRemoved")?;
