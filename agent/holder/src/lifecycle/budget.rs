@@ -10,8 +10,10 @@ use vocabulary::{Millis, Supervision, UnitName};
 
 /// The pause before the first restart. Lower: a short fault uses up all restarts.
 const PAUSE_MIN: Millis = Millis(500);
-/// Each further pause is this many times longer. Higher: a service stays down longer after the cause has gone.
+/// Each further pause is this many times longer.
 const PAUSE_FACTOR: u64 = 3;
+/// Lower: a service that cannot run fills the journal. Higher: it stays down longer after the cause has gone.
+const PAUSE_MAX: Millis = Millis::secs(30);
 /// A failed service must work for at least this long to count as running. Lower: one that answers a single check flaps.
 const RECOVERY_MIN: Millis = Millis::secs(10);
 /// How long a failure waits for the probes of the volumes. Lower: a volume's fault is charged to the service. Higher: a restart is later
@@ -133,7 +135,8 @@ impl RestartBudget {
 
         if failures.needs_restart {
             let pause = PAUSE_MIN.0.saturating_mul(PAUSE_FACTOR.saturating_pow(self.pauses));
-            self.restart_at = Some(after(failures.since, Millis(pause).min(limits.restarts_within)));
+            let pause = Millis(pause).min(PAUSE_MAX).min(limits.restarts_within);
+            self.restart_at = Some(after(failures.since, pause));
             self.pauses = self.pauses.saturating_add(1);
         }
 

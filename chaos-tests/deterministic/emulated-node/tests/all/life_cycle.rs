@@ -25,7 +25,7 @@ fn a_crashed_unit_restarts_with_the_later_ones_only() {
 }
 
 #[test]
-fn the_pause_triples_up_to_the_window_and_a_failed_service_is_tried_for_ever() {
+fn the_pause_triples_up_to_half_a_minute_and_a_failed_service_is_tried_for_ever() {
     let mut rig = Rig::active();
     rig.add_fault(Fault::BrokenService);
 
@@ -38,7 +38,8 @@ fn the_pause_triples_up_to_the_window_and_a_failed_service_is_tried_for_ever() {
     });
 
     let pauses = Vec::from_iter(tries.windows(2).map(|it| (it[1].0 - it[0].0) / 100 * 100));
-    assert_eq!(pauses, [500, 1_500, 4_500, 13_500, 40_500, 121_500, 364_500, 600_000, 600_000]);
+    assert_eq!(pauses[..4], [500, 1_500, 4_500, 13_500]);
+    assert_eq!(pauses[4..], [30_000; 59]);
 }
 
 #[test]
