@@ -53,7 +53,7 @@ impl World {
         let own_address = |number: u8| IpAddr::from([192, 0, 2, number]);
         let mac = |number: u8| Mac::from([2, 0, 0, 0, 0, number]);
 
-        let mut answering = vec![];
+        let (mut answering, mut unserved) = (vec![], BTreeSet::new());
         for (number, machine) in (1..).zip(self.machines.values_mut()) {
             let runs = machine.server.kernel_answers();
             let Some(node) = machine.holder.as_mut().map(|it| it.machine()) else { continue };
@@ -65,6 +65,7 @@ impl World {
                 answering.extend(
                     node.addresses.iter().copied().chain([own_address(number)]).map(|ip| (number, ip)),
                 );
+                unserved.extend(node.unserved_addresses());
                 if network.has_cache && !node.addresses.is_empty() {
                     network.cached = Some(mac(number));
                 }
@@ -85,6 +86,7 @@ impl World {
                 own_address: Some(own_address(number)),
                 mac: Some(mac(number)),
                 answering: of_others.chain(reaches_router.then(|| ROUTER.into())).collect(),
+                unserved: unserved.clone(),
                 members: vec![],
                 has_firewall: network.has_firewall,
                 claimed_by: network.has_foreign_machine.then(|| FOREIGN_MAC.into()),

@@ -13,6 +13,8 @@ pub struct Lan {
     pub mac: Option<Mac>,
     /// The addresses of the other machines that answer, if this node's own port forwards.
     pub answering: BTreeSet<IpAddr>,
+    /// Of those, the addresses whose service does not answer.
+    pub unserved: BTreeSet<IpAddr>,
     /// The addresses that the members have in this network.
     pub members: Vec<IpAddr>,
     /// A firewall drops this node's connections to the services.
@@ -24,6 +26,12 @@ pub struct Lan {
 }
 
 impl Machine {
+    /// The addresses that this node has, if its service does not answer.
+    pub fn unserved_addresses(&self) -> impl Iterator<Item = IpAddr> {
+        let serves = self.units.keys().any(|it| self.runs(it)) && self.answer_check(&None, &[]).is_ok();
+        (!serves).then_some(&self.addresses).into_iter().flatten().copied()
+    }
+
     /// Without a [`Lan`], every machine answers.
     pub(super) fn reaches(&self, ip: IpAddr) -> bool {
         let forwards = !self.has(Fault::SilentGateway) && !self.has(Fault::NoCarrier);
@@ -75,7 +83,8 @@ impl Machine {
             |is_answered, silence: String| if is_answered { Reply::Answered } else { Reply::Silent(silence) };
         let check = match &probe.check {
             Some(check) => {
-                reply(self.reaches(ip) && !lan.has_firewall, format!("the check ({check}) gets no answer"))
+                let is_served = self.reaches(ip) && !lan.has_firewall && !lan.unserved.contains(&ip);
+                reply(is_served, format!("the check ({check}) gets no answer"))
             }
             None => Reply::NotAsked("no check has a port".to_owned()),
         };

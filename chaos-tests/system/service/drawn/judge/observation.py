@@ -43,6 +43,7 @@ class Defect(StrEnum):
 # The members hear nothing at all of such a machine.
 OF_SILENCE = {Defect.OFF, Defect.BOOTING, Defect.HUNG, Defect.CUT_OFF}
 OF_STORAGE = {Defect.STORAGE_ERRORS, Defect.STORAGE_HANGS}
+OF_SERVICE = {Defect.SERVICE_BROKEN, Defect.OTHER_ID}
 OF_DEPENDENCIES = {Defect.NO_CARRIER, Defect.DEAD_PORT} | OF_STORAGE
 
 

@@ -4,7 +4,7 @@ while the members could have heard it. After an outage that it shared, it gets t
 
 from ..draw import name_of
 from .history import RETURN_TIME, Absence, Episode, Evidence, extended, has_lasted
-from .observation import OF_STORAGE, Defect, MachineState, Observation, Power
+from .observation import OF_DEPENDENCIES, OF_SERVICE, OF_STORAGE, Defect, MachineState, Observation, Power
 
 # From the end of the grounds to the last command that may rest on them: reports, the log, a handover, a retry.
 DECISION_TIME = 5_000
@@ -22,6 +22,10 @@ PAUSE_GROWTH_MAX = 30
 AT_ONCE = 1_000
 # What a holder gets to release a volume that returns errors, less a margin.
 STOP_WITH_ERRORS = 4_000
+# What it gets at most to release a service that has failed.
+STOP_AFTER_FAILURE = 60_000
+# What a service gets to answer a spare once none of our processes on its node does.
+HANG_TIME = 3_000
 
 
 class PowerOffRule:
@@ -150,13 +154,17 @@ class NodeWatch:
 
         short, long = max(policy.suspect_after - SILENCE_MARGIN, 0), policy.gray_after - MARGIN
         is_dead = self._witnessed_silence > short and machine.is_silent()
-        has_only_kernel = has_lasted(self._without_heartbeats, now.at, long) and has_lasted(self._without_holder, now.at, short)
+        unheard_max = min(long, short + HANG_TIME) if now.server is None else long
+        has_only_kernel = has_lasted(self._without_heartbeats, now.at, unheard_max) and has_lasted(self._without_holder, now.at, short)
         needs_holder = now.server is None or now.orders.has_move
         return is_dead or has_only_kernel or (needs_holder and has_lasted(self._without_holder, now.at, long))
 
     def _cannot_stop(self, evidence: Evidence, machine: MachineState) -> bool:
         now, policy = evidence.now, evidence.policy
-        is_overdue = self._asked_for + MARGIN >= policy.shutdown_deadline
+        has_failed = any(it == self.number and defect in OF_DEPENDENCIES | OF_SERVICE for it, defect, _ in evidence.history.of_outage())
+        stop_max = min(policy.shutdown_deadline, STOP_AFTER_FAILURE) if has_failed else policy.shutdown_deadline
+
+        is_overdue = self._asked_for + MARGIN >= stop_max
         if self._asked_for > 0 and (is_overdue or machine.has(Defect.FAILED_STOP)):
             return True
         if machine.has(Defect.FAILED_STOP) and now.server is None:

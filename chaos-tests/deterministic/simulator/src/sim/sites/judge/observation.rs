@@ -69,6 +69,7 @@ impl Defect {
     /// The members hear nothing at all of such a machine.
     pub(super) const OF_SILENCE: [Defect; 4] = [Defect::Off, Defect::Booting, Defect::Hung, Defect::CutOff];
     pub(super) const OF_STORAGE: [Defect; 2] = [Defect::StorageErrors, Defect::StorageHangs];
+    pub(super) const OF_SERVICE: [Defect; 2] = [Defect::ServiceBroken, Defect::OtherId];
     pub(super) const OF_DEPENDENCIES: [Defect; 4] =
         [Defect::NoCarrier, Defect::DeadPort, Defect::StorageErrors, Defect::StorageHangs];
 }

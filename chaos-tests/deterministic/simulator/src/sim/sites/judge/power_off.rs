@@ -23,6 +23,10 @@ const PAUSE_GROWTH_MAX: u64 = 30;
 const AT_ONCE: u64 = 1_000;
 /// What a holder gets to release a volume that returns errors, less a margin.
 const STOP_WITH_ERRORS: u64 = 4_000;
+/// What it gets at most to release a service that has failed.
+const STOP_AFTER_FAILURE: u64 = 60_000;
+/// What a service gets to answer a spare once none of our processes on its node does.
+const HANG_TIME: u64 = 3_000;
 
 #[derive(Debug)]
 pub(super) struct PowerOffRule(Vec<NodeWatch>);
@@ -179,15 +183,22 @@ impl NodeWatch {
             |episode: Option<Episode>, length| episode.is_some_and(|it| it.has_lasted(now.at, length));
 
         let is_dead = self.witnessed_silence > short && machine.is_silent();
+        let unheard_max = if now.answer.is_none() { long.min(short + HANG_TIME) } else { long };
         let has_only_kernel =
-            has_lasted(self.without_heartbeats, long) && has_lasted(self.without_holder, short);
+            has_lasted(self.without_heartbeats, unheard_max) && has_lasted(self.without_holder, short);
         let needs_holder = now.answer.is_none() || now.orders.has_move;
         is_dead || has_only_kernel || (needs_holder && has_lasted(self.without_holder, long))
     }
 
     fn cannot_stop(&self, Evidence { now, history, policy, site, .. }: Evidence<'_>, number: usize) -> bool {
         let machine = &now.machines[number];
-        let is_overdue = self.asked_for + MARGIN >= policy.takeover.shutdown_deadline.0;
+        let fails_service =
+            |defect| Defect::OF_DEPENDENCIES.contains(&defect) || Defect::OF_SERVICE.contains(&defect);
+        let has_failed = history.of_outage().any(|(it, defect, _)| it == number && fails_service(defect));
+
+        let deadline = policy.takeover.shutdown_deadline.0;
+        let stop_max = if has_failed { deadline.min(STOP_AFTER_FAILURE) } else { deadline };
+        let is_overdue = self.asked_for + MARGIN >= stop_max;
         if self.asked_for > 0 && (is_overdue || machine.has(Defect::FailedStop)) {
             return true;
         }

@@ -74,10 +74,13 @@ impl Player {
     fn set_clients_network(&mut self, world: &mut WorldState) {
         let own_address = |number: usize| IpAddr::from([10, 0, 0, 10 + number as u8]);
         let mac = |number: usize| Mac::from([2, 0, 0, 0, 0, number as u8]);
-        let mut answering = vec![];
+        let (mut answering, mut unserved) = (vec![], vec![]);
         for (number, node) in self.nodes.iter().enumerate() {
             if self.machines[number].kernel_runs() && self.forwards(number) {
-                let held = world.holder(node).node.machine.addresses.iter().copied();
+                let machine = &world.holder(node).node.machine;
+                unserved.extend(machine.unserved_addresses());
+
+                let held = machine.addresses.iter().copied();
                 answering.extend(held.chain([own_address(number)]).map(|ip| (number, ip)));
             }
         }
@@ -98,6 +101,7 @@ impl Player {
                 claimed_by: claimed_by.filter(|_| self.forwards(number)),
                 cached: cached.filter(|it| *it != number && self.forwards(number)).map(mac),
                 answering: of_others.chain([ROUTER]).collect(),
+                unserved: unserved.iter().copied().collect(),
                 ..Lan::default()
             });
         }
