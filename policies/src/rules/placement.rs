@@ -105,9 +105,9 @@ impl SpareCandidate<'_> {
         record.and_then(|it| self.state.differences(it, self.record)).is_some_and(|it| !it.is_empty())
     }
 
-    /// A try is better than a node that is down, and is how an operator shows that the spare is repaired.
+    /// A try is better than a node that is down or about to be, and is how an operator shows that the spare is repaired.
     fn disqualifying_risk(&self, request: &PlacementRequest) -> Option<String> {
-        let may_try = request.from.is_down() || self.is_named;
+        let may_try = request.from.is_down() || request.from.is_shutting_down() || self.is_named;
         if may_try { None } else { self.start_risk(request.instance) }
     }
 

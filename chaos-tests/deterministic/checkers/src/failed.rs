@@ -1,5 +1,5 @@
 //! **A failed service costs at most one move, and no spare.** It moves only if the policy says so, if its units or its file system have
-//! really failed, from a node whose holder has reported it as failed, and not again until an operator has moved it. A spare that is told to
+//! really failed, from a node whose holder has reported it as failed, and not again until it has moved otherwise. A spare that is told to
 //! start an instance is given up only if it cannot be heard or has a fault of its own: not for a damaged volume, a slow check, or a service
 //! that is slow or does not start. One that has an outage may also hand the instance back to a spare that could not test that.
 //! `power` judges what that costs the nodes, and `dependencies` the decisions that name a fault. (`docs/services.md`.)
@@ -42,16 +42,15 @@ impl FailedServiceChecker {
             Step::Replace { plan, decision } => return check_replacement(context, *plan, decision),
             Step::Place { plan, .. } => {
                 let decision = context.state.plans.get(plan).map(|plan| &plan.decision);
-                let decision = decision.filter(|it| it.fault.is_none());
-                match decision.and_then(|it| Some((it.instance.as_ref()?, &it.cause))) {
-                    Some((instance, Cause::ServiceFailed)) => {
+                match decision.and_then(|it| Some((it.instance.as_ref()?, &it.cause, &it.fault))) {
+                    Some((instance, Cause::ServiceFailed, None)) => {
                         context.sometimes("a failed service is moved");
                         self.moved.insert(instance.clone());
                     }
-                    Some((instance, Cause::Ordered | Cause::ShuttingDown)) => {
+                    Some((_, Cause::DidNotStart, _)) | None => {}
+                    Some((instance, ..)) => {
                         self.moved.remove(instance);
                     }
-                    Some(_) | None => {}
                 }
             }
             Step::Fail { .. } => context.sometimes("a failover ends as failed"),

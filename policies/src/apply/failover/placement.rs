@@ -131,9 +131,11 @@ impl ClusterState {
 
         self.end_restart(events, instance, RestartFailure::Moved);
         self.node_mut(spare)?.state = NodeState::Active { instance: instance.clone() };
+        let level = self.level;
         if let Some(record) = self.known_instance_mut(instance) {
             record.runs.note_departure(&decision.from, events.at);
             record.move_to(spare, plan, events);
+            record.count_move(decision, level);
         }
         if decision.is_resumption() {
             self.require_comparison(events, instance, "its node may start without the guard");
@@ -224,12 +226,16 @@ impl InstanceRecord {
         if !decision.stays_stopped {
             self.pause = None;
         }
+    }
 
-        // A failed service is moved only once, until an operator has moved it or rebooted its node.
-        if matches!(decision.cause, Cause::Ordered | Cause::ShuttingDown) {
-            self.was_moved = false;
-        } else if decision.cause == Cause::ServiceFailed && decision.fault.is_none() {
+    /// A service is not moved twice in a row for its own failure. Below cluster level 5, only an ordered move counts as one in between.
+    fn count_move(&mut self, decision: &Decision, level: Level) {
+        let is_new_failover = decision.cause != Cause::DidNotStart && level.has(LevelRule::RunHistory);
+
+        if decision.cause == Cause::ServiceFailed && decision.fault.is_none() {
             self.was_moved = true;
+        } else if decision.cause == Cause::Ordered || is_new_failover {
+            self.was_moved = false;
         }
     }
 }

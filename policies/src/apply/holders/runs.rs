@@ -24,8 +24,11 @@ impl ClusterState {
         }
 
         // After an outage that others had too, a failure says nothing about the node.
-        let is_first_start = runs.stage == RunStage::Unstarted && !record.dependencies.is_open();
-        if let Some(why) = holding.filter(|_| is_first_start).and_then(failure_of_node) {
+        let cannot_start = runs.stage == RunStage::Unstarted || home.has_failed_service();
+        if cannot_start
+            && !record.dependencies.is_open()
+            && let Some(why) = holding.and_then(failure_of_node)
+        {
             runs.failed_starts.entry(node.clone()).or_insert_with(|| FailedStart {
                 at,
                 why: why.to_owned(),

@@ -40,7 +40,7 @@ pub enum RunStage {
     #[default]
     Unstarted,
     Running,
-    /// It has run there, so a failure now is not one of its start.
+    /// It has run there, so a failure counts against the node only once the restarts are used up.
     HasRun,
 }
 
