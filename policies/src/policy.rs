@@ -267,6 +267,10 @@ impl Acting {
         }
     }
 
+    pub(crate) fn is_automatic_at(&self, now: Wall) -> bool {
+        self.mode_in(&self.hour(now)) == Mode::Automatic
+    }
+
     fn validate(&self) -> Result<(), BadPolicy> {
         let contradiction = |left: String, relation: &str, right: String| {
             Err(BadPolicy::Contradiction { left, relation: relation.to_owned(), right })

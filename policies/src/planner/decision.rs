@@ -72,6 +72,11 @@ impl PlanContext<'_> {
             return Some(cause.clone());
         }
 
+        self.reported_reason_to_move(record, from)
+    }
+
+    /// Why the instance must leave a node that works, by its holder's report.
+    fn reported_reason_to_move(&self, record: &InstanceRecord, from: &NodeRecord) -> Option<Cause> {
         if self.offers_release(record, from) {
             return Some(Cause::ShuttingDown);
         }
@@ -84,22 +89,21 @@ impl PlanContext<'_> {
         self.leaves_failed_disk(record, from).then_some(Cause::DiskFailed)
     }
 
-    /// Like `decide`, but a planned move that has to wait does not keep the instance on a node that has a fault or shuts down.
+    /// Like `decide`, but a planned move that has to wait does not keep the instance on a node that it must leave anyway.
     pub(super) fn decide_move(
         &self,
         record: &InstanceRecord,
         from: &NodeRecord,
         cause: Cause,
     ) -> Result<Decision, Waiting> {
-        match self.decide(record, from, cause) {
-            Err(reason) if record.has_planned_move() && self.offers_release(record, from) => {
-                self.decide(record, from, Cause::ShuttingDown).or(Err(reason))
-            }
-            Err(reason) if record.has_planned_move() && record.has_faults_on(from) => {
-                self.decide(record, from, Cause::ServiceFailed).or(Err(reason))
-            }
-            decided => decided,
+        let decided = self.decide(record, from, cause);
+        if decided.is_err()
+            && record.has_planned_move()
+            && let Some(cause) = self.reported_reason_to_move(record, from)
+        {
+            return self.decide(record, from, cause).or(decided);
         }
+        decided
     }
 
     /// Decides on moving the instance off `from`.
@@ -244,6 +248,10 @@ impl PlanContext<'_> {
         let may_fence = candidate.working_spares()?.is_some() || is_for_failure;
         if shutdown.is_some() && !may_fence {
             self.check_keeps_power(record, from)?;
+
+            if *cause == Cause::Ordered {
+                self.state.check_no_other_users(record, from)?;
+            }
         }
         self.can_finish(record, from, shutdown.is_some())
     }

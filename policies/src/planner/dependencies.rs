@@ -5,9 +5,9 @@
 
 use super::PlanContext;
 use crate::model::{Plan, Waiting};
-use crate::policy::{Mode, Policy};
+use crate::policy::Policy;
 use crate::state::dependencies::Comparison;
-use crate::state::holders::stops::STOP_WITH_ERRORS_MAX;
+use crate::state::holders::stops::time_to_release;
 use crate::state::{InstanceRecord, NodeRecord};
 use vocabulary::*;
 
@@ -36,9 +36,7 @@ impl PlanContext<'_> {
         }
 
         let is_allowed = self.state.policy_of(record).is_some_and(|it| {
-            let acting = &it.policy.acting;
-            it.policy.services.moves_on_node_fault()
-                && acting.mode_in(&acting.hour(self.wall)) == Mode::Automatic
+            it.policy.services.moves_on_node_fault() && it.policy.acting.is_automatic_at(self.wall)
         });
         let is_running = from.holding_of(record).is_some_and(|it| it.state == ServiceState::Running);
 
@@ -72,21 +70,13 @@ impl PlanContext<'_> {
         }
 
         let record = self.state.carried(plan)?;
-        let blocks = |fault: &&DependencyFault| {
-            // A fault that comes and goes is reported for a while after its last failure. Only a failure during the stop outlasts that.
-            let limit = policy.fault_limits().of(&fault.dependency, fault.symptom);
-            let may_be_over = fault.is_intermittent
-                && stopping_for <= Millis(FaultLimits::settle_time(limit).0 + HOLDER_POLL.0);
-
-            let is_hopeless =
-                !may_be_over && (fault.symptom.is_hang() || stopping_for >= STOP_WITH_ERRORS_MAX);
-            matches!(fault.dependency, Dependency::Volume { .. }) && fault.is_confirmed && is_hopeless
-        };
+        let blocks =
+            |fault: &&DependencyFault| time_to_release(fault, policy).is_some_and(|it| stopping_for >= it);
         let fault = from.faults_of(record).iter().find(blocks)?;
         let is_nodes = matches!(self.state.compare_storage_faults(record), Some(Comparison::NodeFault(_)));
 
         // A move for another reason loses its time to stop only if the fault alone would have led to a fence.
-        let is_automatic = policy.acting.mode_in(&policy.acting.hour(self.wall)) == Mode::Automatic;
+        let is_automatic = policy.acting.is_automatic_at(self.wall);
         let would_fence = || is_automatic && self.may_fence_for_fault(plan, policy, from);
         (is_nodes && (plan.decision.fault.is_some() || would_fence())).then_some(fault)
     }

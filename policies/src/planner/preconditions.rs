@@ -86,7 +86,7 @@ impl PlanContext<'_> {
         let why = from.holder_fault().or_else(|| from.failed_stop_with_remedy()).or_else(other_user);
         match why {
             Some(why) => Err(Waiting::WouldPowerOff { node: from.node.name.clone(), why }),
-            None => self.state.check_no_other_users(record, from),
+            None => Ok(()),
         }
     }
 

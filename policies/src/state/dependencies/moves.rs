@@ -63,8 +63,10 @@ impl ClusterState {
             return if is_degraded { recovery } else { None };
         };
 
-        // A node that has failed in another way as well is spared only if something points to an outage.
-        let has_other_fault = is_degraded || !home.is_reporting();
+        // A node that has failed in another way as well is spared only if something points to an outage. Stale writes are no other way if
+        // DRBD may be holding them back.
+        let has_other_fault =
+            (is_degraded && !self.has_stalled_replica(record, home)) || !home.is_reporting();
         if has_other_fault && recovery.is_none() && matches!(comparison, Comparison::Unknown { .. }) {
             return None;
         }
@@ -98,7 +100,7 @@ impl ClusterState {
         Some(Waiting::MovedRecently { until })
     }
 
-    /// A service is moved for its own failure only once: a corrupt database would fail on every node.
+    /// A service is not moved twice in a row for its own failure: a corrupt database would fail on every node.
     pub(crate) fn may_move_failed_service(&self, record: &InstanceRecord) -> bool {
         let is_allowed = self.policy_of(record).is_some_and(|it| it.policy.services.moves);
         is_allowed && record.instance.is_held() && !record.was_moved
@@ -133,7 +135,7 @@ impl ClusterState {
             limits
                 .push(format!("a service that cannot run: policy {} has services.move=false", record.policy));
         } else if record.was_moved {
-            let why = "it has moved for that once, and does again after a day of running or an ordered move";
+            let why = "it has moved for that once, and does again after a day of running or any other move";
             limits.push(format!("a service that cannot run: {why}"));
         }
         limits

@@ -26,9 +26,13 @@ impl ClusterState {
             node.replica(instance, volume).is_some_and(|it| it.symptom == Some(ReplicaSymptom::DiskHangs))
         };
 
+        let is_peer_given_up = own.is_some_and(|it| !it.is_connected());
+        let does_peers_disk_hang =
+            peer.is_some_and(|peer| record.replications.keys().any(|it| hangs_on(peer, it)));
+
         let why = if own.is_some_and(|it| it.is_suspended) {
             "DRBD has suspended the writes"
-        } else if peer.is_some_and(|peer| record.replications.keys().any(|it| hangs_on(peer, it))) {
+        } else if does_peers_disk_hang && !is_peer_given_up {
             "DRBD waits for the disk of that node"
         } else if own.is_some_and(|it| it.symptom == Some(ReplicaSymptom::PeerHangs)) {
             "DRBD waits for that node, or for the link to it"
@@ -71,6 +75,14 @@ impl ClusterState {
             return Some(Finding::Absent);
         };
         Some(Finding::Untestable { why })
+    }
+
+    /// True if the node is heard, and reports a DRBD volume that hangs.
+    pub(super) fn has_stalled_replica(&self, record: &InstanceRecord, home: &NodeRecord) -> bool {
+        let is_stall = |fault: &DependencyFault| {
+            fault.symptom.is_hang() && self.compared_replica(record, fault).is_some()
+        };
+        !home.has_failed_in_silence() && home.faults_of(record).iter().any(is_stall)
     }
 
     /// The DRBD volume that the fault is of, if the cluster compares its replicas.

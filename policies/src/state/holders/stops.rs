@@ -1,18 +1,36 @@
 //! What a holder is asked before it stops a service, and what it may kill in the stop.
 //!
-//! A service that works is stopped only once nothing else uses its file systems, and its units keep their time. One that serves nobody has
-//! nothing to lose.
+//! A service that works is stopped only once nothing else uses its file systems, and its units keep their time while they make progress.
+//! One that serves nobody has nothing to lose.
 
 use crate::model::{Cause, Plan, Waiting};
+use crate::policy::Policy;
 use crate::state::{ClusterState, InstanceRecord, NodeRecord};
-use vocabulary::{Feature, LevelRule, Millis, StopForce};
+use vocabulary::{
+    Dependency, DependencyFault, FaultLimits, Feature, HOLDER_POLL, LevelRule, Millis, StopForce,
+};
 
 /// How long a holder that may kill gets to release a service that serves nobody. Lower: a node that still writes its cache back loses its
 /// power. Higher: a process that survives a kill, or a stop command that hangs, keeps the service down for longer.
 pub(crate) const FORCED_STOP_MAX: Millis = Millis::secs(60);
 /// How long a holder gets to release a volume that returns errors. Lower: a node that could stop cleanly loses its power. Higher: a longer
 /// outage if it cannot.
-pub(crate) const STOP_WITH_ERRORS_MAX: Millis = Millis::secs(5);
+const STOP_WITH_ERRORS_MAX: Millis = Millis::secs(5);
+
+/// How long a stop is worth waiting for on a node with this fault. `None` if the fault does not keep the node from stopping.
+pub(crate) fn time_to_release(fault: &DependencyFault, policy: &Policy) -> Option<Millis> {
+    if !fault.is_confirmed || !matches!(fault.dependency, Dependency::Volume { .. }) {
+        return None;
+    }
+
+    // A fault that comes and goes is reported for a while after its last failure. Only a failure during the stop outlasts that.
+    if fault.is_intermittent {
+        let limit = policy.fault_limits().of(&fault.dependency, fault.symptom);
+        return Some(Millis(FaultLimits::settle_time(limit).0 + HOLDER_POLL.0));
+    }
+
+    Some(if fault.symptom.is_hang() { Millis(0) } else { STOP_WITH_ERRORS_MAX })
+}
 
 impl NodeRecord {
     /// True if the last report says that the node is shutting down with its instance.
