@@ -32,7 +32,10 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::fmt;
 use utoipa::ToSchema;
-use vocabulary::{InstanceId, MemberId, NodeId, PlanId, UserId, Wall};
+use vocabulary::{InstanceId, MemberId, Millis, NodeId, PlanId, UserId, Wall};
+
+/// A start or a move that an operator has ordered is an outage like any other once the clients have waited this long.
+const PLANNED_OUTAGE_MAX: Millis = Millis::secs(15);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Problem {

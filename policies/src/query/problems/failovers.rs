@@ -1,8 +1,11 @@
 //! Problems of running or stuck failovers, and of operators' orders that are still pending.
 
 use super::advice::{end_abstention, holder_journal, power_alone};
-use super::services::{PLANNED_OUTAGE_MAX, is_start_late};
-use super::{Advice, Impact, Problem, ProblemCode, ProblemContext, ProblemSubject, Remedy, Severity};
+use super::services::is_start_late;
+use super::{
+    Advice, Impact, PLANNED_OUTAGE_MAX, Problem, ProblemCode, ProblemContext, ProblemSubject, Remedy,
+    Severity,
+};
 use crate::model::{Phase, Plan, Request, StartMethod, Verdict, Waiting};
 use crate::policy::window::utc;
 use crate::state::service_health::ServiceCondition;

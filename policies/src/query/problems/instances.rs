@@ -1,12 +1,15 @@
 //! Problems of instances. `services.rs` has those of their services.
 
-use super::{Advice, Impact, Problem, ProblemCode, ProblemContext, ProblemSubject, Remedy, Severity};
+use super::{
+    Advice, Impact, PLANNED_OUTAGE_MAX, Problem, ProblemCode, ProblemContext, ProblemSubject, Remedy,
+    Severity,
+};
 use crate::model::disk_verification::VerificationResult;
 use crate::model::{Verdict, Waiting};
 use crate::state::service_health::ServiceCondition;
 use crate::state::{InstanceRecord, NodeRecord, NodeState, Order};
 use std::collections::BTreeSet;
-use vocabulary::{Action, InstanceId};
+use vocabulary::{Action, InstanceId, Wall};
 
 impl ProblemContext<'_> {
     /// `all` must already contain the problems of failovers and nodes, which may explain why an instance is unprotected.
@@ -113,7 +116,7 @@ impl ProblemContext<'_> {
         let problem =
             |code, severity, text| Problem { since: Some(*at), ..about(record, code, severity, text) };
         if order.is_start() {
-            return Some(starting(record, home, order));
+            return Some(starting(record, home, order, self.view.at));
         }
 
         let not_stopped = |severity, text| Problem {
@@ -215,21 +218,35 @@ impl Problem {
     }
 }
 
-fn starting(record: &InstanceRecord, home: &NodeRecord, Order { by, reason, at, .. }: &Order) -> Problem {
+fn starting(record: &InstanceRecord, home: &NodeRecord, order: &Order, now: Wall) -> Problem {
+    let Order { by, reason, at, .. } = order;
     let last = home.operations.last().map(|operation| &operation.intent);
     let power_on = last.filter(|it| matches!(it.action, Action::PowerOn { .. }) && it.at >= *at);
     let trouble = if home.is_seen_running() { None } else { power_on.and_then(|it| it.trouble()) };
+
+    // A whole system is stopped by a power-off, so its boot is planned. The node of a service should have been up.
+    let is_node_overdue =
+        record.instance.is_held() && !home.is_seen_running() && now.since(*at) >= PLANNED_OUTAGE_MAX;
 
     let (severity, impact, outlook) = match &trouble {
         Some(trouble) => {
             (Severity::Critical, Impact::Down, format!("its node was not seen to power on: {trouble}"))
         }
+        None if is_node_overdue => (Severity::Critical, Impact::Down, "its node is not up yet".to_owned()),
         None => (Severity::Info, Impact::Unprotected, "it is protected again once it is up".to_owned()),
     };
+    let next = match trouble {
+        Some(_) => Some(format!("hactl node check {}", record.node)),
+        None => is_node_overdue.then(|| {
+            let (name, node) = (&record.instance.name, &record.node);
+            format!("only if {node} is not booting (this cuts its power): hactl instance evacuate {name} --reason TEXT")
+        }),
+    };
+
     let text = format!("started by {by} ({reason}); {outlook}");
     Problem {
         impact: Some(impact),
-        next: trouble.map(|_| Advice::manual(format!("hactl node check {}", record.node))),
+        next: next.map(Advice::manual),
         since: Some(*at),
         ..about(record, ProblemCode::Starting, severity, text)
     }

@@ -2,7 +2,10 @@
 
 use super::advice::holder_journal;
 use super::instances::about;
-use super::{Advice, Impact, Problem, ProblemCode, ProblemContext, ProblemSubject, Remedy, Severity};
+use super::{
+    Advice, Impact, PLANNED_OUTAGE_MAX, Problem, ProblemCode, ProblemContext, ProblemSubject, Remedy,
+    Severity,
+};
 use crate::model::{Verdict, Waiting};
 use crate::rules::leader_state::REPORT_AGE_MAX;
 use crate::state::service_health::{ServiceCondition, ServiceHealth};
@@ -13,9 +16,6 @@ use vocabulary::{Holding, Millis, Observation, PartCondition, ServicePart, Servi
 const NAMED_MAX: usize = 5;
 /// The members' reports show the epoch of a service at most this long after it has started.
 const EPOCH_DELAY_MAX: Millis = Millis(2 * REPORT_AGE_MAX.0);
-
-/// A start or a move that an operator has ordered is an outage like any other once the clients have waited this long.
-pub(super) const PLANNED_OUTAGE_MAX: Millis = Millis::secs(15);
 
 /// Why a service on a working node does not count as running.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -68,19 +68,23 @@ pub fn outage(state: &ClusterState, record: &InstanceRecord, now: Wall) -> Optio
     state.plan_of_instance(&record.instance.name).is_none().then_some((kind, health))
 }
 
-/// False if anything shows an outage. Also if the holder is silent, and either the service did not run at its last report, or the node's
-/// heartbeats are missing too.
+/// False if anything shows an outage, if the service did not run at the last report, or if the node's holder and heartbeats are both missing.
 fn may_still_run(state: &ClusterState, record: &InstanceRecord, home: &NodeRecord) -> bool {
     if sign_of_outage(state, record, home).is_some() {
         return false;
     }
 
     // A node that the operator has just started may not be running its holder process yet.
-    if !home.has_silent_holder() || state.may_be_silent(home) {
+    if state.may_be_silent(home) {
         return true;
     }
 
-    let was_running = home.holding_of(record).is_some_and(|it| it.state == ServiceState::Running);
+    let holding = home.holding_of(record);
+    let was_running = holding.is_some_and(|it| it.state == ServiceState::Running);
+    if !home.has_silent_holder() {
+        return was_running || holding.is_none();
+    }
+
     let sends_heartbeats = home.evidence.members.values().any(|it| matches!(it, Observation::Alive { .. }));
     was_running && (sends_heartbeats || !home.is_degraded())
 }
@@ -322,5 +326,5 @@ fn awaits_approval(reason: &Waiting) -> bool {
     if let Waiting::OutsideWindow { meanwhile, .. } = reason {
         return awaits_approval(meanwhile);
     }
-    matches!(reason, Waiting::Approval { .. })
+    matches!(reason, Waiting::Approval { .. } | Waiting::ReplicaBehind { .. })
 }

@@ -40,14 +40,13 @@ def limit_of_product(rule: str, evidence: Evidence) -> str | None:
     limits = [
         (has_dead_port and has_no_witness, "known: without a router and a sound spare, nobody notices a dead port"),
         (rule == "service" and on_home(Defect.SYSTEMD_STALLED), "known: nothing is moved while systemd stalls"),
-        (evidence.is_promised and on_home(Defect.SERVICE_BROKEN), "known: a spare on which the service cannot run counts as sound"),
         (evidence.is_promised and on_home(Defect.BMC_DOWN), "known: a server that dies with its BMC waits for a person"),
         (
             evidence.is_promised and now.home in history.cold and home.has_any({Defect.CUT_OFF, Defect.OTHER_ID, *OF_DEPENDENCIES}),
             "known: nobody tests a spare while it is off",
         ),
         (home.has(Defect.HOLDER_DOWN) and not home.is_silent(), "known: nobody watches a service whose holder is down"),
-        (is_started_while_silent, "known: a start waits for a silent node until its deadline"),
+        (rule == "service" and is_started_while_silent, "known: a start waits for a silent node until its deadline"),
         (rule == "service" and is_shared_with_spare, "known: a fault that one spare shares moves nothing to another"),
         (
             evidence.is_promised and (has_flapping_quorum or has_flapping_network),

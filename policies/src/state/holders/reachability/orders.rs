@@ -45,7 +45,7 @@ impl ClusterState {
             }
 
             if !addresses.is_empty() {
-                let is_urgent = self.nodes.get(&record.node).is_some_and(NodeRecord::may_hang);
+                let is_urgent = self.nodes.get(&record.node).is_some_and(NodeRecord::needs_quick_answers);
                 tests.insert(&record.instance.name, ClientTest { epoch: record.epoch, addresses, is_urgent });
             }
         }
@@ -115,6 +115,11 @@ impl ClusterState {
 }
 
 impl NodeRecord {
+    /// True if only the spares can tell whether the node still serves.
+    fn needs_quick_answers(&self) -> bool {
+        self.may_hang() || self.has_silent_holder()
+    }
+
     /// True if the node answers probes, and the members have lost its heartbeats.
     fn may_hang(&self) -> bool {
         let is_reachable = match &self.verdict {

@@ -53,10 +53,6 @@ pub(super) fn limit_of_product(rule: &str, evidence: Evidence<'_>) -> Option<&'s
             "known: nothing is moved while systemd stalls",
         ),
         (
-            is_promised && home_had(&[Defect::ServiceBroken]),
-            "known: a spare on which the service cannot run counts as sound",
-        ),
-        (
             is_promised && home_had(&[Defect::BmcDown]),
             "known: a server that dies with its BMC waits for a person",
         ),
@@ -70,7 +66,10 @@ pub(super) fn limit_of_product(rule: &str, evidence: Evidence<'_>) -> Option<&'s
             home.has(Defect::HolderDown) && !home.is_silent(),
             "known: nobody watches a service whose holder is down",
         ),
-        (is_started_while_silent, "known: a start waits for a silent node until its deadline"),
+        (
+            rule == "service" && is_started_while_silent,
+            "known: a start waits for a silent node until its deadline",
+        ),
         (
             rule == "service" && is_shared_with_spare,
             "known: a fault that one spare shares moves nothing to another",
