@@ -107,6 +107,7 @@ impl Engine {
         self.agenda.next_pass = now + pause_after(work + waiting.len());
         self.waiting = waiting;
 
+        self.finalize(&planned, leader, now, outputs);
         self.carry_out(planned, leader, clocks, outputs);
     }
 
@@ -121,7 +122,6 @@ impl Engine {
         for step in expiry_steps(&self.state, wall) {
             self.propose(Command::Lead { leader, step }, outputs);
         }
-        self.finalize(leader, now, outputs);
 
         let started = starting(&self.state).filter(|record| {
             let is_watched = self.watched.contains_key(&record.node.name);

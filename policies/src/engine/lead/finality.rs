@@ -3,14 +3,22 @@
 
 use super::*;
 
-/// The interval between checks. Lower: more entries in the log. Higher: a new leader waits again for more commands.
+/// The interval between checks while the leader decides nothing else. Lower: more entries in the log. Higher: a new leader waits again for more commands.
 const FINALIZE_EVERY: Millis = Millis(5_000);
 /// Maximum number of commands in one entry.
 const TOKENS_MAX: usize = 1_000;
 
 impl Engine {
-    pub(super) fn finalize(&mut self, leader: LeaderEpoch, now: Mono, outputs: &mut Vec<Output>) {
-        if !self.state.level.has(LevelRule::FinalOperations) || now < self.leader_state.finalize_at {
+    /// A step in `planned` may rest on a wait that has just ended. The log then says so first, or the next leader would wait again.
+    pub(super) fn finalize(
+        &mut self,
+        planned: &PlanOutput,
+        leader: LeaderEpoch,
+        now: Mono,
+        outputs: &mut Vec<Output>,
+    ) {
+        let is_due = now >= self.leader_state.finalize_at || !planned.commands.is_empty();
+        if !self.state.level.has(LevelRule::FinalOperations) || !is_due {
             return;
         }
         self.leader_state.finalize_at = now + FINALIZE_EVERY;
