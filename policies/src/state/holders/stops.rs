@@ -44,7 +44,8 @@ impl ClusterState {
     pub(super) fn needs_other_users(&self, record: &InstanceRecord, home: &NodeRecord) -> bool {
         let is_ordered =
             record.has_planned_move() && record.evacuate.as_ref().is_some_and(|it| !it.ends_users);
-        let can_look = home.holder.as_ref().is_some_and(|it| it.has(Feature::OtherUsers));
+        let can_look =
+            home.has_current_report() && home.holder.as_ref().is_some_and(|it| it.has(Feature::OtherUsers));
         let may_serve = home.holding_of(record).is_some()
             && !self.is_stopped(record)
             && !home.has_failed_service()
