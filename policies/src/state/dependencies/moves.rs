@@ -58,9 +58,9 @@ impl ClusterState {
         let is_degraded = matches!(&home.verdict, Verdict::Failed(cause) if cause.is_reachable());
         let recovery = record.recovering_from(OutageKind::Storage);
 
-        // The workload's writes resume only some time after the volume works again.
+        // The workload's writes may stall before the holder reports a fault, and resume only some time after the volume works again.
         let Some(comparison) = self.compare_storage_faults(record) else {
-            return if is_degraded { recovery } else { None };
+            return if is_degraded { recovery.or_else(|| self.held_back_writes(record, home)) } else { None };
         };
 
         // A node that has failed in another way as well is spared only if something points to an outage. Stale writes are no other way if

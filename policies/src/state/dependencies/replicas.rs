@@ -4,6 +4,7 @@
 //! Whether the spare's copy has every write is not decided here: each failover asks `state/instance/replication.rs`.
 
 use super::{Comparison, Finding};
+use crate::model::Waiting;
 use crate::state::{ClusterState, InstanceRecord, NodeRecord};
 use vocabulary::*;
 
@@ -15,7 +16,31 @@ impl ClusterState {
         home: &NodeRecord,
         fault: &'a DependencyFault,
     ) -> Option<Comparison<'a>> {
-        let (instance, volume) = (&record.instance.name, self.compared_replica(record, fault)?);
+        let (spare, why) = self.replica_wait(record, home, self.compared_replica(record, fault)?)?;
+        Some(Comparison::Shared { spare, dependency: &fault.dependency, why })
+    }
+
+    /// Set if DRBD holds back the writes to one of the instance's volumes, even if the holder has not reported that as a fault yet.
+    pub(super) fn held_back_writes(&self, record: &InstanceRecord, home: &NodeRecord) -> Option<Waiting> {
+        if !self.level.has(LevelRule::ReplicaSymptoms) {
+            return None;
+        }
+
+        record.replications.keys().find_map(|volume| {
+            let (spare, _) = self.replica_wait(record, home, volume)?;
+            let dependency = Dependency::Volume { volume: volume.clone() };
+            Some(Waiting::SharedFault { node: record.node.clone(), dependency, spare: Some(spare.clone()) })
+        })
+    }
+
+    /// The volume's other node and the reason, if DRBD waits for something other than this node's disk.
+    fn replica_wait<'a>(
+        &'a self,
+        record: &'a InstanceRecord,
+        home: &NodeRecord,
+        volume: &VolumeId,
+    ) -> Option<(&'a NodeId, &'static str)> {
+        let instance = &record.instance.name;
         let spare = &record.replications.get(volume)?.peer.as_ref()?.node;
 
         // The last reading of a silent holder would excuse its node for ever.
@@ -39,7 +64,7 @@ impl ClusterState {
         } else {
             return None;
         };
-        Some(Comparison::Shared { spare, dependency: &fault.dependency, why })
+        Some((spare, why))
     }
 
     /// `None` unless the fault is that of a DRBD volume. It must not be a [shared one](Self::shared_replica_fault).
