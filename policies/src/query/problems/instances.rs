@@ -228,25 +228,25 @@ fn starting(record: &InstanceRecord, home: &NodeRecord, order: &Order, now: Wall
     let is_node_overdue =
         record.instance.is_held() && !home.is_seen_running() && now.since(*at) >= PLANNED_OUTAGE_MAX;
 
-    let (severity, impact, outlook) = match &trouble {
+    let node = &record.node;
+    let (impact, outlook, next) = match trouble {
         Some(trouble) => {
-            (Severity::Critical, Impact::Down, format!("its node was not seen to power on: {trouble}"))
+            let check = Advice::manual(format!("hactl node check {node}"));
+            (Impact::Down, format!("its node was not seen to power on: {trouble}"), Some(check))
         }
-        None if is_node_overdue => (Severity::Critical, Impact::Down, "its node is not up yet".to_owned()),
-        None => (Severity::Info, Impact::Unprotected, "it is protected again once it is up".to_owned()),
-    };
-    let next = match trouble {
-        Some(_) => Some(format!("hactl node check {}", record.node)),
-        None => is_node_overdue.then(|| {
-            let (name, node) = (&record.instance.name, &record.node);
-            format!("only if {node} is not booting (this cuts its power): hactl instance evacuate {name} --reason TEXT")
-        }),
+        None if is_node_overdue => {
+            let condition = format!("only if {node} is not booting (this cuts its power)");
+            let evacuate = Advice::when(condition, Remedy::Evacuate(record.instance.name.clone()));
+            (Impact::Down, "its node is not up yet".to_owned(), Some(evacuate))
+        }
+        None => (Impact::Unprotected, "it is protected again once it is up".to_owned(), None),
     };
 
+    let severity = if impact.is_down() { Severity::Critical } else { Severity::Info };
     let text = format!("started by {by} ({reason}); {outlook}");
     Problem {
         impact: Some(impact),
-        next: next.map(Advice::manual),
+        next,
         since: Some(*at),
         ..about(record, ProblemCode::Starting, severity, text)
     }
