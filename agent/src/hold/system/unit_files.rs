@@ -143,7 +143,7 @@ fn with_unbound_mounts(
         }
     };
 
-    // The spare is promoted while the old primary is still connected.
+    // DRBD stays connected until the leader knows that the service is released.
     for unit in service.mounts.iter().filter_map(resource_unit) {
         add(&unit, &format!("Before={SHUTDOWN_UNIT}\n"));
     }
