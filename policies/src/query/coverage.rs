@@ -151,24 +151,7 @@ impl Coverage {
     }
 
     fn without_delays(state: &ClusterState, view: &View) -> Coverage {
-        let is_recent = |intent: &Intent| view.at.since(intent.at) < BRAKE_WINDOW;
-        let has_shut_down = |node: &NodeId| {
-            let is_down_report =
-                |observation| matches!(observation, &vocabulary::Observation::ReportedDown(_));
-            let record = state.nodes.get(node).filter(|it| it.verdict == Verdict::Degraded);
-            let has_sent_notice = record.is_some_and(|it| it.evidence.members.values().any(is_down_report));
-            let lives_on =
-                || view.nodes.get(node).is_some_and(|it| it.waiting.contains(&Waiting::HolderHeard));
-            has_sent_notice && !lives_on()
-        };
-
-        // Any other silent node gets a verdict within moments.
-        let stays_silent =
-            |node: &NodeId| has_shut_down(node) || view.delays.degraded_and_silent.contains(node);
-        let mut counts = FailureCounts::among(state.nodes.values(), state, &is_recent, &stays_silent);
-        counts.settles = view.delays.hold_settles;
-
-        Coverage::compute(state, view, &counts, view.would_abstain.as_ref())
+        Coverage::compute(state, view, &failure_counts(state, view), view.would_abstain.as_ref())
     }
 
     fn add_power_needs(&mut self, state: &ClusterState, view: &View) {
@@ -285,6 +268,24 @@ fn presence(view: &View, node: &NodeId) -> Presence {
         is_seen: node.is_some_and(|node| node.heartbeat_epoch().is_some()),
         waits_hot: node.is_some_and(NodeView::is_hot_standby),
     }
+}
+
+/// What the limits on fencing count, as far as a view shows it.
+pub(super) fn failure_counts<'a>(state: &'a ClusterState, view: &View) -> FailureCounts<'a> {
+    let is_recent = |intent: &Intent| view.at.since(intent.at) < BRAKE_WINDOW;
+    let has_shut_down = |node: &NodeId| {
+        let is_down_report = |observation| matches!(observation, &vocabulary::Observation::ReportedDown(_));
+        let record = state.nodes.get(node).filter(|it| it.verdict == Verdict::Degraded);
+        let has_sent_notice = record.is_some_and(|it| it.evidence.members.values().any(is_down_report));
+        let lives_on = || view.nodes.get(node).is_some_and(|it| it.waiting.contains(&Waiting::HolderHeard));
+        has_sent_notice && !lives_on()
+    };
+
+    // Any other silent node gets a verdict within moments.
+    let stays_silent = |node: &NodeId| has_shut_down(node) || view.delays.degraded_and_silent.contains(node);
+    let mut counts = FailureCounts::among(state.nodes.values(), state, &is_recent, &stays_silent);
+    counts.settles = view.delays.hold_settles;
+    counts
 }
 
 #[cfg(test)]

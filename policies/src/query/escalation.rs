@@ -1,6 +1,11 @@
 //! Which step comes next for a service that is down, and when.
 
-use crate::model::Plan;
+use super::coverage::failure_counts;
+use crate::engine::view::View;
+use crate::model::{Cause, Plan};
+use crate::policy::Policy;
+use crate::rules::gates::checks::Checks;
+use crate::rules::gates::{self, GateInput, Trigger};
 use crate::state::holders::stops::time_to_release;
 use crate::state::{ClusterState, InstanceRecord, NodeRecord};
 use serde::{Deserialize, Serialize};
@@ -16,53 +21,98 @@ pub struct Escalation {
     pub condition: String,
 }
 
-impl ClusterState {
-    /// The steps that are pending, mildest first. What holds one back, such as a missing spare, is among the instance's reasons for waiting.
-    pub fn escalations(&self, record: &InstanceRecord, now: Wall) -> Vec<Escalation> {
-        let Some(home) = self.nodes.get(&record.node).filter(|it| !it.is_down()) else { return vec![] };
-        let is_automatic = self.policy_of(record).is_some_and(|it| it.policy.acting.is_automatic_at(now));
-        let would_move = is_automatic && self.may_act_on(home) && self.replica_obstacle(record).is_none();
+/// The steps that are pending, mildest first. What holds one back, such as a missing spare, is among the instance's reasons for waiting.
+pub fn escalations(state: &ClusterState, view: &View, record: &InstanceRecord) -> Vec<Escalation> {
+    let home = state.nodes.get(&record.node).filter(|it| !it.is_down());
+    let (Some(home), Some(policy)) = (home, state.policy_of(record)) else { return vec![] };
 
-        let of_holder =
-            self.holders_escalation(record, home).filter(|it| would_move || it.step != EscalationStep::Move);
+    Service { state, view, record, home, policy: &policy.policy }.escalations()
+}
 
-        let plan = self.plan_of_instance(&record.instance.name);
-        let is_move_announced = of_holder.as_ref().is_some_and(|it| it.step == EscalationStep::Move);
+struct Service<'a> {
+    state: &'a ClusterState,
+    view: &'a View,
+    record: &'a InstanceRecord,
+    home: &'a NodeRecord,
+    policy: &'a Policy,
+}
 
+impl Service<'_> {
+    fn escalations(&self) -> Vec<Escalation> {
+        let is_move = |it: &Escalation| it.step == EscalationStep::Move;
+        let of_holder = self.holders_escalation().filter(|it| !is_move(it) || self.would_move());
+
+        let plan = self.state.plan_of_instance(&self.record.instance.name);
         let of_leader = match plan.filter(|it| it.service_start().is_none()) {
-            Some(plan) => self.fence_after_stop(plan, record, home),
-            None if is_move_announced || !would_move => None,
-            None => self.pending_move(record, home, now),
+            Some(plan) => self.fence_after_stop(plan),
+            None if of_holder.as_ref().is_some_and(is_move) || !self.would_move() => None,
+            None => self.pending_move(),
         };
+
         of_holder.into_iter().chain(of_leader).collect()
     }
 
-    fn holders_escalation(&self, record: &InstanceRecord, home: &NodeRecord) -> Option<Escalation> {
-        let step = home.holding_of(record)?.escalation?.step;
-        let at = home.holder.as_ref().filter(|it| !it.is_silent)?.escalates_at;
+    fn would_move(&self) -> bool {
+        // The gate of the dependencies is closed until the spares have tested a fault, which is the step's own condition. This cause skips it.
+        let are_gates_open = self.passes_gates(Trigger::Failure, &Cause::Silent);
+
+        are_gates_open
+            && self.policy.acting.is_automatic_at(self.view.at)
+            && self.state.replica_obstacle(self.record).is_none()
+    }
+
+    fn passes_gates(&self, trigger: Trigger, cause: &Cause) -> bool {
+        let Service { state, view, record, home, policy } = *self;
+        let brakes = &policy.brakes;
+
+        let limits = || {
+            let counts = failure_counts(state, view);
+            if trigger == Trigger::Failure {
+                counts.limits_if_failed(home, brakes)
+            } else {
+                counts.limits_beside(&home.node.name, brakes)
+            }
+        };
+
+        let input = GateInput {
+            state,
+            now: view.at,
+            trigger,
+            cause,
+            instance: Some(record),
+            from: home,
+            brakes,
+            limits: &limits,
+        };
+        gates::pass(&input, Checks::StateOnly).is_ok()
+    }
+
+    fn holders_escalation(&self) -> Option<Escalation> {
+        let step = self.home.holding_of(self.record)?.escalation?.step;
+        let at = self.home.holder.as_ref().filter(|it| !it.is_silent)?.escalates_at;
 
         let condition = match step {
             EscalationStep::Restart => "unless it recovers",
-            EscalationStep::Move if !self.may_move_failed_service(record) => return None,
+            EscalationStep::Move if !self.state.may_move_failed_service(self.record) => return None,
             EscalationStep::Kill | EscalationStep::Move | EscalationStep::Fence => "unless its units stop",
         };
         Some(Escalation { step, at, condition: condition.to_owned() })
     }
 
-    fn pending_move(&self, record: &InstanceRecord, home: &NodeRecord, now: Wall) -> Option<Escalation> {
-        let policy = &self.policy_of(record)?.policy;
+    fn pending_move(&self) -> Option<Escalation> {
+        let Service { state, view, record, home, policy } = *self;
         let holding = home.holding_of(record)?;
         let pending = |condition| Some(Escalation { step: EscalationStep::Move, at: None, condition });
 
         let limits = holding.faults.iter().map(|it| policy.fault_limits().of(&it.dependency, it.symptom));
         if let Some(limit) = limits.min() {
-            if self.limit_on_fault_moves(record, now).is_some() {
+            if state.limit_on_fault_moves(record, view.at).is_some() {
                 return None;
             }
             return pending(format!("once the fault has lasted {limit}, and a spare does not have it"));
         }
 
-        if !self.may_move_failed_service(record) {
+        if !state.may_move_failed_service(record) {
             return None;
         }
         match holding.state {
@@ -77,26 +127,19 @@ impl ClusterState {
         }
     }
 
-    fn fence_after_stop(
-        &self,
-        plan: &Plan,
-        record: &InstanceRecord,
-        home: &NodeRecord,
-    ) -> Option<Escalation> {
-        let (stop, policy) = (plan.open_service_stop()?, &self.policy_of(record)?.policy);
+    fn fence_after_stop(&self, plan: &Plan) -> Option<Escalation> {
+        let stop = plan.open_service_stop()?;
 
         let is_for_fault = plan.decision.fault.is_some();
-        if self.storage_outage(record).is_some() || (is_for_fault && !self.may_act_on(home)) {
+        let trigger = if is_for_fault { Trigger::StopWithFault } else { Trigger::StopPending };
+        if !self.passes_gates(trigger, &plan.decision.cause) {
             return None;
         }
 
         let mut limit = plan.decision.shutdown?;
         if is_for_fault {
-            limit = home
-                .faults_of(record)
-                .iter()
-                .filter_map(|it| time_to_release(it, policy))
-                .fold(limit, Ord::min);
+            let faults = self.home.faults_of(self.record);
+            limit = faults.iter().filter_map(|it| time_to_release(it, self.policy)).fold(limit, Ord::min);
         }
 
         Some(Escalation {
@@ -104,9 +147,5 @@ impl ClusterState {
             at: Some(Wall(stop.at.0.saturating_add(limit.0))),
             condition: format!("unless {} releases the service", plan.decision.from),
         })
-    }
-
-    fn may_act_on(&self, home: &NodeRecord) -> bool {
-        self.armed.armed && home.maintenance.is_none()
     }
 }

@@ -3,6 +3,7 @@
 pub mod coverage;
 pub mod coverage_loss;
 pub(crate) mod drift;
+pub mod escalation;
 pub mod instance_power;
 pub mod interruptions;
 pub mod order_status;

@@ -1,6 +1,5 @@
 //! Whether an instance's service runs, as far as the cluster knows. Status, metrics and the console only render this.
 
-pub(crate) mod escalation;
 mod parts;
 
 use crate::model::{Cause, FenceProof, Intent, Phase, Plan, Verdict};

@@ -12,6 +12,7 @@ use ha_api::types::{
     FailingStep, FailoverDetail, FailoverLine, InstanceDetail, InstanceLine, NextStep, NodeDetail, NodeLine,
     PolicyDetail,
 };
+use policies::query::escalation::escalations;
 use policies::query::problems::{Advice, Remedy, failover_advice};
 use policies::*;
 use std::collections::BTreeMap;
@@ -163,7 +164,7 @@ impl Facts<'_> {
             parts: self.parts(record),
             because: self.state.selection(name).map(|selection| selection.reason),
             can_release: self.state.can_release(record),
-            escalations: self.state.escalations(record, self.now),
+            escalations: escalations(self.state, self.view, record),
             failovers: its.map(|plan| self.failover_line(plan)).collect(),
             checks: self.checks_matching(|check| check.belongs_to(&record.instance)),
             now: self.now,

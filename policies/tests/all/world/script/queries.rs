@@ -50,14 +50,14 @@ pub(super) fn status(world: &mut World) -> Result<(), String> {
 
 /// Prints the lines `Next` of `hactl instance show`.
 pub(super) fn escalations(world: &mut World) -> Result<(), String> {
-    let (state, now) = (world.cluster.state.clone(), leaders_view(world)?.at);
+    let (state, view) = (world.cluster.state.clone(), leaders_view(world)?);
     for (name, record) in &state.instances {
-        let escalations = state.escalations(record, now);
+        let escalations = policies::query::escalation::escalations(&state, &view, record);
         if escalations.is_empty() {
             world.say("stat", &format!("{name}: nothing is next"));
         }
         for policies::Escalation { step, at, condition } in escalations {
-            let time = at.map(|at| format!(" in {}", at.since(now))).unwrap_or_default();
+            let time = at.map(|at| format!(" in {}", at.since(view.at))).unwrap_or_default();
             world.say("stat", &format!("{name}: {step}{time}, {condition}"));
         }
     }
