@@ -1,18 +1,20 @@
 """Each fault of the guide's site ends without a person, and costs a server its power only if nothing milder helps."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from rig.checks import require
 
+from ..server import Server
 from .faults import FAULTS
 from .guide import GuideCluster
-from .play import playing
+from .play import Play, playing
 from .site import GuideSite
 
 # Below `detection.gray_after`, so that a fault which is only noticed by that timer fails its row.
 SOON = 25
 AFTER_A_TIMEOUT = 60
+RELEASE_AFTER = "20s"
 
 
 @dataclass(frozen=True)
@@ -20,6 +22,17 @@ class Expectation:
     seconds_max: int
     cuts_power: bool = False
 
+
+def allow_release(play: Play, server: Server) -> None:
+    assert isinstance(play.product, GuideCluster), "the key is ours"
+    play.product.hactl(f"policy set cautious services.release_after={RELEASE_AFTER} --reason 'nobody is on site'")
+
+
+# The benchmark has no such row, because it leaves the policy as it is.
+RELEASED = replace(
+    FAULTS["second-hang-unattended"], name="second-hang-released", text="a second hang, after the policy has released the first server", prepare=allow_release
+)
+PLAYED = FAULTS | {RELEASED.name: RELEASED}
 
 # Without `power-lost` and `second-hang-unattended`, which need a person.
 EXPECTATIONS = {
@@ -40,6 +53,7 @@ EXPECTATIONS = {
     "storage-errors": Expectation(SOON),
     "storage-hang": Expectation(AFTER_A_TIMEOUT, cuts_power=True),
     "second-hang": Expectation(SOON, cuts_power=True),
+    "second-hang-released": Expectation(SOON, cuts_power=True),
     "second-link": Expectation(SOON),
     "second-storage": Expectation(SOON),
 }
@@ -49,7 +63,7 @@ def play_outages(names: list[str], usr: Path, work: Path, logs: Path) -> None:
     require(set(names) <= set(EXPECTATIONS), f"the faults are: {' '.join(EXPECTATIONS)}")
 
     for name in names or EXPECTATIONS:
-        fault, expected = FAULTS[name], EXPECTATIONS[name]
+        fault, expected = PLAYED[name], EXPECTATIONS[name]
         print(f"{fault.text} ... ", end="")
 
         with GuideSite(usr, work, logs / name, fault.needs_storage_paths) as site, playing(site, GuideCluster.start) as play:
