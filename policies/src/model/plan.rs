@@ -117,6 +117,12 @@ pub struct Evidence {
     pub needed: u32,
 }
 
+impl Evidence {
+    pub(crate) fn has_heartbeats(&self) -> bool {
+        self.members.values().any(|it| matches!(it, Observation::Alive { .. }))
+    }
+}
+
 impl fmt::Display for Evidence {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.dead {

@@ -165,7 +165,8 @@ pub(crate) fn judge(
     let is_excused =
         is_outage_to_blame || waiting == Some(Waiting::HolderHeard) || case.may_miss_holder(&votes);
 
-    let verdict = verdict.filter(|new| replaces(new, &record.verdict, &votes));
+    let verdict = verdict
+        .filter(|new| replaces(new, &record.verdict, &votes) || case.has_outdated_evidence(new, &votes));
 
     Judgement { verdict, waiting, is_degraded, is_excused, evidence: votes.evidence }
 }
@@ -492,11 +493,33 @@ impl<'a> Case<'a> {
         let is_agent_silent =
             votes.evidence.members.values().all(|it| matches!(it, Observation::Silent { .. }));
 
-        let heard_at = self.leader_state.holder_heard_at(self.record).unwrap_or(self.leader_state.took_over);
-        let is_holder_silent = self.leader_state.listened_since(heard_at, self.now) > REPORT_GAP_MAX;
         let is_member_silent = colocated.is_none_or(|member| !self.has_reported(member));
 
-        is_agent_silent && is_holder_silent && is_member_silent && self.degraded_for() >= URGENT_CHECK_MAX
+        is_agent_silent
+            && self.is_holder_silent()
+            && is_member_silent
+            && self.degraded_for() >= URGENT_CHECK_MAX
+    }
+
+    fn is_holder_silent(&self) -> bool {
+        let heard_at = self.leader_state.holder_heard_at(self.record).unwrap_or(self.leader_state.took_over);
+        self.leader_state.listened_since(heard_at, self.now) > REPORT_GAP_MAX
+    }
+
+    /// True if a failed node that answers probes has fallen silent since its verdict, or is heard again. Only the evidence tells the log
+    /// whether its holder's last report still counts.
+    fn has_outdated_evidence(&self, new: &Verdict, votes: &Votes) -> bool {
+        let is_reachable = |verdict: &Verdict| matches!(verdict, Verdict::Failed(it) if it.is_reachable());
+        if !is_reachable(&self.record.verdict) || !is_reachable(new) {
+            return false;
+        }
+
+        match (self.record.evidence.has_heartbeats(), votes.evidence.has_heartbeats()) {
+            (true, false) => self.is_holder_silent(),
+            // A node that some member finds healthy is about to get another verdict.
+            (false, true) => votes.alive == 0,
+            (true, true) | (false, false) => false,
+        }
     }
 
     /// The holder of a node that returns may be heard just before its heartbeats, so those get the usual time.
@@ -549,8 +572,8 @@ fn has_wrong_epoch(observation: &Observation, expected: Option<Epoch>) -> bool {
 fn replaces(new: &Verdict, old: &Verdict, votes: &Votes) -> bool {
     match (old, new) {
         (Verdict::Failed(_), Verdict::Degraded) if votes.is_holder_heard() => true,
-        // A failed node keeps the cause that was found first, because power readings come and go.
-        (Verdict::Failed(_), Verdict::Failed(_)) => false,
+        // A failed node keeps the cause that was found first, because power readings come and go. But one that was reachable can still die.
+        (Verdict::Failed(old), Verdict::Failed(new)) => old.is_reachable() && !new.is_reachable(),
         // This arises only on a new leader, whose timers for degraded nodes start again.
         (Verdict::Failed(Cause::DegradedTooLong), Verdict::Degraded) => false,
         // The node's own down report is older than the power reading "off", which has merely expired.

@@ -239,9 +239,7 @@ impl NodeRecord {
 
     /// True if the node was judged failed without any heartbeat. The log then does not record that its holder is silent too.
     pub(crate) fn has_failed_in_silence(&self) -> bool {
-        let sends_heartbeats =
-            self.evidence.members.values().any(|it| matches!(it, Observation::Alive { .. }));
-        matches!(self.verdict, Verdict::Failed(_)) && !sends_heartbeats
+        matches!(self.verdict, Verdict::Failed(_)) && !self.evidence.has_heartbeats()
     }
 
     /// True if the holder's last report still describes the node, as far as the log shows.
