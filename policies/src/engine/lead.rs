@@ -5,6 +5,7 @@ mod guards;
 mod outcomes;
 
 use super::*;
+use crate::model::Cause;
 use crate::planner::{plan_steps, round};
 use crate::rules::judge::{Circumstances, has_started, is_settled, judge};
 use crate::rules::leader_state::deadlines::Task;
@@ -304,7 +305,9 @@ impl Engine {
 
         let mut spares =
             self.state.instance_on(node).into_iter().flat_map(|it| self.state.spares_that_have_lost(it));
-        let is_service_lost = spares.any(|spare| self.leader_state.holders.is_fresh(spare, now));
+        // Each new report is not fresh until it is compared with the log, so only the first verdict may depend on that.
+        let is_hung = record.verdict == Verdict::Failed(Cause::Hung);
+        let is_service_lost = spares.any(|spare| is_hung || self.leader_state.holders.is_fresh(spare, now));
 
         let circumstances =
             Circumstances { colocated: self.state.member_on(node), expected, is_service_lost };
