@@ -231,12 +231,7 @@ impl PlanContext<'_> {
     /// True if the service has failed for good and the policy moves it.
     pub(super) fn moves_failed_service(&self, record: &InstanceRecord, from: &NodeRecord) -> bool {
         let has_failed = from.holding_of(record).is_some() && from.has_failed_service();
-
-        // In maintenance the holder process restarts nothing, so a failure that it reported then says little.
-        let is_supervised = from.holder.as_ref().is_some_and(|it| !it.is_silent && !it.in_maintenance);
-        let is_report_valid = is_supervised && from.maintenance.is_none();
-
-        self.state.may_move_failed_service(record) && has_failed && is_report_valid
+        self.state.may_move_failed_service(record) && has_failed && from.is_supervised()
     }
 }
 

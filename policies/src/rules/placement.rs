@@ -7,7 +7,7 @@ mod needs;
 use needs::deploys;
 pub(crate) use needs::{misfit, port_mismatch};
 
-use crate::model::StartMethod;
+use crate::model::{StartMethod, Verdict};
 use crate::policy::Spares;
 use crate::policy::relaxation::{Relaxation, format_relaxations};
 use crate::policy::relaxation_levels::RelaxationLevel;
@@ -105,9 +105,13 @@ impl SpareCandidate<'_> {
         record.and_then(|it| self.state.differences(it, self.record)).is_some_and(|it| !it.is_empty())
     }
 
-    /// A try is better than a node that is down or about to be, and is how an operator shows that the spare is repaired.
+    /// A try is better than a node that cannot serve or is about to stop, and is how an operator shows that the spare is repaired.
     fn disqualifying_risk(&self, request: &PlacementRequest) -> Option<String> {
-        let may_try = request.from.is_down() || request.from.is_shutting_down() || self.is_named;
+        let from = request.from;
+        let has_failed = from.is_down() || matches!(from.verdict, Verdict::Failed(_));
+        let has_fault = from.holding().is_some_and(|it| it.faults.iter().any(|fault| fault.is_confirmed));
+
+        let may_try = has_failed || has_fault || from.is_shutting_down() || self.is_named;
         if may_try { None } else { self.start_risk(request.instance) }
     }
 

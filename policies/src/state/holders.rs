@@ -78,6 +78,12 @@ impl NodeRecord {
         self.holding().filter(|it| it.instance == record.instance.name && it.epoch == record.epoch)
     }
 
+    /// In maintenance the holder process restarts nothing, so a failure that it reported then says little.
+    pub(crate) fn is_supervised(&self) -> bool {
+        self.maintenance.is_none()
+            && self.holder.as_ref().is_some_and(|it| !it.is_silent && !it.in_maintenance)
+    }
+
     pub fn has_silent_holder(&self) -> bool {
         self.holder.as_ref().is_some_and(|holder| holder.is_silent)
     }

@@ -24,7 +24,8 @@ impl ClusterState {
         }
 
         // After an outage that others had too, a failure says nothing about the node.
-        let cannot_start = runs.stage == RunStage::Unstarted || home.has_failed_service();
+        let has_used_up_restarts = home.has_failed_service() && home.is_supervised();
+        let cannot_start = runs.stage == RunStage::Unstarted || has_used_up_restarts;
         if cannot_start
             && !record.dependencies.is_open()
             && let Some(why) = holding.and_then(failure_of_node)
