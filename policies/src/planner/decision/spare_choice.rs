@@ -27,9 +27,9 @@ impl PlanContext<'_> {
             return self.choose_next_spare(request, is_clean);
         }
 
-        // Use the requested destination only for a clean shutdown. Once the node fails or reboots, any spare is better than none.
+        // The requested destination binds only the ordered move. Once the node or the service fails, any spare is better than none.
         match record.evacuate.as_ref().and_then(|order| order.destination.as_ref()) {
-            Some(Destination::Spare(to)) if is_clean && *cause != Cause::ShuttingDown => {
+            Some(Destination::Spare(to)) if is_clean && *cause == Cause::Ordered => {
                 choose_named(self.state, self.candidates(), request, to)
             }
             Some(Destination::Spare(_) | Destination::AnySpare) | None => {
