@@ -3,7 +3,7 @@
 use super::coverage::failure_counts;
 use crate::engine::view::View;
 use crate::model::{Cause, Plan};
-use crate::policy::Policy;
+use crate::policy::{After, Mode, Policy};
 use crate::rules::gates::checks::Checks;
 use crate::rules::gates::{self, GateInput, Trigger};
 use crate::state::holders::stops::time_to_release;
@@ -56,9 +56,16 @@ impl Service<'_> {
         // The gate of the dependencies is closed until the spares have tested a fault, which is the step's own condition. This cause skips it.
         let are_gates_open = self.passes_gates(Trigger::Failure, &Cause::Silent);
 
-        are_gates_open
-            && self.policy.acting.is_automatic_at(self.view.at)
-            && self.state.replica_obstacle(self.record).is_none()
+        are_gates_open && self.acts_without_operator() && self.state.replica_obstacle(self.record).is_none()
+    }
+
+    fn acts_without_operator(&self) -> bool {
+        let acting = &self.policy.acting;
+        match acting.mode_in(&acting.hour(self.view.at)) {
+            Mode::Automatic => true,
+            Mode::Approval => matches!(acting.unapproved_after, After::Time(_)),
+            Mode::Shadow => false,
+        }
     }
 
     fn passes_gates(&self, trigger: Trigger, cause: &Cause) -> bool {
@@ -108,6 +115,9 @@ impl Service<'_> {
         if let Some(limit) = limits.min() {
             if state.limit_on_fault_moves(record, view.at).is_some() {
                 return None;
+            }
+            if holding.faults.iter().any(|it| it.is_confirmed) {
+                return pending("as soon as a spare that does not have the fault can take it".to_owned());
             }
             return pending(format!("once the fault has lasted {limit}, and a spare does not have it"));
         }
