@@ -61,13 +61,11 @@ impl Process {
         })
     }
 
-    /// A counter that rises when it writes, also through a mapping. It includes the children that have ended (proc_pid_io(5)).
+    /// A counter that rises when it writes to storage, and not to a pipe or a terminal. It includes the children that have ended
+    /// (proc_pid_io(5)).
     pub(crate) fn written(self) -> u64 {
         let io = self.text("io");
-        let fields = io.lines().filter_map(|it| it.split_once(": "));
-
-        let of_writes = fields.filter(|(name, _)| ["wchar", "write_bytes"].contains(name));
-        of_writes.filter_map(|(_, bytes)| bytes.parse().ok()).fold(0, u64::wrapping_add)
+        io.lines().find_map(|it| it.strip_prefix("write_bytes: ")?.parse().ok()).unwrap_or(0)
     }
 
     /// `None` if it has ended.

@@ -5,10 +5,10 @@ use vocabulary::{HolderOrder, Service, ServiceAssignment, StopForce};
 
 /// Like Debian's PostgreSQL in a deadlock: the stop command waits for the daemon, and fails if that was killed.
 const DEADLOCKED: &str = "[Service]\nExecStart=sh -c 'trap \"\" TERM; sleep infinity & wait'\nTimeoutStopSec=1h\n\
-    ExecStop=sh -c 'while kill -0 $MAINPID; do sleep 0.1; done; touch /run/cleaned-up; false'\n";
+    ExecStop=sh -c 'while kill -0 $MAINPID; do echo waiting > /dev/null; sleep 0.1; done; touch /run/cleaned-up; false'\n";
 const SAVES_FOR_EVER: &str = "[Service]\nExecStart=sh -c 'trap \"\" TERM; while sleep 0.1; do echo > /run/saved; done'\nTimeoutStopSec=1h\n";
 const SAVED_BY_STOP_COMMAND: &str = "[Service]\nExecStart=sleep infinity\nTimeoutStopSec=1h\n\
-    ExecStop=sh -c 'until test -e /run/enough; do date > /run/saved; sleep 0.1; done'\n";
+    ExecStop=sh -c 'until test -e /run/enough; do date > /srv/db/saved; sleep 0.1; done'\n";
 const PRIVATE_MOUNT: &str = "[Service]\nType=notify\nNotifyAccess=all\n\
     ExecStart=unshare --mount --propagation private sh -c 'systemd-notify --ready; exec sleep infinity'\n";
 const BOUND_ELSEWHERE: &str = "[Service]\nType=notify\nNotifyAccess=all\nExecStart=unshare --mount --propagation slave \
