@@ -98,7 +98,7 @@ impl Engine {
                 self.polls = Schedule::default();
                 self.services = services::ServiceTracker::default();
                 self.dependencies = dependencies::DependencyTracker::default();
-                self.leader_state.holders = HolderContacts::taken_over(&self.state, now);
+                self.leader_state.holders = HolderContacts::default();
                 self.leader_state.off.clear();
                 self.sync_all_nodes(now, outputs);
                 self.leader_state.checks = Checks::default();

@@ -137,15 +137,6 @@ fn has_confirmed_fault(holding: Option<&Holding>) -> bool {
 }
 
 impl HolderContacts {
-    /// For a new leader. Its predecessor may have heard the holder of a degraded node until the end.
-    pub(crate) fn taken_over(state: &ClusterState, now: Mono) -> HolderContacts {
-        let degraded = state.nodes.values().filter(|it| it.is_degraded() && it.has_current_report());
-        let heard = HolderMessages { alive_at: Some(now), ..HolderMessages::default() };
-
-        let contacts = degraded.map(|it| (it.node.name.clone(), heard)).collect();
-        HolderContacts { contacts, ..HolderContacts::default() }
-    }
-
     /// Notes the report that a poll has brought.
     pub(crate) fn record(&mut self, node: &NodeId, status: &HolderStatus, Arrival { heard, .. }: Arrival) {
         let contact = self.contacts.entry(node.clone()).or_default();

@@ -34,8 +34,10 @@ impl LeaderState {
         })
     }
 
+    /// When the node's holder was last heard. An earlier leader may have heard that of a degraded node until the end.
     pub(crate) fn holder_heard_at(&self, record: &NodeRecord) -> Option<Mono> {
-        self.holders.alive_at(&record.node.name)
+        let may_have_been_heard = record.is_degraded() && record.has_current_report();
+        self.holders.alive_at(&record.node.name).or(may_have_been_heard.then_some(self.took_over))
     }
 
     /// For how long since `at` this leader could have heard a holder.
