@@ -254,7 +254,7 @@ test-guide: $(WITH_RELEASE) ## Play docs/getting-started.md as written ## STAGES
 
 test-volumes: ## The holder against iSCSI, NVMe/TCP, NFS, multipath, reservations, RBD and VLANs ## TESTS=WORD: only those
 	@$(SYSTEM)/volumes/run "$$($(CARGO) test --locked --package ha-agent --test all --no-run --message-format json-render-diagnostics | \
-		sed -n 's|.*"executable":"\([^"]*/deps/all-[^"]*\)".*|\1|p')" $(TESTS)
+		sed -n 's|.*"executable":"\([^"]*/all-[0-9a-f]*\)".*|\1|p')" $(TESTS)
 
 test-proofs: $(WITH_DEBUG) ## Fail PostgreSQL over while the BMC is dead and the old node still writes ## STORAGE=ceph or lio; FAILOVERS=3; PROGRAMS=DIR
 	@$(SYSTEM)/proofs/run $(DEBUG_DIR) "$(STORAGE)" $(call failovers_or,3)
@@ -265,6 +265,9 @@ test-sites: $(WITH_DEBUG) ## Play the recipes for LVM, NFS and ZFS, and fail the
 # Unoptimised, a member takes most of an emulated processor, and starves the holder and systemd beside it.
 test-drbd: $(WITH_RELEASE) ## Play docs/own-disks.md as written, then faults under a writing client ## ONLY="hang disk spare-hang link suspension lvm faults loss"; FAILOVERS=n; PROGRAMS=DIR
 	@$(SYSTEM)/drbd/run $(RELEASE_DIR) $(call failovers_or,each) $(ONLY)
+
+test-watchdog: $(WITH_RELEASE) ## Play docs/devices/watchdog.md, then faults with dead BMCs under a writing client ## STORAGE=lun or drbd; ONLY="power cut switch": only those trials; PROGRAMS=DIR
+	@set -e; for storage in $(or $(STORAGE),lun drbd); do $(SYSTEM)/watchdog/run $(RELEASE_DIR) $$storage $(ONLY); done
 
 test-lvm: ## Which Cinder call cuts a writer off, with real LVM, tgt and LIO (Debian 12)
 	@ONLY=lvm $(SYSTEM)/openstack/run

@@ -88,6 +88,18 @@ groups:
         annotations:
           summary: "{{ $labels.node }} is silent, and the members cannot decide whether it has failed: {{ $labels.reason }}."
           action: "`hactl explain {{ $labels.node }}` says why."
+      - alert: HaHardwareFault
+        expr: max by (severity, node) (ha_problem{code="hardware_fault",severity!="info"})
+        for: 1m
+        annotations:
+          summary: "The BMC of {{ $labels.node }} reports a hardware fault."
+          action: "`hactl node show {{ $labels.node }}` says which. Repair it, or accept it with `hactl node acknowledge`."
+      - alert: HaWatchdogFault
+        expr: max by (severity, node) (ha_problem{code="watchdog_fault",severity!="info"})
+        for: 2m
+        annotations:
+          summary: "The watchdog of {{ $labels.node }} is no fence, or the node gets no lease."
+          action: "`hactl status` says why, and what to do."
       - alert: HaSpareDrillFailed
         expr: max by (severity, node) (ha_problem{code="drill_failed",severity!="info"})
         annotations:
@@ -141,7 +153,7 @@ groups:
           action: "`hactl instance show {{ $labels.name }}` says why."
       # Every code that has no alert of its own.
       - alert: HaProblem
-        expr: max by (severity, code, about) (ha_problem{code!~"strays|address_claimed|volume_claimed|not_blocklisted|split_brain|failover_stuck|instance_down|dependency_failed|service_failed|service_unreachable|service_unknown|disarmed|unverified|unprotected|unfenceable|fencing_at_risk|unjudged|never_heard|drill_failed|hardware_mismatch|unclean|member_silent|member_unheard|quarantined|not_isolated|quarantined_running|agent_silent|degraded|user_expiring|backup_failed|certificate_expiring|untold",severity!="info"})
+        expr: max by (severity, code, about) (ha_problem{code!~"strays|address_claimed|volume_claimed|not_blocklisted|split_brain|failover_stuck|instance_down|dependency_failed|service_failed|service_unreachable|service_unknown|disarmed|unverified|unprotected|unfenceable|fencing_at_risk|unjudged|never_heard|hardware_fault|watchdog_fault|drill_failed|hardware_mismatch|unclean|member_silent|member_unheard|quarantined|not_isolated|quarantined_running|agent_silent|degraded|user_expiring|backup_failed|certificate_expiring|untold",severity!="info"})
         for: 10m
         annotations:
           summary: "{{ $labels.about }} has the problem {{ $labels.code }}."

@@ -163,6 +163,28 @@ tests:
               action: "`hactl node check n2` says how to fix it."
   - interval: 15s
     input_series:
+      - {series: 'ha_problem{instance="m1",code="hardware_fault",severity="critical",about="node/n1",node="n1"}', values: '1+0x8'}
+    alert_rule_test:
+      - eval_time: 90s
+        alertname: HaHardwareFault
+        exp_alerts:
+          - exp_labels: {severity: critical, node: n1}
+            exp_annotations:
+              summary: The BMC of n1 reports a hardware fault.
+              action: "`hactl node show n1` says which. Repair it, or accept it with `hactl node acknowledge`."
+  - interval: 15s
+    input_series:
+      - {series: 'ha_problem{instance="m1",code="watchdog_fault",severity="warning",about="node/n1",node="n1"}', values: '1+0x12'}
+    alert_rule_test:
+      - eval_time: 150s
+        alertname: HaWatchdogFault
+        exp_alerts:
+          - exp_labels: {severity: warning, node: n1}
+            exp_annotations:
+              summary: The watchdog of n1 is no fence, or the node gets no lease.
+              action: "`hactl status` says why, and what to do."
+  - interval: 15s
+    input_series:
       - {series: 'ha_problem{instance="m1",code="drill_failed",severity="warning",about="node/s1",node="s1"}', values: '1+0x8'}
     alert_rule_test:
       - eval_time: 1m

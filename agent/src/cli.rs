@@ -3,6 +3,7 @@
 use crate::config::{Allowance, HoldConfig, SYSTEM_FILE};
 use crate::join::exchange::Join;
 use crate::join::install::Install;
+use crate::lease::Choice;
 use crate::ocf::{OcfVerb, ResourceName};
 use agent_protocol::join::Code;
 use std::path::PathBuf;
@@ -30,6 +31,11 @@ Usage:
                                            needs root and [hold] in FILE; exiting leaves the service running
   ha-agent forget [--config FILE]          leave the service of a deleted instance running, for another cluster manager;
                                            stop the holder before you delete the instance (docs/from-pacemaker.md)
+  ha-agent watchdog enable                 arm this machine's watchdog, so that it can be the node's last fencing level
+      --device PATH                        which one (default: the first hardware watchdog)
+      --timeout TIME                       its timeout (default: 5s)
+      --softdog                            use the kernel's software watchdog, which does not reset a frozen kernel
+  ha-agent watchdog disable                disarm it, once the leader has suspended the node's lease
   ha-agent spare --config FILE             run as a hot spare: wait for an instance, then boot its kernel with kexec;
                                            needs boot_services in FILE
   ha-agent gasp --panic --config FILE      report a kernel panic (for a crash kernel's hook)
@@ -65,6 +71,15 @@ pub enum Invocation {
     Disk(DiskVerb, PathBuf),
     FencePeer(PathBuf),
     Ocf(OcfVerb, ResourceName),
+    Watchdog(WatchdogVerb, PathBuf),
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub enum WatchdogVerb {
+    Enable(Choice),
+    Disable,
+    /// For `ha-agent-watchdog.service`.
+    Run,
 }
 
 /// The `disk` subcommands. `Enable`, `Disable` and `VoidCopy` are for operators; the others are run by the hooks and the unit that `Enable`
@@ -112,6 +127,7 @@ impl Invocation {
                 "ocf" if verb.is_none() && file.is_none() && down_report.is_none() => {
                     return ocf(&Vec::from_iter(rest));
                 }
+                "watchdog" if verb.is_none() && down_report.is_none() => return watchdog(rest, file),
                 "--config" => file = Some(PathBuf::from(rest.next().ok_or("--config needs a file")?)),
                 "--panic" => down_report = Some(DownReport::Panic),
                 "--shutdown" => down_report = Some(DownReport::Shutdown),
@@ -122,7 +138,7 @@ impl Invocation {
             }
         }
         let verb = verb.ok_or(
-            "give a command: join, allow, run, hold, forget, spare, gasp, check, disk, drbd, ocf or inventory",
+            "give a command: join, allow, run, hold, forget, spare, gasp, check, watchdog, disk, drbd, ocf or inventory",
         )?;
         if verb == "inventory" {
             let alone = file.is_none() && down_report.is_none();
@@ -193,6 +209,40 @@ fn ocf(args: &[&str]) -> Result<Invocation, String> {
         _ => return Err("write `ocf check NAME`".into()),
     };
     Ok(Invocation::Ocf(verb, name.parse()?))
+}
+
+fn watchdog<'a>(
+    mut rest: impl Iterator<Item = &'a str>,
+    mut file: Option<PathBuf>,
+) -> Result<Invocation, String> {
+    let (mut verb, mut choice) = (None, Choice::default());
+    while let Some(argument) = rest.next() {
+        let mut value = || rest.next().ok_or_else(|| format!("{argument} needs a value"));
+        match argument {
+            "--help" | "-h" => return Ok(Invocation::Help),
+            "--config" => file = Some(value()?.into()),
+            "--device" => choice.device = Some(value()?.into()),
+            "--timeout" => {
+                choice.timeout = Some(value()?.parse().map_err(|_| "--timeout needs a time, such as 5s")?);
+            }
+            "--softdog" => choice.softdog = true,
+            "enable" | "disable" | "run" if verb.is_none() => verb = Some(argument),
+            unknown => return Err(format!("unknown argument {unknown:?}")),
+        }
+    }
+
+    let verb = match verb {
+        _ if choice.softdog && choice.device.is_some() => {
+            return Err("give --device or --softdog, not both".into());
+        }
+        Some("enable") => WatchdogVerb::Enable(choice),
+        Some("disable") if choice == Choice::default() => WatchdogVerb::Disable,
+        Some("run") if choice == Choice::default() => WatchdogVerb::Run,
+        Some(_) | None => {
+            return Err("write `watchdog enable` with its options, or `watchdog disable`".into());
+        }
+    };
+    Ok(Invocation::Watchdog(verb, file.unwrap_or_else(|| SYSTEM_FILE.into())))
 }
 
 fn allow<'a>(

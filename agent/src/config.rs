@@ -36,6 +36,7 @@ pub const FILE_MAX: u64 = 65_536;
 /// The configuration that the systemd units name, and the default of the commands that an operator types.
 pub(crate) const SYSTEM_FILE: &str = "/etc/ha-agent/agent.toml";
 const KERNEL_BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
+const KERNEL_BOOT_ID_NAME: &str = "the kernel's boot id";
 
 #[derive(Debug)]
 pub struct Config {
@@ -215,7 +216,7 @@ impl Config {
         let epoch = epoch_source(file, raw.epoch, raw.epoch_file, raw.hold.as_ref()).map_err(invalid)?;
         let boot = match raw.boot_id {
             Some(text) => boot_id_of(&text),
-            None => boot_id_of(&read(Path::new(KERNEL_BOOT_ID), "the kernel's boot id")?),
+            None => boot_id_of(&read(Path::new(KERNEL_BOOT_ID), KERNEL_BOOT_ID_NAME)?),
         };
         let (node, paths, write_probe) = (raw.node, raw.paths, raw.write_probe);
         Ok(Config {
@@ -268,6 +269,10 @@ fn epoch_source(
 fn credential(file: &Path) -> Option<PathBuf> {
     let copy = PathBuf::from(std::env::var_os("CREDENTIALS_DIRECTORY")?).join("key");
     (file == Path::new("/etc/ha-agent/key") && copy.exists()).then_some(copy)
+}
+
+pub(crate) fn kernel_boot() -> Result<BootId, ConfigError> {
+    Ok(boot_id_of(&read_bounded(Path::new(KERNEL_BOOT_ID), KERNEL_BOOT_ID_NAME)?))
 }
 
 pub(crate) fn read_bounded(file: &Path, what: &'static str) -> Result<Zeroizing<String>, ConfigError> {

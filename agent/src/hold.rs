@@ -29,7 +29,7 @@ pub use reconciler::forget::{ForgetError, forget};
 pub use reconciler::shutdown::await_move;
 
 use crate::config::{Config, HoldConfig};
-use nix::time::{ClockId, clock_gettime};
+use crate::node::clock::now;
 use reconciler::HoldReconciler;
 use run_dir::RunDir;
 use std::convert::Infallible;
@@ -37,7 +37,7 @@ use std::fmt;
 use std::io::{self, Write};
 use std::path::Path;
 use std::time::Duration;
-use vocabulary::{Millis, UnitName};
+use vocabulary::UnitName;
 
 /// Runs until the process is ended.
 ///
@@ -127,13 +127,6 @@ fn check_units(units: &[UnitName]) -> Result<(Vec<String>, Vec<String>), String>
         }
     }
     Ok((restrictions, not_loaded))
-}
-
-/// The time since boot, which stays comparable across restarts of the holder.
-#[expect(clippy::expect_used, reason = "Linux has had this clock since 2.6.39")]
-fn now() -> Millis {
-    let time = Duration::from(clock_gettime(ClockId::CLOCK_BOOTTIME).expect("CLOCK_BOOTTIME is readable"));
-    Millis(u64::try_from(time.as_millis()).unwrap_or(u64::MAX))
 }
 
 /// Exits the process if no thread can be started; systemd restarts it.

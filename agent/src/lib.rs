@@ -1,7 +1,7 @@
 //! The node agent as a library.
 //!
 //! It contains the configuration ([`config`]), the sender ([`heartbeat`]), hardware detection, the watched files and kexec ([`node`]),
-//! self-fencing ([`watchdog`]), the hot spare ([`standby`]), the system disk's mirror ([`disk`]), the holder's executor ([`hold`]), OCF
+//! self-fencing ([`watchdog`]), the watchdog as a fence ([`lease`]), the hot spare ([`standby`]), the system disk's mirror ([`disk`]), the holder's executor ([`hold`]), OCF
 //! agents ([`ocf`]) and the command line ([`cli`]). What it shares with the members is in [`agent_protocol`].
 //!
 //! A node reports every 250 ms that it is alive, its boot id, and whether its disk accepts writes. That detects failures sooner, and
@@ -17,6 +17,7 @@ pub mod disk;
 pub mod heartbeat;
 pub mod hold;
 pub mod join;
+pub mod lease;
 pub mod node;
 pub mod ocf;
 pub mod standby;

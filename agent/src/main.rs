@@ -1,21 +1,21 @@
 //! The agent's process: parses the arguments, paces the heartbeats, and sends the down report.
 //!
-//! It is a small static binary that needs no other software on the node. Except in `join`, `hold`, `disk`, `drbd` and `ocf`, it never forks. It acts
+//! It is a small static binary that needs no other software on the node. Except in `join`, `hold`, `watchdog`, `disk`, `drbd` and `ocf`, it never forks. It acts
 //! only on signals and the boot service, and writes only to standard error and its watchdogs.
 
 use agent_protocol::heartbeat::NodeTag;
-use ha_agent::cli::{DiskVerb, HELP, Invocation};
+use ha_agent::cli::{DiskVerb, HELP, Invocation, WatchdogVerb};
 use ha_agent::config::{Allowance, Config, EpochSource, disk};
 use ha_agent::disk::guard::Guard;
 use ha_agent::disk::{enable, start};
 use ha_agent::heartbeat::sender::Beacon;
-use ha_agent::hold;
 use ha_agent::node::hardware::Hardware;
 use ha_agent::node::kexec;
 use ha_agent::node::watched::WatchedFiles;
 use ha_agent::ocf::{self, OcfVerb, ResourceName};
 use ha_agent::standby::{self, Standby, StandbyEvent};
 use ha_agent::watchdog::{self, Watchdog};
+use ha_agent::{hold, lease};
 use nix::sys::signal::{SigSet, Signal};
 use std::env::consts::ARCH;
 use std::error::Error;
@@ -59,6 +59,7 @@ fn main() -> ExitCode {
         Ok(Invocation::Disk(verb, file)) => disk(&verb, &file),
         Ok(Invocation::FencePeer(file)) => return ExitCode::from(hold::fence_peer(&file)),
         Ok(Invocation::Ocf(verb, name)) => ocf(verb, &name),
+        Ok(Invocation::Watchdog(verb, file)) => watchdog_fence(&verb, &file),
         Err(wrong) => {
             log_line(format_args!("{wrong}\n\n{HELP}"));
             return ExitCode::from(2);
@@ -148,6 +149,14 @@ fn ocf(verb: OcfVerb, name: &ResourceName) -> Result<(), Box<dyn Error>> {
         OcfVerb::Check => print(&ocf::check(name)?),
         OcfVerb::Run => Ok(ocf::run(name)?),
         OcfVerb::Finish => Ok(ocf::finish(name)?),
+    }
+}
+
+fn watchdog_fence(verb: &WatchdogVerb, file: &Path) -> Result<(), Box<dyn Error>> {
+    match verb {
+        WatchdogVerb::Enable(choice) => print(&lease::enable(file, choice)?),
+        WatchdogVerb::Disable => print(&lease::disable(file)?),
+        WatchdogVerb::Run => Ok(lease::run(file)?),
     }
 }
 

@@ -11,12 +11,11 @@
 //! Without a pause, the watchdog fires one `timeout` sooner.
 //!
 //! A quorum is needed because a minority could keep the node alive while the others give its instance to a
-//! spare. The bound proves no fence. That would take heartbeats that announce the bound, a majority's consent
-//! to stop the watchdog, a committed time at which members stop replying, and a margin for clock drift.
+//! spare. The bound proves no fence; [`crate::lease`] has the watchdog that does.
 
 mod bmc;
-mod kernel;
-mod support;
+pub(crate) mod kernel;
+pub(crate) mod support;
 
 use crate::config::{FeedRules, WatchdogConfig, bound};
 use crate::node::watched::WatchedFiles;

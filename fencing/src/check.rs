@@ -43,12 +43,31 @@ pub async fn check(
     expected: &Identity,
     deadline: Instant,
 ) -> DeviceCheck {
+    let mut check = check_fence(driver, device, expected, deadline).await;
+    add_health(driver, &mut check, deadline).await;
+    check
+}
+
+/// Reads the health, unless the device is unreadable or belongs to another machine.
+pub(crate) async fn add_health(driver: &impl PowerDriver, check: &mut DeviceCheck, deadline: Instant) {
+    let is_of_node = check.power.is_some() && check.blocker() != Some(FenceFault::Identity);
+
+    if is_of_node && let Some(reading) = driver.health(deadline).await {
+        check.health = Some(reading.health);
+        check.health_incomplete = !reading.is_complete;
+    }
+}
+
+pub(crate) async fn check_fence(
+    driver: &impl PowerDriver,
+    device: String,
+    expected: &Identity,
+    deadline: Instant,
+) -> DeviceCheck {
     let begun = Instant::now();
     let status = match driver.look(deadline.min(begun + driver.look_max())).await {
         Ok(status) => status,
-        Err(error) => {
-            return DeviceCheck { device, findings: vec![finding(error)], ..DeviceCheck::default() };
-        }
+        Err(error) => return failed(device, error),
     };
     let read_time = begun.elapsed();
     let DeviceAccess { peer, permission, request_time, boot, boot_unlisted, findings } =
@@ -74,12 +93,23 @@ pub async fn check(
         boot_device: boot.map(|(device, _)| device),
         boot_unlisted,
         findings,
+        ..DeviceCheck::default()
     }
+}
+
+/// The check result for a device that could not be read.
+pub fn failed(device: String, error: DriverError) -> DeviceCheck {
+    DeviceCheck { device, findings: vec![finding(error)], ..DeviceCheck::default() }
 }
 
 /// The check result for a device whose driver could not be created.
 pub fn refused(device: String, refusal: &Refusal) -> DeviceCheck {
     DeviceCheck { device, findings: vec![refusal_finding(refusal)], ..DeviceCheck::default() }
+}
+
+/// The finding of an error that would not fail a fence.
+pub(crate) fn warning(error: DriverError) -> FenceFinding {
+    FenceFinding { blocks: false, ..finding(error) }
 }
 
 pub(crate) fn finding(error: DriverError) -> FenceFinding {
@@ -91,6 +121,7 @@ pub(crate) fn finding(error: DriverError) -> FenceFinding {
         DriverError::NotPermitted(_)
         | DriverError::Unreachable { .. }
         | DriverError::Refused(_)
+        | DriverError::WrongState(_)
         | DriverError::Unclear(_)
         | DriverError::NoAnswer { .. } => refusal_finding(&error.into()),
     }

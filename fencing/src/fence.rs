@@ -10,8 +10,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 use vocabulary::{Confirmation, Identity, Millis, Outcome, Permit, Power, Refusal, UnknownReason};
 
-/// Powers the node off and proves it: checks the identity first, and requires two "off" readings, the second from a fresh exchange. A node
-/// that is already off counts as success.
+/// Powers the node off and proves it: checks the identity, sends the power-off, and requires two "off" readings, the second from a fresh
+/// exchange. A node that reads off gets the command too, because the reading may be wrong or a power cycle may be under way.
 ///
 /// `Refused` means that the power-off command certainly had no effect; `Unknown` that it may have. Ends at the
 /// deadline at the latest.
@@ -25,15 +25,44 @@ pub async fn fence(
         Ok(status) => status,
         Err(refusal) => return Outcome::Refused(refusal),
     };
-    if first.power == Power::Off && first.confidence == Confidence::Stable {
-        // If the second reading fails, send the power-off anyway: it is harmless if the node is off.
-        if let Ok(second) = driver.look(deadline).await
-            && second == first
-        {
-            return Outcome::Done(Confirmation::OffTwice { already: true, took: Millis(0) });
+
+    let identity = &first.identity;
+    match (first.power, first.confidence) {
+        (Power::Off, Confidence::Stable | Confidence::Corroborated) => {
+            keep_off(driver, identity, Readings::OffFromStart, permit, deadline).await
+        }
+        (Power::Off, Confidence::Unconfirmed | Confidence::Contradicted) => {
+            keep_off(driver, identity, Readings::NotOff, permit, deadline).await
+        }
+        (Power::Off, Confidence::Cached | Confidence::Revertible) | (Power::On, _) => {
+            switch(driver, identity, PowerTransition::Off, permit, deadline).await
         }
     }
-    switch(driver, &first.identity, PowerTransition::Off, permit, deadline).await
+}
+
+/// Fences a node that reads off. Its readings cannot show that a command has arrived, so the device must answer it.
+async fn keep_off(
+    driver: &impl PowerDriver,
+    identity: &Identity,
+    readings: Readings,
+    permit: &dyn Permit,
+    deadline: Instant,
+) -> Outcome {
+    let started = Instant::now();
+
+    match send(driver, PowerCommand::Off, permit, deadline).await {
+        Ok(()) | Err(DriverError::WrongState(_)) => {
+            poll_until(driver, identity, PowerTransition::Off, readings, started, deadline).await
+        }
+        Err(DriverError::NoAnswer { .. }) => {
+            Outcome::Unknown(UnknownReason::NoAnswer { waited: millis(started.elapsed()) })
+        }
+        Err(error) if error.may_have_happened() => Outcome::Unknown(UnknownReason::Failed {
+            waited: millis(started.elapsed()),
+            last: format!("it reads off, but the power-off was not accepted: {error}"),
+        }),
+        Err(error) => Outcome::Refused(error.into()),
+    }
 }
 
 /// Requests a shutdown from the node's operating system, once, and verifies as [`fence`] does that the node is off. A node that is already
@@ -51,9 +80,12 @@ pub async fn shut_down(
         Ok(status) => status,
         Err(refusal) => return Outcome::Refused(refusal),
     };
-    if first.power == Power::Off && first.confidence > Confidence::Cached {
+    let is_off = |it: &PowerStatus| {
+        it.power == Power::Off && it.confidence >= PowerTransition::SoftOff.confidence_min()
+    };
+    if is_off(&first) {
         match initial_status(driver, PowerCommand::SoftOff, &first.identity, permit, deadline).await {
-            Ok(second) if second.power == Power::Off => {
+            Ok(second) if is_off(&second) => {
                 return Outcome::Done(Confirmation::OffTwice { already: true, took: Millis(0) });
             }
             Ok(_) => {}
@@ -142,6 +174,8 @@ async fn initial_status(
     deadline: Instant,
 ) -> Result<PowerStatus, Refusal> {
     permit.check()?;
+    driver.interrupt_health();
+
     let status = status_for(driver, act, deadline).await?;
     expected.verify(&status.identity)?;
     match (act, status.power, driver.unreliable_off_reason()) {
@@ -196,6 +230,29 @@ impl PowerTransition {
     }
 }
 
+/// What the latest readings of a poll have shown.
+#[derive(Clone, Copy)]
+enum Readings {
+    NotOff,
+    OffOnce,
+    /// The only one so far was taken before the command.
+    OffFromStart,
+}
+
+/// Gives the command at most half of the time: a device may execute it without replying, and polling needs the rest.
+async fn send(
+    driver: &impl PowerDriver,
+    command: PowerCommand,
+    permit: &dyn Permit,
+    deadline: Instant,
+) -> Result<(), DriverError> {
+    let now = Instant::now();
+    let half = deadline.saturating_duration_since(now) / 2;
+
+    permit.check().map_err(DriverError::NotPermitted)?;
+    driver.act(command, permit, now + half.min(driver.act_max())).await
+}
+
 /// Sends the command, then polls until the desired state is confirmed.
 async fn switch(
     driver: &impl PowerDriver,
@@ -205,15 +262,8 @@ async fn switch(
     deadline: Instant,
 ) -> Outcome {
     let started = Instant::now();
-    // Give the command at most half of the time: a device may execute it without replying, and polling needs the rest.
-    let half = deadline.saturating_duration_since(started) / 2;
-    let act_deadline = started + half.min(driver.act_max());
-    let acted = match permit.check() {
-        Ok(()) => driver.act(transition.act(), permit, act_deadline).await,
-        Err(refusal) => Err(DriverError::NotPermitted(refusal)),
-    };
     let mut unconfirmed = None;
-    match acted {
+    match send(driver, transition.act(), permit, deadline).await {
         Ok(()) => {}
         Err(error) if error.may_have_happened() => {
             tracing::debug!(%error, "power command not acknowledged; polling the power state");
@@ -221,7 +271,7 @@ async fn switch(
         }
         Err(error) => return Outcome::Refused(error.into()),
     }
-    match (poll_until(driver, identity, transition, started, deadline).await, unconfirmed) {
+    match (poll_until(driver, identity, transition, Readings::NotOff, started, deadline).await, unconfirmed) {
         // Report `NoAnswer`: `NotSeen` implies that the device accepted the command, but the command may never have arrived.
         (Outcome::Unknown(UnknownReason::NotSeen { waited, .. }), Some(DriverError::NoAnswer { .. })) => {
             Outcome::Unknown(UnknownReason::NoAnswer { waited })
@@ -239,40 +289,44 @@ async fn poll_until(
     driver: &impl PowerDriver,
     identity: &Identity,
     transition: PowerTransition,
+    mut readings: Readings,
     started: Instant,
     deadline: Instant,
 ) -> Outcome {
     let waited = || millis(started.elapsed());
     let mut last: Option<String> = None;
-    let mut seen_before = false;
     loop {
         let read_started = Instant::now();
         match status_for(driver, transition.act(), deadline).await {
             Ok(status) if status.identity != *identity => {
                 last = Some("another machine's BMC".to_owned());
-                seen_before = false;
+                readings = Readings::NotOff;
             }
             Ok(status)
                 if status.power == transition.power() && status.confidence >= transition.confidence_min() =>
             {
-                match (status.power, seen_before) {
+                let has_two_witnesses = status.confidence == Confidence::Corroborated;
+                match (status.power, readings) {
                     (Power::On, _) => return Outcome::Done(Confirmation::On),
-                    (Power::Off, true) => {
-                        return Outcome::Done(Confirmation::OffTwice { already: false, took: waited() });
+                    (Power::Off, Readings::OffFromStart) => {
+                        return Outcome::Done(Confirmation::OffTwice { already: true, took: Millis(0) });
                     }
-                    (Power::Off, false) => {
+                    (Power::Off, Readings::NotOff) if !has_two_witnesses => {
                         last = Some("off once, not confirmed".to_owned());
-                        seen_before = true;
+                        readings = Readings::OffOnce;
                         // Take the confirming reading immediately.
                         if Instant::now() < deadline {
                             continue;
                         }
                     }
+                    (Power::Off, Readings::NotOff | Readings::OffOnce) => {
+                        return Outcome::Done(Confirmation::OffTwice { already: false, took: waited() });
+                    }
                 }
             }
             Ok(status) => {
                 last = Some(describe(&status));
-                seen_before = false;
+                readings = Readings::NotOff;
             }
             Err(error) => tracing::debug!(%error, "cannot read the power state; retrying"),
         }
@@ -294,7 +348,9 @@ fn describe(status: &PowerStatus) -> String {
         Power::Off => "off",
     };
     match status.confidence {
-        Confidence::Stable => power.to_owned(),
+        Confidence::Stable | Confidence::Corroborated => power.to_owned(),
+        Confidence::Unconfirmed => format!("{power}, but its chassis cannot be read"),
+        Confidence::Contradicted => format!("{power} by its chassis, although the system reads off"),
         Confidence::Revertible => format!("{power}, but Ironic may revert that"),
         Confidence::Cached => format!("{power} (cached, not a fresh reading)"),
     }

@@ -203,8 +203,11 @@ impl PowerDriver for Ironic {
     async fn look(&self, deadline: Instant) -> Result<PowerStatus, DriverError> {
         let Some(bmc) = self.bmc() else { return self.stored_status(deadline).await };
         let status = bmc.look(deadline).await?;
-        let confidence =
-            if self.progress().in_maintenance { Confidence::Stable } else { Confidence::Revertible };
+        let confidence = if self.progress().in_maintenance {
+            status.confidence
+        } else {
+            status.confidence.min(Confidence::Revertible)
+        };
         Ok(PowerStatus { confidence, ..status })
     }
 

@@ -11,12 +11,16 @@ mod backoff;
 pub mod check;
 pub mod console;
 mod fence;
+mod health;
 pub mod ipmi;
 pub mod ironic;
 mod power;
 pub mod redfish;
+pub mod survey;
+mod transcript;
 
 pub use backoff::Urgency;
 pub use console::{Console, ConsoleInputError};
 pub use fence::{carry_out, fence, interrupt, power_on, shut_down};
+pub use health::HealthReading;
 pub use power::{Bmc, Confidence, Driver, DriverError, PowerCommand, PowerDriver, PowerStatus};

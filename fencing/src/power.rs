@@ -7,6 +7,8 @@
 use crate::backoff::Urgency;
 use crate::check::DeviceAccess;
 use crate::console::Console;
+use crate::health::HealthReading;
+use crate::transcript::Transcript;
 use crate::{agent, ipmi, ironic, redfish};
 use std::future::Future;
 use std::sync::Arc;
@@ -27,6 +29,8 @@ const LOOK_PAUSE: Duration = Duration::from_millis(50);
 const LOOK_FRACTION: u32 = 32;
 /// Longest pause between two readings, reached after 32 s.
 pub(crate) const LOOK_PAUSE_MAX: Duration = Duration::from_secs(1);
+/// Longest text of a [`Description`], in characters.
+const DESCRIPTION_MAX: usize = 100;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PowerStatus {
@@ -36,15 +40,42 @@ pub struct PowerStatus {
     pub confidence: Confidence,
 }
 
+/// Which server and which firmware a BMC says it is.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Description {
+    pub(crate) model: Option<String>,
+    pub(crate) firmware: Option<String>,
+    pub(crate) serial: Option<String>,
+}
+
+impl Description {
+    /// A BMC's text as one short line; `None` if it is blank.
+    pub(crate) fn text(reported: &str) -> Option<String> {
+        let printable = |c: char| if c.is_control() { ' ' } else { c };
+        let line = String::from_iter(reported.chars().take(DESCRIPTION_MAX).map(printable));
+        Some(line.trim().to_owned()).filter(|it| !it.is_empty())
+    }
+
+    pub(crate) fn model_of(maker: Option<String>, name: Option<String>) -> Option<String> {
+        Description::text(&format!("{} {}", maker.unwrap_or_default(), name.unwrap_or_default()))
+    }
+}
+
 /// How far a power reading can be trusted, in ascending order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Confidence {
     /// A value stored earlier, not a fresh reading.
     Cached,
+    /// A fresh reading, but the device's second witness has not answered.
+    Unconfirmed,
+    /// A fresh reading of "on" from the second witness, while the first reads off.
+    Contradicted,
     /// A fresh reading, but another system owns the power state and may revert it.
     Revertible,
     /// A fresh reading, and only we change the power state.
     Stable,
+    /// The same from two witnesses, each asked in an exchange of its own.
+    Corroborated,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -148,8 +179,24 @@ pub trait PowerDriver: Send + Sync {
         std::future::ready(Ok(DeviceAccess::default()))
     }
 
+    /// Reads the health of the hardware, by the deadline. Called after a successful `look`. `None` if the device reports no health.
+    fn health(&self, _deadline: Instant) -> impl Future<Output = Option<HealthReading>> + Send {
+        std::future::ready(None)
+    }
+
+    /// True once after a power reading has shown that `health` would now find something else.
+    fn has_health_changed(&self) -> bool {
+        false
+    }
+
+    /// Gives up a reading of the health that is under way, because a command needs the device.
+    fn interrupt_health(&self) {}
+
     /// Lets the next request log in although the last login was refused.
     fn retry_login(&self, _urgency: Urgency) {}
+
+    /// Called after each poll. A device that would otherwise log a login for every poll may open a session, in the background.
+    fn stay_logged_in(&self) {}
 
     /// Starts or stops reading the node's console. Only one process should do so at a time: most BMCs allow one console session.
     fn listen(&self, _wanted: bool) {}
@@ -185,6 +232,9 @@ pub enum DriverError {
     /// The device refused and certainly did nothing.
     #[error("{0}")]
     Refused(String),
+    /// The device's answer is what it gives to a command that does not fit the present power state.
+    #[error(transparent)]
+    WrongState(Box<DriverError>),
     /// The device responded, but it is unclear whether it executed the command.
     #[error("{0}")]
     Unclear(String),
@@ -210,6 +260,7 @@ impl DriverError {
         match self {
             DriverError::NoAnswer { .. } => DriverError::Unreachable { what: self.to_string(), source: None },
             DriverError::Unclear(reason) => DriverError::Refused(reason),
+            DriverError::WrongState(error) => error.before_power(),
             DriverError::NotPermitted(_)
             | DriverError::Unreachable { .. }
             | DriverError::Handshake(..)
@@ -223,6 +274,7 @@ impl DriverError {
     pub fn may_have_happened(&self) -> bool {
         match self {
             DriverError::NoAnswer { .. } | DriverError::Unclear(_) => true,
+            DriverError::WrongState(error) => error.may_have_happened(),
             DriverError::NotPermitted(_)
             | DriverError::Unreachable { .. }
             | DriverError::Handshake(..)
@@ -233,11 +285,35 @@ impl DriverError {
     }
 }
 
+/// Separates an error response from the BMC (inner `Err`) from a failure to get any response (outer `Err`), after which nothing more
+/// can be read.
+pub(crate) fn require_response<T>(
+    result: Result<T, DriverError>,
+) -> Result<Result<T, DriverError>, DriverError> {
+    match result {
+        Ok(read) => Ok(Ok(read)),
+        Err(
+            error @ (DriverError::Forbidden(_)
+            | DriverError::Refused(_)
+            | DriverError::WrongState(_)
+            | DriverError::Unclear(_)),
+        ) => Ok(Err(error)),
+        Err(
+            error @ (DriverError::NotPermitted(_)
+            | DriverError::Unreachable { .. }
+            | DriverError::Handshake(..)
+            | DriverError::NotAdmitted(..)
+            | DriverError::NoAnswer { .. }),
+        ) => Err(error),
+    }
+}
+
 impl From<DriverError> for Refusal {
     /// Converts the error to a refusal. Use only where the request cannot have had an effect.
     fn from(error: DriverError) -> Refusal {
         match error {
             DriverError::NotPermitted(refusal) => refusal,
+            DriverError::WrongState(error) => (*error).into(),
             DriverError::Unreachable { what, source } => match source {
                 Some(source) => Refusal::Unreachable(format!("{what}: {source}")),
                 None => Refusal::Unreachable(what),
@@ -277,16 +353,44 @@ impl Bmc {
                 let settings = settings.map_err(|wrong| Refusal::NotConfigured(wrong.to_string()))?;
                 Ok(Bmc::Ipmi(ipmi::Bmc::new(settings.with_boot_device(*boot_device), port)))
             }
-            FenceDevice::Redfish { url, user, password: _sealed, ca, fingerprint, system, boot_device } => {
+            FenceDevice::Redfish {
+                url,
+                user,
+                password: _sealed,
+                ca,
+                fingerprint,
+                system,
+                boot_device,
+                ignore_chassis,
+            } => {
                 let settings =
                     redfish::Settings::new(url, user, password, ca.as_deref(), fingerprint.as_deref());
-                let settings = settings.map(|settings| settings.with_system(system.clone()));
-                let driver = settings.and_then(|it| redfish::Redfish::new(it.with_boot_device(*boot_device)));
+                let settings = settings.map(|it| {
+                    it.with_system(system.clone())
+                        .with_boot_device(*boot_device)
+                        .with_chassis_ignored(*ignore_chassis)
+                });
+
+                let driver = settings.and_then(redfish::Redfish::new);
                 driver.map(Bmc::Redfish).map_err(|wrong| Refusal::NotConfigured(wrong.to_string()))
             }
             FenceDevice::Ironic { .. } | FenceDevice::Agent { .. } => {
                 Err(Refusal::NotConfigured(format!("{} is not a BMC", device.place())))
             }
+        }
+    }
+
+    pub(crate) async fn describe(&self, deadline: Instant) -> Result<Description, DriverError> {
+        match self {
+            Bmc::Ipmi(bmc) => bmc.describe(deadline).await,
+            Bmc::Redfish(system) => system.describe(deadline).await,
+        }
+    }
+
+    pub(crate) fn transcript(&self) -> &Transcript {
+        match self {
+            Bmc::Ipmi(bmc) => bmc.transcript(),
+            Bmc::Redfish(system) => system.transcript(),
         }
     }
 }
@@ -354,10 +458,45 @@ impl PowerDriver for Bmc {
         }
     }
 
+    async fn health(&self, deadline: Instant) -> Option<HealthReading> {
+        match self {
+            Bmc::Ipmi(bmc) => bmc.health(deadline).await,
+            Bmc::Redfish(system) => Box::pin(system.health(deadline)).await,
+        }
+    }
+
+    fn has_health_changed(&self) -> bool {
+        match self {
+            Bmc::Ipmi(bmc) => bmc.has_health_changed(),
+            Bmc::Redfish(system) => system.has_health_changed(),
+        }
+    }
+
+    fn interrupt_health(&self) {
+        match self {
+            Bmc::Ipmi(bmc) => bmc.interrupt_health(),
+            Bmc::Redfish(system) => system.interrupt_health(),
+        }
+    }
+
+    async fn look_for_power_on(&self, deadline: Instant) -> Result<PowerStatus, DriverError> {
+        match self {
+            Bmc::Ipmi(bmc) => bmc.look_for_power_on(deadline).await,
+            Bmc::Redfish(system) => Box::pin(system.look_for_power_on(deadline)).await,
+        }
+    }
+
     fn retry_login(&self, urgency: Urgency) {
         match self {
             Bmc::Ipmi(bmc) => bmc.retry_login(urgency),
             Bmc::Redfish(system) => system.retry_login(urgency),
+        }
+    }
+
+    fn stay_logged_in(&self) {
+        match self {
+            Bmc::Ipmi(_) => {}
+            Bmc::Redfish(system) => system.stay_logged_in(),
         }
     }
 
@@ -391,7 +530,8 @@ impl PowerDriver for Driver {
     async fn look_for_power_on(&self, deadline: Instant) -> Result<PowerStatus, DriverError> {
         match self {
             Driver::Agent(outlets) => Box::pin(outlets.look_for_power_on(deadline)).await,
-            Driver::Bmc(_) | Driver::Ironic(_) => self.look(deadline).await,
+            Driver::Bmc(bmc) => bmc.look_for_power_on(deadline).await,
+            Driver::Ironic(_) => self.look(deadline).await,
         }
     }
 
@@ -476,9 +616,29 @@ impl PowerDriver for Driver {
         }
     }
 
+    async fn health(&self, deadline: Instant) -> Option<HealthReading> {
+        self.bmc()?.health(deadline).await
+    }
+
+    fn has_health_changed(&self) -> bool {
+        self.bmc().is_some_and(Bmc::has_health_changed)
+    }
+
+    fn interrupt_health(&self) {
+        if let Some(bmc) = self.bmc() {
+            bmc.interrupt_health();
+        }
+    }
+
     fn retry_login(&self, urgency: Urgency) {
         if let Some(bmc) = self.bmc() {
             bmc.retry_login(urgency);
+        }
+    }
+
+    fn stay_logged_in(&self) {
+        if let Some(bmc) = self.bmc() {
+            bmc.stay_logged_in();
         }
     }
 

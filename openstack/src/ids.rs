@@ -61,56 +61,82 @@ macro_rules! id {
 
 id!(
     /// An Ironic node.
-    NodeUuid, "node UUID", is_uuid
+    NodeUuid,
+    "node UUID",
+    is_uuid
 );
 id!(
     /// A physical NIC of an Ironic node.
-    PortUuid, "bare-metal port UUID", is_uuid
+    PortUuid,
+    "bare-metal port UUID",
+    is_uuid
 );
 id!(
     /// A volume target of an Ironic node: a volume that is assigned to it.
-    TargetUuid, "volume target UUID", is_uuid
+    TargetUuid,
+    "volume target UUID",
+    is_uuid
 );
 id!(
     /// A volume connector of an Ironic node: the name that identifies it to the storage.
-    ConnectorUuid, "volume connector UUID", is_uuid
+    ConnectorUuid,
+    "volume connector UUID",
+    is_uuid
 );
 id!(
     /// A Neutron port. Ironic calls a port that is attached to a node a VIF.
-    PortId, "port id", is_uuid
+    PortId,
+    "port id",
+    is_uuid
 );
 id!(
     /// A Neutron network.
-    NetworkId, "network id", is_uuid
+    NetworkId,
+    "network id",
+    is_uuid
 );
 id!(
     /// A subnet of a Neutron network.
-    SubnetId, "subnet id", is_uuid
+    SubnetId,
+    "subnet id",
+    is_uuid
 );
 id!(
     /// A Cinder volume.
-    VolumeId, "volume id", is_uuid
+    VolumeId,
+    "volume id",
+    is_uuid
 );
 id!(
     /// A Cinder attachment: one node's access to one volume.
-    AttachmentId, "attachment id", is_uuid
+    AttachmentId,
+    "attachment id",
+    is_uuid
 );
 id!(
     /// A snapshot of a Cinder volume.
-    SnapshotId, "snapshot id", is_uuid
+    SnapshotId,
+    "snapshot id",
+    is_uuid
 );
 id!(
     /// The name of an Ironic allocation; for reading an allocation, its UUID also works. Ironic keeps names unique, so the name also serves
     /// as a fencing token (R8).
-    AllocationName, "allocation name (1 to 255 of a-z, A-Z, 0-9, '-', '_', '.', starting with a letter or digit)", is_name
+    AllocationName,
+    "allocation name (1 to 255 of a-z, A-Z, 0-9, '-', '_', '.', starting with a letter or digit)",
+    is_name
 );
 id!(
     /// An Ironic allocation: a claim of a node.
-    AllocationUuid, "allocation UUID", is_uuid
+    AllocationUuid,
+    "allocation UUID",
+    is_uuid
 );
 id!(
     /// A Keystone project: the owner or lessee of an object.
-    ProjectId, "project id", is_project
+    ProjectId,
+    "project id",
+    is_project
 );
 
 /// True for 8-4-4-4-12 hexadecimal digits, the UUID format of all these services.

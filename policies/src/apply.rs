@@ -114,6 +114,12 @@ impl ClusterState {
             Command::ManualPower { node, action, reason } => {
                 self.manual_power(events, node, *action, order(reason))?;
             }
+            Command::Acknowledge { node, reason } => {
+                self.acknowledge_hardware(events, node, order(reason))?;
+            }
+            Command::DrillWatchdog { node, reason } => {
+                self.order_watchdog_drill(events, node, order(reason))?;
+            }
             Command::Drill { node, reason } => self.order_drill(events, node, order(reason), None)?,
             Command::OfferDisk { node, to, reason } => self.offer_disk(events, node, *to, order(reason))?,
             Command::Disk { node, report } => self.apply_disk_report(events, node, report)?,

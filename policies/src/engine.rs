@@ -94,6 +94,8 @@ pub struct Engine {
     second_senders: senders::SecondSenders,
     agenda: agenda::Agenda,
     audit: audit::Audit,
+    /// The nodes whose lease may need other terms.
+    leases_to_check: BTreeSet<NodeId>,
     waiting: BTreeMap<Subject, Vec<Waiting>>,
 }
 
@@ -127,6 +129,7 @@ impl Engine {
             second_senders: senders::SecondSenders::default(),
             agenda: agenda::Agenda::default(),
             audit: audit::Audit::default(),
+            leases_to_check: BTreeSet::new(),
             waiting: BTreeMap::new(),
         }
     }
@@ -213,6 +216,7 @@ impl Engine {
                 self.leader_state.missed.retain(|member| voters.contains(member));
                 self.leader_state.last_received.retain(|member, _| voters.contains(member));
                 self.outages.set_members(voters.iter().copied().filter(|member| *member != self.me), now);
+                self.check_all_leases();
             }
             Input::Unfit(members) => self.leader_state.unfit = members.into_iter().collect(),
             Input::Capable(members) => self.capability.capable = members,
@@ -275,6 +279,7 @@ impl Engine {
             }
             Input::BatchChecked { provider, results } => self.batch_checked(&provider, results, now),
             Input::FenceCheckOrdered { node } => self.leader_state.fences.order(&node),
+            Input::HealthChanged { node } => self.leader_state.fences.repeat(&node, now),
             Input::FenceChecked { node, levels } => self.fence_checked(clocks, &node, levels),
             Input::HardwareReported { node, found } => {
                 let known = self.state.nodes.get(&node).map(|record| record.found.as_ref());
@@ -388,6 +393,7 @@ impl Engine {
             Outcome::Done(
                 Confirmation::ReadBack(_)
                 | Confirmation::Asked(_)
+                | Confirmation::Assumed(_)
                 | Confirmation::Diagnosed(_)
                 | Confirmation::Accepted,
             )

@@ -57,7 +57,7 @@ pub use query::order_status::{OrderStatus, OrderTracker};
 pub use query::preview::{BeforeAfter, FenceDecision, LossSummary, Preview, preview};
 pub use query::spares::{SpareUse, fence_warning, spare_uses};
 pub use rules::holder_contacts::{HeardHolder, HelloEvidence};
-pub use rules::leader_state::REPORT_AGE_MAX;
+pub use rules::leader_state::{LeaseRefusals, REPORT_AGE_MAX};
 pub use state::execution_target::{ExecutionTarget, FenceLevel};
 pub use state::join_codes::free_expiry;
 pub use state::ledger::Operation;

@@ -204,7 +204,7 @@ impl<'a> PlanContext<'a> {
         }
 
         // A service that works has no failure to which a committed refusal would belong, and nothing would clear it.
-        let still_serves = cause == Cause::DiskFailed;
+        let still_serves = cause.is_precaution();
         match self.decide_move(record, from, cause) {
             Ok(decision) => self.begin(record, decision, output),
             Err(reason) if still_serves => output.wait(Subject::Instance(name.clone()), reason),

@@ -377,6 +377,9 @@ pub struct Services {
     /// Move a service whose node has lost a link or a volume that a spare reaches; absent: true.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub move_on_node_fault: Option<bool>,
+    /// Move a service cleanly off a node whose BMC reports critical hardware, if a healthy spare runs.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub move_on_critical_hardware: bool,
     /// Release a node this long after it was fenced for a failure; absent: only an operator does. Lower: a broken server is used again
     /// before anybody has looked at it. Higher: the service is unprotected for longer.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -573,7 +576,7 @@ impl Policy {
     pub(crate) fn required_level(&self) -> Level {
         let drills = !self.spares.drill_windows.is_empty() || self.spares.drill_every.is_some();
         let is_scheduled = drills || self.backups.every.is_some();
-        if self.services.release_after.is_some() {
+        if self.services.release_after.is_some() || self.services.move_on_critical_hardware {
             Level::APPROVALS
         } else if self.services.fault_after.is_some() || self.services.move_on_node_fault.is_some() {
             Level::INSPECTIONS

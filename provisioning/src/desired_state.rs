@@ -162,6 +162,7 @@ impl DesiredState {
             | Action::StopService { .. }
             | Action::StartService { .. }
             | Action::Preempt { .. }
+            | Action::EndLease { .. }
             | Action::PowerOff { .. }
             | Action::PowerOn { .. }
             | Action::Interrupt { .. } => {

@@ -320,6 +320,7 @@ impl NodeConverter<'_> {
                 node: self.uuid.to_owned(),
                 bmc: None,
             }],
+            watchdog: vocabulary::WatchdogLevel::default(),
             ports: self.parts.vif_slots().into_iter().map(port).collect(),
             boot_macs: vec![],
             standby: None,

@@ -41,6 +41,5 @@ pub use storage::identity::OpenError;
 pub use storage::survivor::Survivor;
 pub use store::members::MemberError;
 pub use store::{
-    BarrierError, BootstrapError, DEPOSED_MEANWHILE, LogProgress, MESSAGE_BYTES_MAX, PROPOSAL_BYTES_MAX,
-    ProposeError, Store,
+    BarrierError, BootstrapError, LogProgress, MESSAGE_BYTES_MAX, PROPOSAL_BYTES_MAX, ProposeError, Store,
 };

@@ -49,7 +49,8 @@ pub fn content(frame: &[u8]) -> Option<Vec<u8>> {
         FrameKind::Vote => json::<BallotRequest>(&frame)?,
         FrameKind::Snapshot => {
             let (mut chunk, data) = frame::parse_snapshot(&frame).ok()?;
-            chunk.head = SnapshotHead::from(&SnapshotMeta::from(chunk.head));
+            let id = std::mem::take(&mut chunk.head.id);
+            chunk.head = SnapshotHead { id, ..SnapshotHead::from(&SnapshotMeta::from(chunk.head)) };
             Frame { id: frame.id, ..frame::snapshot_frame(&chunk, &data).ok()? }
         }
         FrameKind::Campaign => json::<CampaignRequest>(&frame)?,

@@ -10,7 +10,7 @@ use crate::storage::identity;
 use crate::store::Store;
 use crate::{Config, SnapshotConfig, Timing};
 use policies::{MemberId, Millis};
-use rand::Rng;
+use rand::RngExt;
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
@@ -49,7 +49,7 @@ async fn child() {
     for task in 0..4 {
         let store = store.clone();
         tokio::spawn(async move {
-            for number in 0.. {
+            for number in 0..=u64::MAX {
                 let text = format!("{}-{task}-{number}", std::process::id());
                 match store.propose(note(&text)).await {
                     Ok((index, _)) => print_line(&format!("ack {} {text}\n", index.0)),

@@ -14,11 +14,11 @@ pub(crate) mod members;
 mod proposals;
 
 use crate::base::clock::boottime;
-use crate::base::config::{Config, StoreSettings, Timing};
+use crate::base::config::{Config, PRE_VOTE, StoreSettings, Timing};
 use crate::base::environment::{Dialer, Environment, Listener};
 use crate::base::event::StoreEvent;
 use crate::base::inbox::Inbox;
-use crate::base::types::{Member, MemberAddress, Types, Vote};
+use crate::base::types::{Member, MemberAddress, Metrics, MetricsWatch, RaftLogId, Vote};
 use crate::net::follower::Sender;
 use crate::net::listen::{self, PeerService};
 use crate::net::peers::{PeerRegistry, Peers};
@@ -30,10 +30,11 @@ use crate::storage::disk::RaftDisk;
 use crate::storage::history::{self, EventHistory, HistoryWriter};
 use crate::storage::identity::{self, DirLock, OpenError, StoreDir};
 use crate::storage::log::RaftLog;
-use crate::storage::machine::{LatestLeadership, SharedState, StateMachine};
-use openraft::error::{InitializeError, RaftError};
-use openraft::metrics::RaftMetrics;
-use openraft::{Raft, ServerState, SnapshotPolicy};
+use crate::storage::machine::{LatestLeadership, Raft, SharedState, StateMachine};
+use futures::FutureExt;
+use openraft::async_runtime::WatchReceiver;
+use openraft::errors::{InitializeError, RaftError};
+use openraft::{ServerState, SnapshotPolicy};
 use parking_lot::Mutex;
 use policies::{ClusterState, LeaderEpoch, Level, LogIndex, MemberId, Mono, StateChange, causes};
 use std::collections::BTreeMap;
@@ -46,6 +47,7 @@ use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::sync::{RwLock, broadcast, mpsc};
 use tokio::task::JoinSet;
+use tokio::task::coop::unconstrained;
 
 /// Maximum size of a proposal, as JSON. It is far above the size of any command, and far below the frame limit.
 pub const PROPOSAL_BYTES_MAX: usize = 1 << 20;
@@ -123,7 +125,7 @@ pub struct Store {
 pub(crate) struct StoreInner {
     pub(crate) me: MemberId,
     pub(crate) timing: Timing,
-    pub(crate) raft: Raft<Types>,
+    pub(crate) raft: Raft,
     pub(crate) gate: Arc<VoteGate>,
     pub(crate) network: RaftClientFactory,
     /// Set during a leadership transfer, when nothing is proposed and no lease is issued.
@@ -261,7 +263,7 @@ impl Store {
         let raft = raft.map_err(|error| OpenError::Core(causes(&error)))?;
         // Wait for the membership: the Raft core publishes it before it serves its first request.
         raft.with_raft_state(|_| ()).await.map_err(|error| OpenError::Core(causes(&error)))?;
-        registry.detector.metrics.get_or_init(|| raft.metrics());
+        registry.detector.metrics.get_or_init(|| MetricsWatch(raft.metrics()));
 
         let inbox = Arc::<Inbox>::default();
         let service = PeerService {
@@ -327,9 +329,9 @@ impl Store {
         let first = BTreeMap::from([(me.0, member.to_address())]);
         self.inner.raft.initialize(first).await.map_err(|error| match error {
             RaftError::APIError(InitializeError::NotAllowed(_)) => BootstrapError::NotEmpty,
-            RaftError::APIError(InitializeError::NotInMembers(error)) => {
-                BootstrapError::Fatal(causes(&error))
-            }
+            RaftError::APIError(
+                error @ (InitializeError::NotInMembers(_) | InitializeError::InvalidMembership(_)),
+            ) => BootstrapError::Fatal(causes(&error)),
             RaftError::Fatal(fatal) => BootstrapError::Fatal(causes(&fatal)),
         })
     }
@@ -369,7 +371,7 @@ impl Store {
         }
         let metrics = self.inner.raft.metrics();
         let (vote, membership) = {
-            let metrics = metrics.borrow();
+            let metrics = metrics.borrow_watched();
             leading(&metrics, self.inner.me)?;
             (Vote::from(metrics.vote), Arc::clone(&metrics.membership_config))
         };
@@ -382,7 +384,7 @@ impl Store {
 
     /// The members, by id, as of the newest membership that we know.
     pub fn members(&self) -> Vec<Member> {
-        members_of(&self.inner.raft.metrics().borrow())
+        members_of(&self.inner.raft.metrics().borrow_watched())
     }
 
     pub(crate) fn member(&self, id: MemberId) -> Option<Member> {
@@ -406,22 +408,22 @@ impl Store {
 
     /// Who leads, as far as we can see.
     pub fn leader(&self) -> Option<Member> {
-        let leader = known_leader(&self.inner.raft.metrics().borrow(), &self.inner.disk);
+        let leader = known_leader(&self.inner.raft.metrics().borrow_watched(), &self.inner.disk);
         leader.and_then(|id| self.member(id))
     }
 
     /// Whether we lead, as far as we can see. Not enough to act on: see [`Store::lease_end`].
     pub fn is_leader(&self) -> bool {
-        let leads = |now: &RaftMetrics<u64, MemberAddress>| {
+        let leads = |now: &Metrics| {
             leading(now, self.inner.me).is_some() && known_leader(now, &self.inner.disk).is_some()
         };
-        self.fatal_error().is_none() && leads(&self.inner.raft.metrics().borrow())
+        self.fatal_error().is_none() && leads(&self.inner.raft.metrics().borrow_watched())
     }
 
     pub fn progress(&self) -> LogProgress {
         let metrics = self.inner.raft.metrics();
-        let metrics = metrics.borrow();
-        let index = |id: Option<openraft::LogId<u64>>| id.map(|id| LogIndex(id.index));
+        let metrics = metrics.borrow_watched();
+        let index = |id: Option<RaftLogId>| id.map(|id| LogIndex(id.index));
         let replicated = metrics.replication.iter().flatten();
         LogProgress {
             last: metrics.last_log_index.map(LogIndex),
@@ -448,7 +450,7 @@ impl Store {
             return false;
         }
         let metrics = self.inner.raft.metrics();
-        let membership = Arc::clone(&metrics.borrow().membership_config);
+        let membership = Arc::clone(&metrics.borrow_watched().membership_config);
         let others = membership.nodes().filter(|(id, _)| **id != self.inner.me.0);
         let addresses = others.map(|(&id, address)| (id, address.peer.clone()));
         self.inner.network.peers.broadcast(addresses, bytes);
@@ -498,15 +500,16 @@ impl Store {
     }
 
     pub(crate) fn fatal_error(&self) -> Option<String> {
-        let metrics = self.inner.raft.metrics();
-        let stopped = metrics.borrow().running_state.as_ref().err().map(|fatal| causes(fatal));
-        let panicked = metrics.has_changed().is_err().then(|| "the Raft core stopped".to_owned());
-        stopped.or(panicked)
+        let mut metrics = self.inner.raft.metrics();
+        let stopped = metrics.borrow_and_update().running_state.as_ref().err().map(|fatal| causes(fatal));
+        // A core that panics only closes the channel.
+        let is_closed = matches!(unconstrained(metrics.changed()).now_or_never(), Some(Err(_)));
+        stopped.or_else(|| is_closed.then(|| "the Raft core stopped".to_owned()))
     }
 }
 
 /// `Some` if `me` is an established leader.
-pub(crate) fn leading(metrics: &RaftMetrics<u64, MemberAddress>, me: MemberId) -> Option<()> {
+pub(crate) fn leading(metrics: &Metrics, me: MemberId) -> Option<()> {
     let leads = metrics.state == ServerState::Leader
         && metrics.vote.committed
         && metrics.vote.leader_id.node_id == me.0
@@ -516,17 +519,19 @@ pub(crate) fn leading(metrics: &RaftMetrics<u64, MemberAddress>, me: MemberId) -
 
 /// Whether this member leads, its disk hangs, and there are other voters. The member's Raft core then waits for the disk, and would not
 /// notice that another member was elected.
-fn is_stalled(metrics: &RaftMetrics<u64, MemberAddress>, disk: &RaftDisk) -> bool {
+fn is_stalled(metrics: &Metrics, disk: &RaftDisk) -> bool {
     metrics.current_leader == Some(metrics.id)
         && disk.hangs()
         && metrics.membership_config.voter_ids().count() > 1
 }
 
-fn known_leader(metrics: &RaftMetrics<u64, MemberAddress>, disk: &RaftDisk) -> Option<MemberId> {
-    metrics.current_leader.filter(|_| !is_stalled(metrics, disk)).map(MemberId)
+fn known_leader(metrics: &Metrics, disk: &RaftDisk) -> Option<MemberId> {
+    // `current_leader` changes first, and `vote` once it is on disk. Wait for both, as `leading` does.
+    let is_on_disk = |id: &u64| metrics.vote.committed && metrics.vote.leader_id.node_id == *id;
+    metrics.current_leader.filter(|id| is_on_disk(id) && !is_stalled(metrics, disk)).map(MemberId)
 }
 
-fn members_of(metrics: &RaftMetrics<u64, MemberAddress>) -> Vec<Member> {
+fn members_of(metrics: &Metrics) -> Vec<Member> {
     let membership = metrics.membership_config.membership();
     let voter = |id: u64| membership.get_joint_config().iter().any(|voters| voters.contains(&id));
     let member = |(&id, address): (&u64, &MemberAddress)| Member {
@@ -545,18 +550,21 @@ fn core_config(config: &StoreSettings, fresh: bool) -> Result<openraft::Config, 
         heartbeat_interval: timing.heartbeat.0,
         election_timeout_min: timing.election_min.0,
         election_timeout_max: timing.election_max.0,
-        snapshot_policy: SnapshotPolicy::LogsSinceLast(config.snapshots.after_entries),
+        snapshot_policy: SnapshotPolicy::LogsSinceLast(config.snapshots.after_entries.max(1)),
         max_in_snapshot_log_to_keep: config.snapshots.keep_entries,
         enable_elect: fresh,
+        enable_pre_vote: Some(PRE_VOTE),
+        // It would campaign at once, whatever `enable_elect` says (see `campaign_later`).
+        enable_leader_restore: Some(false),
         ..openraft::Config::default()
     };
     core.validate().map_err(|error| OpenError::Core(causes(&error)))
 }
 
 /// Delays a restarted member's first campaign by at least `election_min`. With several voters openraft already ensures that, because it
-/// counts the age of the stored vote from the process start (0.9.25 `storage/helper.rs:172`, `raft_core.rs:1494`). But a single voter elects
-/// itself at the first tick (`raft_core.rs:1463`), while its own lease from before the restart may still be active.
-async fn campaign_later(raft: Raft<Types>, peers: Arc<Peers>) {
+/// counts the age of the stored vote from the process start (0.10.2 `StorageHelper::get_initial_state`). But a single voter elects
+/// itself at once (`Engine::election_deadline`), while its own lease from before the restart may still be active.
+async fn campaign_later(raft: Raft, peers: Arc<Peers>) {
     tokio::time::sleep_until(peers.registry.detector.stands_from).await;
     candidacy::update(&raft, &peers.registry.detector);
 }
@@ -566,7 +574,7 @@ const DISK_CHECK_EVERY: Duration = Duration::from_secs(1);
 
 /// Notifies the supervisor of leader changes and core failures, and closes the links to former members.
 async fn watch(
-    raft: Raft<Types>,
+    raft: Raft,
     peers: Arc<Peers>,
     me: MemberId,
     events: mpsc::UnboundedSender<StoreEvent>,
@@ -581,13 +589,15 @@ async fn watch(
             let leader = (known, known.is_some() && leading(&now, me).is_some());
             let term = leader.1.then_some(now.vote.leader_id.term);
             // openraft's message already includes the causes, so `causes` would repeat them.
-            let stopped = now.running_state.as_ref().err().map(|fatal| explain_fatal(fatal.to_string()));
+            let stopped = now.running_state.as_ref().err().map(ToString::to_string);
             (leader, term, stopped, Arc::clone(&now.membership_config))
         };
         // Stop the heartbeats while the disk hangs. An idle Raft core does not touch the disk, so it would keep sending them and prevent an
         // election.
-        let is_stalled = is_stalled(&metrics.borrow(), &peers.registry.detector.disk);
-        if std::mem::replace(&mut was_stalled, is_stalled) || is_stalled {
+        let is_stalled = is_stalled(&metrics.borrow_watched(), &peers.registry.detector.disk);
+        let is_ours_to_switch = std::mem::replace(&mut was_stalled, is_stalled) || is_stalled;
+        // Switch only for a change. Each call wakes the core, whose metrics wake this loop.
+        if is_ours_to_switch && raft.runtime_config().is_heartbeat_enabled() == is_stalled {
             raft.runtime_config().heartbeat(!is_stalled);
         }
         // A send fails only at shutdown, when the supervisor has dropped its receiver.
@@ -610,13 +620,4 @@ async fn watch(
             return;
         }
     }
-}
-/// The message for a Raft core that stopped because its leader was deposed while starting to send a snapshot. openraft 0.9.25
-/// (`raft_core.rs`, `Command::Replicate`) mistakes the exit of a replication task that has just seen a newer vote for a disk failure.
-/// The process exits and is restarted instead of becoming a follower.
-pub const DEPOSED_MEANWHILE: &str = "another member became leader while this one was starting to send a snapshot, and openraft \
-     stopped instead of following it; nothing is wrong with the disk";
-
-fn explain_fatal(fatal: String) -> String {
-    if fatal.contains("replication channel closed") { DEPOSED_MEANWHILE.to_owned() } else { fatal }
 }

@@ -182,7 +182,7 @@ export async function failoverPage(id) {
     panel('Step by step', null, waterfall(parts.flatMap((part) => [part, ...all.filter((step) => step.phase === part.phase)]), begin, end)),
     h('div', { class: 'cols' },
       stack(
-        !['ordered', 'service_failed', 'shutting_down', 'disk_failed'].includes(plan.decision.cause) && panel(`Why ${from} counted as down`, null, evidence(plan.decision.evidence)),
+        !['ordered', 'service_failed', 'shutting_down', 'disk_failed', 'hardware_critical', 'no_lease'].includes(plan.decision.cause) && panel(`Why ${from} counted as down`, null, evidence(plan.decision.evidence)),
         !isOwner() && panel('What was checked before acting', `policy ${policy[0]}`, checks(gates.map(({ name, found }) => check('yes', 'ok', h('b', {}, `${cap(name)}: `), found))))),
       stack(
         panel(line.clean ? 'Proof of the clean stop' : `Proof that ${from} can do no harm`, null, proofs(plan)),

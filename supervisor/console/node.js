@@ -25,6 +25,12 @@ const holderFacts = ({ node, holder, leftovers }) => [
   leftovers && ['Not freed', [...leftovers.volumes.map((it) => it.volume), ...leftovers.addresses].join(', ')],
 ];
 
+function hardwareState({ health: { severity, causes = [] }, acknowledgement }) {
+  const text = [severity, causes.join('; ')].filter(Boolean).join(': ');
+  const remark = acknowledgement && `; last acknowledged by ${acknowledgement.order.by}: ${acknowledgement.order.reason}`;
+  return state(...(severity === 'critical' ? ['no', 'bad'] : ['warn', 'warn']), `${text}${remark ?? ''}`);
+}
+
 const DRILL_STAGES = { ordered: 'ordered', starting: 'powered on, waiting for an answer', stopping: 'powering off' };
 const DRILL_RESULTS = { passed: ['yes', 'ok'], failed: ['no', 'bad'], aborted: ['dot', 'rest'] };
 
@@ -78,6 +84,7 @@ export async function nodePage(name) {
           line.spare && ['Spare for it', nodeLink(line.spare)],
           line.silent_since && ['Last heartbeat', `${moment(line.silent_since)} UTC`],
           ['Power', line.power ?? 'not read'],
+          record.hardware_fault && ['Hardware', hardwareState(record.hardware_fault)],
           ...Object.entries(line.domains).map(([kind, domain]) => [cap(kind), domain]),
           ...holderFacts(record),
           cordoned && ['Cordoned', 'no instance fails over to it'],

@@ -79,6 +79,8 @@ const FAULTS = {
   drill_failed: 'drill failed',
   device_fault: 'device fault',
   holder_outdated: 'holder outdated',
+  hardware_fault: 'hardware fault',
+  watchdog_fault: 'watchdog fault',
   hardware_mismatch: 'hardware differs',
   holder_fault: 'holder fault',
   probe_fault: 'probe fails',
@@ -117,6 +119,8 @@ export const CAUSES = {
   hung: 'answered on the network, but ran nothing',
   shutting_down: 'was told to shut down',
   disk_failed: 'lost its disk',
+  hardware_critical: 'had critical hardware',
+  no_lease: 'got no lease from the members',
 };
 
 export const whyLeft = ({ from, cause, clean }) => (cause === 'ordered' ? `somebody ${clean ? 'asked for the move' : 'ordered it'}` : `${from} ${CAUSES[cause]}`);

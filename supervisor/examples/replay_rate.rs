@@ -9,7 +9,7 @@ use policies::detect::flight::{Fact, FlightEntry, MARK_EVERY, NodeFact, NodeProf
 use policies::query::replay::{self, ReplayParams};
 use policies::{BootId, Epoch, MemberId, Millis, NodeId, Policy, Wall};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::error::Error;
 use std::io::Write;
 use std::time::Instant;

@@ -14,8 +14,17 @@ after_install() {
         if [ -f "/etc/systemd/system/$unit" ]; then
             echo "warning: /etc/systemd/system/$unit hides the packaged unit; delete it and run 'systemctl reenable $unit'" >&2
         fi
-        if has_systemd && may_restart "$unit"; then systemctl try-restart "$unit"; fi
+        if has_systemd && may_restart "$unit"; then restart_if_running "$unit"; fi
     done
+}
+
+# The watchdog's unit refuses to be stopped, and starts again by itself.
+restart_if_running() {
+    if [ "$1" != ha-agent-watchdog.service ]; then
+        systemctl try-restart "$1"
+    elif systemctl is-active --quiet "$1"; then
+        systemctl kill "$1"
+    fi
 }
 
 may_restart() { ! command -v policy-rc.d > /dev/null || policy-rc.d "$1" restart || [ $? != 101 ]; }
@@ -26,8 +35,13 @@ before_removal() {
         echo "First run 'hactl node maintenance on NODE --reason ...', then 'systemctl stop ha-agent' here." >&2
         exit 1
     fi
+    if [ "$package" = ha-agent ] && [ -e /etc/ha-agent/watchdog.toml ]; then
+        echo "This server's watchdog is armed, and could reset it. First run 'ha-agent watchdog disable'." >&2
+        exit 1
+    fi
     for unit in $units; do
-        if has_systemd; then systemctl stop "$unit"; fi
+        # The watchdog's process has nothing left to do, and ends with the next boot.
+        if has_systemd && [ "$unit" != ha-agent-watchdog.service ]; then systemctl stop "$unit"; fi
         systemctl disable "$unit"
     done
     if [ "$package" = ha-agent ]; then remove_drop_ins; fi

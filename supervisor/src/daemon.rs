@@ -329,6 +329,7 @@ impl Member<'_> {
         let executor = Executor::new(store.clone(), Arc::clone(&drivers));
 
         let hellos = ingest.enable_hellos();
+        ingest.grant_leases_by(store.clone());
         let ingest = IngestHandle::spawn(|commands, batches| ingest.run(commands, batches));
         let own_address = config.member.heartbeat_addr.clone();
         self.tasks.spawn(without_end(roster::run(store.clone(), own_address, ingest.commands.clone())));

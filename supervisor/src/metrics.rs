@@ -337,6 +337,7 @@ impl Metrics {
         health::describe_placements(&mut gauges, context);
         describe_nodes(&registry, context.state)?;
         describe_node_states(&mut gauges, context.state);
+        readiness::describe_hardware(&mut gauges, context.state);
         readiness::describe_drills(&registry, context.state)?;
         detection::describe(&registry, context.view)?;
         if let Some(coverage) = context.coverage {

@@ -67,6 +67,10 @@ pub enum RuntimeError {
 }
 
 /// The result of a background task.
+#[expect(
+    clippy::large_enum_variant,
+    reason = "nearly every result is an input, which a box would make slower"
+)]
 enum TaskResult {
     /// An input for the engine.
     Input(Input),

@@ -89,6 +89,13 @@ pub enum Action<Target> {
     Stop(UnitName),
     /// Like `Stop`, but first kills the unit's processes. Its stop commands are left to finish.
     Kill(UnitName),
+    /// Kills the units' processes, removes the addresses, and then has the I/O fail that waits for a storage or a peer that is gone. In this
+    /// order no client learns the result of that I/O. It runs beside a step that waits for any of these.
+    Abort {
+        units: Vec<UnitName>,
+        addresses: Vec<PlacedAddress>,
+        volumes: Vec<Target>,
+    },
     /// Ends with [`Outcome::Users`]: the processes outside these units that would keep one of the file systems from being unmounted.
     FindUsers {
         volumes: Vec<VolumeConnection>,
@@ -227,6 +234,7 @@ impl<Target> Action<Target> {
             | Action::EndUsers(_)
             | Action::Clear => true,
             Action::Admit(_)
+            | Action::Abort { .. }
             | Action::ProbeAddresses { .. }
             | Action::Start(_)
             | Action::CheckService { .. }
@@ -237,6 +245,10 @@ impl<Target> Action<Target> {
             | Action::WatchVolume { .. }
             | Action::CompareStorageAddresses { .. } => false,
         }
+    }
+
+    pub(crate) fn is_abort(&self) -> bool {
+        matches!(self, Action::Abort { .. })
     }
 
     /// True for a step of a take-over, which may start only once the record is saved. A release must work on a full `/run` too.

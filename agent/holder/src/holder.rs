@@ -10,6 +10,7 @@ use crate::round::{Instructions, Round};
 use crate::strays::{Finding, Part, find_parts, strays_of};
 use crate::tasks::{TaskId, Tasks};
 use crate::time::{TICK, after, has_lasted};
+use node_lease::{FeederTask, Requester};
 use std::collections::BTreeMap;
 use vocabulary::{
     AddressReport, BootId, Handover, HolderOrder, HolderStatus, HolderVersion, Holding, INSPECTION_AGE_MAX,
@@ -21,6 +22,12 @@ use vocabulary::{
 const IDLE_TICK: Millis = Millis::secs(2);
 /// Interval between rounds while the holder waits for a new observation of the devices.
 const DEVICES_TICK: Millis = Millis(5);
+
+/// Interval between rounds in the first [`TICK`] of the wait for a lease. Higher: each take-over begins later.
+const LEASE_TICK: Millis = Millis(20);
+/// How long a node with a lease waits for the order to move in a shutdown, before it lets go by itself. Otherwise its watchdog would reset
+/// it once its programs have stopped. The shutdown waits a little longer than this (`agent/src/hold/reconciler/shutdown.rs`).
+const SHUTDOWN_ORDER_MAX: Millis = Millis::secs(4);
 
 /// The state of a node's holder process. Only the record outlives the process.
 #[derive(Clone, Debug)]
@@ -40,6 +47,8 @@ pub struct Holder<Target> {
     inspected: LogIndex,
     /// The last round in which every unit, address and mount point could be read.
     complete_at: Millis,
+    lease: Requester,
+    shutting_down_since: Option<Millis>,
     /// Lines for the journal.
     lines: Vec<String>,
 }
@@ -60,6 +69,10 @@ pub struct Decision<Target> {
     pub actions: Vec<(TaskId, Action<Target>)>,
     /// The addresses to announce to the neighbours.
     pub announced: Vec<PlacedAddress>,
+    /// For the process that feeds the watchdog. `None` if its last task stands.
+    pub feeder_task: Option<FeederTask>,
+    /// The node lets go in a shutdown, which must wait for that.
+    pub delays_shutdown: bool,
     /// When the next round is due, unless an action ends or the order changes.
     pub next_round: Millis,
     /// Lines for the journal.
@@ -81,6 +94,8 @@ impl<Target: Clone> Holder<Target> {
             clients: ClientWatch::default(),
             inspected: LogIndex::default(),
             complete_at: now,
+            lease: Requester::default(),
+            shutting_down_since: None,
             lines: Vec::new(),
         }
     }
@@ -177,7 +192,16 @@ impl<Target: Clone> Holder<Target> {
             instance.begin_round(round);
         }
 
+        if round.inspection.is_shutting_down {
+            self.shutting_down_since.get_or_insert(now);
+        }
+
         let released = self.follow_order(round);
+        let (lease, holds) = (round.lease(), self.instance.is_some());
+        let is_to_take =
+            instructions.assignment().is_some() && round.is_confirmed() && !self.leaves_for_shutdown(round);
+        let feeder_task = self.lease.task(&lease, holds, is_to_take);
+
         let awaits_devices = self.watch_for_strays(round);
         let status = HolderStatus {
             version: Some(HolderVersion::CURRENT),
@@ -193,20 +217,42 @@ impl<Target: Clone> Holder<Target> {
             inspected: Some(self.inspected),
             stale: self.staleness(round),
             config_fault: None,
+            watchdog: self.lease.report(&lease, holds).map(Box::new),
             signed: self.record().and_then(|it| it.signed.clone()),
         };
 
-        let mut next_round = self.instance.as_ref().map_or(after(now, IDLE_TICK), |it| it.next_round(now));
-        if awaits_devices && !has_lasted(self.devices_after, TICK, now) {
-            next_round = next_round.min(after(now, DEVICES_TICK));
-        }
         Decision {
             status,
             actions: self.tasks.take_new(),
             announced: self.instance.as_ref().map(|it| it.announced(round.inspection)).unwrap_or_default(),
-            next_round,
+            feeder_task,
+            delays_shutdown: holds && self.leaves_for_shutdown(round),
+            next_round: self.next_round(round, awaits_devices),
             lines: std::mem::take(&mut self.lines),
         }
+    }
+
+    fn next_round(&self, round: &Round<'_>, awaits_devices: bool) -> Millis {
+        let (now, lease) = (round.now, round.lease());
+        let usual = self.instance.as_ref().map_or(after(now, IDLE_TICK), |it| it.next_round(now));
+
+        let has_just_begun = |since: &Millis| !has_lasted(*since, TICK, now);
+        let for_devices =
+            (awaits_devices && has_just_begun(&self.devices_after)).then(|| after(now, DEVICES_TICK));
+        let for_lease = self.lease.waits_since(&lease).filter(has_just_begun).map(|_| after(now, LEASE_TICK));
+        let lease_end = lease.lease().map(|it| it.until);
+        let abort = self.instance.as_ref().and_then(|it| it.abort_at(round));
+        let shutdown = self.shutting_down_since.map(|it| after(it, SHUTDOWN_ORDER_MAX));
+
+        let sooner = [for_devices, for_lease, lease_end, abort, shutdown].into_iter().flatten();
+        sooner.filter(|at| *at > now).fold(usual, Millis::min)
+    }
+
+    fn leaves_for_shutdown(&self, round: &Round<'_>) -> bool {
+        let lease = round.lease();
+        let needs_lease = lease.lease().is_some() || lease.order.is_some_and(|it| it.terms.is_some());
+        needs_lease
+            && self.shutting_down_since.is_some_and(|it| has_lasted(it, SHUTDOWN_ORDER_MAX, round.now))
     }
 
     fn holding(&mut self, round: &Round<'_>) -> Option<Holding> {
@@ -237,13 +283,28 @@ impl<Target: Clone> Holder<Target> {
             self.admission = None;
         }
 
+        let has_aborted = self.instance.as_ref().is_some_and(HeldInstance::has_aborted);
+        let must_let_go = round.lease().has_ended() || has_aborted || self.leaves_for_shutdown(round);
+        if must_let_go && round.instructions.handover().is_none() {
+            if self.record().is_some_and(|it| it.stage != HoldStage::Releasing) && round.lease().has_ended() {
+                self.lines.push("no majority of the members has renewed the lease; letting go".to_owned());
+            }
+            self.release(round, None);
+            return None;
+        }
+
         match round.instructions.order {
             Some(HolderOrder::Hold(assignment)) => {
                 let has_other = self.record().is_some_and(|it| !it.is_of(assignment));
                 if has_other && !self.release(round, None) {
                     return None;
                 }
-                if round.is_confirmed() {
+
+                // A service that runs goes on until its first lease begins. The node confirms the terms only then.
+                let is_kept = self
+                    .record()
+                    .is_some_and(|it| matches!(it.stage, HoldStage::Taking | HoldStage::Holding));
+                if round.is_confirmed() && (is_kept || self.lease.may_take(&round.lease())) {
                     self.accept(round, assignment);
                 }
             }

@@ -184,6 +184,8 @@ pub struct Inspection {
     pub held: BTreeMap<IpAddr, HeldReading>,
     pub clients: BTreeMap<IpAddr, ClientReading>,
     pub is_shutting_down: bool,
+    /// What the process that feeds the watchdog has last written in this boot.
+    pub feeder: Option<node_lease::FeederState>,
     /// dpkg or rpm is changing packages. Read only if [`Scope::has_instance`].
     pub is_changing_packages: bool,
 }

@@ -56,6 +56,7 @@ pub(crate) struct HeldInstance<Target> {
     retry_at: Millis,
     /// No stop of a restart begins before this time.
     stop_at: Millis,
+    aborted_at: Option<Millis>,
     /// This round has prepared a step that the next one can start at once.
     needs_round: bool,
     /// True once this process has given the service's units and mounts their start permits.
@@ -148,6 +149,7 @@ impl<Target: Clone> HeldInstance<Target> {
             failure: None,
             retry_at: Millis(0),
             stop_at: Millis(0),
+            aborted_at: None,
             needs_round: false,
             is_permitted: false,
             revoked: BTreeSet::new(),
@@ -330,6 +332,8 @@ impl<Target: Clone> HeldInstance<Target> {
         tasks: &mut Tasks<Target>,
         verify: impl FnOnce() -> Progress<Target>,
     ) -> bool {
+        self.abort_if_late(round, tasks);
+
         // A check is not interrupted, and the leader's deadline for the release begins after it.
         if tasks.has(|it| matches!(it, Action::CheckFileSystem { .. })) {
             return false;
@@ -345,7 +349,7 @@ impl<Target: Clone> HeldInstance<Target> {
         self.purpose = Purpose::Upkeep;
         let progress =
             self.drop_surplus(round).and_then(|()| self.expect_no_failed_stop()).and_then(|()| verify());
-        let is_released = progress.is_ok();
+        let is_released = progress.is_ok() && !tasks.has(Action::is_abort);
         self.conclude(progress, round, tasks);
         is_released
     }

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use vocabulary::{
     BootId, ComparisonTask, HOLDER_POLL, Hello, HelloReply, HelloReplyKind, HolderOrder, HolderPoll,
     HolderReport, HolderResponse, HolderStatus, INSPECTION_AGE_MAX, LogIndex, MachineId, Millis,
-    ReplicaWatch, RestOffer, WatchList,
+    ReplicaWatch, RestOffer, WatchList, WatchdogOrder,
 };
 
 /// After this long, the executor gives a poll up. Lower: a busy leader never responds in time. Higher: a dead connection is noticed later.
@@ -32,6 +32,7 @@ pub struct TaggedOrder {
     pub watch: Option<WatchList>,
     pub replicas: Vec<ReplicaWatch>,
     pub comparisons: Vec<ComparisonTask>,
+    pub watchdog: Option<WatchdogOrder>,
 }
 
 /// A poll for the executor to send, and to return to [`Link::finish`].
@@ -215,14 +216,23 @@ impl<Member: Copy + Ord> Link<Member> {
             self.look_for_next_leader(sent.to);
         }
 
-        let Some(HolderResponse { index, tag, order, retry_after, rest, watch, replicas, comparisons }) =
-            response
+        let Some(HolderResponse {
+            index,
+            tag,
+            order,
+            retry_after,
+            rest,
+            watch,
+            replicas,
+            comparisons,
+            watchdog,
+        }) = response
         else {
             return PollResult::Failed;
         };
         let known = sent.order.clone().filter(|known| known.tag == tag);
-        let received =
-            order.map(|content| Arc::new(TaggedOrder { tag, content, watch, replicas, comparisons }));
+        let received = order
+            .map(|content| Arc::new(TaggedOrder { tag, content, watch, replicas, comparisons, watchdog }));
         let Some(order) = received.or(known) else { return PollResult::Failed };
 
         let (sequence, is_older) = (sent.poll.report.sequence, index < self.seen);

@@ -1,10 +1,11 @@
 //! Everything that one decision rests on.
 
 use crate::inspection::Inspection;
+use node_lease::LeaseView;
 use std::collections::BTreeMap;
 use vocabulary::{
     Handover, HolderOrder, InstanceId, Millis, Service, ServiceAssignment, StopForce, UnitName,
-    UsedElsewhere, WatchList,
+    UsedElsewhere, WatchList, WatchdogOrder,
 };
 
 /// The leader's order counts as confirmed for this long after the request that fetched it. This time must cover two polls and an election.
@@ -16,6 +17,7 @@ pub struct Instructions<'a> {
     /// `None` until a leader has answered.
     pub order: Option<&'a HolderOrder>,
     pub watch: Option<&'a WatchList>,
+    pub watchdog: Option<&'a WatchdogOrder>,
     /// When the newest request was sent that a leader has answered.
     pub confirmed_at: Option<Millis>,
     /// The units that `[hold]` allows. Any other unit is the node's own, whatever its name.
@@ -58,10 +60,6 @@ impl<'a> Instructions<'a> {
         }
     }
 
-    pub(crate) fn force(&self) -> StopForce {
-        self.handover().map_or(StopForce::None, |it| it.force)
-    }
-
     /// The services to look for. Members of release 0.3 send no watch list, but name the services that a spare may get.
     pub(crate) fn watched(&self) -> impl Iterator<Item = &'a Service> + use<'a> {
         let prepared = match self.order {
@@ -73,7 +71,23 @@ impl<'a> Instructions<'a> {
     }
 }
 
-impl Round<'_> {
+impl<'a> Round<'a> {
+    pub(crate) fn lease(&self) -> LeaseView<'a> {
+        LeaseView {
+            now: self.now,
+            order: self.instructions.watchdog,
+            feeder: self.inspection.feeder.as_ref(),
+        }
+    }
+
+    /// What a release may kill. A node that does not let go at the end of its lease is reset, which kills everything.
+    pub(crate) fn force(&self) -> StopForce {
+        if self.lease().has_ended() {
+            return StopForce::Units;
+        }
+        self.instructions.handover().map_or(StopForce::None, |it| it.force)
+    }
+
     /// Whether a leader has confirmed the order recently, by its response to a request that was sent after `since`.
     pub(crate) fn is_confirmed_since(&self, since: Millis) -> bool {
         let is_recent = |at: Millis| self.now.0.saturating_sub(at.0) <= CONFIRMED_FOR.0;

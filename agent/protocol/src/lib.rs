@@ -10,6 +10,7 @@ pub mod hello;
 pub mod inventory;
 pub mod join;
 pub mod key;
+pub mod lease;
 pub mod reply;
 pub mod roster;
 pub mod sealed;

@@ -6,8 +6,8 @@
 //! A nonce is random, or begins with a [`RequestNumber`]. Members of 0.3 accept a number there, and would refuse one in a login's JSON.
 
 use crate::key::Key;
-use chacha20poly1305::aead::{Aead, OsRng, Payload};
-use chacha20poly1305::{AeadCore, KeyInit, XChaCha20Poly1305, XNonce};
+use chacha20poly1305::aead::{Aead, Generate, Payload};
+use chacha20poly1305::{KeyInit, XChaCha20Poly1305, XNonce};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::io;
@@ -117,7 +117,7 @@ fn cipher(context: &str, key: &Key) -> XChaCha20Poly1305 {
 }
 
 fn random_nonce() -> XNonce {
-    XChaCha20Poly1305::generate_nonce(OsRng)
+    XNonce::generate()
 }
 
 fn seal(context: &str, key: &Key, nonce: &XNonce, aad: &[u8], value: &impl Serialize) -> io::Result<Vec<u8>> {

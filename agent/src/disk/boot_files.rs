@@ -54,7 +54,7 @@ fn newest_kernel(boot: &Path) -> Option<[PathBuf; 2]> {
         let names = [format!("initrd.img-{version}"), format!("initramfs-{version}.img")];
         let initrd = names.into_iter().map(|name| boot.join(name)).find(|it| it.exists())?;
         let numbers = version.split(|c: char| !c.is_ascii_digit()).filter_map(|it| it.parse::<u64>().ok());
-        Some((Vec::from_iter(numbers), [kernel, initrd])).filter(|_| !version.contains("rescue"))
+        (!version.contains("rescue")).then_some((Vec::from_iter(numbers), [kernel, initrd]))
     };
     entries(boot).into_iter().filter_map(pair).max().map(|(_, files)| files)
 }

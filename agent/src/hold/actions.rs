@@ -100,6 +100,7 @@ pub(super) fn perform(
             log_line(format_args!("killing the processes of {unit}"));
             done(systemd::kill(&unit))
         }
+        Action::Abort { units, addresses, volumes } => done(abort(&units, &addresses, &volumes)),
         Action::FindUsers { volumes, units } => {
             volume_users::outside(&volumes, &units).map(Outcome::Users).map_err(node_fault)
         }
@@ -123,6 +124,13 @@ fn admit(context: &TaskContext, service: &Service) -> Result<(), String> {
     refuse(admission::not_allowed(context.allowed.as_deref(), service, has_tenant))?;
     settings::install_guards(&context.node, context.allowed.as_deref())?;
     refuse(admission::unusable(service).map_err(|error| error.to_string())?)
+}
+
+fn abort(units: &[UnitName], addresses: &[PlacedAddress], volumes: &[StorageTarget]) -> Result<(), String> {
+    units.iter().try_for_each(systemd::kill_processes).map_err(|error| error.to_string())?;
+    addresses.iter().try_for_each(network::remove).map_err(|error| error.to_string())?;
+    storage::end_checks().map_err(|error| error.to_string())?;
+    volumes.iter().try_for_each(storage::fail_waiting_io).map_err(|error| error.to_string())
 }
 
 fn permit(

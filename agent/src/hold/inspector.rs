@@ -106,6 +106,7 @@ impl Inspector {
             // Asked last: a shutdown or an upgrade that has stopped a unit has begun before.
             is_shutting_down: scope.has_instance && is_shutting_down(),
             is_changing_packages: scope.has_instance && packages::is_changing(),
+            feeder: None,
         }
     }
 

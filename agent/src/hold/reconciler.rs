@@ -1,5 +1,6 @@
 //! The holder's main loop: inspect the node, let [`Holder`] decide, and start its actions. It decides nothing itself.
 
+mod feeder;
 mod foreign_logins;
 pub(super) mod forget;
 pub(super) mod shutdown;
@@ -18,6 +19,7 @@ use super::storage::{self, StorageTarget};
 use super::system::systemd;
 use super::{admission, log_line, now, spawn};
 use crate::config::Config;
+use feeder::FeederLink;
 use foreign_logins::ForeignLogins;
 use holder::{
     Action, ActionError, ActionResult, Decision, Holder, Instructions, Outcome, PlacedAddress, Round, TaskId,
@@ -44,6 +46,7 @@ pub(super) struct HoldReconciler {
     tester: DependencyTester,
     replicas: ReplicaWatcher,
     comparer: Comparer,
+    feeder: FeederLink,
     events: (Sender<TaskEvent>, Receiver<TaskEvent>),
     /// A task sees that its result is no longer wanted when its entry is dropped.
     running: BTreeMap<TaskId, Arc<()>>,
@@ -80,6 +83,7 @@ impl HoldReconciler {
 
         Ok(HoldReconciler {
             holder,
+            feeder: FeederLink::new(run_dir.path(), config.boot),
             run_dir,
             settings: Settings::new(file, config),
             inspector: Inspector::new(&node),
@@ -122,13 +126,17 @@ impl HoldReconciler {
         let instructions = Instructions {
             order: order.as_ref().map(|it| &it.content),
             watch: order.as_ref().and_then(|it| it.watch.as_ref()),
+            watchdog: order.as_ref().and_then(|it| it.watchdog.as_ref()),
             confirmed_at,
             allowed_units: allowed.as_ref().map_or(&[], |it| &it.units),
             forbidden: forbidden.as_deref(),
         };
 
         let scope = self.holder.scope(&instructions);
-        let inspection = self.inspector.inspect(&self.node, &scope, instructions.order);
+        let mut inspection = self.inspector.inspect(&self.node, &scope, instructions.order);
+        // Read last: after a slow inspection, a lease that was read before it would seem to have ended.
+        inspection.feeder = self.feeder.read(&self.node);
+
         let round = Round { now: now(), instructions, inspection: &inspection, lacks: self.spare.lacks() };
         let decision = self.holder.decide(&round);
 
@@ -147,7 +155,9 @@ impl HoldReconciler {
     }
 
     fn carry_out(&mut self, decision: Decision<StorageTarget>, order: Option<&Arc<TaggedOrder>>) {
-        let Decision { mut status, actions, announced, lines, .. } = decision;
+        let Decision { mut status, actions, announced, lines, feeder_task, delays_shutdown, .. } = decision;
+        self.feeder.write(feeder_task, &self.node);
+
         lines.iter().for_each(|line| self.node.log_once(line));
         status.tested = self.tester.follow(ordered_tests(order, &status));
         self.spare.add_warnings(&mut status.prepared);
@@ -171,7 +181,7 @@ impl HoldReconciler {
             Some((_, HolderOrder::Release { .. } | HolderOrder::Wait { .. })) | None => {}
         }
 
-        let is_moving = order.is_some_and(|it| it.content.token().is_some());
+        let is_moving = delays_shutdown || order.is_some_and(|it| it.content.token().is_some());
         if let Err(error) = shutdown::note_move(self.run_dir.path(), is_moving) {
             self.node.log_once(&error);
         }

@@ -21,7 +21,7 @@ mod usage;
 
 pub(crate) use block::direct_read::{read_connected, unless_unreadable};
 pub use error::{StorageError, StorageFault};
-pub use file_system::{check, warnings};
+pub use file_system::{check, end_checks, warnings};
 pub use holder::MountSource;
 pub(crate) use portal_probe::{PortalError, probe_portal};
 pub use rbd::RbdImage;
@@ -32,6 +32,7 @@ pub(crate) use topology::completions::{DeviceCompletions, has_writes_in_flight, 
 pub(crate) use usage::raw_writers::raw_writers;
 pub use usage::{DeviceUse, usage, visible_mounts};
 
+use crate::config::HoldConfig;
 use block::lvm::{self, Lvm};
 use block::writers::Writers;
 use block::{BlockDevice, drbd, partitions};
@@ -42,7 +43,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::num::NonZeroU8;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 use topology::Topology;
 use vocabulary::{Chap, DrbdVolume, LogicalVolume, SharedVolume, VolumeUrl, Wwid};
@@ -172,15 +173,24 @@ impl StorageTarget {
     }
 }
 
+static RUN_DIR: OnceLock<PathBuf> = OnceLock::new();
+
+/// The holder's directory, which a reboot erases.
+fn run_dir() -> &'static Path {
+    RUN_DIR.get_or_init(|| HoldConfig::default().run_dir().to_owned())
+}
+
 /// Must come before the first [`connect`] of a holder. `held` are the volumes in its record.
 pub fn start<'a>(run_dir: &Path, held: impl Iterator<Item = &'a StorageTarget>) -> Result<(), StorageError> {
+    RUN_DIR.get_or_init(|| run_dir.to_owned());
+
     let mut remotes = Vec::new();
     for target in held {
         if let Ok(VolumeAccess::Session(remote)) = target.access() {
             remotes.push(remote);
         }
     }
-    session::marks::start(run_dir, &remotes)
+    session::marks::start(&remotes)
 }
 
 /// Makes the volume available on this node. After an `Err` it may be connected all the same: call [`disconnect`].
@@ -313,6 +323,17 @@ pub fn disconnect_unless(
             VolumeAccess::Nfs(..) | VolumeAccess::Attached(_) => Ok(()),
         }
     })
+}
+
+/// Has the I/O fail that waits for a lost session of ours, or for a lost DRBD peer. The volume must be disconnected afterwards.
+///
+/// It takes no lock, because whoever has that may be waiting for this I/O.
+pub fn fail_waiting_io(target: &StorageTarget) -> Result<(), StorageError> {
+    match target.access()? {
+        VolumeAccess::Session(remote) => remote.end_lost_sessions(),
+        VolumeAccess::Drbd(volume) => drbd::fail_suspended_writes(volume),
+        VolumeAccess::Nfs(..) | VolumeAccess::Attached(_) | VolumeAccess::Rbd(_) => Ok(()),
+    }
 }
 
 /// Repeats `attempt` until it succeeds. After [`DEVICE_MAX`], returns the last error.

@@ -6,15 +6,13 @@
 use super::exchange::{Join, JoinExchange};
 use super::{staging, warnings};
 use crate::config::{Allowance, Config, HoldConfig};
-use crate::node::program;
+use crate::node::program::systemctl;
 use agent_protocol::key::Key;
 use atomic_file::StagedFile;
 use std::fs::{self, File, Permissions};
 use std::io::{self, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::process::Command;
-use std::time::Duration;
 use vocabulary::causes;
 
 /// The configuration directory that the systemd unit uses.
@@ -22,8 +20,6 @@ const SERVICE_DIR: &str = "/etc/ha-agent";
 const AGENT_UNIT: &str = "ha-agent";
 const HOLDER_UNIT: &str = "ha-agent-hold";
 const SMBIOS_UUID: &str = "/sys/class/dmi/id/product_uuid";
-/// Longer than a restart for which systemd waits out its own limits: for the stop, the network and the start.
-const SYSTEMCTL_MAX: Duration = Duration::from_secs(600);
 
 #[derive(Debug, PartialEq, Eq)]
 pub struct Install {
@@ -182,19 +178,11 @@ fn start(unit: &str) -> Result<(), String> {
     systemctl("enable", unit).and_then(|()| systemctl("restart", unit))
 }
 
-fn systemctl(verb: &str, unit: &str) -> Result<(), String> {
-    let reason = match program::run_command(Command::new("systemctl").args([verb, unit]), SYSTEMCTL_MAX) {
-        Ok(output) if output.is_success() => return Ok(()),
-        Ok(output) => output.stderr,
-        Err(error) => error.to_string(),
-    };
-    Err(format!("`systemctl {verb} {unit}` failed: {}", reason.trim_end_matches(['.', '\n'])))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::join::tests::{code, node};
+    use std::time::Duration;
 
     fn install(allowed: &str) -> Install {
         let members = vec!["127.0.0.1:7301".parse().unwrap()];

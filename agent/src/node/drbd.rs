@@ -1,4 +1,4 @@
-//! DRBD on this node, through `drbdsetup` and `drbdadm`. Never forces anything, and never discards data.
+//! DRBD on this node, through `drbdsetup` and `drbdadm`. Never forces a promotion, and never discards an acknowledged write.
 
 pub(crate) mod settings;
 pub(crate) mod status;
@@ -83,6 +83,28 @@ pub(crate) fn promote(name: &DrbdResource, resource: &Resource) -> Result<(), St
 /// The kernel refuses while anything has a volume of the resource open.
 pub(crate) fn demote(name: &DrbdResource, resource: &Resource) -> Result<(), String> {
     change_role("secondary", name, resource)
+}
+
+/// Detaches the disks first, so that the resumed writes begin no new generation of the data: the disks look as after a crash
+/// (`drbd_adm_resume_io`). DRBD takes them back only after a [`restart`].
+pub(crate) fn fail_suspended_writes(resource: &Resource) -> Result<(), String> {
+    if Version::read()? != Version::Eight {
+        return Err("that is done only with DRBD 8.4".to_owned());
+    }
+
+    let minors = Vec::from_iter(resource.devices.values().map(|it| it.minor.to_string()));
+    for minor in &minors {
+        program::run("drbdsetup", ["detach", minor, "--force"], LOCAL_MAX)?;
+    }
+    for minor in &minors {
+        program::run("drbdsetup", ["resume-io", minor], LOCAL_MAX)?;
+    }
+    Ok(())
+}
+
+pub(crate) fn restart(name: &DrbdResource) -> Result<(), String> {
+    program::run("drbdsetup", ["down", name.as_str()], ROLE_CHANGE_MAX)?;
+    program::run("drbdadm", ["up", name.as_str()], ROLE_CHANGE_MAX).map(drop)
 }
 
 /// Does without `drbdadm`, which an error in any resource's file stops. A demotion that fails ends in a fence.

@@ -1,6 +1,7 @@
 //! Access to this machine: its hardware, its files, its programs and its kernel.
 
 pub(crate) mod child;
+pub(crate) mod clock;
 pub(crate) mod drbd;
 pub(crate) mod file;
 pub(crate) mod fstab;

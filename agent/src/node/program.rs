@@ -219,6 +219,18 @@ fn modprobe_result(feature: &str, ended: Result<ProcessOutput, String>) -> Resul
     loaded.map_err(|reason| format!("the kernel lacks {feature}; install its modules ({reason})"))
 }
 
+/// Longer than a restart for which systemd waits out its own limits: for the stop, the network and the start.
+const SYSTEMCTL_MAX: Duration = Duration::from_secs(600);
+
+pub(crate) fn systemctl(verb: &str, unit: &str) -> Result<(), String> {
+    let reason = match run_command(Command::new("systemctl").args([verb, unit]), SYSTEMCTL_MAX) {
+        Ok(output) if output.is_success() => return Ok(()),
+        Ok(output) => output.stderr,
+        Err(error) => error.to_string(),
+    };
+    Err(format!("`systemctl {verb} {unit}` failed: {}", reason.trim_end_matches(['.', '\n'])))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -16,41 +16,53 @@ const MAGIC_CLOSE: &[u8] = b"V";
 /// Writing any byte other than the magic `V` feeds the watchdog.
 const KEEPALIVE: &[u8] = b"\0";
 
-pub(super) struct KernelWatchdog {
+pub(crate) struct KernelWatchdog {
     file: File,
     timeout: Millis,
-    pub(super) caveat: Caveat,
+    driver: String,
+    pub(crate) caveat: Caveat,
 }
 
 impl KernelWatchdog {
     /// Opens the device, which starts the countdown.
-    pub(super) fn arm(path: &Path, wanted: Millis) -> io::Result<Self> {
+    pub(crate) fn arm(path: &Path, wanted: Millis) -> io::Result<Self> {
         // Refuse other files, because feeding would write to them.
         if !path.metadata()?.file_type().is_char_device() {
             return Err(io::Error::other("not a character device; correct watchdog.device"));
         }
         let file = File::options().write(true).open(path)?;
-        let caveat = options(&file).and_then(support::judge);
-        match caveat.and_then(|caveat| Ok((caveat, set(&file, wanted)?))) {
-            Ok((caveat, timeout)) => Ok(KernelWatchdog { file, timeout, caveat }),
+        let set_up = info(&file)
+            .and_then(|(options, driver)| Ok((support::judge(options)?, driver, set(&file, wanted)?)));
+        match set_up {
+            Ok((caveat, driver, timeout)) => Ok(KernelWatchdog { file, timeout, driver, caveat }),
             Err(error) => {
                 // Disarm the device: if it is a watchdog, opening has started it, and it must not run unfed.
-                KernelWatchdog { file, timeout: wanted, caveat: None }.disarm()?;
+                KernelWatchdog { file, timeout: wanted, driver: String::new(), caveat: None }.disarm()?;
                 Err(error)
             }
         }
     }
 
     /// The watchdog fires if it is not fed for this long.
-    pub(super) fn timeout(&self) -> Millis {
+    pub(crate) fn timeout(&self) -> Millis {
         self.timeout
     }
 
-    pub(super) fn feed(&mut self) -> io::Result<()> {
+    pub(crate) fn driver(&self) -> &str {
+        &self.driver
+    }
+
+    pub(crate) fn feed(&mut self) -> io::Result<()> {
         self.file.write_all(KEEPALIVE)
     }
 
-    pub(super) fn disarm(mut self) -> io::Result<()> {
+    /// A driver keeps its old timeout if it cannot do this one.
+    pub(crate) fn set_timeout(&mut self, wanted: Millis) -> io::Result<()> {
+        self.timeout = set(&self.file, wanted)?;
+        Ok(())
+    }
+
+    pub(crate) fn disarm(mut self) -> io::Result<()> {
         self.file.write_all(MAGIC_CLOSE)
     }
 }
@@ -68,15 +80,17 @@ mod ioctl {
     nix::ioctl_read!(get_timeout, b'W', 7, c_int);
 }
 
-/// The driver's `WDIOF_*` flags.
-fn options(file: &File) -> io::Result<u32> {
+/// The driver's `WDIOF_*` flags, and its name.
+fn info(file: &File) -> io::Result<(u32, String)> {
     let mut info = [0; 10];
     #[expect(unsafe_code, reason = "nix has no safe form of this call")]
     // SAFETY: the descriptor is open, and the kernel writes the 40 bytes of `info`, which outlives the call.
     let result = unsafe { ioctl::get_support(file.as_raw_fd(), &raw mut info) };
     result?;
-    let [options, ..] = info;
-    Ok(options)
+
+    let [options, _firmware, name @ ..] = info;
+    let name = name.into_iter().flat_map(u32::to_ne_bytes).take_while(|byte| *byte != 0);
+    Ok((options, String::from_utf8_lossy(&Vec::from_iter(name)).into_owned()))
 }
 
 /// Sets the timeout if the device supports that, and returns the effective timeout.
@@ -104,7 +118,12 @@ mod tests {
     #[test]
     fn it_is_fed_with_anything_and_let_go_with_a_v() {
         let mut written = tempfile::NamedTempFile::new().unwrap();
-        let armed = |file: File| KernelWatchdog { file, timeout: Millis::secs(10), caveat: None };
+        let armed = |file: File| KernelWatchdog {
+            file,
+            timeout: Millis::secs(10),
+            driver: String::new(),
+            caveat: None,
+        };
         let mut kernel = armed(written.reopen().unwrap());
         kernel.feed().unwrap();
         kernel.feed().unwrap();

@@ -6,7 +6,7 @@
 use nix::sys::stat::{major, minor};
 use std::io;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 const WDIOF_MAGICCLOSE: u32 = 0x0100;
 const WDIOF_ALARMONLY: u32 = 0x0400;
@@ -14,10 +14,10 @@ const WDIOF_ALARMONLY: u32 = 0x0400;
 const FIRST_WATCHDOG: (u64, u64) = (10, 130);
 
 /// A limitation of a watchdog that the operator should know.
-pub(super) type Caveat = Option<&'static str>;
+pub(crate) type Caveat = Option<&'static str>;
 
 /// Refuses a driver that resets nothing, such as Intel AMT's (drivers/watchdog/mei_wdt.c).
-pub(super) fn judge(options: u32) -> io::Result<Caveat> {
+pub(crate) fn judge(options: u32) -> io::Result<Caveat> {
     if options & WDIOF_ALARMONLY != 0 {
         return Err(io::Error::other(
             "it only raises an alarm and never resets the machine; set watchdog.device to another /dev/watchdogN",
@@ -30,22 +30,26 @@ pub(super) fn judge(options: u32) -> io::Result<Caveat> {
 }
 
 /// Major and minor number of a character device.
-pub(super) fn number(device: &Path) -> io::Result<(u64, u64)> {
+pub(crate) fn number(device: &Path) -> io::Result<(u64, u64)> {
     let metadata = device
         .metadata()
-        .map_err(|error| io::Error::other(format!("{error}; load its driver or correct [watchdog]")))?;
+        .map_err(|error| io::Error::other(format!("{error}; load its driver, or name another device")))?;
     match metadata.file_type().is_char_device() {
         true => Ok((major(metadata.rdev()), minor(metadata.rdev()))),
-        false => Err(io::Error::other("not a character device; correct [watchdog]")),
+        false => Err(io::Error::other("not a character device; name a watchdog")),
+    }
+}
+
+pub(crate) fn folder(sys: &Path, number: (u64, u64)) -> PathBuf {
+    match number {
+        FIRST_WATCHDOG => sys.join("class/watchdog/watchdog0"),
+        (major, minor) => sys.join(format!("dev/char/{major}:{minor}")),
     }
 }
 
 /// Judges a device by sysfs (Documentation/ABI/testing/sysfs-class-watchdog).
-pub(super) fn inspect(sys: &Path, number: (u64, u64)) -> io::Result<Caveat> {
-    let folder = match number {
-        FIRST_WATCHDOG => sys.join("class/watchdog/watchdog0"),
-        (major, minor) => sys.join(format!("dev/char/{major}:{minor}")),
-    };
+pub(crate) fn inspect(sys: &Path, number: (u64, u64)) -> io::Result<Caveat> {
+    let folder = folder(sys, number);
     if folder.join("subsystem").read_link().is_ok_and(|class| !class.ends_with("watchdog")) {
         return Err(io::Error::other("not a watchdog; correct watchdog.device"));
     }

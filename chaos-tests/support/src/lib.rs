@@ -16,12 +16,12 @@ pub mod outage;
 pub mod qemu;
 #[cfg(feature = "snmpd")]
 pub mod snmpd;
+pub mod sushy;
 pub mod wait;
 
 pub use loopback::own_address;
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::time::Duration;
 
 /// Permits every request.
@@ -40,7 +40,8 @@ impl vocabulary::Permit for AlwaysPermit {
 /// An ordinary HTTP client, without proxy or redirects. Its TLS configuration trusts nobody and exists only to avoid choosing a
 /// process-wide TLS provider.
 pub fn plain_client(request_max: Duration) -> reqwest::Client {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    #[expect(deprecated, reason = "this client never uses TLS")]
+    let provider = std::sync::Arc::new(rustls::crypto::ring::default_provider());
     let tls =
         rustls::ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions().unwrap();
     let tls = tls.with_root_certificates(rustls::RootCertStore::empty()).with_no_client_auth();

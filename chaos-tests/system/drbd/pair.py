@@ -74,14 +74,14 @@ class Machine(Server):
 
 
 class Pair:
-    def __init__(self, programs: Path, logs: Path) -> None:
+    def __init__(self, programs: Path, logs: Path, machine_type: type[Machine] = Machine) -> None:
         self.programs, self.logs = programs, logs
         create_networks()
         shell("ip address add 10.0.0.254/24 dev lan")
         home = pack(programs, WORK)
 
-        self.nodes = [Machine(f"node-{number}", number, logs, home) for number in (1, 2)]
-        self.third = Machine("third", 9, logs, home)
+        self.nodes = [machine_type(f"node-{number}", number, logs, home) for number in (1, 2)]
+        self.third = machine_type("third", 9, logs, home)
         self.machines = {it.name: it for it in [*self.nodes, self.third]}
         for node in self.nodes:
             node.add_disk()
@@ -131,11 +131,14 @@ class Pair:
         active = self.machines[instance["node"]]
 
         self.wait_for_text("status", f"{INSTANCE} {active.name} healthy {spare.name}")
+        self.check_storage(active, spare)
+        return active, spare
+
+    def check_storage(self, active: Machine, spare: Machine) -> None:
         for node, roles in ((active, "Primary/Secondary"), (spare, "Secondary/Primary")):
             lines = [line for line in node.run("cat /proc/drbd").splitlines() if " cs:" in line]
             is_in_sync = lines and all(f"cs:Connected ro:{roles} ds:UpToDate/UpToDate" in line for line in lines)
             require(is_in_sync, f"the cluster says protected, and {node.name} has {lines}")
-        return active, spare
 
     def make_leader(self, machine: Machine) -> None:
         def leads() -> bool:

@@ -35,10 +35,18 @@ exit $code"""
 
 def prepare(pair: Pair) -> None:
     """Lets the client in, and shortens the waits for a resynchronization and for a boot."""
+    let_client_in(pair)
+    speed_up_resynchronization(pair)
+
+
+def speed_up_resynchronization(pair: Pair) -> None:
+    pair.on_both(f"sed -i 's/disk {{ /&c-plan-ahead 0; c-min-rate 0; {FAST_RESYNC} /' {RESOURCE_FILE}; drbdadm adjust {INSTANCE}; sync")
+
+
+def let_client_in(pair: Pair) -> None:
     pair.copy_context()
     pair.on_both("rm /etc/systemd/system/*.wants/{ssh,rpcbind,nfs-client}.*")
     active, _ = pair.wait_until_protected()
-    pair.on_both(f"sed -i 's/disk {{ /&c-plan-ahead 0; c-min-rate 0; {FAST_RESYNC} /' {RESOURCE_FILE}; drbdadm adjust {INSTANCE}")
     pair.on_both("""cd /etc/postgresql/15/main; echo 'host all all 192.0.2.0/24 trust' >> pg_hba.conf
         echo "cluster_name = '$HOSTNAME'" > /etc/server-name.conf
         printf '%s\\n' "include '/etc/server-name.conf'" "max_wal_size = 64MB" "min_wal_size = 32MB" > conf.d/test.conf; sync""")

@@ -35,7 +35,8 @@ SYSTEMD_SINCE = {
         PartOf PrivateDevices PrivateTmp ProtectControlGroups ProtectHome ProtectKernelModules ProtectKernelTunables ProtectSystem
         RandomizedDelaySec ReadWritePaths RequiresMountsFor Restart RestartSec RestrictAddressFamilies RestrictNamespaces StartLimitBurst
         StartLimitIntervalSec StateDirectory StateDirectoryMode SystemCallArchitectures SystemCallFilter TimeoutStopSec Type=notify
-        Type=oneshot User WantedBy Wants ExecStopPost KillMode SyslogIdentifier TasksMax TimeoutStartSec""",
+        Type=oneshot User WantedBy Wants ExecStopPost KillMode SyslogIdentifier TasksMax TimeoutStartSec
+        Before IgnoreOnIsolate RefuseManualStop""",
 }
 # glibc's functions that read nsswitch.conf.
 LOOKUP = re.compile(r"\b(getaddrinfo|getnameinfo|gethostby\w+|getpw\w+|getgr(?:nam|gid|ent|ouplist)\w*|initgroups|getserv\w+)@")

@@ -20,8 +20,6 @@ from machines import RUN, site, until
 MEMBERS = {"sup-1": "10.0.0.1", "sup-2": "10.0.0.2", "sup-3": "10.0.0.3"}
 SERVERS = {"db-1": "10.0.1.11", "db-2": "10.0.1.12", "spare-1": "10.0.1.13"}
 GROUPS = {"members": MEMBERS, "servers": SERVERS}
-# ipmi_sim lacks cipher suite 17, so we add the option that `node add` advises for such a BMC.
-OLD_BMC = "--cipher-suite 3"
 PAGE = "members.md"
 COMMANDS_MAX = 25
 notices: list[tuple[str, str]] = []
@@ -70,7 +68,6 @@ def play(text: str, typed: str = "", on: str = "") -> list[str]:
         if command.startswith("hactl instance add billing") or command == "poweroff":
             # A reader is slower than the spare's first report.
             until("the spare has checked itself", spare_is_ready)
-        command = command.replace("node add", f"node add {OLD_BMC}")
         # There is no terminal at which to confirm.
         command = re.sub(r"evacuate (\S+)", r"\g<0> --yes \1", command)
         outputs.append(hosts[name].run(command, typed + "\n"))
@@ -140,10 +137,6 @@ def a_key_is_replaced_and_no_journal_has_a_secret() -> None:
     for name in [*MEMBERS, "db-1"]:
         journal = hosts[name].attempt("journalctl").stdout
         assert "heartbeat" in journal and not any(secret in journal for secret in secrets)
-
-
-def an_old_bmc_is_refused_with_the_option_that_helps() -> None:
-    assert OLD_BMC in first.run("! hactl node add db-9 --address 10.0.1.11 --bmc 10.0.9.11 --user ha", PASSWORD)
 
 
 def the_example_inventory_is_valid() -> None:
@@ -278,7 +271,6 @@ with site(Path(sys.argv[1]), MEMBERS | SERVERS) as hosts:
             the_storage_daemon_runs_with_its_example,
             an_upgrade_with_renewed_certificates_moves_nothing,
             removal_keeps_data_and_endangers_no_server,
-            an_old_bmc_is_refused_with_the_option_that_helps,
         ]:
             print(f"\n=== {step.__name__.replace('_', ' ')}")
             step()

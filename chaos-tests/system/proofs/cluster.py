@@ -46,7 +46,7 @@ class Cluster(Generic[Node]):
         """`allowed` has the `--allow` options of `ha-agent join`."""
 
         def add(node: Node) -> None:
-            bmc = f"--bmc {self.bmcs[node.name].address} --user {USER} --password-file - --cipher-suite 3"
+            bmc = f"--bmc {self.bmcs[node.name].address} --user {USER} --password-file -"
             [join] = re.findall("ha-agent join .*", self.hactl(f"node add {node.name} --address {node.address} {bmc}", PASSWORD))
             node.wait_for_boot()
             node.run(f"""{join} --uuid none --timeout 2m {allowed}

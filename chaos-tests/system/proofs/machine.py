@@ -65,6 +65,8 @@ class Machine(VirtualMachine):
     boot_modules: str
     # Its clock runs so many times slower than the host's.
     slowdown = 1
+    # Otherwise a reset leaves it off.
+    can_reboot = False
 
     def __init__(self, name: str, number: int, logs: Path) -> None:
         super().__init__(name, WORK / name)
@@ -94,6 +96,7 @@ class Machine(VirtualMachine):
             memory_mb=768,
             hardware=[*cards, *self.options, *self.clock_options()],
             console=self.console,
+            can_reboot=self.can_reboot,
         )
 
         slow_clock = {"LD_PRELOAD": str(FAKETIME), "FAKETIME": f"+0 x{1 / self.slowdown}"}

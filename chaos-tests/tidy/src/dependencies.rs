@@ -9,9 +9,10 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("vocabulary", &[]),
     ("static-glibc", &[]),
     ("atomic-file", &[]),
-    ("holder", &["vocabulary"]),
+    ("node-lease", &["vocabulary"]),
+    ("holder", &["vocabulary", "node-lease"]),
     ("agent-protocol", &["vocabulary"]),
-    ("emulated-node", &["vocabulary", "holder"]),
+    ("emulated-node", &["vocabulary", "holder", "node-lease"]),
     ("engine-world", &["policies", "emulated-node"]),
     // Only its scenarios use more than `vocabulary`.
     ("policies", &["vocabulary", "holder", "emulated-node", "engine-world"]),
@@ -23,7 +24,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("fencing", &["vocabulary", "transport", "openstack", "fence-agents"]),
     // Only its tests use `policies`: what is imported from a cloud must pass `apply`.
     ("provisioning", &["vocabulary", "atomic-file", "policies", "transport", "openstack", "fence-agents"]),
-    ("ha-agent", &["vocabulary", "atomic-file", "agent-protocol", "holder", "static-glibc"]),
+    ("ha-agent", &["vocabulary", "atomic-file", "agent-protocol", "holder", "node-lease", "static-glibc"]),
     ("ha-api", &["vocabulary", "atomic-file", "policies", "transport", "openstack"]),
     (
         "supervisor",
@@ -113,7 +114,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ),
     (TEST_SUPPORT, &["vocabulary", "openstack"]),
     ("operator", &["policies", "holder", "emulated-node", "engine-world"]),
-    ("small-worlds", &["policies"]),
+    ("small-worlds", &["policies", "node-lease"]),
     ("chaos-tests-fuzz", &["vocabulary", "chaos-tests"]),
 ];
 

@@ -42,6 +42,7 @@ pub(crate) const LAYERS: &[(&str, &[&str])] = &[
             "node",
             "heartbeat",
             "watchdog",
+            "lease",
             "disk",
             "standby",
             "ocf",

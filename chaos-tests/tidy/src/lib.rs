@@ -24,7 +24,7 @@ use pinned::Pin;
 use std::collections::BTreeMap;
 
 /// The crates that decide.
-const PURE: [&str; 3] = ["policies/src", "policies/vocabulary/src", "agent/holder/src"];
+const PURE: [&str; 4] = ["policies/src", "policies/vocabulary/src", "agent/holder/src", "agent/lease/src"];
 
 #[test]
 fn crates_have_only_the_allowed_dependencies() {

@@ -40,7 +40,7 @@ pub(crate) fn reachable_mutators(path: &str, text: &str) -> Vec<String> {
 fn mutator(item: &ImplItem) -> Option<&ImplItemFn> {
     let ImplItem::Fn(method) = item else { return None };
     let receiver = method.sig.receiver()?;
-    (receiver.reference.is_some() && receiver.mutability.is_some()).then_some(method)
+    matches!(receiver.kind, syn::ReceiverKind::Reference(_, _, Some(_))).then_some(method)
 }
 
 fn is_visible_outside_apply(path: &str, visibility: &Visibility) -> bool {

@@ -7,7 +7,9 @@
 
 mod access;
 mod boot;
+mod description;
 mod discovery;
+mod health;
 mod idle;
 
 pub(super) use discovery::learn;
@@ -29,8 +31,11 @@ use crate::backoff::{Backoff, Urgency};
 use crate::check::DeviceAccess;
 use crate::console::Console;
 use crate::fence::millis;
-use crate::power::{Confidence, DriverError, PowerCommand, PowerDriver, PowerStatus};
+use crate::health::{HealthReading, HealthWatch, Summary};
+use crate::power::{Confidence, DriverError, PowerCommand, PowerDriver, PowerStatus, require_response};
+use crate::transcript::{Messages, Transcript};
 use discovery::SensorCache;
+use health::FineSensors;
 use ipmi_rs_core::app::GetDeviceId;
 use ipmi_rs_core::connection::{CompletionErrorCode, IpmiCommand, Message};
 use ipmi_rs_core::storage::sel::GetSelInfo;
@@ -60,6 +65,8 @@ const SESSION_TIMEOUT_FACTOR: u32 = 4;
 const RESTART_PAUSE: Duration = Duration::from_millis(50);
 /// Console lines included in a diagnosis.
 const CONSOLE_LINES_MAX: usize = 15;
+/// The completion code with which some BMCs refuse to power off a node that is off (IPMI 2.0 table 5-2).
+const NOT_IN_THIS_STATE: u8 = 0xd5;
 /// As a next-record id, marks the end of the log. In a request, selects the newest record (IPMI 2.0 §31.5).
 const SEL_END: u16 = 0xffff;
 
@@ -125,6 +132,9 @@ pub(super) struct BmcInner {
     session: Queue<Option<LiveSession>>,
     /// The sensors that a diagnosis reads; `None`: not known yet.
     sensors: Mutex<Option<SensorCache>>,
+    fine_sensors: Mutex<Option<FineSensors>>,
+    health: HealthWatch,
+    transcript: Transcript,
     /// The console output that this member has received. Most BMCs never need it.
     console: LazyLock<Arc<Console>>,
     /// The task that reads the console, while enabled.
@@ -140,11 +150,18 @@ impl fmt::Debug for Bmc {
 impl Bmc {
     /// Creates a handle. Nothing is sent until the first request.
     pub fn new(settings: Settings, port: &Arc<Port>) -> Bmc {
-        let (session, sensors) = (Queue::new(None), Mutex::new(None));
-        let (console, listening, ours) = (LazyLock::default(), Mutex::default(), Arc::clone(port));
-        let backoff = Backoff::default();
-        let shared =
-            Arc::new(BmcInner { settings, backoff, port: ours, session, sensors, console, listening });
+        let shared = Arc::new(BmcInner {
+            settings,
+            backoff: Backoff::default(),
+            port: Arc::clone(port),
+            session: Queue::new(None),
+            sensors: Mutex::default(),
+            fine_sensors: Mutex::default(),
+            health: HealthWatch::default(),
+            transcript: Transcript::default(),
+            console: LazyLock::default(),
+            listening: Mutex::default(),
+        });
         port.register(Arc::downgrade(&shared));
         Bmc(shared)
     }
@@ -250,6 +267,10 @@ impl Bmc {
         Ok(None)
     }
 
+    pub(crate) fn transcript(&self) -> &Transcript {
+        &self.0.transcript
+    }
+
     /// Ends the session, if there is one, so that the BMC frees its slot. The next request opens another.
     pub async fn close(&self) {
         *self.0.session.lock().await = None;
@@ -260,6 +281,10 @@ impl PowerDriver for Bmc {
     async fn look(&self, deadline: Instant) -> Result<PowerStatus, DriverError> {
         let reply = self.0.run(&GetChassisStatus.into(), None, true, deadline).await?;
         let status = reply.read::<GetChassisStatus>(&self.0.settings.address)?;
+        self.0
+            .health
+            .note_summary(Some(Summary { power: status.power, health: health::of_chassis(&status) }));
+
         Ok(PowerStatus { power: status.power, identity: reply.identity, confidence: Confidence::Stable })
     }
 
@@ -286,10 +311,18 @@ impl PowerDriver for Bmc {
         if let (PowerCommand::On, Some(device)) = (act, self.0.settings.boot_device) {
             self.set_boot(device, permit, deadline).await.map_err(DriverError::before_power)?;
         }
-        self.execute(control, permit, deadline).await
+
+        let repeatable = control.repeatable();
+        let reply = self.0.run(&control.into(), Some(permit), repeatable, deadline).await?;
+        let is_of_state = reply.response.completion == NOT_IN_THIS_STATE;
+
+        let accepted = reply.read::<ChassisControl>(&self.0.settings.address);
+        accepted.map_err(|error| if is_of_state { DriverError::WrongState(error.into()) } else { error })
     }
 
     async fn diagnose(&self, deadline: Instant) -> Result<Vec<String>, DriverError> {
+        self.0.health.interrupt();
+
         let mut lines = DiagnosisLines::default();
         let read = self.read_diagnosis(&mut lines, deadline).await;
         // If the BMC failed together with its node, the console buffer is all that is left.
@@ -318,6 +351,20 @@ impl PowerDriver for Bmc {
         Ok(access)
     }
 
+    async fn health(&self, deadline: Instant) -> Option<HealthReading> {
+        let Summary { power, mut health } = self.0.health.begin_reading()?;
+        let is_complete = self.0.health.complete(self.add_sensor_faults(power, &mut health, deadline)).await;
+        Some(HealthReading { health, is_complete })
+    }
+
+    fn interrupt_health(&self) {
+        self.0.health.interrupt();
+    }
+
+    fn has_health_changed(&self) -> bool {
+        self.0.health.take_outdated()
+    }
+
     fn retry_login(&self, urgency: Urgency) {
         self.0.backoff.lift(urgency);
     }
@@ -338,24 +385,6 @@ impl PowerDriver for Bmc {
 
     fn console(&self) -> Option<Arc<Console>> {
         Some(Arc::clone(&self.0.console))
-    }
-}
-
-/// Separates an error response from the BMC (inner `Err`) from a failure to get any response (outer `Err`), after which nothing more
-/// can be read.
-fn require_response<T>(result: Result<T, DriverError>) -> Result<Result<T, DriverError>, DriverError> {
-    match result {
-        Ok(read) => Ok(Ok(read)),
-        Err(error @ (DriverError::Forbidden(_) | DriverError::Refused(_) | DriverError::Unclear(_))) => {
-            Ok(Err(error))
-        }
-        Err(
-            error @ (DriverError::NotPermitted(_)
-            | DriverError::Unreachable { .. }
-            | DriverError::Handshake(..)
-            | DriverError::NotAdmitted(..)
-            | DriverError::NoAnswer { .. }),
-        ) => Err(error),
     }
 }
 
@@ -409,13 +438,14 @@ impl BmcInner {
         let Ok(mut slot) = timeout_at(deadline, self.session.lock()).await else {
             return Err(self.unreachable("queued behind earlier requests", started));
         };
-        let (mut sent, mut attempt) = (0, 0u32);
+        let (mut sent, mut attempt, mut doing) = (0, 0u32, "request failed");
         loop {
             let failed = match self.session(&mut slot, attempt, deadline).await {
                 Ok((live, until)) => {
                     let until = if repeatable { until } else { deadline };
                     match live.exchange(&mut request, permit, repeatable, &mut sent, until).await {
                         Ok(response) => {
+                            self.transcribe(message, &response, started);
                             return Ok(BmcReply { response, identity: live.identity().clone(), sent });
                         }
                         Err(failed) => failed,
@@ -432,6 +462,7 @@ impl BmcInner {
                     if slot.as_ref().is_some_and(|live| live.silent_for() < session_timeout(live)) => {}
                 // The BMC may have forgotten the session, so the next attempt opens another.
                 SessionError::NoResponse => *slot = None,
+                SessionError::UserIgnored => doing = "login ignored, perhaps because the user name is wrong",
                 SessionError::Restart => {
                     *slot = None;
                     sleep(RESTART_PAUSE).await;
@@ -441,11 +472,21 @@ impl BmcInner {
                 return Err(if may_have_happened {
                     self.no_answer(started)
                 } else {
-                    self.unreachable("request failed", started)
+                    self.unreachable(doing, started)
                 });
             }
             attempt = attempt.saturating_add(1);
         }
+    }
+
+    fn transcribe(&self, request: &Message, response: &IpmiResponse, started: Instant) {
+        self.transcript.add(millis(started.elapsed()), || Messages::Ipmi {
+            net_fn: request.netfn_raw(),
+            command: request.cmd(),
+            request: request.data().to_vec(),
+            completion: response.completion,
+            response: response.data.clone(),
+        });
     }
 
     fn no_answer(&self, started: Instant) -> DriverError {

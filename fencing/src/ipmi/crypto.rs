@@ -4,8 +4,8 @@
 //! What it never does: I/O, generate random numbers, or show a key (`Debug` hides it, drop wipes it).
 
 use aes::Aes128;
-use cbc::cipher::{BlockDecryptMut, BlockEncryptMut, KeyIvInit};
-use hmac::{Hmac, Mac};
+use cbc::cipher::{BlockModeDecrypt, BlockModeEncrypt, KeyIvInit};
+use hmac::{Hmac, KeyInit, Mac};
 use sha1::Sha1;
 use sha2::Sha256;
 use std::fmt;
@@ -271,16 +271,16 @@ impl SessionKeys {
     /// Encrypts whole blocks in place; a trailing partial block is left unchanged.
     pub fn encrypt(&self, iv: &[u8; AES_BLOCK], blocks: &mut [u8]) {
         let mut cipher = cbc::Encryptor::<Aes128>::new(&self.k2.into(), &(*iv).into());
-        for block in blocks.chunks_exact_mut(AES_BLOCK) {
-            cipher.encrypt_block_mut(block.into());
+        for block in blocks.as_chunks_mut::<AES_BLOCK>().0 {
+            cipher.encrypt_block(block.into());
         }
     }
 
     /// Decrypts whole blocks in place; a trailing partial block is left unchanged.
     pub fn decrypt(&self, iv: &[u8; AES_BLOCK], blocks: &mut [u8]) {
         let mut cipher = cbc::Decryptor::<Aes128>::new(&self.k2.into(), &(*iv).into());
-        for block in blocks.chunks_exact_mut(AES_BLOCK) {
-            cipher.decrypt_block_mut(block.into());
+        for block in blocks.as_chunks_mut::<AES_BLOCK>().0 {
+            cipher.decrypt_block(block.into());
         }
     }
 }

@@ -91,7 +91,7 @@ async fn follow(mut live: LiveSession, console: &Console) -> String {
 
 pub(super) fn failure_message(failed: SessionError) -> String {
     match failed {
-        SessionError::NoResponse => "no answer from the BMC".to_owned(),
+        SessionError::NoResponse | SessionError::UserIgnored => "no answer from the BMC".to_owned(),
         SessionError::Restart => "the BMC has lost the session".to_owned(),
         SessionError::Fatal(error) => vocabulary::causes(&error),
     }

@@ -27,6 +27,8 @@ const NODE_BUSY: u8 = 0xc0;
 #[derive(Debug)]
 pub(super) enum SessionError {
     NoResponse,
+    /// The BMC has offered a session, and has not answered once it was told the user. Some treat an unknown user that way.
+    UserIgnored,
     /// The session is unusable; a new one may help.
     Restart,
     /// A new session would not help.

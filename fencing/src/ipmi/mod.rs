@@ -10,6 +10,7 @@ pub mod commands;
 pub mod crypto;
 pub mod diagnosis;
 mod firmware;
+mod fru;
 mod listen;
 mod live;
 mod open;

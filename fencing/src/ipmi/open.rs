@@ -39,7 +39,7 @@ pub(super) struct Login {
 /// Opens a session on the channel. `attempt` is the number of earlier failures. Returns by the deadline.
 ///
 /// # Errors
-/// [`SessionError::NoResponse`] and [`SessionError::Restart`] may be retried on a new channel; [`SessionError::Fatal`] may not.
+/// All but [`SessionError::Fatal`] may be retried on a new channel.
 pub(super) async fn open(
     mut channel: BmcChannel,
     login: &Login,
@@ -98,7 +98,7 @@ async fn open_session(
         OpenResponse::decode(bytes).ok().filter(|response| response.tag == request.tag)
     })
     .await?;
-    let opened = response.result.map_err(setup_error)?;
+    let opened = response.result.map_err(|status| opening_error(status, login.suite))?;
     if opened.algorithms != login.suite.algorithms() || opened.bmc_session == 0 {
         return Err(not_admitted(
             FenceFault::Login,
@@ -126,7 +126,8 @@ async fn rakp12(
         Rakp2::decode(bytes).ok().filter(|response| response.tag == request.tag)
     })
     .await
-    .inspect_err(|_| abandon(channel, opened, RmcpStatus::NO_RESOURCES))?;
+    .inspect_err(|_| abandon(channel, opened, RmcpStatus::NO_RESOURCES))
+    .map_err(|error| if let SessionError::NoResponse = error { SessionError::UserIgnored } else { error })?;
     let part = response.result.map_err(setup_error)?;
     let handshake = Handshake {
         suite: login.suite,
@@ -191,11 +192,30 @@ fn is_response_to(request: Payload, got: Payload) -> bool {
     }
 }
 
+/// No user has been named at this step. BMCs refuse a cipher suite with any status, even with those for a full session table and for a
+/// missing privilege (FreeIPMI, `freeipmi-bugs-issues-and-workarounds.txt`, LAN authentication issues 19, 20 and 28).
+fn opening_error(status: RmcpStatus, suite: Suite) -> SessionError {
+    let (number, RmcpStatus(code)) = (suite.number(), status);
+    let refusal = format!("it does not accept cipher suite {number}");
+
+    match status {
+        RmcpStatus::INVALID_SESSION | RmcpStatus::INACTIVE_SESSION => SessionError::Restart,
+        RmcpStatus::NO_RESOURCES | RmcpStatus::NO_RESOURCES_FOR_ROLE => not_admitted(
+            FenceFault::SessionsFull,
+            &format!("all its sessions are taken, or {refusal} (RMCP+ status {code:#04x})"),
+        ),
+        RmcpStatus(_) => not_admitted(FenceFault::Login, &format!("{refusal} (RMCP+ status {code:#04x})")),
+    }
+}
+
 /// Converts a setup status to an error. If the BMC has lost the half-open session, the login is retried.
 fn setup_error(status: RmcpStatus) -> SessionError {
     let fault = match status {
         RmcpStatus::INVALID_SESSION | RmcpStatus::INACTIVE_SESSION => return SessionError::Restart,
-        RmcpStatus::NO_RESOURCES | RmcpStatus::NO_RESOURCES_FOR_ROLE => FenceFault::SessionsFull,
+        RmcpStatus::NO_RESOURCES | RmcpStatus::NO_RESOURCES_FOR_ROLE => {
+            let reason = format!("all its sessions are taken, or it does not know the user ({status})");
+            return not_admitted(FenceFault::SessionsFull, &reason);
+        }
         RmcpStatus::UNAUTHORIZED_NAME | RmcpStatus::INVALID_CHECK => FenceFault::Password,
         RmcpStatus::UNAUTHORIZED_ROLE => FenceFault::Permission,
         RmcpStatus(_) => FenceFault::Login,

@@ -2,10 +2,12 @@
 //!
 //! Why it exists: a sensor number and a raw byte do not show that a fan has stopped. The sensor list is read in advance, because
 //! hundreds of records take seconds; when a node fails, only a few readings are taken.
-//! What it never does: I/O, trust a length, panic on a record, or make decisions from the data.
+//! What it never does: I/O, trust a length, or panic on a record.
 //!
 //! Vendor-specific sensors and states are skipped, as are the sensors of satellite controllers. A sensor that
 //! needs Get Sensor Reading Factors shows its raw byte.
+
+mod faults;
 
 use super::codec::Fields;
 use super::commands::SensorReading;

@@ -5,7 +5,7 @@
 //! only at the settings resource (community.general, issue 11297; DMTF/Redfish-Tacklebox, issue 111).
 //! What it never does: go on after a request that was not answered.
 
-use super::client::{Client, WriteMethod};
+use super::client::{Change, Client};
 use super::model::System;
 use crate::check::DeviceAccess;
 use crate::power::DriverError;
@@ -34,7 +34,8 @@ pub(super) async fn set(
     let mut refusals = vec![];
     for path in std::iter::once(path.to_owned()).chain(system.settings()) {
         for body in [&with_mode, &without] {
-            match client.change(WriteMethod::Patch, &what, &path, body, permit, deadline).await {
+            let change = Change { doing: &what, path: &path, body, permit };
+            match client.patch(change, deadline).await.and_then(|it| it.check_accepted()) {
                 Err(
                     DriverError::Forbidden(reason)
                     | DriverError::Refused(reason)

@@ -1,132 +1,106 @@
-//! The Redfish client: its settings, and the mapping of responses and timeouts to errors.
+//! Requests to a BMC, and what their responses and timeouts mean.
 //!
-//! Why it exists: a command whose response is lost may have been executed, while a refused one certainly was not; the fencing algorithm
-//! depends on this distinction. What it never does: decide, repeat a command, or log a password.
+//! A command whose response is lost may have been executed, while a refused one certainly was not. The fencing algorithm depends on this
+//! distinction. Commands always carry the password, so that they depend on no session.
 
-use super::connection::{Connector, unreachable};
+use super::connection::{Connection, Connector, unreachable};
 use super::model;
-use super::tls::Trust;
+use super::settings::{BadSettings, Settings};
 use crate::fence::millis;
 use crate::power::DriverError;
+use crate::transcript::{Messages, Transcript};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use hyper::{Method, Request, StatusCode, header};
-use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject;
+use hyper::header::{self, HeaderValue};
+use hyper::{Method, Request, Response, StatusCode};
 use serde::de::DeserializeOwned;
-use std::fmt;
+use serde_json::{Value, json};
 use tokio::time::Instant;
 use url::{Position, Url};
-use vocabulary::{BootDevice, FenceFault, Permit};
+use vocabulary::{FenceFault, Permit};
 use zeroize::Zeroizing;
 
-/// Address and credentials of one BMC.
-#[derive(Clone)]
-pub struct Settings {
-    base: Url,
-    pub(super) user: String,
-    password: Zeroizing<String>,
-    trust: Trust,
-    /// Selects a system by the last segment of its path. If absent, the BMC's only system is used.
-    pub(super) system: Option<String>,
-    pub(super) boot_device: Option<BootDevice>,
-}
+pub(super) const TOKEN_HEADER: &str = "X-Auth-Token";
 
-impl fmt::Debug for Settings {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Settings({} as {})", self.base, self.user)
-    }
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum BadSettings {
-    #[error("url: {0}; use https://host")]
-    Url(String),
-    #[error("password: it must be valid UTF-8")]
+/// How a request shows who sends it.
+#[derive(Clone, Copy)]
+pub(super) enum Login<'a> {
     Password,
-    #[error("an https url needs either `ca` or `fingerprint`; an http url takes neither")]
-    Trust,
-    #[error("ca: {0}")]
-    Authority(String),
-    #[error("fingerprint: use the certificate's SHA-256, 64 hexadecimal digits with or without colons")]
-    Fingerprint,
-    #[error("cannot set up TLS: {0}")]
-    Tls(String),
+    Session(&'a HeaderValue),
+    /// Only the request that opens a session needs none.
+    Anonymous,
 }
 
-impl Settings {
-    /// Creates the settings for the BMC at `url`, with this user's credentials.
-    ///
-    /// # Errors
-    /// [`BadSettings`] naming the field.
-    pub fn new(
-        url: &str,
-        user: &str,
-        password: &[u8],
-        ca: Option<&str>,
-        fingerprint: Option<&str>,
-    ) -> Result<Settings, BadSettings> {
-        let base = Url::parse(url).map_err(|error| BadSettings::Url(error.to_string()))?;
-        let has_host = base.host_str().is_some_and(|host| !host.is_empty());
-        if !has_host || base.path() != "/" || base.query().is_some() || !base.username().is_empty() {
-            return Err(BadSettings::Url("it must have a host, and no path or user".to_owned()));
+/// A BMC's response, of any status.
+pub(super) struct Answer {
+    /// The request, for errors.
+    what: String,
+    response: Response<Vec<u8>>,
+}
+
+impl Answer {
+    pub(super) fn status(&self) -> StatusCode {
+        self.response.status()
+    }
+
+    pub(super) fn header(&self, name: impl header::AsHeaderName) -> Option<&HeaderValue> {
+        self.response.headers().get(name)
+    }
+
+    /// True if the status says nothing of whether the document exists.
+    pub(super) fn is_temporary_failure(&self) -> bool {
+        match self.status() {
+            StatusCode::UNAUTHORIZED | StatusCode::REQUEST_TIMEOUT | StatusCode::TOO_MANY_REQUESTS => true,
+            StatusCode::NOT_IMPLEMENTED => false,
+            status => status.is_server_error(),
         }
-        let trust = match (base.scheme(), ca, fingerprint) {
-            ("https", Some(ca), None) => Trust::Authority(certificates(ca)?),
-            ("https", None, Some(text)) => {
-                Trust::Certificate(sha256_of(text).ok_or(BadSettings::Fingerprint)?)
-            }
-            ("http", None, None) => Trust::PlainHttp,
-            ("http" | "https", _, _) => return Err(BadSettings::Trust),
-            (other, _, _) => return Err(BadSettings::Url(format!("{other} is not supported"))),
-        };
-        let password = std::str::from_utf8(password).map_err(|_| BadSettings::Password)?.to_owned();
-        let (user, password) = (user.to_owned(), Zeroizing::new(password));
-        Ok(Settings { base, user, password, trust, system: None, boot_device: None })
     }
 
-    /// Selects one of several systems, by the last segment of its path.
-    pub fn with_system(self, system: Option<String>) -> Settings {
-        Settings { system, ..self }
+    /// The document that a read has returned.
+    pub(super) fn parse<T: DeserializeOwned>(&self) -> Result<T, DriverError> {
+        if self.status() != StatusCode::OK {
+            return Err(self.refusal());
+        }
+
+        serde_json::from_slice(self.response.body()).map_err(|error| {
+            DriverError::Unclear(format!("{}: invalid Redfish response: {error}", self.what))
+        })
     }
 
-    /// Sets the boot device for each power-on; `None` keeps the firmware's boot order.
-    pub fn with_boot_device(self, boot_device: Option<BootDevice>) -> Settings {
-        Settings { boot_device, ..self }
+    /// Fails unless the BMC has accepted a change.
+    pub(super) fn check_accepted(&self) -> Result<(), DriverError> {
+        match self.status() {
+            status if status.is_success() => Ok(()),
+            status if status.is_server_error() => Err(DriverError::Unclear(self.error_message())),
+            _ => Err(self.refusal()),
+        }
     }
 
-    /// The BMC's address, without a slash at its end.
-    pub(super) fn url(&self) -> &str {
-        self.base.as_str().trim_end_matches('/')
+    /// The error for a response that certainly changed nothing.
+    fn refusal(&self) -> DriverError {
+        match self.status() {
+            StatusCode::UNAUTHORIZED => DriverError::NotAdmitted(FenceFault::Password, self.error_message()),
+            StatusCode::FORBIDDEN => DriverError::Forbidden(self.error_message()),
+            _ => DriverError::Refused(self.error_message()),
+        }
+    }
+
+    fn error_message(&self) -> String {
+        let (what, status) = (&self.what, self.status());
+        match model::message(self.response.body()) {
+            Some(message) => format!("{what}: {status}: {message}"),
+            None => format!("{what}: {status}"),
+        }
     }
 }
 
-fn certificates(ca: &str) -> Result<Vec<CertificateDer<'static>>, BadSettings> {
-    let read: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(ca.as_bytes()).collect();
-    match read {
-        Ok(read) if !read.is_empty() => Ok(read),
-        Ok(_) => Err(BadSettings::Authority("no certificate in PEM format".to_owned())),
-        Err(error) => Err(BadSettings::Authority(error.to_string())),
-    }
-}
-
-/// Parses a SHA-256 hash, written as openssl prints it or without the colons.
-fn sha256_of(text: &str) -> Option<[u8; 32]> {
-    let digits: Vec<u8> = text.bytes().filter(|byte| *byte != b':').collect();
-    let mut hash = [0; 32];
-    if digits.len() != 64 {
-        return None;
-    }
-    for (byte, pair) in hash.iter_mut().zip(digits.chunks(2)) {
-        *byte = u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok()?;
-    }
-    Some(hash)
-}
-
-#[derive(Clone, Copy, Debug)]
-pub(super) enum WriteMethod {
-    Post,
-    /// Updates a property.
-    Patch,
+/// A request that changes the machine.
+#[derive(Clone, Copy)]
+pub(super) struct Change<'a> {
+    /// What it does, for errors.
+    pub(super) doing: &'a str,
+    pub(super) path: &'a str,
+    pub(super) body: &'a Value,
+    pub(super) permit: &'a dyn Permit,
 }
 
 pub(super) struct Client {
@@ -134,6 +108,7 @@ pub(super) struct Client {
     base: Url,
     user: String,
     password: Zeroizing<String>,
+    pub(super) transcript: Transcript,
 }
 
 impl Client {
@@ -141,7 +116,7 @@ impl Client {
         let connector = Connector::new(&settings.base, &settings.trust).map_err(BadSettings::Tls)?;
         let (base, user, password) =
             (settings.base.clone(), settings.user.clone(), settings.password.clone());
-        Ok(Client { connector, base, user, password })
+        Ok(Client { connector, base, user, password, transcript: Transcript::default() })
     }
 
     pub(super) async fn read<T: DeserializeOwned>(
@@ -149,48 +124,99 @@ impl Client {
         path: &str,
         deadline: Instant,
     ) -> Result<T, DriverError> {
-        let what = format!("read {}", self.place(path));
-        let begun = Instant::now();
-        let request = self.request(&Method::GET, path, String::new())?;
-        let connection = self.connector.connect(&what, deadline).await?;
-        // A read changes nothing, so a missing response just means unreachable.
-        let unanswered =
-            |reason| unreachable(&what, &format!("{reason}, waited {}", millis(begun.elapsed())));
-        let (status, body) = connection.exchange(request, deadline).await.map_err(unanswered)?;
-        match status {
-            StatusCode::OK => serde_json::from_slice(&body)
-                .map_err(|error| DriverError::Unclear(format!("{what}: invalid Redfish response: {error}"))),
-            status => Err(refused(&what, status, &body)),
+        self.get(path, Login::Password, deadline).await?.parse()
+    }
+
+    pub(super) async fn get(
+        &self,
+        path: &str,
+        login: Login<'_>,
+        deadline: Instant,
+    ) -> Result<Answer, DriverError> {
+        let request = self.request(Method::GET, path, login, String::new())?;
+        self.ask(format!("read {}", self.place(path)), request, deadline).await
+    }
+
+    pub(super) async fn open_session(&self, path: &str, deadline: Instant) -> Result<Answer, DriverError> {
+        let body = json!({ "UserName": self.user, "Password": self.password.as_str() });
+        let request = self.request(Method::POST, path, Login::Anonymous, body.to_string())?;
+        self.ask(format!("open a session at {}", self.place(path)), request, deadline).await
+    }
+
+    pub(super) async fn close_session(
+        &self,
+        path: &str,
+        token: &HeaderValue,
+        deadline: Instant,
+    ) -> Result<Answer, DriverError> {
+        let request = self.request(Method::DELETE, path, Login::Session(token), String::new())?;
+
+        // Some BMCs name a session by its token, so the error does not show the path.
+        self.ask(format!("close a session at {}", self.place("")), request, deadline).await
+    }
+
+    pub(super) async fn post(&self, change: Change<'_>, deadline: Instant) -> Result<Answer, DriverError> {
+        let request = self.request(Method::POST, change.path, Login::Password, change.body.to_string())?;
+        self.command(change, request, deadline).await
+    }
+
+    /// Some BMCs require `If-Match`. Most accept any version there, and the others get the resource's own.
+    pub(super) async fn patch(&self, change: Change<'_>, deadline: Instant) -> Result<Answer, DriverError> {
+        let answer = self.patch_version(change, HeaderValue::from_static("*"), deadline).await?;
+        if answer.status() != StatusCode::PRECONDITION_FAILED {
+            return Ok(answer);
+        }
+
+        match self.get(change.path, Login::Password, deadline).await?.header(header::ETAG) {
+            Some(version) => self.patch_version(change, version.clone(), deadline).await,
+            None => Ok(answer),
         }
     }
 
-    /// Sends a change request if the permit allows it now. `Ok` means that the BMC accepted it.
-    pub(super) async fn change(
+    async fn patch_version(
         &self,
-        verb: WriteMethod,
-        doing: &str,
-        path: &str,
-        body: &serde_json::Value,
-        permit: &dyn Permit,
+        change: Change<'_>,
+        version: HeaderValue,
         deadline: Instant,
-    ) -> Result<(), DriverError> {
-        let what = format!("{doing} at {}", self.place(path));
-        let method = match verb {
-            WriteMethod::Post => Method::POST,
-            WriteMethod::Patch => Method::PATCH,
-        };
-        let request = self.request(&method, path, body.to_string())?;
+    ) -> Result<Answer, DriverError> {
+        let mut request =
+            self.request(Method::PATCH, change.path, Login::Password, change.body.to_string())?;
+        request.headers_mut().insert(header::IF_MATCH, version);
+        self.command(change, request, deadline).await
+    }
+
+    /// Sends a request that leaves the machine as it is, so a missing response just means unreachable.
+    async fn ask(
+        &self,
+        what: String,
+        request: Request<String>,
+        deadline: Instant,
+    ) -> Result<Answer, DriverError> {
         let begun = Instant::now();
         let connection = self.connector.connect(&what, deadline).await?;
+
+        match self.exchange(connection, request, begun, deadline).await {
+            Ok(response) => Ok(Answer { what, response }),
+            Err(reason) => Err(unreachable(&what, &format!("{reason}, waited {}", millis(begun.elapsed())))),
+        }
+    }
+
+    async fn command(
+        &self,
+        Change { doing, path, permit, .. }: Change<'_>,
+        request: Request<String>,
+        deadline: Instant,
+    ) -> Result<Answer, DriverError> {
+        let what = format!("{doing} at {}", self.place(path));
+        let begun = Instant::now();
+        let connection = self.connector.connect(&what, deadline).await?;
+
         // Check the permit after the handshake, which may take seconds. There is no await between here and the write, so the lease still
         // holds when the request is sent (R5).
         permit.check().map_err(DriverError::NotPermitted)?;
-        match connection.exchange(request, deadline).await {
-            Ok((status, _)) if status.is_success() => Ok(()),
-            Ok((status, body)) if status.is_server_error() => {
-                Err(DriverError::Unclear(error_message(&what, status, &body)))
-            }
-            Ok((status, body)) => Err(refused(&what, status, &body)),
+
+        match self.exchange(connection, request, begun, deadline).await {
+            Ok(response) => Ok(Answer { what, response }),
             Err(reason) => Err(DriverError::NoAnswer {
                 what: format!("{what} ({reason})"),
                 waited: millis(begun.elapsed()),
@@ -198,71 +224,69 @@ impl Client {
         }
     }
 
-    fn request(&self, method: &Method, path: &str, body: String) -> Result<Request<String>, DriverError> {
-        let login = Zeroizing::new(format!("{}:{}", self.user, self.password.as_str()));
+    async fn exchange(
+        &self,
+        connection: Connection,
+        request: Request<String>,
+        begun: Instant,
+        deadline: Instant,
+    ) -> Result<Response<Vec<u8>>, String> {
+        if !self.transcript.is_started() {
+            return connection.exchange(request, deadline).await;
+        }
+
+        // What is not JSON counts as no document.
+        let document = |body: &[u8]| serde_json::from_slice(body).unwrap_or_default();
+        let (method, path) = (request.method().to_string(), request.uri().path().to_owned());
+        let sent = document(request.body().as_bytes());
+
+        let response = connection.exchange(request, deadline).await?;
+        let version = response.headers().get(header::ETAG).and_then(|it| it.to_str().ok());
+        self.transcript.add(millis(begun.elapsed()), || Messages::Redfish {
+            method,
+            path,
+            request: sent,
+            status: response.status().as_u16(),
+            headers: version.map(|it| (header::ETAG.to_string(), it.to_owned())).into_iter().collect(),
+            response: document(response.body()),
+        });
+        Ok(response)
+    }
+
+    fn request(
+        &self,
+        method: Method,
+        path: &str,
+        login: Login,
+        body: String,
+    ) -> Result<Request<String>, DriverError> {
         let mut request = Request::builder()
             .method(method)
             .uri(path)
             .header(header::HOST, &self.base[Position::BeforeHost..Position::AfterPort])
-            .header(header::AUTHORIZATION, format!("Basic {}", BASE64_STANDARD.encode(login.as_bytes())))
             .header(header::ACCEPT, "application/json")
             .header(header::CONNECTION, "close")
             .header("OData-Version", "4.0");
+
+        request = match login {
+            Login::Password => {
+                let pair = Zeroizing::new(format!("{}:{}", self.user, self.password.as_str()));
+                request.header(
+                    header::AUTHORIZATION,
+                    format!("Basic {}", BASE64_STANDARD.encode(pair.as_bytes())),
+                )
+            }
+            Login::Session(token) => request.header(TOKEN_HEADER, token),
+            Login::Anonymous => request,
+        };
         if !body.is_empty() {
             request = request.header(header::CONTENT_TYPE, "application/json");
         }
-        if method == Method::PATCH {
-            // Match any version: nobody else changes the resource between our two requests, and some BMCs require the header.
-            request = request.header(header::IF_MATCH, "*");
-        }
+
         request.body(body).map_err(|error| DriverError::Refused(format!("{path}: {error}")))
     }
 
     fn place(&self, path: &str) -> String {
         format!("{}{path}", self.base.as_str().trim_end_matches('/'))
-    }
-}
-
-/// The error for a response that certainly changed nothing.
-fn refused(what: &str, status: StatusCode, body: &[u8]) -> DriverError {
-    match status {
-        StatusCode::UNAUTHORIZED => {
-            DriverError::NotAdmitted(FenceFault::Password, error_message(what, status, body))
-        }
-        StatusCode::FORBIDDEN => DriverError::Forbidden(error_message(what, status, body)),
-        _ => DriverError::Refused(error_message(what, status, body)),
-    }
-}
-
-fn error_message(what: &str, status: StatusCode, body: &[u8]) -> String {
-    match model::message(body) {
-        Some(message) => format!("{what}: {status}: {message}"),
-        None => format!("{what}: {status}"),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn refused(url: &str, ca: Option<&str>, fingerprint: Option<&str>) -> String {
-        Settings::new(url, "ha", b"secret", ca, fingerprint).unwrap_err().to_string()
-    }
-
-    #[test]
-    fn settings_that_cannot_work_name_their_field() {
-        let hash = "ab".repeat(32);
-        assert!(refused("10.0.0.1", None, None).starts_with("url: "));
-        assert!(refused("ftp://10.0.0.1", None, None).starts_with("url: "));
-        assert!(refused("https://10.0.0.1/redfish/v1", None, Some(&hash)).starts_with("url: "));
-        assert!(refused("https://user@10.0.0.1", None, Some(&hash)).starts_with("url: "));
-        assert!(refused("https://10.0.0.1", None, None).contains("either `ca` or `fingerprint`"));
-        assert!(refused("http://10.0.0.1", None, Some(&hash)).contains("takes neither"));
-        assert!(refused("https://10.0.0.1", Some("none"), None).starts_with("ca: "));
-        assert!(refused("https://10.0.0.1", None, Some("ab:cd")).starts_with("fingerprint: "));
-        let colons = vec!["AB"; 32].join(":");
-        let settings = Settings::new("https://10.0.0.1", "ha", b"secret", None, Some(&colons)).unwrap();
-        assert!(settings.trust == Trust::Certificate([0xab; 32]));
-        assert!(!format!("{settings:?}").contains("secret"));
     }
 }

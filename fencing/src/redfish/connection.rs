@@ -8,7 +8,7 @@ use super::tls::{Tls, Trust};
 use crate::check::tls_cause;
 use crate::power::DriverError;
 use hyper::body::Body as _;
-use hyper::{Request, StatusCode};
+use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
 use rustls::AlertDescription::{HandshakeFailure, InsufficientSecurity, ProtocolVersion};
 use rustls::ClientConfig;
@@ -65,6 +65,11 @@ impl Connector {
         }
     }
 
+    /// The hash of a certificate that the BMC has shown in place of the pinned one.
+    pub(super) fn refused_certificate(&self) -> Option<[u8; 32]> {
+        self.tls.as_ref()?.refused.get().copied()
+    }
+
     async fn tcp(&self) -> io::Result<DeviceStream> {
         DeviceStream::connect(&format!("{}:{}", self.host, self.port)).await
     }
@@ -103,14 +108,14 @@ impl Connection {
         self,
         request: Request<String>,
         deadline: Instant,
-    ) -> Result<(StatusCode, Vec<u8>), String> {
+    ) -> Result<Response<Vec<u8>>, String> {
         match timeout_at(deadline.min(Instant::now() + REQUEST_MAX), self.send(request)).await {
             Ok(answered) => answered.map_err(|error| causes(&error)),
             Err(_) => Err("no answer by the deadline".to_owned()),
         }
     }
 
-    async fn send(self, request: Request<String>) -> hyper::Result<(StatusCode, Vec<u8>)> {
+    async fn send(self, request: Request<String>) -> hyper::Result<Response<Vec<u8>>> {
         // Despite its name this does no I/O.
         let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(self.0)).await?;
         let response = sender.send_request(request);
@@ -128,7 +133,7 @@ impl Connection {
                     }
                 }
             }
-            Ok((head.status, body))
+            Ok(Response::from_parts(head, body))
         });
         // Drive the connection here: a separate task could still write after the caller has given up.
         let ended = tokio::select! {

@@ -1,13 +1,13 @@
-//! The parsed parts of a BMC's documents: service root, collection and system.
+//! The parsed parts of a BMC's documents.
 //!
 //! Why it exists: BMCs return hundreds of standard and vendor properties, and only these matter. What it never does: I/O. Absent, null
 //! and unknown properties are not errors until they are needed; paths never point to another host.
-//!
-//! `ActionInfo` is not read. If an action has no `AllowableValues`, the usual reset type is sent and a
-//! refusal is reported.
 
 use serde::{Deserialize, Deserializer};
-use vocabulary::{Identity, Power};
+use serde_json::Value;
+use vocabulary::{HardwareHealth, HealthSeverity, Identity, Power};
+
+pub const ROOT: &str = "/redfish/v1/";
 
 /// Longest path that is followed, in bytes.
 const PATH_MAX: usize = 256;
@@ -27,19 +27,29 @@ fn nullable<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(from: D) -
 pub struct Root {
     /// Path of the collection of systems.
     pub systems: String,
+    pub sessions: Option<String>,
+    pub account_service: Option<String>,
 }
 
 #[derive(Deserialize)]
 struct RawServiceRoot {
     #[serde(rename = "Systems")]
     systems: Option<OdataLink>,
+    #[serde(rename = "AccountService", default)]
+    account_service: Value,
+    #[serde(rename = "Links", default)]
+    links: Value,
 }
 
 impl From<RawServiceRoot> for Root {
     /// Defaults to the path that nearly all BMCs use.
     fn from(read: RawServiceRoot) -> Root {
         let reported = read.systems.and_then(|link| path(link.id));
-        Root { systems: reported.unwrap_or_else(|| "/redfish/v1/Systems".to_owned()) }
+        Root {
+            systems: reported.unwrap_or_else(|| "/redfish/v1/Systems".to_owned()),
+            sessions: read.links.get("Sessions").and_then(link),
+            account_service: link(&read.account_service),
+        }
     }
 }
 
@@ -69,6 +79,24 @@ fn path(text: String) -> Option<String> {
     (is_one && !text.contains("..")).then_some(text)
 }
 
+/// The path of a link. Links that a fence does not need are untyped, so that an unexpected format cannot fail one.
+pub(super) fn link(value: &Value) -> Option<String> {
+    path(value.get("@odata.id")?.as_str()?.to_owned())
+}
+
+/// The path of the list's only link.
+fn only_link(list: &Value) -> Option<String> {
+    match list.as_array()?.as_slice() {
+        [only] => link(only),
+        _ => None,
+    }
+}
+
+/// The path in a `Location` header, which may also name the BMC.
+pub fn location(header: &str) -> Option<String> {
+    path(header.get(header.find("/redfish/")?..)?.to_owned())
+}
+
 /// The last segment of a path, which users know as the system's id.
 pub fn last(path: &str) -> &str {
     path.trim_end_matches('/').rsplit('/').next().unwrap_or(path)
@@ -82,6 +110,8 @@ pub enum Reset {
     ForceOn,
     ForceOff,
     GracefulShutdown,
+    /// The only clean shutdown of iLO 4, early iLO 5 and iRMC S4.
+    PushPowerButton,
     Nmi,
 }
 
@@ -92,8 +122,107 @@ impl Reset {
             Reset::ForceOn => "ForceOn",
             Reset::ForceOff => "ForceOff",
             Reset::GracefulShutdown => "GracefulShutdown",
+            Reset::PushPowerButton => "PushPowerButton",
             Reset::Nmi => "Nmi",
         }
+    }
+}
+
+/// The reset types that a BMC lists; `None` if it has no list, and so any may be tried.
+#[derive(Debug)]
+pub struct AllowedResets(Option<Vec<String>>);
+
+impl AllowedResets {
+    pub fn is_known(&self) -> bool {
+        self.0.is_some()
+    }
+
+    /// # Errors
+    /// A message, if none of `wanted` is allowed.
+    pub fn first_of(&self, wanted: &[Reset]) -> Result<Reset, String> {
+        let is_allowed =
+            |reset: &Reset| self.0.as_ref().is_none_or(|all| all.iter().any(|it| it == reset.as_str()));
+
+        wanted.iter().copied().find(is_allowed).ok_or_else(|| {
+            let names = Vec::from_iter(wanted.iter().map(|reset| reset.as_str()));
+            let allowed = self.0.as_deref().unwrap_or_default().join(", ");
+            format!("the BMC does not allow {}, only: {}", names.join(" or "), cut(&allowed))
+        })
+    }
+}
+
+/// The parameters of an action (DSP2046, ActionInfo).
+#[derive(Debug, Deserialize)]
+pub struct ActionInfo {
+    #[serde(rename = "Parameters", default, deserialize_with = "nullable")]
+    parameters: Vec<Value>,
+}
+
+impl ActionInfo {
+    pub fn allowed_resets(&self) -> AllowedResets {
+        let parameter =
+            self.parameters.iter().find(|it| it.get("Name").is_some_and(|name| name == "ResetType"));
+        let values = parameter.and_then(|it| it.get("AllowableValues")?.as_array());
+        AllowedResets(values.map(|all| all.iter().filter_map(Value::as_str).map(str::to_owned).collect()))
+    }
+}
+
+/// DSP2046, AccountService.
+#[derive(Debug, Deserialize)]
+pub struct AccountService {
+    #[serde(rename = "Accounts", default)]
+    accounts: Value,
+}
+
+impl AccountService {
+    pub fn accounts(&self) -> Option<String> {
+        link(&self.accounts)
+    }
+}
+
+/// DSP2046, Chassis.
+#[derive(Debug, Deserialize)]
+pub struct Chassis {
+    #[serde(rename = "ChassisType")]
+    kind: Option<String>,
+    #[serde(rename = "PowerState")]
+    power_state: Option<String>,
+    #[serde(rename = "Links", default)]
+    links: Value,
+}
+
+impl Chassis {
+    /// `None` unless this is the housing of that system alone, and reports its power. An enclosure of several servers always has power.
+    pub fn power_of(&self, system: &str) -> Option<Power> {
+        let is_of_a_server = matches!(
+            self.kind.as_deref(),
+            Some("RackMount" | "StandAlone" | "Blade" | "Sled" | "Cartridge" | "Component")
+        );
+        let contained = only_link(self.links.get("ComputerSystems")?)?;
+        if !is_of_a_server || contained.trim_end_matches('/') != system.trim_end_matches('/') {
+            return None;
+        }
+
+        power(self.power_state.as_deref()?)
+    }
+}
+
+/// Only `Off` counts as off: `PoweringOff` is not off yet, and a paused system may resume.
+fn power(state: &str) -> Option<Power> {
+    match state {
+        "Off" => Some(Power::Off),
+        "On" | "PoweringOn" | "PoweringOff" | "Paused" => Some(Power::On),
+        _ => None,
+    }
+}
+
+/// The standard's words, and those of Dell's own properties. Others, such as `Unknown`, say nothing.
+pub(super) fn severity(health: &str) -> Option<HealthSeverity> {
+    match health {
+        "OK" => Some(HealthSeverity::Ok),
+        "Warning" | "Degraded" => Some(HealthSeverity::Warning),
+        "Critical" | "Error" => Some(HealthSeverity::Critical),
+        _ => None,
     }
 }
 
@@ -118,7 +247,9 @@ pub struct System {
     settings: SettingsLink,
     /// Untyped, so that an unexpected format cannot fail a fence.
     #[serde(rename = "Boot", default)]
-    boot: serde_json::Value,
+    boot: Value,
+    #[serde(rename = "Links", default)]
+    links: Value,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -131,6 +262,9 @@ struct SettingsLink {
 struct SystemStatus {
     #[serde(rename = "Health")]
     health: Option<String>,
+    /// Untyped, so that an unexpected format cannot fail a fence.
+    #[serde(rename = "HealthRollup", default)]
+    rollup: Value,
     #[serde(rename = "State")]
     state: Option<String>,
 }
@@ -154,20 +288,33 @@ struct ResetAction {
     /// The allowed values. If the list is absent, the BMC may report them on request (DSP0266 7.8).
     #[serde(rename = "ResetType@Redfish.AllowableValues")]
     allowed: Option<Vec<Option<String>>>,
+    #[serde(rename = "@Redfish.ActionInfo", default)]
+    info: Value,
 }
 
 impl System {
-    /// The power state. Only `Off` counts as off: `PoweringOff` is not off yet, and a paused system may resume.
-    ///
     /// # Errors
     /// The reported state, if it is missing or unknown.
     pub fn power(&self) -> Result<Power, String> {
-        match self.power_state.as_deref() {
-            Some("Off") => Ok(Power::Off),
-            Some("On" | "PoweringOn" | "PoweringOff" | "Paused") => Ok(Power::On),
-            Some(other) => Err(format!("{:?}", cut(other))),
-            None => Err("not reported".to_owned()),
-        }
+        let state = self.power_state.as_deref().ok_or("not reported")?;
+        power(state).ok_or_else(|| format!("{:?}", cut(state)))
+    }
+
+    /// The worse of its own health and that of its parts, without causes.
+    pub fn health(&self) -> Option<HardwareHealth> {
+        let reported = [self.status.health.as_deref(), self.status.rollup.as_str()];
+        let severity = reported.into_iter().flatten().filter_map(severity).max()?;
+        Some(HardwareHealth { severity, ..HardwareHealth::default() })
+    }
+
+    /// True if it is on, and not on its way on or off.
+    pub fn is_running(&self) -> bool {
+        self.power_state.as_deref() == Some("On")
+    }
+
+    /// The path of its chassis, if it names exactly one.
+    pub fn chassis(&self) -> Option<String> {
+        only_link(self.links.get("Chassis")?)
     }
 
     /// The reported identity: the UUID as 32 hexadecimal digits, in written order.
@@ -178,33 +325,29 @@ impl System {
         Identity { guid, serial: None }
     }
 
-    /// Returns the action's target path and the first reset type in `wanted` that the BMC allows.
+    pub fn has_reset(&self) -> bool {
+        self.actions.reset.is_some()
+    }
+
+    /// The path to which resets are posted.
     ///
     /// # Errors
     /// A message, if there is none.
-    pub fn reset(&self, wanted: &[Reset]) -> Result<(String, Reset), String> {
+    pub fn reset_target(&self) -> Result<String, String> {
         let action = self.actions.reset.as_ref().ok_or("the system has no ComputerSystem.Reset action")?;
-        let target = path(action.target.clone())
-            .ok_or("the ComputerSystem.Reset action has no valid target on this BMC")?;
-        let is_allowed = |reset: &&Reset| {
-            action
-                .allowed
-                .as_ref()
-                .is_none_or(|allowed| allowed.iter().flatten().any(|value| value == reset.as_str()))
-        };
-        match wanted.iter().find(is_allowed) {
-            Some(reset) => Ok((target, *reset)),
-            None => {
-                let names: Vec<&str> = wanted.iter().map(|reset| reset.as_str()).collect();
-                let allowed =
-                    action.allowed.iter().flatten().flatten().map(|value| cut(value)).collect::<Vec<_>>();
-                Err(format!(
-                    "the BMC does not allow {}, only: {}",
-                    names.join(" or "),
-                    cut(&allowed.join(", "))
-                ))
-            }
-        }
+        path(action.target.clone())
+            .ok_or_else(|| "the ComputerSystem.Reset action has no valid target on this BMC".to_owned())
+    }
+
+    /// Those that this document lists.
+    pub fn allowed_resets(&self) -> AllowedResets {
+        let listed = self.actions.reset.as_ref().and_then(|it| it.allowed.as_ref());
+        AllowedResets(listed.map(|all| all.iter().flatten().cloned().collect()))
+    }
+
+    /// The path of the reset's [`ActionInfo`].
+    pub fn reset_info(&self) -> Option<String> {
+        path(self.actions.reset.as_ref()?.info.as_str()?.to_owned())
     }
 
     /// Whether the system lists `target` for a boot override; `None` if the system has no such list.
@@ -237,7 +380,7 @@ impl System {
 
 /// The error of a refused request (DSP0266 8.6): its first message.
 pub fn message(body: &[u8]) -> Option<String> {
-    let value: serde_json::Value = serde_json::from_slice(body).ok()?;
+    let value: Value = serde_json::from_slice(body).ok()?;
     let error = value.get("error")?;
     let extended = error.get("@Message.ExtendedInfo").and_then(|list| list.get(0)?.get("Message")?.as_str());
     let text = extended.or_else(|| error.get("message")?.as_str())?;
@@ -305,15 +448,34 @@ mod tests {
         let target = "/redfish/v1/Systems/1/Actions/ComputerSystem.Reset";
         let allow = |names: &str| format!(",\"ResetType@Redfish.AllowableValues\":[{names}]");
         let wanted = [Reset::On, Reset::ForceOn];
-        assert_eq!(with(target, "").reset(&wanted), Ok((target.to_owned(), Reset::On)));
-        let forced = with(target, &allow("\"ForceOn\"")).reset(&wanted);
-        assert_eq!(forced, Ok((target.to_owned(), Reset::ForceOn)));
-        let refused = with(target, &allow("\"Nmi\"")).reset(&wanted).unwrap_err();
-        assert_eq!(refused, "the BMC does not allow On or ForceOn, only: Nmi");
+        let chosen = |allowed: &str| with(target, allowed).allowed_resets().first_of(&wanted);
+        assert_eq!(chosen(""), Ok(Reset::On));
+        assert_eq!(chosen(&allow("\"ForceOn\"")), Ok(Reset::ForceOn));
+        assert_eq!(chosen(&allow("\"Nmi\"")).unwrap_err(), "the BMC does not allow On or ForceOn, only: Nmi");
+
+        assert_eq!(with(target, "").reset_target().as_deref(), Ok(target));
         for elsewhere in ["http://10.0.0.9/redfish/v1/x", "/redfish/../etc", "", "/redfish/a b"] {
-            assert!(with(elsewhere, "").reset(&wanted).is_err(), "{elsewhere}");
+            assert!(with(elsewhere, "").reset_target().is_err(), "{elsewhere}");
         }
-        assert!(system("{}").reset(&wanted).is_err());
+        assert!(system("{}").reset_target().is_err());
+    }
+
+    #[test]
+    fn only_a_chassis_of_this_system_alone_is_a_witness() {
+        let witness = |kind: &str, state: Value, systems: &[&str]| {
+            let links = Vec::from_iter(systems.iter().map(|it| serde_json::json!({ "@odata.id": it })));
+            let chassis = serde_json::json!({ "ChassisType": kind, "PowerState": state, "Links": { "ComputerSystems": links } });
+            serde_json::from_value::<Chassis>(chassis).unwrap().power_of("/redfish/v1/Systems/1")
+        };
+        let (own, other) = ("/redfish/v1/Systems/1/", "/redfish/v1/Systems/2");
+
+        assert_eq!(witness("RackMount", "On".into(), &[own]), Some(Power::On));
+        assert_eq!(witness("Blade", "Off".into(), &[own]), Some(Power::Off));
+
+        assert_eq!(witness("Blade", Value::Null, &[own]), None);
+        assert_eq!(witness("Enclosure", "On".into(), &[own]), None);
+        assert_eq!(witness("RackMount", "On".into(), &[own, other]), None);
+        assert_eq!(witness("RackMount", "On".into(), &[other]), None);
     }
 
     #[test]

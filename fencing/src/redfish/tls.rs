@@ -10,8 +10,8 @@ use rustls::crypto::WebPkiSupportedAlgorithms;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
 use sha2::{Digest, Sha256};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use x509_parser::public_key::PublicKey;
 use x509_parser::x509::SubjectPublicKeyInfo;
 
@@ -35,16 +35,19 @@ pub(super) struct Tls {
     for_short_key: Option<Arc<ClientConfig>>,
     /// Set only when the pinned certificate itself has a short key, so nobody else can force a downgrade to TLS 1.2.
     has_short_key: Arc<AtomicBool>,
+    /// The hash of the first certificate that was not the pinned one.
+    pub(super) refused: Arc<OnceLock<[u8; 32]>>,
 }
 
 impl Tls {
     /// `None` for plain HTTP.
     pub(super) fn new(trust: &Trust) -> Result<Option<Tls>, rustls::Error> {
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = transport::tls::provider();
         let builder = |versions| {
             ClientConfig::builder_with_provider(Arc::clone(&provider)).with_protocol_versions(versions)
         };
         let has_short_key = Arc::new(AtomicBool::new(false));
+        let refused = Arc::new(OnceLock::new());
         let only_tls12 = [&rustls::version::TLS12];
         let (usual, for_short_key) = match trust {
             Trust::PlainHttp => return Ok(None),
@@ -59,6 +62,7 @@ impl Tls {
                     hash: *hash,
                     algorithms,
                     has_short_key: Arc::clone(&has_short_key),
+                    refused: Arc::clone(&refused),
                 });
                 let config = |versions| {
                     builder(versions).map(|it| {
@@ -68,7 +72,7 @@ impl Tls {
                 (config(rustls::DEFAULT_VERSIONS)?, Some(Arc::new(config(&only_tls12)?)))
             }
         };
-        Ok(Some(Tls { usual: Arc::new(usual), for_short_key, has_short_key }))
+        Ok(Some(Tls { usual: Arc::new(usual), for_short_key, has_short_key, refused }))
     }
 
     /// The configuration for the next handshake. It changes once, if a handshake shows a short key.
@@ -84,6 +88,7 @@ struct PinnedVerifier {
     hash: [u8; 32],
     algorithms: WebPkiSupportedAlgorithms,
     has_short_key: Arc<AtomicBool>,
+    refused: Arc<OnceLock<[u8; 32]>>,
 }
 
 fn key_of<'a>(certificate: &'a CertificateDer<'_>) -> Result<SubjectPublicKeyInfo<'a>, rustls::Error> {
@@ -112,6 +117,8 @@ impl ServerCertVerifier for PinnedVerifier {
             self.has_short_key.store(is_short(&key_of(certificate)?), Ordering::Relaxed);
             return Ok(ServerCertVerified::assertion());
         }
+
+        self.refused.get_or_init(|| found);
         let digits: String = found.iter().map(|byte| format!("{byte:02x}")).collect();
         Err(rustls::Error::General(format!("its certificate has a different fingerprint: {digits}")))
     }

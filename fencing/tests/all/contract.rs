@@ -119,11 +119,44 @@ async fn an_identity_that_the_inventory_does_not_know_is_not_compared() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_off_node_is_proved_off_in_two_looks() {
+async fn an_off_node_gets_the_power_off_between_two_looks() {
     let device = ScriptedDevice::new(DeviceBehavior::AlreadyOff);
     let outcome = fence(&device, &Identity::default(), &CountingPermit::endless(), soon()).await;
     assert_eq!(outcome, Outcome::Done(Confirmation::OffTwice { already: true, took: Millis(0) }));
     assert_eq!(device.state.lock().unwrap().looks, 2);
+    assert_eq!(*device.commands.lock().unwrap(), [PowerCommand::Off]);
+}
+
+/// A device that always reads off, and answers a command with this error.
+struct ReadsOff(fn() -> DriverError);
+
+impl PowerDriver for ReadsOff {
+    async fn look(&self, _: Instant) -> Result<PowerStatus, DriverError> {
+        Ok(PowerStatus { power: Power::Off, identity: Identity::default(), confidence: Confidence::Stable })
+    }
+
+    async fn act(&self, _: PowerCommand, _: &dyn Permit, _: Instant) -> Result<(), DriverError> {
+        Err(self.0())
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn off_readings_prove_nothing_unless_the_device_agrees_to_the_power_off() {
+    let fenced =
+        async |error| fence(&ReadsOff(error), &Identity::default(), &CountingPermit::endless(), soon()).await;
+
+    let agreed =
+        fenced(|| DriverError::WrongState(DriverError::Refused("it is off".to_owned()).into())).await;
+    assert_eq!(agreed, Outcome::Done(Confirmation::OffTwice { already: true, took: Millis(0) }));
+
+    let forbidden = fenced(|| DriverError::Forbidden("read-only user".to_owned())).await;
+    assert!(matches!(forbidden, Outcome::Refused(Refusal::DeviceRefused(_))), "{forbidden:?}");
+
+    let busy = fenced(|| DriverError::Unclear("busy with a power cycle".to_owned())).await;
+    assert!(matches!(busy, Outcome::Unknown(UnknownReason::Failed { .. })), "{busy:?}");
+
+    let lost = fenced(|| DriverError::NoAnswer { what: "command".to_owned(), waited: Millis(0) }).await;
+    assert!(matches!(lost, Outcome::Unknown(UnknownReason::NoAnswer { .. })), "{lost:?}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -4,6 +4,7 @@ use crate::contract::{self, CountingPermit, DeviceBehavior, GUID, Rig};
 use crate::ipmi_bmc::{FakeBmc, PASSWORD, USER, driver, settings, within};
 use fencing::ipmi::commands::{ChassisControl, GetSystemGuid};
 use fencing::ipmi::crypto::{Key, Suite};
+use fencing::ipmi::rakp::RmcpStatus;
 use fencing::ipmi::{Bmc, Firmware, Port, Settings};
 use fencing::{DriverError, PowerCommand, PowerDriver, fence};
 use std::sync::Arc;
@@ -128,13 +129,33 @@ fn not_admitted(result: Result<fencing::PowerStatus, DriverError>) -> String {
 }
 
 #[tokio::test]
+async fn a_bmc_that_refuses_to_power_off_a_node_that_is_off_agrees() {
+    let bmc = FakeBmc::start(DeviceBehavior::AlreadyOff).await;
+    bmc.state().refuses_needless_off = true;
+    let settings =
+        Settings::new(&bmc.address.to_string(), USER, PASSWORD, bmc.state().suite.number()).unwrap();
+
+    let driver = Bmc::new(settings, &Port::new());
+    let outcome = fence(&driver, &Identity::default(), &CountingPermit::endless(), within(5000)).await;
+
+    assert!(matches!(outcome, Outcome::Done(Confirmation::OffTwice { already: true, .. })), "{outcome:?}");
+    assert_eq!(bmc.state().controls, [0]);
+}
+
+#[tokio::test]
 async fn another_suite_than_the_configured_one_is_never_tried() {
-    for (offered, configured) in [(Suite::Three, 17), (Suite::Seventeen, 3)] {
+    let refusals = [0x11, 0x01, 0x0a, 0x12].map(RmcpStatus);
+    let mismatches = [(Suite::Three, 17), (Suite::Seventeen, 3)];
+
+    for ((offered, configured), refusal) in
+        mismatches.into_iter().flat_map(|it| refusals.map(|status| (it, status)))
+    {
         let bmc = FakeBmc::start(DeviceBehavior::Obeys).await;
         bmc.state().suite = offered;
+        bmc.state().suite_refusal = refusal;
         let settings = Settings::new(&bmc.address.to_string(), USER, PASSWORD, configured).unwrap();
         let why = not_admitted(Bmc::new(settings, &Port::new()).look(within(5000)).await);
-        assert!(why.contains("does not offer this cipher suite"), "{why}");
+        assert!(why.contains(&format!("does not accept cipher suite {configured}")), "{why}");
         assert_eq!(bmc.state().opens, 1);
     }
 }

@@ -1,6 +1,7 @@
 //! A small BMC for the driver's tests: real RMCP+ on loopback, with the moods of the contract table and a few more.
 
 use crate::contract::{DeviceBehavior, GUID};
+use crate::replay::Replay;
 use fencing::ipmi::codec::{self, Datagram, LanMessage, Payload};
 use fencing::ipmi::crypto::{Handshake, Key, SessionKeys, Suite, UserName};
 use fencing::ipmi::rakp::{
@@ -55,6 +56,9 @@ pub(crate) struct State {
     pub(crate) opens: u32,
     /// Every Chassis Control byte that arrived.
     pub(crate) controls: Vec<u8>,
+    /// Answers "not in this state" to a power-off while it is off.
+    pub(crate) refuses_needless_off: bool,
+    pub(crate) suite_refusal: RmcpStatus,
     /// The data of every Set System Boot Options that arrived, with the number of Chassis Controls before it.
     pub(crate) boots: Vec<(usize, Vec<u8>)>,
     /// What it answers to them; `None`: nothing.
@@ -80,6 +84,8 @@ pub(crate) struct State {
     pub(crate) readings: Vec<(u8, [u8; 4])>,
     /// What it answers to every question about chassis, event log and sensors instead of the truth: completion code and data.
     pub(crate) nonsense: Option<(u8, Vec<u8>)>,
+    /// Answers what it has recorded.
+    pub(crate) replay: Option<Replay>,
     commanded_at: Option<Instant>,
     statuses_since: u32,
     next_session: u32,
@@ -119,6 +125,8 @@ impl FakeBmc {
             sessions: HashMap::new(),
             opens: 0,
             controls: vec![],
+            refuses_needless_off: false,
+            suite_refusal: RmcpStatus::NO_SUITE_MATCH,
             boots: vec![],
             boot_completion: Some(0),
             device_ids: 0,
@@ -133,6 +141,7 @@ impl FakeBmc {
             readings: vec![],
             log_answers: usize::MAX,
             nonsense: None,
+            replay: None,
             commanded_at: None,
             statuses_since: 0,
             next_session: 0x1000,
@@ -257,7 +266,7 @@ impl State {
         };
         self.opens += 1;
         let result = if request.algorithms != self.suite.algorithms() {
-            Err(RmcpStatus::NO_SUITE_MATCH)
+            Err(self.suite_refusal)
         } else if self.sessions.len() >= self.sessions_max {
             Err(RmcpStatus::NO_RESOURCES)
         } else {
@@ -362,7 +371,16 @@ impl State {
             return None;
         }
         let answer = |completion: u8, data: &[u8]| Some((Duration::ZERO, completion, data.to_vec()));
-        match (request.net_fn, request.command) {
+        let asked = (request.net_fn, request.command);
+        if let Some((completion, data)) =
+            self.replay.as_mut().and_then(|it| it.answer_ipmi(asked, &request.data))
+        {
+            return answer(completion, &data);
+        }
+
+        match asked {
+            // Of what is not recorded, only the commands of the session are answered.
+            (0x00 | 0x04 | 0x0a, _) | (0x06, 0x01) if self.replay.is_some() => answer(0xc1, &[]),
             (0x00, 0x01) | (0x04 | 0x0a, _) if self.nonsense.is_some() => {
                 let (completion, data) = self.nonsense.clone().unwrap();
                 answer(completion, &data)
@@ -447,6 +465,9 @@ impl State {
         }
         if self.behavior == DeviceBehavior::OnlyHardOff && data[0] == 5 {
             return Some((Duration::ZERO, 0xcc, vec![]));
+        }
+        if self.refuses_needless_off && self.off && data[0] == 0 {
+            return Some((Duration::ZERO, 0xd5, vec![]));
         }
         if matches!(data[0], 0 | 5) && self.commanded_at.is_none() {
             self.commanded_at = Some(Instant::now());

@@ -19,14 +19,17 @@ mod contract;
 mod diagnosis;
 mod failover;
 mod given_up;
+mod health;
 mod ipmi;
 mod ipmi_bmc;
 mod ipmi_firmware;
 mod ironic;
 mod live;
+mod recordings;
 mod redfish;
 mod redfish_bmc;
 mod redfish_firmware;
+mod replay;
 mod real {
     mod agents;
     mod ipmi_sim;

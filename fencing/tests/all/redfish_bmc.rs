@@ -9,7 +9,7 @@ use axum::extract::{Request, State};
 use axum::http::{HeaderMap, StatusCode, Uri};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
-use axum::routing::{get, patch, post};
+use axum::routing::{delete, get, patch, post};
 use axum::serve::IncomingStream;
 use fencing::PowerCommand;
 use fencing::redfish::Settings;
@@ -25,16 +25,21 @@ use vocabulary::Power;
 pub(crate) const USER: &str = "ha";
 pub(crate) const PASSWORD: &[u8] = b"open sesame";
 pub(crate) const SYSTEM: &str = "/redfish/v1/Systems/1";
+const BOARD: &str = "/redfish/v1/Systems/HGX_Baseboard_0";
+const CHASSIS: &str = "/redfish/v1/Chassis/1";
+const SESSIONS: &str = "/redfish/v1/SessionService/Sessions";
+const ALLOWED: &str = "ResetType@Redfish.AllowableValues";
+const VERSION: &str = "1700000000";
 
 /// Habits by vendor and release, as the cited reports tell them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Firmware {
     Plain,
     /// Rejects the boot mode (community.general, issue 3509) and loses a second request on a connection
-    /// (DMTF/python-redfish-library, issue 64).
+    /// (DMTF/python-redfish-library, issue 64). Answers 400 to a power-off while it is off (goldyfruit/ansible-ilo, issue 1).
     Ilo5,
     /// Takes the boot override only at `Settings` (community.general, issue 11297), and lists its targets only there
-    /// (sushy, commit 0865ce5).
+    /// (sushy, commit 0865ce5). Answers 409 to a power-off while it is off.
     Idrac10,
     /// Takes it only at `SD` (DMTF/Redfish-Tacklebox, issue 111), and only with the mode (DMTF/Redfishtool, pull request 106).
     Ami,
@@ -44,11 +49,24 @@ pub(crate) enum Firmware {
     Nulls,
     /// Takes its time for every request; scaled down from seconds (fwupd, pull request 7611).
     Slow,
+    /// Lists only the resets that are possible now, has the button as its only shutdown, and refuses `If-Match: *` (miminashi/pvese).
+    Irmc,
+    /// Has a chassis of its own, lists its resets in `ActionInfo`, and has a second system without a reset (NVIDIA/libredfish, mockups).
+    OpenBmc,
 }
 
 impl Firmware {
-    pub(crate) const ALL: [Firmware; 7] =
-        [Self::Plain, Self::Ilo5, Self::Idrac10, Self::Ami, Self::Supermicro, Self::Nulls, Self::Slow];
+    pub(crate) const ALL: [Firmware; 9] = [
+        Self::Plain,
+        Self::Ilo5,
+        Self::Idrac10,
+        Self::Ami,
+        Self::Supermicro,
+        Self::Nulls,
+        Self::Slow,
+        Self::Irmc,
+        Self::OpenBmc,
+    ];
 
     pub(crate) fn delay(self) -> Duration {
         Duration::from_millis(if self == Firmware::Slow { 60 } else { 0 })
@@ -87,6 +105,17 @@ pub(crate) struct Bmc {
     pub(crate) commands: Vec<PowerCommand>,
     pub(crate) boots: Vec<Value>,
     pub(crate) boot_targets: &'static [&'static str],
+    /// The system reads off whatever its power, as after a restart of an OpenBMC.
+    pub(crate) is_system_stale: bool,
+    pub(crate) chassis_status: StatusCode,
+    /// How many more power-ons get a 409.
+    pub(crate) conflicts: u32,
+    /// Requests that carried the password.
+    pub(crate) logins: u32,
+    pub(crate) has_session: bool,
+    /// Somebody has changed the password. Sessions stay open.
+    pub(crate) has_new_password: bool,
+    pub(crate) old_token_status: StatusCode,
 }
 
 pub(crate) type Shared = Arc<Mutex<Bmc>>;
@@ -105,6 +134,13 @@ impl Bmc {
             commands: vec![],
             boots: vec![],
             boot_targets: &["Pxe", "Hdd"],
+            is_system_stale: false,
+            chassis_status: StatusCode::OK,
+            conflicts: 0,
+            logins: 0,
+            has_session: false,
+            has_new_password: false,
+            old_token_status: StatusCode::UNAUTHORIZED,
         }))
     }
 
@@ -161,25 +197,64 @@ async fn root(State(bmc): State<Shared>) -> Response {
     if bmc.lock().unwrap().silent() {
         return never().await;
     }
-    Json(json!({ "Systems": { "@odata.id": "/redfish/v1/Systems" } })).into_response()
+    let links = json!({ "Sessions": { "@odata.id": SESSIONS } });
+    Json(json!({ "Systems": { "@odata.id": "/redfish/v1/Systems" }, "Links": links })).into_response()
 }
 
 async fn systems(State(bmc): State<Shared>) -> Response {
     if bmc.lock().unwrap().silent() {
         return never().await;
     }
-    Json(json!({ "Members": [{ "@odata.id": SYSTEM }] })).into_response()
+    let members = match bmc.lock().unwrap().firmware {
+        Firmware::OpenBmc => json!([{ "@odata.id": BOARD }, { "@odata.id": SYSTEM }]),
+        _ => json!([{ "@odata.id": SYSTEM }]),
+    };
+    Json(json!({ "Members": members })).into_response()
+}
+
+async fn chassis(State(bmc): State<Shared>) -> Response {
+    let mut bmc = bmc.lock().unwrap();
+    let power = if bmc.read() == Power::On { "On" } else { "Off" };
+    let links = json!({ "ComputerSystems": [{ "@odata.id": SYSTEM }] });
+
+    (bmc.chassis_status, Json(json!({ "ChassisType": "RackMount", "PowerState": power, "Links": links })))
+        .into_response()
+}
+
+async fn reset_info() -> Json<Value> {
+    let allowed = ["On", "ForceOff", "GracefulShutdown", "Nmi"];
+    Json(json!({ "Parameters": [{ "Name": "ResetType", "AllowableValues": allowed }] }))
+}
+
+async fn open_session(State(bmc): State<Shared>, Json(login): Json<Value>) -> Response {
+    assert_eq!(login, json!({ "UserName": USER, "Password": "open sesame" }));
+    bmc.lock().unwrap().has_session = true;
+
+    let location = format!("https://bmc{SESSIONS}/7");
+    (StatusCode::CREATED, [("x-auth-token", "token"), ("location", &location)]).into_response()
+}
+
+async fn close_session(State(bmc): State<Shared>) -> StatusCode {
+    bmc.lock().unwrap().has_session = false;
+    StatusCode::NO_CONTENT
 }
 
 async fn system(State(bmc): State<Shared>, headers: HeaderMap) -> Response {
     if bmc.lock().unwrap().silent() {
         return never().await;
     }
-    if !lets_in(&headers) {
-        return error(StatusCode::UNAUTHORIZED, "who are you?");
-    }
     let mut bmc = bmc.lock().unwrap();
-    let power = if bmc.read() == Power::On { "On" } else { "Off" };
+    let is_in_session = bmc.has_session && headers.get("x-auth-token").is_some_and(|it| it == "token");
+    let has_password = lets_in(&headers) && !bmc.has_new_password;
+    if !has_password && !is_in_session {
+        let has_token = headers.contains_key("x-auth-token");
+        return error(
+            if has_token { bmc.old_token_status } else { StatusCode::UNAUTHORIZED },
+            "who are you?",
+        );
+    }
+
+    let power = if !bmc.is_system_stale && bmc.read() == Power::On { "On" } else { "Off" };
     let uuid = match bmc.behavior {
         DeviceBehavior::OtherIdentity => json!("ffffffff-0203-0405-0607-08090a0b0c0d"),
         DeviceBehavior::NoIdentity => Value::Null,
@@ -205,7 +280,19 @@ async fn system(State(bmc): State<Shared>, headers: HeaderMap) -> Response {
         }
         system["Status"]["Health"] = Value::Null;
     }
-    Json(system).into_response()
+
+    let action = &mut system["Actions"]["#ComputerSystem.Reset"];
+    match (bmc.firmware, power) {
+        (Firmware::Irmc, "On") => action[ALLOWED] = json!(["ForceOff", "Nmi", "PushPowerButton"]),
+        (Firmware::Irmc, _) => action[ALLOWED] = json!(["On"]),
+        (Firmware::OpenBmc, _) => {
+            action["@Redfish.ActionInfo"] = json!(format!("{SYSTEM}/ResetActionInfo"));
+            system["Links"] = json!({ "Chassis": [{ "@odata.id": CHASSIS }] });
+        }
+        _ => {}
+    }
+
+    ([("etag", VERSION)], Json(system)).into_response()
 }
 
 async fn pending(State(bmc): State<Shared>) -> Json<Value> {
@@ -215,15 +302,38 @@ async fn pending(State(bmc): State<Shared>) -> Json<Value> {
 
 async fn reset(State(bmc): State<Shared>, headers: HeaderMap, body: Bytes) -> Response {
     assert!(lets_in(&headers));
+    if bmc.lock().unwrap().has_new_password {
+        return error(StatusCode::UNAUTHORIZED, "who are you?");
+    }
+
     let body: Value = serde_json::from_slice(&body).unwrap();
+    let (firmware, was_off) = {
+        let bmc = bmc.lock().unwrap();
+        (bmc.firmware, bmc.power == Power::Off)
+    };
     let act = match body["ResetType"].as_str().unwrap() {
         "ForceOff" => PowerCommand::Off,
-        "GracefulShutdown" => PowerCommand::SoftOff,
+        "GracefulShutdown" if firmware != Firmware::Irmc => PowerCommand::SoftOff,
+        "PushPowerButton" if firmware == Firmware::Irmc && !was_off => PowerCommand::SoftOff,
         "On" => PowerCommand::On,
         "Nmi" => PowerCommand::Interrupt,
         other => panic!("{other}"),
     };
+
+    if act == PowerCommand::On && bmc.lock().unwrap().conflicts > 0 {
+        bmc.lock().unwrap().conflicts -= 1;
+        return error(StatusCode::CONFLICT, "not yet");
+    }
+
     let behavior = bmc.lock().unwrap().receive_command(act);
+    match (act, was_off, firmware) {
+        (PowerCommand::Off, true, Firmware::Idrac10) => return error(StatusCode::CONFLICT, "it is off"),
+        (PowerCommand::Off, true, Firmware::Ilo5 | Firmware::Irmc) => {
+            return error(StatusCode::BAD_REQUEST, "it is off");
+        }
+        _ => {}
+    }
+
     match behavior {
         DeviceBehavior::Refuses => error(StatusCode::FORBIDDEN, "insufficient privilege"),
         DeviceBehavior::OnlyHardOff if act == PowerCommand::SoftOff => {
@@ -235,8 +345,12 @@ async fn reset(State(bmc): State<Shared>, headers: HeaderMap, body: Bytes) -> Re
 }
 
 async fn set(State(bmc): State<Shared>, uri: Uri, headers: HeaderMap, body: Bytes) -> Response {
-    assert!(lets_in(&headers) && headers.get("if-match").is_some_and(|value| value == "*"));
+    assert!(lets_in(&headers));
     let (mut bmc, body) = (bmc.lock().unwrap(), serde_json::from_slice::<Value>(&body).unwrap());
+    if headers["if-match"] != if bmc.firmware == Firmware::Irmc { VERSION } else { "*" } {
+        return error(StatusCode::PRECONDITION_FAILED, "another version");
+    }
+
     let has_mode = body["Boot"]["BootSourceOverrideMode"].is_string();
     let is_listed = bmc.boot_targets.iter().any(|target| body["Boot"]["BootSourceOverrideTarget"] == *target);
     if bmc.behavior == DeviceBehavior::Refuses || !is_listed || !bmc.firmware.takes_boot(uri.path(), has_mode)
@@ -266,6 +380,7 @@ async fn habits(
     let (firmware, delay) = {
         let mut bmc = bmc.lock().unwrap();
         bmc.requests += 1;
+        bmc.logins += u32::from(lets_in(request.headers()));
         (bmc.firmware, bmc.firmware.delay() + (bmc.delay)(&format!("{} {}", request.method(), request.uri())))
     };
     if used.0.swap(true, Ordering::SeqCst) && firmware == Firmware::Ilo5 {
@@ -281,6 +396,11 @@ pub(crate) async fn serve(bmc: Shared) -> SocketAddr {
         .route("/redfish/v1/Systems", get(systems))
         .route(SYSTEM, get(system))
         .route(SYSTEM, patch(set))
+        .route(BOARD, get(async || Json(json!({ "PowerState": "On" }))))
+        .route(CHASSIS, get(chassis))
+        .route(SESSIONS, post(open_session))
+        .route(&format!("{SESSIONS}/7"), delete(close_session))
+        .route(&format!("{SYSTEM}/ResetActionInfo"), get(reset_info))
         .route(&format!("{SYSTEM}/Actions/ComputerSystem.Reset"), post(reset))
         .route(&format!("{SYSTEM}/{{settings}}"), patch(set).get(pending))
         .layer(from_fn_with_state(bmc.clone(), habits))

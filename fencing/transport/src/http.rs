@@ -96,7 +96,7 @@ impl Client {
     /// # Errors
     /// If TLS cannot be set up.
     pub fn new(roots: RootCertStore, body_max: usize) -> Result<Client, rustls::Error> {
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = crate::tls::provider();
         let tls = rustls::ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()?
             .with_root_certificates(roots)

@@ -8,3 +8,4 @@ pub mod http;
 pub mod program;
 pub mod resolver;
 pub mod tcp;
+pub mod tls;

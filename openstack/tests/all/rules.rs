@@ -50,7 +50,7 @@ impl CountedPermit {
 
 impl Permit for CountedPermit {
     fn check(&self) -> Result<(), Refusal> {
-        match self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1)) {
+        match self.0.try_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1)) {
             Ok(_) => Ok(()),
             Err(_) => Err(Refusal::LeaseEnded),
         }

@@ -15,7 +15,7 @@ use crate::apply::events::{Events, about_instance, about_node, about_plan};
 use crate::apply::holders::strays::push_stray_events;
 use crate::apply::node_key;
 use crate::event::EventKind;
-use crate::model::{Phase, Plan, Rejected};
+use crate::model::{Intent, Phase, Plan, Rejected};
 use crate::state::service_health::ServiceCondition;
 use crate::state::{ClusterState, HolderBinding, HolderIdentity, HolderRecord};
 use vocabulary::*;
@@ -87,6 +87,7 @@ impl ClusterState {
         push_stray_events(self, events, node, &old_status.strays, &status.strays);
         self.push_inspection_events(events, node, &old_status, status);
 
+        self.note_watchdog_report(events, node)?;
         self.conclude_restart(events, node);
         self.note_faults(events, node, &old_status);
         self.note_address_reports(node, &old_status, status);
@@ -161,12 +162,14 @@ impl ClusterState {
             .into_iter()
             .flat_map(|plan| &plan.intents)
             .filter(|it| it.action.is_for_holder() && it.end.is_none());
-        for (token, at) in Vec::from_iter(for_holders.map(|it| (it.token, it.at))) {
-            self.resolve(
-                events,
-                token,
-                &Outcome::Unknown(UnknownReason::NoAnswer { waited: events.at.since(at) }),
-            )?;
+        for Intent { token, at, action, .. } in Vec::from_iter(for_holders.cloned()) {
+            // The members do refuse the lease. Only the wait for its end is no longer needed.
+            let outcome = if let Action::EndLease { .. } = action {
+                Outcome::Done(Confirmation::Accepted)
+            } else {
+                Outcome::Unknown(UnknownReason::NoAnswer { waited: events.at.since(at) })
+            };
+            self.resolve(events, token, &outcome)?;
         }
         Ok(())
     }

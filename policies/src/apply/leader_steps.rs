@@ -42,6 +42,8 @@ impl ClusterState {
             Step::Judge { node, verdict, evidence } => self.judge(events, node, verdict, evidence)?,
             Step::Withhold { node, why } => self.withhold(events, node, why)?,
             Step::Discover { node, found } => self.discover(events, node, found)?,
+            Step::Health { node, health } => self.record_health(events, node, health)?,
+            Step::LeaseTerms { node, terms } => self.set_lease_terms(events, node, terms.as_deref())?,
             Step::Wired { node, level, device, wiring } => {
                 self.record_wiring(events, node, *level, device, *wiring)?;
             }

@@ -3,6 +3,8 @@
 mod agent_key;
 mod blocklist;
 mod cold_spare;
+mod hardware;
+mod watchdog;
 
 use crate::apply::events::{Events, about_node};
 use crate::event::EventKind;
@@ -87,7 +89,9 @@ impl ClusterState {
             | Cause::DidNotStart
             | Cause::ServiceFailed
             | Cause::ShuttingDown
-            | Cause::DiskFailed => false,
+            | Cause::NoLease
+            | Cause::DiskFailed
+            | Cause::HardwareCritical => false,
         };
         if !has_not_acted || !is_for_verdict {
             return Ok(());

@@ -89,6 +89,7 @@ impl Engine {
             | Input::BatchChecked { .. }
             | Input::HoldersHeard(_)
             | Input::FenceChecked { .. }
+            | Input::HealthChanged { .. }
             | Input::HttpProbed { .. }
             | Input::HardwareReported { .. }
             | Input::Contact { .. }

@@ -1,5 +1,6 @@
 //! Starts the advance checks of providers and fence devices that are due.
 
+mod health;
 mod polls;
 
 use super::*;

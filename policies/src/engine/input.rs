@@ -89,6 +89,10 @@ pub enum Input {
     FenceCheckOrdered {
         node: NodeId,
     },
+    /// A power reading has shown that the health of the node's hardware has changed.
+    HealthChanged {
+        node: NodeId,
+    },
     /// A node's fence devices were checked, with one result for each fencing level.
     FenceChecked {
         node: NodeId,

@@ -2,6 +2,7 @@
 
 mod finality;
 mod guards;
+mod leases;
 mod outcomes;
 
 use super::*;
@@ -83,6 +84,7 @@ impl Engine {
         self.leader_state.note_cut_off(&self.state, now);
         let open = self.plan_context(leader, BTreeSet::new(), clocks).open_deadlines();
         self.leader_state.run_stopwatches(&self.state, open, now);
+        self.note_lease_refusals(now);
 
         let mut waiting = BTreeMap::new();
         let judged = self.judge_pending(leader, clocks, &mut waiting);
@@ -96,6 +98,7 @@ impl Engine {
         let work = context.work.get()
             + self.leader_state.unjudged.len()
             + self.leader_state.found.len()
+            + self.leader_state.health.len()
             + self.services.pending_reports()
             + self.dependencies.work
             + self.outlets.levels();
@@ -133,6 +136,7 @@ impl Engine {
         }
 
         let hardware = self.leader_state.hardware_updates(&self.state, now).into_iter();
+        let hardware = hardware.chain(self.health_updates()).chain(self.lease_updates());
         self.propose_all(hardware.map(|step| Command::Lead { leader, step }).collect(), leader, outputs);
         let services = self.service_updates(leader, now, outputs);
         self.propose_all(services, leader, outputs);

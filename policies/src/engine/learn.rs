@@ -60,11 +60,15 @@ impl Engine {
         proposal: &Proposal,
         outputs: &mut Vec<Output>,
     ) {
+        let was_armed = self.state.armed.armed;
         let (result, touched) = self.state.apply_and_list_nodes(index, proposal);
         self.proposals.applied(index, &proposal.command, result.is_err(), now);
         // A rejected entry changed nothing, and the store reports the rejection to the proposer.
         if result.is_err() {
             return;
+        }
+        if was_armed != self.state.armed.armed {
+            self.check_all_leases();
         }
         // After a volume was created, the instance has one more volume to check.
         if let Command::Lead { step: Step::Resolve { token, .. }, .. } = &proposal.command
@@ -78,6 +82,10 @@ impl Engine {
         if let Some(Operation { owner, intent, .. }) = self.state.operation(index) {
             self.leader_state.intents.insert(index, (now, intent.end.is_some().then_some(now)));
             self.leader_state.not_final.extend(intent.may_take_effect().then_some(index));
+            // The wait for the node's watchdog begins with the members' reports.
+            if let Action::EndLease { .. } = intent.action {
+                self.sent.request_full();
+            }
             let is_power_on = matches!(intent.action, Action::PowerOn { .. });
             match owner {
                 OperationOwner::Failover(plan) => self.entered(now, plan),
@@ -100,6 +108,7 @@ impl Engine {
                 self.dependencies = dependencies::DependencyTracker::default();
                 self.leader_state.holders = HolderContacts::default();
                 self.leader_state.off.clear();
+                self.leader_state.health.clear();
                 self.sync_all_nodes(now, outputs);
                 self.leader_state.checks = Checks::default();
                 self.recheck(now);
@@ -234,6 +243,8 @@ impl Engine {
             | Step::TestDependencies { .. }
             | Step::EndRecovery { .. }
             | Step::HttpProbed { .. }
+            | Step::Health { .. }
+            | Step::LeaseTerms { .. }
             | Step::GuardAbsent { .. }
             | Step::Started { .. }
             | Step::ExpireOrder { .. }
@@ -286,6 +297,9 @@ impl Engine {
         for node in nodes {
             self.outlets.sync_node(node, self.state.nodes.get(node), now);
             self.sync_services(node, now);
+            if self.state.nodes.get(node).is_some_and(NodeRecord::may_need_lease_terms) {
+                self.leases_to_check.insert(node.clone());
+            }
             self.leader_state.checks.sync_blocklists(&self.state, node, now);
         }
         let unpolled = nodes.iter().filter(|node| !self.polls.contains(node));

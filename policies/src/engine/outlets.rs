@@ -39,6 +39,7 @@ impl Engine {
                 .findings
                 .extend(self.state.nodes.get(node).and_then(|it| it.wiring_finding(level, now.wall)));
         }
+        self.note_health(node, &levels);
         self.leader_state.fences.record_result(node, levels, now.mono);
     }
 

@@ -127,6 +127,7 @@ impl Engine {
         let number = own.series.number + u64::from(!partial);
         own.series = Series { number, partial, missed: self.leader_state.missed.clone() };
         (own.written, *at, self.sent.has_changes) = (written, now, false);
+        own.applied = self.state.applied;
         own.second_senders = self.second_senders.current(&self.state, now);
         own.heard.clone_from(&self.leader_state.last_received);
         own.probe_faults.clone_from(&self.observations.probe_faults);

@@ -3,8 +3,8 @@
 use crate::event::subject::EventSubject;
 use crate::model::webhook::WebhookFormat;
 use crate::model::{Actor, Cause, Evidence, GateStatus, Pause, Request, Verdict, Waiting};
-use crate::state::DrillStage;
 use crate::state::service_health::ServiceCondition;
+use crate::state::{DrillStage, WatchdogDrillResult};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use strum::{EnumDiscriminants, EnumString, IntoStaticStr};
@@ -64,6 +64,7 @@ pub enum EventKind {
     NodeJudged { node: NodeId, verdict: Verdict, evidence: Evidence },
     ActionWithheld { node: NodeId, instance: Option<InstanceId>, why: Box<Waiting>, judged: Wall, verdict: Verdict, evidence: Evidence, gates: Vec<GateStatus> },
     HardwareReported { node: NodeId, mismatch: Option<String> },
+    HardwareHealthChanged { node: NodeId, health: HardwareHealth },
     OutletsRead { node: NodeId, wiring: Wiring },
     HttpProbed { node: NodeId, instance: Option<InstanceId>, answers: bool },
 
@@ -84,6 +85,10 @@ pub enum EventKind {
         instance: Option<InstanceId>,
         reason: String,
     },
+    HardwareFaultAcknowledged { by: Actor, node: NodeId, health: HardwareHealth, reason: String },
+    WatchdogDrillRequested { by: Actor, node: NodeId, reason: String },
+    WatchdogDrillEnded { node: NodeId, result: WatchdogDrillResult },
+    LeaseConfirmed { node: NodeId, times: Option<LeaseTimes> },
     NodeCleaned { node: NodeId },
     CleaningFailed { node: NodeId, why: String },
     DrillRequested { by: Actor, node: NodeId, reason: String },

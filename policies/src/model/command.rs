@@ -232,6 +232,16 @@ pub enum Command {
         to: IpAddr,
         reason: String,
     },
+    /// Accept the hardware fault that a node has now (`node/hardware.rs`).
+    Acknowledge {
+        node: NodeId,
+        reason: String,
+    },
+    /// Have a spare's watchdog reset it, which shows that it can fence the node (`node/watchdog.rs`).
+    DrillWatchdog {
+        node: NodeId,
+        reason: String,
+    },
     /// Let a node count as a spare for the instance again (`holders/runs.rs`).
     AcceptSpare {
         instance: InstanceId,

@@ -69,12 +69,21 @@ pub enum Cause {
     ShuttingDown,
     /// The node's disk under a DRBD volume has failed. The service still works, through the disk of the other node.
     DiskFailed,
+    /// The node's BMC reports the hardware as critical. The service still works.
+    HardwareCritical,
+    /// The node's holder is heard, but no majority of the members grants its lease, so it cannot run the service.
+    NoLease,
 }
 
 impl Cause {
     /// True if a node with this verdict still answers probes.
     pub(crate) fn is_reachable(&self) -> bool {
         matches!(self, Cause::DegradedTooLong | Cause::Hung)
+    }
+
+    /// True if the service still works, and leaves its node only because that may fail soon.
+    pub(crate) fn is_precaution(&self) -> bool {
+        matches!(self, Cause::DiskFailed | Cause::HardwareCritical)
     }
 
     /// True if a healthy node gets this verdict when only the network between it and the members fails.
@@ -96,6 +105,8 @@ impl fmt::Display for Cause {
             Cause::Hung => "reachable, but neither our processes nor its service answer",
             Cause::ShuttingDown => "it is shutting down",
             Cause::DiskFailed => "its disk has failed",
+            Cause::HardwareCritical => "its BMC reports critical hardware",
+            Cause::NoLease => "no majority of the members grants its lease",
         })
     }
 }
@@ -347,6 +358,20 @@ impl Plan {
         self.phase == Phase::Stopping && self.service_stop().is_some_and(|stop| stop.trouble().is_some())
     }
 
+    /// The step from which the members grant the old node no lease.
+    pub(crate) fn lease_end(&self) -> Option<&Intent> {
+        self.intents.iter().find(|intent| matches!(intent.action, Action::EndLease { .. }))
+    }
+
+    /// The times that have passed since, once the old node is assumed to have let go or been reset.
+    pub(crate) fn outlasted_lease(&self) -> Option<LeaseTimes> {
+        if let (Outcome::Done(Confirmation::Assumed(times)), _) = self.lease_end()?.end.as_ref()? {
+            Some(*times)
+        } else {
+            None
+        }
+    }
+
     /// The step that tells the spare's holder process to take over the instance.
     pub fn service_start(&self) -> Option<&Intent> {
         self.intents.iter().rfind(|intent| matches!(intent.action, Action::StartService { .. }))
@@ -554,7 +579,8 @@ impl Intent {
                     | Confirmation::On
                     | Confirmation::Accepted
                     | Confirmation::ReadBack(_)
-                    | Confirmation::Asked(_),
+                    | Confirmation::Asked(_)
+                    | Confirmation::Assumed(_),
                 )
                 | Outcome::Refused(_)
                 | Outcome::Unknown(_),

@@ -292,6 +292,12 @@ pub enum Waiting {
     OldNodeOn { node: NodeId },
     /// The old node reads as off but still appears alive, and it is not isolated from its volumes.
     StillRunning { node: NodeId },
+    /// The members refuse the old node its lease. After `wait` it has let go, or its watchdog has reset it.
+    Watchdog { node: NodeId, wait: Millis },
+    /// No majority of the members has confirmed that it refuses the old node its lease.
+    LeaseStillGranted { node: NodeId },
+    /// The old node still runs its service, although its watchdog should have reset it.
+    WatchdogFailed { node: NodeId },
     /// The node is quarantined, but heartbeats still arrive under its name.
     QuarantinedButAlive { node: NodeId },
     /// A fenced node that may still run has lost the blocklist entry that stops its writes.

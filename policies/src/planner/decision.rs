@@ -16,6 +16,7 @@ use crate::rules::gates;
 use crate::rules::gates::checks::Checks;
 use crate::rules::gates::{GateInput, Passage, Trigger};
 use crate::rules::placement::{Choice, PlacementRequest};
+use crate::state::GRANTS_RETURN_MAX;
 use crate::state::dependencies::WorkingSpares;
 use crate::state::holders::stops::FORCED_STOP_MAX;
 use crate::state::{InstanceRecord, NodeRecord, NodeState, PolicyRecord};
@@ -81,12 +82,42 @@ impl PlanContext<'_> {
             return Some(Cause::ShuttingDown);
         }
 
+        if self.leaves_node_without_lease(record, from) {
+            return Some(Cause::NoLease);
+        }
+
         let has_service_failed = record.has_faults_on(from) || self.moves_failed_service(record, from);
         if has_service_failed {
             return Some(Cause::ServiceFailed);
         }
 
-        self.leaves_failed_disk(record, from).then_some(Cause::DiskFailed)
+        if self.leaves_failed_disk(record, from) {
+            return Some(Cause::DiskFailed);
+        }
+
+        self.leaves_critical_hardware(record, from).then_some(Cause::HardwareCritical)
+    }
+
+    /// True if the node cannot run the service for want of a lease, and can release it without a fence.
+    fn leaves_node_without_lease(&self, record: &InstanceRecord, from: &NodeRecord) -> bool {
+        let lasts = from.lacks_grants_since().is_some_and(|it| self.wall.since(it) >= GRANTS_RETURN_MAX);
+        let is_heard = self.leader_state.holders.is_fresh(&record.node, self.now);
+        lasts && is_heard && !self.state.is_stopped(record) && self.state.can_release(record)
+    }
+
+    /// True if the policy moves the service off its node's critical hardware, and the node can release it without losing its power.
+    fn leaves_critical_hardware(&self, record: &InstanceRecord, from: &NodeRecord) -> bool {
+        let is_allowed = self.state.policy_of(record).is_some_and(|it| {
+            it.policy.services.move_on_critical_hardware && it.policy.acting.is_automatic_at(self.wall)
+        });
+        if !is_allowed || !from.serves_on_critical_hardware() {
+            return false;
+        }
+
+        let is_running = from.holding_of(record).is_some_and(|it| it.state == ServiceState::Running);
+        let is_heard =
+            from.verdict == Verdict::Healthy && self.leader_state.holders.is_fresh(&record.node, self.now);
+        is_running && is_heard && self.state.can_release(record)
     }
 
     /// Like `decide`, but a planned move that has to wait does not keep the instance on a node that it must leave anyway.
@@ -238,7 +269,7 @@ impl PlanContext<'_> {
 
     fn check_would_finish(&self, candidate: &Candidate) -> Result<(), Waiting> {
         let Candidate { record, from, cause, shutdown, .. } = candidate;
-        let node_may_work = matches!(cause, Cause::Ordered | Cause::ServiceFailed | Cause::DiskFailed);
+        let node_may_work = matches!(cause, Cause::Ordered | Cause::ServiceFailed) || cause.is_precaution();
         if !node_may_work {
             return Ok(());
         }
@@ -405,9 +436,11 @@ fn time_to_stop(
 
     match cause {
         Cause::Ordered => record.evacuate.as_ref()?.shutdown,
-        Cause::ServiceFailed | Cause::ShuttingDown | Cause::DiskFailed => {
-            Some(policy.takeover.shutdown_deadline)
-        }
+        Cause::ServiceFailed
+        | Cause::ShuttingDown
+        | Cause::NoLease
+        | Cause::DiskFailed
+        | Cause::HardwareCritical => Some(policy.takeover.shutdown_deadline),
         Cause::Silent
         | Cause::PowerOff
         | Cause::ReportedDown

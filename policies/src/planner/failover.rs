@@ -1,6 +1,7 @@
 //! Takes a running failover through its phases.
 
 mod forensics;
+mod watchdog;
 
 use crate::model::*;
 use crate::planner::service::power_off::RunningFailover;
@@ -9,7 +10,7 @@ use crate::policy::Policy;
 use crate::rules::gates::Trigger;
 use crate::rules::leader_state::deadlines::Excuse;
 use crate::state::NodeRecord;
-use crate::state::steps::failover::{ATTACH, ISOLATE, POWER_OFF, RESTORE, SHUT_DOWN};
+use crate::state::steps::failover::{ATTACH, END_LEASE, ISOLATE, POWER_OFF, RESTORE, SHUT_DOWN};
 use vocabulary::*;
 
 /// Minimum time for a shutdown that is sent again, enough for two BMC reads. Lower: a shutdown that has just finished is missed. Higher: a
@@ -37,7 +38,7 @@ impl<'a> PlanContext<'a> {
             }
             // A failover in place gives the node its volumes back, so no isolation protects against a false power reading. Wait while the
             // node shows life.
-            Phase::Moving if plan.decision.is_in_place() && self.shows_life(&plan.decision.from) => {
+            Phase::Moving if must_be_off(plan) && self.shows_life(&plan.decision.from) => {
                 output
                     .wait(Subject::Plan(plan.id), Waiting::StillRunning { node: plan.decision.from.clone() });
             }
@@ -105,7 +106,10 @@ impl<'a> PlanContext<'a> {
         let tried = self.power_off_tried(plan, from);
         match self.state.prove_fence(plan, from, policy, tried) {
             Ok(_) => output.propose(self.leader, Step::Place { plan: plan.id, tried }),
-            Err(reason) => self.await_proof(plan, policy, reason, output),
+            Err(reason) => {
+                self.await_proof(plan, policy, reason, output);
+                self.end_lease(plan, policy, from, output);
+            }
         }
     }
 
@@ -125,7 +129,11 @@ impl<'a> PlanContext<'a> {
         if !steps.is_empty() && plan.powered_off().is_none() {
             output.wait(Subject::Plan(plan.id), Waiting::IsolationUnproven { steps });
         }
-        output.wait(Subject::Plan(plan.id), missing);
+        // With a watchdog, nobody has to confirm the power.
+        let has_watchdog = !END_LEASE.ready(self.state, plan).is_empty();
+        if !has_watchdog || !matches!(missing, Waiting::PowerProofMissing { .. }) {
+            output.wait(Subject::Plan(plan.id), missing);
+        }
 
         // Last, so that a failing preemption is what a stuck failover names.
         self.preempt(plan, policy, output);
@@ -208,4 +216,9 @@ impl<'a> PlanContext<'a> {
             (_, _, _) => {}
         }
     }
+}
+
+/// True if the node is about to get its instance back, and its fence rests on its power being off.
+fn must_be_off(plan: &Plan) -> bool {
+    plan.decision.is_in_place() && !plan.proof.as_ref().is_some_and(FenceProof::rests_on_watchdog)
 }

@@ -20,8 +20,12 @@ impl PlanContext<'_> {
     ) {
         let node = record.node.name.clone();
         let subject = Subject::Node(node.clone());
+        let may_be_on = record.offered_to().is_some()
+            || record.has_only_watchdog()
+            || (proof.rests_on_watchdog() && !proof.holds_only_while_off());
+
         match unclean {
-            _ if record.offered_to().is_some() => output.wait(subject, Waiting::Quarantined),
+            _ if may_be_on => output.wait(subject, Waiting::Quarantined),
             _ if self.is_on_again(record, proof) => {
                 output.wait(subject, Waiting::QuarantinedButOn { node });
                 self.power_off_again(record, output);

@@ -115,8 +115,9 @@ impl PlanContext<'_> {
         output: &PlanOutput,
     ) -> Result<UnknownReason, Waiting> {
         let progress = self.stop_progress(plan, policy, stop, from);
-        let has_fault =
-            plan.decision.fault.is_some() || progress.as_ref().is_ok_and(|it| it.has_blocking_fault);
+        let has_fault = plan.decision.fault.is_some()
+            || plan.decision.cause.is_precaution()
+            || progress.as_ref().is_ok_and(|it| it.has_blocking_fault);
         let trigger =
             if has_fault && !from.is_down() { Trigger::StopWithFault } else { Trigger::StopPending };
 

@@ -333,6 +333,11 @@ pub const KEYS: &[PolicyKey] = &[
         ValueKind::Bool,
         "move a service whose node has lost a link or volume that a spare reaches, by a fence if it cannot stop; unset: `true`",
     ),
+    key(
+        "services.move_on_critical_hardware",
+        ValueKind::Bool,
+        "move a service cleanly off a node whose BMC reports critical hardware, if a healthy spare runs; unset: `false`",
+    ),
     optional(
         "services.release_after",
         ValueKind::Time,

@@ -41,6 +41,7 @@ fn the_list_of_keys_is_the_document() {
         moves: true,
         fault_after: Some(Millis::secs(2)),
         move_on_node_fault: Some(false),
+        move_on_critical_hardware: true,
         power_on: true,
     };
     policy.applies = Applies {

@@ -34,7 +34,9 @@ fn failing_fence(
         // What the providers cannot prove, and having nothing to isolate, get more precise reasons later.
         let needs = power_needs(state, record, &|_| None, || state.warm_spare_for(record).is_some());
         if needs.iter().any(|need| *need != PowerNeed::NothingToIsolate) {
-            let last = Some("it has no fence device".to_owned());
+            let watchdog =
+                state.watchdog_obstacle(from).map(|it| format!(", and its watchdog is no fence: {it}"));
+            let last = Some(format!("it has no fence device{}", watchdog.unwrap_or_default()));
             return Some(Waiting::PowerProofMissing { node, last, isolation_alone: After::Never });
         }
     }

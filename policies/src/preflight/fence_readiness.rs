@@ -59,9 +59,13 @@ impl FenceReadiness {
 
     /// All findings in one line; `None` if there are none.
     pub fn summary(&self) -> Option<String> {
-        let lines: Vec<String> = self.findings().map(|it| format!("{} ({})", it.fault, it.detail)).collect();
+        let faults = self.faults();
         let state = if self.blocker().is_some() { "cannot be fenced" } else { "fencing at risk" };
-        (!lines.is_empty()).then(|| format!("{state}: {}", lines.join("; ")))
+        (!faults.is_empty()).then(|| format!("{state}: {faults}"))
+    }
+
+    pub(crate) fn faults(&self) -> String {
+        Vec::from_iter(self.findings().map(|it| format!("{} ({})", it.fault, it.detail))).join("; ")
     }
 }
 
@@ -166,6 +170,17 @@ impl FenceChecks {
         let Some(entry) = self.nodes.get_mut(node) else { return };
         entry.progress = CheckProgress::Requested { by_operator: true };
         self.schedule(node, Mono(0));
+    }
+
+    /// Has the node checked now, or again if its check runs.
+    pub(crate) fn repeat(&mut self, node: &NodeId, now: Mono) {
+        let Some(entry) = self.nodes.get_mut(node) else { return };
+
+        let is_requested = matches!(entry.progress, CheckProgress::Requested { .. });
+        if self.checks.in_flight().contains(node) && !is_requested {
+            entry.progress = CheckProgress::Requested { by_operator: false };
+        }
+        self.schedule(node, now);
     }
 
     /// Reschedules the node's next check. A running check schedules the next one when it ends.

@@ -4,7 +4,7 @@
 
 use crate::model::{Fence, FenceRequirements, PowerReason, Requirement};
 use crate::preflight::readiness::TroubleLookup;
-use crate::state::{ClusterState, DiskCopy, InstanceRecord};
+use crate::state::{ClusterState, DiskCopy, InstanceRecord, WatchdogObstacle};
 use core::net::IpAddr;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -52,6 +52,11 @@ pub enum PowerNeed {
     DrbdVolume {
         volume: VolumeId,
     },
+    /// The node's watchdog is its last fencing level, and completes no fence now.
+    Watchdog {
+        node: NodeId,
+        obstacle: WatchdogObstacle,
+    },
 }
 
 impl fmt::Display for PowerNeed {
@@ -98,8 +103,11 @@ impl fmt::Display for PowerNeed {
             PowerNeed::DrbdVolume { volume } => {
                 write!(
                     f,
-                    "only the power-off stops a node from using DRBD volume {volume}; a second fence device would help"
+                    "only the power-off stops a node from using DRBD volume {volume}; a watchdog or a second fence device would help"
                 )
+            }
+            PowerNeed::Watchdog { node, obstacle } => {
+                write!(f, "the watchdog of {node} is no fence: {obstacle}")
             }
         }
     }
@@ -122,8 +130,29 @@ pub(crate) fn expected_requirements(
     }))
 }
 
-/// Why a fence of the instance's node would need the power seen off; empty if isolation alone would complete it.
+/// Why a fence of the instance's node would need the power seen off; empty if its watchdog or isolation alone would complete it.
 pub(crate) fn power_needs(
+    state: &ClusterState,
+    record: &InstanceRecord,
+    trouble: TroubleLookup,
+    has_warm_spare: impl FnOnce() -> bool,
+) -> Vec<PowerNeed> {
+    let home = state.nodes.get(&record.node);
+    if home.is_some_and(|it| state.watchdog_times(it).is_some()) {
+        return vec![];
+    }
+
+    let needs = isolation_needs(state, record, trouble, has_warm_spare);
+    match home.and_then(|it| state.watchdog_obstacle(it)) {
+        // The operator has chosen the watchdog, so the other ways would only mislead.
+        Some(obstacle) if !needs.is_empty() => {
+            vec![PowerNeed::Watchdog { node: record.node.clone(), obstacle }]
+        }
+        Some(_) | None => needs,
+    }
+}
+
+fn isolation_needs(
     state: &ClusterState,
     record: &InstanceRecord,
     trouble: TroubleLookup,
@@ -131,7 +160,7 @@ pub(crate) fn power_needs(
 ) -> Vec<PowerNeed> {
     let Some(requirements) = expected_requirements(state, record) else { return vec![] };
 
-    // No setting removes this need, so the others would only mislead.
+    // No isolation removes this need, so the others would only mislead.
     if let Some(volume) = record.replications.keys().next() {
         return vec![PowerNeed::DrbdVolume { volume: volume.clone() }];
     }

@@ -1,11 +1,11 @@
-//! Why a spare that fits may still fail to start. Such a spare is chosen last, but is never excluded: it is better than no spare.
+//! Why a spare that fits may still fail to start, or fail soon after. Such a spare is chosen last, but is never excluded: it is better than no spare.
 
 use crate::model::{DrillResult, StartMethod};
 use crate::state::NodeRecord;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use utoipa::ToSchema;
-use vocabulary::{DeviceCheck, FenceFault, NodeId};
+use vocabulary::{DeviceCheck, FenceFault, HealthSeverity, NodeId};
 
 /// Risks, from least to most serious. A failed drill is less serious than a failed check: the spare may have been repaired since its drill,
 /// while a check is at most minutes old.
@@ -14,7 +14,9 @@ use vocabulary::{DeviceCheck, FenceFault, NodeId};
 pub enum Risk {
     BootUnverified,
     Unchecked,
+    HardwareWarning,
     DrillFailed,
+    HardwareCritical,
     BootOverride,
 }
 
@@ -28,6 +30,15 @@ impl Risk {
 
     /// The worst risk of starting the spare in this way.
     pub(crate) fn of(spare: &NodeRecord, boot: Option<Risk>, start: StartMethod) -> Option<Risk> {
+        let of_hardware = match spare.hardware_severity() {
+            HealthSeverity::Ok => None,
+            HealthSeverity::Warning => Some(Risk::HardwareWarning),
+            HealthSeverity::Critical => Some(Risk::HardwareCritical),
+        };
+        Risk::of_start(spare, boot, start).max(of_hardware)
+    }
+
+    fn of_start(spare: &NodeRecord, boot: Option<Risk>, start: StartMethod) -> Option<Risk> {
         let boot = match start {
             StartMethod::PowerOn | StartMethod::PowerCycle => boot,
             StartMethod::Kexec | StartMethod::Deploy => None,
@@ -46,6 +57,8 @@ impl fmt::Display for Risk {
         f.write_str(match self {
             Risk::BootUnverified => "its BMC lists no boot targets and may refuse `boot_device`",
             Risk::Unchecked => "its holder has not checked this instance yet",
+            Risk::HardwareWarning => "its BMC warns of a hardware fault",
+            Risk::HardwareCritical => "its BMC reports critical hardware",
             Risk::DrillFailed => "its last drill failed",
             Risk::BootOverride => "its BMC does not support `boot_device`",
         })
@@ -61,7 +74,13 @@ pub struct LastResort {
 
 impl fmt::Display for LastResort {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "the best spare, {}, may not start: {}", self.spare, self.risk)
+        let danger = match self.risk {
+            Risk::HardwareWarning | Risk::HardwareCritical => "may fail",
+            Risk::BootUnverified | Risk::Unchecked | Risk::DrillFailed | Risk::BootOverride => {
+                "may not start"
+            }
+        };
+        write!(f, "the best spare, {}, {danger}: {}", self.spare, self.risk)
     }
 }
 

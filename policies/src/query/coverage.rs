@@ -43,6 +43,9 @@ pub struct Coverage {
     /// The instances that would wait for an operator if their server died together with its BMC, each with the reasons.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub needs_power_off: BTreeMap<InstanceId, Vec<PowerNeed>>,
+    /// The services whose node a watchdog can fence. Each stops if its node has no majority of the members for the time of the lease.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub leases: BTreeMap<InstanceId, LeaseTimes>,
     /// What the spare of each covered instance cannot test of the way from the clients to the service.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub untested: BTreeMap<InstanceId, Vec<String>>,
@@ -143,7 +146,7 @@ impl Coverage {
         }
     }
 
-    /// Like `of`, but leaves `needs_power_off`, `untested`, `move_limits` and `last_ran` empty. They are expensive, and no problem or metric depends on them.
+    /// Like `of`, but leaves `needs_power_off`, `leases`, `untested`, `move_limits` and `last_ran` empty. They are expensive, and no problem or metric depends on them.
     pub fn without_power_needs(state: &ClusterState, view: &View) -> Coverage {
         let mut coverage = Coverage::without_delays(state, view);
         coverage.uncover_delayed(state, view);
@@ -171,6 +174,9 @@ impl Coverage {
             let needs = power_needs(state, record, &|check| troubles.get(check), has_warm_spare);
             if !needs.is_empty() {
                 self.needs_power_off.insert(name.clone(), needs);
+            }
+            if let Some(times) = state.nodes.get(&record.node).and_then(|it| state.watchdog_times(it)) {
+                self.leases.insert(name.clone(), times);
             }
         }
     }

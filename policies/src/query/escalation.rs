@@ -116,7 +116,7 @@ impl Service<'_> {
             if state.limit_on_fault_moves(record, view.at).is_some() {
                 return None;
             }
-            if holding.faults.iter().any(|it| it.is_confirmed) {
+            if holding.has_confirmed_fault() {
                 return pending("as soon as a spare that does not have the fault can take it".to_owned());
             }
             return pending(format!("once the fault has lasted {limit}, and a spare does not have it"));

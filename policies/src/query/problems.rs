@@ -13,6 +13,7 @@ mod instances;
 mod nodes;
 mod reachability;
 mod services;
+mod watchdogs;
 mod writers;
 
 pub use crate::model::severity::Severity;
@@ -142,8 +143,12 @@ pub enum ProblemCode {
     CertificateExpiring,
     /// An instance would not survive the loss of its node.
     Unprotected,
+    /// A node's BMC reports a fault of the hardware, and nobody has acknowledged it.
+    HardwareFault,
     /// A fence device has a fault, but the node can be fenced.
     FencingAtRisk,
+    /// A node's watchdog is meant to be a fence and is none, or the node's lease has a fault.
+    WatchdogFault,
     /// A node's BMC has stopped answering, or its switch port has failed a check.
     DeviceFault,
     /// A member gets no heartbeats from a working node.
@@ -164,7 +169,7 @@ pub enum ProblemCode {
     HardwareMismatch,
     /// A spare failed its drill.
     DrillFailed,
-    /// The only spare may not start.
+    /// The only spare may not start, or has a hardware fault.
     LastResort,
     /// A mirror copy, or the DRBD replica that an instance runs on, has a fault.
     DiskCopyFault,
@@ -214,6 +219,8 @@ impl ProblemCode {
                 | ProblemCode::SpareCutOff
                 | ProblemCode::SpareDiffers
                 | ProblemCode::DeviceFault
+                | ProblemCode::HardwareFault
+                | ProblemCode::WatchdogFault
                 | ProblemCode::AgentSilent
                 | ProblemCode::AgentMisconfigured
                 | ProblemCode::HolderOutdated

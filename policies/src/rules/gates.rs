@@ -59,7 +59,9 @@ impl Trigger {
             | Cause::Hung
             | Cause::ServiceFailed
             | Cause::ShuttingDown
-            | Cause::DiskFailed => Failure,
+            | Cause::NoLease
+            | Cause::DiskFailed
+            | Cause::HardwareCritical => Failure,
         }
     }
 }

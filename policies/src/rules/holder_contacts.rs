@@ -132,15 +132,11 @@ impl HolderMessages {
     }
 }
 
-fn has_confirmed_fault(holding: Option<&Holding>) -> bool {
-    holding.is_some_and(|it| it.faults.iter().any(|fault| fault.is_confirmed))
-}
-
 impl HolderContacts {
     /// Notes the report that a poll has brought.
     pub(crate) fn record(&mut self, node: &NodeId, status: &HolderStatus, Arrival { heard, .. }: Arrival) {
         let contact = self.contacts.entry(node.clone()).or_default();
-        contact.hear(heard, || has_confirmed_fault(status.holding.as_ref()));
+        contact.hear(heard, || status.holding.as_ref().is_some_and(Holding::has_confirmed_fault));
         contact.is_ahead = true;
 
         if heard.is_some() {
@@ -206,7 +202,8 @@ impl HolderContacts {
             contact.wakeable_at = Some(lease_time);
         }
         if evidence == HelloEvidence::RepeatsLog {
-            contact.hear(heard, || has_confirmed_fault(state.nodes.get(&node).and_then(NodeRecord::holding)));
+            let holding = || state.nodes.get(&node).and_then(NodeRecord::holding);
+            contact.hear(heard, || holding().is_some_and(Holding::has_confirmed_fault));
         }
     }
 

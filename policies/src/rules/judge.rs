@@ -356,12 +356,7 @@ impl<'a> Case<'a> {
     /// True if no probe can tell a dead agent from a dead machine, and the holder's next message is not overdue yet.
     fn awaits_holder(&self, observation: &Observation) -> bool {
         let has_no_probe = matches!(observation, Observation::Silent { probe: ProbeResult::NoProbe, .. });
-        if !has_no_probe || !self.record.has_current_report() {
-            return false;
-        }
-
-        let since = self.leader_state.holder_heard_at(self.record).unwrap_or(self.leader_state.took_over);
-        self.leader_state.listened_since(since, self.now) <= REPORT_GAP_MAX
+        has_no_probe && self.record.has_current_report() && !self.is_holder_silent()
     }
 
     /// True if the node answers the other members' probes, but not the leader's. Its holder's silence then says nothing.

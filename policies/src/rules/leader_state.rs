@@ -3,7 +3,10 @@
 
 mod cut_off;
 pub(crate) mod deadlines;
+mod lease_refusals;
 mod signs_of_life;
+
+pub use lease_refusals::LeaseRefusals;
 
 use crate::model::{Intent, Phase, Step, Verdict};
 use crate::policy::{Detection, Policy};
@@ -132,6 +135,8 @@ pub(crate) struct LeaderState {
     /// Effects that this process is executing (`None`), or whose outcome is not in the log yet. They are kept across leader changes: a
     /// re-elected leader must not resend an effect that still runs.
     pub(crate) in_flight: BTreeMap<LogIndex, Option<Outcome>>,
+    /// The health that BMCs have reported and that may not be in the log yet.
+    pub(crate) health: BTreeMap<NodeId, HardwareHealth>,
     /// Hardware that agents have reported and that may not be in the log yet.
     pub(crate) found: BTreeMap<NodeId, Box<Capabilities>>,
     /// When this member last applied an entry that recorded each node's hardware.
@@ -151,6 +156,8 @@ pub(crate) struct LeaderState {
     pub(crate) holders: HolderContacts,
     pub(crate) lease: LeaseClock,
     pub(crate) stopwatches: Stopwatches,
+    /// By the token of the step that has ended a node's lease.
+    pub(crate) lease_refusals: BTreeMap<LogIndex, LeaseRefusals>,
 }
 
 impl LeaderState {
@@ -461,6 +468,8 @@ pub(crate) fn effect_max(action: &Action, policy: &Policy) -> Millis {
         Action::StopService { .. } | Action::StartService { .. } => Millis(0),
         // A late preemption finds a newer key, and does nothing.
         Action::Preempt { .. } => Millis(0),
+        // Each member grants a lease by its own state, and sends nothing to end one.
+        Action::EndLease { .. } => Millis(0),
         Action::ShutDown { .. }
         | Action::PowerOff { .. }
         | Action::PowerOn { .. }

@@ -37,10 +37,11 @@ pub(crate) struct Choice {
 }
 
 impl Choice {
-    /// Chooses the instance's own node. That node is off after its fence, so it starts like a cold spare.
+    /// Chooses the instance's own node. That node is off after its fence, so it starts like a cold spare, unless a watchdog is all that it has.
     pub(crate) fn in_place(home: &NodeRecord) -> Choice {
         let spare = home.node.name.clone();
-        Choice { spare, start: StartMethod::PowerOn, risk: None, gives_up: vec![], runners_up: vec![] }
+        let start = if home.has_only_watchdog() { StartMethod::Warm } else { StartMethod::PowerOn };
+        Choice { spare, start, risk: None, gives_up: vec![], runners_up: vec![] }
     }
 }
 
@@ -109,7 +110,7 @@ impl SpareCandidate<'_> {
     fn disqualifying_risk(&self, request: &PlacementRequest) -> Option<String> {
         let from = request.from;
         let has_failed = from.is_down() || matches!(from.verdict, Verdict::Failed(_));
-        let has_fault = from.holding().is_some_and(|it| it.faults.iter().any(|fault| fault.is_confirmed));
+        let has_fault = from.holding().is_some_and(|it| it.has_confirmed_fault());
 
         let may_try = has_failed || has_fault || from.is_shutting_down() || self.is_named;
         if may_try { None } else { self.start_risk(request.instance) }

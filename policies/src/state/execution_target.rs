@@ -54,9 +54,10 @@ impl ClusterState {
             Some(_) | None => Ok(ExecutionTarget::Power(self.fence_level(&record.node, level))),
         };
         match action {
-            Action::StopService { .. } | Action::StartService { .. } | Action::Preempt { .. } => {
-                Err(Refusal::NotConfigured(format!("only a holder can {action}")))
-            }
+            Action::StopService { .. }
+            | Action::StartService { .. }
+            | Action::Preempt { .. }
+            | Action::EndLease { .. } => Err(Refusal::NotConfigured(format!("only a holder can {action}"))),
             Action::Diagnose { .. } => Ok(ExecutionTarget::Power(self.fence_level(&record.node, 0))),
             Action::PowerOff { level, .. } => switch(*level),
             Action::ShutDown { .. } | Action::PowerOn { .. } | Action::Interrupt { .. } => switch(0),

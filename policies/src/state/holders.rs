@@ -101,10 +101,8 @@ impl NodeRecord {
 
     /// True if the service has used up its restarts, or has lacked a link or a volume for longer than the policy allows.
     pub(crate) fn has_failed_service(&self) -> bool {
-        self.holding().is_some_and(|it| {
-            matches!(it.state, ServiceState::Failed { .. })
-                || it.faults.iter().any(|fault| fault.is_confirmed)
-        })
+        self.holding()
+            .is_some_and(|it| matches!(it.state, ServiceState::Failed { .. }) || it.has_confirmed_fault())
     }
 
     pub(crate) fn has_failure_to_approve(&self) -> bool {
@@ -178,6 +176,13 @@ impl ClusterState {
             (HolderOrder::Hold(assignment), Some(placed)) => (assignment, placed),
             (order, _) => return order,
         };
+        let needs_lease = record.lease.as_ref().is_some_and(|it| it.terms.is_some());
+        if needs_lease && !status.version.is_some_and(|it| it.has(Feature::Leases)) {
+            return wait("this ha-agent is too old for a lease");
+        }
+        if record.open_watchdog_drill().is_some() {
+            return wait("a drill of its watchdog is about to reset the node");
+        }
         if let Some(why) =
             self.blocker_during_release(placed, record).or_else(|| self.start_blocker(placed, record))
         {

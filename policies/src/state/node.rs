@@ -5,9 +5,11 @@ pub(super) mod blocklist;
 mod cloud;
 pub(crate) mod document;
 pub(super) mod drill;
+pub(super) mod hardware;
 mod members;
 pub(super) mod old_disk;
 mod release;
+pub(super) mod watchdog;
 mod wiring;
 
 use crate::model::{Evidence, FenceProof, Phase, Plan, StartMethod, Verdict, Waiting};
@@ -63,12 +65,20 @@ pub struct NodeRecord {
     /// The hardware that its agent last reported; `None`: no report yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub found: Option<Box<Capabilities>>,
+    /// Absent while its BMC reports the hardware as ok, or says nothing of it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hardware_fault: Option<Box<HardwareFault>>,
     /// The result of the outlet wiring check for each fencing level; matters only for the driver `agent`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub wirings: Vec<Wiring>,
     /// Its running or last drill.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub drill: Option<Box<Drill>>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub watchdog_drill: Option<Box<WatchdogDrill>>,
+    /// Absent if the node has never needed a lease.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lease: Option<Box<NodeLease>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub old_disk: Option<Box<OldDisk>>,
     /// The last report of the node's holder process; `None` if no holder has ever reported from the node.
@@ -153,6 +163,8 @@ impl Indexed for NodeRecord {
             || self.has_failed_service()
             || self.is_shutting_down()
             || self.has_failed_disk()
+            || self.serves_on_critical_hardware()
+            || self.lacks_grants_since().is_some()
     }
 }
 
@@ -226,8 +238,11 @@ impl NodeRecord {
             confirmed_off: None,
             operations: vec![],
             found: None,
+            hardware_fault: None,
             wirings: vec![],
             drill: None,
+            watchdog_drill: None,
+            lease: None,
             old_disk: None,
             holder: None,
             leftovers: None,

@@ -295,6 +295,11 @@ impl ClusterState {
             return ServiceHealth::new(ServiceCondition::Unknown, Some(trouble));
         }
         let Some(holding) = home.holding_of(record) else {
+            if home.lacks_grants_since().is_some() {
+                let trouble = "no majority of the members grants its node's lease".to_owned();
+                return ServiceHealth::new(ServiceCondition::Failed, Some(trouble));
+            }
+
             let old = || home.holding()?.state.trouble().map(str::to_owned);
             let trouble = self.held_elsewhere(record).map(|reason| reason.to_string()).or_else(old);
             return ServiceHealth::new(ServiceCondition::Starting, trouble);

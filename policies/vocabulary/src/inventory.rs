@@ -13,6 +13,7 @@ pub(crate) mod requirement;
 pub(crate) mod service;
 pub(crate) mod service_check;
 pub(crate) mod shared_volume;
+pub(crate) mod watchdog;
 
 use crate::base::capability::{Bytes, Capabilities};
 use crate::base::http_url::HttpUrl;
@@ -30,6 +31,7 @@ use service::{Address, LinkName, Mount, UnitName};
 use service_check::{ServiceCheck, ServiceChecks};
 use std::collections::{BTreeMap, BTreeSet};
 use utoipa::ToSchema;
+use watchdog::WatchdogLevel;
 
 /// The configuration of a physical server.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -49,6 +51,9 @@ pub struct Node {
     /// Fencing topology: level 1 first. A node without levels cannot be fenced by power.
     #[serde(default, deserialize_with = "exact_vec", skip_serializing_if = "Vec::is_empty")]
     pub fencing: Vec<FenceDevice>,
+    /// Its watchdog as the last fencing level, for services.
+    #[serde(default, skip_serializing_if = "WatchdogLevel::is_empty")]
+    pub watchdog: WatchdogLevel,
     /// The switch ports that its NICs are connected to; port `i` carries network `i` of an instance.
     #[serde(default, deserialize_with = "exact_vec", skip_serializing_if = "Vec::is_empty")]
     pub ports: Vec<SwitchPort>,

@@ -174,7 +174,7 @@ fn acceptor(config: &Config) -> Result<Option<TlsAcceptor>, ServeError> {
     let build = || -> Result<ServerConfig, Box<dyn std::error::Error + Send + Sync>> {
         let chain = CertificateDer::pem_slice_iter(chain.as_bytes()).collect::<Result<Vec<_>, _>>()?;
         let key = PrivateKeyDer::from_pem_slice(key.as_bytes())?;
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = transport::tls::provider();
         Ok(ServerConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()?
             .with_no_client_auth()

@@ -42,20 +42,23 @@ pub struct MemberTls {
     pub client: Arc<rustls::ClientConfig>,
 }
 
+/// The protocol between members has no pre-vote.
+pub(crate) const PRE_VOTE: bool = false;
+
 /// Election, lease and time limits.
 ///
 /// With the defaults a silent leader is replaced 0.7 s to 1.0 s after its last heartbeat: followers first wait out its lease
-/// (`election_max`), then a random time between `election_min` and `election_max`, rounded up to openraft's tick (1.5 heartbeats). A leader
+/// (`election_max`), then a random time between `election_min` and `election_max`. A leader
 /// whose process has ended is replaced after `election_min` (`succession.rs`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timing {
-    /// The heartbeat interval. openraft ticks every 1.5 heartbeats. A lower value costs CPU; a higher one delays elections.
+    /// The heartbeat interval. A lower value costs CPU; a higher one needs longer election timeouts.
     pub heartbeat: Millis,
     /// The shortest election timeout, after which a follower may campaign. It is also the usual length of the lease that a leader needs in
     /// order to act (R5).
     pub election_min: Millis,
     /// The longest election timeout. For this long after contact with the leader, a follower also refuses to vote for anyone else (openraft
-    /// 0.9.25 `engine_config.rs:56`, `engine_impl.rs:305`).
+    /// 0.10.2 `EngineConfig::new`, `Engine::handle_vote_req`).
     pub election_max: Millis,
     /// After this long a proposal or barrier returns "outcome unknown"; a proposal later while large entries are still arriving.
     pub propose_limit: Millis,
@@ -183,13 +186,13 @@ impl Timing {
             "heartbeat",
             self.heartbeat,
             Millis(2),
-            "openraft's tick is 1.5 heartbeats in whole milliseconds",
+            "some timers are half a heartbeat, in whole milliseconds",
         )?;
         at_least(
             "election_min",
             self.election_min,
             Millis(self.heartbeat.0.saturating_mul(3)),
-            "a lease must outlive one lost heartbeat, and heartbeats go out every 1.5 heartbeat intervals",
+            "a lease must outlive one lost heartbeat, and older releases send one only every 1.5 intervals",
         )?;
         at_least(
             "election_max",

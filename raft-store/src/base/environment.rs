@@ -4,8 +4,8 @@
 //! a real machine; a simulation supplies one with faults.
 //! What it never does: distinguish a real machine from a simulated one.
 
-use redb::StorageBackend;
 use redb::backends::InMemoryBackend;
+use redb::{BackendError, StorageBackend};
 use std::fmt::Debug;
 use std::future::Future;
 use std::io;
@@ -116,20 +116,20 @@ impl Workers {
 pub(crate) struct RedbBackend(pub(crate) Arc<dyn BlockStore>);
 
 impl StorageBackend for RedbBackend {
-    fn len(&self) -> Result<u64, io::Error> {
-        self.0.len()
+    fn len(&self) -> Result<u64, BackendError> {
+        Ok(self.0.len()?)
     }
-    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), io::Error> {
-        self.0.read(offset, out)
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
+        Ok(self.0.read(offset, out)?)
     }
-    fn set_len(&self, len: u64) -> Result<(), io::Error> {
-        self.0.set_len(len)
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
+        Ok(self.0.set_len(len)?)
     }
-    fn sync_data(&self) -> Result<(), io::Error> {
-        self.0.sync()
+    fn sync_data(&self) -> Result<(), BackendError> {
+        Ok(self.0.sync()?)
     }
-    fn write(&self, offset: u64, data: &[u8]) -> Result<(), io::Error> {
-        self.0.write(offset, data)
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
+        Ok(self.0.write(offset, data)?)
     }
 }
 
@@ -162,7 +162,7 @@ impl MemoryBlockStore {
 
 impl BlockStore for MemoryBlockStore {
     fn len(&self) -> io::Result<u64> {
-        self.0.len()
+        Ok(self.0.len()?)
     }
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
         // redb's in-memory backend panics on an out-of-range read.
@@ -170,13 +170,13 @@ impl BlockStore for MemoryBlockStore {
         if end.is_none_or(|end| self.0.len().is_ok_and(|length| end > length)) {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
-        self.0.read(offset, out)
+        Ok(self.0.read(offset, out)?)
     }
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        self.0.write(offset, data)
+        Ok(self.0.write(offset, data)?)
     }
     fn set_len(&self, len: u64) -> io::Result<()> {
-        self.0.set_len(len)
+        Ok(self.0.set_len(len)?)
     }
     fn sync(&self) -> io::Result<()> {
         Ok(())

@@ -169,7 +169,7 @@ pub(crate) struct PeerPosition {
 pub(crate) fn bound(me: u64, positions: &BTreeMap<u64, PeerPosition>) -> Option<(u64, Option<LogId>)> {
     let newest = positions.values().max_by_key(|it| it.last)?;
     let is_complete = newest.voters.iter().all(|id| *id == me || positions.contains_key(id));
-    Some((positions.values().map(|it| it.term).max()?, newest.last)).filter(|_| is_complete)
+    is_complete.then_some((positions.values().map(|it| it.term).max()?, newest.last))
 }
 
 #[cfg(test)]

@@ -4,28 +4,57 @@
 //! every openraft value field by field, in both directions.
 //! What it never does: I/O.
 
-use openraft::{CommittedLeaderId, EntryPayload};
+use openraft::EntryPayload;
+use openraft::impls::OneshotResponder;
+use openraft::impls::leader_id_adv::LeaderId;
+use openraft::type_config::alias::{
+    EntryOf, LogIdOf, SnapshotMetaOf, SnapshotOf, StoredMembershipOf, VoteOf, WatchReceiverOf,
+};
 use policies::{Applied, MemberId, Proposal, Rejected};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 use std::sync::Arc;
 
 openraft::declare_raft_types!(
     /// The types that openraft works with.
     pub(crate) Types:
-        D = Proposal,
+        D = Proposed,
         R = ApplyReply,
         NodeId = u64,
         Node = MemberAddress,
-        Entry = openraft::Entry<Types>,
-        SnapshotData = SnapshotData,
-        AsyncRuntime = openraft::TokioRuntime,
+        Responder<T> = OneshotResponder<Self, T>,
 );
 
-pub(crate) type Entry = openraft::Entry<Types>;
+pub(crate) type Entry = EntryOf<Types>;
+pub(crate) type RaftLogId = LogIdOf<Types>;
+pub(crate) type RaftVote = VoteOf<Types>;
+pub(crate) type Membership = openraft::Membership<u64, MemberAddress>;
+pub(crate) type StoredMembership = StoredMembershipOf<Types>;
+pub(crate) type Metrics = openraft::RaftMetrics<Types>;
 /// An encoded state. openraft and the disk's writer share it, because it can have tens of megabytes.
 pub(crate) type SnapshotData = Arc<Vec<u8>>;
-pub(crate) type SnapshotMeta = openraft::SnapshotMeta<u64, MemberAddress>;
+pub(crate) type SnapshotMeta = SnapshotMetaOf<Types>;
+pub(crate) type Snapshot = SnapshotOf<Types, SnapshotData>;
+
+/// Gives openraft's receiver of metrics a `Debug`.
+pub(crate) struct MetricsWatch(pub(crate) WatchReceiverOf<Types, Metrics>);
+
+impl fmt::Debug for MetricsWatch {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("MetricsWatch")
+    }
+}
+
+/// A proposal with the `Display` that openraft wants for its log lines.
+#[derive(Clone, Debug)]
+pub(crate) struct Proposed(pub(crate) Proposal);
+
+impl fmt::Display for Proposed {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("a proposal")
+    }
+}
 
 /// The result of applying an entry; `None` for openraft's own entries.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -65,7 +94,7 @@ pub(crate) struct LogId {
     pub(crate) index: u64,
 }
 
-/// A vote. Ordered by term, then member, then committed, as openraft orders it without `single-term-leader`.
+/// A vote. Ordered by term, then member, then committed, as openraft orders it with `leader_id_adv`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Vote {
     pub(crate) term: u64,
@@ -102,46 +131,51 @@ pub(crate) struct SnapshotHead {
     pub(crate) last: Option<LogId>,
     pub(crate) members_at: Option<LogId>,
     pub(crate) members: StoredMembers,
+    /// Only openraft 0.9 has a use for it.
     pub(crate) id: String,
 }
 
-impl From<openraft::LogId<u64>> for LogId {
-    fn from(id: openraft::LogId<u64>) -> Self {
+impl From<RaftLogId> for LogId {
+    fn from(id: RaftLogId) -> Self {
         LogId { term: id.leader_id.term, member: id.leader_id.node_id, index: id.index }
     }
 }
 
-impl From<LogId> for openraft::LogId<u64> {
+impl From<LogId> for RaftLogId {
     fn from(id: LogId) -> Self {
-        openraft::LogId::new(CommittedLeaderId::new(id.term, id.member), id.index)
+        RaftLogId::new(LeaderId { term: id.term, node_id: id.member }, id.index)
     }
 }
 
-impl From<openraft::Vote<u64>> for Vote {
-    fn from(vote: openraft::Vote<u64>) -> Self {
+impl From<RaftVote> for Vote {
+    fn from(vote: RaftVote) -> Self {
         Vote { term: vote.leader_id.term, member: vote.leader_id.node_id, committed: vote.committed }
     }
 }
 
-impl From<Vote> for openraft::Vote<u64> {
+impl From<Vote> for RaftVote {
     fn from(vote: Vote) -> Self {
         match vote.committed {
-            true => openraft::Vote::new_committed(vote.term, vote.member),
-            false => openraft::Vote::new(vote.term, vote.member),
+            true => RaftVote::new_committed(vote.term, vote.member),
+            false => RaftVote::new(vote.term, vote.member),
         }
     }
 }
 
-impl From<&openraft::Membership<u64, MemberAddress>> for StoredMembers {
-    fn from(membership: &openraft::Membership<u64, MemberAddress>) -> Self {
+impl From<&Membership> for StoredMembers {
+    fn from(membership: &Membership) -> Self {
         let addresses = membership.nodes().map(|(&id, address)| (id, address.clone())).collect();
         StoredMembers { voters: membership.get_joint_config().clone(), addresses }
     }
 }
 
-impl From<StoredMembers> for openraft::Membership<u64, MemberAddress> {
-    fn from(members: StoredMembers) -> Self {
-        openraft::Membership::new(members.voters, members.addresses)
+impl From<StoredMembers> for Membership {
+    fn from(StoredMembers { voters, mut addresses }: StoredMembers) -> Self {
+        // A voter without an address is all that `new` refuses.
+        for &voter in voters.iter().flatten() {
+            addresses.entry(voter).or_default();
+        }
+        Membership::new(voters, addresses).unwrap_or_default()
     }
 }
 
@@ -149,7 +183,7 @@ impl From<&Entry> for LogEntry {
     fn from(entry: &Entry) -> Self {
         let content = match &entry.payload {
             EntryPayload::Blank => EntryContent::Blank,
-            EntryPayload::Normal(proposal) => EntryContent::Proposal(proposal.clone()),
+            EntryPayload::Normal(Proposed(proposal)) => EntryContent::Proposal(proposal.clone()),
             EntryPayload::Membership(membership) => EntryContent::Members(membership.into()),
         };
         LogEntry { id: entry.log_id.into(), content }
@@ -160,7 +194,7 @@ impl From<LogEntry> for Entry {
     fn from(entry: LogEntry) -> Self {
         let payload = match entry.content {
             EntryContent::Blank => EntryPayload::Blank,
-            EntryContent::Proposal(proposal) => EntryPayload::Normal(proposal),
+            EntryContent::Proposal(proposal) => EntryPayload::Normal(Proposed(proposal)),
             EntryContent::Members(members) => EntryPayload::Membership(members.into()),
         };
         Entry { log_id: entry.id.into(), payload }
@@ -169,22 +203,23 @@ impl From<LogEntry> for Entry {
 
 impl From<&SnapshotMeta> for SnapshotHead {
     fn from(meta: &SnapshotMeta) -> Self {
+        let last = meta.last_log_id.map(LogId::from);
+        let name = |last: LogId| format!("T{}-N{}-{}", last.term, last.member, last.index);
         SnapshotHead {
-            last: meta.last_log_id.map(LogId::from),
+            last,
             members_at: meta.last_membership.log_id().map(LogId::from),
             members: meta.last_membership.membership().into(),
-            id: meta.snapshot_id.clone(),
+            id: last.map_or_else(|| "empty".to_owned(), name),
         }
     }
 }
 
 impl From<SnapshotHead> for SnapshotMeta {
     fn from(head: SnapshotHead) -> Self {
-        let members_at = head.members_at.map(openraft::LogId::from);
+        let members_at = head.members_at.map(RaftLogId::from);
         SnapshotMeta {
-            last_log_id: head.last.map(openraft::LogId::from),
-            last_membership: openraft::StoredMembership::new(members_at, head.members.into()),
-            snapshot_id: head.id,
+            last_log_id: head.last.map(RaftLogId::from),
+            last_membership: StoredMembership::new(members_at, head.members.into()),
         }
     }
 }

@@ -1,7 +1,7 @@
 //! A leader's appends and heartbeats to one member.
 //!
 //! Why it exists: it records the send time of each request that the member acknowledged, for the lease. And it sends heartbeats while
-//! another call is under way. openraft sends none then, so a large entry or a snapshot would cost the lease or the leadership.
+//! another call is under way. openraft sends the next one only after the last one's answer, so a slow link would cost the lease.
 //! What it never does: count an acknowledgement from any later time than when its request was queued.
 
 use crate::base::clock::boottime;
@@ -76,6 +76,7 @@ pub(crate) struct Follower {
 struct Seen {
     heartbeat_sent: Option<Instant>,
     round_trip: Duration,
+    acknowledged: Option<Instant>,
     higher_vote: Option<Vote>,
 }
 
@@ -142,6 +143,12 @@ impl Follower {
         self.seen.lock().round_trip >= self.sender.heartbeat_interval()
     }
 
+    /// Whether the member has acknowledged a call within the last heartbeat interval, and we are not muted.
+    pub(crate) fn is_following(&self) -> bool {
+        let is_recent = |at: Instant| at.elapsed() < self.sender.heartbeat_interval();
+        self.seen.lock().acknowledged.is_some_and(is_recent) && !self.sender.is_muted.load(Ordering::SeqCst)
+    }
+
     /// The lease to ask for. A near member is not asked, so that it can succeed a dead leader sooner.
     pub(crate) fn long_lease_ms(&self) -> Option<u64> {
         self.is_distant().then_some(self.sender.timing.long_lease().0)
@@ -183,6 +190,7 @@ impl Follower {
     fn renew_lease(&self, request: &AppendRequest, sent: Mono, long_lease: Option<Millis>) {
         let (sender, member) = (&self.sender, self.member.0);
         let end = lease_end(sent, long_lease.unwrap_or(sender.timing.election_min));
+        self.seen.lock().acknowledged = Some(Instant::now());
         sender.gate.acknowledge(request.vote, member, sent);
         if long_lease.is_some() {
             sender.gate.extend_lease(request.vote, member, end);

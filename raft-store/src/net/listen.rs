@@ -5,6 +5,7 @@
 //! What it never does: accept a leader's or candidate's request under another member's id.
 
 use crate::base::clock::boottime;
+use crate::base::config::PRE_VOTE;
 use crate::base::config::Timing;
 use crate::base::connection_limiter::{ConnectionLimiter, Slot};
 use crate::base::environment::{Dialer, IdentityCheck, Incoming, Listener, PeerStream};
@@ -15,14 +16,16 @@ use crate::base::frame::{
     SnapshotChunk, Welcome,
 };
 use crate::base::inbox::Inbox;
-use crate::base::types::{Entry, LogId, Types, Vote};
+use crate::base::types::{Entry, LogId, RaftLogId, Snapshot, Types, Vote};
 use crate::net::peers::PeerRegistry;
 use crate::safety::rollback::Ineligible;
 use crate::safety::succession;
 use crate::safety::vote_gate::VoteGate;
 use crate::storage::identity::StoreIdentity;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest};
-use openraft::{Raft, Snapshot, TokioInstant};
+use crate::storage::machine::Raft;
+use openraft::async_runtime::WatchReceiver;
+use openraft::raft::{AppendEntriesRequest, AppendError, VoteRequest};
+use openraft::{Instant as _, RaftState};
 use parking_lot::Mutex;
 use policies::{LevelRule, MemberId, Millis, causes};
 use std::io;
@@ -47,7 +50,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// The state shared by all incoming calls.
 pub(crate) struct PeerService {
     pub(crate) identity: StoreIdentity,
-    pub(crate) raft: Raft<Types>,
+    pub(crate) raft: Raft,
     pub(crate) gate: Arc<VoteGate>,
     pub(crate) registry: Arc<PeerRegistry>,
     pub(crate) inbox: Arc<Inbox>,
@@ -106,6 +109,8 @@ enum PeerRequestError {
     Frame(#[from] crate::base::frame::BadFrame),
     #[error("vote refused: {0}")]
     Closed(#[from] crate::safety::vote_gate::VoteBlocked),
+    #[error("vote refused: the candidate called as the leader only {0:?} ago")]
+    StillLeader(Duration),
     #[error("the entries do not follow each other without a gap")]
     Gap,
     #[error("received a snapshot chunk at offset {found}, expected {expected}")]
@@ -313,7 +318,7 @@ impl PeerSession<'_> {
         let from = MemberId(self.peer);
         self.service.registry.detector.message_from(self.peer);
         let metrics = self.service.raft.server_metrics();
-        if metrics.borrow().membership_config.membership().get_node(&self.peer).is_none() {
+        if metrics.borrow_watched().membership_config.membership().get_node(&self.peer).is_none() {
             tracing::debug!(peer = %from, "dropped a message from a non-member");
             return;
         }
@@ -352,7 +357,7 @@ impl PeerSession<'_> {
     async fn append(&mut self, mut append: AppendRequest) -> Result<AppendReply, PeerRequestError> {
         self.must_be_of_peer(append.vote)?;
         let (received, long_lease) = (Instant::now(), append.long_lease_ms.map(Millis));
-        // Reject entries with a gap. A leader can purge entries that a replication task is about to read. openraft 0.9.25 then sends the
+        // Reject entries with a gap. A leader on openraft 0.9 can purge entries that a replication task is about to read. It then sends the
         // remaining entries, and the follower would store them after a hole in its log.
         let first = append.previous.map_or(0, |id| id.index.saturating_add(1));
         if !append.entries.iter().zip(first..=u64::MAX).all(|(entry, index)| entry.id.index == index) {
@@ -368,34 +373,47 @@ impl PeerSession<'_> {
         }
         let request = AppendEntriesRequest {
             vote: append.vote.into(),
-            prev_log_id: append.previous.map(openraft::LogId::from),
+            prev_log_id: append.previous.map(RaftLogId::from),
             entries: append.entries.into_iter().map(Entry::from).collect(),
-            leader_commit: append.committed.map(openraft::LogId::from),
+            leader_commit: append.committed.map(RaftLogId::from),
         };
         let _guard = self.service.campaign_lock.read().await;
         Ok(match self.service.raft.append_entries(request).await.map_err(core)? {
             _ if is_early => return Err(Ineligible::StartupGrace.into()),
-            AppendEntriesResponse::Success => {
+            Ok(_last) => {
                 let is_granted = long_lease.is_some_and(|it| self.service.grant_long_lease(received, it));
                 if is_granted { AppendReply::LongLease } else { AppendReply::All }
             }
-            AppendEntriesResponse::PartialSuccess(last) => AppendReply::Upto(last.map(LogId::from)),
-            AppendEntriesResponse::Conflict => AppendReply::Conflict,
-            AppendEntriesResponse::HigherVote(vote) => AppendReply::HigherVote(vote.into()),
+            Err(AppendError::Conflict { .. }) => AppendReply::Conflict,
+            Err(AppendError::HigherVote(vote)) => AppendReply::HigherVote(vote.into()),
         })
     }
 
     async fn vote(&self, ballot: BallotRequest) -> Result<BallotReply, PeerRequestError> {
         self.must_be_of_peer(ballot.vote)?;
         self.service.registry.detector.may_vote(ballot.last)?;
+        self.must_not_be_our_leader().await?;
         let pending = self.service.gate.admit(boottime(), ballot.vote)?;
-        let request = VoteRequest::new(ballot.vote.into(), ballot.last.map(openraft::LogId::from));
+        let request = VoteRequest::new(ballot.vote.into(), ballot.last.map(RaftLogId::from));
         let response = self.service.raft.vote(request).await.map_err(core)?;
         if !response.vote_granted {
             pending.refused();
         }
         let last = response.last_log_id.map(LogId::from);
         Ok(BallotReply { vote: response.vote.into(), granted: response.vote_granted, last })
+    }
+
+    /// Within `election_max` of a leader's last call, openraft refuses every candidate but that leader itself. Voting for it would leave us
+    /// free to vote for anybody, while a lease of its last leadership may still be active (R5).
+    async fn must_not_be_our_leader(&self) -> Result<(), PeerRequestError> {
+        let (newest, last_contact) = self.vote_and_age().await?;
+        let promise = Duration::from_millis(self.service.timing.election_max.0);
+        match last_contact {
+            Some(ago) if newest.committed && newest.member == self.peer && ago <= promise => {
+                Err(PeerRequestError::StillLeader(ago))
+            }
+            Some(_) | None => Ok(()),
+        }
     }
 
     async fn snapshot(&mut self, chunk: SnapshotChunk, data: &[u8]) -> Result<Vote, PeerRequestError> {
@@ -413,18 +431,21 @@ impl PeerSession<'_> {
         }
         self.receiving.extend_from_slice(data);
         if !chunk.done {
-            return self.newest_vote().await;
+            return Ok(self.vote_and_age().await?.0);
         }
         let _guard = self.service.campaign_lock.read().await;
-        let snapshot = Box::new(Arc::new(std::mem::take(&mut self.receiving)));
+        let snapshot = Arc::new(std::mem::take(&mut self.receiving));
         let snapshot = Snapshot { meta: chunk.head.into(), snapshot };
         let response = self.service.raft.install_full_snapshot(chunk.vote.into(), snapshot).await;
         Ok(response.map_err(core)?.vote.into())
     }
 
-    async fn newest_vote(&self) -> Result<Vote, PeerRequestError> {
-        let vote = self.service.raft.with_raft_state(|state| *state.vote_ref()).await.map_err(core)?;
-        Ok(Vote::from(vote))
+    /// Our newest vote, and how long ago it was cast or its leader last called.
+    async fn vote_and_age(&self) -> Result<(Vote, Option<Duration>), PeerRequestError> {
+        let inspect = |state: &RaftState<Types>| {
+            (Vote::from(*state.vote_ref()), state.vote_last_modified().map(|at| at.elapsed()))
+        };
+        self.service.raft.with_raft_state(inspect).await.map_err(core)
     }
 
     /// Handles a leadership transfer to this member. Refuses if we had contact with the leader within `election_max`. The request may then
@@ -460,14 +481,7 @@ impl PeerSession<'_> {
     async fn campaign_after(&self, leader: Vote, promise: Duration) -> Result<(), PeerRequestError> {
         self.service.registry.detector.may_lead()?;
         let _guard = self.service.campaign_lock.write().await;
-        let inspect = |state: &openraft::RaftState<_, _, TokioInstant>| {
-            (
-                Vote::from(*state.vote_ref()),
-                state.vote_last_modified().map(|last_contact| last_contact.elapsed()),
-            )
-        };
-        let (newest, last_contact) =
-            self.service.raft.with_raft_state(move |state| inspect(state)).await.map_err(core)?;
+        let (newest, last_contact) = self.vote_and_age().await?;
         if newest != leader {
             return Err(PeerRequestError::OldLeader);
         }
@@ -476,7 +490,7 @@ impl PeerSession<'_> {
         }
         match last_contact {
             Some(ago) if ago < promise => Err(PeerRequestError::Promised(ago)),
-            Some(_) | None => self.service.raft.trigger().elect().await.map_err(core),
+            Some(_) | None => self.service.raft.trigger().elect(PRE_VOTE).await.map_err(core),
         }
     }
 }

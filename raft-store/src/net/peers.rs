@@ -1,6 +1,6 @@
 //! The links to other members, and the record of their store ids and supported cluster levels.
 //!
-//! Why it exists: openraft requests a new client for every vote and read, and these must share connections. Also, a member whose
+//! Why it exists: openraft requests a new client for every vote and snapshot, and these must share connections. Also, a member whose
 //! directory was wiped must not return under its old id: its certificate is valid, but its vote is lost.
 //! What it never does: decide who is a member.
 

@@ -1,36 +1,35 @@
 //! openraft's view of the network: calls to one member.
 //!
-//! Why it exists: openraft gives an append one heartbeat interval, whatever its size, then cancels it and tries again (0.9.25
-//! `replication/mod.rs`, `send_log_entries`). So the append runs in a task of its own, and each further try waits for that same task.
+//! Why it exists: it translates openraft's calls into frames, and keeps a distant member's round trip from holding openraft up.
 //! What it never does: serve incoming calls; that is `listen.rs`.
 
 use crate::base::frame::{
     AppendReply, AppendRequest, BadFrame, BallotReply, BallotRequest, CampaignRequest, Frame, FrameKind,
     SNAPSHOT_CHUNK_BYTES, SnapshotChunk, snapshot_frame,
 };
-use crate::base::types::{LogEntry, LogId, MemberAddress, SnapshotHead, Types, Vote};
+use crate::base::types::{
+    LogEntry, LogId, MemberAddress, Metrics, RaftLogId, RaftVote, Snapshot, SnapshotData, SnapshotHead,
+    Types, Vote,
+};
 use crate::net::follower::{Follower, Sender};
 use crate::net::link::PeerCallError;
-use crate::net::peers::{Links, Peers};
+use crate::net::peers::{Links, PeerRegistry, Peers};
 use crate::storage::tail::Tail;
-use openraft::error::{
-    Fatal, NetworkError, RPCError, RaftError, ReplicationClosed, StreamingError, Unreachable,
-};
+use openraft::async_runtime::WatchReceiver;
+use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{Backoff, RPCOption};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, VoteRequest, VoteResponse,
 };
-use openraft::{OptionalSend, RaftNetwork, RaftNetworkFactory, Snapshot};
+use openraft::{OptionalSend, RaftNetworkFactory, RaftNetworkV2};
 use policies::MemberId;
 use serde::de::DeserializeOwned;
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
-type RpcError = RPCError<u64, MemberAddress, RaftError<u64>>;
-type Answer = oneshot::Receiver<Result<AppendReply, PeerCallError>>;
+type RpcError = RPCError<Types>;
 
 /// Makes clients that share connections.
 #[derive(Clone)]
@@ -47,19 +46,15 @@ pub(crate) struct Client {
     follower: Follower,
     tail: Tail,
     heartbeat_interval: Duration,
-    /// The appends and heartbeats that are under way. They end with the client, which ends with the leadership.
+    registry: Arc<PeerRegistry>,
+    /// The heartbeats whose answers are not awaited. They end with the client, which ends with the leadership.
     calls: JoinSet<()>,
-    delivery: Option<Delivery>,
+    /// Whether this is the client of openraft's heartbeat task, which concludes nothing about the member's log from a success.
+    is_for_heartbeats: bool,
+    /// The last entry that the member has acknowledged to this client.
+    stored: Option<LogId>,
     /// Maximum number of entries in the next append: 1 after a timeout, and doubled by each success.
     batch_max: usize,
-}
-
-/// An append with entries whose answer openraft has not got yet.
-struct Delivery {
-    vote: Vote,
-    previous: Option<LogId>,
-    last: Option<LogId>,
-    answer: Answer,
 }
 
 impl RaftNetworkFactory<Types> for RaftClientFactory {
@@ -72,10 +67,16 @@ impl RaftNetworkFactory<Types> for RaftClientFactory {
             follower: self.follower(member, address),
             tail: self.tail.clone(),
             heartbeat_interval: self.sender.heartbeat_interval(),
+            registry: Arc::clone(&self.peers.registry),
             calls: JoinSet::new(),
-            delivery: None,
+            is_for_heartbeats: false,
+            stored: None,
             batch_max: usize::MAX,
         }
+    }
+
+    async fn new_heartbeat_client(&mut self, member: u64, address: &MemberAddress) -> Client {
+        Client { is_for_heartbeats: true, ..self.new_client(member, address).await }
     }
 }
 
@@ -109,8 +110,11 @@ impl Client {
         frame.parse().map_err(self.bad())
     }
 
-    /// Begins an append with at most `batch_max` of the request's entries.
-    async fn begin(&mut self, request: &AppendEntriesRequest<Types>) -> Result<Delivery, Unreachable> {
+    /// Sends at most `batch_max` of the request's entries.
+    async fn append(
+        &mut self,
+        request: &AppendEntriesRequest<Types>,
+    ) -> Result<AppendResult<Types>, RpcError> {
         let committed = request.leader_commit.map_or(0, |id| id.index);
         self.tail.on_disk(committed).await.map_err(|error| Unreachable::new(&error))?;
 
@@ -121,52 +125,52 @@ impl Client {
             committed: request.leader_commit.map(LogId::from),
             long_lease_ms: self.follower.long_lease_ms(),
         };
-        let (reply, answer) = oneshot::channel();
-        let last = append.entries.last().map(|entry| entry.id);
-        let delivery = Delivery { vote: append.vote, previous: append.previous, last, answer };
+        let last_sent = append.entries.last().map(|entry| entry.id).or(append.previous);
+        let reply = match self.follower.vote_above(append.vote) {
+            Some(higher) => Ok(AppendReply::HigherVote(higher)),
+            None if append.entries.is_empty() => self.heartbeat(append).await,
+            None => self.entries(&append).await,
+        };
+        let stored = match reply.map_err(|error| unreachable(&error))? {
+            AppendReply::All | AppendReply::LongLease => last_sent,
+            AppendReply::Upto(last) => last.min(last_sent),
+            AppendReply::HigherVote(vote) => return Ok(Err(AppendError::HigherVote(vote.into()))),
+            AppendReply::Conflict => {
+                self.stored = None;
+                let log_id = request
+                    .prev_log_id
+                    .ok_or_else(|| Unreachable::from_string("a conflict with no entry"))?;
+                return Ok(Err(AppendError::Conflict { log_id, hint: None }));
+            }
+        };
+        self.stored = stored;
+        Ok(Ok(stored.map(RaftLogId::from)))
+    }
+
+    /// Sends an append without entries. If a distant member keeps answering and the answer would say nothing new about its log, success is
+    /// reported at once. Otherwise the next entries would wait a round trip, and openraft's own lease, without which it refuses proposals,
+    /// would lapse between two answers. Our lease (R5) counts only the real answer.
+    async fn heartbeat(&mut self, append: AppendRequest) -> Result<AppendReply, PeerCallError> {
+        let says_nothing_new = self.is_for_heartbeats || append.previous <= self.stored;
+        if !(says_nothing_new && self.follower.is_distant() && self.follower.is_following()) {
+            return self.follower.append(&append).await;
+        }
 
         let follower = self.follower.clone();
         while self.calls.try_join_next().is_some() {}
-        // Nobody may await the answer any more.
-        self.calls.spawn(async move { drop(reply.send(follower.append(&append).await)) });
-        Ok(delivery)
+        // The link logs a member that cannot be reached.
+        self.calls.spawn(async move { drop(follower.append(&append).await) });
+        Ok(AppendReply::All)
     }
 
-    async fn heartbeat(&mut self, request: &AppendEntriesRequest<Types>) -> Result<AppendReply, RpcError> {
-        let (heartbeat, peer) = (self.begin(request).await?, self.member);
-        // The answer would come too late for openraft, and the next entries would wait for nothing. It still counts for the lease.
-        if self.follower.is_distant() {
-            return Err(NetworkError::new(&PeerCallError::NotAwaited { peer }).into());
-        }
-        let answer = heartbeat.answer.await.unwrap_or(Err(PeerCallError::Lost { peer }));
-        answer.map_err(|error| unreachable(&error).into())
-    }
-
-    /// Sends the request's entries, or waits for the append that already carries the first of them. Cancel safe.
-    async fn entries(&mut self, request: &AppendEntriesRequest<Types>) -> Result<AppendReply, RpcError> {
-        // A leadership never changes its own log, so appends with the same vote and start differ only in their length.
-        let start = (Vote::from(request.vote), request.prev_log_id.map(LogId::from));
-        let delivery = match self.delivery.take().filter(|it| (it.vote, it.previous) == start) {
-            Some(under_way) => under_way,
-            None => self.begin(request).await?,
-        };
-        let delivery = self.delivery.insert(delivery);
-        let answer = (&mut delivery.answer).await.unwrap_or(Err(PeerCallError::Lost { peer: self.member }));
-        let last_sent = delivery.last;
-        self.delivery = None;
-
+    async fn entries(&mut self, append: &AppendRequest) -> Result<AppendReply, PeerCallError> {
+        let answer = self.follower.append(append).await;
         self.batch_max = match &answer {
             Ok(_) => self.batch_max.saturating_mul(2),
             Err(PeerCallError::TimedOut { .. }) => 1,
             Err(_) => self.batch_max,
         };
-        let stored = match answer.map_err(|error| unreachable(&error))? {
-            AppendReply::All | AppendReply::LongLease => last_sent,
-            AppendReply::Upto(last) => last,
-            refusal @ (AppendReply::Conflict | AppendReply::HigherVote(_)) => return Ok(refusal),
-        };
-        let wanted = request.entries.last().map(|entry| LogId::from(entry.log_id));
-        Ok(if stored >= wanted { AppendReply::All } else { AppendReply::Upto(stored) })
+        answer
     }
 
     async fn ballot(&self, ballot: &BallotRequest, limit: Duration) -> Result<BallotReply, PeerCallError> {
@@ -193,48 +197,59 @@ impl Client {
     }
 }
 
+/// Returns once the leadership `vote` is over or the Raft core has stopped.
+async fn leadership_ended(registry: &PeerRegistry, vote: Vote) {
+    let Some(mut metrics) = registry.detector.metrics.get().map(|it| it.0.clone()) else {
+        return std::future::pending().await;
+    };
+    // The metrics show a vote once it is on disk, so at first they may show an older one.
+    let is_over = |now: &Metrics| {
+        let shown = Vote::from(now.vote);
+        shown > vote || shown == vote && !now.state.is_leader()
+    };
+    drop(metrics.wait_until(is_over).await);
+}
+
 /// Reports a failed call as `Unreachable`, so that openraft waits before it retries. After any other error it would retry at once.
-fn unreachable(error: &PeerCallError) -> Unreachable {
+fn unreachable(error: &PeerCallError) -> Unreachable<Types> {
     Unreachable::new(error)
 }
 
-impl RaftNetwork<Types> for Client {
+impl RaftNetworkV2<Types> for Client {
+    type SnapshotData = SnapshotData;
+
     async fn append_entries(
         &mut self,
         request: AppendEntriesRequest<Types>,
         _option: RPCOption,
-    ) -> Result<AppendEntriesResponse<u64>, RpcError> {
-        let reply = match self.follower.vote_above(request.vote.into()) {
-            Some(higher) => AppendReply::HigherVote(higher),
-            None if request.entries.is_empty() => self.heartbeat(&request).await?,
-            None => self.entries(&request).await?,
-        };
-        Ok(match reply {
-            AppendReply::All | AppendReply::LongLease => AppendEntriesResponse::Success,
-            AppendReply::Upto(last) => AppendEntriesResponse::PartialSuccess(last.map(openraft::LogId::from)),
-            AppendReply::Conflict => AppendEntriesResponse::Conflict,
-            AppendReply::HigherVote(vote) => AppendEntriesResponse::HigherVote(vote.into()),
-        })
+    ) -> Result<AppendResult<Types>, RpcError> {
+        // openraft awaits a call even after its leadership. The heartbeats beside a long one would then keep the member from voting.
+        let registry = Arc::clone(&self.registry);
+        tokio::select! {
+            biased;
+            () = leadership_ended(&registry, request.vote.into()) => Err(Unreachable::from_string("this leadership is over").into()),
+            result = self.append(&request) => result,
+        }
     }
 
     async fn vote(
         &mut self,
-        request: VoteRequest<u64>,
+        request: VoteRequest<Types>,
         option: RPCOption,
-    ) -> Result<VoteResponse<u64>, RpcError> {
+    ) -> Result<VoteResponse<Types>, RpcError> {
         let ballot = BallotRequest { vote: request.vote.into(), last: request.last_log_id.map(LogId::from) };
         let voted = self.ballot(&ballot, option.hard_ttl()).await.map_err(|error| unreachable(&error))?;
-        let vote = openraft::Vote::from(voted.vote);
-        Ok(VoteResponse::new(vote, voted.last.map(openraft::LogId::from), voted.granted))
+        let vote = RaftVote::from(voted.vote);
+        Ok(VoteResponse::new(vote, voted.last.map(RaftLogId::from), voted.granted))
     }
 
     async fn full_snapshot(
         &mut self,
-        vote: openraft::Vote<u64>,
-        snapshot: Snapshot<Types>,
+        vote: RaftVote,
+        snapshot: Snapshot,
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _option: RPCOption,
-    ) -> Result<SnapshotResponse<u64>, StreamingError<Types, Fatal<u64>>> {
+    ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
         let (vote, head) = (Vote::from(vote), SnapshotHead::from(&snapshot.meta));
         let sending = self.snapshot(vote, head, &snapshot.snapshot);
         tokio::select! {
@@ -246,7 +261,7 @@ impl RaftNetwork<Types> for Client {
         }
     }
 
-    fn backoff(&self) -> Backoff {
-        Backoff::new(std::iter::repeat(self.heartbeat_interval))
+    fn backoff(&self) -> Option<Backoff> {
+        Some(Backoff::new(std::iter::repeat(self.heartbeat_interval)))
     }
 }

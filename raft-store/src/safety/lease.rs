@@ -1,12 +1,14 @@
 //! The leader's lease: the time until which no other member can be leader. A leader may act only under its lease (R5).
 //!
-//! Why it exists: a command may be sent to a device only while no other member can have become leader. openraft 0.9 has no lease for the
-//! leader, so it is computed here from what our own network layer saw: the *send* time of the newest heartbeat that each voter acknowledged.
+//! Why it exists: a command may be sent to a device only while no other member can have become leader. openraft's own lease allows for
+//! neither clock drift nor our early elections, so ours is computed from what our own network layer saw: the *send* time of the newest
+//! heartbeat that each voter acknowledged.
 //! What it never does: trust a clock of another machine, or openraft's own notion of being leader.
 //!
 //! Why it holds. A voter that accepted a heartbeat of this leadership refuses every vote request for `election_max` after it received
-//! it (openraft 0.9.25 `engine_impl.rs:284-316`), does not campaign before `election_max + election_min` (`raft_core.rs:1475-1490`),
-//! and after a restart of its process refuses votes for `election_max` again ([`crate::safety::vote_gate`]). The leader also refuses to vote while a
+//! it (openraft 0.10.2 `Engine::handle_vote_req`, and `net/listen.rs` for the leader's own requests), does not campaign before
+//! `election_max + election_min` (`Engine::election_deadline`), and after a restart of its process refuses votes for `election_max` again
+//! ([`crate::safety::vote_gate`]). The leader also refuses to vote while a
 //! lease that it issued lasts. Every electing quorum shares a voter with the quorum that acknowledged, so nobody is elected before the
 //! send time plus `election_max`; the lease is the shorter `election_min`, minus an allowance for clock drift.
 //! A voter may campaign sooner, but never within the `election_min` that we announced to it ([`crate::safety::succession`]).

@@ -6,11 +6,11 @@
 use crate::base::frame::{AppendRequest, Purpose};
 use crate::base::peer_status::{IncarnationLog, PeerPosition, PeerStatus, Watermark};
 use crate::base::time;
-use crate::base::types::{LogId, MemberAddress};
+use crate::base::types::{LogId, Metrics, MetricsWatch};
 use crate::safety::connectivity::{self, DialState};
 use crate::storage::disk::{DiskError, RaftDisk};
 use crate::storage::machine::SharedState;
-use openraft::metrics::RaftMetrics;
+use openraft::async_runtime::WatchReceiver;
 use parking_lot::{Mutex, MutexGuard};
 use policies::{MemberId, causes};
 use std::collections::{BTreeMap, BTreeSet};
@@ -155,7 +155,7 @@ pub(crate) struct RollbackDetector {
     pub(crate) stands_from: Instant,
     state: SharedState,
     /// Set before the first handshake.
-    pub(crate) metrics: OnceLock<watch::Receiver<RaftMetrics<u64, MemberAddress>>>,
+    pub(crate) metrics: OnceLock<MetricsWatch>,
     inner: Mutex<DetectorState>,
     writing: tokio::sync::Mutex<()>,
     /// Triggers an immediate round of handshakes.
@@ -219,8 +219,8 @@ impl RollbackDetector {
         Instant::now() < self.grace_until
     }
 
-    fn raft<T: Default>(&self, inspect: impl FnOnce(&RaftMetrics<u64, MemberAddress>) -> T) -> T {
-        self.metrics.get().map(|metrics| inspect(&metrics.borrow())).unwrap_or_default()
+    fn raft<T: Default>(&self, inspect: impl FnOnce(&Metrics) -> T) -> T {
+        self.metrics.get().map(|metrics| inspect(&metrics.0.borrow_watched())).unwrap_or_default()
     }
 
     pub(crate) fn voters(&self) -> BTreeSet<u64> {

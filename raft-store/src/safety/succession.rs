@@ -9,8 +9,9 @@
 //! followers take turns to campaign, in ascending order of their ids. If that elects nobody, openraft's timer takes over.
 
 use crate::base::environment::Dialer;
-use crate::base::types::{Types, Vote};
-use openraft::Raft;
+use crate::base::types::Vote;
+use crate::storage::machine::Raft;
+use openraft::async_runtime::WatchReceiver;
 use policies::Millis;
 use std::time::Duration;
 
@@ -19,8 +20,8 @@ use std::time::Duration;
 const TURNS_PER_HEARTBEAT: u64 = 3;
 
 /// How long after the last contact with the leader we may campaign; `None` if we are not a voter.
-pub(crate) fn turn(raft: &Raft<Types>, leader: Vote, lease: Millis, heartbeat: Millis) -> Option<Duration> {
-    let metrics = raft.server_metrics().borrow().clone();
+pub(crate) fn turn(raft: &Raft, leader: Vote, lease: Millis, heartbeat: Millis) -> Option<Duration> {
+    let metrics = raft.server_metrics().borrow_watched().clone();
     let successors = metrics.membership_config.voter_ids().filter(|id| *id != leader.member);
     let (before, _) = (0..).zip(successors).find(|(_, id)| *id == metrics.id)?;
     Some(Duration::from_millis(lease.0.saturating_add(before * heartbeat.0 / TURNS_PER_HEARTBEAT)))
@@ -28,8 +29,8 @@ pub(crate) fn turn(raft: &Raft<Types>, leader: Vote, lease: Millis, heartbeat: M
 
 /// Whether nothing listens at the leader's address. A closed connection does not prove that, because a live leader closes stalled
 /// connections.
-pub(crate) async fn is_gone(raft: &Raft<Types>, dialer: &dyn Dialer, leader: u64, heartbeat: Millis) -> bool {
-    let members = raft.server_metrics().borrow().membership_config.clone();
+pub(crate) async fn is_gone(raft: &Raft, dialer: &dyn Dialer, leader: u64, heartbeat: Millis) -> bool {
+    let members = raft.server_metrics().borrow_watched().membership_config.clone();
     let Some(address) = members.membership().get_node(&leader) else { return false };
     let heartbeat = Duration::from_millis(heartbeat.0);
     // Wait before connecting: a dying process closes its sockets one by one, so its port may still be open.

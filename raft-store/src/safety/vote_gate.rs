@@ -1,6 +1,6 @@
 //! Filters vote requests before they reach openraft.
 //!
-//! Why it exists: a lease depends on two promises that openraft does not keep, so this module enforces them. First, a restarted process has
+//! Why it exists: a lease depends on two promises that this module enforces, whatever openraft does. First, a restarted process has
 //! forgotten its last contact with the leader, so it refuses to vote for the duration of `election_max`, unless its store is fresh. Second,
 //! a leader that issued a lease refuses to vote until that lease expires. To a refused candidate, this member appears unreachable.
 //! What it never does: block anything but vote requests.

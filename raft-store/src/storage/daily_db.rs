@@ -56,7 +56,7 @@ pub(crate) struct DailyDb {
 /// The UTC day of a timestamp. A timestamp outside jiff's range maps to the first or last day.
 pub(crate) fn day_of(at: Wall) -> Date {
     let millis = i64::try_from(at.0).unwrap_or(i64::MAX);
-    Timestamp::from_millisecond(millis).unwrap_or(Timestamp::MAX).to_zoned(TimeZone::UTC).date()
+    Timestamp::from_millisecond(millis).unwrap_or(Timestamp::MAX).to_zoned_datetime(TimeZone::UTC).date()
 }
 
 impl DailyDb {

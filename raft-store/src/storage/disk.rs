@@ -385,8 +385,8 @@ impl RaftDisk {
         Ok(self.meta(PEER_STORES)?.unwrap_or_default())
     }
 
-    /// The last known commit position. It is only a hint: it may be stale, or ahead of a manually truncated log. openraft uses this position
-    /// or the end of the log, whichever is lower.
+    /// The last known commit position. It is only a hint: it may be stale. At its start, openraft applies the log up to this
+    /// position.
     pub(crate) fn committed(&self) -> Result<Option<LogId>, DiskError> {
         let unwritten = self.committed.lock().clone();
         match unwritten {

@@ -1,15 +1,14 @@
 //! openraft's view of the store: the log and the vote.
 //!
-//! Why it exists: it translates to openraft's types and works around two pitfalls of openraft 0.9
-//! (`docs/development/decisions.md`).
+//! Why it exists: it translates to openraft's types and makes a restarted leader win an election again.
 //! What it never does: let a follower acknowledge, or a leader commit, what is not on disk (`tail.rs`).
 
-use crate::base::types::{Entry, Types, Vote};
+use crate::base::types::{Entry, RaftLogId, RaftVote, Types, Vote};
 use crate::storage::disk::{DiskError, RaftDisk};
+use crate::storage::io_error;
 use crate::storage::tail::Tail;
-use openraft::storage::{LogFlushed, RaftLogStorage};
-use openraft::{AnyError, LogId, LogState, OptionalSend, RaftLogReader, StorageError, StorageIOError};
-use policies::causes;
+use openraft::storage::{IOFlushed, RaftLogStorage};
+use openraft::{LogIdOptionExt, LogState, OptionalSend, RaftLogReader};
 use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, RangeBounds};
@@ -27,12 +26,6 @@ pub(crate) struct RaftLog {
     pub(crate) tail: Tail,
     /// Whether the newest vote saved by this process made us leader.
     leads: bool,
-}
-
-type IoError = StorageIOError<u64>;
-
-fn wrap(kind: fn(AnyError) -> IoError) -> impl Fn(DiskError) -> StorageError<u64> {
-    move |error| StorageError::IO { source: kind(AnyError::error(causes(&error))) }
 }
 
 impl RaftLog {
@@ -59,7 +52,7 @@ impl RaftLogReader<Types> for RaftLog {
     async fn try_get_log_entries<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
         &mut self,
         range: RB,
-    ) -> Result<Vec<Entry>, StorageError<u64>> {
+    ) -> io::Result<Vec<Entry>> {
         let from = match range.start_bound() {
             Bound::Included(&index) => index,
             Bound::Excluded(&index) => index.saturating_add(1),
@@ -70,27 +63,30 @@ impl RaftLogReader<Types> for RaftLog {
             Bound::Excluded(&index) => index,
             Bound::Unbounded => u64::MAX,
         };
-        self.entries(from, until, None).map_err(wrap(IoError::read_logs))
+        self.entries(from, until, None).map_err(io_error)
     }
 
-    async fn limited_get_log_entries(
-        &mut self,
-        start: u64,
-        end: u64,
-    ) -> Result<Vec<Entry>, StorageError<u64>> {
-        self.entries(start, end, Some(REPLICATE_BYTES_MAX)).map_err(wrap(IoError::read_logs))
+    async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
+        self.entries(start, end, Some(REPLICATE_BYTES_MAX)).map_err(io_error)
+    }
+
+    /// Returns our own vote as not committed, so that a restarted leader is an ordinary member from the start, in the metrics too.
+    async fn read_vote(&mut self) -> io::Result<Option<RaftVote>> {
+        let vote = self.disk.vote().map_err(io_error)?;
+        let ours = |vote: Vote| Vote { committed: vote.committed && vote.member != self.me, ..vote };
+        Ok(vote.map(|vote| RaftVote::from(ours(vote))))
     }
 }
 
 impl RaftLogStorage<Types> for RaftLog {
     type LogReader = RaftLog;
 
-    async fn get_log_state(&mut self) -> Result<LogState<Types>, StorageError<u64>> {
-        self.tail.on_disk(u64::MAX).await.map_err(wrap(IoError::write_logs))?;
-        let bounds = self.disk.bounds().map_err(wrap(IoError::read_logs))?;
+    async fn get_log_state(&mut self) -> io::Result<LogState<Types>> {
+        self.tail.on_disk(u64::MAX).await.map_err(io_error)?;
+        let bounds = self.disk.bounds().map_err(io_error)?;
         Ok(LogState {
-            last_purged_log_id: bounds.purged.map(LogId::from),
-            last_log_id: bounds.last.map(LogId::from),
+            last_purged_log_id: bounds.purged.map(RaftLogId::from),
+            last_log_id: bounds.last.map(RaftLogId::from),
         })
     }
 
@@ -98,31 +94,22 @@ impl RaftLogStorage<Types> for RaftLog {
         self.clone()
     }
 
-    async fn save_vote(&mut self, vote: &openraft::Vote<u64>) -> Result<(), StorageError<u64>> {
+    async fn save_vote(&mut self, vote: &RaftVote) -> io::Result<()> {
         self.leads = vote.committed && vote.leader_id.node_id == self.me;
-        self.disk.save_vote(Vote::from(*vote)).await.map_err(wrap(IoError::write_vote))
+        self.disk.save_vote(Vote::from(*vote)).await.map_err(io_error)
     }
 
-    /// Returns our own vote as not committed, so that a restarted leader must win an election. If the vote were committed, openraft would
-    /// resume leadership in the same term without an election (0.9.25 `engine_impl.rs:157`), and could serve reads that miss acknowledged
-    /// entries. That happened in 7 of 1,000 simulated seeds.
-    async fn read_vote(&mut self) -> Result<Option<openraft::Vote<u64>>, StorageError<u64>> {
-        let vote = self.disk.vote().map_err(wrap(IoError::read_vote))?;
-        let ours = |vote: Vote| Vote { committed: vote.committed && vote.member != self.me, ..vote };
-        Ok(vote.map(|vote| openraft::Vote::from(ours(vote))))
+    async fn save_committed(&mut self, committed: Option<RaftLogId>) -> io::Result<()> {
+        self.tail.on_disk(committed.map_or(0, |id| id.index)).await.map_err(io_error)?;
+        self.disk.save_committed(committed.map(Into::into)).map_err(io_error)
     }
 
-    async fn save_committed(&mut self, committed: Option<LogId<u64>>) -> Result<(), StorageError<u64>> {
-        self.tail.on_disk(committed.map_or(0, |id| id.index)).await.map_err(wrap(IoError::write_logs))?;
-        self.disk.save_committed(committed.map(Into::into)).map_err(wrap(IoError::write))
+    async fn read_committed(&mut self) -> io::Result<Option<RaftLogId>> {
+        let committed = self.disk.committed().map_err(io_error)?;
+        Ok(committed.map(RaftLogId::from))
     }
 
-    async fn read_committed(&mut self) -> Result<Option<LogId<u64>>, StorageError<u64>> {
-        let committed = self.disk.committed().map_err(wrap(IoError::read))?;
-        Ok(committed.map(LogId::from))
-    }
-
-    async fn append<I>(&mut self, entries: I, callback: LogFlushed<Types>) -> Result<(), StorageError<u64>>
+    async fn append<I>(&mut self, entries: I, callback: IOFlushed<Types>) -> io::Result<()>
     where
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
@@ -131,17 +118,17 @@ impl RaftLogStorage<Types> for RaftLog {
         if result.is_ok() && !self.leads {
             result = self.tail.on_disk(u64::MAX).await;
         }
-        callback.log_io_completed(result.clone().map_err(io::Error::other));
-        result.map_err(wrap(IoError::write_logs))
+        callback.io_completed(result.clone().map_err(io_error));
+        result.map_err(io_error)
     }
 
-    async fn truncate(&mut self, log_id: LogId<u64>) -> Result<(), StorageError<u64>> {
-        self.tail.clear().await.map_err(wrap(IoError::write_logs))?;
-        self.disk.truncate(log_id.index).await.map_err(wrap(IoError::write_logs))
+    async fn truncate_after(&mut self, last: Option<RaftLogId>) -> io::Result<()> {
+        self.tail.clear().await.map_err(io_error)?;
+        self.disk.truncate(last.next_index()).await.map_err(io_error)
     }
 
-    async fn purge(&mut self, log_id: LogId<u64>) -> Result<(), StorageError<u64>> {
-        self.tail.clear().await.map_err(wrap(IoError::write_logs))?;
-        self.disk.purge(log_id.into()).await.map_err(wrap(IoError::write_logs))
+    async fn purge(&mut self, log_id: RaftLogId) -> io::Result<()> {
+        self.tail.clear().await.map_err(io_error)?;
+        self.disk.purge(log_id.into()).await.map_err(io_error)
     }
 }

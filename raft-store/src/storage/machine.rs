@@ -6,16 +6,19 @@
 
 use crate::base::event::StoreEvent;
 use crate::base::record;
-use crate::base::record::DecodeError;
-use crate::base::types::{ApplyReply, Entry, MemberAddress, SnapshotData, SnapshotHead, SnapshotMeta, Types};
+use crate::base::types::{
+    ApplyReply, Entry, Proposed, RaftLogId, Snapshot, SnapshotData, SnapshotHead, SnapshotMeta,
+    StoredMembership, Types,
+};
 use crate::storage::disk::{DiskError, RaftDisk};
 use crate::storage::history::HistoryWriter;
-use openraft::storage::{RaftStateMachine, Snapshot};
-use openraft::{
-    AnyError, EntryPayload, LogId, OptionalSend, RaftSnapshotBuilder, StorageError, StorageIOError,
-};
+use crate::storage::io_error;
+use futures::{Stream, TryStreamExt};
+use openraft::storage::{EntryResponder, RaftStateMachine};
+use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 use parking_lot::{Mutex, RwLock};
-use policies::{ClusterState, Command, CommittedState, LeaderEpoch, LogIndex, Proposal, StateChange, causes};
+use policies::{ClusterState, Command, CommittedState, LeaderEpoch, LogIndex, Proposal, StateChange};
+use std::io;
 use std::sync::Arc;
 use tokio::sync::broadcast;
 use tokio::sync::mpsc::UnboundedSender;
@@ -24,8 +27,8 @@ use tokio::task::JoinError;
 /// Maximum number of changes by which a subscriber may lag before it gets a lag error.
 const CHANGES_LAG_MAX: usize = 1024;
 
-type IoError = StorageIOError<u64>;
-type StoredMembership = openraft::StoredMembership<u64, MemberAddress>;
+/// openraft's handle. Its type names the state machine.
+pub(crate) type Raft = openraft::Raft<Types, StateMachine>;
 
 pub(crate) type SharedState = Arc<RwLock<CommittedState>>;
 
@@ -38,7 +41,7 @@ pub(crate) struct StateMachine {
     disk: Arc<RaftDisk>,
     state: SharedState,
     took_over: LatestLeadership,
-    applied: Option<LogId<u64>>,
+    applied: Option<RaftLogId>,
     membership: StoredMembership,
     events: UnboundedSender<StoreEvent>,
     changes: broadcast::Sender<Arc<StateChange>>,
@@ -119,7 +122,7 @@ impl StateMachine {
                 self.membership = StoredMembership::new(Some(entry.log_id), membership);
                 Ok(ApplyReply(None))
             }
-            EntryPayload::Normal(proposal) => {
+            EntryPayload::Normal(Proposed(proposal)) => {
                 let (index, by) = (entry.log_id.index, entry.log_id.leader_id);
                 if let Command::TookOver { .. } = proposal.command {
                     self.remember_leadership(Some((LeaderEpoch(index), by.term, by.node_id)));
@@ -167,33 +170,25 @@ impl StateMachine {
     }
 }
 
-fn bad_snapshot(error: &DecodeError) -> StorageError<u64> {
-    StorageError::IO { source: IoError::read_snapshot(None, AnyError::error(causes(error))) }
-}
-
-fn unwritten_snapshot(error: &DiskError) -> StorageError<u64> {
-    StorageError::IO { source: IoError::write_snapshot(None, AnyError::error(causes(error))) }
-}
-
 impl RaftStateMachine<Types> for StateMachine {
+    type SnapshotData = SnapshotData;
     type SnapshotBuilder = SnapshotWriter;
 
-    async fn applied_state(&mut self) -> Result<(Option<LogId<u64>>, StoredMembership), StorageError<u64>> {
+    async fn applied_state(&mut self) -> io::Result<(Option<RaftLogId>, StoredMembership)> {
         Ok((self.applied, self.membership.clone()))
     }
 
-    async fn apply<I>(&mut self, entries: I) -> Result<Vec<ApplyReply>, StorageError<u64>>
+    async fn apply<S>(&mut self, mut entries: S) -> io::Result<()>
     where
-        I: IntoIterator<Item = Entry> + OptionalSend,
-        I::IntoIter: OptionalSend,
+        S: Stream<Item = io::Result<EntryResponder<Types>>> + Unpin + OptionalSend,
     {
-        let mut replies = vec![];
-        for entry in entries {
-            let id = entry.log_id;
-            let reply = self.apply_one(entry).await;
-            replies.push(reply.map_err(|error| IoError::apply(id, AnyError::error(causes(&error))))?);
+        while let Some((entry, responder)) = entries.try_next().await? {
+            let reply = self.apply_one(entry).await.map_err(io_error)?;
+            if let Some(responder) = responder {
+                responder.send(reply);
+            }
         }
-        Ok(replies)
+        Ok(())
     }
 
     async fn get_snapshot_builder(&mut self) -> SnapshotWriter {
@@ -205,34 +200,19 @@ impl RaftStateMachine<Types> for StateMachine {
         }
     }
 
-    async fn begin_receiving_snapshot(&mut self) -> Result<Box<SnapshotData>, StorageError<u64>> {
-        Ok(Box::default())
-    }
-
-    async fn install_snapshot(
-        &mut self,
-        meta: &SnapshotMeta,
-        snapshot: Box<SnapshotData>,
-    ) -> Result<(), StorageError<u64>> {
-        let data = *snapshot;
-        let state: ClusterState = record::decode(&data).map_err(|error| bad_snapshot(&error))?;
+    async fn install_snapshot(&mut self, meta: &SnapshotMeta, data: SnapshotData) -> io::Result<()> {
+        let state: ClusterState = record::decode(&data).map_err(io_error)?;
         let head = SnapshotHead::from(meta);
-        self.disk
-            .save_snapshot(&head, state.level, data)
-            .await
-            .map_err(|error| unwritten_snapshot(&error))?;
+        self.disk.save_snapshot(&head, state.level, data).await.map_err(io_error)?;
         self.applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();
         self.replace(state);
         Ok(())
     }
 
-    async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot<Types>>, StorageError<u64>> {
-        let read = |error: DiskError| StorageError::IO {
-            source: IoError::read_snapshot(None, AnyError::error(causes(&error))),
-        };
-        let snapshot = self.disk.snapshot().map_err(read)?;
-        Ok(snapshot.map(|(head, data)| Snapshot { meta: head.into(), snapshot: Box::new(data.into()) }))
+    async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
+        let snapshot = self.disk.snapshot().map_err(io_error)?;
+        Ok(snapshot.map(|(head, data)| Snapshot { meta: head.into(), snapshot: data.into() }))
     }
 }
 
@@ -241,28 +221,23 @@ impl RaftStateMachine<Types> for StateMachine {
 pub(crate) struct SnapshotWriter {
     disk: Arc<RaftDisk>,
     state: Arc<ClusterState>,
-    applied: Option<LogId<u64>>,
+    applied: Option<RaftLogId>,
     membership: StoredMembership,
 }
 
 impl RaftSnapshotBuilder<Types> for SnapshotWriter {
-    async fn build_snapshot(&mut self) -> Result<Snapshot<Types>, StorageError<u64>> {
-        let meta = SnapshotMeta {
-            last_log_id: self.applied,
-            last_membership: self.membership.clone(),
-            snapshot_id: self.applied.map_or_else(|| "empty".to_owned(), |last| last.to_string()),
-        };
+    type SnapshotData = SnapshotData;
+
+    async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
+        let meta = SnapshotMeta { last_log_id: self.applied, last_membership: self.membership.clone() };
         // Encode on a worker, not on the async runtime: tens of megabytes take long enough to delay a heartbeat.
         let state = Arc::clone(&self.state);
         let encoded = self.disk.workers.run(move || record::encode_state(&state)).await;
-        let encode_error =
-            |error: AnyError| StorageError::IO { source: IoError::write_snapshot(None, error) };
-        let encoded = encoded.map_err(|error| encode_error(AnyError::error(causes(&error))))?;
-        let data = Arc::new(encoded.map_err(|error| encode_error(AnyError::error(causes(&error))))?);
+        let data = Arc::new(encoded.map_err(io_error)?.map_err(io_error)?);
 
         let head = SnapshotHead::from(&meta);
         let saved = self.disk.save_snapshot(&head, self.state.level, Arc::clone(&data)).await;
-        saved.map_err(|error| unwritten_snapshot(&error))?;
-        Ok(Snapshot { meta, snapshot: Box::new(data) })
+        saved.map_err(io_error)?;
+        Ok(Snapshot { meta, snapshot: data })
     }
 }

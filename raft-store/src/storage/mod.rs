@@ -9,3 +9,8 @@ pub(crate) mod log;
 pub(crate) mod machine;
 pub(crate) mod survivor;
 pub(crate) mod tail;
+
+/// An error for openraft, which keeps only the message. So the message includes the causes.
+fn io_error(error: impl std::error::Error) -> std::io::Error {
+    std::io::Error::other(policies::causes(&error))
+}

@@ -1,9 +1,8 @@
 //! The newest log entries, kept in memory. A leader sends them to its followers while it is still writing them to disk.
 //!
-//! openraft 0.9 waits for the leader's fsync of each entry before it replicates that entry or accepts the next. This module lets the leader
-//! write and replicate in parallel. That is safe if the leader's own copy counts towards a commit only once it is on disk (Raft
-//! dissertation, §10.2.1). openraft counts the copy earlier, but a commit index leaves openraft in only two ways, `save_committed` and
-//! append calls, and both wait for [`Tail::on_disk`].
+//! A leader's append is reported to openraft as written at once, so the leader writes and replicates in parallel. That is safe if the
+//! leader's own copy counts towards a commit only once it is on disk (Raft dissertation, §10.2.1). openraft counts the copy earlier, but a
+//! commit takes effect in only two ways: `save_committed`, which precedes every apply, and append calls. Both wait for [`Tail::on_disk`].
 
 use crate::base::types::{Entry, LogEntry};
 use crate::storage::disk::{DiskError, EncodedEntries, RaftDisk};

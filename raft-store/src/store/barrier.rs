@@ -1,14 +1,15 @@
 //! Linearizable reads (ReadIndex, Raft dissertation §6.4).
 //!
-//! Why it exists: openraft's `ensure_linearizable` gives each member one heartbeat interval to answer, so it always fails if the majority
-//! is further away.
+//! Why it exists: openraft's `ensure_linearizable` trusts the successes of its heartbeats, which for a distant member are reported before
+//! the answer (`net/raft_client.rs`).
 //! What it never does: rely on the lease or on any clock. Only answers to heartbeats that were sent after the call count.
 
 use crate::base::frame::AppendReply;
-use crate::base::types::{LogId, MemberAddress, Vote};
+use crate::base::types::{LogId, Membership, Types, Vote};
 use crate::safety::lease::quorum_time;
 use crate::store::{BarrierError, Store, is_stalled};
-use openraft::{Membership, RaftState, TokioInstant};
+use openraft::RaftState;
+use openraft::async_runtime::WatchReceiver;
 use policies::{Mono, causes};
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
@@ -20,17 +21,17 @@ use tokio::time::{Instant, sleep, timeout};
 struct ReadIndex {
     vote: Vote,
     committed: Option<LogId>,
-    membership: Membership<u64, MemberAddress>,
+    membership: Membership,
 }
 
 impl ReadIndex {
     /// `None` unless this member leads.
-    fn of(state: &RaftState<u64, MemberAddress, TokioInstant>, me: u64) -> Option<ReadIndex> {
+    fn of(state: &RaftState<Types>, me: u64) -> Option<ReadIndex> {
         let vote = Vote::from(*state.vote_ref());
         let leads = state.server_state.is_leader() && vote.committed && vote.member == me;
         leads.then(|| ReadIndex {
             vote,
-            committed: state.committed.map(LogId::from),
+            committed: state.local_committed().copied().map(LogId::from),
             membership: state.membership_state.effective().membership().clone(),
         })
     }
@@ -65,7 +66,7 @@ impl Store {
     }
 
     async fn confirm_leadership(&self) -> Result<(), BarrierError> {
-        let is_stalled = is_stalled(&self.inner.raft.metrics().borrow(), &self.inner.disk);
+        let is_stalled = is_stalled(&self.inner.raft.metrics().borrow_watched(), &self.inner.disk);
         if is_stalled || self.inner.transferring.load(Ordering::SeqCst) {
             return Err(BarrierError::NotLeader { leader: None });
         }
@@ -80,7 +81,7 @@ impl Store {
 
         let mut metrics = self.inner.raft.metrics();
         let applied =
-            metrics.wait_for(|now| now.last_applied.is_some_and(|id| read.is_covered_by(id.into())));
+            metrics.wait_until(|now| now.last_applied.is_some_and(|id| read.is_covered_by(id.into())));
         let has_stopped = applied.await.is_err();
         if has_stopped { Err(BarrierError::Fatal(self.why_stopped())) } else { Ok(()) }
     }

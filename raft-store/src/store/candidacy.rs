@@ -4,10 +4,9 @@
 //! stands only as a last resort, when a majority has had no leader for a while. Safety never depends on this.
 
 use crate::base::clock::boottime;
-use crate::base::types::Types;
 use crate::safety::rollback::RollbackDetector;
+use crate::storage::machine::Raft;
 use crate::store::Store;
-use openraft::Raft;
 use policies::{MemberId, Millis};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -22,7 +21,7 @@ const STATUS_AGE_MAX: Duration = Duration::from_secs(2);
 const COMMIT_MAX: Millis = Millis(3000);
 
 /// Enables or disables openraft's election timer.
-pub(crate) fn update(raft: &Raft<Types>, detector: &RollbackDetector) {
+pub(crate) fn update(raft: &Raft, detector: &RollbackDetector) {
     let is_wanted = detector.lock().is_capable || is_last_resort(detector);
     let stands = Instant::now() >= detector.stands_from && detector.may_lead().is_ok() && is_wanted;
     raft.runtime_config().elect(stands);

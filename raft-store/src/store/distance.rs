@@ -18,7 +18,7 @@ impl Store {
         distances.get(self.voters().len() / 2).copied()?.if_far()
     }
 
-    /// The voters whose votes would not reach this leader in time, with their round trips. openraft awaits a vote for `election_min`.
+    /// The voters whose votes would not reach this leader in time, with their round trips. A vote is awaited for `election_min`.
     pub fn voters_beyond_election(&self) -> Vec<(MemberId, Millis)> {
         let others = self.distances(|renewal| renewal.round_trip() >= self.inner.timing.election_min);
         others.into_iter().filter_map(|(id, distance)| Some((id, distance.if_far()?))).collect()

@@ -5,13 +5,15 @@
 use crate::base::event::StoreEvent;
 use crate::base::frame::Purpose;
 use crate::base::peer_status::{Watermark, bound};
-use crate::base::types::{Types, Vote};
+use crate::base::types::Vote;
 use crate::net::link;
 use crate::net::peers::Peers;
 use crate::safety::rollback::{Ineligible, MemberIssue, RecoveryStage, RollbackDetector};
+use crate::storage::machine::Raft;
 use crate::store::{Store, candidacy};
+use openraft::ServerState;
+use openraft::async_runtime::WatchReceiver;
 use openraft::raft::VoteRequest;
-use openraft::{Raft, ServerState};
 use policies::{LogIndex, MemberId};
 use std::collections::BTreeMap;
 use std::mem::discriminant;
@@ -34,20 +36,20 @@ const HANDSHAKE_EVERY: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(200);
 
 /// Runs until it is dropped, or until it reports a fatal error.
-pub(crate) async fn run(raft: Raft<Types>, peers: Arc<Peers>, events: mpsc::UnboundedSender<StoreEvent>) {
+pub(crate) async fn run(raft: Raft, peers: Arc<Peers>, events: mpsc::UnboundedSender<StoreEvent>) {
     if let Err(reason) = exchange_loop(&raft, &peers).await {
         // Fails only when the supervisor has dropped its end, at shutdown.
         drop(events.send(StoreEvent::Fatal(reason.to_string())));
     }
 }
 
-async fn exchange_loop(raft: &Raft<Types>, peers: &Peers) -> Result<(), Ineligible> {
+async fn exchange_loop(raft: &Raft, peers: &Peers) -> Result<(), Ineligible> {
     let detector = &peers.registry.detector;
     let (mut marked, mut announced, mut last_round) = (None, Default::default(), Instant::now());
     let (mut is_requested, mut abstains) = (true, false);
     let mut handshakes = JoinSet::new();
     loop {
-        let metrics = raft.metrics().borrow().clone();
+        let metrics = raft.metrics().borrow_watched().clone();
         detector.resume_if_sole_voter();
         let fit = detector.may_lead();
         if fit.is_err() != abstains {
@@ -96,7 +98,7 @@ async fn exchange_loop(raft: &Raft<Types>, peers: &Peers) -> Result<(), Ineligib
 }
 
 /// Advances a rolled-back member to its next recovery stage, if possible.
-async fn advance_recovery(raft: &Raft<Types>, detector: &RollbackDetector) -> Result<(), Ineligible> {
+async fn advance_recovery(raft: &Raft, detector: &RollbackDetector) -> Result<(), Ineligible> {
     let stage = detector.lock().stage.clone();
     let next = match &stage {
         RecoveryStage::Current => return Ok(()),
@@ -222,7 +224,7 @@ impl Store {
 
     /// Returns the index of the membership entry, and the address that each member has announced since this process started.
     pub fn heartbeat_addresses(&self) -> (LogIndex, BTreeMap<MemberId, Option<SocketAddr>>) {
-        let members = Arc::clone(&self.inner.raft.metrics().borrow().membership_config);
+        let members = Arc::clone(&self.inner.raft.metrics().borrow_watched().membership_config);
         let addresses = members.nodes().map(|(id, _)| (MemberId(*id), self.detector().heartbeats_of(*id)));
         (LogIndex(members.log_id().map_or(0, |id| id.index)), addresses.collect())
     }

@@ -7,12 +7,13 @@
 
 use crate::base::clock::boottime;
 use crate::base::frame::Purpose;
-use crate::base::types::{Member, MemberAddress, Vote};
+use crate::base::types::{Member, MemberAddress, Metrics, RaftLogId, RaftVote, Types, Vote};
 use crate::net::link::{self, PeerCallError};
+use crate::store::proposals::lacks_quorum;
 use crate::store::{ProposeError, Store};
 use openraft::ChangeMembers;
-use openraft::error::{ChangeMembershipError, ClientWriteError, RaftError};
-use openraft::metrics::RaftMetrics;
+use openraft::async_runtime::WatchReceiver;
+use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
 use policies::{MemberId, Millis};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
@@ -76,39 +77,45 @@ impl Store {
 
     async fn change(
         &self,
-        change: impl Into<ChangeMembers<u64, MemberAddress>>,
+        change: ChangeMembers<u64, MemberAddress>,
         retain: bool,
     ) -> Result<(), MemberError> {
-        if self.inner.transferring.load(Ordering::SeqCst) {
-            return Err(MemberError::Busy);
-        }
-        let limit = self.inner.timing.propose_limit;
-        let changed = self.inner.raft.change_membership(change, retain);
+        let timing = self.inner.timing;
+        let changed = async {
+            loop {
+                if self.inner.transferring.load(Ordering::SeqCst) {
+                    return Err(MemberError::Busy);
+                }
+                match self.inner.raft.change_membership(change.clone(), retain).await {
+                    Ok(written) => return self.await_membership(written.log_id).await,
+                    Err(RaftError::Fatal(fatal)) => return Err(MemberError::Fatal(fatal.to_string())),
+                    Err(RaftError::APIError(error)) if is_too_early(&error) => {
+                        tokio::time::sleep(Duration::from_millis(timing.heartbeat.0.div_ceil(4))).await;
+                    }
+                    Err(RaftError::APIError(error)) => return Err(member_error(error, self.inner.me)),
+                }
+            }
+        };
+        let limit = timing.propose_limit;
         let late =
             |_elapsed| MemberError::OutcomeUnknown { reason: format!("it was not committed within {limit}") };
-        let changed = tokio::time::timeout(Duration::from_millis(limit.0), changed).await.map_err(late)?;
-        changed.map(|_written| ()).map_err(|error| match error {
-            RaftError::Fatal(fatal) => MemberError::Fatal(fatal.to_string()),
-            RaftError::APIError(ClientWriteError::ForwardToLeader(_)) => MemberError::OutcomeUnknown {
-                reason: "this member lost leadership during the change".to_owned(),
-            },
-            RaftError::APIError(ClientWriteError::ChangeMembershipError(error)) => match error {
-                ChangeMembershipError::InProgress(_) => MemberError::Busy,
-                ChangeMembershipError::EmptyMembership(_) => MemberError::LastVoter(self.inner.me),
-                ChangeMembershipError::LearnerNotFound(missing) => {
-                    MemberError::NotAMember(MemberId(missing.node_id))
-                }
-            },
-        })
+        tokio::time::timeout(Duration::from_millis(limit.0), changed).await.map_err(late)?
+    }
+
+    /// Waits until [`Store::members`] shows the membership in entry `id`. openraft may report a change before it publishes it.
+    async fn await_membership(&self, id: RaftLogId) -> Result<(), MemberError> {
+        let mut metrics = self.inner.raft.metrics();
+        let shown = metrics.wait_until(|now| *now.membership_config.log_id() >= Some(id)).await;
+        shown.map(drop).map_err(|_closed| MemberError::Fatal(self.why_stopped()))
     }
 
     pub fn voters(&self) -> BTreeSet<MemberId> {
-        self.inner.raft.metrics().borrow().membership_config.voter_ids().map(MemberId).collect()
+        self.inner.raft.metrics().borrow_watched().membership_config.voter_ids().map(MemberId).collect()
     }
 
     /// The highest cluster level that every member, voter or not, is known to support.
     pub fn supported(&self) -> policies::Level {
-        let membership = std::sync::Arc::clone(&self.inner.raft.metrics().borrow().membership_config);
+        let membership = std::sync::Arc::clone(&self.inner.raft.metrics().borrow_watched().membership_config);
         membership.nodes().map(|(id, _)| self.supports(MemberId(*id))).min().flatten().unwrap_or_default()
     }
 
@@ -142,12 +149,13 @@ impl Store {
                 return Err(MemberError::Busy);
             }
             let answering = voters.iter().filter(|id| responds(**id)).count();
-            let missing = match newcomer.map(|id| (id, behind(&self.inner.raft.metrics().borrow(), id))) {
-                Some((id, _)) if !responds(id) => MemberError::Silent(id),
-                Some((id, behind)) if behind > BEHIND_MAX => MemberError::Behind { id, behind },
-                _ if answering * 2 > voters.len() => return Ok(()),
-                _ => MemberError::LosesQuorum { answering, voters: voters.len() },
-            };
+            let missing =
+                match newcomer.map(|id| (id, behind(&self.inner.raft.metrics().borrow_watched(), id))) {
+                    Some((id, _)) if !responds(id) => MemberError::Silent(id),
+                    Some((id, behind)) if behind > BEHIND_MAX => MemberError::Behind { id, behind },
+                    _ if answering * 2 > voters.len() => return Ok(()),
+                    _ => MemberError::LosesQuorum { answering, voters: voters.len() },
+                };
             if boottime() >= began + timing.election_max + timing.election_max {
                 return Err(missing);
             }
@@ -185,13 +193,15 @@ impl Store {
         self.change(ChangeMembers::AddVoterIds(BTreeSet::from([id.0])), true).await
     }
 
-    /// Finishes a pending change of the voters, if any. A change takes two log entries, and a timeout or a new leader can interrupt it
-    /// between them. Until it is finished, every commit also needs a majority of the old voters.
+    /// Finishes a pending change of the voters, if any. A leader on openraft 0.9 writes two log entries for a change, and a timeout or a new
+    /// leader can interrupt it between them. Until it is finished, every commit also needs a majority of the old voters.
     ///
     /// # Errors
     /// [`MemberError`].
     pub async fn finish_change(&self) -> Result<(), MemberError> {
-        if self.inner.raft.metrics().borrow().membership_config.membership().get_joint_config().len() < 2 {
+        if self.inner.raft.metrics().borrow_watched().membership_config.membership().get_joint_config().len()
+            < 2
+        {
             return Ok(());
         }
         let _lock = self.inner.changing_voters.try_lock().map_err(|_held| MemberError::Busy)?;
@@ -221,9 +231,9 @@ impl Store {
 
     /// Hands leadership over to `to`. Takes slightly longer than `election_max`; nothing can be proposed meanwhile.
     ///
-    /// openraft 0.9 has no leadership transfer. So this function stops proposals, lets `to` catch up, and sends nothing until our lease
-    /// has expired and every follower may vote again. Only then does it ask `to` to campaign, which is before any other follower would. If
-    /// `to` is not elected in time and we still lead, we resume leading.
+    /// openraft's own transfer ends the followers' promises early, and older releases lack it. So this function stops proposals, lets `to`
+    /// catch up, and sends nothing until our lease has expired and every follower may vote again. Only then does it ask `to` to campaign,
+    /// which is before any other follower would. If `to` is not elected in time and we still lead, we resume leading.
     ///
     /// # Errors
     /// [`MemberError`].
@@ -237,7 +247,7 @@ impl Store {
             return Err(MemberError::NotAVoter(to));
         }
         let _guard = TransferGuard::begin(self)?;
-        let vote = self.inner.raft.metrics().borrow().vote;
+        let vote = self.inner.raft.metrics().borrow_watched().vote;
         self.await_catch_up(to).await?;
         self.inner.network.sender.set_muted(true);
         self.wait_for_promises().await;
@@ -249,7 +259,7 @@ impl Store {
             return Err(not_elected);
         }
         self.wait(limit, |metrics| metrics.vote != vote && metrics.current_leader.is_some()).await;
-        let is_elected = self.inner.raft.metrics().borrow().current_leader == Some(to.0);
+        let is_elected = self.inner.raft.metrics().borrow_watched().current_leader == Some(to.0);
         if is_elected { Ok(()) } else { Err(not_elected) }
     }
 
@@ -267,7 +277,7 @@ impl Store {
 
         let (timing, began) = (self.inner.timing, boottime());
         let limit = Millis(timing.election_max.0.saturating_mul(2));
-        let lacks = || behind(&self.inner.raft.metrics().borrow(), to);
+        let lacks = || behind(&self.inner.raft.metrics().borrow_watched(), to);
         loop {
             let (round_began, lacked) = (boottime(), lacks());
             if self.wait(limit, |metrics| metrics.last_log_index >= last && behind(metrics, to) == 0).await {
@@ -283,14 +293,10 @@ impl Store {
 
     /// Asks `target` to campaign, unless an election has begun. A busy or distant member got our last call late and refuses at first, so
     /// it is asked again.
-    async fn request_campaign(
-        &self,
-        target: &Member,
-        vote: openraft::Vote<u64>,
-    ) -> Result<(), PeerCallError> {
+    async fn request_campaign(&self, target: &Member, vote: RaftVote) -> Result<(), PeerCallError> {
         let (timing, address) = (self.inner.timing, target.to_address());
         let (until, limit) = (boottime() + timing.election_max, Duration::from_millis(timing.election_max.0));
-        while self.inner.raft.metrics().borrow().vote == vote {
+        while self.inner.raft.metrics().borrow_watched().vote == vote {
             match self.inner.network.campaign(target.id.0, &address, Vote::from(vote), limit).await {
                 Err(PeerCallError::Failed { .. }) if boottime() < until => {
                     tokio::time::sleep(Duration::from_millis(timing.heartbeat.0.div_ceil(4))).await;
@@ -320,11 +326,7 @@ impl Store {
         }
     }
 
-    async fn wait(
-        &self,
-        limit: Millis,
-        until: impl Fn(&RaftMetrics<u64, MemberAddress>) -> bool + Send,
-    ) -> bool {
+    async fn wait(&self, limit: Millis, until: impl Fn(&Metrics) -> bool + Send) -> bool {
         let limit = Some(Duration::from_millis(limit.0));
         self.inner.raft.wait(limit).metrics(until, "leadership is handed over").await.is_ok()
     }
@@ -345,8 +347,43 @@ impl Store {
     }
 }
 
+/// Whether openraft refused a change only because no majority has answered lately, or none has stored this leader's first entry yet.
+fn is_too_early(error: &ClientWriteError<Types>) -> bool {
+    lacks_quorum(error)
+        || matches!(
+            error,
+            ClientWriteError::ChangeMembershipError(ChangeMembershipError::UncommittedLeaderLog(_))
+        )
+}
+
+fn member_error(error: ClientWriteError<Types>, me: MemberId) -> MemberError {
+    match error {
+        ClientWriteError::ForwardToLeader(_) | ClientWriteError::LogEntryDiscarded(_) => {
+            MemberError::OutcomeUnknown { reason: "this member lost leadership during the change".to_owned() }
+        }
+        ClientWriteError::PreconditionFailed(_) => MemberError::Busy,
+        ClientWriteError::ChangeMembershipError(error) => match error {
+            ChangeMembershipError::InProgress(_) | ChangeMembershipError::UncommittedLeaderLog(_) => {
+                MemberError::Busy
+            }
+            ChangeMembershipError::EmptyMembership(_) => MemberError::LastVoter(me),
+            ChangeMembershipError::LearnerNotFound(missing) => {
+                MemberError::NotAMember(MemberId(missing.node_id))
+            }
+            // None of our changes causes these.
+            ChangeMembershipError::UnsupportedMembershipTransition(_)
+            | ChangeMembershipError::NodeMetadataChanged(_)
+            | ChangeMembershipError::UnprovenReadWriteIntersection(_)
+            | ChangeMembershipError::WriteVoterWithoutReceiveLogs(_)
+            | ChangeMembershipError::UserDefined(_) => {
+                MemberError::OutcomeUnknown { reason: error.to_string() }
+            }
+        },
+    }
+}
+
 /// How many entries `id` lacks, as far as the leader knows.
-fn behind(metrics: &RaftMetrics<u64, MemberAddress>, id: MemberId) -> u64 {
+fn behind(metrics: &Metrics, id: MemberId) -> u64 {
     let next = |index: Option<u64>| index.map_or(0, |index| index + 1);
     let replicated = metrics.replication.as_ref().and_then(|members| members.get(&id.0).copied().flatten());
     next(metrics.last_log_index).saturating_sub(next(replicated.map(|last| last.index)))

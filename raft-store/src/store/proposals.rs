@@ -5,9 +5,11 @@
 //! What it never does: report the outcome of one proposal for another.
 
 use crate::base::clock::boottime;
-use crate::base::types::{Types, Vote};
+use crate::base::types::{Proposed, Types, Vote};
 use crate::store::{PROPOSAL_BYTES_MAX, ProposeError, Store};
-use openraft::error::ClientWriteError;
+use openraft::async_runtime::WatchReceiver;
+use openraft::errors::{ClientWriteError, ForwardReason};
+use openraft::impls::OneshotResponder;
 use openraft::raft::ClientWriteResult;
 use parking_lot::Mutex;
 use policies::{Actor, Applied, Command, LogIndex, Millis, Proposal, Rejected, causes};
@@ -16,7 +18,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::oneshot::error::TryRecvError;
 use tokio::sync::oneshot::{self};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 /// While entries keep arriving at a voter, a proposal is awaited for up to this many times `propose_limit`.
 const WAITS_MAX: u64 = 10;
@@ -57,21 +59,37 @@ impl Abandoned {
 /// A proposal that is awaited. If it is dropped before its outcome is known, it counts as abandoned.
 struct Awaited<'a> {
     store: &'a Store,
-    by: Actor,
+    proposal: Proposal,
+    /// `None` while the proposal is not in the log, and once its outcome is known.
     appended: Option<Appended>,
 }
 
 impl Awaited<'_> {
-    /// Cancel safe.
+    /// Offers the proposal again as long as openraft refuses it for lack of a quorum. Cancel safe. Do not call it after it has returned.
     async fn outcome(&mut self) -> Outcome {
-        let Some(appended) = &mut self.appended else { return Err(unknown("it was already reported")) };
-        let written = (&mut appended.outcome).await;
-        self.appended = None;
+        let written = loop {
+            let appended = match &mut self.appended {
+                Some(appended) => appended,
+                None => {
+                    sleep(Duration::from_millis(self.store.inner.timing.heartbeat.0.div_ceil(4))).await;
+                    self.appended.insert(self.store.offer(&self.proposal).await?)
+                }
+            };
+            let written = (&mut appended.outcome).await;
+            self.appended = None;
+            let written = written.map_err(|_gone| ProposeError::Fatal(self.store.why_stopped()))?;
+            if !written.as_ref().is_err_and(lacks_quorum) {
+                break written;
+            }
+        };
 
-        let written = written.map_err(|_gone| ProposeError::Fatal(self.store.why_stopped()))?;
         let written = written.map_err(|error| match error {
-            ClientWriteError::ForwardToLeader(_) => unknown(LEADERSHIP_LOST),
-            ClientWriteError::ChangeMembershipError(error) => unknown(&causes(&error)),
+            ClientWriteError::ForwardToLeader(_) | ClientWriteError::LogEntryDiscarded(_) => {
+                unknown(LEADERSHIP_LOST)
+            }
+            ClientWriteError::ChangeMembershipError(_) | ClientWriteError::PreconditionFailed(_) => {
+                unknown(&causes(&error))
+            }
         })?;
         let result = written.data.0.ok_or_else(|| unknown("the entry was not a proposal"))?;
         Ok((LogIndex(written.log_id.index), result))
@@ -81,9 +99,14 @@ impl Awaited<'_> {
 impl Drop for Awaited<'_> {
     fn drop(&mut self) {
         if let Some(appended) = self.appended.take() {
-            self.store.inner.abandoned.0.lock().insert(std::mem::take(&mut self.by), appended);
+            self.store.inner.abandoned.0.lock().insert(std::mem::take(&mut self.proposal.by), appended);
         }
     }
+}
+
+/// Whether openraft still leads, but appended nothing because no majority has answered within `election_max`.
+pub(super) fn lacks_quorum(error: &ClientWriteError<Types>) -> bool {
+    matches!(error, ClientWriteError::ForwardToLeader(forward) if forward.reason == ForwardReason::LeaseExpired)
 }
 
 const LEADERSHIP_LOST: &str = "leadership was lost during the request";
@@ -121,9 +144,10 @@ impl Store {
     /// As [`Store::propose`].
     pub async fn propose_until_decided(&self, proposal: Proposal) -> Outcome {
         let mut server = self.inner.raft.server_metrics();
-        let vote = server.borrow().vote;
+        let vote = server.borrow_watched().vote;
         let mut awaited = self.append(proposal).await?;
-        let deposed = async { drop(server.wait_for(|now| now.vote != vote || !now.state.is_leader()).await) };
+        let deposed =
+            async { drop(server.wait_until(|now| now.vote != vote || !now.state.is_leader()).await) };
         tokio::select! {
             biased;
             outcome = awaited.outcome() => outcome,
@@ -137,9 +161,14 @@ impl Store {
             return Err(ProposeError::TooLarge { found });
         }
 
+        let appended = Some(self.offer(&proposal).await?);
+        Ok(Awaited { store: self, proposal, appended })
+    }
+
+    /// Queues the proposal for the Raft core.
+    async fn offer(&self, proposal: &Proposal) -> Result<Appended, ProposeError> {
         let _appending = self.inner.appending.read().await;
-        // Check for leadership here, because openraft's `ForwardToLeader` does not distinguish "never proposed" from "proposed, then
-        // truncated by a new leader". A third member may still commit a truncated proposal.
+        // Only a refusal here is reported as "nothing was proposed". A third member may still commit a proposal that a new leader truncated.
         if !self.is_leader() || self.inner.transferring.load(Ordering::SeqCst) {
             let leader = self.leader().filter(|leader| leader.id != self.inner.me);
             return Err(self.fatal_error().map_or(ProposeError::NotLeader { leader }, ProposeError::Fatal));
@@ -150,14 +179,14 @@ impl Store {
             let behind = members.filter(|id| self.supports(*id) < Some(needs)).collect();
             return Err(ProposeError::AboveLevel { needs, level, behind });
         }
-        let vote = Vote::from(self.inner.raft.metrics().borrow().vote);
-        if self.inner.abandoned.is_repeated_by(&proposal, vote) {
+        let vote = Vote::from(self.inner.raft.metrics().borrow_watched().vote);
+        if self.inner.abandoned.is_repeated_by(proposal, vote) {
             return Err(unknown("the same change is already in the log and waits for a majority"));
         }
 
-        let (by, command) = (proposal.by.clone(), proposal.command.clone());
-        let outcome = self.inner.raft.client_write_ff(proposal).await;
-        let outcome = outcome.map_err(|fatal| ProposeError::Fatal(causes(&fatal)))?;
-        Ok(Awaited { store: self, by, appended: Some(Appended { vote, command, outcome }) })
+        let (responder, outcome) = OneshotResponder::new_pair();
+        let queued = self.inner.raft.client_write_ff(Proposed(proposal.clone()), Some(responder)).await;
+        queued.map_err(|fatal| ProposeError::Fatal(causes(&fatal)))?;
+        Ok(Appended { vote, command: proposal.command.clone(), outcome })
     }
 }

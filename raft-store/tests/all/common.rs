@@ -55,7 +55,7 @@ impl Authority {
 
     /// A client that trusts this authority and shows no certificate.
     pub(crate) fn anonymous(&self) -> Arc<ClientConfig> {
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = transport::tls::provider();
         let client = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
         Arc::new(client.unwrap().with_root_certificates(self.roots()).with_no_client_auth())
     }
@@ -68,7 +68,7 @@ impl Authority {
         let key = KeyPair::generate().unwrap();
         let chain = vec![params.signed_by(&key, &self.issuer).unwrap().der().clone()];
         let key = || PrivateKeyDer::from(PrivatePkcs8KeyDer::from(key.serialize_der()));
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = transport::tls::provider();
         let verifier = WebPkiClientVerifier::builder_with_provider(self.roots(), Arc::clone(&provider));
         let server = ServerConfig::builder_with_provider(Arc::clone(&provider))
             .with_safe_default_protocol_versions()

@@ -224,6 +224,29 @@ async fn votes_are_refused_after_a_start_and_while_a_lease_runs() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_follower_keeps_its_promise_even_if_the_candidate_is_its_leader() {
+    let mut cluster = Cluster::new(1).await;
+    cluster.spawn(2).await;
+    let known = cluster.authority.tls("member-9").client;
+    let tcp = TcpStream::connect(cluster.node(2).config.listen).await.unwrap();
+    let server = ServerName::try_from("member-2").unwrap();
+    let mut stream = TlsConnector::from(known).connect(server, tcp).await.unwrap();
+    assert_eq!(send(&mut stream, HELLO, &hello()).await.unwrap().0, WELCOME);
+
+    let vote = json!({"term": 1, "member": 9, "committed": true});
+    let heartbeat = json!({"vote": vote, "previous": null, "entries": [], "committed": null});
+    let promised = common::boot_time() + common::TIMING.election_max;
+    assert_eq!(send(&mut stream, APPEND, &heartbeat).await.unwrap().1, "all");
+
+    let ballot = json!({"vote": {"term": 2, "member": 9, "committed": false}, "last": null});
+    let deadline = Instant::now() + common::PATIENCE;
+    while send(&mut stream, VOTE, &ballot).await.unwrap().1["granted"] != true {
+        assert!(Instant::now() < deadline, "the vote was never given");
+    }
+    assert!(common::boot_time() >= promised);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_late_request_to_campaign_does_not_break_the_promise_to_the_leader() {
     let cluster = Cluster::new(2).await;
     cluster.propose("heard by both").await;

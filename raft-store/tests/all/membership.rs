@@ -51,16 +51,29 @@ async fn repeating_an_interrupted_promotion_lets_three_voters_survive_a_failure(
     leader.add_learner(cluster.node(3).member()).await.unwrap();
     let last = cluster.propose("caught up").await;
     until("m3 has the log", || leader.progress().replicated.get(&MemberId(3)) == Some(&last)).await;
-    // Dropped between its two log entries, as after a timeout.
+    // Dropped before its entry is committed, as after a timeout.
     let mut promotion = Box::pin(leader.promote(MemberId(3)));
     std::future::poll_fn(move |context| match leader.members().iter().all(|it| it.voter) {
         true => std::task::Poll::Ready(()),
         false => promotion.as_mut().poll(context).map(|end| panic!("not interrupted: {end:?}")),
     })
     .await;
-    cluster.propose("the joint membership is committed").await;
+    cluster.propose("the membership is committed").await;
 
     cluster.leader().await.store.promote(MemberId(3)).await.unwrap();
     cluster.node(2).stop().await;
     cluster.propose("m1 and m3 are a quorum").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_change_is_in_the_member_list_when_it_returns() {
+    let mut cluster = Cluster::new(1).await;
+    cluster.spawn(2).await;
+    cluster.node(2).stop().await;
+    let leader = &cluster.node(1).store;
+    for id in (2..200).map(MemberId) {
+        leader.add_learner(Member { id, ..cluster.node(2).member() }).await.unwrap();
+        leader.remove(id).await.unwrap();
+        assert_eq!(leader.members().len(), 1);
+    }
 }

@@ -151,6 +151,21 @@ async fn very_distant_voters_grant_a_long_lease_and_are_named_as_too_far_to_vote
     assert!(members.stores[1].voters_beyond_election().is_empty());
 }
 
+/// openraft refuses proposals unless a majority has acknowledged a call that was sent within `election_max`.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_majority_whose_answers_take_longer_than_every_lease_still_commits() {
+    let members = Members::new(SOUND).await;
+    members.await_heartbeats().await;
+    let leader = &members.stores[0];
+    members.wire.set(VERY_FAR);
+    until("both are too far", || leader.voters_beyond_election().len() == 2).await;
+    members.wire.set(Conditions { round_trip: Duration::from_millis(TIMING.election_max.0 + 20), ..SOUND });
+
+    for text in ["a", "b", "c"] {
+        timeout(PATIENCE, leader.propose_until_decided(note(text))).await.unwrap().unwrap().1.unwrap();
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_that_gets_no_long_lease_knows_that_it_cannot_act() {
     let old = Conditions { is_release_0_3: true, ..SOUND };

@@ -309,11 +309,14 @@ pub fn outcome_text(outcome: &Outcome) -> String {
             format!("done: confirmed off twice within {took}")
         }
         Outcome::Done(Confirmation::On) => "done: confirmed on".to_owned(),
-        Outcome::Done(Confirmation::Accepted) => "done: accepted by the BMC".to_owned(),
+        Outcome::Done(Confirmation::Accepted) => "done: accepted".to_owned(),
         Outcome::Done(Confirmation::Diagnosed(lines)) => format!("done: {} lines", lines.len()),
         Outcome::Done(Confirmation::ReadBack(read)) => format!("done: read back {read}"),
         Outcome::Done(Confirmation::Asked(message)) => {
             format!("requested, but cannot be verified: {message}")
+        }
+        Outcome::Done(Confirmation::Assumed(times)) => {
+            format!("assumed, not verified: the node has let go or was reset ({times})")
         }
         Outcome::Refused(refusal) => format!("refused: {refusal}"),
         Outcome::Unknown(abstention) => format!("outcome unknown: {abstention}"),

@@ -8,6 +8,7 @@ pub(crate) mod until;
 
 pub(crate) use tenant::TenantOptions;
 
+use crate::session::bmc::BmcVerb;
 use crate::session::cluster::bundle::DebugVerb;
 use crate::session::cluster::member::MemberVerb;
 use crate::session::cluster::orders::OrderVerb;
@@ -30,7 +31,7 @@ pub(crate) const EXIT_CODES: &str = "\
 Exit codes:
   0  success
   1  refused, not found, stuck or cancelled; or a check found something
-     (status, coverage, node/provider check, policy lint/plan/replay, openstack drift)
+     (status, coverage, node/provider check, bmc test, policy lint/plan/replay, openstack drift)
   2  invalid arguments or input file; nothing was changed
   3  cluster unreachable; nothing was changed
   4  no quorum; nothing was changed, and any data shown is stale
@@ -166,6 +167,9 @@ pub(crate) enum Verb {
     /// Manage nodes, the servers that the cluster watches.
     #[command(subcommand)]
     Node(NodeVerb),
+    /// Test a BMC from this machine, without a cluster.
+    #[command(subcommand)]
+    Bmc(BmcVerb),
     /// Manage instances, the workloads that fail over.
     #[command(subcommand)]
     Instance(InstanceVerb),

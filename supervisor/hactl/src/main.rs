@@ -1,6 +1,6 @@
 //! `hactl`, the command-line client for inspecting and controlling the cluster.
 //!
-//! It contains no cluster logic: it reads arguments and files, calls the API and prints the response.
+//! It contains no cluster logic: it reads arguments and files, calls the API and prints the response. Only `bmc test` talks to a device.
 
 mod args;
 mod encode;
@@ -18,7 +18,7 @@ mod session;
 use crate::session::policy::PolicyVerb;
 use args::{Cli, Verb};
 use clap::{CommandFactory, Parser};
-use session::{CliError, Session};
+use session::{CliError, CliResult, Exit, Session};
 use std::io::Write;
 use std::process::ExitCode;
 
@@ -38,7 +38,7 @@ fn main() -> ExitCode {
     if let Verb::Man { dir } = &cli.verb {
         let written = clap_mangen::generate_to(Cli::command(), dir);
         let failed = |error| CliError::local(&format!("write manual pages into {}", dir.display()), &error);
-        return report_exit(written.map(|()| ExitCode::SUCCESS).map_err(failed));
+        return report_exit(written.map(|()| Exit::Success).map_err(failed));
     }
     // A policy file can be checked without a cluster.
     if let Verb::Policy(PolicyVerb::Lint { file: Some(file) }) = &cli.verb {
@@ -49,13 +49,20 @@ fn main() -> ExitCode {
     }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let done = match runtime {
-        Ok(runtime) => runtime.block_on(async { Session::open(&cli)?.execute(cli.verb).await }),
+        Ok(runtime) => runtime.block_on(execute(cli)),
         Err(error) => Err(CliError::local("start the async runtime", &error)),
     };
     match done {
         Err(failure) if is_check => unknown(&failure.to_string()),
         done => report_exit(done),
     }
+}
+
+async fn execute(cli: Cli) -> CliResult {
+    if let Verb::Bmc(verb) = &cli.verb {
+        return session::bmc::execute(&cli, verb).await;
+    }
+    Session::open(&cli)?.execute(cli.verb).await
 }
 
 /// Reports UNKNOWN as a monitoring plug-in: prints the reason to standard output, and exits with 3 even if printing fails.
@@ -72,9 +79,9 @@ fn without_environment(error: clap::Error) -> clap::Error {
     again.err().filter(|it| it.get(clap::error::ContextKind::Usage).is_some()).unwrap_or(error)
 }
 
-fn report_exit(done: Result<ExitCode, CliError>) -> ExitCode {
+fn report_exit(done: CliResult) -> ExitCode {
     match done {
-        Ok(code) => code,
+        Ok(exit) => exit.into(),
         Err(failure) => {
             let code = failure.exit_code();
             // If standard error is closed, the exit code still reports the failure.

@@ -6,7 +6,7 @@
 use crate::args::{Cli, Output};
 use crate::encode;
 use crate::render::{self, Response, Screen};
-use crate::session::{CliError, CliResult};
+use crate::session::{CliError, CliResult, Exit};
 use ha_api::base::time;
 use jiff::tz::TimeZone;
 use policies::Event;
@@ -14,7 +14,6 @@ use policies::util::text::printable;
 use serde::Serialize;
 use std::ffi::OsStr;
 use std::io::{IsTerminal, Write};
-use std::process::ExitCode;
 
 /// Clears the terminal and moves the cursor to the top (ECMA-48 ED, CUP).
 const CLEAR: &str = "\x1b[2J\x1b[H";
@@ -135,7 +134,7 @@ pub(crate) enum PipeState {
 
 /// Writes to standard output. A closed pipe (`| head`) is not an error.
 pub(crate) fn print_stdout(text: &str) -> CliResult {
-    write(text).map(|_| ExitCode::SUCCESS)
+    write(text).map(|_| Exit::Success)
 }
 
 pub(crate) fn write(text: &str) -> Result<PipeState, CliError> {

@@ -1,5 +1,6 @@
 //! Runs one subcommand: sends the request and prints the response.
 
+pub(crate) mod bmc;
 pub(crate) mod cluster;
 pub(crate) mod confirm;
 pub(crate) mod contexts;
@@ -142,7 +143,30 @@ impl From<ClientError> for CliError {
     }
 }
 
-pub(crate) type CliResult = Result<ExitCode, CliError>;
+/// The answer of a command that has run to its end.
+#[derive(Clone, Copy)]
+pub(crate) enum Exit {
+    Success,
+    /// A check has found a fault, or a comparison a difference.
+    Negative,
+    /// What was shown may be out of date.
+    Stale,
+    /// The state that a monitoring plug-in reports.
+    Check(u8),
+}
+
+impl From<Exit> for ExitCode {
+    fn from(exit: Exit) -> ExitCode {
+        ExitCode::from(match exit {
+            Exit::Success => 0,
+            Exit::Negative => 1,
+            Exit::Stale => 4,
+            Exit::Check(state) => state,
+        })
+    }
+}
+
+pub(crate) type CliResult = Result<Exit, CliError>;
 
 pub(crate) struct Session {
     pub(crate) client: Client,
@@ -248,7 +272,7 @@ impl Session {
             Verb::Policy(verb) => self.policy(verb).await,
             Verb::Events { follow, about, since, limit } => self.events(follow, about, since, limit).await,
             Verb::Debug(DebugVerb::Bundle(bundling)) => self.bundle(&self.context, bundling).await,
-            Verb::Context(_) | Verb::Completion { .. } | Verb::Man { .. } => Ok(ExitCode::SUCCESS),
+            Verb::Bmc(_) | Verb::Context(_) | Verb::Completion { .. } | Verb::Man { .. } => Ok(Exit::Success),
         }
     }
 
@@ -258,9 +282,9 @@ impl Session {
         }
         let status = self.read_status().await?;
         let code = match (status.local, status.attention.is_empty()) {
-            (true, _) => ExitCode::from(4),
-            (false, true) => ExitCode::SUCCESS,
-            (false, false) => ExitCode::FAILURE,
+            (true, _) => Exit::Stale,
+            (false, true) => Exit::Success,
+            (false, false) => Exit::Negative,
         };
         self.print(&status, |status| render::status(status, &self.printer.screen()))?;
         Ok(code)
@@ -270,13 +294,13 @@ impl Session {
         let status = self.read_status().await?;
         let (code, _) = render::check(&status);
         self.print(&status, |status| render::check(status).1)?;
-        Ok(ExitCode::from(code))
+        Ok(Exit::Check(code))
     }
 
     /// Prints how `--until` was interpreted.
     pub(crate) fn print_deadline(&self, what: &str, until: Option<policies::Wall>) -> CliResult {
         let line = until.map(|until| format!("{what} at {}", self.printer.screen().deadline(until)));
-        follow::wait::ProgressLog::default().print(Vec::from_iter(line)).map(|()| ExitCode::SUCCESS)
+        follow::wait::ProgressLog::default().print(Vec::from_iter(line)).map(|()| Exit::Success)
     }
 
     async fn coverage(&self, losing: Option<&str>) -> CliResult {
@@ -302,7 +326,7 @@ impl Session {
                 loss.is_covered()
             }
         };
-        Ok(if covered { ExitCode::SUCCESS } else { ExitCode::from(1) })
+        Ok(if covered { Exit::Success } else { Exit::Negative })
     }
 
     async fn events(
@@ -332,7 +356,7 @@ impl Session {
     async fn follow(&self, query: String) -> CliResult {
         let mut feed = EventFeed::new(&self.client, query);
         while self.printer.print_event(&feed.next().await?)? == PipeState::Open {}
-        Ok(ExitCode::SUCCESS)
+        Ok(Exit::Success)
     }
 
     /// Like `order`, for a route that older software releases lack: adds an upgrade hint to the error.
@@ -342,7 +366,7 @@ impl Session {
     }
 
     pub(crate) async fn order(&self, path: &str, body: &impl Serialize) -> CliResult {
-        self.commit(path, body).await.map(|_| ExitCode::SUCCESS)
+        self.commit(path, body).await.map(|_| Exit::Success)
     }
 
     /// Submits an order, prints the result and returns its log index.

@@ -38,7 +38,7 @@ use axum::http::{HeaderValue, Method, StatusCode, Uri, header};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Router};
-use ha_api::types::INVENTORY_TIME_MAX;
+use ha_api::types::SLOW_REQUEST_MAX;
 use ha_api::{ErrorCode, Problem};
 use http::credential::PresentedCredential;
 use raft_store::{BarrierError, FlightReader, Store};
@@ -222,13 +222,9 @@ async fn refuse(request: Request, response: impl IntoResponse) -> Response {
 /// not limited.
 async fn limit_time(State(state): State<ApiState>, request: Request, next: Next) -> Response {
     let mut limit = Duration::from_millis(state.config.api.request_time_max.0);
-    let whole_inventory = [routes::inventory::cloud::ROUTE, "/v1/apply", "/v1/apply/dry-run"];
-    if request
-        .extensions()
-        .get::<MatchedPath>()
-        .is_some_and(|route| whole_inventory.contains(&route.as_str()))
-    {
-        limit += INVENTORY_TIME_MAX;
+    let slow_routes = [routes::inventory::cloud::ROUTE, "/v1/apply", "/v1/apply/dry-run", "/v1/bmc-check"];
+    if request.extensions().get::<MatchedPath>().is_some_and(|route| slow_routes.contains(&route.as_str())) {
+        limit += SLOW_REQUEST_MAX;
     }
     let reads = request.method() == Method::GET;
     match tokio::time::timeout(limit, next.run(request)).await {

@@ -221,8 +221,8 @@ fn default_domain() -> String {
 pub struct Raft {
     /// The leader's heartbeat interval.
     ///
-    /// Lower: more packets; higher: later detection of a dead leader. The default is 80 ms because openraft
-    /// ticks every 1.5 heartbeats, and a new leader has to act within 1.5 s.
+    /// Lower: more packets; higher: later detection of a dead leader. The default is 80 ms because a new
+    /// leader has to act within 1.5 s.
     pub heartbeat: Millis,
     /// Minimum election timeout; at least 3 times `heartbeat`.
     ///

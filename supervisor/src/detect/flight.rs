@@ -166,6 +166,7 @@ impl Recorder {
             | Input::OutletsRead { .. }
             | Input::FenceCheckOrdered { .. }
             | Input::FenceChecked { .. }
+            | Input::HealthChanged { .. }
             | Input::Ended { .. }
             | Input::ProposalDone { .. } => {}
         }

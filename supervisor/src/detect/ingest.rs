@@ -4,7 +4,7 @@
 //! 1 µs of CPU time each, and only changes are passed on. The ingest makes no verdicts and has no per-node tasks. It replies only to a valid
 //! heartbeat that requests a reply (`reply.rs`), and occasionally sends the member list (`roster.rs`) or a watermark
 //! (`detect/ingest/watermarks.rs`). An invalid datagram only increments a counter, except that the first few may get a watermark query.
-//! The hellos of resting holders, and their replies, use the same socket (`hellos.rs`).
+//! The hellos of resting holders, and their replies, use the same socket (`hellos.rs`), as do leases (`leases.rs`).
 //!
 //! Replay protection: a heartbeat counts only if its sequence number is above the newest one from the same boot. All network paths share one
 //! sequence, so the copy on a second path has the *same* number (an expected duplicate, which only shows that this path works). Anything
@@ -14,6 +14,7 @@
 
 mod hellos;
 pub(crate) mod join;
+mod leases;
 mod lookup;
 mod reply;
 mod roster;
@@ -27,11 +28,12 @@ use crate::security::seal::Seal;
 use agent_protocol::heartbeat::{BEAT_BYTES, NodeTag, WireError, peek_tag, verify};
 use agent_protocol::inventory::{self, BadInventory};
 use agent_protocol::key::Key;
+use agent_protocol::lease::LeaseRequest;
 use agent_protocol::watermark::MemberWatermark;
 pub use hellos::{AddressedReply, ReceivedHello};
 use policies::detect::watch::{ReceivedHeartbeat, Watch, WatchChange, WatchLimits, WatchSlot};
 use policies::{Capabilities, MemberId, Millis, Mono, NodeId};
-use raft_store::FlightWriter;
+use raft_store::{FlightWriter, Store};
 use reply::Replier;
 pub use reply::ReplyCounters;
 use socket::Socket;
@@ -113,13 +115,15 @@ pub struct Counters {
     pub watermarks: AtomicU64,
     /// Authentic hellos of resting holders.
     pub hellos: AtomicU64,
+    /// Authentic requests for a lease.
+    pub lease_requests: AtomicU64,
     /// Counts of replies, which are separate from the counts above.
     pub replies: ReplyCounters,
 }
 
 impl Counters {
     /// Returns each counter's name and value.
-    pub fn totals(&self) -> [(&'static str, u64); 10] {
+    pub fn totals(&self) -> [(&'static str, u64); 11] {
         [
             ("accepted", &self.accepted),
             ("duplicate", &self.duplicate),
@@ -131,6 +135,7 @@ impl Counters {
             ("inventory", &self.inventories),
             ("mark", &self.watermarks),
             ("hello", &self.hellos),
+            ("lease", &self.lease_requests),
         ]
         .map(|(name, counter)| (name, counter.load(Relaxed)))
     }
@@ -282,6 +287,8 @@ pub struct IngestTable {
     counters: Arc<Counters>,
     replies: Replier,
     hellos: hellos::HelloQueues,
+    /// The state by which leases are granted. `None` grants none.
+    leases: Option<Store>,
     rosters: roster::Rosters,
     watermarks: Option<watermarks::WatermarkExchange>,
     /// The key of join codes, and the queue for join requests.
@@ -307,6 +314,7 @@ impl IngestTable {
             counters,
             replies: Replier::default(),
             hellos: hellos::HelloQueues::default(),
+            leases: None,
             rosters: roster::Rosters::default(),
             watermarks: None,
             joins: None,
@@ -430,6 +438,9 @@ impl IngestTable {
         }
         if MemberWatermark::peek(datagram).is_some() {
             return self.echo(datagram);
+        }
+        if let Some(tag) = LeaseRequest::peek_tag(datagram) {
+            return self.lease_request(tag, datagram);
         }
         let counters = &self.counters;
         let Ok(tag) = peek_tag(datagram) else { return count(&counters.malformed) };

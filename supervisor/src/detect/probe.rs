@@ -125,8 +125,12 @@ impl Prober {
         let mut attempts = FuturesUnordered::new();
         for turn in 0..count {
             for &method in &methods {
+                // The TCP port is usually that of SSH, which logs every connection. A node that answers the first ping gets none.
+                let waits_for_ping = matches!(method, ProbeMethod::Tcp(_)) && probe.icmp.is_some();
+                let delay = if waits_for_ping { interval / 2 } else { Duration::ZERO };
+
                 attempts.push(async move {
-                    sleep_until(start + interval * turn).await;
+                    sleep_until(start + (interval * turn).max(delay)).await;
                     // A member that was stalled still waits for the reply: its own delay must not count as silence.
                     let deadline = (start + interval * count).max(Instant::now() + interval);
                     self.probe_once(method, purpose, deadline).await

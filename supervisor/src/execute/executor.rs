@@ -45,6 +45,13 @@ struct Lease {
     effect: Effect,
 }
 
+/// The result of a regular power reading.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PolledPower {
+    pub power: Power,
+    pub has_health_changed: bool,
+}
+
 impl Permit for Lease {
     fn check(&self) -> Result<(), Refusal> {
         let same = self.epoch != NOT_LEADING && self.current_epoch.load(Ordering::SeqCst) == self.epoch;
@@ -137,9 +144,13 @@ impl<O: Drivers> Executor<O> {
     pub fn power_reader(
         &self,
         at: &FenceLevel,
-    ) -> Result<impl Future<Output = Result<Power, Refusal>> + Send + use<O>, Refusal> {
+    ) -> Result<impl Future<Output = Result<PolledPower, Refusal>> + Send + use<O>, Refusal> {
         let driver = self.drivers.power(at)?;
-        Ok(async move { Ok(driver.look(Instant::now() + driver.look_max()).await?.power) })
+        Ok(async move {
+            let status = driver.look(Instant::now() + driver.look_max()).await?;
+            driver.stay_logged_in();
+            Ok(PolledPower { power: status.power, has_health_changed: driver.has_health_changed() })
+        })
     }
 
     /// Returns a future that reads the outlets of one fencing level. It skips outlets that do not respond, and fails if none responds.

@@ -184,11 +184,13 @@ impl Holders {
             watch: None,
             replicas: vec![],
             comparisons: vec![],
+            watchdog: None,
         };
         if known != Some(response.tag.as_str()) {
             response.order = Some(order);
             if state.check_holder_bound(node, report).is_ok() {
                 (response.watch, response.replicas) = (state.holder_watch(node), state.replica_watches(node));
+                response.watchdog = state.watchdog_order(node);
                 response.comparisons = state.comparison_tasks(node);
                 response.comparisons.iter_mut().for_each(|it| self.comparison_secret.add_key(state, it));
             }

@@ -30,6 +30,23 @@ pub(super) fn describe_fences(
     Ok(())
 }
 
+pub(super) fn describe_hardware(gauges: &mut GaugeText, state: &ClusterState) {
+    let mut faults = vec![];
+    for (node, record) in state.nodes.iter() {
+        let Some(fault) = &record.hardware_fault else { continue };
+        let (health, acknowledged) =
+            (fault.health.severity.to_string(), fault.acknowledged().is_some().to_string());
+        faults.push(Series::one([
+            ("node", node.as_str()),
+            ("health", &health),
+            ("acknowledged", &acknowledged),
+        ]));
+    }
+
+    let help = "1 for each node whose BMC reports a hardware fault; `health` is `warning` or `critical`.";
+    gauges.add("ha_node_hardware_fault", help, faults);
+}
+
 pub(super) fn describe_drills(r: &Registry, state: &ClusterState) -> Result<(), MetricsError> {
     let help = "1 if the spare failed its last drill and is still a failover target; absent if it was never drilled.";
     let failed = add(r, IntGaugeVec::new(Opts::new("ha_spare_drill_failed", help), &["node"]))?;

@@ -123,7 +123,12 @@ pub(super) fn everything() -> String {
     let found = Box::new(Capabilities { cpus: Some(32), ..Capabilities::default() });
     let discover = lead(Step::Discover { node: n1.clone(), found });
     let describe = Command::ApplyInventory(Box::new(documents));
-    let commands = [describe, maintain, took_over, judge, withhold, discover];
+    let health = policies::HardwareHealth { severity: policies::HealthSeverity::Warning, causes: [].into() };
+    let (raise, sicken) = (
+        lead(Step::Raise { level: policies::Level::NEWEST }),
+        lead(Step::Health { node: n1.clone(), health }),
+    );
+    let commands = [describe, maintain, took_over, judge, withhold, discover, raise, sicken];
     for (index, command) in (1..).zip(commands) {
         let proposal = Proposal { at: Wall(0), by: "test".into(), command };
         state.apply(LogIndex(index), &proposal).unwrap();

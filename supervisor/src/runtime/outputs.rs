@@ -226,8 +226,13 @@ impl<O: Drivers> Loop<O> {
                 .err()
                 .inspect(|reason| tracing::debug!(%node, why = %reason, "cannot read power"));
             let failed = failed.map(|reason| contact(target, contact_of(reason)));
-            let read = Input::PowerRead { node, power: power.ok(), took: clock::mono().since(started) };
-            failed.into_iter().chain([TaskResult::Input(read)])
+
+            let has_changed = power.as_ref().is_ok_and(|it| it.has_health_changed);
+            let changed = has_changed.then(|| TaskResult::Input(Input::HealthChanged { node: node.clone() }));
+
+            let power = power.ok().map(|it| it.power);
+            let read = Input::PowerRead { node, power, took: clock::mono().since(started) };
+            failed.into_iter().chain(changed).chain([TaskResult::Input(read)])
         });
     }
 

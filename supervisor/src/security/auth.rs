@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 pub use policies::model::access::Role;
 use policies::model::access::{Credential, User};
 use policies::{Actor, MemberId, TenantId, UserId, Wall};
-use rand::TryRngCore;
+use rand::TryRng;
 use rustls::pki_types::CertificateDer;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
@@ -59,7 +59,7 @@ pub enum AuthError {
     #[error("{file}: {reason}")]
     Value { file: String, reason: String },
     #[error("cannot get random bytes for a token")]
-    Random(#[source] rand::rand_core::OsError),
+    Random(#[source] rand::rngs::SysError),
 }
 
 impl Caller {
@@ -125,7 +125,7 @@ pub(crate) fn fingerprint(cert: &CertificateDer<'_>) -> String {
 
 pub(crate) fn generate_token() -> Result<Zeroizing<String>, AuthError> {
     let mut bytes = Zeroizing::new([0; TOKEN_BYTES]);
-    rand::rngs::OsRng.try_fill_bytes(bytes.as_mut()).map_err(AuthError::Random)?;
+    rand::rngs::SysRng.try_fill_bytes(bytes.as_mut()).map_err(AuthError::Random)?;
     Ok(Zeroizing::new(format!("{TOKEN_PREFIX}{}", *Zeroizing::new(hex(bytes.as_ref())))))
 }
 

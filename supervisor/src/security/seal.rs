@@ -21,7 +21,7 @@ use ha_api::security::secrets::{SEALED, SEALED_V1, UNCHANGED, hex};
 use keys::{KeyRing, SealKey};
 use parking_lot::RwLock;
 use policies::{Node, NodeId, Provider, ProviderId, Sealed};
-use rand::TryRngCore;
+use rand::TryRng;
 use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
@@ -40,7 +40,7 @@ pub enum SealError {
     #[error("{path}: a sealing key must be 64 hexadecimal digits; copy the file from another member")]
     BadKey { path: String },
     #[error("cannot get random bytes for a nonce")]
-    Random(#[source] rand::rand_core::OsError),
+    Random(#[source] rand::rngs::SysError),
     #[error("{what}: must be 1 to {SECRET_BYTES_MAX} bytes long")]
     Length {
         /// Kind and owner.
@@ -191,7 +191,7 @@ impl Seal {
         let nonce = nonce(key, &random_part, destination);
         let aad = self.associated_data(secret);
         let payload = Payload { msg: plain, aad: &aad };
-        let sealed = key.secrets.encrypt(XNonce::from_slice(&nonce), payload).map_err(|_| length())?;
+        let sealed = key.secrets.encrypt(&nonce, payload).map_err(|_| length())?;
         Ok(Sealed(format!("{SEALED_V1}{}{}", hex(&nonce), hex(&sealed))))
     }
 
@@ -215,11 +215,11 @@ impl Seal {
     ) -> Result<(Zeroizing<Vec<u8>>, Arc<SealKey>), SealError> {
         let unreadable = || SealError::Decrypt { what: secret.to_string() };
         let bytes = sealed.0.strip_prefix(SEALED_V1).and_then(from_hex).ok_or_else(unreadable)?;
-        let (nonce, msg) = bytes.split_at_checked(NONCE_BYTES).ok_or_else(unreadable)?;
+        let (nonce, msg) = bytes.split_first_chunk::<NONCE_BYTES>().ok_or_else(unreadable)?;
         let aad = self.associated_data(secret);
 
         let decrypt = |key: &Arc<SealKey>| {
-            let plain = key.secrets.decrypt(XNonce::from_slice(nonce), Payload { msg, aad: &aad }).ok()?;
+            let plain = key.secrets.decrypt(&XNonce::from(*nonce), Payload { msg, aad: &aad }).ok()?;
             Some((Zeroizing::new(plain), key.clone()))
         };
         self.keys().all().find_map(decrypt).ok_or_else(unreadable)
@@ -350,7 +350,7 @@ fn read_keys(path: &Path) -> Result<KeyRing, SealError> {
 
 /// Builds a nonce that binds the record to its destination. Binding through the associated data would keep older software from
 /// decrypting it.
-fn nonce(key: &SealKey, random_part: &[u8], destination: &str) -> Vec<u8> {
+fn nonce(key: &SealKey, random_part: &[u8], destination: &str) -> XNonce {
     let mut hasher = blake3::Hasher::new_keyed(&key.destinations);
     let hash = hasher.update(random_part).update(destination.as_bytes()).finalize();
     random_part.iter().chain(hash.as_bytes()).copied().take(NONCE_BYTES).collect()
@@ -374,7 +374,7 @@ fn hide(field: &mut Sealed) {
 }
 
 fn random(bytes: &mut [u8]) -> Result<(), SealError> {
-    rand::rngs::OsRng.try_fill_bytes(bytes).map_err(SealError::Random)
+    rand::rngs::SysRng.try_fill_bytes(bytes).map_err(SealError::Random)
 }
 
 /// Reads an even number of hexadecimal digits.

@@ -6,11 +6,11 @@
 use crate::base::config::Cluster;
 use crate::security::seal::Seal;
 use chacha20poly1305::XNonce;
-use chacha20poly1305::aead::{Aead, AeadInPlace, Payload};
+use chacha20poly1305::aead::{Aead, AeadInOut, Payload};
 use ha_api::security::secrets::BACKUP_HEADER;
 use policies::{ClusterState, Wall};
 use raft_store::Member;
-use rand::TryRngCore;
+use rand::TryRng;
 use serde::{Deserialize, Serialize};
 
 const NONCE_BYTES: usize = 24;
@@ -37,21 +37,18 @@ pub enum BackupError {
     #[error("cannot encrypt the backup")]
     Encrypt,
     #[error("cannot get random bytes for a nonce")]
-    Random(#[source] rand::rand_core::OsError),
+    Random(#[source] rand::rngs::SysError),
 }
 
 impl Backup {
     pub fn seal(&self, seal: &Seal) -> Result<Vec<u8>, BackupError> {
         let mut nonce = [0; NONCE_BYTES];
-        rand::rngs::OsRng.try_fill_bytes(&mut nonce).map_err(BackupError::Random)?;
+        rand::rngs::SysRng.try_fill_bytes(&mut nonce).map_err(BackupError::Random)?;
 
         // Encrypt in place, because the state can have tens of megabytes.
         let mut file = serde_json::to_vec(self).map_err(BackupError::Content)?;
-        let sealed = seal.keys().current.backups.encrypt_in_place(
-            XNonce::from_slice(&nonce),
-            BACKUP_HEADER,
-            &mut file,
-        );
+        let sealed =
+            seal.keys().current.backups.encrypt_in_place(&XNonce::from(nonce), BACKUP_HEADER, &mut file);
         sealed.map_err(|_| BackupError::Encrypt)?;
 
         file.splice(..0, [BACKUP_HEADER, &nonce].concat());
@@ -60,9 +57,9 @@ impl Backup {
 
     pub fn open(file: &[u8], seal: &Seal) -> Result<Backup, BackupError> {
         let rest = file.strip_prefix(BACKUP_HEADER).ok_or(BackupError::UnknownFormat)?;
-        let (nonce, msg) = rest.split_at_checked(NONCE_BYTES).ok_or(BackupError::Decrypt)?;
+        let (nonce, msg) = rest.split_first_chunk::<NONCE_BYTES>().ok_or(BackupError::Decrypt)?;
         let json = seal.keys().all().find_map(|key| {
-            key.backups.decrypt(XNonce::from_slice(nonce), Payload { msg, aad: BACKUP_HEADER }).ok()
+            key.backups.decrypt(&XNonce::from(*nonce), Payload { msg, aad: BACKUP_HEADER }).ok()
         });
         serde_json::from_slice(&json.ok_or(BackupError::Decrypt)?).map_err(BackupError::Content)
     }

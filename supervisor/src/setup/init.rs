@@ -17,7 +17,7 @@ use ha_api::security::secrets::{generate_key, hex};
 use ha_api::types::NewInvitation;
 use jiff::Timestamp;
 use policies::{MemberId, Millis, Wall};
-use rand::TryRngCore;
+use rand::TryRng;
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 use zeroize::{Zeroize, Zeroizing};
@@ -39,7 +39,7 @@ pub enum InitError {
     #[error("{0}")]
     Refused(String),
     #[error("cannot generate a random cluster id")]
-    Random(#[source] rand::rand_core::OsError),
+    Random(#[source] rand::rngs::SysError),
 }
 
 /// What `invite` writes and `join` reads. Secret: it contains the new member's key and the sealing key.
@@ -115,7 +115,7 @@ pub fn init(
 ) -> Result<Config, InitError> {
     refuse_existing(home)?;
     let mut cluster_id = [0; 16];
-    rand::rngs::OsRng.try_fill_bytes(&mut cluster_id).map_err(InitError::Random)?;
+    rand::rngs::SysRng.try_fill_bytes(&mut cluster_id).map_err(InitError::Random)?;
     let cluster = Cluster { name: cluster.to_owned(), id: hex(&cluster_id) };
     let config = first_member(
         home,

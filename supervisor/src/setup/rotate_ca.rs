@@ -43,7 +43,7 @@ pub enum RotationError {
     #[error("cannot store the new CA's key; repeat this command")]
     StoreKey(#[source] FileError),
     #[error("cannot get random bytes for the sealing key; repeat this command")]
-    Random(#[source] rand::rand_core::OsError),
+    Random(#[source] rand::rngs::SysError),
     #[error(transparent)]
     Pki(#[from] PkiError),
 }

@@ -8,6 +8,7 @@ use ha_api::client::resolver::Resolver;
 use policies::model::webhook::{SealedEndpoint, WebhookFormat};
 use reqwest::{Client, StatusCode, Url};
 use serde_json::Value;
+use std::sync::Arc;
 use std::time::Duration;
 use zeroize::Zeroizing;
 
@@ -143,7 +144,7 @@ fn format_of(url: &Url) -> WebhookFormat {
 /// Blocks while it reads the system's CA certificates.
 fn client(is_plain: bool) -> Result<Client, WebhookError> {
     // This fails only if a crypto provider is installed already.
-    drop(rustls::crypto::ring::default_provider().install_default());
+    drop(Arc::unwrap_or_clone(transport::tls::provider()).install_default());
     let client = Client::builder().timeout(REQUEST_TIME_MAX).redirect(reqwest::redirect::Policy::none());
     // Plain HTTP is for on-site receivers: no proxy may see the URL, and no CA certificates are needed.
     let client = if is_plain { client.no_proxy().tls_certs_only([]) } else { client };

@@ -229,6 +229,7 @@ impl<Target: Clone> HeldInstance<Target> {
                 Ok(None)
             }
             Action::Admit(_)
+            | Action::Abort { .. }
             | Action::Start(_)
             | Action::FindOwners(_)
             | Action::FindUsers { .. }

@@ -3,6 +3,7 @@
 //! A volume that is not mounted itself takes the same steps, and gets a link in place of a mount. A logical volume lies on such volumes:
 //! it is activated where another is connected, and is deactivated when they are disconnected.
 
+mod abort;
 pub(super) mod other_users;
 
 use super::gate::Acquisition;

@@ -118,6 +118,7 @@ fn response(index: u64) -> HolderResponse {
         watch: None,
         replicas: vec![],
         comparisons: vec![],
+        watchdog: None,
     }
 }
 

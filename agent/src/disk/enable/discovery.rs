@@ -286,7 +286,7 @@ impl SystemInspector<'_> {
                     "a spare lacks the swap space on {}, and waits 90 s for it; add `nofail` to it in /etc/fstab",
                     names(&lacking)
                 );
-                selection.warnings.extend(Some(warning).filter(|_| !lacking.is_empty() && !is_optional));
+                selection.warnings.extend((!lacking.is_empty() && !is_optional).then_some(warning));
             } else if !lacking.is_empty() && !has_option("noauto") {
                 return Err(outside_the_mirror(&point, &lacking));
             }

@@ -89,7 +89,9 @@ pub(super) fn is_refusal(error: &io::Error) -> bool {
 }
 
 fn client(host: &str, certificate: Arc<NoCertificate>) -> Result<ClientConnection, rustls::Error> {
-    let mut config = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+    #[expect(deprecated, reason = "ring has no post-quantum key exchange; see docs/development/decisions.md")]
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let mut config = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()?
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(AnyCertificate))

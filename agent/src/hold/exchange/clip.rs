@@ -44,6 +44,11 @@ pub(super) fn clip(status: &mut HolderStatus) {
         }
     }
 
+    if let Some(watchdog) = &mut status.watchdog {
+        let devices = watchdog.device.iter_mut().chain(watchdog.drill.iter_mut().map(|it| &mut it.device));
+        devices.flat_map(|it| [&mut it.path, &mut it.driver]).chain(&mut watchdog.fault).for_each(clip_text);
+    }
+
     status.stale.iter_mut().for_each(clip_text);
     status.holding.iter_mut().for_each(clip_holding);
 }

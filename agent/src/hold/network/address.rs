@@ -6,9 +6,9 @@ use super::{NetworkError, route, sysctl};
 use netlink_packet_core::{DefaultNla, NLM_F_CREATE, NLM_F_REPLACE};
 use netlink_packet_route::RouteNetlinkMessage::{DelAddress, NewAddress};
 use netlink_packet_route::address::{
-    AddressAttribute, AddressFlags, AddressMessage, AddressScope, CacheInfo,
+    AddressAttribute, AddressCacheInfo, AddressFlags, AddressMessage, AddressScope,
 };
-use nix::libc::{EADDRNOTAVAIL, RT_SCOPE_HOST};
+use nix::libc::EADDRNOTAVAIL;
 use vocabulary::Cidr;
 
 /// The metric of the route to a network that only a service has. It marks the address as the holder's ("ha" in ASCII), and is high, so
@@ -37,7 +37,8 @@ impl AddressForm {
 /// Whether the address has a form that only the holder gives it.
 pub(super) fn is_marked(address: &InterfaceAddress) -> bool {
     let is_host = address.cidr == route::host(address.cidr.ip);
-    let is_never_source = address.scope == RT_SCOPE_HOST || address.flags.contains(AddressFlags::Deprecated);
+    let is_never_source =
+        address.scope == AddressScope::Host || address.flags.contains(AddressFlags::Deprecated);
     address.metric == METRIC || (is_host && is_never_source)
 }
 
@@ -115,12 +116,12 @@ fn add(interface: &Interface, cidr: Cidr, metric: u32) -> Result<(), NetworkErro
         .attributes
         .push(AddressAttribute::Other(DefaultNla::new(IFA_RT_PRIORITY, metric.to_ne_bytes().to_vec())));
 
-    let mut flags = if is_host { AddressFlags::Noprefixroute } else { AddressFlags::empty() };
+    let mut flags = if is_host { AddressFlags::NoPrefixRoute } else { AddressFlags::empty() };
     if cidr.ip.is_ipv6() {
         // Duplicate address detection would keep services from binding for a second or two.
-        flags |= AddressFlags::Nodad;
+        flags |= AddressFlags::NoDad;
         // A deprecated address is not chosen as the source of the node's own connections (RFC 6724, 5, rule 3).
-        let mut lifetimes = CacheInfo::default();
+        let mut lifetimes = AddressCacheInfo::default();
         (lifetimes.ifa_preferred, lifetimes.ifa_valid) = (0, FOREVER);
         message.attributes.push(AddressAttribute::CacheInfo(lifetimes));
     } else if is_host && answers_arp_in_host_scope(interface) {

@@ -12,7 +12,7 @@ use netlink_packet_route::RouteNetlinkMessage::{DelRoute, DelRule, GetRule, NewR
 use netlink_packet_route::route::{
     RouteAttribute, RouteFlags, RouteMessage, RouteProtocol, RouteScope, RouteType,
 };
-use netlink_packet_route::rule::{RuleAction, RuleAttribute, RuleMessage, RuleMessageBuffer};
+use netlink_packet_route::rule::{RuleAction, RuleAttribute, RuleHeader, RuleMessage};
 use nix::libc::{ENOENT, EOPNOTSUPP, ESRCH, RT_TABLE_MAIN};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -60,8 +60,8 @@ impl Rule {
 
     /// Returns the family of any rule, and the rule if it is the holder's.
     fn parse(bytes: &[u8]) -> Option<(AddressFamily, Option<Rule>)> {
-        let message = RuleMessageBuffer::new_checked(bytes).ok()?;
-        let attributes = Attributes::of(message.payload());
+        let header = RuleHeader::parse(bytes).ok()?;
+        let attributes = Attributes::after(&header, bytes)?;
         let has = |kind, value| attributes.number(kind) == Some(value);
 
         let is_this = |rule: &Rule| match rule.lookup {
@@ -73,7 +73,7 @@ impl Rule {
             Lookup::OwnTable => has(FRA_TABLE, table(rule.source)),
         };
         let rule = attributes.ip(FRA_SRC).into_iter().flat_map(Rule::all_of).find(is_this);
-        Some((message.family().into(), rule))
+        Some((header.family, rule))
     }
 
     fn message(self) -> RuleMessage {
@@ -144,7 +144,7 @@ impl GatewayTables {
         let is_link_local = matches!(gateway, IpAddr::V6(ip) if ip.is_unicast_link_local());
         if !address.address.contains(gateway) && !is_link_local {
             // No route leads to the gateway, so the kernel must be told that it is a neighbour.
-            default.header.flags = RouteFlags::Onlink;
+            default.header.flags = RouteFlags::OnLink;
         }
 
         for mut message in [neighbours, default] {
@@ -173,7 +173,7 @@ impl GatewayTables {
         for prefix in [0, address.address.prefix] {
             let mut message = route_message(address.address, prefix);
             // In a deletion, this matches every scope.
-            message.header.scope = RouteScope::NoWhere;
+            message.header.scope = RouteScope::Nowhere;
             match netlink::change(DelRoute(message), 0) {
                 // The route is gone already. IPv6 reports ENOENT for the default route of an empty table.
                 Err(error) if matches!(error.raw_os_error(), Some(ESRCH | ENOENT)) => {}

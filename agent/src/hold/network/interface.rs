@@ -4,11 +4,13 @@ use super::NetworkError;
 use super::frames::Mac;
 use super::netlink::{self, Attributes};
 use netlink_packet_route::RouteNetlinkMessage::{GetAddress, GetLink};
-use netlink_packet_route::address::{AddressFlags, AddressMessage, AddressMessageBuffer};
-use netlink_packet_route::link::{LinkAttribute, LinkExtentMask, LinkFlags, LinkMessage, LinkMessageBuffer};
+use netlink_packet_route::address::{AddressFlags, AddressHeader, AddressMessage, AddressScope};
+use netlink_packet_route::link::{
+    LinkAttribute, LinkExtMask, LinkFlags, LinkHeader, LinkLayerType, LinkMessage,
+};
 use nix::libc::{
-    ARPHRD_ETHER, IFA_ADDRESS, IFA_LOCAL, IFLA_ADDRESS, IFLA_GROUP, IFLA_IFNAME, IFLA_INFO_DATA,
-    IFLA_INFO_KIND, IFLA_INFO_SLAVE_KIND, IFLA_LINK, IFLA_LINK_NETNSID, IFLA_LINKINFO, IFLA_MASTER,
+    IFA_ADDRESS, IFA_LOCAL, IFLA_ADDRESS, IFLA_GROUP, IFLA_IFNAME, IFLA_INFO_DATA, IFLA_INFO_KIND,
+    IFLA_INFO_SLAVE_KIND, IFLA_LINK, IFLA_LINK_NETNSID, IFLA_LINKINFO, IFLA_MASTER,
 };
 use std::net::IpAddr;
 use vocabulary::Cidr;
@@ -41,7 +43,7 @@ pub(super) struct Interface {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct InterfaceAddress {
     pub(super) cidr: Cidr,
-    pub(super) scope: u8,
+    pub(super) scope: AddressScope,
     /// The metric of the route to its network.
     pub(super) metric: u32,
     pub(super) flags: AddressFlags,
@@ -50,7 +52,7 @@ pub(super) struct InterfaceAddress {
 /// Reads all interfaces with their addresses.
 pub(super) fn read_all() -> Result<Vec<Interface>, NetworkError> {
     let mut links = LinkMessage::default();
-    links.attributes.push(LinkAttribute::ExtMask(vec![LinkExtentMask::SkipStats]));
+    links.attributes.push(LinkAttribute::ExtMask(LinkExtMask::SkipStats));
     let mut interfaces =
         netlink::dump(&GetLink(links), Interface::parse).map_err(NetworkError::reading("interfaces"))?;
     interfaces.sort_by_key(|it| it.index);
@@ -68,16 +70,16 @@ pub(super) fn read_all() -> Result<Vec<Interface>, NetworkError> {
 
 impl Interface {
     fn parse(bytes: &[u8]) -> Option<Interface> {
-        let message = LinkMessageBuffer::new_checked(bytes).ok()?;
-        let attributes = Attributes::of(message.payload());
+        let header = LinkHeader::parse(bytes).ok()?;
+        let attributes = Attributes::after(&header, bytes)?;
         let is_parent_elsewhere = attributes.bytes(IFLA_LINK_NETNSID).is_some();
         let master_kind = attributes.nested(IFLA_LINKINFO).and_then(|it| it.text(IFLA_INFO_SLAVE_KIND));
 
-        let flags = LinkFlags::from_bits_retain(message.flags());
-        let uses_arp = message.link_layer_type() == ARPHRD_ETHER && !flags.contains(LinkFlags::Noarp);
+        let flags = header.flags;
+        let uses_arp = header.link_layer_type == LinkLayerType::Ether && !flags.contains(LinkFlags::NoArp);
 
         Some(Interface {
-            index: message.link_index(),
+            index: header.index,
             name: attributes.text(IFLA_IFNAME)?,
             parent: if is_parent_elsewhere { None } else { attributes.number(IFLA_LINK) },
             has_master: attributes.bytes(IFLA_MASTER).is_some(),
@@ -125,17 +127,17 @@ fn vlan_id(link: &Attributes) -> Option<u16> {
 impl InterfaceAddress {
     /// Returns the address with the index of its interface. `None` in families other than IPv4 and IPv6.
     fn parse(bytes: &[u8]) -> Option<(u32, InterfaceAddress)> {
-        let message = AddressMessageBuffer::new_checked(bytes).ok()?;
-        let attributes = Attributes::of(message.payload());
+        let header = AddressHeader::parse(bytes).ok()?;
+        let attributes = Attributes::after(&header, bytes)?;
         let ip = attributes.ip(IFA_LOCAL).or(attributes.ip(IFA_ADDRESS))?;
 
         let address = InterfaceAddress {
-            cidr: Cidr { ip, prefix: message.prefix_len() },
-            scope: message.scope(),
+            cidr: Cidr { ip, prefix: header.prefix_len },
+            scope: header.scope,
             metric: attributes.number(IFA_RT_PRIORITY).unwrap_or_default(),
-            flags: AddressFlags::from_bits_retain(message.flags().into()),
+            flags: AddressFlags::from_bits_retain(header.flags.bits().into()),
         };
-        Some((message.index(), address))
+        Some((header.index, address))
     }
 
     /// Whether its network has `other`'s address, or the reverse.

@@ -4,14 +4,13 @@
 //! attribute that a newer kernel has changed.
 
 use netlink_packet_core::{
-    NLM_F_ACK, NLM_F_DUMP, NLM_F_DUMP_INTR, NLM_F_REQUEST, NLMSG_DONE, NLMSG_ERROR, NetlinkBuffer,
-    NetlinkMessage, NlasIterator,
+    Emitable, NLM_F_ACK, NLM_F_DUMP, NLM_F_DUMP_INTR, NLM_F_REQUEST, NetlinkBuffer, NetlinkMessage,
+    NlasIterator,
 };
 use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
-use netlink_sys::protocols::NETLINK_ROUTE;
 use netlink_sys::{Socket, SocketAddr};
-use nix::libc::{ENOPROTOOPT, MSG_TRUNC};
-use std::io::{self, ErrorKind};
+use nix::libc::{ENOPROTOOPT, MSG_TRUNC, NETLINK_ROUTE, NLMSG_DONE, NLMSG_ERROR};
+use std::io;
 use std::net::IpAddr;
 
 /// The kernel fills datagrams of a dump up to 32 KiB, unless a single message is larger.
@@ -68,18 +67,16 @@ fn exchange<T>(
 ) -> io::Result<Reply<T>> {
     let socket = send(request, flags)?;
     let mut reply = Reply { objects: Vec::new(), is_consistent: true };
-    let mut datagram = Vec::with_capacity(DATAGRAM_MAX);
+    let mut buffer = vec![0; DATAGRAM_MAX];
 
     while reply.objects.len() < count_max {
-        receive(&socket, &mut datagram)?;
-
-        let mut rest = datagram.as_slice();
+        let mut rest = receive(&socket, &mut buffer)?;
         while !rest.is_empty() {
-            let message = NetlinkBuffer::new_checked(rest).map_err(io::Error::other)?;
+            let message = NetlinkBuffer::new(rest).map_err(io::Error::other)?;
             reply.is_consistent &= message.flags() & NLM_F_DUMP_INTR == 0;
 
             // Both kinds of last message begin with 0 or a negative error number.
-            if [NLMSG_DONE, NLMSG_ERROR].contains(&message.message_type()) {
+            if [NLMSG_DONE, NLMSG_ERROR].contains(&message.message_type().into()) {
                 return match message.payload().first_chunk().copied().map_or(0, i32::from_ne_bytes) {
                     code @ ..0 => Err(io::Error::from_raw_os_error(code.saturating_neg())),
                     0.. => Ok(reply),
@@ -97,43 +94,40 @@ fn exchange<T>(
 fn send(request: RouteNetlinkMessage, flags: u16) -> io::Result<Socket> {
     let socket = Socket::new(NETLINK_ROUTE)?;
     // With strict checking, the kernel filters a dump by the request. Before Linux 4.20 it sends everything.
-    match socket.set_netlink_get_strict_chk(true) {
+    match socket.set_netlink_strict_chk(true) {
         Err(error) if error.raw_os_error() != Some(ENOPROTOOPT) => return Err(error),
         Ok(()) | Err(_) => {}
     }
 
     let mut message = NetlinkMessage::from(request);
     message.header.flags = NLM_F_REQUEST | flags;
-    message.finalize();
-    let mut bytes = vec![0; message.buffer_len()];
-    message.serialize(&mut bytes);
+    let mut bytes = Vec::new();
+    message.emit(&mut bytes).map_err(io::Error::other)?;
 
     socket.send_to(&bytes, &SocketAddr::new(0, 0), 0)?;
     Ok(socket)
 }
 
-fn receive(socket: &Socket, datagram: &mut Vec<u8>) -> io::Result<()> {
-    loop {
-        datagram.clear();
-        match socket.recv(datagram, MSG_TRUNC) {
-            Ok(length) if length > datagram.len() => return Err(io::Error::other("a reply is too long")),
-            Ok(_) => return Ok(()),
-            Err(error) if error.kind() == ErrorKind::Interrupted => {}
-            Err(error) => return Err(error),
-        }
-    }
+fn receive<'a>(socket: &Socket, buffer: &'a mut [u8]) -> io::Result<&'a [u8]> {
+    // With this flag, the length is that of the whole datagram, also if it did not fit.
+    let length = socket.recv(buffer, MSG_TRUNC)?;
+    buffer.get(..length).ok_or_else(|| io::Error::other("a reply is too long"))
 }
 
 /// The attributes of a message, or those nested in an attribute.
 pub(super) struct Attributes<'a>(Vec<(u16, &'a [u8])>);
 
 impl<'a> Attributes<'a> {
-    pub(super) fn of(bytes: &'a [u8]) -> Attributes<'a> {
-        let attributes = NlasIterator::new(bytes).map_while(Result::ok).filter_map(|attribute| {
-            let (kind, length) = (attribute.kind(), usize::from(attribute.length()));
-            Some((kind, attribute.into_inner().get(netlink_packet_core::NLA_HEADER_SIZE..length)?))
-        });
-        Attributes(attributes.collect())
+    /// The attributes that follow a message's header. `None` if they are malformed.
+    pub(super) fn after(header: &impl Emitable, message: &'a [u8]) -> Option<Attributes<'a>> {
+        let mut header_bytes = Vec::new();
+        header.emit(&mut header_bytes).ok()?;
+        Attributes::of(message.get(header_bytes.len()..)?)
+    }
+
+    pub(super) fn of(bytes: &'a [u8]) -> Option<Attributes<'a>> {
+        let attributes = NlasIterator::new(bytes).ok()?;
+        Some(Attributes(attributes.map(|it| (it.kind_bare(), it.value())).collect()))
     }
 
     pub(super) fn bytes(&self, kind: u16) -> Option<&'a [u8]> {
@@ -141,7 +135,7 @@ impl<'a> Attributes<'a> {
     }
 
     pub(super) fn nested(&self, kind: u16) -> Option<Attributes<'a>> {
-        self.bytes(kind).map(Attributes::of)
+        self.bytes(kind).and_then(Attributes::of)
     }
 
     pub(super) fn number(&self, kind: u16) -> Option<u32> {

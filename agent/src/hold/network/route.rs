@@ -4,10 +4,10 @@ use super::NetworkError;
 use super::netlink::{self, Attributes, family};
 use netlink_packet_route::AddressFamily;
 use netlink_packet_route::RouteNetlinkMessage::GetRoute;
-use netlink_packet_route::route::{RouteAttribute, RouteFlags, RouteMessage, RouteMessageBuffer};
+use netlink_packet_route::route::{RouteAttribute, RouteFlags, RouteHeader, RouteMessage, RouteType};
 use nix::libc::{
     EACCES, EAFNOSUPPORT, EHOSTUNREACH, EINVAL, ENETUNREACH, ENOENT, EOPNOTSUPP, RT_TABLE_MAIN, RTA_GATEWAY,
-    RTA_MULTIPATH, RTA_OIF, RTA_PRIORITY, RTA_TABLE, RTN_UNICAST,
+    RTA_MULTIPATH, RTA_OIF, RTA_PRIORITY, RTA_TABLE,
 };
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use vocabulary::Cidr;
@@ -36,19 +36,19 @@ pub(super) struct Route {
 
 impl Route {
     fn parse(bytes: &[u8]) -> Option<Route> {
-        let message = RouteMessageBuffer::new_checked(bytes).ok()?;
-        let attributes = Attributes::of(message.payload());
+        let header = RouteHeader::parse(bytes).ok()?;
+        let attributes = Attributes::after(&header, bytes)?;
         let mut gateways = next_hop_gateways(attributes.bytes(RTA_MULTIPATH).unwrap_or_default());
         gateways.extend(attributes.ip(RTA_GATEWAY));
 
         Some(Route {
-            prefix: message.destination_prefix_length(),
+            prefix: header.destination_prefix_length,
             metric: attributes.number(RTA_PRIORITY).unwrap_or_default(),
             interface: attributes.number(RTA_OIF),
             gateways,
-            is_unicast: message.kind() == RTN_UNICAST,
-            family: message.address_family().into(),
-            table: attributes.number(RTA_TABLE).unwrap_or(message.table().into()),
+            is_unicast: header.kind == RouteType::Unicast,
+            family: header.address_family,
+            table: attributes.number(RTA_TABLE).unwrap_or(header.table.into()),
             has_foreign_gateway: attributes.bytes(RTA_VIA).is_some(),
         })
     }
@@ -64,7 +64,7 @@ fn next_hop_gateways(mut hops: &[u8]) -> Vec<IpAddr> {
     let mut gateways = Vec::new();
     while let Some(length) = hops.first_chunk().map(|it| usize::from(u16::from_ne_bytes(*it))) {
         let Some(attributes) = hops.get(NEXT_HOP_HEADER..length) else { break };
-        gateways.extend(Attributes::of(attributes).ip(RTA_GATEWAY));
+        gateways.extend(Attributes::of(attributes).and_then(|it| it.ip(RTA_GATEWAY)));
         hops = hops.get(length.next_multiple_of(4)..).unwrap_or_default();
     }
     gateways

@@ -13,6 +13,7 @@ use crate::hold::run_dir::{self, RunDir};
 use crate::hold::storage::StorageTarget;
 use crate::hold::system::unit_files::{self, Files};
 use crate::hold::system::volume_links;
+use crate::lease::shared_file::state_file;
 use crate::ocf;
 use holder::{HoldRecord, Holder, Inspection, Instructions, Round, units_and_check};
 use std::collections::BTreeMap;
@@ -37,6 +38,10 @@ pub enum ForgetError {
         "{0} would go on monitoring its service, and stop it after a restart by another manager; delete the instance with its holder running"
     )]
     RunsOcfAgent(UnitName),
+    #[error(
+        "this node has a lease, whose end would reset it; start ha-agent-hold, and run `ha-agent watchdog disable` first"
+    )]
+    HasLease,
     #[error("no leader has answered in {} s; check `hactl status`, and run this again", ORDER_MAX.as_secs())]
     NoLeader,
     #[error("the leader has no order for this node: {0}")]
@@ -76,6 +81,11 @@ pub fn forget(config: &Config) -> Result<String, ForgetError> {
     if let Some(unit) = units_and_check(service).find(|it| allowed.units.contains(it)) {
         return Err(ForgetError::StillAllowed(unit.clone()));
     }
+    let feeder = state_file(run_dir.path(), config.boot).read().map_err(ForgetError::Files)?;
+    if feeder.is_some_and(|it| it.lease.is_some()) {
+        return Err(ForgetError::HasLease);
+    }
+
     let order = ask_leader(config, &record)?;
     expect_deleted(service, &order)?;
 
@@ -230,7 +240,14 @@ mod tests {
         let watch = listed.map(|services| WatchList { revision: LogIndex(7), services });
         expect_deleted(
             &held(),
-            &TaggedOrder { tag: String::new(), content, watch, replicas: vec![], comparisons: vec![] },
+            &TaggedOrder {
+                tag: String::new(),
+                content,
+                watch,
+                replicas: vec![],
+                comparisons: vec![],
+                watchdog: None,
+            },
         )
     }
 

@@ -9,6 +9,7 @@ use super::{MountSource, StorageError, StorageFault, usage};
 use crate::node::file::text;
 use crate::node::program;
 use ext::Superblock;
+pub use ext::end_checks;
 use nix::errno::Errno;
 use std::fs::File;
 use std::io::{self, Read};

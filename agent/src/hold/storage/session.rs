@@ -128,6 +128,17 @@ impl RemoteVolume<'_> {
         marks::remove(self, &marks)
     }
 
+    /// Logs out of the holder's own sessions that are trying to connect again, although their volumes are in use.
+    pub(super) fn end_lost_sessions(&self) -> Result<(), StorageError> {
+        for session in self.sessions()?.iter().filter(|it| !it.is_up) {
+            if !marks::of(session)?.is_empty() {
+                self.log_out(session)
+                    .map_err(|cause| StorageError::Logout { name: self.name.to_owned(), cause })?;
+            }
+        }
+        Ok(())
+    }
+
     fn log_out(&self, session: &StorageSession) -> Result<(), String> {
         match self.transport {
             Transport::Iscsi => iscsi::log_out(session)?,

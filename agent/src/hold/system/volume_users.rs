@@ -11,7 +11,8 @@ use std::path::{Path, PathBuf};
 use vocabulary::UnitName;
 
 /// The cluster needs these in order to move the instance at all.
-const NEVER_KILLED: [&str; 3] = ["ha-agent.service", "ha-agent-hold.service", "ha-supervisord.service"];
+const NEVER_KILLED: [&str; 4] =
+    ["ha-agent.service", "ha-agent-hold.service", "ha-agent-watchdog.service", "ha-supervisord.service"];
 
 struct User {
     process: Process,

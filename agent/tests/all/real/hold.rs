@@ -413,6 +413,7 @@ fn a_late_order_of_an_old_leader_is_ignored() {
     late.answer(Some(&HolderResponse {
         replicas: vec![],
         comparisons: vec![],
+        watchdog: None,
         index: LogIndex(0),
         tag: "old".into(),
         order,

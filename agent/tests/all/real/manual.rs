@@ -5,7 +5,7 @@ use std::fs;
 use std::process::{Command, Output};
 
 const EXAMPLE: &str = include_str!("../../../systemd/agent.toml");
-const WATCHDOG: &str = include_str!("../../../../docs/devices/watchdog.md");
+const WATCHDOG: &str = include_str!("../../../../docs/devices/self-reset.md");
 const UNIT: &str = include_str!("../../../systemd/ha-agent.service");
 
 fn between<'a>(text: &'a str, start: &str, end: &str) -> &'a str {

@@ -304,6 +304,7 @@ impl MachineDescription {
                 boot_device: None,
                 console: self.serial.is_some(),
             }],
+            watchdog: policies::WatchdogLevel::default(),
             ports: self.ports.iter().map(port).collect(),
             boot_macs: vec![],
             standby: None,

@@ -65,6 +65,8 @@ pub enum PowerFaultMode {
     Honest,
     /// It accepts "off" and then reports "off" while the machine runs on.
     Lying,
+    /// It reports "off" whatever the power is, and obeys.
+    ReadsOff,
     /// It accepts "off", does nothing and reports "on".
     IgnoresOff,
     /// It accepts every command, but the operating system does not listen to the power button.
@@ -115,6 +117,7 @@ pub enum BehaviorChange {
     Slow(Millis),
     OffDelay(Millis),
     Lying,
+    ReadsOff,
     IgnoreOff,
     IgnoreSoft,
     Refuse,
@@ -130,6 +133,7 @@ impl BmcBehavior {
             BehaviorChange::Slow(delay) => self.reply_delay = delay,
             BehaviorChange::OffDelay(delay) => self.off_delay = delay,
             BehaviorChange::Lying => self.honesty = PowerFaultMode::Lying,
+            BehaviorChange::ReadsOff => self.honesty = PowerFaultMode::ReadsOff,
             BehaviorChange::IgnoreOff => self.honesty = PowerFaultMode::IgnoresOff,
             BehaviorChange::IgnoreSoft => self.honesty = PowerFaultMode::IgnoresSoft,
             BehaviorChange::Refuse => self.honesty = PowerFaultMode::Refuses,
@@ -141,7 +145,7 @@ impl BmcBehavior {
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{text:?} is no mood: use ok, dead, slow[=200ms], off-delay[=1s], lying, ignore-off, ignore-soft, refuse, \
+    "{text:?} is no mood: use ok, dead, slow[=200ms], off-delay[=1s], lying, reads-off, ignore-off, ignore-soft, refuse, \
      sessions[=1] or firmware=plain|openbmc|openbmc-loaded|supermicro-x9|weak"
 )]
 pub struct BadBehaviorChange {
@@ -160,6 +164,7 @@ impl FromStr for BehaviorChange {
         match (word, value) {
             ("ok", None) => Ok(BehaviorChange::Ok),
             ("dead", None) => Ok(BehaviorChange::Dead),
+            ("reads-off", None) => Ok(BehaviorChange::ReadsOff),
             ("lying", None) => Ok(BehaviorChange::Lying),
             ("ignore-off", None) => Ok(BehaviorChange::IgnoreOff),
             ("ignore-soft", None) => Ok(BehaviorChange::IgnoreSoft),
@@ -182,6 +187,7 @@ impl fmt::Display for BehaviorChange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             BehaviorChange::Ok => write!(f, "ok"),
+            BehaviorChange::ReadsOff => write!(f, "reads-off"),
             BehaviorChange::Dead => write!(f, "dead"),
             BehaviorChange::Slow(delay) => write!(f, "slow={delay}"),
             BehaviorChange::OffDelay(delay) => write!(f, "off-delay={delay}"),

@@ -126,7 +126,10 @@ impl DeviceCommand {
     pub fn by(action: &Action) -> Option<DeviceCommand> {
         Some(match action.clone() {
             // A holder asks for its orders, so nothing is sent.
-            Action::StopService { .. } | Action::StartService { .. } | Action::Preempt { .. } => return None,
+            Action::StopService { .. }
+            | Action::StartService { .. }
+            | Action::Preempt { .. }
+            | Action::EndLease { .. } => return None,
             // The simulated world has no cloud.
             Action::Diagnose { .. }
             | Action::AttachVif { .. }

@@ -31,7 +31,9 @@ impl Checker for HealthyChecker {
             | Cause::DidNotStart
             | Cause::ServiceFailed
             | Cause::ShuttingDown
-            | Cause::DiskFailed => return Ok(()),
+            | Cause::NoLease
+            | Cause::DiskFailed
+            | Cause::HardwareCritical => return Ok(()),
         }
         let hears =
             |member: &&MemberId| context.truth.hears_for(node, **member, context.now) > Some(known_after);

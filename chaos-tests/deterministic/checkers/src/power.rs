@@ -91,7 +91,9 @@ impl PowerChecker {
             | Cause::DidNotStart
             | Cause::ServiceFailed
             | Cause::ShuttingDown
-            | Cause::DiskFailed => {}
+            | Cause::NoLease
+            | Cause::DiskFailed
+            | Cause::HardwareCritical => {}
         }
 
         let was_unheard = context.truth.may_seem_impaired(node, Impairment::Unheard, notes.decided_at);

@@ -3,12 +3,16 @@
 //! It stands in for the executor of `ha-agent hold`, in virtual time. It decides nothing.
 
 mod machine;
+mod watchdog;
 
 pub use machine::{Fault, Lan, Machine, UnitState};
+pub use watchdog::{EmulatedWatchdog, FeederRound};
 
 use holder::{Action, ActionError, ActionResult, HoldRecord, Holder, Instructions, Link, Round, TaskId};
 use std::collections::BTreeMap;
-use vocabulary::{BootId, Epoch, HolderOrder, HolderStatus, Millis, UnitName, Volume, WatchList};
+use vocabulary::{
+    BootId, Epoch, HolderOrder, HolderStatus, Millis, UnitName, Volume, WatchList, WatchdogOrder,
+};
 
 /// Rounds in one instant. A holder that needs more is in a loop.
 const ROUNDS_MAX: usize = 1_000;
@@ -18,6 +22,7 @@ const ROUNDS_MAX: usize = 1_000;
 pub struct Heard<'a> {
     pub order: Option<&'a HolderOrder>,
     pub watch: Option<&'a WatchList>,
+    pub watchdog: Option<&'a WatchdogOrder>,
     /// When the newest request was sent that a leader has answered. Never 0.
     pub confirmed_at: Option<Millis>,
 }
@@ -28,6 +33,7 @@ impl Heard<'_> {
         Heard {
             order: order.map(|it| &it.content),
             watch: order.and_then(|it| it.watch.as_ref()),
+            watchdog: order.and_then(|it| it.watchdog.as_ref()),
             confirmed_at,
         }
     }
@@ -52,6 +58,7 @@ impl Surroundings for () {}
 #[derive(Clone, Debug)]
 pub struct EmulatedNode {
     pub machine: Machine,
+    pub watchdog: Option<EmulatedWatchdog>,
     boot: BootId,
     holder: Holder<Volume>,
     saved: Option<HoldRecord<Volume>>,
@@ -69,13 +76,22 @@ struct Running {
 impl EmulatedNode {
     pub fn new(boot: BootId, now: Millis) -> EmulatedNode {
         let holder = Holder::new(boot, None, now);
-        EmulatedNode { machine: Machine::default(), boot, holder, saved: None, running: vec![], status: None }
+        EmulatedNode {
+            machine: Machine::default(),
+            watchdog: None,
+            boot,
+            holder,
+            saved: None,
+            running: vec![],
+            status: None,
+        }
     }
 
     /// The machine loses all that was set up on it. Its faults stay.
     pub fn reboot(&mut self, boot: BootId, now: Millis) {
         let machine = self.machine.rebooted();
-        *self = EmulatedNode { machine, ..EmulatedNode::new(boot, now) };
+        let watchdog = self.watchdog.as_ref().map(|it| it.rebooted(boot));
+        *self = EmulatedNode { machine, watchdog, ..EmulatedNode::new(boot, now) };
     }
 
     /// The holder process is killed, and the next one starts from the saved record.
@@ -137,9 +153,9 @@ impl EmulatedNode {
         allowed_units.retain(|it| !self.machine.own_units.contains(it));
         let forbidden = self.holder.record().and_then(|it| self.machine.objection(it.service()));
 
-        let Heard { order, watch, confirmed_at } = heard;
+        let Heard { order, watch, watchdog, confirmed_at } = heard;
         let (allowed_units, forbidden) = (allowed_units.as_slice(), forbidden.as_deref());
-        let instructions = Instructions { order, watch, confirmed_at, allowed_units, forbidden };
+        let instructions = Instructions { order, watch, watchdog, confirmed_at, allowed_units, forbidden };
 
         for _ in 0..ROUNDS_MAX {
             self.finish_actions(now, surroundings);
@@ -176,7 +192,9 @@ impl EmulatedNode {
         instructions: Instructions<'_>,
         surroundings: &mut impl Surroundings,
     ) -> Millis {
-        let inspection = self.machine.inspect(&self.holder.scope(&instructions), now);
+        let mut inspection = self.machine.inspect(&self.holder.scope(&instructions), now);
+        inspection.feeder = self.watchdog.as_ref().and_then(|it| it.state.clone());
+
         let prepared = match instructions.order {
             Some(HolderOrder::Release { prepare, .. }) => {
                 Vec::from_iter(prepare.iter().map(|it| &it.instance))
@@ -189,6 +207,10 @@ impl EmulatedNode {
         let lacks = BTreeMap::from_iter(prepared.into_iter().map(|it| (it.clone(), self.machine.lacks())));
         let decision =
             self.holder.decide(&Round { now, instructions, inspection: &inspection, lacks: &lacks });
+
+        if let (Some(watchdog), Some(task)) = (&mut self.watchdog, decision.feeder_task) {
+            watchdog.task = Some(task);
+        }
 
         let is_full = self.machine.faults.contains(&Fault::RunIsFull);
         if !is_full || self.holder.record().is_none() {

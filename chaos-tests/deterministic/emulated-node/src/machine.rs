@@ -106,6 +106,8 @@ pub struct Machine {
     pub check_errors: BTreeMap<Option<UnitName>, CheckError>,
     pub is_changing_packages: bool,
     pub is_shutting_down: bool,
+    /// The sessions with a storage that does not answer were ended, so its I/O fails instead of waiting.
+    pub is_io_aborted: bool,
     /// The holder has killed the shell of [`Fault::ShellInMount`].
     pub has_killed_shell: bool,
     /// The mounts that the units are bound to.
@@ -139,7 +141,12 @@ impl Machine {
     }
 
     fn has(&self, fault: Fault) -> bool {
-        self.faults.contains(&fault)
+        let has_ended_hang = self.is_io_aborted && self.faults.contains(&Fault::VolumeHangs);
+        match fault {
+            Fault::VolumeHangs if has_ended_hang => false,
+            Fault::VolumeErrors if has_ended_hang => true,
+            _ => self.faults.contains(&fault),
+        }
     }
 
     /// True if the unit has processes.
@@ -240,7 +247,8 @@ impl Machine {
 
     /// True while a fault keeps the action from ending.
     pub(crate) fn delays(&self, action: &Action<Volume>) -> bool {
-        let is_slow_check = matches!(action, Action::CheckFileSystem { .. }) && self.has(Fault::SlowCheck);
+        let is_check = matches!(action, Action::CheckFileSystem { .. });
+        let is_slow_check = is_check && self.has(Fault::SlowCheck) && !self.is_io_aborted;
         let is_slow_start = matches!(action, Action::Start(_)) && self.has(Fault::SlowStart);
 
         let opens_volume = matches!(action, Action::CheckFileSystem { .. } | Action::Mount { .. });
@@ -349,6 +357,7 @@ impl Machine {
                 | Action::Start(_)
                 | Action::Stop(_)
                 | Action::Kill(_)
+                | Action::Abort { .. }
         );
         if needs_systemd && self.has(Fault::StalledSystemd) {
             return node_fault("systemd does not answer".to_owned());
@@ -376,7 +385,15 @@ impl Machine {
             }
 
             Action::LocateVolume { wanted, .. } => Ok(Outcome::VolumeLocated(wanted.volume())),
-            Action::Connect { target, .. } => self.connect(target),
+            Action::Connect { target, .. } => {
+                self.is_io_aborted = false;
+                self.connect(target)
+            }
+            Action::Abort { addresses, .. } => {
+                self.addresses.retain(|ip| addresses.iter().all(|it| it.address.address.ip != *ip));
+                self.is_io_aborted = true;
+                Ok(Outcome::Done)
+            }
             Action::Reserve { .. } | Action::WatchVolume { key: Some(_), .. } => {
                 Ok(Outcome::Volume(VolumeReading::Reserved { weakness: None }))
             }

@@ -28,6 +28,7 @@ impl Readings<'_> {
             }
             Action::MakeVolume { volume, .. } => Confirmation::ReadBack(volume.to_string()),
             Action::Revoke { .. }
+            | Action::EndLease { .. }
             | Action::StopService { .. }
             | Action::StartService { .. }
             | Action::ClosePort { .. }

@@ -3,6 +3,7 @@
 use emulated_node::{EmulatedNode, Heard, Surroundings};
 use policies::{
     BootId, HolderOrder, HolderReport, HolderStatus, LogIndex, MachineId, Millis, Volume, WatchList,
+    WatchdogOrder,
 };
 
 /// Where a person mounts a volume.
@@ -17,6 +18,7 @@ pub struct HolderLink {
     machine_id: MachineId,
     /// The last answer that this holder process has got, and when.
     heard: Option<(LeaderAnswer, Millis)>,
+    watchdog_order: Option<WatchdogOrder>,
 }
 
 impl HolderLink {
@@ -25,6 +27,7 @@ impl HolderLink {
             node: EmulatedNode::new(boot, now),
             machine_id: MachineId([machine_number].into()),
             heard: None,
+            watchdog_order: None,
         }
     }
 
@@ -44,6 +47,11 @@ impl HolderLink {
         self.heard = Some((answer, now));
     }
 
+    /// Belongs to the last answer.
+    pub fn hear_of_watchdog(&mut self, order: Option<WatchdogOrder>) {
+        self.watchdog_order = order;
+    }
+
     pub fn last_answer(&self) -> Option<&LeaderAnswer> {
         self.heard.as_ref().map(|(answer, _)| answer)
     }
@@ -59,9 +67,12 @@ impl HolderLink {
     /// Lets the holder follow the last answer. Returns when its next round is due.
     pub fn run(&mut self, now: Millis, surroundings: &mut impl Surroundings) -> Millis {
         let heard = match &self.heard {
-            Some(((order, watch), at)) => {
-                Heard { order: Some(order), watch: watch.as_ref(), confirmed_at: Some(*at) }
-            }
+            Some(((order, watch), at)) => Heard {
+                order: Some(order),
+                watch: watch.as_ref(),
+                watchdog: self.watchdog_order.as_ref(),
+                confirmed_at: Some(*at),
+            },
             None => Heard::default(),
         };
         self.node.run(now, heard, surroundings)

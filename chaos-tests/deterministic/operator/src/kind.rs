@@ -27,7 +27,8 @@ kinds! {
 }
 
 impl Kind {
-    /// `None` for what only a leader proposes, and for the request of a DRBD handler, which the small worlds play.
+    /// `None` for what only a leader proposes, for the request of a DRBD handler, which the small worlds play, and for the acknowledgement
+    /// of a hardware fault, which only scenarios have.
     pub fn of(command: &Command) -> Option<Kind> {
         Some(match command {
             Command::Note { .. } => Kind::Note,
@@ -78,7 +79,11 @@ impl Kind {
             Command::Adopt { .. } => Kind::Adopt,
             Command::Retire { .. } => Kind::Retire,
             Command::Access(_) => Kind::Access,
-            Command::TookOver { .. } | Command::Lead { .. } | Command::WriteAlone { .. } => return None,
+            Command::TookOver { .. }
+            | Command::Lead { .. }
+            | Command::WriteAlone { .. }
+            | Command::DrillWatchdog { .. }
+            | Command::Acknowledge { .. } => return None,
         })
     }
 

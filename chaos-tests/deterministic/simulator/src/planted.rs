@@ -404,19 +404,15 @@ fn lend(tree: &Path, built: &Path, to: &Path) -> Result<(), PlantError> {
     std::fs::create_dir_all(to).map_err(doing(lending()))?;
     // With their times, by which cargo tells whether they are old.
     let mut copy = Command::new("cp");
-    copy.arg("--archive").args(["deps", "build", ".fingerprint"].map(|part| built.join(part))).arg(to);
+    copy.arg("--archive").arg(built.join("build")).arg(to);
     let copied = copy.status().map_err(doing(lending()))?;
-    let (known, ours) = (to.join(".fingerprint"), own_packages(tree)?);
     if !copied.success() {
         return Err(doing(lending())(io::Error::other(format!("cp: {copied}"))));
     }
-    for entry in std::fs::read_dir(&known).map_err(doing(lending()))? {
-        let path = entry.map_err(doing(lending()))?.path();
-        let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
-        let package = name.rsplit_once('-').map_or("", |(package, _)| package);
-        if ours.contains(package) {
-            std::fs::remove_dir_all(&path).map_err(doing(lending()))?;
-        }
+
+    let ours = own_packages(tree)?.into_iter().map(|package| to.join("build").join(package));
+    for folder in ours.filter(|it| it.exists()) {
+        std::fs::remove_dir_all(&folder).map_err(doing(lending()))?;
     }
     Ok(())
 }

@@ -9,11 +9,10 @@ mod drbd;
 mod log;
 mod mirror;
 
-use crate::explore::{ExplorationReport, STEPS_MAX};
+use crate::explore::{ExplorationReport, explore_model};
 use log::Log;
-use stateright::{Checker, HasDiscoveries, Model, Property};
+use stateright::{Model, Property};
 use std::hash::{Hash, Hasher};
-use std::time::Instant;
 
 const LAW: &str = "a failover without a named loss has every acknowledged write";
 const RECOVERS: &str = "a failover is decided after the copy was behind";
@@ -146,22 +145,7 @@ impl Hash for World {
 impl CopyWorld {
     /// Explores everything, or until the law is broken. `served` says that the copy has counted again after it was behind.
     pub fn explore(self) -> ExplorationReport {
-        let began = Instant::now();
-        let checker = Explored(self).checker().threads(1).target_state_count(STEPS_MAX);
-        let checker = checker.finish_when(HasDiscoveries::AnyFailures).spawn_bfs().join();
-
-        let events = checker.discovery(LAW).map(|path| path.into_actions());
-        let broken =
-            Vec::from_iter(events.map(|it| (LAW, it.iter().map(|event| format!("{event:?}")).collect())));
-        ExplorationReport {
-            states: checker.unique_state_count(),
-            transitions: checker.state_count(),
-            took: began.elapsed(),
-            exhausted: broken.is_empty() && checker.state_count() < STEPS_MAX,
-            broken,
-            served: checker.discovery(RECOVERS).is_some(),
-            trapped: vec![],
-        }
+        explore_model(Explored(self), RECOVERS)
     }
 
     fn takes(self, shortcut: CopyShortcut) -> bool {

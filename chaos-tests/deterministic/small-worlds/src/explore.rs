@@ -8,8 +8,10 @@ use super::world::World;
 use crate::events::{ModelEvent, make, possible};
 use crate::invariants::{Invariant, is_at_rest, is_served};
 use crate::spec::WorldSpec;
-use stateright::{Checker, HasDiscoveries, Model, Property};
+use stateright::{Checker, HasDiscoveries, Model, Path, Property};
 use std::collections::HashMap;
+use std::fmt::Debug;
+use std::hash::Hash;
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
@@ -138,6 +140,33 @@ pub fn explore(rules: &WorldSpec, only: Option<Invariant>) -> ExplorationReport 
         findings.trapped = trapped(&checker.model().steps.lock().unwrap());
     }
     findings
+}
+
+/// Explores a model that has no state of rest. Its property `goal` must hold sometimes, and each other one always.
+pub(crate) fn explore_model<M>(model: M, goal: &'static str) -> ExplorationReport
+where
+    M: Model + Send + Sync + 'static,
+    M::State: Hash + Clone + PartialEq + Send + Sync + 'static,
+    M::Action: Debug + Clone + PartialEq,
+{
+    let began = Instant::now();
+    let checker = model.checker().threads(1).target_state_count(STEPS_MAX);
+    let checker = checker.finish_when(HasDiscoveries::AnyFailures).spawn_bfs().join();
+
+    let failures = checker.discoveries().into_iter().filter(|(name, _)| *name != goal);
+    let events =
+        |path: Path<M::State, M::Action>| path.into_actions().iter().map(|it| format!("{it:?}")).collect();
+    let broken = Vec::from_iter(failures.map(|(law, path)| (law, events(path))));
+
+    ExplorationReport {
+        states: checker.unique_state_count(),
+        transitions: checker.state_count(),
+        took: began.elapsed(),
+        exhausted: broken.is_empty() && checker.state_count() < STEPS_MAX,
+        broken,
+        served: checker.discovery(goal).is_some(),
+        trapped: vec![],
+    }
 }
 
 /// States from which no state of rest can be reached.

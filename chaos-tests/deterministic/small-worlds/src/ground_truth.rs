@@ -79,6 +79,7 @@ impl DeviceTruth {
             | Action::StartService { .. }
             | Action::Clean { .. }
             | Action::Preempt { .. }
+            | Action::EndLease { .. }
             | Action::Block { .. }
             | Action::Unblock { .. }
             | Action::MakeVolume { .. }
@@ -133,6 +134,7 @@ impl DeviceTruth {
             | Action::StartService { .. }
             | Action::Clean { .. }
             | Action::Preempt { .. }
+            | Action::EndLease { .. }
             | Action::Block { .. }
             | Action::Unblock { .. }
             | Action::MakeVolume { .. }

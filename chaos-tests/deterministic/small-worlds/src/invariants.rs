@@ -86,6 +86,7 @@ fn given_after_proof(state: &ClusterState) -> bool {
         | Action::StopService { .. }
         | Action::Clean { .. }
         | Action::Preempt { .. }
+        | Action::EndLease { .. }
         | Action::Block { .. }
         | Action::Unblock { .. }
         | Action::MakeVolume { .. }

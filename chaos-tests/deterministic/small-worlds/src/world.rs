@@ -413,6 +413,7 @@ impl World {
             | Action::StartService { .. }
             | Action::Clean { .. }
             | Action::Preempt { .. }
+            | Action::EndLease { .. }
             | Action::Block { .. }
             | Action::Unblock { .. }
             | Action::MakeVolume { .. }

@@ -85,7 +85,7 @@ class GuideCluster(Cluster):
 
     def _add_nodes(self) -> None:
         for name, server in self.nodes.items():
-            bmc = f"--bmc {self.site.bmcs[name].address} --user {USER} --cipher-suite 3"
+            bmc = f"--bmc {self.site.bmcs[name].address} --user {USER}"
             add = f"hactl node add {name} --address {server.address} {bmc} --member {MEMBERS[name]} --label pair={INSTANCE}"
             answer = server.run(f"{add} 2>&1", f"{PASSWORD}\n")
 

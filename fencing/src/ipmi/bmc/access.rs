@@ -25,7 +25,7 @@ impl BmcInner {
         match &opened {
             Ok(_) => self.backoff.record(None),
             Err(SessionError::Fatal(error)) => self.backoff.record(Some(error)),
-            Err(SessionError::NoResponse | SessionError::Restart) => {}
+            Err(SessionError::NoResponse | SessionError::UserIgnored | SessionError::Restart) => {}
         }
         opened
     }
@@ -52,7 +52,8 @@ impl BmcInner {
                 ))
             }
             // The BMC has just responded to a power reading; one lost datagram is not worth reporting.
-            Ok(Ok(_) | Err(SessionError::NoResponse | SessionError::Restart)) | Err(_) => None,
+            Ok(Ok(_) | Err(SessionError::NoResponse | SessionError::UserIgnored | SessionError::Restart))
+            | Err(_) => None,
         };
         // The login proves the permission: it raises each session to Operator, which Chassis Control needs (IPMI 2.0 appendix G).
         DeviceAccess {

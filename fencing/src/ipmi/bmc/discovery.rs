@@ -6,8 +6,8 @@
 use super::super::commands::{GetSdr, ReadSensor, ReserveSdr, SdrChunk};
 use super::super::diagnosis::DiagnosisLines;
 use super::super::sensors::{self, Sensor};
-use super::{Bmc, BmcInner, require_response};
-use crate::power::DriverError;
+use super::{Bmc, BmcInner};
+use crate::power::{DriverError, require_response};
 use parking_lot::Mutex;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -39,6 +39,8 @@ const LEARN_AGAIN_AFTER: Duration = Duration::from_secs(600);
 /// The cached list of a BMC's sensors.
 pub(super) struct SensorCache {
     sensors: Arc<[Sensor]>,
+    /// False if the BMC may have more sensors.
+    is_whole: bool,
     /// When the list expires.
     until: Instant,
 }
@@ -51,16 +53,36 @@ impl Bmc {
     /// [`DriverError`] if discovery ended early. The partial list is cached for a while.
     pub async fn learn_sensors(&self, deadline: Instant) -> Result<usize, DriverError> {
         let mut found = Vec::new();
-        let walked = self.walk_records(&mut found, deadline).await;
+        let answered = require_response(self.walk_records(&mut found, deadline).await);
+        let has_answered = answered.is_ok();
+        let walked = answered.and_then(|walked| walked);
+
         let lifetime = if walked.is_ok() { LEARNED_FOR } else { LEARN_AGAIN_AFTER };
         let sensors: Arc<[Sensor]> = sensors::choose(found).into();
         let count = sensors.len();
         let mut known = self.0.sensors.lock();
+
+        // A refusal may be a passing one. It is the end of the list only if there is no list, or if it comes at the same place again.
+        let is_repeated = known.as_ref().map_or(count == 0, |it| it.sensors == sensors);
+        let is_whole = walked.is_ok() || (has_answered && is_repeated);
+
         // A discovery that failed at once does not replace the cached list.
         if walked.is_ok() || count > 0 || known.is_none() {
-            *known = Some(SensorCache { sensors, until: Instant::now() + lifetime });
+            if is_whole && known.as_ref().is_none_or(|it| !it.is_whole || it.sensors != sensors) {
+                *self.0.fine_sensors.lock() = None;
+                self.0.health.mark_outdated();
+            }
+            *known = Some(SensorCache { sensors, is_whole, until: Instant::now() + lifetime });
         }
         walked.map(|()| count)
+    }
+
+    /// # Errors
+    /// The list is not loaded to its end yet.
+    pub(super) fn all_sensors(&self) -> Result<Arc<[Sensor]>, DriverError> {
+        let known = self.0.sensors.lock();
+        let whole = known.as_ref().filter(|it| it.is_whole).map(|it| Arc::clone(&it.sensors));
+        whole.ok_or_else(|| DriverError::Unclear("the sensor list is not loaded yet".to_owned()))
     }
 
     async fn walk_records(&self, found: &mut Vec<Sensor>, deadline: Instant) -> Result<(), DriverError> {

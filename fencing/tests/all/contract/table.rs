@@ -58,7 +58,7 @@ pub(crate) trait Rig {
         Duration::ZERO
     }
 
-    /// True if another system owns the power state. That system must be told to keep the node off, even if the node is already off.
+    /// True if another system owns the power state. A reading counts only once that system has been told to keep the node off.
     fn has_owner(&self) -> bool {
         false
     }
@@ -87,7 +87,7 @@ impl CountingPermit {
 
 impl Permit for CountingPermit {
     fn check(&self) -> Result<(), Refusal> {
-        let left = self.left.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1));
+        let left = self.left.try_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1));
         left.map(|_| ()).map_err(|_| Refusal::LeaseEnded)
     }
 
@@ -100,6 +100,8 @@ impl Permit for CountingPermit {
 enum ExpectedOutcome {
     AlreadyOff,
     Off,
+    /// Only a device with a second witness can tell that the node was on.
+    OffOrAlreadyOff,
     NotSeen,
     NoAnswer,
     Unreachable,
@@ -145,12 +147,13 @@ const fn interrupt(
     ContractCase { act: PowerCommand::Interrupt, ..case(behavior, checks, want, commanded) }
 }
 
-const TABLE: [ContractCase; 44] = [
-    case(DeviceBehavior::AlreadyOff, ENDLESS, ExpectedOutcome::AlreadyOff, false),
+const TABLE: [ContractCase; 45] = [
+    case(DeviceBehavior::AlreadyOff, ENDLESS, ExpectedOutcome::AlreadyOff, true),
+    case(DeviceBehavior::AlreadyOff, CHECKS_OF_FENCE, ExpectedOutcome::LeaseEnded, false),
     case(DeviceBehavior::Obeys, ENDLESS, ExpectedOutcome::Off, true),
     case(DeviceBehavior::ObeysLate, ENDLESS, ExpectedOutcome::Off, true),
     case(DeviceBehavior::ObeysWithoutReply, ENDLESS, ExpectedOutcome::Off, true),
-    case(DeviceBehavior::OffOnce, ENDLESS, ExpectedOutcome::Off, true),
+    case(DeviceBehavior::OffOnce, ENDLESS, ExpectedOutcome::OffOrAlreadyOff, true),
     case(DeviceBehavior::FlapsOnce, ENDLESS, ExpectedOutcome::Off, true),
     case(DeviceBehavior::FlapsForever, ENDLESS, ExpectedOutcome::NotSeen, true),
     case(DeviceBehavior::Ignores, ENDLESS, ExpectedOutcome::NotSeen, true),
@@ -221,11 +224,9 @@ async fn run_case(rig: &impl Rig, case: ContractCase) -> Option<String> {
     let guid = (!rig.runs_agents()).then(|| GUID.to_owned());
     let expected = Identity { guid, ..Identity::default() };
     let (driver, commands) = rig.device(behavior).await;
-    let (want, commanded) = match (act, behavior, rig.has_owner()) {
-        (PowerCommand::Off, DeviceBehavior::AlreadyOff, true) => (ExpectedOutcome::Off, true),
-        (PowerCommand::On | PowerCommand::Off | PowerCommand::SoftOff | PowerCommand::Interrupt, _, _) => {
-            (want, commanded)
-        }
+    let want = match (act, want) {
+        (PowerCommand::Off, ExpectedOutcome::AlreadyOff) if rig.has_owner() => ExpectedOutcome::Off,
+        _ => want,
     };
     let (lease, deadline) = (CountingPermit::of(checks), Instant::now() + CASE_TIME + rig.extra_time());
     let outcome = carry_out(&driver, act, &expected, &lease, deadline).await;
@@ -264,6 +265,7 @@ fn fits(want: ExpectedOutcome, outcome: &Outcome) -> bool {
         ExpectedOutcome::Off => {
             matches!(outcome, Outcome::Done(Confirmation::OffTwice { already: false, .. }))
         }
+        ExpectedOutcome::OffOrAlreadyOff => matches!(outcome, Outcome::Done(Confirmation::OffTwice { .. })),
         ExpectedOutcome::NotSeen => matches!(outcome, Outcome::Unknown(UnknownReason::NotSeen { .. })),
         ExpectedOutcome::NoAnswer => matches!(outcome, Outcome::Unknown(UnknownReason::NoAnswer { .. })),
         ExpectedOutcome::Unreachable => matches!(outcome, Outcome::Refused(Refusal::Unreachable(_))),

@@ -60,7 +60,8 @@ impl SelfSignedCert {
     }
 
     fn pinned(&self, port: u16) -> Redfish {
-        let pin = format!("{:x}", Sha256::digest(self.certificate()));
+        let pin =
+            String::from_iter(Sha256::digest(self.certificate()).iter().map(|byte| format!("{byte:02x}")));
         Redfish::new(
             Settings::new(&format!("https://127.0.0.1:{port}"), USER, PASSWORD, None, Some(&pin)).unwrap(),
         )
@@ -81,7 +82,7 @@ impl SelfSignedCert {
         signer: &SelfSignedCert,
         version: &'static SupportedProtocolVersion,
     ) -> (Redfish, Arc<EndingLease>) {
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = transport::tls::provider();
         let key = PrivateKeyDer::from_pem_file(signer.0.path().join("key")).unwrap();
         let key =
             CertifiedKey::new(vec![self.certificate()], provider.key_provider.load_private_key(key).unwrap());

@@ -138,7 +138,9 @@ impl ClusterState {
         self.queue_move(events, &name, Evacuation { in_place: true, ..Evacuation::new(order) })?;
 
         let about = [about_instance(&name), about_node(node)];
-        let text = format!("{by} released {node}, which gets {name} back after a power-off: {reason}");
+        let fence =
+            if self.node(node)?.has_only_watchdog() { "a fence by its watchdog" } else { "a power-off" };
+        let text = format!("{by} released {node}, which gets {name} back after {fence}: {reason}");
         events.push(
             &about,
             EventKind::Released { by, node: node.clone(), instance: Some(name), reason },

@@ -30,6 +30,7 @@ impl ClusterState {
         }
         self.forget_replications(events.index);
         self.forget_mirror_evidence(events);
+        self.forget_lease_confirmations();
         if self.level.has(LevelRule::UnverifiedEndsDrills) {
             self.end_drills(events, "the cluster's records may be out of date");
         }

@@ -13,6 +13,8 @@ impl Command {
             Command::Access(change) => change.required_level(),
             Command::SetPolicy { policy, .. } => policy.required_level(),
             Command::AcceptSpare { .. }
+            | Command::Acknowledge { .. }
+            | Command::DrillWatchdog { .. }
             | Command::Move { ends_users: true, .. }
             | Command::Drain { ends_users: true, .. } => Level::APPROVALS,
             Command::Restart { .. }

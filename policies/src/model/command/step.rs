@@ -153,6 +153,16 @@ pub enum Step {
         node: NodeId,
         found: Box<Capabilities>,
     },
+    /// A node's BMC reports another health of the hardware than the record has.
+    Health {
+        node: NodeId,
+        health: HardwareHealth,
+    },
+    /// The node is to hold its service under a lease with these terms, or without one.
+    LeaseTerms {
+        node: NodeId,
+        terms: Option<Box<LeaseTerms>>,
+    },
     /// The outlet states read while the node was sending heartbeats. `device` is the configuration of the fencing level that was read.
     Wired {
         node: NodeId,
@@ -215,6 +225,8 @@ pub enum Topic {
     Verdict,
     Refusal,
     Hardware,
+    Health,
+    Lease,
     Holder,
     Http,
     Dependencies,
@@ -232,6 +244,8 @@ impl Step {
             Step::Holder { node, .. } | Step::HolderSilent { node } | Step::SecondHolder { node, .. } => {
                 Some((Topic::Holder, node))
             }
+            Step::Health { node, .. } => Some((Topic::Health, node)),
+            Step::LeaseTerms { node, .. } => Some((Topic::Lease, node)),
             Step::HttpProbed { node, .. } => Some((Topic::Http, node)),
             Step::TestDependencies { node, .. } | Step::EndRecovery { node } => {
                 Some((Topic::Dependencies, node))

@@ -28,6 +28,9 @@ pub enum ProofMethod {
     /// The node's holder process reported that it has given up all of the instance; volumes were revoked and ports were closed. The node
     /// stays on.
     Released,
+    /// An assumption: the node has had no lease for so long that it has let go of the instance, or its watchdog has reset it. Volumes were
+    /// revoked and ports were closed. The node may be on.
+    Watchdog { times: LeaseTimes, waited: Millis },
     /// Nothing is proven: an operator has aborted the failover. No instance is moved on this proof.
     Aborted { by: String },
 }
@@ -68,10 +71,15 @@ impl FenceProof {
         matches!(self.accepted, ProofMethod::Aborted { .. })
     }
     pub(crate) fn isolates_nothing(&self) -> bool {
+        let has_let_go = self.accepted == ProofMethod::Released || self.rests_on_watchdog();
         self.isolation.is_empty()
             && !self.holds_only_while_off()
             && self.unproven_addresses.is_empty()
-            && self.accepted != ProofMethod::Released
+            && !has_let_go
+    }
+    /// True if the node may run without the instance.
+    pub fn rests_on_watchdog(&self) -> bool {
+        matches!(self.accepted, ProofMethod::Watchdog { .. })
     }
     /// Records that the node would start the instance again from its own disk if it had power.
     pub(crate) fn note_nothing_isolated(&mut self, instance: &InstanceId) {
@@ -123,6 +131,14 @@ impl fmt::Display for FenceProof {
             ProofMethod::PowerAlone => write!(f, "power seen off twice; nothing to isolate"),
             ProofMethod::OperatorAndIsolation { by, reason } => {
                 write!(f, "{by} confirmed that it is off ({reason}), {isolated} verified")
+            }
+            ProofMethod::Watchdog { times, waited } => {
+                write!(
+                    f,
+                    "assumed to have let go or been reset after {} without a lease ({times})",
+                    waited.rounded()
+                )?;
+                if self.isolation.is_empty() { Ok(()) } else { write!(f, ", {isolated} verified") }
             }
             ProofMethod::Aborted { by } => {
                 write!(f, "the fence is not proven, because {by} aborted the failover; it must stay off")
@@ -189,6 +205,12 @@ pub(crate) fn prove(fence: &Fence, plan: &Plan, attempt: PowerOffAttempt) -> Res
     }
     if fence.is_released {
         return Ok(proof);
+    }
+
+    // Like a release, this leaves the node with nothing, also after a boot. So it need not stay off.
+    if let Some(times) = plan.outlasted_lease().filter(|_| proof.power.is_none()) {
+        let accepted = ProofMethod::Watchdog { times, waited: times.wait() };
+        return Ok(FenceProof { accepted, unproven: vec![], ..proof });
     }
 
     for volume in &requirements.shared_volumes {

@@ -27,7 +27,7 @@ pub(crate) struct Fence<'a> {
 
 /// A fence is complete when all its `steps` are done, and one of these holds:
 ///
-/// * the node has released the instance;
+/// * the node has released the instance, or has outlasted its lease (`state/node/watchdog.rs`);
 /// * its power was seen off, or an operator has confirmed that, and `is_power_enough`;
 /// * all of `without_power` are met, and the power-off has been tried for the policy's `fencing.isolation_alone`.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -172,9 +172,11 @@ impl Waiting {
             Waiting::NotReady { .. } | Waiting::Unfenceable { .. } => PLAIN,
 
             // A running failover
-            Waiting::Draining { .. } | Waiting::CrashDump { .. } => PLAIN.progress(GoesOn),
+            Waiting::Draining { .. } | Waiting::CrashDump { .. } | Waiting::Watchdog { .. } => {
+                PLAIN.progress(GoesOn)
+            }
             Waiting::InFlight { .. } => PLAIN.progress(Attempt),
-            Waiting::Retrying { .. } => PLAIN.class(Error),
+            Waiting::Retrying { .. } | Waiting::WatchdogFailed { .. } => PLAIN.class(Error),
             Waiting::FileSystemCheck { .. } => PLAIN.progress(Unlimited),
             Waiting::StartsCold { .. } | Waiting::ServiceStopping { trouble: None, .. } => {
                 PLAIN.progress(EndsByItself)
@@ -188,6 +190,7 @@ impl Waiting {
             | Waiting::IsolationUnproven { .. }
             | Waiting::NothingToIsolate { .. }
             | Waiting::StillRunning { .. }
+            | Waiting::LeaseStillGranted { .. }
             | Waiting::PlanRunning { .. } => PLAIN,
 
             // A node without an instance to protect

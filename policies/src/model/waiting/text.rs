@@ -392,6 +392,19 @@ impl fmt::Display for Waiting {
                     "waiting for {node} to fall silent; if it does not, cut its power yourself and check its BMC"
                 )
             }
+            Waiting::Watchdog { node, wait } => {
+                write!(
+                    f,
+                    "waiting up to {} until {node} has let go, or its watchdog has reset it",
+                    wait.rounded()
+                )
+            }
+            Waiting::LeaseStillGranted { node } => {
+                write!(f, "waiting until a majority of the members refuses {node} its lease")
+            }
+            Waiting::WatchdogFailed { node } => {
+                write!(f, "{node} still runs its service, so its watchdog has failed; cut its power yourself")
+            }
             Waiting::NotBlocklisted { node, provider } => {
                 write!(f, "{node} has lost its blocklist entry at {provider}, and may write again")?;
                 advise(f, format_args!("; putting it back"))

@@ -1,11 +1,14 @@
 //! Which spares a failover may choose from, depending on why it runs. `placement.rs` ranks them.
 
-use crate::model::Cause;
+use crate::model::{Cause, Plan};
 use crate::planner::PlanContext;
 use crate::rules::placement::{Choice, PlacementRequest, choose, choose_named, choose_unless};
 use crate::state::dependencies::WorkingSpares;
-use crate::state::{Destination, InstanceRecord};
-use vocabulary::NodeId;
+use crate::state::{Destination, InstanceRecord, NodeRecord};
+use vocabulary::{Millis, NodeId};
+
+/// A server that overheats under load is healthy again as a spare. Lower: a service moves to and fro between two such servers.
+const RETURN_AFTER: Millis = Millis::secs(24 * 3_600);
 
 impl PlanContext<'_> {
     /// `working` is set if the instance moves for a fault of its node.
@@ -22,6 +25,9 @@ impl PlanContext<'_> {
         }
         if let Some(working) = working {
             return self.choose_working_spare(request, working);
+        }
+        if *cause == Cause::HardwareCritical {
+            return self.choose_ready_spare(request);
         }
         if *cause == Cause::DidNotStart {
             return self.choose_next_spare(request, is_clean);
@@ -49,6 +55,31 @@ impl PlanContext<'_> {
         match choose_unless(self.state, self.candidates(), request, &objection) {
             Err(_) if !gives_back => choose(self.state, self.candidates(), request),
             choice => choice,
+        }
+    }
+
+    /// A service that works is stopped only for a spare that runs, and has no known risk.
+    fn choose_ready_spare(&self, request: &PlacementRequest) -> Result<Choice, Vec<(NodeId, String)>> {
+        let is_recent_move = |plan: &&Plan| {
+            let is_recent = self.wall.since(plan.at) < RETURN_AFTER;
+            plan.decision.cause == Cause::HardwareCritical && is_recent
+        };
+        let left =
+            Vec::from_iter(self.state.plans.values().filter(is_recent_move).map(|it| &it.decision.from));
+
+        let objection = |spare: &NodeId| {
+            let is_running =
+                |it: &NodeRecord| it.is_reporting() && self.leader_state.is_seen(spare, self.now);
+            if !self.state.nodes.get(spare).is_some_and(is_running) {
+                return Some("it does not run".to_owned());
+            }
+            left.contains(&spare).then(|| "its hardware was critical less than a day ago".to_owned())
+        };
+
+        let choice = choose_unless(self.state, self.candidates(), request, &objection)?;
+        match choice.risk {
+            Some(risk) => Err(vec![(choice.spare, risk.to_string())]),
+            None => Ok(choice),
         }
     }
 

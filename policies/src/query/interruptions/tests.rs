@@ -63,7 +63,12 @@ impl Site {
         self.report(&status);
 
         let (order, watch) = (self.state.holder_order(&node, &status), self.state.holder_watch(&node));
-        let heard = Heard { order: Some(&order), watch: watch.as_ref(), confirmed_at: Some(self.now) };
+        let heard = Heard {
+            order: Some(&order),
+            watch: watch.as_ref(),
+            watchdog: None,
+            confirmed_at: Some(self.now),
+        };
         self.node.run(self.now, heard, &mut ());
         self.now = Millis(self.now.0 + 250);
     }

@@ -30,6 +30,7 @@ pub enum Remedy {
     Evacuate(InstanceId),
     Approve(InstanceId),
     AcceptSpare(InstanceId, NodeId),
+    Acknowledge(NodeId),
     ConfirmOff(NodeId),
     ConfirmStep(PlanId, LogIndex),
     Cancel(PlanId),
@@ -50,12 +51,17 @@ pub(super) fn end_abstention() -> Advice {
     )
 }
 
+pub(super) fn acknowledge_hardware(node: NodeId) -> Advice {
+    Advice::when("repair it; only if the fault is known and harmless", Remedy::Acknowledge(node))
+}
+
 pub fn last_resort_advice(last_resort: &LastResort) -> Advice {
     let spare = last_resort.spare.clone();
     match last_resort.risk {
         Risk::BootUnverified => Advice::new(Remedy::Drill(spare)),
         Risk::Unchecked => Advice::when("if it is off", Remedy::PowerOn(spare)),
         Risk::DrillFailed => Advice::when("once it is repaired", Remedy::Drill(spare)),
+        Risk::HardwareWarning | Risk::HardwareCritical => acknowledge_hardware(spare),
         Risk::BootOverride => Advice::manual(format!("hactl node check {spare}")),
     }
 }
@@ -111,6 +117,7 @@ impl Advice {
             Remedy::Evacuate(instance) => Command::Evacuate { instance, reason },
             Remedy::Approve(instance) => Command::Approve { instance, reason },
             Remedy::AcceptSpare(instance, node) => Command::AcceptSpare { instance, node, reason },
+            Remedy::Acknowledge(node) => Command::Acknowledge { node, reason },
             Remedy::ConfirmOff(node) => Command::ConfirmOff { node, reason },
             Remedy::ConfirmStep(plan, token) => Command::ConfirmStep { plan, token, reason },
             Remedy::Cancel(plan) => Command::Cancel { plan, reason },
@@ -168,6 +175,7 @@ impl fmt::Display for Advice {
             Remedy::Evacuate(name) => format!("instance evacuate {name}"),
             Remedy::Approve(name) => format!("failover approve {name}"),
             Remedy::AcceptSpare(name, node) => format!("instance accept {name} --spare {node}"),
+            Remedy::Acknowledge(node) => format!("node acknowledge {node}"),
             Remedy::ConfirmOff(node) => format!("confirm-off {node}"),
             Remedy::ConfirmStep(plan, token) => format!("failover confirm {plan} {token}"),
             Remedy::Cancel(plan) => format!("failover cancel {plan}"),
@@ -271,6 +279,11 @@ impl ProblemContext<'_> {
             }
             Waiting::Draining { .. } => "wait; it ends by itself".to_owned(),
             Waiting::Unfenceable { node, .. } => format!("hactl node check {node}"),
+            Waiting::PowerProofMissing { node, .. }
+                if self.state.nodes.get(node).is_some_and(|it| it.node.watchdog.fence) =>
+            {
+                format!("make its watchdog count; see hactl node show {node}")
+            }
             Waiting::PowerProofMissing { node, .. } => format!("give {node} a fence device"),
             Waiting::NothingToIsolate { .. } => return Some(power_alone(&record.policy)),
             Waiting::NotReady { .. } => format!("correct that; see hactl instance show {name}"),

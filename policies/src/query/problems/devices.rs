@@ -1,10 +1,11 @@
-//! Faults for which placement rejects a spare before the node's fence check, which may be minutes old, has found anything.
+//! Faults of a node's hardware, of its BMC and of its switch ports.
 
+use super::advice::acknowledge_hardware;
 use super::{Advice, Problem, ProblemCode, ProblemContext, ProblemSubject, Severity};
 use crate::engine::view::NodeView;
 use crate::state::{NodeRecord, NodeState};
 use std::collections::BTreeMap;
-use vocabulary::{Check, Finding, SwitchPort};
+use vocabulary::{Check, Finding, HealthSeverity, SwitchPort};
 
 type FaultyPorts<'a> = BTreeMap<&'a SwitchPort, &'a Finding>;
 
@@ -22,6 +23,24 @@ impl ProblemContext<'_> {
     }
 }
 
+/// It is critical only under an instance, and no alarm on a node that is being repaired.
+pub(super) fn hardware_problem(record: &NodeRecord) -> Option<Problem> {
+    let (name, fault) = (&record.node.name, record.open_hardware_fault()?);
+
+    let is_active = matches!(record.state, NodeState::Active { .. });
+    let severity = match fault.health.severity {
+        _ if record.maintenance().is_some() => Severity::Info,
+        HealthSeverity::Critical if is_active => Severity::Critical,
+        HealthSeverity::Critical | HealthSeverity::Warning | HealthSeverity::Ok => Severity::Warning,
+    };
+
+    let text = format!("hardware {}", fault.health);
+    let problem =
+        Problem::new(ProblemCode::HardwareFault, severity, ProblemSubject::Node(name.clone()), text);
+    Some(Problem { since: Some(fault.since), ..problem.next(acknowledge_hardware(name.clone())) })
+}
+
+/// A fault for which placement rejects a spare before the node's fence check, which may be minutes old, has found anything.
 pub(super) fn device_problem(
     record: &NodeRecord,
     view: Option<&NodeView>,

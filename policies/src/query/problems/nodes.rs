@@ -1,7 +1,7 @@
 //! Problems of nodes.
 
 use super::advice::{check_agent, holder_journal};
-use super::devices::device_problem;
+use super::devices::{device_problem, hardware_problem};
 use super::services::outdated_holder;
 use super::{Advice, Impact, Problem, ProblemCode, ProblemContext, ProblemSubject, Remedy, Severity};
 use crate::engine::view::{NodeView, View};
@@ -25,9 +25,13 @@ impl ProblemContext<'_> {
             all.extend(self.maintenance(record));
             all.extend(self.quarantine(record));
             self.equipment(record, view, is_in_use, all);
+            all.extend(hardware_problem(record));
+            all.extend(self.watchdog_problem(record));
             all.extend(self.exposed_key(record));
             all.extend(misconfigured_agent(record));
-            if is_in_use && !self.plans.contains_key(&record.node.name) {
+            let is_reset_on_purpose =
+                record.open_watchdog_drill().is_some() && !self.is_drill_overdue(record);
+            if is_in_use && !is_reset_on_purpose && !self.plans.contains_key(&record.node.name) {
                 all.extend(self.health(record, reasons));
             }
             all.extend(view.and_then(|view| self.silent_agent(record, view)));
@@ -226,8 +230,14 @@ impl ProblemContext<'_> {
         if let Some(fence) = view.fence.as_ref().filter(|_| is_in_use)
             && let Some(text) = fence.summary()
         {
-            let code =
-                if fence.blocker().is_some() { ProblemCode::Unfenceable } else { ProblemCode::FencingAtRisk };
+            let (code, text) = match (fence.blocker(), self.state.watchdog_times(record)) {
+                (Some(_), Some(_)) => (
+                    ProblemCode::FencingAtRisk,
+                    format!("only its watchdog can fence it: {}", fence.faults()),
+                ),
+                (Some(_), None) => (ProblemCode::Unfenceable, text),
+                (None, _) => (ProblemCode::FencingAtRisk, text),
+            };
             add(code, text, Advice::manual(format!("hactl node check {name}")));
         }
         if let Some(SecondSender { address, has_replaced }) = &view.second_sender {

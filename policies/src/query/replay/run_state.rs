@@ -78,6 +78,7 @@ fn stub_node(name: NodeId) -> Node {
         domains: BTreeMap::new(),
         labels: BTreeMap::new(),
         fencing: vec![],
+        watchdog: vocabulary::WatchdogLevel::default(),
         ports: vec![],
         boot_macs: vec![],
         standby: None,

@@ -54,15 +54,18 @@ fn not_ordered(_: &Instance, _: &Spares, spare: &SpareCandidate) -> Option<Strin
 }
 
 fn not_drilling(_: &Instance, _: &Spares, spare: &SpareCandidate) -> Option<String> {
+    if spare.record.open_watchdog_drill().is_some() {
+        return Some("its watchdog is resetting it for a drill".to_owned());
+    }
     spare.record.drilling().map(|_| "in a drill, which stops if a failover needs it".to_owned())
 }
 
-fn healthy(_: &Instance, _: &Spares, spare: &SpareCandidate) -> Option<String> {
+fn healthy(instance: &Instance, _: &Spares, spare: &SpareCandidate) -> Option<String> {
     match &spare.record.verdict {
         Verdict::Failed(cause) => Some(format!("failed ({cause})")),
         Verdict::Unknown | Verdict::Healthy | Verdict::Degraded => {
             let device = spare.record.node.power_device();
-            (spare.presence.power == LastPower::NoReply)
+            (spare.presence.power == LastPower::NoReply && !needs_no_bmc(instance, spare))
                 .then(|| format!("no power reading from its {device}"))
         }
     }
@@ -76,12 +79,32 @@ fn strikes(_: &Instance, spares: &Spares, spare: &SpareCandidate) -> Option<Stri
     Some(format!("fenced {} within {within} (limit {max})", counted(count, "time")))
 }
 
-fn fenceable(_: &Instance, _: &Spares, spare: &SpareCandidate) -> Option<String> {
+/// True if the spare runs, and its watchdog could fence it.
+fn needs_no_bmc(instance: &Instance, spare: &SpareCandidate) -> bool {
+    spare.record.has_watchdog_for(instance) && spare.is_warm()
+}
+
+fn fenceable(instance: &Instance, _: &Spares, spare: &SpareCandidate) -> Option<String> {
+    if spare.record.watchdog_report().is_some_and(|it| it.lacks_grants) {
+        return Some("no majority of the members grants its lease".to_owned());
+    }
+    if needs_no_bmc(instance, spare) {
+        return None;
+    }
+
     if let Some(fault) = spare.presence.fence_fault {
         return Some(format!("failed its fence check: {fault}"));
     }
     let fencing = &spare.record.node.fencing;
-    fencing.is_empty().then(|| "no fence device, so it cannot be powered on or fenced".to_owned())
+    fencing.is_empty().then(|| match spare.record.drilled_watchdog() {
+        _ if !spare.record.node.watchdog.fence => {
+            "no fence device, so it cannot be powered on or fenced".to_owned()
+        }
+        Ok(_) => {
+            "no fence device, so it must be running, and can take only a service without a tenant".to_owned()
+        }
+        Err(obstacle) => format!("no fence device, and its watchdog is no fence: {obstacle}"),
+    })
 }
 
 /// Rejects a spare that is already powered on. A power-on would have no effect: the node would keep its current system, with the instance's

@@ -4,7 +4,7 @@
 //! it up. Both hold a start back through [`ClusterState::held_elsewhere`]. Neither stops a service that runs, but its holder
 //! acquires no such part again (`used_elsewhere.rs`).
 
-use crate::model::Waiting;
+use crate::model::{FenceProof, Waiting};
 use crate::state::{ClusterState, InstanceRecord, NodeRecord, NodeState};
 use crate::util::records::Tag;
 use vocabulary::*;
@@ -15,7 +15,8 @@ const ALL_WATCH_NODES_MAX: usize = 250;
 impl NodeRecord {
     /// The strays that the node's holder process last reported, unless the node is proven off.
     pub fn strays(&self) -> impl Iterator<Item = (&InstanceId, &Strays)> {
-        self.holder.iter().filter(|_| !self.is_proven_off()).flat_map(|holder| &holder.status.strays)
+        let may_run = !self.is_proven_off() || self.proof().is_some_and(FenceProof::rests_on_watchdog);
+        self.holder.iter().filter(move |_| may_run).flat_map(|holder| &holder.status.strays)
     }
 
     /// Why the instance may not start on any other node, if this one has strays of it.

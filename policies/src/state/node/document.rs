@@ -13,7 +13,7 @@ pub(crate) fn check_node(node: &Node) -> Result<(), Rejected> {
     if let Some(long) = texts.into_iter().find(|text| text.len() > TEXT_MAX) {
         return bad(format!("a value is too long ({} bytes, limit {TEXT_MAX})", long.len()));
     }
-    if let Err(why) = node.capabilities.check() {
+    if let Err(why) = node.capabilities.check().and_then(|()| node.watchdog.check()) {
         return bad(why);
     }
     let Node { domains, labels, fencing, ports, boot_macs, links, .. } = node;

@@ -166,7 +166,7 @@ impl ClusterState {
             Command::Delete { what: Object::Instance(name), .. } => (&DELETE_INSTANCE, home(name)),
             Command::Delete { what: Object::Node(node), .. } => (&DELETE_NODE, Some(node)),
             Command::Rename { node, .. } => (&RENAME, Some(node)),
-            Command::Drill { node, .. } => (&DRILL, Some(node)),
+            Command::Drill { node, .. } | Command::DrillWatchdog { node, .. } => (&DRILL, Some(node)),
             Command::Cordon { node, on: true, .. } | Command::Maintain { node, reason: Some(_), .. } => {
                 (&SET_ASIDE, Some(node))
             }
@@ -179,6 +179,7 @@ impl ClusterState {
             | Command::Release { .. }
             | Command::OfferDisk { .. }
             | Command::AcceptSpare { .. }
+            | Command::Acknowledge { .. }
             | Command::VerifyDisk { .. }
             | Command::CheckProvider { .. }
             | Command::Cordon { on: false, .. }

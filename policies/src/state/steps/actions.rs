@@ -35,7 +35,12 @@ pub(super) fn start_service(state: &ClusterState, plan: &Plan) -> Vec<Action> {
 /// The action that reads the old node's diagnosis from its BMC. A planned move needs none, because the node did not die.
 pub(super) fn diagnose(state: &ClusterState, plan: &Plan) -> Vec<Action> {
     match plan.decision.cause {
-        Cause::Ordered | Cause::ServiceFailed | Cause::ShuttingDown | Cause::DiskFailed => vec![],
+        Cause::Ordered
+        | Cause::ServiceFailed
+        | Cause::ShuttingDown
+        | Cause::NoLease
+        | Cause::DiskFailed
+        | Cause::HardwareCritical => vec![],
         Cause::DidNotStart if plan.decision.is_giveback() => vec![],
         Cause::Silent
         | Cause::PowerOff
@@ -53,7 +58,9 @@ pub(super) fn crash_dump(state: &ClusterState, plan: &Plan) -> Vec<Action> {
         Cause::Ordered
         | Cause::ServiceFailed
         | Cause::ShuttingDown
+        | Cause::NoLease
         | Cause::DiskFailed
+        | Cause::HardwareCritical
         | Cause::PowerOff
         | Cause::ReportedDown => vec![],
         Cause::DidNotStart if plan.decision.is_giveback() => vec![],
@@ -72,6 +79,15 @@ fn at_old_bmc(state: &ClusterState, plan: &Plan, action: fn(NodeId) -> Action) -
 pub(super) fn power_offs(state: &ClusterState, node: &NodeId) -> Vec<Action> {
     let levels = state.nodes.get(node).map_or(0, |record| record.node.fencing.len());
     (0..levels).map(|level| Action::PowerOff { node: node.clone(), level }).collect()
+}
+
+/// Only if the node's watchdog completes a fence. A node with a BMC that gets its instance back needs that BMC anyway, for its power-on.
+pub(super) fn end_lease(state: &ClusterState, plan: &Plan) -> Vec<Action> {
+    let Some(from) = state.nodes.get(&plan.decision.from) else { return vec![] };
+    let needs_power_on = plan.decision.is_in_place() && plan.decision.start != StartMethod::Warm;
+
+    let is_of_use = state.watchdog_times(from).is_some() && !plan.is_released() && !needs_power_on;
+    Vec::from_iter(is_of_use.then(|| Action::EndLease { node: from.node.name.clone() }))
 }
 
 pub(super) fn isolate(state: &ClusterState, plan: &Plan) -> Vec<Action> {

@@ -39,6 +39,7 @@ pub(crate) fn confirmed(action: &Action, by: &Actor) -> Option<Confirmation> {
         | Action::Claim { .. }
         | Action::Clean { .. }
         | Action::Preempt { .. }
+        | Action::EndLease { .. }
         | Action::Block { .. }
         | Action::Unblock { .. }
         | Action::StopService { .. }

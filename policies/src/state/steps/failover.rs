@@ -45,11 +45,12 @@ enum SendWindow {
     WhileNewest,
 }
 
-const RULES: [&StepRule; 13] = [
+const RULES: [&StepRule; 14] = [
     &SHUT_DOWN,
     &DIAGNOSE,
     &CRASH_DUMP,
     &POWER_OFF,
+    &END_LEASE,
     &ISOLATE,
     &PREEMPT,
     &SNAPSHOT,
@@ -102,6 +103,17 @@ pub(crate) const POWER_OFF: StepRule = StepRule {
     retried: true,
     send_window: SendWindow::Always,
     limit: |_, policy| policy.fencing.level_deadline,
+};
+
+/// The leader ends this step when the wait is over, so it has no time limit.
+pub(crate) const END_LEASE: StepRule = StepRule {
+    matches: |_, action| matches!(action, Action::EndLease { .. }),
+    actions: actions::end_lease,
+    phase: Phase::Fencing,
+    needs: &[Prerequisite::Ended(&SHUT_DOWN)],
+    retried: false,
+    send_window: SendWindow::InPhase,
+    limit: |_, _| Millis(0),
 };
 
 pub(crate) const ISOLATE: StepRule = StepRule {

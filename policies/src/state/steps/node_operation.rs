@@ -293,6 +293,11 @@ pub(crate) fn admit_order(
         };
         return Err(wrong_state(record, wanted));
     }
+    if record.has_only_watchdog() {
+        let why = "it has no BMC that could switch its power; do that yourself, or evacuate its instance"
+            .to_owned();
+        return Err(Rejected::BadValue { what: node_key(action.node()), why });
+    }
     if record.node.fencing.is_empty() {
         let reason = "it has no fence device; add one under `fencing`".to_owned();
         return Err(Rejected::BadValue { what: node_key(action.node()), why: reason });

@@ -81,6 +81,7 @@ pub(super) fn proof_comes_first(state: &ClusterState) -> Result<(), String> {
             | Action::Claim { .. }
             | Action::Clean { .. }
             | Action::Preempt { .. }
+            | Action::EndLease { .. }
             | Action::Block { .. }
             | Action::MakeVolume { .. }
             | Action::Interrupt { .. } => false,

@@ -114,7 +114,7 @@ impl CommandSpec {
             13 => CommandSpec::Describe(pa, on),
             14 | 15 => CommandSpec::Judge(pa, b % 5),
             16..=19 => {
-                let (instance, spare) = ((!e.is_multiple_of(5)).then_some(pa), Some(pc).filter(|_| e >= 25));
+                let (instance, spare) = ((!e.is_multiple_of(5)).then_some(pa), (e >= 25).then_some(pc));
                 CommandSpec::Begin { instance, from: pb, stray: rarely, spare, cause: d % 6 }
             }
             20 => CommandSpec::Replace { plan: pa, spare: pb },
@@ -252,6 +252,7 @@ fn node(name_: &str, ports: usize) -> Node {
         domains: Default::default(),
         labels: Default::default(),
         fencing: (1..=2).map(device).collect(),
+        watchdog: WatchdogLevel::default(),
         ports: (0..ports).map(port).collect(),
         boot_macs: vec![],
         standby: None,

@@ -3,7 +3,7 @@
 use super::World;
 use super::replica::EmulatedReplica;
 use ::holder::{Action as HolderAction, ActionError, ActionResult, Outcome as HolderOutcome, VolumeReading};
-use emulated_node::{Fault, Surroundings, UnitState};
+use emulated_node::{EmulatedWatchdog, Fault, Surroundings, UnitState};
 use engine_world::HolderLink;
 use policies::*;
 use std::collections::BTreeSet;
@@ -167,6 +167,13 @@ impl Holder {
             ["recovers"] => self.recover(now),
             ["replica", "is", state @ ..] => self.replica.script("db", state)?,
             ["replica", resource, "is", state @ ..] => self.replica.script(resource, state)?,
+            ["watchdog", "resets", "nothing"] => self.watchdog().ok_or("it has no watchdog")?.works = false,
+            ["watchdog", "has", "another", "timeout"] => {
+                self.watchdog().ok_or("it has no watchdog")?.device.timeout = Millis::secs(8);
+            }
+            ["watchdog", "is", "softdog"] => {
+                SOFTDOG.clone_into(&mut self.watchdog().ok_or("it has no watchdog")?.device.driver);
+            }
             ["is", "old"] => self.is_old = true,
             ["has", "no", "gate"] => self.lacks_gate = true,
             ["lies", "about", instance] => {
@@ -197,6 +204,32 @@ impl Holder {
 
     pub(super) fn machine(&mut self) -> &mut emulated_node::Machine {
         &mut self.link.node.machine
+    }
+
+    pub(super) fn with_watchdog(mut self) -> Holder {
+        self.link.node.watchdog = Some(EmulatedWatchdog::new(self.link.node.boot()));
+        self
+    }
+
+    pub(super) fn has_watchdog(&self) -> bool {
+        self.link.node.watchdog.is_some()
+    }
+
+    pub(super) fn watchdog(&mut self) -> Option<&mut EmulatedWatchdog> {
+        self.link.node.watchdog.as_mut()
+    }
+
+    /// These members grant at once what it asks for.
+    pub(super) fn run_feeder(&mut self, granting: &[MemberId], now: Millis) {
+        let Some(watchdog) = self.watchdog() else { return };
+        let round = watchdog.run_feeder(now);
+
+        if let Some(sent) = round.request {
+            granting.iter().for_each(|member| watchdog.note_grant(*member, sent, now));
+        }
+        if round.wakes_holder {
+            self.next_round = now;
+        }
     }
 
     fn add_fault(&mut self, name: &str) -> Result<(), String> {
@@ -251,7 +284,7 @@ impl Holder {
     }
 
     /// Starts afresh if the machine has booted since.
-    fn follow_boot(&mut self, boot: BootId, now: Millis) {
+    pub(super) fn follow_boot(&mut self, boot: BootId, now: Millis) {
         if self.link.node.boot() != boot {
             self.link.reboot(boot, now);
             (self.exchange, self.next_round) = (Exchange::default(), now);
@@ -341,6 +374,7 @@ impl Holder {
             drop_use_elsewhere(&mut order);
         }
         self.link.hear((order, watch), Millis(now));
+        self.link.hear_of_watchdog(state.watchdog_order(node));
         self.replica.watches = state.replica_watches(node);
         self.exchange.seen = state.applied;
         self.run(Millis(now));

@@ -7,7 +7,7 @@ use engine_world::{Bmc, Readings, Server, System};
 use policies::*;
 
 /// From power-on to the first heartbeat.
-const BOOT: u64 = 3_000;
+pub(super) const BOOT: u64 = 3_000;
 /// From a hot spare's farewell to the first heartbeat of the system that it starts.
 const KEXEC: u64 = 1_000;
 
@@ -140,6 +140,7 @@ impl ScriptedOutcome {
             Action::Clean { .. } => 20_000,
             Action::MakeVolume { .. }
             | Action::Preempt { .. }
+            | Action::EndLease { .. }
             | Action::Block { .. }
             | Action::Unblock { .. }
             | Action::Restore { .. }

@@ -7,6 +7,7 @@ mod lan;
 mod machine;
 mod replica;
 mod script;
+mod watchdog;
 
 use engine_world::{Cluster, Entry, OUTLETS_READ, Submission};
 use machine::Machine;
@@ -237,6 +238,7 @@ impl World {
         for (node, beat) in beats {
             self.beat(&node, &beat);
         }
+        self.run_watchdogs();
         self.poll_holders();
         for (id, question) in std::mem::take(&mut self.checks) {
             self.answer(id, question);

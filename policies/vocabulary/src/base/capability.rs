@@ -206,7 +206,7 @@ impl Capabilities {
         lines.extend(self.boot_mode.map(|mode| format!("boot mode {mode}")));
         lines.extend(labelled("firmware", &self.firmware));
         lines.extend(labelled("BIOS profile", &self.bios_profile));
-        lines.extend(Some(format!("traits {}", traits.join(", "))).filter(|_| !traits.is_empty()));
+        lines.extend((!traits.is_empty()).then(|| format!("traits {}", traits.join(", "))));
         lines.extend(labelled("resource class", &self.resource_class));
         lines
     }

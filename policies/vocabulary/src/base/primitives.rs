@@ -136,7 +136,7 @@ impl Default for PolicyId {
 macro_rules! number {
     ($(#[$doc:meta])* $type:ident, $prefix:literal) => {
         $(#[$doc])*
-        #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize, ToSchema)]
+        #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize, ToSchema)]
         #[serde(transparent)]
         pub struct $type(pub u64);
 
@@ -161,23 +161,28 @@ macro_rules! number {
 
 number!(
     /// A supervisor process in the Raft cluster. Never reused: a member that lost its store comes back under a new id.
-    MemberId, "m"
+    MemberId,
+    "m"
 );
 number!(
     /// An index of the replicated log. The index of an intent is the fencing token of its effect (R8).
-    LogIndex, "i"
+    LogIndex,
+    "i"
 );
 number!(
     /// A failover (a plan), named by the log index of the entry that created it.
-    PlanId, "f"
+    PlanId,
+    "f"
 );
 number!(
     /// A backup, named by the log index of the entry that ordered it.
-    BackupId, "b"
+    BackupId,
+    "b"
 );
 number!(
     /// Counts the placements of one instance.
-    Epoch, "e"
+    Epoch,
+    "e"
 );
 
 impl Epoch {
@@ -186,15 +191,17 @@ impl Epoch {
 }
 number!(
     /// A leadership, named by the log index of the leader's own `TookOver` (R10). A Raft term is not an epoch.
-    LeaderEpoch, "L"
+    LeaderEpoch,
+    "L"
 );
 number!(
     /// Identifies one run of a process or an operating system. Chosen at random on start.
-    BootId, "b"
+    BootId,
+    "b"
 );
 
 /// A length of time in milliseconds. Written as `250ms`, `2s`, `10m`, `1h`, `7d`.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize, ToSchema)]
 #[serde(try_from = "String", into = "String")]
 #[schema(value_type = String)]
 pub struct Millis(pub u64);
@@ -266,7 +273,9 @@ impl fmt::Debug for Millis {
 }
 
 /// Milliseconds since 1970, as stamped by the leader that proposed a command. For display; never compared with a clock.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug, Serialize, Deserialize, ToSchema)]
+#[derive(
+    Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug, Serialize, Deserialize, ToSchema,
+)]
 #[serde(transparent)]
 pub struct Wall(pub u64);
 
@@ -278,7 +287,7 @@ impl Wall {
 }
 
 /// Milliseconds on this process's CLOCK_BOOTTIME. Never sent to another machine.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]
 pub struct Mono(pub u64);
 
 impl Mono {

@@ -3,6 +3,7 @@
 use crate::base::capability::Bytes;
 use crate::base::primitives::*;
 use crate::base::snapshot::SnapshotName;
+use crate::control::node_lease::LeaseTimes;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fmt;
@@ -113,6 +114,8 @@ pub enum Action {
     StartService { node: NodeId, instance: InstanceId, epoch: Epoch },
     /// Have the holder process of the failover's spare take the node's persistent reservation of a shared volume, and abort the node's commands (R3).
     Preempt { node: NodeId, provider: ProviderId, volume: VolumeId },
+    /// Have the members grant the node no more leases, and wait until it has let go of its service or its watchdog has reset it (R2).
+    EndLease { node: NodeId },
     /// Take a released node off the storage's blocklist.
     Unblock { node: NodeId, provider: ProviderId },
     /// Put a fenced node back on the storage's blocklist. Unlike `Revoke` it names no volume: the node's volumes have another user by now,
@@ -146,6 +149,7 @@ macro_rules! node_of {
             | Action::StopService { node, .. }
             | Action::StartService { node, .. }
             | Action::Preempt { node, .. }
+            | Action::EndLease { node }
             | Action::Block { node, .. }
             | Action::Unblock { node, .. }
             | Action::Interrupt { node } => node,
@@ -164,7 +168,13 @@ impl Action {
 
     /// True if a holder process carries out the action, so that no member sends anything.
     pub fn is_for_holder(&self) -> bool {
-        matches!(self, Action::StopService { .. } | Action::StartService { .. } | Action::Preempt { .. })
+        matches!(
+            self,
+            Action::StopService { .. }
+                | Action::StartService { .. }
+                | Action::Preempt { .. }
+                | Action::EndLease { .. }
+        )
     }
 }
 
@@ -178,6 +188,7 @@ impl Action {
             | Action::Clean { .. }
             | Action::StopService { .. }
             | Action::Preempt { .. }
+            | Action::EndLease { .. }
             | Action::Block { .. }
             | Action::Interrupt { .. } => AccessEffect::Removes,
             Action::MakeVolume { .. }
@@ -202,6 +213,9 @@ impl Action {
             Action::Diagnose { .. } => matches!(confirmation, Confirmation::Diagnosed(_)),
             Action::PowerOn { .. } => *confirmation == Confirmation::On,
             Action::Interrupt { .. } => *confirmation == Confirmation::Accepted,
+            Action::EndLease { .. } => {
+                matches!(confirmation, Confirmation::Assumed(_) | Confirmation::Accepted)
+            }
             Action::Revoke { .. } | Action::ClosePort { .. } | Action::Preempt { .. } => {
                 matches!(confirmation, Confirmation::ReadBack(_) | Confirmation::Asked(_))
             }
@@ -274,6 +288,7 @@ impl fmt::Display for Action {
             Action::Preempt { node, volume, .. } => {
                 write!(f, "preempt the reservation of {volume} from {node}")
             }
+            Action::EndLease { node } => write!(f, "end the lease of {node}"),
             Action::Unblock { node, provider } => write!(f, "unblock {node} at {provider}"),
             Action::Block { node, provider } => write!(f, "block {node} again at {provider}"),
         }
@@ -330,6 +345,8 @@ pub enum Confirmation {
     /// The provider accepted an isolation and reports the desired state, but would report the same if the node still had access. Contains
     /// the provider's reading and why it proves nothing. The step is complete; the fence then needs a confirmed power-off (R3).
     Asked(String),
+    /// Nothing was read back. A majority of the members has refused the node its lease for the wait that follows from these times.
+    Assumed(LeaseTimes),
 }
 
 /// Why the executor, a driver or a provider refused an action. The action certainly did not happen.

@@ -292,6 +292,9 @@ pub struct Report {
     /// Silent nodes that have time left to return from an outage. The member casts no vote on them. Release 0.4 lists only servers of pairs.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub expected_back: BTreeSet<NodeId>,
+    /// The member has applied the log up to here, and grants nodes their leases by that state or a newer one. 0 before release 0.5.
+    #[serde(default)]
+    pub applied: LogIndex,
 }
 
 impl Report {
@@ -310,6 +313,7 @@ impl Report {
             reach,
             second_senders,
             expected_back: BTreeSet::new(),
+            applied: LogIndex::default(),
         }
     }
 }

@@ -47,6 +47,9 @@ pub enum FenceDevice {
         /// The boot override that is set before each power-on. Absent: the firmware's boot order applies.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         boot_device: Option<BootDevice>,
+        /// Trust the system's power state alone. Only for a BMC whose chassis fails to report the power, or reports it wrongly.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        ignore_chassis: bool,
     },
     /// OpenStack Ironic, for nodes that it manages: Ironic reverts changes that bypass it.
     Ironic {

@@ -153,9 +153,9 @@ impl Requirements {
         lines.extend(self.nics.iter().map(|line| format!("{} or more {line}", line.count_min)));
         lines.extend(self.gpus.iter().map(|line| format!("{} or more {line}", line.count_min)));
         lines.extend(self.boot_mode.map(|mode| format!("boot mode {mode}")));
-        lines.extend(Some(format!("firmware {}", versions.join(" or "))).filter(|_| !versions.is_empty()));
+        lines.extend((!versions.is_empty()).then(|| format!("firmware {}", versions.join(" or "))));
         lines.extend(labelled("BIOS profile", &self.bios_profile));
-        lines.extend(Some(format!("traits {}", traits.join(", "))).filter(|_| !traits.is_empty()));
+        lines.extend((!traits.is_empty()).then(|| format!("traits {}", traits.join(", "))));
         lines.extend(labelled("resource class", &self.resource_class));
         lines
     }

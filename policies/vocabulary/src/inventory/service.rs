@@ -67,7 +67,9 @@ checked_text!(
         // systemd.unit(5) specifies the allowed characters and the maximum length.
         let is_unit = is_plain(text, ":-_.\\@", 255) && !name.is_empty() && !name.starts_with('@');
         match is_unit && ["service", "target", "socket", "timer", "path"].contains(&kind) {
-            true if name.ends_with('@') => Err("is a template; name an instance, as in postgresql@15-main.service"),
+            true if name.ends_with('@') => {
+                Err("is a template; name an instance, as in postgresql@15-main.service")
+            }
             true => Ok(()),
             false => Err("is not a systemd unit; write its whole name, as in nginx.service"),
         }
@@ -88,7 +90,9 @@ checked_text!(
     MountPath,
     |text| {
         let is_part = |part: &str| !["", ".", ".."].contains(&part);
-        match is_plain(text, "/-_.@+", 200) && text.strip_prefix('/').is_some_and(|it| it.split('/').all(is_part)) {
+        match is_plain(text, "/-_.@+", 200)
+            && text.strip_prefix('/').is_some_and(|it| it.split('/').all(is_part))
+        {
             true => Ok(()),
             false => Err(
                 "is not a mount point; write an absolute path of letters, digits and -_.@+ without a final slash, as in /srv/data",
@@ -129,12 +133,14 @@ checked_text!(
         let others = "bind rbind move remount loop offset helper uhelper suid dev defaults bg nofail comment";
         let is_refused = |option: &str| {
             let name = option.split('=').next().unwrap_or_default();
-            name.is_empty() || name.to_ascii_lowercase().starts_with("x-") || others.split(' ').any(|it| it == name)
+            name.is_empty()
+                || name.to_ascii_lowercase().starts_with("x-")
+                || others.split(' ').any(|it| it == name)
         };
         match is_plain(text, ",=-_.:/@", 255) {
-            true if text.split(',').any(is_refused) => {
-                Err("has an option that is not allowed; give only options of the file system, as in noatime,discard")
-            }
+            true if text.split(',').any(is_refused) => Err(
+                "has an option that is not allowed; give only options of the file system, as in noatime,discard",
+            ),
             true => Ok(()),
             false => Err("is not a list of mount options; write them as in noatime,discard"),
         }

@@ -1,6 +1,6 @@
 //! The result of testing a fence device without switching it, and how to fix each fault.
 
-use crate::{BootDevice, Millis, Power};
+use crate::{BootDevice, HardwareHealth, Millis, Power};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use utoipa::ToSchema;
@@ -31,6 +31,15 @@ pub struct DeviceCheck {
     /// The device does not list its boot targets, so it may not accept the boot override.
     pub boot_unlisted: bool,
     pub findings: Vec<FenceFinding>,
+    /// Absent if the device reports none. It has no bearing on a fence.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub health: Option<HardwareHealth>,
+    /// Some sensors were not read, so `health` may lack a fault.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub health_incomplete: bool,
+    /// The SHA-256 of the certificate that a BMC shows, if the check was given none to trust.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fingerprint: Option<String>,
 }
 
 impl DeviceCheck {
@@ -121,7 +130,7 @@ impl FenceFault {
                 "apply the current user and password, or restore them on the device and unlock the account"
             }
             Self::SessionsFull => {
-                "close other tools' sessions (`ipmitool session info all` on the node), or reset the BMC"
+                "try the other cipher suite, 17 or 3; if the BMC is really full, close other tools' sessions (`ipmitool session info all` on the node), or reset it"
             }
             Self::Login => "compare the login settings (cipher suite, K_g) with those of the device",
             Self::Unreadable => {

@@ -5,9 +5,11 @@
 
 mod escalation;
 mod report;
+mod watchdog;
 
 pub use escalation::*;
 pub use report::*;
+pub use watchdog::*;
 
 use crate::base::mac::Mac;
 use crate::base::primitives::*;
@@ -127,6 +129,9 @@ pub struct HolderResponse {
     /// Likewise. The results are in [`HolderStatus::compared`].
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub comparisons: Vec<ComparisonTask>,
+    /// Likewise. The holder follows it whatever its order. `None` leaves the node's lease as it is.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub watchdog: Option<WatchdogOrder>,
 }
 
 /// The services that a holder looks for on its node in every round, whatever its order. It reports what it finds of those that it does not

@@ -26,6 +26,8 @@ pub enum Feature {
     Comparisons,
     /// It lists the [other users](crate::Holding::other_users) of a file system.
     OtherUsers,
+    /// It holds nothing without the lease that its [`WatchdogOrder`](crate::WatchdogOrder) asks for.
+    Leases,
 }
 
 impl Feature {
@@ -33,9 +35,11 @@ impl Feature {
     fn since(self) -> HolderVersion {
         match self {
             Feature::Inspections => HolderVersion::RELEASE_0_4,
-            Feature::UsedElsewhere | Feature::ClientTests | Feature::Comparisons | Feature::OtherUsers => {
-                HolderVersion([0, 5, 0])
-            }
+            Feature::UsedElsewhere
+            | Feature::ClientTests
+            | Feature::Comparisons
+            | Feature::OtherUsers
+            | Feature::Leases => HolderVersion([0, 5, 0]),
         }
     }
 }

@@ -1,12 +1,12 @@
 //! The log on a disk whose fsync can be held up.
 
 use crate::base::environment::{BlockStore, MemoryBlockStore, RedbBackend};
-use crate::base::types::Entry;
+use crate::base::types::{self, Entry, Proposed, RaftLogId};
 use crate::storage::disk::RaftDisk;
 use crate::storage::identity::StoreIdentity;
 use crate::storage::log::RaftLog;
 use openraft::storage::{RaftLogStorage, RaftLogStorageExt};
-use openraft::{CommittedLeaderId, EntryPayload, LogId, RaftLogReader, Vote};
+use openraft::{EntryPayload, RaftLogReader, Vote};
 use policies::{Command, MemberId, Proposal, Wall};
 use std::io;
 use std::pin::{Pin, pin};
@@ -72,14 +72,14 @@ async fn log_under(leader: u64) -> (RaftLog, Arc<SlowBlockStore>) {
     (log, medium)
 }
 
-fn id(index: u64) -> LogId<u64> {
-    LogId::new(CommittedLeaderId::new(1, ME), index)
+fn id(index: u64) -> RaftLogId {
+    types::LogId { term: 1, member: ME, index }.into()
 }
 
 fn entry(index: u64, bytes: usize) -> Entry {
     let command = Command::Note { text: "x".repeat(bytes) };
     let proposal = Proposal { at: Wall(1), by: "ann".into(), command };
-    Entry { log_id: id(index), payload: EntryPayload::Normal(proposal) }
+    Entry { log_id: id(index), payload: EntryPayload::Normal(Proposed(proposal)) }
 }
 
 fn waits(future: Pin<&mut impl Future>) -> bool {
@@ -143,6 +143,6 @@ async fn entries_that_a_new_leader_overrules_are_gone_from_memory_too() {
     let (mut log, medium) = log_under(ME).await;
     log.blocking_append([entry(1, 1)]).await.unwrap();
     medium.hold(false);
-    log.truncate(id(1)).await.unwrap();
+    log.truncate_after(Some(id(0))).await.unwrap();
     assert_eq!(indexes(&log.try_get_log_entries(0..9).await.unwrap()), [0]);
 }

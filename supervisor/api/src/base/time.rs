@@ -20,12 +20,12 @@ pub fn local(at: Wall, zone: &TimeZone) -> String {
     let Some(at) = timestamp(at) else {
         return "?".to_owned();
     };
-    at.to_zoned(zone.clone()).strftime("%Y-%m-%d %H:%M:%S").to_string()
+    at.to_zoned_datetime(zone.clone()).strftime("%Y-%m-%d %H:%M:%S").to_string()
 }
 
 /// A deadline, with its zone: `2026-11-23 06:20:07 CET (in 2h)`.
 pub fn deadline(at: Wall, now: Wall, zone: &TimeZone) -> String {
-    let name = timestamp(at).map(|at| at.to_zoned(zone.clone()).strftime("%Z").to_string());
+    let name = timestamp(at).map(|at| at.to_zoned_datetime(zone.clone()).strftime("%Z").to_string());
     format!("{} {} ({})", local(at, zone), name.unwrap_or_default(), ago(at, now))
 }
 
@@ -34,7 +34,7 @@ pub fn clock(at: Wall, zone: &TimeZone) -> String {
     let Some(at) = timestamp(at) else {
         return "?".to_owned();
     };
-    at.to_zoned(zone.clone()).strftime("%H:%M:%S.%3f").to_string()
+    at.to_zoned_datetime(zone.clone()).strftime("%H:%M:%S.%3f").to_string()
 }
 
 /// `3m ago`, `now`, or `in 2s` when two machines' clocks differ.

@@ -48,7 +48,7 @@ pub fn params(name: &str, subject_names: Vec<String>, now: Timestamp) -> Result<
     params.distinguished_name = rcgen::DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, name);
     // Backdated by a day, for members whose clocks differ.
-    let today = now.to_zoned(TimeZone::UTC).date();
+    let today = now.to_zoned_datetime(TimeZone::UTC).date();
     let from = today.checked_sub(1.day()).map_err(PkiError::Clock)?;
     let until = today.checked_add(VALID_YEARS.years()).map_err(PkiError::Clock)?;
     let midnight = |date: jiff::civil::Date| {

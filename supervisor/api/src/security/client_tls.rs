@@ -3,7 +3,6 @@
 //! A client trusts only the cluster's own CA, with TLS 1.3 and the ring provider. The system's CA list is never used.
 
 use crate::base::files::{self, FileError};
-use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
@@ -86,9 +85,7 @@ pub fn read_roots(ca: &Path) -> Result<Arc<RootCertStore>, TlsError> {
     Ok(Arc::new(roots))
 }
 
-pub fn provider() -> Arc<CryptoProvider> {
-    Arc::new(rustls::crypto::ring::default_provider())
-}
+pub use transport::tls::provider;
 
 fn read_key(path: &Path) -> Result<PrivateKeyDer<'static>, TlsError> {
     let text = Zeroizing::new(files::read_text(path).map_err(TlsError::File)?);

@@ -1,8 +1,8 @@
 //! Generates keys, and defines how secrets appear in documents and backups. Only the daemon seals and opens secrets.
 
-use rand::TryRngCore;
-use rand::rand_core::OsError;
-use rand::rngs::OsRng;
+use rand::TryRng;
+use rand::rngs::SysError;
+use rand::rngs::SysRng;
 use zeroize::Zeroizing;
 
 /// Prefix of every sealed text. In an incoming document, a field without it holds the plain secret.
@@ -28,8 +28,8 @@ pub const BACKUP_BYTES_MAX: usize = 1 << 30;
 pub const KEY_BYTES: usize = 32;
 
 /// Generates a sealing key or an agent key, as the text of a key file.
-pub fn generate_key() -> Result<Zeroizing<String>, OsError> {
+pub fn generate_key() -> Result<Zeroizing<String>, SysError> {
     let mut key = Zeroizing::new([0; KEY_BYTES]);
-    OsRng.try_fill_bytes(key.as_mut())?;
+    SysRng.try_fill_bytes(key.as_mut())?;
     Ok(Zeroizing::new(hex(key.as_ref())))
 }

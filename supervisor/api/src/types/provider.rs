@@ -49,9 +49,9 @@ pub struct VolumeDrill {
     pub at: Option<Wall>,
 }
 
-/// Time allowed for listing a cloud's objects, on top of the normal request timeout. The lists are paginated, and a busy Ironic takes
-/// seconds per page.
-pub const INVENTORY_TIME_MAX: Duration = Duration::from_secs(60);
+/// Time allowed for listing a cloud's objects or checking a BMC, on top of the normal request timeout. Both take many requests, and a busy
+/// Ironic or a slow BMC takes seconds for each.
+pub const SLOW_REQUEST_MAX: Duration = Duration::from_secs(60);
 
 /// A comparison of a cloud with the inventory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

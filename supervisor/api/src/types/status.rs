@@ -4,7 +4,8 @@ use crate::base::variant::variant_name;
 use crate::types::{FailoverLine, MemberLine};
 use policies::query::problems::{Impact, Problem, Severity};
 use policies::{
-    Armed, Coverage, InstanceId, MemberId, NodeId, Pause, REPORT_AGE_MAX, ServiceHealth, Verdict, Wall,
+    Armed, Coverage, InstanceId, MemberId, Millis, NodeId, Pause, REPORT_AGE_MAX, ServiceHealth, Verdict,
+    Wall,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -194,6 +195,9 @@ pub struct Overview {
     /// How many instances are stopped on purpose. They need no spare, and are not in `unprotected`.
     #[serde(default)]
     pub stopped: u64,
+    /// The shortest time after which a service stops if its node reaches no majority of the members. Absent if no watchdog guards one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub shortest_lease: Option<Millis>,
 }
 
 /// Where an instance runs.

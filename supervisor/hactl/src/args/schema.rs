@@ -34,7 +34,7 @@ const TOP_LEVEL: Outputs = &[
     (
         "coverage",
         Own(
-            "`Coverage`: `instances` (by name: `spare`, `lesser`, `moving` or `uncovered`), `losses` (by domain: `spares`, `gives_up`, `held`), `troubles` (failed provider checks, if any), `fences` (by node: fence checks with findings, if any), `needs_power_off` (by instance: why it would not survive the loss of its node and BMC), `untold`, `stopped`, `unconfirmed_stops`; with `--losing` one of `losses`",
+            "`Coverage`: `instances` (by name: `spare`, `lesser`, `moving` or `uncovered`), `losses` (by domain: `spares`, `gives_up`, `held`), `troubles` (failed provider checks, if any), `fences` (by node: fence checks with findings, if any), `needs_power_off` (by instance: why it would not survive the loss of its node and BMC), `leases` (by instance: the times of its node's lease, if any), `untold`, `stopped`, `unconfirmed_stops`; with `--losing` one of `losses`",
         ),
     ),
     ("disarm", Api("post", "/v1/disarm")),
@@ -53,6 +53,7 @@ const TOP_LEVEL: Outputs = &[
 fn verbs() -> Vec<&'static (&'static str, OutputSchema)> {
     let lists = [
         TOP_LEVEL,
+        crate::session::bmc::OUTPUTS,
         crate::session::cluster::bundle::OUTPUTS,
         crate::session::cluster::member::OUTPUTS,
         crate::session::cluster::orders::OUTPUTS,

@@ -2,22 +2,22 @@
 
 use jiff::civil::{DateTime, Time};
 use jiff::tz::{AmbiguousOffset, TimeZone};
-use jiff::{Timestamp, ToSpan, Zoned};
+use jiff::{Timestamp, ToSpan, ZonedDateTime};
 use policies::{Millis, Wall};
 
 /// Parses a point in time relative to now, in the local time zone.
 pub(crate) fn from_now(text: &str) -> Result<Wall, String> {
-    parse(text, &Zoned::now())
+    parse(text, &ZonedDateTime::now())
 }
 
 /// Accepts `2h` (from now), `06:00` (the next occurrence), `2026-11-26T06:00` (local time), or a time with an offset.
-fn parse(text: &str, now: &Zoned) -> Result<Wall, String> {
+fn parse(text: &str, now: &ZonedDateTime) -> Result<Wall, String> {
     let at = if let Ok(length) = text.parse::<Millis>() {
         now.timestamp().checked_add(i64::try_from(length.0).unwrap_or(i64::MAX).milliseconds()).ok()
     } else if let Ok(at) = text.parse::<Timestamp>() {
         Some(at)
     } else if text.contains('[') {
-        text.parse::<Zoned>().ok().map(|at| at.timestamp())
+        text.parse::<ZonedDateTime>().ok().map(|at| at.timestamp())
     } else if let Ok(here) = text.parse::<DateTime>() {
         let moments = moments(here, now.time_zone());
         moments.iter().find(|at| **at > now.timestamp()).or(moments.last()).copied()
@@ -34,7 +34,7 @@ fn parse(text: &str, now: &Zoned) -> Result<Wall, String> {
 }
 
 /// Returns the next occurrence of this local time of day.
-fn next(time: Time, now: &Zoned) -> Option<Timestamp> {
+fn next(time: Time, now: &ZonedDateTime) -> Option<Timestamp> {
     let days = [now.date(), now.date().tomorrow().ok()?];
     let mut coming = days.into_iter().flat_map(|day| moments(day.to_datetime(time), now.time_zone()));
     coming.find(|at| *at > now.timestamp())
@@ -61,7 +61,7 @@ mod tests {
 
     #[test]
     fn times_are_read_as_people_mean_them() {
-        let now: Zoned = "2026-11-25T17:30:00+01:00[Europe/Berlin]".parse().unwrap();
+        let now: ZonedDateTime = "2026-11-25T17:30:00+01:00[Europe/Berlin]".parse().unwrap();
         let read = |text: &str| {
             let at =
                 parse(text, &now).map(|at| Timestamp::from_millisecond(at.0 as i64).unwrap().to_string());

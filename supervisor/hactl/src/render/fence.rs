@@ -3,7 +3,7 @@
 use super::{Screen, Tone};
 use ha_api::base::time;
 use ha_api::types::NodeCheck;
-use policies::{DeviceCheck, FenceFault, FenceReadiness, Permission, Power};
+use policies::{DeviceCheck, FenceFault, FenceReadiness, HardwareHealth, HealthSeverity, Permission, Power};
 
 pub(crate) fn node_check(check: &NodeCheck, screen: &Screen) -> String {
     let NodeCheck { name, levels, fenceable, .. } = check;
@@ -16,12 +16,8 @@ pub(crate) fn node_check(check: &NodeCheck, screen: &Screen) -> String {
     for (level, number) in levels.iter().zip(1..) {
         text.push_str(&format!("Level {number}: {}\n", screen.tint(Tone::Strong, &level.device)));
         let mut lines = steps(level, check.guid.is_some());
-        for finding in &level.findings {
-            let (label, tone) =
-                if finding.blocks { ("Fault", Tone::Bad) } else { ("Warning", Tone::Warning) };
-            lines.push((label, screen.tint(tone, &finding.fault.to_string())));
-            lines.extend([("Detail", finding.detail.clone()), ("Fix", finding.fault.fix().to_owned())]);
-        }
+        lines.extend(level.power.map(|_| ("Hardware", hardware_health(level, screen))));
+        lines.extend(findings(level, FenceFault::fix, screen));
         text.extend(lines.iter().map(|(label, value)| format!("  {label:<12}{value}\n")));
     }
     let (tone, verdict) = match (fenceable, levels.iter().all(|level| level.findings.is_empty())) {
@@ -30,6 +26,44 @@ pub(crate) fn node_check(check: &NodeCheck, screen: &Screen) -> String {
         (false, _) => (Tone::Bad, "cannot be fenced"),
     };
     screen.fit(&(text + &screen.tint(tone, &format!("{name} {verdict}."))))
+}
+
+/// Three lines for each finding, as label and value.
+pub(crate) fn findings(
+    check: &DeviceCheck,
+    fix: fn(FenceFault) -> &'static str,
+    screen: &Screen,
+) -> Vec<(&'static str, String)> {
+    let mut lines = vec![];
+    for finding in &check.findings {
+        let (label, tone) = if finding.blocks { ("Fault", Tone::Bad) } else { ("Warning", Tone::Warning) };
+        lines.push((label, screen.tint(tone, &finding.fault.to_string())));
+        lines.extend([("Detail", finding.detail.clone()), ("Fix", fix(finding.fault).to_owned())]);
+    }
+    lines
+}
+
+pub(crate) fn permission(permission: Permission) -> &'static str {
+    match permission {
+        Permission::Granted => "may control power",
+        Permission::Denied => "denied",
+        Permission::Unverified => "not verified: this would need a power-off",
+    }
+}
+
+pub(crate) fn hardware_health(check: &DeviceCheck, screen: &Screen) -> String {
+    let Some(health) = &check.health else { return "health not reported".to_owned() };
+    let remark = if check.health_incomplete { "; not all sensors were read" } else { "" };
+    tinted_health(health, screen) + remark
+}
+
+pub(super) fn tinted_health(health: &HardwareHealth, screen: &Screen) -> String {
+    let tone = match health.severity {
+        HealthSeverity::Ok => Tone::Good,
+        HealthSeverity::Warning => Tone::Warning,
+        HealthSeverity::Critical => Tone::Bad,
+    };
+    screen.tint(tone, &health.to_string())
 }
 
 /// Returns the check's results as label and value; empty if the device could not be read.
@@ -45,16 +79,11 @@ fn steps(level: &DeviceCheck, has_guid: bool) -> Vec<(&'static str, String)> {
         Some(guid) => format!("not verified; if {guid} is this machine, set it as `identity.guid`"),
         None => "not verified: the device reports no GUID".to_owned(),
     };
-    let permission = match level.permission {
-        Permission::Granted => "may control power",
-        Permission::Denied => "denied",
-        Permission::Unverified => "not verified: this would need a power-off",
-    };
     let speed = format!("allow {} for a fence, {} for a power-on", level.fence_needs, level.start_needs);
     let mut steps = vec![
         ("Power", power.to_owned()),
         ("Identity", identity),
-        ("Permission", permission.to_owned()),
+        ("Permission", permission(level.permission).to_owned()),
         ("Speed", speed),
     ];
     let cached = "not verified: the power state is Ironic's record; add `bmc` to check the BMC itself";

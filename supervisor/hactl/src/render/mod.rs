@@ -22,7 +22,7 @@ pub(crate) use detail::{
 };
 pub(crate) use diff::{diff, dry_run, import_columns, removed_keys};
 pub(crate) use escape::{Escaped, Response};
-pub(crate) use fence::node_check;
+pub(crate) use fence::{findings, hardware_health, node_check, permission};
 pub(crate) use history::{applied, committed, events, explanation};
 pub(crate) use inventory::{drift, import};
 pub(crate) use layout::sanitize;

@@ -190,6 +190,14 @@ pub(crate) fn coverage(coverage: &Coverage, screen: &Screen) -> String {
             text.push_str(&format!("  {}: {need}\n", first_of(names, NAMED_MAX).join(", ")));
         }
     }
+    if !coverage.leases.is_empty() {
+        let title = "A watchdog can fence the nodes of these, so they stop without a majority of the members";
+        text.push_str(&format!("\n{}\n", screen.tint(Tone::Strong, title)));
+        for (name, times) in &coverage.leases {
+            let (lease, wait) = (times.lease, times.wait().rounded());
+            text.push_str(&format!("  {name}: stops after {lease}; a fence without the BMC takes {wait}\n"));
+        }
+    }
     if !coverage.last_resorts.is_empty() {
         text.push_str(&format!(
             "\n{}\n",

@@ -262,7 +262,14 @@ fn age(status: &ClusterStatus, screen: &Screen) -> String {
     };
     let last = status.overview.as_ref().and_then(|it| it.last_event_at);
     let last = last.map(|at| format!("\nLast recorded change: {}.", screen.at(at))).unwrap_or_default();
-    format!("Stale data from member {}, which {last_contact}.{last}", status.answered_by.0)
+    let lease = status.overview.as_ref().and_then(|it| it.shortest_lease);
+    let lease = lease.map(|lease| {
+        format!(
+            "\nA service that a watchdog guards has stopped if its node has reached no majority for {lease}."
+        )
+    });
+    let lease = lease.unwrap_or_default();
+    format!("Stale data from member {}, which {last_contact}.{last}{lease}", status.answered_by.0)
 }
 
 fn placements(status: &ClusterStatus, placements: &[InstancePlacement], screen: &Screen) -> String {

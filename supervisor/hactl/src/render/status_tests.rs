@@ -65,6 +65,17 @@ fn a_leader_whose_lease_is_too_short_protects_nothing() {
 }
 
 #[test]
+fn without_a_quorum_a_service_under_a_lease_is_not_shown_as_simply_healthy() {
+    let mut found = healthy().status(members(), vec![], &cover(), usize::MAX);
+    found.overview.as_mut().unwrap().shortest_lease = Some(policies::Millis::secs(10));
+    let warning = "A service that a watchdog guards has stopped";
+    assert!(!status(&found, &screen()).contains(warning));
+
+    found.local = true;
+    assert!(status(&found, &screen()).contains(warning));
+}
+
+#[test]
 fn a_check_names_what_is_down_and_ignores_planned_work() {
     let result = |status: &ClusterStatus| {
         let (code, text) = check(status);

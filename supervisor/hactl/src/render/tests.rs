@@ -415,6 +415,7 @@ fn what_would_happen() {
     let coverage = Coverage {
         fences: [].into(),
         needs_power_off: [].into(),
+        leases: [].into(),
         power_on_only: [].into(),
         stopped: [].into(),
         unconfirmed_stops: [].into(),

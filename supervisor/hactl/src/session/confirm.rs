@@ -20,8 +20,10 @@ const INPUT_BYTES_MAX: u64 = 256;
 
 /// The text that the user must type to confirm a dangerous command.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum ConfirmationText {
+pub(crate) enum ConfirmationText {
     Name(String),
+    /// The address of a BMC that knows no serial number.
+    Address(String),
     /// The serial number that is printed on this node.
     Serial {
         node: String,
@@ -33,6 +35,7 @@ impl ConfirmationText {
     fn description(&self) -> String {
         match self {
             ConfirmationText::Name(_) => "its name".to_owned(),
+            ConfirmationText::Address(_) => "its address".to_owned(),
             ConfirmationText::Serial { node, .. } => format!("the serial number that is printed on {node}"),
         }
     }
@@ -40,7 +43,9 @@ impl ConfirmationText {
     /// Checks the user's input. Serial numbers are printed in capitals, so their case is ignored.
     fn check(&self, typed: &str) -> Result<(), CliError> {
         let (is_match, expected) = match self {
-            ConfirmationText::Name(name) => (typed == name, format!("{name:?}")),
+            ConfirmationText::Name(name) | ConfirmationText::Address(name) => {
+                (typed == name, format!("{name:?}"))
+            }
             ConfirmationText::Serial { node, serial } => {
                 (typed.eq_ignore_ascii_case(serial), format!("the serial number of {node}"))
             }
@@ -106,24 +111,7 @@ impl Session {
     fn confirm(&self, name: &str, typed: &ConfirmationText, yes: Yes, warning: &str) -> Result<(), CliError> {
         // Name the cluster, for users who have several.
         let cluster = self.cluster().map(|cluster| format!(" in {cluster}")).unwrap_or_default();
-        match yes.yes {
-            Some(yes) => typed.check(&yes),
-            None if std::io::stdin().is_terminal() => {
-                let input = prompt_line(&format!(
-                    "{name}{cluster}: {warning}. Type {} to continue: ",
-                    typed.description()
-                ))?;
-                typed.check(&input)
-            }
-            None => Err(CliError::Usage(match typed {
-                ConfirmationText::Name(name) => {
-                    format!("{name}{cluster}: {warning}; confirm with --yes {name}")
-                }
-                ConfirmationText::Serial { .. } => {
-                    format!("{name}{cluster}: {warning}; confirm with --yes and {}", typed.description())
-                }
-            })),
-        }
+        confirm(&format!("{name}{cluster}"), typed, yes, warning)
     }
 
     /// Submits an order that may reduce coverage. It is forced only with `--force` or after confirmation on the terminal.
@@ -135,6 +123,29 @@ impl Session {
         force: bool,
     ) -> Result<A, CliError> {
         order_gated(&self.client, method, path, body, force).await
+    }
+}
+
+/// Has the user type `expected` before something is done to `subject`.
+pub(crate) fn confirm(
+    subject: &str,
+    expected: &ConfirmationText,
+    yes: Yes,
+    warning: &str,
+) -> Result<(), CliError> {
+    match (yes.yes, expected) {
+        (Some(yes), _) => expected.check(&yes),
+        (None, _) if std::io::stdin().is_terminal() => {
+            let prompt = format!("{subject}: {warning}. Type {} to continue: ", expected.description());
+            expected.check(&prompt_line(&prompt)?)
+        }
+        (None, ConfirmationText::Name(name) | ConfirmationText::Address(name)) => {
+            Err(CliError::Usage(format!("{subject}: {warning}; confirm with --yes {name}")))
+        }
+        (None, ConfirmationText::Serial { .. }) => Err(CliError::Usage(format!(
+            "{subject}: {warning}; confirm with --yes and {}",
+            expected.description()
+        ))),
     }
 }
 

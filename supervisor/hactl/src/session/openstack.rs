@@ -3,12 +3,11 @@
 use crate::args::Force;
 use crate::output::print_stdout;
 use crate::render;
-use crate::session::{CliError, CliResult, Session, segment};
+use crate::session::{CliError, CliResult, Exit, Session, segment};
 use clap::Subcommand;
-use ha_api::types::{ApplyRequest, ApplyResponse, INVENTORY_TIME_MAX, ProviderInventory, RemarkLine};
+use ha_api::types::{ApplyRequest, ApplyResponse, ProviderInventory, RemarkLine, SLOW_REQUEST_MAX};
 use policies::Documents;
 use reqwest::Method;
-use std::process::ExitCode;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum OpenstackVerb {
@@ -61,7 +60,7 @@ impl Session {
                 let inventory = self.inventory(&provider, "none").await;
                 let inventory = inventory.map_err(|failure| CliError::NoResult(Box::new(failure)))?;
                 self.print(&inventory, |inventory| render::drift(inventory, &self.printer.screen()))?;
-                Ok(if inventory.drifted() == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+                Ok(if inventory.drifted() == 0 { Exit::Success } else { Exit::Negative })
             }
         }
     }
@@ -70,7 +69,7 @@ impl Session {
         let path = format!("/v1/providers/{}/inventory?spares={}", segment(provider), segment(spares));
         // Send a cheap request first, so that an unresponsive cluster fails within the normal timeout.
         self.client.get::<serde::de::IgnoredAny>("/v1/providers").await?;
-        Ok(self.client.with_extra_timeout(INVENTORY_TIME_MAX).get(&path).await?)
+        Ok(self.client.with_extra_timeout(SLOW_REQUEST_MAX).get(&path).await?)
     }
 
     /// Applies the new objects, and the changed objects that are named in `change`.

@@ -7,7 +7,7 @@ pub(crate) mod replay;
 use crate::args::{Force, Watch, parse_duration};
 use crate::output::{eprint_line, print_stdout};
 use crate::render::{self, Screen};
-use crate::session::{CliError, CliResult, Session, read_input, segment};
+use crate::session::{CliError, CliResult, Exit, Session, read_input, segment};
 use clap::Subcommand;
 use ha_api::base::document;
 use ha_api::client::ClientError;
@@ -21,7 +21,7 @@ use replay::ReplayArgs;
 use reqwest::Method;
 use std::io::Write;
 use std::path::{Path, PathBuf};
-use std::process::{Command, ExitCode};
+use std::process::Command;
 use std::time::Duration;
 
 /// The editor used if neither VISUAL nor EDITOR is set, as in POSIX.
@@ -182,7 +182,7 @@ pub(crate) fn lint(file: &Path) -> CliResult {
         true => print_stdout(
             "It needs volume snapshots. After setting it, run `hactl policy lint` to check storage support.\n",
         ),
-        false => Ok(ExitCode::SUCCESS),
+        false => Ok(Exit::Success),
     }
 }
 
@@ -255,7 +255,7 @@ impl Session {
             notes.extend(render::move_notes(&coverage, &policies, &instances));
         }
         crate::session::follow::wait::ProgressLog::default().print(notes)?;
-        Ok(if findings.is_empty() { ExitCode::SUCCESS } else { ExitCode::from(1) })
+        Ok(if findings.is_empty() { Exit::Success } else { Exit::Negative })
     }
 
     async fn policy_detail(&self, name: &str) -> Result<PolicyDetail, CliError> {
@@ -270,7 +270,7 @@ impl Session {
         let path = format!("/v1/policies/{}/plan", segment(name));
         let preview: Preview = self.client.order(Method::POST, &path, &request).await?;
         self.printer.print(&preview, |preview| render::policy_plan(&id, preview, &self.printer.screen()))?;
-        Ok(if preview.is_noop() { ExitCode::SUCCESS } else { ExitCode::from(1) })
+        Ok(if preview.is_noop() { Exit::Success } else { Exit::Negative })
     }
 
     async fn change_policy(&self, name: &str, request: &SetPolicyRequest, force: bool) -> CliResult {

@@ -4,12 +4,11 @@ use crate::args::Watch;
 use crate::render::{self, Screen, Tone};
 use crate::session::follow::wait::ProgressLog;
 use crate::session::inventory::volume::{VolumeAdd, VolumeRemove};
-use crate::session::{CliError, CliResult, Session, segment};
+use crate::session::{CliError, CliResult, Exit, Session, segment};
 use clap::Subcommand;
 use ha_api::types::{Committed, ProviderChecks, ProviderLine, ReasonRequest, VolumeDrill};
 use policies::{CheckResult, Finding, ReservationResult};
 use reqwest::Method;
-use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 /// How long `check` waits. A drill takes seconds, unless its spare cannot reach the storage.
@@ -103,7 +102,7 @@ impl Session {
         let has_passed = |drill: &VolumeDrill| matches!(drill.result, Some(ReservationResult::Proven(_)));
         let is_fine =
             found.checks.iter().all(|it| it.finding == Finding::Fine) && found.drills.iter().all(has_passed);
-        Ok(if is_fine && is_complete { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+        Ok(if is_fine && is_complete { Exit::Success } else { Exit::Negative })
     }
 }
 

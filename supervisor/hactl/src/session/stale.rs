@@ -7,13 +7,12 @@ use crate::output::eprint_screen;
 use crate::render::{self, Escaped, Response, Screen};
 use crate::session::follow::timeless::Timeless;
 use crate::session::follow::wait::{is_refused_as, is_transient};
-use crate::session::{CliResult, Session};
+use crate::session::{CliResult, Exit, Session};
 use ha_api::ErrorCode;
 use ha_api::client::{Client, ClientError, QUORUM_CHECK_AFTER};
 use ha_api::types::{ClusterStatus, Omitted};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use std::process::ExitCode;
 use std::time::Duration;
 
 /// The default of `--timeout`. A longer one means that the user wants to wait for a quorum.
@@ -69,7 +68,7 @@ impl Session {
         let reading: MaybeStale<A> = self.read(path).await?;
         eprint_screen(&reading.notice(&self.printer.screen()))?;
         let code = self.print(&reading.answer, |response| screen(response, &self.printer.screen()))?;
-        Ok(if reading.stale.is_some() { ExitCode::from(4) } else { code })
+        Ok(if reading.stale.is_some() { Exit::Stale } else { code })
     }
 
     pub(crate) async fn read<A: DeserializeOwned>(&self, path: &str) -> Result<MaybeStale<A>, ClientError> {

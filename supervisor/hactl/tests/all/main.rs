@@ -11,6 +11,7 @@
 mod daemon;
 mod program;
 mod real {
+    mod bmc;
     mod completion;
     mod examples;
     mod inventory;

@@ -32,15 +32,12 @@ pub(super) fn not_for_tenants(caller: &Caller) -> Problem {
 /// Checks that the caller may give this order. A tenant may act only on its own objects; other objects are reported as not found.
 pub(crate) fn may_order(state: &ClusterState, caller: &Caller, order: &Command) -> Result<(), Problem> {
     let Scope::Tenant { tenant, .. } = &caller.scope else { return Ok(()) };
+    let has_rights = state.level.has(LevelRule::OwnersRights);
     match order {
-        Command::Evacuate { instance: name, .. } | Command::Restore { instance: name, .. }
-            if !state.level.has(LevelRule::OwnersRights) =>
-        {
+        Command::Evacuate { instance: name, .. } | Command::Restore { instance: name, .. } if !has_rights => {
             require_no_maintenance(state, instance(state, caller, name)?)
         }
-        Command::Withdraw { request: Request::Evacuate(name) | Request::Move(name), .. }
-            if state.level.has(LevelRule::OwnersRights) =>
-        {
+        Command::Withdraw { request: Request::Evacuate(name) | Request::Move(name), .. } if has_rights => {
             instance(state, caller, name).map(drop)
         }
         Command::Evacuate { instance: name, .. }
@@ -73,6 +70,7 @@ pub(crate) fn may_order(state: &ClusterState, caller: &Caller, order: &Command) 
         | Command::Release { .. }
         | Command::ManualPower { .. }
         | Command::Drill { .. }
+        | Command::DrillWatchdog { .. }
         | Command::Withdraw { .. }
         | Command::MarkUnverified { .. }
         | Command::Adopt { .. }
@@ -81,6 +79,7 @@ pub(crate) fn may_order(state: &ClusterState, caller: &Caller, order: &Command) 
         | Command::WriteAlone { .. }
         | Command::OfferDisk { .. }
         | Command::AcceptSpare { .. }
+        | Command::Acknowledge { .. }
         | Command::VerifyDisk { .. }
         | Command::CheckProvider { .. }
         | Command::Retire { .. }

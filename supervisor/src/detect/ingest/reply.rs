@@ -1,6 +1,6 @@
 //! Replies to heartbeats that request one.
 //!
-//! A node with a watchdog stays up only while a majority of the members acknowledges its heartbeats (`docs/devices/watchdog.md`). A
+//! A node with a watchdog stays up only while a majority of the members acknowledges its heartbeats (`docs/devices/self-reset.md`). A
 //! heartbeat gets no reply if it is forged, from another boot, older than the newest, or already acknowledged, so replays get none. A reply
 //! is never larger than the heartbeat. Sending never blocks, so no node can stall a member.
 
@@ -33,7 +33,7 @@ impl ReplyCounters {
 pub(super) struct Replier {
     /// The sender of the replies. `None` disables them.
     pub(super) me: Option<MemberId>,
-    due: Option<[u8; BEAT_BYTES]>,
+    pub(super) due: Option<[u8; BEAT_BYTES]>,
 }
 
 impl Replier {

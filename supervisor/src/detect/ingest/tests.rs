@@ -84,7 +84,7 @@ impl Rig {
         changes
     }
 
-    fn counted(&self) -> [u64; 10] {
+    fn counted(&self) -> [u64; 11] {
         self.counters.totals().map(|(_, total)| total)
     }
 }
@@ -122,7 +122,7 @@ async fn each_bad_datagram_moves_its_counter_and_nothing_else() {
     rig.send(&beat("last", 9, 1), 2);
 
     assert_eq!(rig.changes_until("last").await, [received("last", 9)]);
-    assert_eq!(rig.counted(), [2, 1, 1, 1, 2, 1, 6, 0, 0, 0]);
+    assert_eq!(rig.counted(), [2, 1, 1, 1, 2, 1, 6, 0, 0, 0, 0]);
     assert_eq!(rig.snapshot().await[&node("n1")], before[&node("n1")]);
 }
 
@@ -225,7 +225,7 @@ async fn a_forgotten_node_is_unknown_and_its_place_starts_anew() {
     rig.send(&beat("n1", 7, 101), 1);
     rig.send(&beat("n2", 3, 1), 2);
     assert_eq!(rig.changes_until("n2").await, [received("n2", 3)]);
-    assert_eq!(rig.counted(), [2, 0, 0, 0, 0, 1, 0, 0, 0, 0]);
+    assert_eq!(rig.counted(), [2, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0]);
     assert_eq!(rig.snapshot().await.keys().collect::<Vec<_>>(), [&node("n2")]);
 }
 
@@ -242,7 +242,7 @@ async fn a_node_enrolled_again_keeps_what_was_heard_and_takes_the_new_key() {
     rig.send(&next, 2);
     let expected = (node("n1"), WatchChange::Alive { boot: BootId(7), epoch: Epoch(2) });
     assert_eq!(rig.changes_until("n1").await, [expected]);
-    assert_eq!(rig.counted(), [2, 0, 0, 0, 1, 0, 0, 0, 0, 0]);
+    assert_eq!(rig.counted(), [2, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0]);
 }
 
 fn hardware(cpus: u32) -> Box<Capabilities> {
@@ -280,7 +280,7 @@ async fn an_inventory_is_taken_once_of_the_life_that_is_heard() {
         found.extend(soon(rig.batches.recv()).await.unwrap().found);
     }
     assert_eq!(found, [(node("n1"), hardware(64)), (node("n1"), hardware(32))]);
-    assert_eq!(rig.counted(), [1, 1, 1, 2, 1, 1, 2, 2, 0, 0]);
+    assert_eq!(rig.counted(), [1, 1, 1, 2, 1, 1, 2, 2, 0, 0, 0]);
 }
 
 #[tokio::test]
@@ -381,7 +381,7 @@ async fn an_answer_goes_where_the_heartbeat_came_from() {
         assert_eq!(reply::verify(&buffer[..length], &key(1)), Some(expected));
     }
     assert_eq!(rig.counters.replies.totals(), [("sent", 2), ("dropped", 0)]);
-    assert_eq!(rig.counted(), [2, 0, 0, 0, 0, 0, 0, 0, 0, 0]);
+    assert_eq!(rig.counted(), [2, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0]);
 }
 
 #[tokio::test]

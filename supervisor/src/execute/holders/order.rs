@@ -1,6 +1,6 @@
 //! The hashes by which a member tells whether a holder has its current order.
 
-use policies::{ClusterState, HolderOrder, HolderReport, NodeId, RestDigest};
+use policies::{ClusterState, HolderOrder, HolderReport, NodeId, RestDigest, WatchdogOrder};
 
 /// The node's order and its tag. The first half of a tag covers the revision of the watch list, the replicas, and all of the order but a
 /// spare's list of services. If that half matches `known`, the spare's list is taken to be unchanged, and is left out.
@@ -21,8 +21,13 @@ pub(super) fn tagged_order(
     let (replicas, comparisons) = (state.replica_watches(node), state.comparison_tasks(node));
     let replicas = if replicas.is_empty() { String::new() } else { digest(&replicas) };
     let comparisons = if comparisons.is_empty() { String::new() } else { digest(&comparisons) };
-    let first_half =
-        format!("{}{}{replicas}{comparisons}.", digest(&without_list), revision.unwrap_or_default());
+    let watchdog = state.watchdog_order(node).filter(|it| *it != WatchdogOrder::default());
+    let watchdog = watchdog.as_ref().map(digest).unwrap_or_default();
+    let first_half = format!(
+        "{}{}{replicas}{comparisons}{watchdog}.",
+        digest(&without_list),
+        revision.unwrap_or_default()
+    );
     if !matches!(without_list, HolderOrder::Release { .. }) {
         return (without_list, first_half);
     }

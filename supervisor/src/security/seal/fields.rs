@@ -25,9 +25,16 @@ fn of_device<'a>(prefix: &str, device: &'a mut FenceDevice) -> Vec<SecretField<'
         FenceDevice::Ipmi { address, password, user: _, cipher_suite: _, boot_device: _, console: _ } => {
             (json!(["ipmi", address]), password)
         }
-        FenceDevice::Redfish { url, ca, fingerprint, password, user: _, system: _, boot_device: _ } => {
-            (json!(["redfish", url, ca, fingerprint]), password)
-        }
+        FenceDevice::Redfish {
+            url,
+            ca,
+            fingerprint,
+            password,
+            user: _,
+            system: _,
+            boot_device: _,
+            ignore_chassis: _,
+        } => (json!(["redfish", url, ca, fingerprint]), password),
         FenceDevice::Ironic { bmc, provider: _, node: _ } => {
             return bmc.iter_mut().flat_map(|bmc| of_device(prefix, bmc)).collect();
         }

@@ -19,7 +19,7 @@ const NOT_ACTED_ON: AlertRule = ("HaFailedNodeNotActedOn", Millis::secs(60));
 const OTHER: AlertRule = ("HaProblem", Millis::secs(600));
 
 /// Each rule with its codes and a description. The description is fixed, because a problem's text may quote a device.
-const RULES: [(AlertRule, &[ProblemCode], &str); 22] = [
+const RULES: [(AlertRule, &[ProblemCode], &str); 24] = [
     (
         ("HaSecondWriter", Millis(0)),
         &[ProblemCode::Strays, ProblemCode::AddressClaimed, ProblemCode::VolumeClaimed],
@@ -60,6 +60,12 @@ const RULES: [(AlertRule, &[ProblemCode], &str); 22] = [
         ("HaNodeUnjudged", Millis::secs(120)),
         &[ProblemCode::Unjudged, ProblemCode::NeverHeard],
         "is silent, and gets no verdict",
+    ),
+    (("HaHardwareFault", Millis::secs(60)), &[ProblemCode::HardwareFault], "has a hardware fault"),
+    (
+        ("HaWatchdogFault", Millis::secs(120)),
+        &[ProblemCode::WatchdogFault],
+        "has a fault of its watchdog or its lease",
     ),
     (("HaSpareDrillFailed", Millis(0)), &[ProblemCode::DrillFailed], "failed its drill"),
     (

@@ -87,6 +87,23 @@ fn a_raw_socket_tells_a_live_kernel_from_a_dead_one() {
 }
 
 #[test]
+fn the_ssh_port_is_tried_only_if_the_ping_gets_no_answer() {
+    in_network("", async {
+        let ssh = std::net::TcpListener::bind("10.1.0.2:22").unwrap();
+        ssh.set_nonblocking(true).unwrap();
+        let (prober, probe) = (Prober::default(), probe("tcp = '10.1.0.2:22'\nicmp = '10.2.0.2'"));
+        let ask = async || prober.probe(&probe, ProbePurpose::Kernel, 1, 20 * SILENCE).await.replied();
+
+        assert_eq!(ask().await, Ok(true));
+        assert!(ssh.accept().is_err());
+
+        firewall("node", "input", "drop");
+        assert_eq!(ask().await, Ok(true));
+        assert!(ssh.accept().is_ok());
+    });
+}
+
+#[test]
 fn the_nodes_own_firewall_proves_its_kernel_also_between_two_rate_limited_errors() {
     in_network("", async {
         // The last rule of firewalld's input chain.

@@ -11,6 +11,7 @@ use policies::{Command, LeaderEpoch, Level, MemberId, Proposal, Step, Wall};
 use reqwest::Method;
 use serde_json::{Value, json};
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 use supervisor::base::clock;
 use supervisor::base::config::Home;
@@ -74,7 +75,7 @@ impl Alertmanager {
 
     /// `None` while it does not answer.
     async fn firing(&self) -> Option<String> {
-        drop(rustls::crypto::ring::default_provider().install_default());
+        drop(Arc::unwrap_or_clone(transport::tls::provider()).install_default());
         let client =
             reqwest::Client::builder().no_proxy().tls_certs_only([]).timeout(PATIENCE).build().unwrap();
         let answer = client.get(format!("http://{}/api/v2/alerts", self.address)).send().await.ok()?;

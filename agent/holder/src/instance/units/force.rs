@@ -45,14 +45,19 @@ impl SlowStops {
 }
 
 impl<Target: Clone> HeldInstance<Target> {
-    /// On a dead volume, a unit that serves nobody gets no attempt at all, because it could save nothing.
+    /// On a dead volume, a unit that serves nobody gets no attempt at all, because it could save nothing. Nor does any unit
+    /// after the end of the lease.
     pub(in crate::instance) fn stop_of(&self, unit: UnitName, round: &Round<'_>) -> Action<Target> {
         let has_dead_volume =
             self.dependencies.has_confirmed_volume_fault(self.record.fault_limits, round.now);
         let is_useless = has_dead_volume && self.kill_rule(&unit, round) == KillRule::IfSlow;
 
         let is_overdue = self.time_until_kill(&unit, round) == Some(Millis(0));
-        if is_useless || is_overdue { Action::Kill(unit) } else { Action::Stop(unit) }
+        if is_useless || is_overdue || round.lease().has_ended() {
+            Action::Kill(unit)
+        } else {
+            Action::Stop(unit)
+        }
     }
 
     /// From the start of the next or running attempt to stop the unit. `None` while nothing suggests that it will be killed.
@@ -78,7 +83,7 @@ impl<Target: Clone> HeldInstance<Target> {
             return KillRule::IfSlow;
         }
 
-        match round.instructions.force() {
+        match round.force() {
             StopForce::None => KillRule::Never,
             StopForce::OtherUsers if !self.record.lifecycle.has_found_failure() => KillRule::IfStalled,
             StopForce::OtherUsers | StopForce::Units => KillRule::IfSlow,

@@ -42,7 +42,7 @@ impl<Target: Clone> HeldInstance<Target> {
 
     /// Called once the units have stopped. The first unmount is tried without this, because a process may be about to end by itself.
     pub(in crate::instance) fn end_users_in_the_way(&self, round: &Round<'_>) -> Progress<Target> {
-        let may_end = round.instructions.force() >= StopForce::OtherUsers;
+        let may_end = round.force() >= StopForce::OtherUsers;
         if may_end && self.other_users.are_in_the_way {
             return act(Action::EndUsers(self.mounted_volumes()));
         }

@@ -1,9 +1,11 @@
 //! A DRBD volume as the holder's storage: connecting promotes its resource, and disconnecting demotes it (`docs/devices/drbd.md`).
 
 use super::BlockDevice;
-use crate::hold::storage::{StorageError, usage};
+use crate::hold::storage::{StorageError, run_dir, usage};
 use crate::node::drbd;
 use crate::node::drbd::status::{Device, Resource, Status};
+use std::fs::{self, File};
+use std::path::PathBuf;
 use vocabulary::{DrbdResource, DrbdVolume, ReplicaDisk};
 
 /// DRBD gives up a promotion in which it has first had to find the old primary dead, although the next one succeeds (`drbd_set_role`).
@@ -63,10 +65,40 @@ pub(in crate::hold::storage) fn demote(volume: &DrbdVolume) -> Result<(), Storag
         return Ok(());
     }
 
-    drbd::demote(&volume.resource, resource).map_err(|error| {
+    let failed = |doing: &str, error: String| {
         StorageError::Client(format!(
-            "cannot demote DRBD resource {}; see `journalctl -k` ({error})",
+            "cannot {doing} DRBD resource {}; see `journalctl -k` ({error})",
+            volume.resource
+        ))
+    };
+    drbd::demote(&volume.resource, resource).map_err(|error| failed("demote", error))?;
+
+    let mark = detached_mark(&volume.resource);
+    if mark.exists() {
+        drbd::restart(&volume.resource).map_err(|error| failed("restart", error))?;
+        fs::remove_file(&mark)
+            .map_err(|error| StorageError::System(format!("{}: {error}", mark.display())))?;
+    }
+    Ok(())
+}
+
+pub(in crate::hold::storage) fn fail_suspended_writes(volume: &DrbdVolume) -> Result<(), StorageError> {
+    let status = drbd::status().map_err(StorageError::Client)?;
+    let waits_for_peer = |it: &&Resource| it.is_primary && it.is_suspended && !it.is_connected();
+    let Some(resource) = status.resource(&volume.resource).filter(waits_for_peer) else { return Ok(()) };
+
+    let mark = detached_mark(&volume.resource);
+    File::create(&mark).map_err(|error| StorageError::System(format!("{}: {error}", mark.display())))?;
+
+    drbd::fail_suspended_writes(resource).map_err(|error| {
+        StorageError::Client(format!(
+            "cannot end the writes that wait on DRBD resource {}: {error}",
             volume.resource
         ))
     })
+}
+
+/// Exists from when [`fail_suspended_writes`] detaches the resource's disks until they are attached again.
+fn detached_mark(resource: &DrbdResource) -> PathBuf {
+    run_dir().join(format!("drbd-detached-{resource}"))
 }

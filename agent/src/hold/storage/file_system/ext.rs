@@ -3,6 +3,7 @@
 //! XFS and Btrfs need no check: they replay their logs when they are mounted.
 
 use crate::hold::storage::StorageError;
+use crate::node::process::Process;
 use crate::node::program;
 use std::path::Path;
 use std::time::Duration;
@@ -66,6 +67,13 @@ impl Superblock {
             has_mmp: incompatible_features & INCOMPAT_MMP != 0,
         })
     }
+}
+
+/// Kills the checks that this process runs. The next check starts over, as after a reset.
+pub fn end_checks() -> Result<(), StorageError> {
+    let is_own_check = |it: &Process| it.name() == "e2fsck" && it.descends_from(Process::own());
+    let killed = Process::all().into_iter().filter(is_own_check).try_for_each(Process::kill);
+    killed.map_err(|error| StorageError::System(format!("cannot kill e2fsck: {error}")))
 }
 
 /// Runs `e2fsck -p` with further `options`.

@@ -4,24 +4,18 @@
 //! used but never closed. A mark is an empty file `sessions/TARGET/HOST,PORT` in the holder's directory, which a reboot erases.
 
 use super::{RemoteVolume, StorageSession};
-use crate::config::HoldConfig;
-use crate::hold::storage::StorageError;
 use crate::hold::storage::block::file_name;
 use crate::hold::storage::portal::Portal;
+use crate::hold::storage::{StorageError, run_dir};
 use crate::node::file::entries;
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::OnceLock;
 
-static RUN_DIR: OnceLock<PathBuf> = OnceLock::new();
-
-/// Sets the holder's directory. `held` are the volumes in its record.
+/// `held` are the volumes in the holder's record.
 ///
 /// Release 0.3 kept no marks, and closed the sessions of all its volumes. Those are marked here.
-pub(in crate::hold::storage) fn start(run_dir: &Path, held: &[RemoteVolume]) -> Result<(), StorageError> {
-    RUN_DIR.get_or_init(|| run_dir.to_owned());
-
+pub(in crate::hold::storage) fn start(held: &[RemoteVolume]) -> Result<(), StorageError> {
     let directory = directory();
     if directory.exists() {
         return Ok(());
@@ -68,7 +62,7 @@ pub(super) fn portal(mark: &Path) -> Option<Portal<'_>> {
 }
 
 fn directory() -> PathBuf {
-    RUN_DIR.get_or_init(|| HoldConfig::default().run_dir().to_owned()).join("sessions")
+    run_dir().join("sessions")
 }
 
 /// A target's name need not be fit for a file.

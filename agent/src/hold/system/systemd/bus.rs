@@ -14,7 +14,7 @@ use std::os::unix::net::UnixStream;
 use std::sync::{Condvar, Mutex, MutexGuard, Once, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 use zbus::Message;
-use zbus::zvariant::{DynamicType, OwnedObjectPath};
+use zbus::{DynamicType, OwnedObjectPath};
 
 const SOCKET: &str = "/run/systemd/private";
 pub(super) const MANAGER: &str = "org.freedesktop.systemd1.Manager";
@@ -125,7 +125,8 @@ pub(super) fn call(
     RECEIVER.call_once(|| crate::hold::spawn("systemd", stay_connected));
 
     let message = Message::method_call(path, method)
-        .and_then(|builder| builder.interface(interface)?.build(arguments))
+        .interface(interface)
+        .build(arguments)
         .map_err(|error| SystemdError::malformed(method, &error))?;
     let serial = message.primary_header().serial_num().get();
     let deadline = Instant::now() + limit;

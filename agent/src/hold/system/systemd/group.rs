@@ -11,7 +11,7 @@ use vocabulary::UnitName;
 
 /// Units that belong to the node even where nothing shows it, by the part of their name before `@` or the suffix. Many are started on
 /// demand, so that no other unit wants them.
-const NODE_UNITS: [&str; 24] = [
+const NODE_UNITS: [&str; 25] = [
     "basic",
     "dbus",
     "default",
@@ -19,6 +19,7 @@ const NODE_UNITS: [&str; 24] = [
     "graphical",
     "ha-agent",
     "ha-agent-hold",
+    "ha-agent-watchdog",
     "ifup",
     "iscsi",
     "iscsid",

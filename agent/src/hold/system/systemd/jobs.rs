@@ -7,7 +7,7 @@ use super::{JobResult, REQUEST_MAX, SystemdError, bus, stop_log};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use vocabulary::UnitName;
-use zbus::zvariant::OwnedObjectPath;
+use zbus::OwnedObjectPath;
 
 /// How long one call waits for a start. The job continues afterwards.
 const START_MAX: Duration = Duration::from_secs(600);

@@ -63,10 +63,15 @@ fn work_of(unit: &UnitName) -> Result<Option<StopWork>, SystemdError> {
 
 /// Kills the processes of the unit and its members, and then stops them as usual.
 pub(crate) fn kill(unit: &UnitName) -> Result<(), SystemdError> {
-    for (service, invocation) in services_in_use(unit)? {
-        kill_service(&service, invocation)?;
-    }
+    kill_processes(unit)?;
     jobs::stop(unit)
+}
+
+/// Waits for nothing.
+pub(crate) fn kill_processes(unit: &UnitName) -> Result<(), SystemdError> {
+    services_in_use(unit)?
+        .into_iter()
+        .try_for_each(|(service, invocation)| kill_service(&service, invocation))
 }
 
 /// The id and the invocation of each.

@@ -4,20 +4,20 @@ use super::bus::{self, MANAGER};
 use super::wire::{MANAGER_PATH, unit_path};
 use super::{ANSWER_MAX, SystemdError};
 use std::collections::BTreeMap;
-use zbus::zvariant::{self, OwnedValue, Value};
+use zbus::{OwnedVariant, Variant};
 
 const PROPERTIES: &str = "org.freedesktop.DBus.Properties";
 
 /// A type that a property can have.
-pub(super) trait Property: TryFrom<Value<'static>, Error = zvariant::Error> + Default {}
-impl<T: TryFrom<Value<'static>, Error = zvariant::Error> + Default> Property for T {}
+pub(super) trait Property: TryFrom<Variant<'static>, Error = zbus::Error> + Default {}
+impl<T: TryFrom<Variant<'static>, Error = zbus::Error> + Default> Property for T {}
 
 /// One line of `ExecStart=` or the like: the program, its arguments, whether it has the prefix `-`, the real and the monotonic time of
 /// its start and of its exit, its process id, `si_code` and `si_status`.
 pub(super) type ExecLine = (String, Vec<String>, bool, u64, u64, u64, u64, u32, i32, i32);
 
 /// All properties of a unit, from one moment.
-pub(super) struct Properties(BTreeMap<String, OwnedValue>);
+pub(super) struct Properties(BTreeMap<String, OwnedVariant>);
 
 impl Properties {
     /// systemd loads the unit from disk if it is not in memory, and forgets it again afterwards.
@@ -49,6 +49,6 @@ fn get<T: Property>(path: &str, interface: &str, name: &'static str) -> Result<T
     convert(name, bus::call(path, PROPERTIES, "Get", &(interface, name), ANSWER_MAX)?.decode(name)?)
 }
 
-fn convert<T: Property>(name: &'static str, value: OwnedValue) -> Result<T, SystemdError> {
-    T::try_from(Value::from(value)).map_err(|error| SystemdError::malformed(name, &error))
+fn convert<T: Property>(name: &'static str, value: OwnedVariant) -> Result<T, SystemdError> {
+    T::try_from(Variant::from(value)).map_err(|error| SystemdError::malformed(name, &error))
 }

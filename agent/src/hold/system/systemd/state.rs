@@ -10,7 +10,7 @@ use super::last_stop::{self, Failure};
 use super::{ANSWER_MAX, SystemdError, cgroup, kill, lock, properties};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
-use zbus::zvariant::OwnedObjectPath;
+use zbus::OwnedObjectPath;
 
 /// Failures that are remembered. Each failed connection of a socket with `Accept=yes` is a unit of its own.
 const FAILURES_MAX: usize = 4096;

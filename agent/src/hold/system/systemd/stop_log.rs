@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 use std::time::Instant;
 use vocabulary::UnitName;
-use zbus::zvariant::OwnedValue;
+use zbus::OwnedVariant;
 
 /// Stops that are remembered, of all units of the system. The oldest is dropped first.
 const STOPS_MAX: usize = 1024;
@@ -146,7 +146,7 @@ impl StopLog {
 impl UnitChange {
     /// `None` if the signal is not about the interface `Unit`.
     fn decode(body: &Body) -> Option<UnitChange> {
-        type Signal = (String, BTreeMap<String, OwnedValue>, Vec<String>);
+        type Signal = (String, BTreeMap<String, OwnedVariant>, Vec<String>);
         let (_interface, properties, _invalidated): Signal = body.decode("PropertiesChanged").ok()?;
         let time = |name: &str| u64::try_from(properties.get(name)?).ok();
 

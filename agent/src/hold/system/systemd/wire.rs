@@ -1,14 +1,14 @@
 //! The handshake and the framing of D-Bus (D-Bus Specification, "Authentication Protocol" and "Message Format").
 //!
-//! zbus encodes and decodes the messages, but its `Connection` cannot be used. On the private socket systemd signs its messages with a
-//! well-known name, and zbus 5 panics on a sender that is not a unique name.
+//! zbus encodes and decodes the messages, without its `Connection`, which needs an async runtime. The header is read here: on the private
+//! socket systemd signs its messages with a well-known name, where zbus expects a unique one.
 
 use super::SystemdError;
 use serde::de::DeserializeOwned;
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::os::unix::net::UnixStream;
-use zbus::zvariant::serialized::{Context, Data};
-use zbus::zvariant::{Endian, Type, Value};
+use zbus::wire::serialized::{Context, Data};
+use zbus::wire::{Endian, Type, Variant};
 
 pub(super) const MANAGER_PATH: &str = "/org/freedesktop/systemd1";
 
@@ -56,7 +56,7 @@ pub(super) fn receive(stream: &mut impl Read) -> io::Result<Incoming> {
     let mut bytes = vec![0; FIXED_HEADER];
     stream.read_exact(&mut bytes)?;
     let endian = if bytes.starts_with(b"B") { Endian::Big } else { Endian::Little };
-    let context = Context::new_dbus(endian, 0);
+    let context = Context::new(endian, 0);
 
     let length_at = |at| bytes.get(at..).map_or(0, |it| endian.read_u32(it) as usize);
     let (body_length, fields_length) = (length_at(4), length_at(12));
@@ -68,15 +68,15 @@ pub(super) fn receive(stream: &mut impl Read) -> io::Result<Incoming> {
     let mut body = vec![0; body_length];
     stream.read_exact(&mut body)?;
 
-    type Header<'a> = (u8, u8, u8, u8, u32, u32, Vec<(u8, Value<'a>)>);
+    type Header<'a> = (u8, u8, u8, u8, u32, u32, Vec<(u8, Variant<'a>)>);
     let header = Data::new(bytes, context);
     let ((_, kind, .., fields), _) = header.deserialize::<Header<'_>>().map_err(io::Error::other)?;
     let field = |code| fields.iter().find(|(other, _)| *other == code).map(|(_, value)| value);
     let body = Body(Data::new(body, context));
     Ok(match (kind, field(FIELD_REPLY_SERIAL), field(FIELD_MEMBER), field(FIELD_PATH)) {
-        (TYPE_REPLY, Some(Value::U32(serial)), _, _) => Incoming::Reply { serial: *serial, body },
-        (TYPE_ERROR, Some(Value::U32(serial)), _, _) => Incoming::Error { serial: *serial, body },
-        (TYPE_SIGNAL, _, Some(Value::Str(name)), Some(Value::ObjectPath(path))) => {
+        (TYPE_REPLY, Some(Variant::U32(serial)), _, _) => Incoming::Reply { serial: *serial, body },
+        (TYPE_ERROR, Some(Variant::U32(serial)), _, _) => Incoming::Error { serial: *serial, body },
+        (TYPE_SIGNAL, _, Some(Variant::Str(name)), Some(Variant::ObjectPath(path))) => {
             Incoming::Signal { name: name.to_string(), path: path.to_string(), body }
         }
         (_, _, _, _) => Incoming::Other,

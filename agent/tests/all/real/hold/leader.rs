@@ -95,6 +95,7 @@ impl Leader {
         let answer = state.order.clone().map(|order| HolderResponse {
             replicas: vec![],
             comparisons: state.comparisons.clone(),
+            watchdog: None,
             watch: state.watch.clone(),
             index: LogIndex(state.index),
             tag: state.index.to_string(),

@@ -16,7 +16,7 @@ use fencing::ipmi::rakp::{
 };
 use fencing::ipmi::window::ReplayWindow;
 use policies::Power;
-use rand::Rng;
+use rand::{Rng, RngExt};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;

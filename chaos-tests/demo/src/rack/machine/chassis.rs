@@ -60,7 +60,9 @@ impl Chassis {
 
     /// What the BMC reads.
     pub fn power(&self) -> Power {
-        if self.state.lock().claims_off { Power::Off } else { self.machine.life().power() }
+        let state = self.state.lock();
+        let reads_off = state.claims_off || state.behavior.honesty == PowerFaultMode::ReadsOff;
+        if reads_off { Power::Off } else { self.machine.life().power() }
     }
 
     /// Accepts a command and returns before it is carried out, as real BMCs do.
@@ -83,6 +85,7 @@ impl Chassis {
                 return Ok(());
             }
             PowerFaultMode::Honest
+            | PowerFaultMode::ReadsOff
             | PowerFaultMode::IgnoresOff
             | PowerFaultMode::IgnoresSoft
             | PowerFaultMode::Lying => {

@@ -58,6 +58,19 @@ async fn a_hung_machine_is_seen_off_and_its_processes_are_gone() {
 }
 
 #[tokio::test]
+async fn a_hung_machine_loses_its_power_although_its_bmc_reads_off() {
+    let (rack, _dir) = start(&spec(1, 0)).await;
+    let (driver, identity) = driver(&rack, 1, &Port::new());
+    assert!(rack.fault(&node(1), Fault::Hang).await);
+    assert!(rack.fault(&node(1), Fault::BmcBehavior { change: BehaviorChange::ReadsOff }).await);
+
+    let outcome = fence(&driver, &identity, &AlwaysPermit, Instant::now() + PATIENCE).await;
+    assert!(matches!(outcome, Outcome::Done(Confirmation::OffTwice { .. })), "{outcome:?}");
+    assert!(rack.reaches(&node(1), MachineState::Off, Instant::now() + PATIENCE).await);
+    rack.stop().await;
+}
+
+#[tokio::test]
 async fn a_machine_is_fenced_whatever_the_firmware_of_its_bmc() {
     let (rack, _dir) = start(&spec(5, 0)).await;
     let port = Port::new();

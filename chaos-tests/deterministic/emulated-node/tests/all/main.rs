@@ -7,6 +7,7 @@ mod address_order;
 mod checks;
 mod dependencies;
 mod gate;
+mod lease;
 mod life_cycle;
 mod lvm;
 mod obstacles;

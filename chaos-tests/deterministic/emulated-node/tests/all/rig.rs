@@ -20,6 +20,7 @@ pub(crate) struct Rig {
     pub(crate) now: Millis,
     pub(crate) order: Option<HolderOrder>,
     pub(crate) watch: WatchList,
+    pub(crate) watchdog: Option<WatchdogOrder>,
     /// While false, no response confirms the order.
     pub(crate) has_leader: bool,
     pub(crate) outside: Outside,
@@ -65,6 +66,7 @@ impl Rig {
             now,
             order: None,
             watch: WatchList { revision: LogIndex(1), services: vec![db(), web()] },
+            watchdog: None,
             has_leader: true,
             outside: Outside {
                 duration: Millis(10),
@@ -129,7 +131,12 @@ impl Rig {
                 self.confirmed_at = Some(self.now);
             }
             let (order, confirmed_at) = (self.order.as_ref(), self.confirmed_at);
-            let heard = Heard { order, watch: order.map(|_| &self.watch), confirmed_at };
+            let heard = Heard {
+                order,
+                watch: order.map(|_| &self.watch),
+                watchdog: self.watchdog.as_ref(),
+                confirmed_at,
+            };
             let next_round = self.node.run(self.now, heard, &mut self.outside);
             check(self);
 

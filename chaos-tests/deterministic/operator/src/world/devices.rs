@@ -130,6 +130,7 @@ impl World {
             | Action::Claim { .. }
             | Action::Clean { .. }
             | Action::Preempt { .. }
+            | Action::EndLease { .. }
             | Action::Block { .. }
             | Action::Unblock { .. }
             | Action::StopService { .. }

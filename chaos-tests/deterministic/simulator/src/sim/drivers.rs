@@ -323,7 +323,9 @@ impl WorldState {
             BmcFaultMode::Dead => (false, None),
             BmcFaultMode::Full | BmcFaultMode::Refuses => (false, Some(false)),
             BmcFaultMode::Late => (true, None),
-            BmcFaultMode::Honest | BmcFaultMode::Slow(_) | BmcFaultMode::Lies => (true, Some(true)),
+            BmcFaultMode::Honest | BmcFaultMode::Slow(_) | BmcFaultMode::Lies | BmcFaultMode::ReadsOff => {
+                (true, Some(true))
+            }
         }
     }
 
@@ -333,6 +335,7 @@ impl WorldState {
             BmcFaultMode::Slow(_) => DeviceLatency::Slow,
             BmcFaultMode::Honest
             | BmcFaultMode::Lies
+            | BmcFaultMode::ReadsOff
             | BmcFaultMode::Dead
             | BmcFaultMode::Full
             | BmcFaultMode::Refuses => DeviceLatency::Usual,

@@ -146,6 +146,8 @@ impl WorldState {
     }
 
     fn run_holder(&mut self, node: &NodeId) {
+        self.reset_if_not_fed(node);
+
         let now = self.now;
         let machine = self.machine(node);
         if machine.life == SystemState::Works {
@@ -157,6 +159,7 @@ impl WorldState {
         let mut holder = std::mem::take(self.holder(node));
         if kernel_runs {
             self.apply_faults(node, &mut holder);
+            self.run_feeder(node, &mut holder);
         }
         self.note_impairments(node, &holder);
         self.note_outages(node, &holder);

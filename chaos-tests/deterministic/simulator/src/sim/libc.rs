@@ -90,7 +90,7 @@ pub unsafe extern "C" fn clock_gettime(id: c_int, time: *mut nix::libc::timespec
     0
 }
 
-/// syscall(2), because `getrandom` 0.2 (openraft's random numbers) goes this way.
+/// syscall(2), because `getrandom` 0.2 goes this way.
 ///
 /// # Safety
 /// As the system call demands.

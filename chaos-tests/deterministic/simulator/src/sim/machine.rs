@@ -40,6 +40,8 @@ pub enum BmcFaultMode {
     Slow(u64),
     /// Says that it has switched off, reads as off, and does nothing.
     Lies,
+    /// Reads as off whatever the power is, and obeys at once.
+    ReadsOff,
     Dead,
     /// Takes commands, answers nothing, and carries them out as late as it may.
     Late,
@@ -82,6 +84,8 @@ pub struct Machine {
     pub(super) last_write: u64,
     /// What its BMC was last told to do with the power, until somebody takes note of it.
     pub(super) last_command: Option<Power>,
+    /// Likewise, that its watchdog has reset it.
+    pub(super) was_reset: bool,
 }
 
 /// As described.
@@ -113,6 +117,7 @@ impl Machine {
             gasp: None,
             last_write: 0,
             last_command: None,
+            was_reset: false,
         }
     }
 
@@ -127,6 +132,7 @@ impl Machine {
             BmcFaultMode::Dead | BmcFaultMode::Late | BmcFaultMode::Full => None,
             _ if self.bmc_dies_with_power && !self.power => None,
             BmcFaultMode::Lies => Some(self.power && !self.claims_off),
+            BmcFaultMode::ReadsOff => Some(false),
             BmcFaultMode::Honest | BmcFaultMode::Slow(_) | BmcFaultMode::Refuses => Some(self.power),
         }
     }
@@ -370,6 +376,10 @@ impl WorldState {
         machine.last_command = Some(if on { Power::On } else { Power::Off });
         match (machine.fault_mode, on) {
             (BmcFaultMode::Lies, false) => machine.claims_off = true,
+            (BmcFaultMode::ReadsOff, false) => {
+                self.fact(Fact::Struck { command: DeviceCommand::PowerOff { node: node.clone() } });
+                self.lose_power(node);
+            }
             (_, false) => {
                 let (start, off_time) = (machine.starts, machine.off_time * 1000);
                 let command = DeviceCommand::PowerOff { node: node.clone() };

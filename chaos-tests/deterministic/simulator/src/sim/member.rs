@@ -110,8 +110,7 @@ impl Incarnation {
             world.with(|inner| {
                 if inner.process(member).is(life) {
                     inner.fact(Fact::Trouble { what: format!("{member} stops: {why}") });
-                    inner.process(member).excused |=
-                        why.contains(raft_store::DEPOSED_MEANWHILE) || super::copies::steps_down(&why);
+                    inner.process(member).excused |= super::copies::steps_down(&why);
                     inner.doom(member, Some(ExitCause::Stopped));
                 }
             });
@@ -204,6 +203,7 @@ impl MemberTask {
         let mut table = IngestTable::new(clock::mono(), Arc::clone(&ingest_counters)).replying_as(me);
         let echoes = self.setup.reconciles_issues.then(|| table.enable_watermarks(self.setup.seal.clone()));
         let hellos = table.enable_hellos();
+        table.grant_leases_by(store.clone());
         let ingest =
             IngestHandle::spawn(|commands, batches| listen(world.clone(), member, commands, batches, table));
         let commands = ingest.commands.clone();
@@ -292,7 +292,7 @@ impl MemberTask {
                             inner.reply_to_guard(node, asked, answer);
                         }
                         Some(CallResult::Hold(poll, answer)) if inner.process(member).is(life) => {
-                            inner.answer_holder(&poll, answer.as_ref());
+                            inner.answer_holder(&poll, answer.as_deref());
                         }
                         Some(_) | None => {}
                     });
@@ -343,7 +343,7 @@ struct HolderPort {
 }
 
 enum CallResult {
-    Hold(Box<SimPoll>, Option<HolderResponse>),
+    Hold(Box<SimPoll>, Option<Box<HolderResponse>>),
     Answer { request: u64, answer: ClientResponse },
     Removed(MemberId),
     Disk { node: NodeId, asked: u64, answer: Option<DiskResponse> },
@@ -383,7 +383,7 @@ async fn serve(store: &Store, for_holders: &HolderPort, call: ClientCall) -> Opt
             };
 
             let answer = for_holders.holders.poll(&poll.node, &key, poll.sent.poll.clone()).await;
-            Some(CallResult::Hold(poll, answer))
+            Some(CallResult::Hold(poll, answer.map(Box::new)))
         }
         ClientCall::Admit(member) => {
             drop(store.add_learner(address(member)).await);
@@ -441,6 +441,9 @@ async fn listen(
                 continue;
             }
             table.datagram(&datagram, clock::mono());
+            if let Some(reply) = table.take_reply() {
+                world.with(|inner| inner.return_grant(member, &datagram, reply));
+            }
             for mark in table.take_watermarks() {
                 world.with(|inner| inner.send_mark(member, &datagram, marked_at, mark));
             }

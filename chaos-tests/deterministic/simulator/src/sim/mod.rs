@@ -69,6 +69,7 @@ mod small_modes;
 mod switch;
 pub mod trace;
 mod upgrade;
+mod watchdog;
 mod watermarks;
 pub mod world;
 

@@ -9,7 +9,7 @@ use super::world::{ExitCause, WorldState};
 use checkers::{Fact, HeldResource};
 use policies::{
     Command, Documents, Instance, InstanceId, InstanceRecord, MemberId, Millis, NodeId, NodeState, Object,
-    ServiceState, Verdict, Volume,
+    Phase, Plan, ServiceState, Verdict, Volume,
 };
 
 const MS: u64 = 1000;
@@ -287,6 +287,11 @@ impl WorldState {
                 self.holder(&record.node.name).faults.lasting = None;
             }
 
+            // A node that gets its instance back must stay off until its volumes have moved.
+            let is_moving =
+                |plan: &Plan| plan.decision.from == record.node.name && plan.phase == Phase::Moving;
+            let must_stay_off = self.checkers.scene.state.running().any(is_moving);
+
             let (now, machine) = (self.now, self.machine(&record.node.name));
             let is_cut = now < machine.nic_cut_until;
             let is_needed = match record.state {
@@ -297,7 +302,8 @@ impl WorldState {
                     matches!(record.verdict, Verdict::Failed(_)) || waited >= PATIENCE
                 }
                 NodeState::Active { .. } => {
-                    !machine.power && waited >= PATIENCE && record.verdict == Verdict::Unknown
+                    let is_forgotten = waited >= PATIENCE && record.verdict == Verdict::Unknown;
+                    !machine.power && is_forgotten && !must_stay_off
                 }
                 NodeState::Reserved { .. } | NodeState::Fencing { .. } | NodeState::Quarantined { .. } => {
                     false

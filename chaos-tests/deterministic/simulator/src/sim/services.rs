@@ -184,6 +184,10 @@ fn episode(dice: &mut Dice, script: &Script, at: u64) -> Vec<(u64, Fault)> {
     let now = |fault| vec![(at, Fault::Service(fault))];
     let moved = |to| ServiceFault::Move { instance, to };
     let mut faults = match dice.between(0, 22) {
+        0 if length % 2 == 0 => vec![
+            (at, at_home(NodeFault::Bmc(BmcFaultMode::ReadsOff, length))),
+            (at, at_home(NodeFault::Hang(length))),
+        ],
         0 => vec![(at, at_home(NodeFault::Hang(FOR_EVER)))],
         1 => vec![
             (at, at_home(NodeFault::Bmc(BmcFaultMode::Dead, length))),

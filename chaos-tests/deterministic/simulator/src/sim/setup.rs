@@ -142,6 +142,7 @@ fn describe(seal: &Seal, node: &NodeId, key: &Key, number: u64, hot: bool) -> No
             console: false,
         }],
         ports: vec![SwitchPort { provider: name("switch"), port: node.to_string() }],
+        watchdog: policies::WatchdogLevel::default(),
         boot_macs: vec![name(&format!("02:00:00:00:{:02x}:{:02x}", number / 256, number % 256))],
         standby: hot.then(|| Boot { provider: name("boot"), image: IMAGE.to_owned() }),
         initiator: Some(node.to_string()),

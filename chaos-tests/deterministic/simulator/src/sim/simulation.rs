@@ -332,6 +332,10 @@ impl Simulation {
         let draw = Draw::of(self.script.seed);
         self.run_until(self.now + SITE_WARM_UP);
 
+        if draw.site.has_watchdogs && !self.drill_watchdogs(&draw) {
+            return;
+        }
+
         let orders = sites::orders_for_cold_spares(&draw.site);
         if !orders.is_empty() {
             self.world.with(|inner| orders.into_iter().for_each(|order| inner.propose("operator", order)));
@@ -343,6 +347,30 @@ impl Simulation {
         while self.now < end && self.world.with(|inner| player.tick(inner)) {
             self.run_until(self.now + sites::TICK * 1000);
         }
+    }
+
+    /// False if they do not all count in time.
+    fn drill_watchdogs(&mut self, Draw { site, .. }: &Draw) -> bool {
+        const ORDER_EVERY: u64 = 1_000_000;
+        const DRILLS_MAX: u64 = 600_000_000;
+
+        let end = self.now + DRILLS_MAX;
+        while !self.world.with(|inner| sites::do_all_watchdogs_count(site, &inner.checkers.scene.state)) {
+            if self.now >= end {
+                return self.give_up("the watchdogs do not count");
+            }
+
+            self.world.with(|inner| {
+                if let Some(order) = sites::order_for_watchdogs(site, &inner.checkers.scene.state) {
+                    inner.propose("operator", order);
+                }
+            });
+            self.run_until(self.now + ORDER_EVERY);
+        }
+
+        self.run_until(self.now + SITE_WARM_UP);
+        self.world.with(|inner| inner.machines.values_mut().for_each(|it| it.was_reset = false));
+        true
     }
 
     fn run_until(&mut self, end: u64) {

@@ -1,6 +1,9 @@
 //! Explores every small world.
 
-use small_worlds::{CopyKind, CopyShortcut, CopyWorld, ExplorationReport, explore, worlds};
+use small_worlds::{
+    CopyKind, CopyShortcut, CopyWorld, ExplorationReport, HandshakeShortcut, HandshakeWorld, LeaseTrouble,
+    WaitShortcut, WaitWorld, explore, worlds,
+};
 
 #[test]
 fn safe_worlds_are_exhausted_and_keep_every_law() {
@@ -69,4 +72,48 @@ fn every_shortcut_with_a_copy_loses_writes() {
 fn show(name: &str, found: &ExplorationReport, result: &str) {
     let (states, steps, seconds) = (found.states, found.transitions, found.took.as_secs_f64());
     println!("| {name:62} | {states:7} | {steps:7} | {seconds:5.1} s | {result} |");
+}
+
+#[test]
+fn a_node_that_counts_as_fenced_by_its_watchdog_has_been_reset() {
+    use LeaseTrouble::{LateGrant, LeaderChange, MemberRestart, OtherVoters, Suspension};
+
+    let waits = [LateGrant, MemberRestart, LeaderChange, OtherVoters, Suspension]
+        .map(|trouble| (format!("lease, {trouble:?}"), WaitWorld { trouble, shortcut: None }.explore()));
+    let handshake = ("lease, holder and feeder".to_owned(), HandshakeWorld { shortcut: None }.explore());
+
+    for (name, found) in waits.into_iter().chain([handshake]) {
+        assert!(found.broken.is_empty(), "{name}: {:#?}", found.broken);
+        assert!(found.exhausted && found.served, "{name}: {found:?}");
+        show(&name, &found, "safe, exhausted");
+    }
+}
+
+#[test]
+fn every_shortcut_with_a_lease_leaves_a_second_writer() {
+    use HandshakeShortcut::{FeederForgets, TakesUnderEarlierLease, TakesWithoutLease};
+    use LeaseTrouble::{LateGrant, LeaderChange, MemberRestart, OtherVoters, Suspension};
+
+    let waits = [
+        (WaitShortcut::NoWaitForLease, LeaderChange),
+        (WaitShortcut::NoWaitForRelease, LeaderChange),
+        (WaitShortcut::OneTimeoutLess, LeaderChange),
+        (WaitShortcut::NoMarginForClocks, LeaderChange),
+        (WaitShortcut::CountsFromCommit, LeaderChange),
+        (WaitShortcut::LeaseFromArrival, LateGrant),
+        (WaitShortcut::IgnoresRestarts, MemberRestart),
+        (WaitShortcut::OnlyNewestTerms, OtherVoters),
+        (WaitShortcut::OnlyNewestTerms, Suspension),
+        (WaitShortcut::TermsChangeInFence, Suspension),
+    ]
+    .map(|(it, trouble)| {
+        (format!("{it:?}, {trouble:?}"), WaitWorld { trouble, shortcut: Some(it) }.explore())
+    });
+    let handshakes = [TakesWithoutLease, TakesUnderEarlierLease, FeederForgets]
+        .map(|it| (format!("{it:?}"), HandshakeWorld { shortcut: Some(it) }.explore()));
+
+    for (name, found) in waits.into_iter().chain(handshakes) {
+        let [(law, way)] = &found.broken[..] else { panic!("{name} breaks no law: {found:?}") };
+        show(&name, &found, &format!("breaks `{law}` in {} moves", way.len()));
+    }
 }

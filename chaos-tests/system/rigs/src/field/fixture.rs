@@ -120,6 +120,7 @@ impl RunBuilder {
             | Action::Claim { .. }
             | Action::Clean { .. }
             | Action::Preempt { .. }
+            | Action::EndLease { .. }
             | Action::Block { .. }
             | Action::Unblock { .. } => {
                 return Confirmation::ReadBack("the rack has no cloud".to_owned());

@@ -14,7 +14,7 @@ use demo::harness::work_dir::WorkDir;
 use nix::fcntl::{Flock, FlockArg};
 use policies::causes;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::fs::File;
 use std::io::Write;
 use std::time::{Duration, Instant};

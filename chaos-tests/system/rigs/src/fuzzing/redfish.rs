@@ -2,7 +2,9 @@
 //!
 //! Why it exists: whatever it answers, only `Off` is off, and no path leads to another machine.
 
-use fencing::redfish::model::{Collection, Reset, Root, System, message};
+use fencing::redfish::model::{
+    AccountService, ActionInfo, Chassis, Collection, Reset, Root, System, location, message,
+};
 use policies::Power;
 
 /// What is shown of one answer, in bytes: six texts of 160 characters with their names.
@@ -17,8 +19,21 @@ pub(super) fn run(data: &[u8]) -> bool {
         assert!(text.chars().count() <= 160 && !text.contains('\n'), "an error of {} bytes", text.len());
     }
     if let Ok(root) = serde_json::from_slice::<Root>(data) {
-        stays(&root.systems);
+        [Some(root.systems), root.sessions, root.account_service]
+            .iter()
+            .flatten()
+            .for_each(|path| stays(path));
     }
+    if let Ok(service) = serde_json::from_slice::<AccountService>(data) {
+        service.accounts().iter().for_each(|path| stays(path));
+    }
+    if let Ok(info) = serde_json::from_slice::<ActionInfo>(data) {
+        assert!(info.allowed_resets().first_of(&[Reset::Nmi]).err().is_none_or(|it| it.len() <= SHOWN_MAX));
+    }
+    if let Ok(chassis) = serde_json::from_slice::<Chassis>(data) {
+        assert_eq!(chassis.power_of("no system"), None);
+    }
+    location(&String::from_utf8_lossy(data)).iter().for_each(|path| stays(path));
     if let Ok(systems) = serde_json::from_slice::<Collection>(data) {
         systems.paths().iter().for_each(|path| stays(path));
     }
@@ -30,12 +45,12 @@ pub(super) fn run(data: &[u8]) -> bool {
         assert!(guid.len() == 32 && guid.bytes().all(|byte| byte.is_ascii_hexdigit()), "the GUID {guid}");
     }
     for reset in [Reset::On, Reset::ForceOn, Reset::ForceOff, Reset::GracefulShutdown, Reset::Nmi] {
-        if let Ok((target, chosen)) = system.reset(&[reset]) {
-            stays(&target);
+        if let Ok(chosen) = system.allowed_resets().first_of(&[reset]) {
             assert_eq!(chosen, reset);
         }
     }
-    system.settings().iter().for_each(|path| stays(path));
+    let links = [system.reset_target().ok(), system.reset_info(), system.chassis(), system.settings()];
+    links.iter().flatten().for_each(|path| stays(path));
     assert!(system.lines().iter().map(String::len).sum::<usize>() <= SHOWN_MAX);
     true
 }

@@ -434,6 +434,7 @@ fn is_power_proven(plan: &Plan) -> bool {
             ProofMethod::IsolationAlone { .. }
             | ProofMethod::OperatorAndIsolation { .. }
             | ProofMethod::Released
+            | ProofMethod::Watchdog { .. }
             | ProofMethod::Aborted { .. },
         )
         | None => false,

@@ -7,7 +7,10 @@ impl Step {
     pub(crate) fn required_level(&self) -> Level {
         match self {
             Step::Holder { status, .. } if **status != status_at_level_4(status) => Level::APPROVALS,
-            Step::Release { .. } => Level::APPROVALS,
+            Step::Release { .. }
+            | Step::Health { .. }
+            | Step::LeaseTerms { .. }
+            | Step::Operate { action: Action::EndLease { .. }, .. } => Level::APPROVALS,
             Step::Holder { sender: Some(_), .. } | Step::SecondHolder { .. } => Level::INSPECTIONS,
             Step::Holder { status, .. } if **status != status_at_level_3(status) => Level::INSPECTIONS,
             Step::Operate { action: Action::Block { .. }, .. } => Level::INSPECTIONS,
@@ -58,7 +61,13 @@ impl Step {
 
 /// The status without the fields of level 5. Members of release 0.4 would drop them, and reach another state.
 pub(crate) fn status_at_level_4(status: &HolderStatus) -> HolderStatus {
-    let mut status = HolderStatus { version: None, config_fault: None, addresses: vec![], ..status.clone() };
+    let mut status = HolderStatus {
+        version: None,
+        config_fault: None,
+        watchdog: None,
+        addresses: vec![],
+        ..status.clone()
+    };
     status.compared.clear();
     status.prepared.values_mut().for_each(|it| it.warnings.clear());
     status.replicas.iter_mut().for_each(|it| *it = it.without_symptom());
@@ -88,6 +97,7 @@ pub(crate) fn status_at_level_3(status: &HolderStatus) -> HolderStatus {
         inspected: _,
         stale: _,
         config_fault: _,
+        watchdog: _,
         signed: _,
     } = status_at_level_4(status);
     let holding = holding.map(|holding| Holding {

@@ -30,6 +30,7 @@ pub(super) fn describe(world: &mut World, documents: &mut Documents, words: &[&s
             let fixed_epoch = options.remove("epoch").map(parse).transpose()?;
             let holder = options.remove("holder").map(|_| Holder::new(1));
             let node = node(parse(name)?, hot, &mut options)?;
+            let holder = holder.map(|it| if node.watchdog.fence { it.with_watchdog() } else { it });
             let epoch = if hot { Epoch::STANDBY } else { Epoch(0) };
             let mut machine = Machine::new(on && !absent, node.agent_key.is_some(), epoch);
             (machine.fixed_epoch, machine.holder) = (fixed_epoch, holder);
@@ -145,6 +146,7 @@ fn node(name: NodeId, hot: bool, options: &mut BTreeMap<&str, &str>) -> Result<N
     let member = options.remove("member").map(parse).transpose()?;
     let storage_address =
         options.remove("storage").map(|last| parse(&format!("198.51.100.{last}"))).transpose()?;
+    let watchdog = WatchdogLevel { fence: options.remove("watchdog").is_some(), ..WatchdogLevel::default() };
     let probe = Probe { tcp, http, ..Probe::default() };
     let labels = labels(options);
     let domains = options.iter().filter(|(key, _)| !is_label(key));
@@ -160,6 +162,7 @@ fn node(name: NodeId, hot: bool, options: &mut BTreeMap<&str, &str>) -> Result<N
         domains,
         labels,
         fencing,
+        watchdog,
         ports,
         boot_macs: vec![mac],
         standby: if is_deployed {

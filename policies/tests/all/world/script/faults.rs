@@ -142,6 +142,16 @@ pub(super) fn machine(world: &mut World, node: &NodeId, what: &[&str]) -> Result
         }
         ["bmc", "lists", "no", "boot", "targets"] => machine.check_mut().boot_unlisted = true,
         ["bmc", "resolves", "to", peer] => machine.check_mut().peer = Some((*peer).to_owned()),
+        ["bmc", "reports", "nothing"] => {
+            machine.check_mut().health = None;
+            world.feed(world.leader.ok_or("no leader")?, Input::HealthChanged { node: node.clone() });
+        }
+        ["bmc", "reports", severity, causes @ ..] => {
+            let severity = serde_json::from_value((*severity).into()).map_err(|e| e.to_string())?;
+            let causes = causes.iter().map(|it| (*it).to_owned()).collect();
+            machine.check_mut().health = Some(HardwareHealth { severity, causes });
+            world.feed(world.leader.ok_or("no leader")?, Input::HealthChanged { node: node.clone() });
+        }
         ["is", "checked"] => {
             world.feed(world.leader.ok_or("no leader")?, Input::FenceCheckOrdered { node: node.clone() });
         }

@@ -75,6 +75,8 @@ pub(super) fn command(world: &mut World, verb: &str, rest: &[&str]) -> Result<Co
             Command::Restore { instance: parse(first)?, backup: parse(&reason)?, in_place, reason }
         }
         "check" => Command::CheckProvider { provider: parse(first)?, reason },
+        "drill-watchdog" => Command::DrillWatchdog { node: node()?, reason },
+        "acknowledge" => Command::Acknowledge { node: node()?, reason },
         "accept" => Command::AcceptSpare { instance: parse(first)?, node: parse(&reason)?, reason },
         "verify-disk" => Command::VerifyDisk { instance: parse(first)?, repair: reason == "repair", reason },
         "offer-disk" => Command::OfferDisk { node: node()?, to: parse(&reason)?, reason },

@@ -38,7 +38,9 @@ pub(super) fn status(world: &mut World) -> Result<(), String> {
         }
     }
 
-    let is_of_node = |code| matches!(code, ProblemCode::SecondHolder | ProblemCode::SpareCutOff);
+    let is_of_node = |code| {
+        matches!(code, ProblemCode::SecondHolder | ProblemCode::SpareCutOff | ProblemCode::WatchdogFault)
+    };
     let all = problems(&state, &view, &Coverage::of(&state, &view), &MemberFacts::default());
     for problem in all.iter().filter(|it| it.instance.is_some() || is_of_node(it.code)) {
         let next = problem.next.as_ref().map(|next| format!(". Next: {next}")).unwrap_or_default();

@@ -136,6 +136,10 @@ pub enum LevelRule {
     ReplicaSymptoms,
     /// The presets of a new cluster move a service that has failed.
     MovingPresets,
+    /// A node's record has the fault that its BMC reports of the hardware.
+    HardwareHealth,
+    /// A node can hold its service under a lease, whose end completes a fence.
+    NodeLeases,
 }
 
 impl LevelRule {
@@ -204,7 +208,9 @@ impl LevelRule {
             | LevelRule::ForcedStops
             | LevelRule::ReturnAfterTest
             | LevelRule::ReplicaSymptoms
-            | LevelRule::MovingPresets => Level::APPROVALS,
+            | LevelRule::MovingPresets
+            | LevelRule::HardwareHealth
+            | LevelRule::NodeLeases => Level::APPROVALS,
         }
     }
 }

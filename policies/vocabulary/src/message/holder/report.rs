@@ -1,6 +1,6 @@
 //! What a holder process reports of its node and of its service.
 
-use super::{HolderEscalation, Owners, PREPARED_MAX};
+use super::{HolderEscalation, Owners, PREPARED_MAX, WatchdogReport};
 use crate::base::primitives::*;
 use crate::inventory::Volume;
 use crate::inventory::service::UnitName;
@@ -103,6 +103,9 @@ pub struct HolderStatus {
     /// The next start of `ha-agent` would fail. The holder runs on with the settings that it has read last.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub config_fault: Option<ConfigFault>,
+    /// `None` unless the node has a watchdog that is set up as a fence, or has had one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub watchdog: Option<Box<WatchdogReport>>,
     /// The newest assignment of what `holding` names. It is not written to the log. `None` from a holder of release 0.3.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(ignore)]
@@ -335,11 +338,23 @@ impl HolderStatus {
         let replicas = self.replicas.iter().filter_map(|it| it.reading.trouble());
         let addresses = self.addresses.iter().filter_map(AddressReport::why);
         let holding = self.holding.iter().flat_map(Holding::sentences);
-        listed.chain(reservations).chain(tests).chain(replicas).chain(addresses).chain(holding)
+        let watchdog = self.watchdog.iter().flat_map(|it| it.sentences());
+        listed
+            .chain(reservations)
+            .chain(tests)
+            .chain(replicas)
+            .chain(addresses)
+            .chain(holding)
+            .chain(watchdog)
     }
 }
 
 impl Holding {
+    /// True if a link or a volume has failed for longer than the policy allows.
+    pub fn has_confirmed_fault(&self) -> bool {
+        self.faults.iter().any(|fault| fault.is_confirmed)
+    }
+
     fn sentences(&self) -> impl Iterator<Item = &str> {
         let names = self.owners.lists().into_iter().flat_map(BTreeMap::keys);
         let faults = self.faults.iter().map(|it| &it.why);

@@ -181,7 +181,7 @@ struct Lease(AtomicUsize);
 
 impl Permit for Lease {
     fn check(&self) -> Result<(), Refusal> {
-        let left = self.0.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1));
+        let left = self.0.try_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1));
         left.map(drop).map_err(|_| Refusal::LeaseEnded)
     }
 

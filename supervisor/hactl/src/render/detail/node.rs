@@ -18,6 +18,7 @@ pub(crate) fn node(detail: &NodeDetail, screen: &Screen) -> String {
     view.line("Node", screen.tint(Tone::Strong, &config.name.to_string()));
     view.line("State", record.state.to_string() + if record.cordoned { ", cordoned" } else { "" });
     view.line("Health", record.verdict.to_string());
+    hardware(&mut view, detail, screen);
     view.line("Instance", or_dash(detail.instance.as_ref().map(ToString::to_string)));
     view.line("Policy", or_dash(detail.policy.as_ref().map(ToString::to_string)));
     if let Some(order) = &record.maintenance {
@@ -50,12 +51,13 @@ pub(crate) fn node(detail: &NodeDetail, screen: &Screen) -> String {
     if let Some(serial) = &config.identity.serial {
         view.line("Serial", serial.clone());
     }
-    let levels = config.fencing.iter().zip(1..);
-    let levels: Vec<String> =
-        levels.map(|(device, level)| format!("level {level}: {}", self::device(device))).collect();
+    let levels =
+        config.fencing.iter().map(device).chain(config.watchdog.fence.then(|| "its watchdog".to_owned()));
+    let levels = Vec::from_iter(levels.zip(1..).map(|(device, level)| format!("level {level}: {device}")));
     let none = vec!["no fence device".to_owned()];
     view.lines("Fencing", if levels.is_empty() { none } else { levels });
     view.lines("Fence check", detail.view.fence.iter().map(|it| fence::readiness(it, screen)));
+    watchdog(&mut view, record, screen);
     view.lines("Drill", record.drill.iter().map(|it| format!("{}, {}", screen.at(it.order.at), it.stage)));
     view.lines("Ports", config.ports.iter().map(|port| format!("{} at {}", port.port, port.provider)));
     view.lines("Checked", detail.checks.iter().map(|it| checked(it, screen)));
@@ -103,6 +105,40 @@ pub(crate) fn node(detail: &NodeDetail, screen: &Screen) -> String {
     screen.fit(&view.text)
 }
 
+/// The record has a fault. That there is none, only the leader's last check shows.
+fn hardware(view: &mut DetailView, detail: &NodeDetail, screen: &Screen) {
+    let Some(fault) = &detail.record.hardware_fault else {
+        let mut checks = detail.view.fence.iter().flat_map(|it| it.levels.iter());
+        let check = checks.find(|it| it.health.is_some());
+        return view.lines("Hardware", check.map(|it| fence::hardware_health(it, screen)));
+    };
+
+    let health = format!("{}; since {}", fence::tinted_health(&fault.health, screen), screen.at(fault.since));
+    let acknowledged = fault.acknowledged().map(|Order { by, reason, at, .. }| {
+        format!("acknowledged by {}: {reason}, {}", user_name(by), screen.at(*at))
+    });
+    view.lines("Hardware", [health].into_iter().chain(acknowledged));
+}
+
+fn watchdog(view: &mut DetailView, record: &NodeRecord, screen: &Screen) {
+    let armed = record.watchdog_report().map(|report| match &report.device {
+        Some(device) => format!("{} is armed", one_line(&device.to_string())),
+        None => format!("not armed: {}", one_line(report.fault.as_deref().unwrap_or_default())),
+    });
+    let drill = record.watchdog_drill.as_ref().map(|drill| {
+        let result =
+            drill.result.as_ref().map_or_else(|| "not ended".to_owned(), |it| one_line(&it.to_string()));
+        format!("drill at {}, {result}", screen.at(drill.order.at))
+    });
+    view.lines("Watchdog", armed.into_iter().chain(drill));
+
+    let lease = record.lease.as_ref().map(|lease| {
+        let terms = lease.terms.as_ref().map_or_else(|| "suspended".to_owned(), |it| it.times().to_string());
+        if lease.is_confirmed { terms } else { format!("{terms}; the node has not confirmed that") }
+    });
+    view.lines("Lease", lease);
+}
+
 /// Adds the lines about the node's HTTP probe, member and links, and about the services that its holder process runs.
 fn holder(view: &mut DetailView, record: &NodeRecord, screen: &Screen) {
     let failing = |since| screen.tint(Tone::Bad, &format!("failing since {}", screen.at(since)));
@@ -141,9 +177,19 @@ fn device(device: &FenceDevice) -> String {
             let boots = boots(boot_device);
             format!("IPMI at {address} as {user}, cipher suite {cipher_suite}{boots}{console}")
         }
-        FenceDevice::Redfish { url, user, system, boot_device, password: _, ca: _, fingerprint: _ } => {
+        FenceDevice::Redfish {
+            url,
+            user,
+            system,
+            boot_device,
+            ignore_chassis,
+            password: _,
+            ca: _,
+            fingerprint: _,
+        } => {
+            let chassis = if *ignore_chassis { ", chassis ignored" } else { "" };
             let system = system.as_ref().map_or(String::new(), |system| format!(", system {system}"));
-            format!("Redfish at {url} as {user}{system}{}", boots(boot_device))
+            format!("Redfish at {url} as {user}{system}{}{chassis}", boots(boot_device))
         }
         FenceDevice::Agent { devices } => {
             let each = devices.iter().map(|device| format!("{} at {}", device.agent, device.place()));

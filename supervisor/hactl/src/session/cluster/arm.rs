@@ -1,10 +1,9 @@
 //! `hactl arm`: arms the cluster, and names the instances that still would not fail over.
 
 use crate::session::follow::wait::ProgressLog;
-use crate::session::{CliResult, Session};
+use crate::session::{CliResult, Exit, Session};
 use ha_api::types::ReasonRequest;
 use policies::{Cover, Coverage, Waiting, first_of};
-use std::process::ExitCode;
 
 /// Maximum number of instances named in warnings; `hactl coverage` lists all.
 const NAMED_MAX: usize = 5;
@@ -18,7 +17,7 @@ impl Session {
                 vec![format!("warning: cannot check what is protected: {error}; run `hactl status`")]
             }
         })?;
-        Ok(ExitCode::SUCCESS)
+        Ok(Exit::Success)
     }
 }
 

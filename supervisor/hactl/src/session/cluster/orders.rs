@@ -4,11 +4,10 @@ use crate::args::Watch;
 use crate::render::layout::one_line;
 use crate::render::{Screen, Tone, or_dash, user_name};
 use crate::session::inventory::with_upgrade_hint;
-use crate::session::{CliResult, Session, segment};
+use crate::session::{CliResult, Exit, Session, segment};
 use clap::Subcommand;
 use ha_api::base::time;
 use ha_api::types::{OrderLine, ReasonRequest, VerifyResponse};
-use std::process::ExitCode;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum OrderVerb {
@@ -42,7 +41,7 @@ impl Session {
             }
             OrderVerb::Cancel { kind, name, reason } => {
                 let path = format!("/v1/orders/{kind}/{}/cancel", segment(&name));
-                self.commit(&path, &ReasonRequest { reason }).await.map(|_| ExitCode::SUCCESS)
+                self.commit(&path, &ReasonRequest { reason }).await.map(|_| Exit::Success)
             }
         }
     }
@@ -50,7 +49,7 @@ impl Session {
     pub(crate) async fn verify(&self) -> CliResult {
         let found: VerifyResponse = self.client.get("/v1/verify").await.map_err(with_upgrade_hint)?;
         self.print(&found, |found| render_comparison(found, &self.printer.screen()))?;
-        Ok(if found.differences.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+        Ok(if found.differences.is_empty() { Exit::Success } else { Exit::Negative })
     }
 }
 

@@ -1,12 +1,12 @@
 //! `hactl console`: creates a link that signs a browser in as the current user.
 
 use crate::session::follow::wait::is_refused_as;
-use crate::session::{CliError, CliResult, Session};
+use crate::session::{CliError, CliResult, Exit, Session};
 use ha_api::ErrorCode;
 use ha_api::client::{Client, ClientError};
 use ha_api::types::ConsoleLink;
 use reqwest::Method;
-use std::process::{Command, ExitCode, Stdio};
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 /// Timeout for asking each other member for a link, if the first member serves no web console.
@@ -22,7 +22,7 @@ impl Session {
                 Command::new("xdg-open").arg(&link.url).stdin(Stdio::null()).stdout(Stdio::null()).spawn();
             opened.map_err(|error| CliError::local("start xdg-open (open the link yourself)", &error))?;
         }
-        Ok(ExitCode::SUCCESS)
+        Ok(Exit::Success)
     }
 
     async fn console_link(&self) -> Result<ConsoleLink, ClientError> {

@@ -2,7 +2,7 @@
 
 use crate::render::{self, Screen};
 use crate::session::inventory::{read_secret, with_upgrade_hint};
-use crate::session::{CliError, CliResult, Session};
+use crate::session::{CliError, CliResult, Exit, Session};
 use clap::{Subcommand, ValueEnum};
 use futures::future::join_all;
 use ha_api::ErrorCode;
@@ -16,7 +16,6 @@ use policies::causes;
 use policies::model::webhook::WebhookFormat;
 use reqwest::Method;
 use serde::Serialize;
-use std::process::ExitCode;
 use std::time::Duration;
 
 const ROUTE: &str = "/v1/webhook";
@@ -113,7 +112,7 @@ impl Session {
         let tested = join_all(members.iter().map(|member| self.test_from(member, test))).await;
         let tested = tested.into_iter().collect::<Result<Vec<_>, _>>()?;
         self.print(&tested, |it| render_tests(it, webhook.format))?;
-        Ok(if tested.iter().all(|it| it.error.is_none()) { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+        Ok(if tested.iter().all(|it| it.error.is_none()) { Exit::Success } else { Exit::Negative })
     }
 
     async fn test_from(

@@ -7,7 +7,7 @@ use crate::output::Printer;
 use crate::render::{self, Escaped, LiveView, Response};
 use crate::session::follow::feed::EventFeed;
 use crate::session::follow::wait::{POLL_INTERVAL, is_transient};
-use crate::session::{CliError, CliResult, Session};
+use crate::session::{CliError, CliResult, Exit, Session};
 use crossterm::event::{Event, EventStream, KeyCode, KeyEventKind, KeyModifiers};
 use futures::StreamExt;
 use ha_api::client::ClientError;
@@ -15,7 +15,6 @@ use ha_api::types::{EventList, NodeLine};
 use policies::util::text::printable;
 use ratatui::DefaultTerminal;
 use std::io::IsTerminal;
-use std::process::ExitCode;
 use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
@@ -91,19 +90,19 @@ async fn draw(
         terminal.draw(view.borrow_and_update().as_ref(), printer)?;
         tokio::select! {
             key = keys.next() => match key {
-                Some(Ok(key)) if is_quit_key(&key) => return Ok(ExitCode::SUCCESS),
+                Some(Ok(key)) if is_quit_key(&key) => return Ok(Exit::Success),
                 // Any other event, including a resize, only triggers a redraw.
                 Some(Ok(_)) => {}
                 Some(Err(error)) => return Err(CliError::local("read the keyboard", &error)),
-                None => return Ok(ExitCode::SUCCESS),
+                None => return Ok(Exit::Success),
             },
             changed = view.changed() => if changed.is_err() {
-                return Ok(ExitCode::SUCCESS);
+                return Ok(Exit::Success);
             },
             () = tokio::time::sleep(REDRAW_INTERVAL) => {}
-            _ = interrupt.recv() => return Ok(ExitCode::SUCCESS),
-            _ = terminate.recv() => return Ok(ExitCode::SUCCESS),
-            _ = hangup.recv() => return Ok(ExitCode::SUCCESS),
+            _ = interrupt.recv() => return Ok(Exit::Success),
+            _ = terminate.recv() => return Ok(Exit::Success),
+            _ = hangup.recv() => return Ok(Exit::Success),
         }
     }
 }

@@ -188,7 +188,7 @@ mod tests {
             node.record.operations[0].intent.end = Some((outcome, Wall(2)));
             manual_power(LogIndex(12), &node)
         };
-        let done = Done(texts(&["interrupt n2 (NMI): done: accepted by the BMC"]));
+        let done = Done(texts(&["interrupt n2 (NMI): done: accepted"]));
         assert_eq!(ended(Outcome::Done(Confirmation::Accepted)), done);
         let Ended(_, reason) = ended(Outcome::Unknown(UnknownReason::LeadershipEnded)) else { panic!() };
         assert!(reason.starts_with("interrupt n2 (NMI): outcome unknown: the leader changed"), "{reason}");

@@ -5,7 +5,7 @@
 
 use crate::session::follow::feed::EventFeed;
 use crate::session::follow::progress::{joined, removed, transferred, verification};
-use crate::session::{CliError, CliResult, Session, segment};
+use crate::session::{CliError, CliResult, Exit, Session, segment};
 use ha_api::ErrorCode;
 use ha_api::client::ClientError;
 use ha_api::progress::{OrderProgress, from_state};
@@ -13,7 +13,6 @@ use ha_api::types::{ClusterStatus, FailoverDetail, FailoverLine, InstanceDetail,
 use openstack::CallError;
 use policies::{LogIndex, MemberId, PlanId};
 use std::collections::BTreeSet;
-use std::process::ExitCode;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -63,7 +62,7 @@ impl Session {
         interval: Duration,
         poll: impl AsyncFn() -> Result<OrderProgress, ClientError>,
     ) -> CliResult {
-        let Some(limit) = limit else { return Ok(ExitCode::SUCCESS) };
+        let Some(limit) = limit else { return Ok(Exit::Success) };
         let until = Instant::now() + limit;
         let mut feed = EventFeed::from_now(&self.client);
         let mut log = ProgressLog::default();
@@ -77,7 +76,7 @@ impl Session {
                 Ok(Ok(OrderProgress::UnderWay(lines))) => log.print(lines)?,
                 Ok(Ok(OrderProgress::Done(lines))) => {
                     log.print(lines)?;
-                    return Ok(ExitCode::SUCCESS);
+                    return Ok(Exit::Success);
                 }
                 Ok(Ok(OrderProgress::Ended(lines, reason))) => {
                     log.print(lines)?;

@@ -10,11 +10,10 @@ use crate::session::follow::feed::EventFeed;
 use crate::session::follow::timeless::Timeless;
 use crate::session::follow::wait::{POLL_INTERVAL, is_transient};
 use crate::session::stale::MaybeStale;
-use crate::session::{CliError, CliResult, Session};
+use crate::session::{CliError, CliResult, Exit, Session};
 use ha_api::client::ClientError;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use std::process::ExitCode;
 use tokio::time::Instant;
 
 impl Session {
@@ -55,7 +54,7 @@ impl Session {
                     if (has_changed || self.printer.repaints())
                         && self.printer.print_update(&response, &screen)? == PipeState::Closed
                     {
-                        return Ok(ExitCode::SUCCESS);
+                        return Ok(Exit::Success);
                     }
                     previous = Some(timeless);
                 }

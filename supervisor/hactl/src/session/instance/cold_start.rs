@@ -7,7 +7,7 @@ use crate::args::parse_duration;
 use crate::output::print_stdout;
 use crate::session::follow::wait::ProgressLog;
 use crate::session::inventory::with_upgrade_hint;
-use crate::session::{CliError, CliResult, Session};
+use crate::session::{CliError, CliResult, Exit, Session};
 use clap::Args;
 use ha_api::base::time;
 use ha_api::client::ClientError;
@@ -18,7 +18,6 @@ use ha_api::types::{
 use policies::{Instance, InstanceId, NodeId, NodeState, Pause, Verdict, Wall};
 use reqwest::Method;
 use std::collections::BTreeMap;
-use std::process::ExitCode;
 use std::time::Duration;
 
 const ORDER_LABEL: &str = "start-order";
@@ -108,7 +107,7 @@ impl Session {
                 self.start_group(group, &start).await?;
             }
         }
-        Ok(if is_complete { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+        Ok(if is_complete { Exit::Success } else { Exit::Negative })
     }
 
     /// Returns the groups to start, and the reasons for skipping other instances that may be off.

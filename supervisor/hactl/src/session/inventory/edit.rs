@@ -15,7 +15,7 @@ const TABLE_LISTS: [&str; 10] =
     ["fencing", "devices", "ports", "disks", "nics", "gpus", "volumes", "networks", "mounts", "addresses"];
 const TEXT_LISTS: [&str; 4] = ["boot_macs", "storage_addresses", "traits", "units"];
 const NUMBERS: [&str; 6] = ["cipher_suite", "cpus", "count", "member", "vlan", "partition"];
-const BOOLEANS: [&str; 2] = ["console", "bmc_watchdog"];
+const BOOLEANS: [&str; 5] = ["console", "ignore_chassis", "bmc_watchdog", "fence", "accept_softdog"];
 /// Maximum number of parts in a dotted key. The longest key is `fencing.1.devices.1.secrets.NAME`.
 const STEPS_MAX: usize = 6;
 

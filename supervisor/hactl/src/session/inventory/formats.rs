@@ -208,6 +208,12 @@ mod tests {
     }
 
     #[test]
+    fn a_number_in_yaml_may_have_quotes_or_underscores() {
+        let text = InputText::decode("f".to_owned(), b"[8080, '8080', 8_080]").unwrap();
+        assert_eq!(text.yaml::<[u16; 3]>().unwrap(), [[8080; 3]]);
+    }
+
+    #[test]
     fn a_mistake_is_named_without_the_password() {
         let yaml = |password| {
             format!(

@@ -18,21 +18,20 @@ use crate::output::eprint_line;
 pub(crate) use crate::output::eprint_screen as print_stderr;
 use crate::render::{self, Response};
 use crate::session::confirm::order_gated;
-use crate::session::{CliError, CliResult, Session, segment};
+use crate::session::{CliError, CliResult, Exit, Session, segment};
 use clap::Args;
 use edit::KeyEdit;
 use ha_api::ErrorCode;
 use ha_api::base::files::FILE_BYTES_MAX;
 use ha_api::client::{Client, ClientError};
 use ha_api::types::{
-    AmendRequest, ApplyRequest, ApplyResponse, DryRunResponse, INVENTORY_TIME_MAX, ObjectChange,
+    AmendRequest, ApplyRequest, ApplyResponse, DryRunResponse, ObjectChange, SLOW_REQUEST_MAX,
 };
 use policies::util::text::printable;
 use policies::{Documents, NodeId, first_of};
 use reqwest::Method;
 use std::io::{BufRead, IsTerminal, Read};
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
 
 /// Minimum number of nodes and instances for which progress is shown. Fewer are applied almost instantly.
 const PROGRESS_FROM: usize = 1000;
@@ -173,7 +172,7 @@ impl Session {
     /// A client that waits longer, the more objects the members have to check and store.
     fn client_for(&self, documents: &Documents) -> Client {
         let objects = u32::try_from(documents.objects()).unwrap_or(u32::MAX);
-        self.client.with_extra_timeout(TIME_PER_OBJECT.saturating_mul(objects).min(INVENTORY_TIME_MAX))
+        self.client.with_extra_timeout(TIME_PER_OBJECT.saturating_mul(objects).min(SLOW_REQUEST_MAX))
     }
 
     /// Polls and prints the progress of `apply`. Stops silently if a poll fails: `apply` reports errors itself, and older software releases
@@ -216,7 +215,7 @@ impl Session {
     async fn print_dry_run(&self, documents: Documents, mode: ApplyMode, writing: WriteOptions) -> CliResult {
         let preview = self.dry_run(documents, mode, writing.force.force).await?;
         self.print(&preview, |preview| render::dry_run(preview, &self.printer.screen()))?;
-        preview.refused.map_or(Ok(ExitCode::SUCCESS), |problem| Err(ClientError::Refused(problem).into()))
+        preview.refused.map_or(Ok(Exit::Success), |problem| Err(ClientError::Refused(problem).into()))
     }
 }
 

@@ -1,28 +1,27 @@
 //! `hactl node add` and `spare add`: build a new node's document from options, test its BMC, and apply it.
 
+mod bmc;
+
 use crate::output::eprint_screen;
+use crate::session::bmc::access::{BmcAccess, fix_with_options};
 use crate::session::follow::wait::{ProgressLog, is_refused_as};
 use crate::session::inventory::probe::{self, BmcHosts};
-use crate::session::inventory::{read_secret, with_upgrade_hint};
 use crate::session::node::join_code::{JoinCommand, TTL};
-use crate::session::{CliError, CliResult, Session, read_input, segment};
+use crate::session::{CliError, CliResult, Session, segment};
 use crate::{encode, render};
+use bmc::NewBmc;
 use clap::{ArgGroup, Args};
 use ha_api::ErrorCode;
 use ha_api::security::secrets::generate_key;
-use ha_api::types::{ApplyRequest, ApplyResponse, BmcCheckRequest, InstanceDetail, NodeDetail};
+use ha_api::types::{ApplyRequest, ApplyResponse, InstanceDetail, NodeDetail};
 use policies::{
-    BootDevice, DeviceCheck, Documents, FenceDevice, FenceFault, Identity, Mac, Node, Power, Probe, Sealed,
-    SwitchPort,
+    DeviceCheck, Documents, FenceDevice, Identity, Mac, Node, Power, Probe, Sealed, SwitchPort, WatchdogLevel,
 };
 use reqwest::Method;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::net::{Ipv6Addr, SocketAddr};
-use std::path::PathBuf;
+use std::net::SocketAddr;
 
-/// Where IPMI over LAN listens (IPMI 2.0 §13.1.2).
-const RMCP_PORT: u16 = 623;
 /// The default port for TCP probes. A refused connection counts as a reply too, so nothing has to listen there.
 const PROBE_PORT: u16 = 22;
 
@@ -52,21 +51,18 @@ pub(crate) struct NodeAdd {
 }
 
 #[derive(Debug, Args)]
+#[command(mut_arg("user", |it| it.required(false).requires("bmc")))]
 pub(crate) struct NewNode {
     /// Node name; a deleted node's name can be reused.
     pub(crate) name: String,
-    /// BMC address (default port: 623).
-    #[arg(long, value_name = "HOST[:PORT]")]
-    pub(crate) bmc: String,
-    /// BMC user name.
+    /// BMC address: HOST for IPMI, or else Redfish; https://HOST[:PORT] for Redfish; HOST:PORT for IPMI.
+    #[arg(long, value_name = "HOST", required_unless_present = "watchdog", requires = "user")]
+    bmc: Option<String>,
+    #[command(flatten)]
+    access: Option<BmcAccess>,
+    /// Let the node's watchdog complete a fence. Without --bmc it is the only fencing level.
     #[arg(long)]
-    pub(crate) user: String,
-    /// File with the BMC password on its first line; `-` is standard input (default: prompt).
-    #[arg(long, value_name = "FILE")]
-    pub(crate) password_file: Option<PathBuf>,
-    /// IPMI cipher suite: 17, or 3 for old BMCs.
-    #[arg(long, value_name = "NUMBER", default_value_t = 17)]
-    pub(crate) cipher_suite: u8,
+    watchdog: bool,
     /// Failure domain, e.g. rack=r2; may be repeated.
     #[arg(long, value_name = "KIND=NAME")]
     pub(crate) domain: Vec<String>,
@@ -82,9 +78,6 @@ pub(crate) struct NewNode {
     /// MAC address for network boot; may be repeated.
     #[arg(long, value_name = "MAC")]
     pub(crate) boot_mac: Vec<Mac>,
-    /// Boot device to set at each power-on: pxe, pxe-uefi, disk, disk-uefi.
-    #[arg(long, value_name = "DEVICE")]
-    pub(crate) boot_device: Option<BootDevice>,
     /// The node's own address, probed by ping and on TCP port 22.
     #[arg(long, value_name = "IP")]
     pub(crate) address: Option<std::net::IpAddr>,
@@ -106,12 +99,8 @@ impl Session {
     pub(crate) async fn add_node(&self, add: NodeAdd) -> CliResult {
         let name = &add.node.name;
         self.refuse_existing(&add).await?;
-        let device = device(&add.node)?;
-        let mut node = node(&add.node, device.clone())?;
-        if !add.no_check {
-            let found = self.check_bmc(device, &add).await?;
-            node.identity.guid = node.identity.guid.or(found);
-        }
+        let mut node = self.node_with_bmc(&add).await?;
+
         let mut members = None;
         if !add.no_agent {
             members = Some(self.heartbeat_addresses().await?);
@@ -137,17 +126,22 @@ impl Session {
             }
             added.join = Some(join?);
         }
-        let next = match (&add.instance, add.node.member) {
+        let mut next = match (&add.instance, add.node.member) {
             (Some(instance), _) => {
                 format!(
                     "\nThen give {instance} its units, addresses and mounts with `hactl instance set {instance}`.\n"
                 )
             }
             (None, Some(_)) => String::new(),
+            (None, None) if add.node.bmc.is_none() => String::new(),
             (None, None) => format!(
                 "\nWith these options, leave {name} on. Without them, shut it down, then run `hactl spare drill {name}`.\n"
             ),
         };
+        if add.node.watchdog {
+            next.push_str(&format!("\nThen arm its watchdog. On {name}, run `ha-agent watchdog enable`.\n"));
+        }
+
         self.print(&added, |NodeAddOutput { described, join }| {
             let join = join.as_ref().map(|join| self.render_join(join) + &next).unwrap_or_default();
             render::applied(described, &self.printer.screen()) + &join
@@ -175,74 +169,67 @@ impl Session {
         }
     }
 
-    /// Tests the BMC and returns its GUID, if that is unique.
-    async fn check_bmc(&self, device: FenceDevice, add: &NodeAdd) -> Result<Option<String>, CliError> {
-        let bmc = BmcCheckRequest { device, guid: add.node.guid.clone() };
-        let checked = self.client.order(Method::POST, "/v1/bmc-check", &bmc).await;
-        let DeviceCheck { device, power, guid, findings, .. } = checked.map_err(with_upgrade_hint)?;
-        let refuse = |reason: &str, fix: &str| {
-            Err(CliError::EndedWithHint {
-                reason: format!("{device}: {reason}; nothing was changed"),
-                hint: format!("{fix}; --no-check skips this test"),
-            })
+    async fn node_with_bmc(&self, add: &NodeAdd) -> Result<Node, CliError> {
+        let Some((address, access)) = add.node.bmc.as_deref().zip(add.node.access.as_ref()) else {
+            return node(&add.node, vec![]);
         };
-        let mut warnings = vec![];
-        for finding in findings {
-            let reason = format!("{} ({})", finding.fault, finding.detail);
-            let fixes = [
-                (FenceFault::Password, "check --user and the password"),
-                (FenceFault::Login, "check --user, or try --cipher-suite 3"),
-                (FenceFault::Identity, "check --bmc and --guid"),
-            ];
-            let fix = fixes
-                .iter()
-                .find(|(fault, _)| *fault == finding.fault)
-                .map_or(finding.fault.fix(), |it| it.1);
-            if finding.blocks {
-                return refuse(&reason, fix);
-            }
-            warnings.push(format!("warning: {device}: {reason}; {fix}"));
+        let bmc = NewBmc { address, access, guid: add.node.guid.as_deref() };
+
+        let password = access.read_password(&add.node.name)?;
+        let described = bmc::described(&bmc, &password)?;
+        if add.no_check && bmc::needs_fingerprint(&described) {
+            return Err(CliError::Usage("with --no-check, an https BMC needs --fingerprint".to_owned()));
         }
-        if add.instance.is_some() && power == Some(Power::Off) {
-            return refuse("the node is powered off, so it cannot be running an instance", "check --bmc");
+
+        let mut node = node(&add.node, vec![described])?;
+        if !add.no_check {
+            let (device, check) = self.find_bmc(&bmc, &password).await?;
+            let found = accept_check(check, add)?;
+            node.identity.guid = node.identity.guid.or(found);
+            node.fencing = vec![device];
         }
-        let guid = guid.filter(|guid| ha_api::base::guid::is_unique(guid));
-        if guid.is_none() {
-            warnings.push(format!(
-                "warning: {device} reports no unique GUID; make sure that it is this server's BMC"
-            ));
-        }
-        ProgressLog::default().print(warnings)?;
-        Ok(guid)
+        Ok(node)
     }
 }
 
-fn device(add: &NewNode) -> Result<FenceDevice, CliError> {
-    if add.bmc.contains("://") {
-        let reason = "--bmc takes an IPMI address. Add a Redfish node with `hactl apply`, then run `hactl node join-code`";
-        return Err(CliError::Usage(reason.to_owned()));
-    }
-    let (source, text) = match &add.password_file {
-        Some(file) => read_input(file)?,
-        None => ("standard input".to_owned(), read_secret(&format!("BMC password of {}: ", add.name))?),
+/// Returns the GUID that the BMC reports, if that is unique.
+fn accept_check(check: DeviceCheck, add: &NodeAdd) -> Result<Option<String>, CliError> {
+    let DeviceCheck { device, power, guid, findings, health, .. } = check;
+    let refuse = |reason: &str, fix: &str| {
+        Err(CliError::EndedWithHint {
+            reason: format!("{device}: {reason}; nothing was changed"),
+            hint: format!("{fix}; --no-check skips this test"),
+        })
     };
-    let password = text.lines().next().unwrap_or_default();
-    if password.is_empty() {
-        return Err(CliError::Usage(format!(
-            "{source}: no password in its first line; enter it at the prompt, or give --password-file"
-        )));
+
+    let mut warnings = vec![];
+    for finding in findings {
+        let (reason, fix) =
+            (format!("{} ({})", finding.fault, finding.detail), fix_with_options(finding.fault));
+        if finding.blocks {
+            return refuse(&reason, fix);
+        }
+        warnings.push(format!("warning: {device}: {reason}; {fix}"));
     }
-    Ok(FenceDevice::Ipmi {
-        address: bmc_address(&add.bmc),
-        user: add.user.clone(),
-        password: Sealed(password.to_owned()),
-        cipher_suite: add.cipher_suite,
-        boot_device: add.boot_device,
-        console: false,
-    })
+    if add.instance.is_some() && power == Some(Power::Off) {
+        return refuse("the node is powered off, so it cannot be running an instance", "check --bmc");
+    }
+
+    let guid = guid.filter(|guid| ha_api::base::guid::is_unique(guid));
+    if guid.is_none() {
+        warnings.push(format!(
+            "warning: {device} reports no unique GUID; make sure that it is this server's BMC"
+        ));
+    }
+    if let Some(health) = health.filter(|it| !it.is_ok()) {
+        warnings.push(format!("warning: {device} reports the hardware as {health}"));
+    }
+
+    ProgressLog::default().print(warnings)?;
+    Ok(guid)
 }
 
-fn node(add: &NewNode, device: FenceDevice) -> Result<Node, CliError> {
+fn node(add: &NewNode, fencing: Vec<FenceDevice>) -> Result<Node, CliError> {
     let name = add.name.parse().map_err(|error| CliError::Usage(format!("{error}")))?;
     let port = |text: &String| {
         let (provider, port) = text.split_once('/').ok_or_else(|| {
@@ -258,7 +245,8 @@ fn node(add: &NewNode, device: FenceDevice) -> Result<Node, CliError> {
         identity: Identity { guid: add.guid.clone(), serial: add.serial.clone() },
         domains: pairs("--domain", &add.domain)?,
         labels: pairs("--label", &add.label)?,
-        fencing: vec![device],
+        fencing,
+        watchdog: WatchdogLevel { fence: add.watchdog, ..WatchdogLevel::default() },
         ports: add.port.iter().map(port).collect::<Result<_, CliError>>()?,
         boot_macs: add.boot_mac.clone(),
         standby: None,
@@ -292,35 +280,8 @@ pub(crate) fn pairs(option: &str, texts: &[String]) -> Result<BTreeMap<String, S
     Ok(pairs)
 }
 
-/// `host:port`, with the usual port if none was typed.
-fn bmc_address(typed: &str) -> String {
-    if let Ok(address) = typed.parse::<Ipv6Addr>() {
-        return format!("[{address}]:{RMCP_PORT}");
-    }
-    match typed.rsplit_once(':') {
-        Some((_, port)) if port.parse::<u16>().is_ok() => typed.to_owned(),
-        Some(_) | None => format!("{typed}:{RMCP_PORT}"),
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use super::*;
-
-    #[test]
-    fn a_bmc_has_its_usual_port_unless_another_is_typed() {
-        for (typed, address) in [
-            ("10.1.0.9", "10.1.0.9:623"),
-            ("10.1.0.9:7623", "10.1.0.9:7623"),
-            ("bmc-9.lan", "bmc-9.lan:623"),
-            ("fd00::9", "[fd00::9]:623"),
-            ("[fd00::9]", "[fd00::9]:623"),
-            ("[fd00::9]:7623", "[fd00::9]:7623"),
-        ] {
-            assert_eq!(bmc_address(typed), address);
-        }
-    }
-
     #[test]
     fn a_pair_is_given_once_and_whole() {
         let pairs = |texts: &[&str]| {

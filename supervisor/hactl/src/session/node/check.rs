@@ -1,10 +1,9 @@
 //! `hactl node check`: asks the leader to test a node's fence devices, and waits for the result.
 
 use crate::render;
-use crate::session::{CliError, CliResult, Session, segment};
+use crate::session::{CliError, CliResult, Exit, Session, segment};
 use ha_api::types::NodeCheck;
 use reqwest::Method;
-use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 /// How long to wait for the result. It covers two checks, because another check may already be running when ours is ordered.
@@ -25,6 +24,6 @@ impl Session {
         }
         self.print(&check, |check| render::node_check(check, &self.printer.screen()))?;
         let is_fine = check.fenceable && check.levels.iter().all(|level| level.findings.is_empty());
-        Ok(if is_fine { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+        Ok(if is_fine { Exit::Success } else { Exit::Negative })
     }
 }

@@ -3,13 +3,12 @@
 //! A server that does not boot is repaired at its console. This module always restores the terminal from raw mode, never alters the
 //! node's output and never sends input of its own.
 
-use crate::session::{CliError, CliResult, segment};
+use crate::session::{CliError, CliResult, Exit, segment};
 use clap::Args;
 use ha_api::client::Client;
 use ha_api::types::{CONSOLE_STATUS, ConsoleInputRequest};
 use nix::sys::termios::{self, SetArg, Termios};
 use std::io::{ErrorKind, IsTerminal, Read, Write};
-use std::process::ExitCode;
 use std::time::Duration;
 use tokio::sync::mpsc;
 
@@ -64,12 +63,12 @@ async fn show(client: &Client, console_path: &str, args: &NodeConsole) -> CliRes
             let mut out = std::io::stdout().lock();
             match out.write_all(&chunk).and_then(|()| out.flush()) {
                 Ok(()) => {}
-                Err(error) if error.kind() == ErrorKind::BrokenPipe => return Ok(ExitCode::SUCCESS),
+                Err(error) if error.kind() == ErrorKind::BrokenPipe => return Ok(Exit::Success),
                 Err(error) => return Err(failed(error)),
             }
         }
         if args.once {
-            return Ok(ExitCode::SUCCESS);
+            return Ok(Exit::Success);
         }
         tokio::time::sleep(RECONNECT_DELAY).await;
     }
@@ -94,7 +93,7 @@ async fn forward_input(client: &Client, console_path: &str) -> CliResult {
                 .map_err(CliError::Cluster)?;
         }
         if detach {
-            return Ok(ExitCode::SUCCESS);
+            return Ok(Exit::Success);
         }
     }
     std::future::pending().await

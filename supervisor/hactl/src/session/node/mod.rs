@@ -7,6 +7,7 @@ pub(crate) mod drill;
 pub(crate) mod join_code;
 pub(crate) mod power;
 pub(crate) mod spare;
+mod watchdog;
 
 use crate::CliError;
 use crate::args::{Force, Wait, Watch, Yes, until};
@@ -16,7 +17,7 @@ use crate::session::inventory::{NodeSet, print_warnings};
 use crate::session::node::add::NodeAdd;
 use crate::session::node::console::NodeConsole;
 use crate::session::node::power::{PowerOrder, PowerVerb};
-use crate::session::{CliResult, Session, segment};
+use crate::session::{CliResult, Exit, Session, segment};
 use clap::{Args, Subcommand, ValueEnum};
 use ha_api::types::{
     Committed, DrainRequest, NodeDetail, NodeLine, OfferDiskRequest, ReasonRequest, RenameRequest,
@@ -24,7 +25,6 @@ use ha_api::types::{
 };
 use policies::NodeState;
 use reqwest::Method;
-use std::process::ExitCode;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum NodeVerb {
@@ -32,7 +32,7 @@ pub(crate) enum NodeVerb {
     ///
     /// The cluster first logs in to the BMC and reads its GUID. Nothing is added if that fails.
     #[command(
-        after_help = "Example:\n  hactl node add db-1 --address 10.0.1.11 --bmc 10.0.9.11 --user ha --instance orders\n  hactl node add spare-1 --address 10.0.1.13 --bmc 10.0.9.13 --user ha --password-file bmc.pw"
+        after_help = "Example:\n  hactl node add db-1 --address 10.0.1.11 --bmc 10.0.9.11 --user ha --instance orders\n  hactl node add spare-1 --address 10.0.1.13 --bmc https://10.0.9.13 --user ha --password-file bmc.pw"
     )]
     Add(Box<NodeAdd>),
     /// Print a new one-time command that sets up a node's agent or replaces its key.
@@ -81,6 +81,24 @@ pub(crate) enum NodeVerb {
         /// Node name.
         name: String,
     },
+    /// Accept the hardware fault that a node's BMC reports.
+    ///
+    /// The node then counts as healthy, until the fault gets worse or has a new cause.
+    #[command(
+        after_help = "Example:\n  hactl node acknowledge node-3 --reason 'the rack has one power feed'"
+    )]
+    Acknowledge {
+        /// Node name.
+        name: String,
+        /// Why the fault is harmless; recorded in the event log.
+        #[arg(long)]
+        reason: String,
+    },
+    /// Test that a spare's watchdog resets it in time.
+    ///
+    /// A watchdog counts as a fence only after this. The command waits until the node has booted, and exits with 1 unless the test passes.
+    #[command(after_help = "Example:\n  hactl node drill-watchdog node-3 --yes node-3")]
+    DrillWatchdog(watchdog::DrillWatchdog),
     /// Stop using a node as a failover target.
     #[command(after_help = "Example:\n  hactl node cordon node-3 --reason 'to be replaced'")]
     Cordon {
@@ -274,7 +292,7 @@ impl Session {
                     | NodeState::Reserved { .. }
                     | NodeState::Fencing { .. }
                     | NodeState::Quarantined { .. }
-                    | NodeState::Cleaning { .. } => Ok(ExitCode::SUCCESS),
+                    | NodeState::Cleaning { .. } => Ok(Exit::Success),
                 }
             }
             NodeVerb::Add(add) => self.add_node(*add).await,
@@ -283,6 +301,10 @@ impl Session {
             NodeVerb::Rename { name, to, reason } => {
                 self.order_with_upgrade_hint(&path(&name, "rename"), &RenameRequest { to, reason }).await
             }
+            NodeVerb::Acknowledge { name, reason } => {
+                self.order_with_upgrade_hint(&path(&name, "acknowledge"), &ReasonRequest { reason }).await
+            }
+            NodeVerb::DrillWatchdog(drill) => self.drill_watchdog(drill).await,
             NodeVerb::Check { name } => self.check_node(&name).await,
             NodeVerb::Delete(delete) => self.delete_node(delete).await,
             NodeVerb::Release(release) => self.release(release).await,
@@ -333,12 +355,14 @@ impl Session {
 pub(crate) const OUTPUTS: crate::args::schema::Outputs = {
     use crate::args::schema::*;
     &[
+        ("node acknowledge", Api("post", "/v1/nodes/{name}/acknowledge")),
         ("node add", Own("`Described`, and `join` as `node join-code` prints it (absent with `--no-agent`)")),
         ("node check", Api("get", "/v1/nodes/{name}/check")),
         ("node console", Text("the raw console output")),
         ("node cordon", Api("post", "/v1/nodes/{name}/cordon")),
         ("node delete", Api("delete", "/v1/nodes/{name}")),
         ("node drain", Api("post", "/v1/nodes/{name}/drain")),
+        ("node drill-watchdog", Api("post", "/v1/nodes/{name}/drill-watchdog")),
         (
             "node join-code",
             Own(

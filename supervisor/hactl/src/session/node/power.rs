@@ -2,11 +2,13 @@
 
 use crate::args::{Wait, Yes};
 use crate::render;
-use crate::session::follow::wait::OrderKind;
-use crate::session::{CliResult, Session, segment};
+use crate::session::follow::wait::{OrderKind, POLL_INTERVAL};
+use crate::session::{CliError, CliResult, Exit, Session, segment};
 use clap::{Args, Subcommand};
-use ha_api::types::{NodePower, PowerRequest, ReasonRequest};
-use std::process::ExitCode;
+use ha_api::progress::OrderProgress;
+use ha_api::types::{NodeDetail, NodePower, PowerRequest, ReasonRequest};
+use policies::{Action, Intent};
+use std::time::Duration;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum PowerVerb {
@@ -18,7 +20,7 @@ pub(crate) enum PowerVerb {
     },
     /// Power on a free spare, or a node that is in maintenance or whose instance is stopped.
     ///
-    /// A quarantined node must be released first.
+    /// A quarantined node must be released first. With --wait, a shutdown that is in progress ends first.
     #[command(after_help = "Example:\n  hactl node power on node-3 --reason 'new DIMMs are in' --wait")]
     On(PowerOn),
     /// Shut down a node's operating system.
@@ -70,9 +72,14 @@ impl Session {
                 let power: NodePower = self.client.get(&path(&name)).await?;
                 self.print(&power, |power| render::power(power, &self.printer.screen()))?;
                 let is_read = power.levels.iter().any(|level| level.power.is_some());
-                return Ok(if is_read { ExitCode::SUCCESS } else { ExitCode::FAILURE });
+                return Ok(if is_read { Exit::Success } else { Exit::Negative });
             }
-            PowerVerb::On(PowerOn { name, reason, wait }) => (name, PowerRequest { on: true, reason }, wait),
+            PowerVerb::On(PowerOn { name, reason, wait }) => {
+                if let Some(limit) = wait.wait {
+                    self.wait_for_shutdown(&name, limit).await?;
+                }
+                (name, PowerRequest { on: true, reason }, wait)
+            }
             PowerVerb::Shutdown(PowerOrder { name, reason, yes, wait }) => {
                 self.confirm_node(&name, yes, "Its operating system will shut down").await?;
                 let order = self
@@ -88,5 +95,24 @@ impl Session {
         };
         let order = self.commit(&path(&name), &request).await?;
         self.wait_for_order(wait.wait, order, OrderKind::Power, &name).await
+    }
+
+    /// Waits until no shutdown of the node is in progress, whatever its result. After `limit` it is left to the cluster to refuse the next order.
+    async fn wait_for_shutdown(&self, name: &str, limit: Duration) -> Result<(), CliError> {
+        let is_open_shutdown = |it: &Intent| matches!(it.action, Action::ShutDown { .. }) && it.end.is_none();
+        let poll = async || {
+            let NodeDetail { record, .. } = self.client.get(&format!("/v1/nodes/{}", segment(name))).await?;
+
+            Ok(if record.operations.iter().any(|it| is_open_shutdown(&it.intent)) {
+                OrderProgress::UnderWay(vec![format!("waiting for the shutdown of {name} to end")])
+            } else {
+                OrderProgress::Done(vec![])
+            })
+        };
+
+        match self.wait(Some(limit), POLL_INTERVAL, poll).await {
+            Ok(_) | Err(CliError::TimedOut { .. }) => Ok(()),
+            Err(error) => Err(error),
+        }
     }
 }

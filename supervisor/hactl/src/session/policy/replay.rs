@@ -4,7 +4,7 @@
 //! [`policies::query::replay`] interprets the records.
 
 use crate::render::{self, ReplayOutput};
-use crate::session::{CliError, CliResult, Session, read_input};
+use crate::session::{CliError, CliResult, Exit, Session, read_input};
 use ha_api::base::time;
 use ha_api::client::ClientError;
 use ha_api::types::{FailoverLine, MemberLine, MemberList, PolicyDetail};
@@ -13,7 +13,6 @@ use policies::query::replay::{self, BadReplay, ReplayParams};
 use policies::{MemberId, Millis, Phase, PolicyId, Wall, causes};
 use std::cell::RefCell;
 use std::path::PathBuf;
-use std::process::ExitCode;
 use std::time::Duration;
 
 /// Maximum size of one member's flight record: half its default disk limit, and far more than a replay accepts.
@@ -64,7 +63,7 @@ impl Session {
             failover_takes,
         };
         let replay = play(&trial, &recordings, &mut missing)?;
-        let code = if replay.differs() { ExitCode::FAILURE } else { ExitCode::SUCCESS };
+        let code = if replay.differs() { Exit::Negative } else { Exit::Success };
         let replayed =
             ReplayOutput { candidate: source, missing, failover_takes, failovers_measured, replay };
         self.print(&replayed, |replayed| render::replay_report(replayed, &self.printer.screen()))?;

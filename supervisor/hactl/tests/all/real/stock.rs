@@ -240,6 +240,33 @@ async fn nodes_are_switched_and_interrupted_by_hand_where_no_failover_is_crossed
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_power_on_that_waits_lets_a_shutdown_end_first() {
+    let (_dir, daemon) = cluster().await;
+    let leader = daemon.store.read(|state| state.leadership.unwrap().epoch);
+    propose(&daemon, Command::Lead { leader, step: Step::Raise { level: Level::NEWEST } }).await;
+
+    let password = write(&daemon, "s1.pw", "calvin-secret\n");
+    assert_eq!(add(&daemon, "s1", "127.0.0.9", &password).0, 0);
+    let (code, _, said) = run(&daemon, &["node", "power", "shutdown", "s1", "--reason", "x", "--yes", "s1"]);
+    assert_eq!(code, 0, "{said}");
+
+    let on = ["node", "power", "on", "s1", "--reason", "x", "--wait=1s"];
+    let (code, _, said) = run(&daemon, &on);
+    assert!(said.contains("waiting for the shutdown of s1 to end"), "{said}");
+    assert!(code == 1 && said.contains("is already in progress"), "{said}");
+
+    let node: NodeId = "s1".parse().unwrap();
+    let shutdown = daemon.store.read(|state| state.nodes[&node].operations[0].intent.clone());
+    let outcome = Outcome::Unknown(UnknownReason::NoAnswer { waited: Millis(1_000) });
+    let step = Step::Resolve { token: shutdown.token, outcome };
+    propose(&daemon, Command::Lead { leader: shutdown.leader, step }).await;
+
+    let (_, stdout, said) = run(&daemon, &on);
+    assert!(stdout.starts_with("admin asked to power on s1"), "{stdout}{said}");
+    daemon.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_instance_is_backed_up_where_its_policy_keeps_backups() {
     let (_dir, daemon) = cluster().await;
     let backup = ["instance", "backup", "web", "--reason", "before the upgrade"];

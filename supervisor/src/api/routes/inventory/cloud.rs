@@ -10,7 +10,7 @@ use crate::runtime::RuntimeQuery;
 use crate::security::seal::hide_node;
 use axum::Json;
 use axum::extract::{Path, Query, State};
-use ha_api::types::{DifferenceLine, INVENTORY_TIME_MAX, ProviderInventory, RemarkLine};
+use ha_api::types::{DifferenceLine, ProviderInventory, RemarkLine, SLOW_REQUEST_MAX};
 use ha_api::{ErrorCode, Problem};
 use policies::{
     ClusterState, Command, Differences, Documents, Provider, ProviderCapability, ProviderId, Remark, first_of,
@@ -69,7 +69,7 @@ async fn compare(
 }
 
 async fn read_cloud_inventory(state: &ApiState, name: &ProviderId) -> Result<CloudInventory, Problem> {
-    let deadline = Instant::now() + INVENTORY_TIME_MAX;
+    let deadline = Instant::now() + SLOW_REQUEST_MAX;
     let cloud_inventory =
         state.query_runtime(|reply| RuntimeQuery::CloudInventory(name.clone(), deadline, reply)).await?;
     cloud_inventory.map_err(|message| {

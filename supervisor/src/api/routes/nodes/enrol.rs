@@ -8,12 +8,12 @@ use crate::base::clock;
 use agent_protocol::join::{Code, Ticket};
 use axum::Json;
 use axum::extract::{Path, State};
-use fencing::{Bmc, check, ipmi};
+use fencing::{Bmc, check, ipmi, redfish};
 use ha_api::Problem;
 use ha_api::base::time;
-use ha_api::types::{BmcCheckRequest, HeartbeatAddress, JoinCodeRequest, JoinCodeResponse};
+use ha_api::types::{BmcCheckRequest, HeartbeatAddress, JoinCodeRequest, JoinCodeResponse, SLOW_REQUEST_MAX};
 use policies::model::access::{AccessChange, JOIN_CODE_TTL_MAX};
-use policies::{Command, DeviceCheck, Identity, LevelRule, NodeId, Wall};
+use policies::{Command, DeviceCheck, FenceDevice, Identity, LevelRule, NodeId, Wall};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -24,19 +24,36 @@ pub(super) fn register(table: &mut RouteTable) {
 }
 
 /// Logs in to a BMC and reads its power state and GUID. Does not change power or store anything.
+///
+/// Of an https BMC without `ca` or `fingerprint` it reads only the fingerprint.
 #[utoipa::path(post, path = "/v1/bmc-check", request_body = BmcCheckRequest, responses((status = 200, body = DeviceCheck)))]
 async fn check_bmc(
     State(state): State<ApiState>,
     JsonBody(BmcCheckRequest { device, guid }): JsonBody<BmcCheckRequest>,
 ) -> Json<DeviceCheck> {
-    // Time out early, so that a hanging BMC is reported before the request itself times out.
-    let deadline = Instant::now() + Duration::from_millis(state.config.api.request_time_max.0) * 3 / 4;
+    let begun = Instant::now();
+    let handshake_max = Duration::from_millis(state.config.api.request_time_max.0) * 3 / 4;
+
     let expected = Identity { guid: guid.as_deref().map(ha_api::base::guid::normalize), serial: None };
     let (password, port) = (device.password().map_or("", |it| &it.0), ipmi::Port::new());
     Json(match Bmc::from(&device, password.as_bytes(), &port) {
-        Ok(bmc) => check::check(&bmc, device.place(), &expected, deadline).await,
-        Err(reason) => check::refused(device.place(), &reason),
+        Ok(bmc) => check::check(&bmc, device.place(), &expected, begun + SLOW_REQUEST_MAX).await,
+        Err(reason) => {
+            with_fingerprint(check::refused(device.place(), &reason), &device, begun + handshake_max).await
+        }
     })
+}
+
+async fn with_fingerprint(refused: DeviceCheck, device: &FenceDevice, deadline: Instant) -> DeviceCheck {
+    let FenceDevice::Redfish { url, ca: None, fingerprint: None, .. } = device else { return refused };
+    if !url.starts_with("https://") {
+        return refused;
+    }
+
+    match redfish::fingerprint(url, deadline).await {
+        Ok(shown) => DeviceCheck { fingerprint: Some(shown), ..refused },
+        Err(error) => check::failed(device.place(), error),
+    }
 }
 
 /// Returns the address at which this member receives heartbeats.

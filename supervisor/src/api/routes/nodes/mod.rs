@@ -13,10 +13,10 @@ use crate::api::http::table::prelude::*;
 use crate::api::http::tenant::facts;
 use axum::Json;
 use axum::extract::{Path, Query};
-use ha_api::Problem;
 use ha_api::types::{
     Committed, DrainRequest, ExpiringRequest, NodeDetail, NodeLine, ReasonRequest, ToggleRequest,
 };
+use ha_api::{ErrorCode, Problem};
 use policies::{ClusterState, Command, LevelRule, NodeId, Object, Pause};
 
 pub(super) fn register(table: &mut RouteTable) {
@@ -30,6 +30,8 @@ pub(super) fn register(table: &mut RouteTable) {
     table.add(routes!(fence), Operator, Closed, Leader);
     table.add(routes!(confirm_off), Operator, Closed, Leader);
     table.add(routes!(release), Operator, Closed, Leader);
+    table.add(routes!(acknowledge), Operator, Closed, Leader);
+    table.add(routes!(drill_watchdog), Operator, Closed, Leader);
     console::register(table);
     enrol::register(table);
     fence_check::register(table);
@@ -158,4 +160,30 @@ async fn confirm_off(Path(name): Path<String>, order: OrderContext) -> Result<Js
 async fn release(Path(name): Path<String>, order: OrderContext) -> Result<Json<Committed>, Problem> {
     let node = parse(&name)?;
     order.propose(|reason| Command::Release { node, reason }).await
+}
+
+/// Accepts the hardware fault that a node's BMC reports now. It counts again when it gets worse or has a new cause.
+#[utoipa::path(post, path = "/v1/nodes/{name}/acknowledge", params(("name" = String, Path)), request_body = ReasonRequest, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
+async fn acknowledge(Path(name): Path<String>, order: OrderContext) -> Result<Json<Committed>, Problem> {
+    let node = parse(&name)?;
+    order.propose(|reason| Command::Acknowledge { node, reason }).await
+}
+
+/// Has a spare's watchdog reset it. The result is in the node's `watchdog_drill` once it has booted.
+#[utoipa::path(post, path = "/v1/nodes/{name}/drill-watchdog", params(("name" = String, Path)), request_body = ReasonRequest, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
+async fn drill_watchdog(
+    Call(state, caller): Call,
+    Path(name): Path<String>,
+    JsonBody(ReasonRequest { reason }): JsonBody<ReasonRequest>,
+) -> Result<Json<Committed>, Problem> {
+    let (node, reason): (NodeId, _) = (parse(&name)?, validate_reason(&reason)?);
+
+    if let Some(why) = facts(&state, &caller, |facts| facts.view.needed.get(&node).cloned()).await? {
+        return Err(Problem::new(
+            ErrorCode::NotYet,
+            why.to_string(),
+            "run the drill when all members are up",
+        ));
+    }
+    propose(&state, &caller, Command::DrillWatchdog { node, reason }).await
 }

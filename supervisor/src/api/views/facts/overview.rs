@@ -93,6 +93,9 @@ impl Facts<'_> {
             |it: &&InstanceRecord| self.state.is_stopped(it) && !unprotected.contains_key(&it.instance.name);
         let stopped = self.state.instances.values().filter(is_stopped).count() as u64;
 
+        let active_nodes = self.state.instances.values().filter_map(|it| self.state.nodes.get(&it.node));
+        let leases = active_nodes.filter_map(|it| self.state.watchdog_times(it));
+
         let line = |(name, problem)| AttentionItem {
             about: format!("instance/{name}"),
             ..AttentionItem::of(problem)
@@ -103,6 +106,7 @@ impl Facts<'_> {
             finished: finished.take(FINISHED_MAX).collect(),
             last_event_at: None,
             stopped,
+            shortest_lease: leases.map(|it| it.lease).min(),
         }
     }
 }

@@ -112,6 +112,9 @@ pub(crate) fn reason(waiting: Waiting) -> Waiting {
         | Waiting::NotBlocklisted { node: _, provider: _ }
         | Waiting::BlocklistUnread { node: _, provider: _ }
         | Waiting::StillRunning { node: _ }
+        | Waiting::Watchdog { node: _, wait: _ }
+        | Waiting::LeaseStillGranted { node: _ }
+        | Waiting::WatchdogFailed { node: _ }
         | Waiting::FileSystemCheck { node: _ }
         | Waiting::SparesTesting { node: _, dependency: _ }
         | Waiting::Recovering { node: _, max: _ }

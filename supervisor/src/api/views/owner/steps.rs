@@ -106,6 +106,7 @@ fn confirmation(seen: &Confirmation) -> Confirmation {
         Confirmation::OffTwice { already, took } => Confirmation::OffTwice { already: *already, took: *took },
         Confirmation::On => Confirmation::On,
         Confirmation::Accepted => Confirmation::Accepted,
+        Confirmation::Assumed(times) => Confirmation::Assumed(*times),
         Confirmation::Diagnosed(lines) => Confirmation::Diagnosed(console_lines(lines).into()),
         Confirmation::ReadBack(_) => Confirmation::ReadBack("the intended state".to_owned()),
         Confirmation::Asked(_) => Confirmation::Asked("its provider cannot prove it".to_owned()),

@@ -40,6 +40,9 @@ pub struct Site {
     /// From the carrier of a clients' link until its switch port forwards.
     pub port_delay_ms: u64,
     pub policy: Preset,
+    /// Each node's watchdog is its last fencing level. Real programs play the site without them.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_watchdogs: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -161,6 +164,7 @@ impl Site {
             port_delay_ms: *dice.one_of(&[0, 5_000]),
             policy: if dice.chance(850) { Preset::Cautious } else { Preset::Quick },
             has_default_router: dice.chance(600),
+            has_watchdogs: dice.chance(250),
         }
     }
 
@@ -327,8 +331,9 @@ impl fmt::Display for Site {
         }
         write!(
             f,
-            "policy {:?}, pair: {}, gateway: {}, default router: {}; a BMC takes {} s, a boot {} s, a port {} s",
+            "policy {:?}, watchdogs: {}, pair: {}, gateway: {}, default router: {}; a BMC takes {} s, a boot {} s, a port {} s",
             self.policy,
+            self.has_watchdogs,
             self.has_pair,
             self.has_gateway,
             self.has_default_router,

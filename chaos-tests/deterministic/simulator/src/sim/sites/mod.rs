@@ -19,7 +19,9 @@ mod script;
 
 pub use judge::KNOWN_PREFIX;
 pub(super) use player::{Player, TICK};
-pub(super) use script::{describe, furnish, orders_for_cold_spares, script};
+pub(super) use script::{
+    describe, do_all_watchdogs_count, furnish, order_for_watchdogs, orders_for_cold_spares, script,
+};
 
 /// What a few hundred seeds must have reached.
 pub const INTERESTING: [&str; 4] = [POWER_OFF, TAKEOVER, PROTECTION_TESTED, OPERATOR_MOUNT];

@@ -8,10 +8,12 @@ use crate::sim::small_modes::rack;
 use crate::sim::world::WorldState;
 use core::net::{IpAddr, Ipv4Addr};
 use core::num::NonZeroU16;
+use emulated_node::EmulatedWatchdog;
 use operator::Dice;
 use policies::{
-    Address, CheckMethod, CheckTiming, Cidr, Command, Documents, MemberId, Mount, NodeId, Policy,
-    PolicyDocument, PolicyId, PowerAction, Provider, ProviderKind, ServiceCheck, SharedVolume, Volume, Wwid,
+    Address, CheckMethod, CheckTiming, Cidr, ClusterState, Command, Documents, MemberId, Mount, NodeId,
+    NodeRecord, Policy, PolicyDocument, PolicyId, PowerAction, Provider, ProviderKind, ServiceCheck,
+    SharedVolume, Volume, Wwid,
 };
 
 pub(super) const UNIT: &str = "db.service";
@@ -97,6 +99,7 @@ pub(in crate::sim) fn describe(site: &Site, documents: &mut Documents) {
 
     for (number, (node, machine)) in documents.nodes.iter_mut().zip(&site.machines).enumerate() {
         node.member = machine.member.map(MemberId);
+        node.watchdog.fence = site.has_watchdogs;
         node.ports.clear();
         node.domains.clear();
         if site.has_pair && number < 2 {
@@ -113,7 +116,9 @@ pub(in crate::sim) fn furnish(site: &Site, world: &mut WorldState) {
 
     for node in &nodes(site) {
         let wwids = (0..VOLUMES.len()).map(|number| (volume(number), wwid(number)));
-        world.holder(node).node.machine.wwids.extend(wwids);
+        let emulated = &mut world.holder(node).node;
+        emulated.machine.wwids.extend(wwids);
+        emulated.watchdog = site.has_watchdogs.then(|| EmulatedWatchdog::new(emulated.boot()));
     }
 }
 
@@ -123,4 +128,37 @@ pub(in crate::sim) fn orders_for_cold_spares(site: &Site) -> Vec<Command> {
     let reason = || "a cold spare".to_owned();
     cold.map(|(node, _)| Command::ManualPower { node, action: PowerAction::PowerOff, reason: reason() })
         .collect()
+}
+
+/// The operator's next order on the way to a site whose watchdogs all count. `None` while there is only to wait.
+/// The first node can be drilled only while the service is elsewhere.
+pub(in crate::sim) fn order_for_watchdogs(site: &Site, state: &ClusterState) -> Option<Command> {
+    let (nodes, reason) = (nodes(site), "set-up".to_owned());
+    let (instance, record) = state.instances.iter().next()?;
+    let is_drilling = |it: &NodeRecord| it.watchdog_drill.as_ref().is_some_and(|it| it.result.is_none());
+    if state.running().next().is_some() || record.evacuate.is_some() || state.nodes.values().any(is_drilling)
+    {
+        return None;
+    }
+
+    let undrilled = nodes.iter().rfind(|it| state.nodes[*it].watchdog_drill.is_none());
+    let to = match undrilled {
+        Some(node) if *node != record.node => {
+            return Some(Command::DrillWatchdog { node: node.clone(), reason });
+        }
+        Some(_) => &nodes[1],
+        None => &nodes[0],
+    };
+    (*to != record.node).then(|| Command::Move {
+        instance: instance.clone(),
+        to: Some(to.clone()),
+        reason,
+        ends_users: false,
+    })
+}
+
+pub(in crate::sim) fn do_all_watchdogs_count(site: &Site, state: &ClusterState) -> bool {
+    let is_home =
+        state.instances.values().all(|it| it.node == nodes(site)[0]) && state.running().next().is_none();
+    is_home && state.nodes.values().all(|it| state.watchdog_times(it).is_some())
 }

@@ -9,7 +9,7 @@
 
 use nix::errno::Errno;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use std::collections::BTreeMap;
 
 /// The number of the root directory (FUSE_ROOT_ID).

@@ -7,8 +7,10 @@
 use super::disk_model::{DiskFaults, DiskModel, PowerLoss, Stat};
 use demo::harness::error::{HarnessError, system};
 use fuser::{
-    BackgroundSession, FileAttr, FileType, Filesystem, MountOption, ReplyAttr, ReplyCreate, ReplyData,
-    ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyOpen, ReplyStatfs, ReplyWrite, Request, TimeOrNow, consts,
+    BackgroundSession, Config, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation, INodeNo,
+    LockOwner, Mode, MountOption, OpenFlags, Owner, RenameFlags, ReplyAttr, ReplyCreate, ReplyData,
+    ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyOpen, ReplyStatfs, ReplyWrite, Request, SecurityContext,
+    SetAttr, WriteFlags,
 };
 use nix::errno::Errno;
 use nix::mount::{MntFlags, umount2};
@@ -84,9 +86,11 @@ impl MountedDisk {
         let failed = |doing: &str| system(format!("{doing} {}", at.display()));
         std::fs::create_dir_all(at).map_err(failed("make directory"))?;
         let disk = FaultyDisk::default();
-        let options = [MountOption::FSName(FS_NAME.to_owned()), MountOption::DefaultPermissions];
+        let mut options = Config::default();
+        options.mount_options =
+            vec![MountOption::FSName(FS_NAME.to_owned()), MountOption::DefaultPermissions];
         let session =
-            fuser::spawn_mount2(FuseServer(disk.clone()), at, &options).map_err(failed("mount a disk at"))?;
+            fuser::spawn_mount(FuseServer(disk.clone()), at, &options).map_err(failed("mount a disk at"))?;
         Ok(MountedDisk { disk, at: at.to_owned(), session: Some(session) })
     }
 }
@@ -105,7 +109,7 @@ struct FuseServer(FaultyDisk);
 fn attributes(stat: Stat) -> FileAttr {
     let Stat { number, directory, size, mode } = stat;
     FileAttr {
-        ino: number,
+        ino: INodeNo(number),
         size,
         blocks: size.div_ceil(512),
         atime: UNIX_EPOCH,
@@ -127,60 +131,51 @@ fn name(name: &OsStr) -> Result<&str, Errno> {
     name.to_str().ok_or(Errno::EINVAL)
 }
 
-fn permissions(mode: u32) -> u16 {
-    u16::try_from(mode & 0o7777).unwrap_or(0o600)
+fn permissions(mode: Mode) -> u16 {
+    mode.bits() & 0o7777
 }
 
-fn offset(offset: i64) -> Result<u64, Errno> {
-    u64::try_from(offset).map_err(|_| Errno::EINVAL)
+fn to_fuse(errno: Errno) -> fuser::Errno {
+    fuser::Errno::from_i32(errno as i32)
 }
 
 fn done(reply: ReplyEmpty, result: Result<(), Errno>) {
     match result {
         Ok(()) => reply.ok(),
-        Err(errno) => reply.error(errno as i32),
+        Err(errno) => reply.error(to_fuse(errno)),
     }
 }
 
 fn entry(reply: ReplyEntry, result: Result<Stat, Errno>) {
     match result {
-        Ok(stat) => reply.entry(&NOTHING_REMEMBERED, &attributes(stat), 0),
-        Err(errno) => reply.error(errno as i32),
+        Ok(stat) => reply.entry(&NOTHING_REMEMBERED, &attributes(stat), Generation(0)),
+        Err(errno) => reply.error(to_fuse(errno)),
     }
 }
 
 fn attr(reply: ReplyAttr, result: Result<Stat, Errno>) {
     match result {
         Ok(stat) => reply.attr(&NOTHING_REMEMBERED, &attributes(stat)),
-        Err(errno) => reply.error(errno as i32),
+        Err(errno) => reply.error(to_fuse(errno)),
     }
 }
 
 impl Filesystem for FuseServer {
-    fn lookup(&mut self, _: &Request<'_>, parent: u64, of: &OsStr, reply: ReplyEntry) {
+    fn lookup(&self, _: &Request, INodeNo(parent): INodeNo, of: &OsStr, reply: ReplyEntry) {
         entry(reply, name(of).and_then(|of| self.0.platter().find(parent, of)));
     }
 
-    fn getattr(&mut self, _: &Request<'_>, number: u64, _: Option<u64>, reply: ReplyAttr) {
+    fn getattr(&self, _: &Request, INodeNo(number): INodeNo, _: Option<FileHandle>, reply: ReplyAttr) {
         attr(reply, self.0.platter().stat(number));
     }
 
     fn setattr(
-        &mut self,
-        _: &Request<'_>,
-        number: u64,
-        mode: Option<u32>,
-        _: Option<u32>,
-        _: Option<u32>,
-        size: Option<u64>,
-        _: Option<TimeOrNow>,
-        _: Option<TimeOrNow>,
-        _: Option<SystemTime>,
-        _: Option<u64>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<u32>,
+        &self,
+        _: &Request,
+        INodeNo(number): INodeNo,
+        SetAttr { mode, size, .. }: SetAttr,
+        _: Option<FileHandle>,
+        _: bool,
         reply: ReplyAttr,
     ) {
         let mut platter = self.0.platter();
@@ -189,48 +184,68 @@ impl Filesystem for FuseServer {
         attr(reply, set.and_then(|()| platter.stat(number)));
     }
 
-    fn open(&mut self, _: &Request<'_>, _: u64, _: i32, reply: ReplyOpen) {
-        reply.opened(0, consts::FOPEN_DIRECT_IO);
+    fn open(&self, _: &Request, _: INodeNo, _: OpenFlags, _: bool, reply: ReplyOpen) {
+        reply.opened(FileHandle(0), FopenFlags::FOPEN_DIRECT_IO);
     }
 
     fn create(
-        &mut self,
-        _: &Request<'_>,
-        parent: u64,
+        &self,
+        _: &Request,
+        INodeNo(parent): INodeNo,
         of: &OsStr,
-        mode: u32,
-        _: u32,
-        _: i32,
+        mode: Mode,
+        _: Mode,
+        _: OpenFlags,
+        _: bool,
+        _: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyCreate,
     ) {
         match name(of).and_then(|of| self.0.platter().make_file(parent, of, permissions(mode))) {
             Ok(stat) => {
-                reply.created(&NOTHING_REMEMBERED, &attributes(stat), 0, 0, consts::FOPEN_DIRECT_IO);
+                reply.created(
+                    &NOTHING_REMEMBERED,
+                    &attributes(stat),
+                    Generation(0),
+                    FileHandle(0),
+                    FopenFlags::FOPEN_DIRECT_IO,
+                );
             }
-            Err(errno) => reply.error(errno as i32),
+            Err(errno) => reply.error(to_fuse(errno)),
         }
     }
 
-    fn mkdir(&mut self, _: &Request<'_>, parent: u64, of: &OsStr, mode: u32, _: u32, reply: ReplyEntry) {
+    fn mkdir(
+        &self,
+        _: &Request,
+        INodeNo(parent): INodeNo,
+        of: &OsStr,
+        mode: Mode,
+        _: Mode,
+        _: Owner,
+        _: &[SecurityContext<'_>],
+        reply: ReplyEntry,
+    ) {
         entry(reply, name(of).and_then(|of| self.0.platter().make_directory(parent, of, permissions(mode))));
     }
 
-    fn unlink(&mut self, _: &Request<'_>, parent: u64, of: &OsStr, reply: ReplyEmpty) {
+    fn unlink(&self, _: &Request, INodeNo(parent): INodeNo, of: &OsStr, reply: ReplyEmpty) {
         done(reply, name(of).and_then(|of| self.0.platter().remove(parent, of)));
     }
 
-    fn rmdir(&mut self, _: &Request<'_>, parent: u64, of: &OsStr, reply: ReplyEmpty) {
+    fn rmdir(&self, _: &Request, INodeNo(parent): INodeNo, of: &OsStr, reply: ReplyEmpty) {
         done(reply, name(of).and_then(|of| self.0.platter().remove(parent, of)));
     }
 
     fn rename(
-        &mut self,
-        _: &Request<'_>,
-        parent: u64,
+        &self,
+        _: &Request,
+        INodeNo(parent): INodeNo,
         of: &OsStr,
-        new_parent: u64,
+        INodeNo(new_parent): INodeNo,
         new: &OsStr,
-        _: u32,
+        _: RenameFlags,
+        _: Option<Owner>,
         reply: ReplyEmpty,
     ) {
         let names = name(of).and_then(|of| Ok((of, name(new)?)));
@@ -238,69 +253,76 @@ impl Filesystem for FuseServer {
     }
 
     fn read(
-        &mut self,
-        _: &Request<'_>,
-        number: u64,
-        _: u64,
-        at: i64,
+        &self,
+        _: &Request,
+        INodeNo(number): INodeNo,
+        _: FileHandle,
+        at: u64,
         size: u32,
-        _: i32,
-        _: Option<u64>,
+        _: OpenFlags,
+        _: Option<LockOwner>,
         reply: ReplyData,
     ) {
         let platter = self.0.platter();
         let length = usize::try_from(size).unwrap_or(usize::MAX);
-        match offset(at).and_then(|at| platter.read(number, at, length)) {
+        match platter.read(number, at, length) {
             Ok(bytes) => reply.data(bytes),
-            Err(errno) => reply.error(errno as i32),
+            Err(errno) => reply.error(to_fuse(errno)),
         }
     }
 
     fn write(
-        &mut self,
-        _: &Request<'_>,
-        number: u64,
-        _: u64,
-        at: i64,
+        &self,
+        _: &Request,
+        INodeNo(number): INodeNo,
+        _: FileHandle,
+        at: u64,
         bytes: &[u8],
-        _: u32,
-        _: i32,
-        _: Option<u64>,
+        _: WriteFlags,
+        _: OpenFlags,
+        _: Option<LockOwner>,
         reply: ReplyWrite,
     ) {
-        match offset(at).and_then(|at| self.0.platter().write(number, at, bytes)) {
+        match self.0.platter().write(number, at, bytes) {
             Ok(()) => reply.written(u32::try_from(bytes.len()).unwrap_or(u32::MAX)),
-            Err(errno) => reply.error(errno as i32),
+            Err(errno) => reply.error(to_fuse(errno)),
         }
     }
 
-    fn flush(&mut self, _: &Request<'_>, _: u64, _: u64, _: u64, reply: ReplyEmpty) {
+    fn flush(&self, _: &Request, _: INodeNo, _: FileHandle, _: LockOwner, reply: ReplyEmpty) {
         reply.ok();
     }
 
-    fn fsync(&mut self, _: &Request<'_>, number: u64, _: u64, _: bool, reply: ReplyEmpty) {
+    fn fsync(&self, _: &Request, INodeNo(number): INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
         self.0.sync(Some((number, reply)));
     }
 
-    fn fsyncdir(&mut self, _: &Request<'_>, number: u64, _: u64, _: bool, reply: ReplyEmpty) {
+    fn fsyncdir(&self, _: &Request, INodeNo(number): INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
         done(reply, self.0.platter().sync_directory(number));
     }
 
-    fn statfs(&mut self, _: &Request<'_>, _: u64, reply: ReplyStatfs) {
+    fn statfs(&self, _: &Request, _: INodeNo, reply: ReplyStatfs) {
         reply.statfs(BLOCKS, BLOCKS / 2, BLOCKS / 2, BLOCKS, BLOCKS / 2, 4096, 255, 4096);
     }
 
-    fn readdir(&mut self, _: &Request<'_>, number: u64, _: u64, from: i64, mut reply: ReplyDirectory) {
+    fn readdir(
+        &self,
+        _: &Request,
+        INodeNo(number): INodeNo,
+        _: FileHandle,
+        from: u64,
+        mut reply: ReplyDirectory,
+    ) {
         let listed = self.0.platter().list(number);
-        let (listed, from) = match listed.and_then(|listed| Ok((listed, offset(from)?))) {
-            Ok(found) => found,
-            Err(errno) => return reply.error(errno as i32),
+        let listed = match listed {
+            Ok(listed) => listed,
+            Err(errno) => return reply.error(to_fuse(errno)),
         };
         let dots = [".", ".."].map(|dot| (dot.to_owned(), number, FileType::Directory));
         let items = listed.into_iter().map(|(name, stat)| (name, stat.number, attributes(stat).kind));
         let skipped = usize::try_from(from).unwrap_or(usize::MAX);
         for (next, (name, number, kind)) in (1..).zip(dots.into_iter().chain(items)).skip(skipped) {
-            if reply.add(number, next, kind, name) {
+            if reply.add(INodeNo(number), next, kind, name) {
                 break;
             }
         }

@@ -8,7 +8,7 @@ use demo::harness::error::HarnessError;
 use demo::harness::wait::WaitStatus;
 use demo::rack::Fault;
 use policies::MemberId;
-use rand::Rng;
+use rand::RngExt;
 use std::time::Duration;
 
 /// Acknowledged orders by which a cluster shows that it works.

@@ -36,8 +36,13 @@ fn node_level(node: &Node) -> Level {
     let mut agents = node.fencing.iter().flat_map(FenceDevice::agents);
     let uses_agent =
         |device: &FenceDevice| device.is_agent() || device.bmc().is_some_and(FenceDevice::is_agent);
+    let ignores_chassis = |device: &FenceDevice| {
+        matches!(device.bmc(), Some(FenceDevice::Redfish { ignore_chassis: true, .. }))
+    };
 
-    if has_service_keys || agents.any(AgentDevice::needs_level_3) {
+    if node.fencing.iter().any(ignores_chassis) || !node.watchdog.is_empty() {
+        Level::APPROVALS
+    } else if has_service_keys || agents.any(AgentDevice::needs_level_3) {
         Level::SERVICES
     } else if node.fencing.iter().any(uses_agent) {
         Level::PROOFS

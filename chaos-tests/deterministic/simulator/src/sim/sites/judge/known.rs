@@ -53,8 +53,8 @@ pub(super) fn limit_of_product(rule: &str, evidence: Evidence<'_>) -> Option<&'s
             "known: nothing is moved while systemd stalls",
         ),
         (
-            is_promised && home_had(&[Defect::BmcDown]),
-            "known: a server that dies with its BMC waits for a person",
+            is_promised && home_had(&[Defect::BmcDown]) && !site.has_watchdogs,
+            "known: without a watchdog, a server that dies with its BMC waits for a person",
         ),
         (
             is_promised

@@ -6,6 +6,7 @@
 //! | `sharing` | no volume and no address is in use on two machines by our action |
 //! | `writes` | no acknowledged write is lost |
 //! | `power-off` | a machine loses power only by order, or if it could not be asked to stop, or could not stop |
+//! | `reset` | a watchdog resets only a machine that hangs or cannot let go |
 //! | `service` | the client is served in time while some node could serve |
 //! | `status` | an outage is critical |
 
@@ -13,6 +14,7 @@ mod history;
 mod known;
 mod observation;
 mod power_off;
+mod reset;
 mod service;
 mod sharing;
 mod status;
@@ -100,6 +102,7 @@ impl Judge {
             ("sharing", self.sharing.check(evidence)),
             ("writes", self.writes.check(now)),
             ("power-off", self.power_off.check(evidence)),
+            ("reset", reset::check(evidence)),
         ];
         for (rule, result) in of_safety {
             findings.extend(result.err().map(|what| Finding { rule, what, known: None }));

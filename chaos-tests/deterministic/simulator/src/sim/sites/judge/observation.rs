@@ -32,6 +32,8 @@ pub(in crate::sim) struct MachineState {
     pub is_asked_to_stop: bool,
     /// What its BMC has been told since the last observation.
     pub command: Option<Power>,
+    /// Its watchdog has reset it since the last observation.
+    pub was_reset: bool,
     pub standing: Standing,
 }
 

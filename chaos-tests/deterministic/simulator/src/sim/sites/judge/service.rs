@@ -18,6 +18,8 @@ const FAILED_MAX: usize = 2;
 const RECOVERY_TIME: u64 = 120_000;
 /// What it takes at most until a node with a dead port is told to ask a witness.
 const WITNESS_TIME: u64 = 5_000;
+/// What a fence by the watchdog takes with the default times.
+const WATCHDOG_TIME: u64 = 36_000;
 /// A holder starts a unit that an operator has stopped after this.
 const STOPPED_UNIT_TIME: u64 = 60_000;
 
@@ -76,6 +78,10 @@ impl ServiceRule {
         let outage_began = history.outage_began.unwrap_or(began);
         if machines_with(outage_began, &[Defect::Booting]) > 0 {
             limit += site.boot_ms;
+        }
+
+        if site.has_watchdogs && machines_with(outage_began, &[Defect::BmcDown]) > 0 {
+            limit += WATCHDOG_TIME;
         }
 
         let lately = outage_began.saturating_sub(RETURN_TIME);
@@ -159,7 +165,7 @@ fn can_fail_over(Evidence { now, site, .. }: Evidence<'_>) -> bool {
     let is_suspended = nodes.iter().filter(has_failed).count() > FAILED_MAX;
 
     let is_unprovable = |it: &MachineState| it.standing.is_fenced && it.has(Defect::BmcDown);
-    let lacks_proof = home.has(Defect::BmcDown) || nodes.iter().any(is_unprovable);
+    let lacks_proof = !site.has_watchdogs && (home.has(Defect::BmcDown) || nodes.iter().any(is_unprovable));
 
     let votes =
         |(number, it): &(usize, &MachineState)| *number != now.home && it.runs_member && !it.is_silent();

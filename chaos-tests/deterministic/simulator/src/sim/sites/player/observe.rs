@@ -102,6 +102,7 @@ impl Player {
     fn read_node(&self, world: &mut WorldState, number: usize, state: &mut MachineState) {
         let node = &self.nodes[number];
         state.command = world.machine(node).last_command.take();
+        state.was_reset = std::mem::take(&mut world.machine(node).was_reset);
 
         let holder = &world.holders.nodes[node];
         let (machine, faults) = (&holder.node.machine, &self.faults);

@@ -1,0 +1,73 @@
+"""Sets the site up, follows the page, and plays the trials. `run` starts this in new namespaces, whose end also ends the machines."""
+
+import os
+import shutil
+import signal
+import sys
+from collections.abc import Callable
+from contextlib import closing
+from pathlib import Path
+
+from drbd.pair import Pair
+from drbd.reader import Reader, commands_of
+from drbd.trials import let_client_in
+from proofs.machine import WORK
+from rig import wait
+from rig.checks import Failed, require
+from rig.commands import shell
+from service.client import Client
+from service.cluster import NO_BRAKES
+from service.site import REPOSITORY
+
+from . import trials
+from .site import DrbdPair, LunPair
+
+SITES: dict[str, type[LunPair | DrbdPair]] = {"lun": LunPair, "drbd": DrbdPair}
+TRIALS: dict[str, Callable[[Pair, Client], None]] = {
+    "restarts": trials.programs_restart,
+    "power": trials.power_is_lost,
+    "cut": trials.node_is_cut_off,
+    "holder": trials.holder_is_stopped,
+    "frozen": trials.kernel_freezes,
+    "unmount": trials.unmount_hangs,
+    "leader": trials.leader_loses_power,
+    "switch": trials.switch_is_down,
+    "nowayout": trials.watchdog_cannot_be_disarmed,
+    "no-bmc": trials.without_bmcs,
+}
+
+
+def main(programs: str, storage: str, *names: str) -> None:
+    require(os.getpid() == 1, "this needs its own namespaces; start it with chaos-tests/system/watchdog/run")
+    require(set(names) <= set(TRIALS), f"the trials are: {' '.join(TRIALS)}")
+
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    wait.USUAL.seconds = 900
+    logs = REPOSITORY / "target/watchdog" / storage
+    if logs.exists():
+        shutil.rmtree(logs)
+    shell(f"ip link set lo up; mount -t tmpfs -o mode=755 none /run; mkdir -p {WORK} {logs}")
+
+    pair = SITES[storage](Path(programs), logs)
+    try:
+        pair.set_up()
+        let_client_in(pair)
+        Reader(pair).follow(commands_of("devices/watchdog.md", "Set it up"))
+        print("ok: the page works as written")
+
+        # This changes no time of a failover, and only lets one follow another.
+        pair.hactl(f"policy set cautious {NO_BRAKES} spares.strikes_within=1m --reason test")
+        for bmc in pair.bmcs.values():
+            bmc.process.send_signal(signal.SIGSTOP)
+
+        with closing(Client(connect_seconds=1, answer_seconds=10, pause_seconds=0.2)) as client:
+            for name in names or TRIALS:
+                TRIALS[name](pair, client)
+    except Failed:
+        print(pair.hactl("status", check=False), pair.hactl("events --limit 30", check=False), sep="\n")
+        raise
+    finally:
+        pair.save_logs()
+
+
+main(*sys.argv[1:])
