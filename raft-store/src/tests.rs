@@ -10,7 +10,7 @@ use crate::storage::identity::{self, OpenError, StoreDir};
 use crate::storage::log::RaftLog;
 use crate::storage::machine::StateMachine;
 use openraft::testing::log::{StoreBuilder, Suite};
-use openraft::{EntryPayload, RaftLogReader, StorageError};
+use openraft::{RaftLogReader, StorageError};
 use policies::{Command, Level, MemberId, Millis, Proposal, Wall};
 use redb::ReadableTable;
 use std::collections::{BTreeMap, BTreeSet};
@@ -138,24 +138,6 @@ async fn our_own_committed_vote_comes_back_uncommitted_and_anybody_elses_as_it_w
     assert_eq!(log.read_vote().await.unwrap(), Some(openraft::Vote::new(7, ME.0)));
     disk.save_vote(Vote { term: 8, member: 1, committed: true }).await.unwrap();
     assert_eq!(log.read_vote().await.unwrap(), Some(openraft::Vote::new_committed(8, 1)));
-}
-
-/// Only a leader on openraft 0.9 writes a joint membership for one more voter.
-#[tokio::test(flavor = "multi_thread")]
-async fn repeating_a_promotion_finishes_the_joint_membership_of_an_older_release() {
-    let mut cluster = crate::common::Cluster::new(2).await;
-    cluster.spawn(3).await;
-    let leader = &cluster.leader().await.store;
-    leader.add_learner(cluster.node(3).member()).await.unwrap();
-    let joint = StoredMembers {
-        voters: vec![BTreeSet::from([1, 2]), BTreeSet::from([1, 2, 3])],
-        addresses: leader.members().iter().map(|member| (member.id.0, member.to_address())).collect(),
-    };
-    leader.inner.raft.append_membership(joint.into(), EntryPayload::Blank, []).await.unwrap();
-
-    leader.promote(MemberId(3)).await.unwrap();
-    cluster.node(2).stop().await;
-    cluster.propose("m1 and m3 are a quorum").await;
 }
 
 #[test]

@@ -7,15 +7,17 @@
 
 use crate::base::clock::boottime;
 use crate::base::frame::Purpose;
-use crate::base::types::{Member, MemberAddress, Metrics, RaftLogId, RaftVote, Types, Vote};
+use crate::base::types::{Member, MemberAddress, Metrics, RaftLogId, RaftVote, StoredMembers, Types, Vote};
 use crate::net::link::{self, PeerCallError};
 use crate::store::proposals::lacks_quorum;
 use crate::store::{ProposeError, Store};
-use openraft::ChangeMembers;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
+use openraft::raft::ClientWriteResponse;
+use openraft::{ChangeMembers, EntryPayload, Membership, Precondition};
 use policies::{MemberId, Millis};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -80,13 +82,45 @@ impl Store {
         change: ChangeMembers<u64, MemberAddress>,
         retain: bool,
     ) -> Result<(), MemberError> {
+        self.write_membership(|| self.inner.raft.change_membership(change.clone(), retain)).await
+    }
+
+    /// Commits the first of the two entries that change the voters: the joint membership of the present ones and `goal`.
+    ///
+    /// openraft would add or remove one voter in a single entry, which a new leader can still truncate. But a member refuses whoever its
+    /// newest entry lacks, and the recovery from a rollback does not wait for it (`safety/rollback.rs`).
+    async fn begin_change(
+        &self,
+        goal: impl FnOnce(&BTreeSet<u64>) -> BTreeSet<u64>,
+    ) -> Result<(), MemberError> {
+        let known = Arc::clone(&self.inner.raft.metrics().borrow_watched().membership_config);
+        let present = known.membership().get_joint_config().last().cloned().unwrap_or_default();
+        let wanted = goal(&present);
+        if wanted == present {
+            return Ok(());
+        }
+
+        let addresses = known.nodes().map(|(id, address)| (*id, address.clone())).collect();
+        let joint = Membership::from(StoredMembers { voters: vec![present, wanted], addresses });
+        let append = || {
+            let is_unchanged = Precondition::LastMembershipLogId { last_membership_log_id: *known.log_id() };
+            self.inner.raft.append_membership(joint.clone(), EntryPayload::Blank, [is_unchanged])
+        };
+        self.write_membership(append).await
+    }
+
+    /// Calls `offer` until openraft takes the change, and waits for its commit.
+    async fn write_membership<F>(&self, offer: impl Fn() -> F) -> Result<(), MemberError>
+    where
+        F: Future<Output = Result<ClientWriteResponse<Types>, RaftError<Types, ClientWriteError<Types>>>>,
+    {
         let timing = self.inner.timing;
         let changed = async {
             loop {
                 if self.inner.transferring.load(Ordering::SeqCst) {
                     return Err(MemberError::Busy);
                 }
-                match self.inner.raft.change_membership(change.clone(), retain).await {
+                match offer().await {
                     Ok(written) => return self.await_membership(written.log_id).await,
                     Err(RaftError::Fatal(fatal)) => return Err(MemberError::Fatal(fatal.to_string())),
                     Err(RaftError::APIError(error)) if is_too_early(&error) => {
@@ -115,7 +149,7 @@ impl Store {
 
     /// The highest cluster level that every member, voter or not, is known to support.
     pub fn supported(&self) -> policies::Level {
-        let membership = std::sync::Arc::clone(&self.inner.raft.metrics().borrow_watched().membership_config);
+        let membership = Arc::clone(&self.inner.raft.metrics().borrow_watched().membership_config);
         membership.nodes().map(|(id, _)| self.supports(MemberId(*id))).min().flatten().unwrap_or_default()
     }
 
@@ -190,11 +224,14 @@ impl Store {
         let mut voters = self.voters();
         voters.insert(id);
         self.await_live_majority(&voters, Some(id)).await?;
-        self.change(ChangeMembers::AddVoterIds(BTreeSet::from([id.0])), true).await
+
+        let ids = BTreeSet::from([id.0]);
+        self.begin_change(|present| present | &ids).await?;
+        self.change(ChangeMembers::AddVoterIds(ids), true).await
     }
 
-    /// Finishes a pending change of the voters, if any. A leader on openraft 0.9 writes two log entries for a change, and a timeout or a new
-    /// leader can interrupt it between them. Until it is finished, every commit also needs a majority of the old voters.
+    /// Finishes a pending change of the voters, if any. A change takes two log entries, and a timeout or a new leader can interrupt it
+    /// between them. Until it is finished, every commit also needs a majority of the old voters.
     ///
     /// # Errors
     /// [`MemberError`].
@@ -226,6 +263,8 @@ impl Store {
             return Err(MemberError::LastVoter(id));
         }
         self.await_live_majority(&voters, None).await?;
+
+        self.begin_change(|present| present - &ids).await?;
         self.change(ChangeMembers::RemoveVoters(ids), false).await
     }
 

@@ -51,18 +51,40 @@ async fn repeating_an_interrupted_promotion_lets_three_voters_survive_a_failure(
     leader.add_learner(cluster.node(3).member()).await.unwrap();
     let last = cluster.propose("caught up").await;
     until("m3 has the log", || leader.progress().replicated.get(&MemberId(3)) == Some(&last)).await;
-    // Dropped before its entry is committed, as after a timeout.
+    // Dropped after its first entry, as after a timeout.
     let mut promotion = Box::pin(leader.promote(MemberId(3)));
     std::future::poll_fn(move |context| match leader.members().iter().all(|it| it.voter) {
         true => std::task::Poll::Ready(()),
         false => promotion.as_mut().poll(context).map(|end| panic!("not interrupted: {end:?}")),
     })
     .await;
-    cluster.propose("the membership is committed").await;
+    cluster.propose("the joint membership is committed").await;
 
     cluster.leader().await.store.promote(MemberId(3)).await.unwrap();
     cluster.node(2).stop().await;
     cluster.propose("m1 and m3 are a quorum").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_voter_stays_a_member_as_long_as_its_removal_can_be_undone() {
+    let cluster = Cluster::new(3).await;
+    let leader = &cluster.leader().await.store;
+    let leaving = (1..=3).map(MemberId).find(|id| *id != leader.me()).unwrap();
+    let before = cluster.propose("before").await;
+    until("the log is shown", || leader.progress().last == Some(before)).await;
+
+    // Dropped after its first entry, as after a timeout.
+    let mut removal = Box::pin(leader.remove(leaving));
+    std::future::poll_fn(move |context| match leader.progress().last > Some(before) {
+        true => std::task::Poll::Ready(()),
+        false => removal.as_mut().poll(context).map(|end| panic!("not interrupted: {end:?}")),
+    })
+    .await;
+    cluster.propose("the joint membership is committed").await;
+    assert!(leader.voters().contains(&leaving));
+
+    leader.remove(leaving).await.unwrap();
+    assert!(leader.members().iter().all(|it| it.id != leaving));
 }
 
 #[tokio::test(flavor = "multi_thread")]
