@@ -112,7 +112,7 @@ struct Process {
 }
 
 impl Process {
-    fn new(config_file: &Path, journal: Journal) -> Result<Process, String> {
+    fn new(config_file: &Path, mut journal: Journal) -> Result<Process, String> {
         let (boot, run_dir) = match Config::read(config_file) {
             Ok(config) => (config.boot, config.hold.unwrap_or_default().run_dir().to_owned()),
             Err(error) => without_config().ok_or_else(|| causes(&error))?,
@@ -123,7 +123,13 @@ impl Process {
 
         let state_file = state_file(&run_dir, boot);
         let lease = state_file.read()?.and_then(|it| it.lease);
+
+        // A lease names its own watchdog, which must be fed even if this file is unreadable.
         let armed_file = armed_file(&run_dir, boot);
+        let inherited = armed_file.read().unwrap_or_else(|error| {
+            journal.say("armed", error);
+            None
+        });
         let saved_drill = fs::read(DRILL_FILE).ok().and_then(|it| serde_json::from_slice(&it).ok());
 
         Ok(Process {
@@ -134,7 +140,7 @@ impl Process {
             asked_at: Millis(0),
             chosen: chosen_watchdog(config_file),
             armed: None,
-            inherited: armed_file.read()?.flatten(),
+            inherited: inherited.flatten(),
             armed_file,
             fault: None,
             task_file: task_file(&run_dir, boot),
