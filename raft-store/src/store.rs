@@ -556,6 +556,8 @@ fn core_config(config: &StoreSettings, fresh: bool) -> Result<openraft::Config, 
         enable_pre_vote: Some(PRE_VOTE),
         // It would campaign at once, whatever `enable_elect` says (see `campaign_later`).
         enable_leader_restore: Some(false),
+        // A member that is rolled back to after its last watermark is not detected. Without this it would never get the lost entries again.
+        allow_log_reversion: Some(true),
         ..openraft::Config::default()
     };
     core.validate().map_err(|error| OpenError::Core(causes(&error)))
