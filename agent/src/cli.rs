@@ -27,8 +27,8 @@ Usage:
       --path PATH                          as --allow-path; may be repeated
   ha-agent run --config FILE               send heartbeats; on SIGTERM or SIGINT report a shutdown and exit,
                                            on SIGHUP exit without reporting one
-  ha-agent hold --config FILE              mount the volumes, add the addresses and start the units of this node's instance;
-                                           needs root and [hold] in FILE; exiting leaves the service running
+  ha-agent hold --config FILE              mount the volumes, add the addresses and start the units of this node's instances;
+                                           needs root and [hold] in FILE; exiting leaves the services running
   ha-agent forget [--config FILE]          leave the service of a deleted instance running, for another cluster manager;
                                            stop the holder before you delete the instance (docs/from-pacemaker.md)
   ha-agent watchdog enable                 arm this machine's watchdog, so that it can be the node's last fencing level

@@ -1,8 +1,8 @@
-//! `ha-agent hold`: runs the instance that the leader assigns to this node, and no other.
+//! `ha-agent hold`: runs the instances that the leader assigns to this node, and no others.
 //!
 //! This process, the holder, connects and mounts the volumes, adds the addresses and starts the units, and undoes these steps in reverse. It
-//! never formats, and starts and mounts only what `[hold]` allows. It may be killed at any moment: the service keeps running, and the next
-//! holder process adopts it.
+//! never formats, and starts and mounts only what `[hold]` allows. It may be killed at any moment: the services keep running, and the next
+//! holder process adopts them.
 //!
 //! It asks all members for its order, by TCP at their heartbeat addresses. Without a leader it keeps and repairs what it has, and takes
 //! nothing new. After a reboot it has nothing. `cargo test -p ha-agent real::hold` runs it under systemd in namespaces, as root.
@@ -57,7 +57,7 @@ pub fn run(file: &Path, config: Config) -> Result<Infallible, String> {
 }
 
 /// Waits until the configuration has `[hold]`, without which the members do not know that this node can run instances. Returns at once if a
-/// record remains from before the section was removed, so that the node can give up its instance.
+/// record remains from before the section was removed, so that the node can give up its instances.
 fn wait_for_section(file: &Path, config: Config) -> Result<Config, String> {
     let default = HoldConfig::default();
     if config.hold.is_some() || run_dir::has_record(default.run_dir()) {
@@ -65,7 +65,7 @@ fn wait_for_section(file: &Path, config: Config) -> Result<Config, String> {
     }
     if system::unit_files::has_guards()? {
         let run_dir = RunDir::lock(default.run_dir())?;
-        system::unit_files::set_runtime(run_dir.path(), &system::unit_files::Files::new())?;
+        system::unit_files::set_runtime(run_dir.path(), &system::unit_files::Files::new(), &[])?;
         system::unit_files::set_guards(run_dir.path(), &[])?;
     }
     log_line(format_args!(

@@ -135,7 +135,7 @@ pub enum Action<Target> {
         wanted: ServiceMount,
         target: Target,
     },
-    /// Removes all permits, once the node holds nothing.
+    /// Removes the permits of all that no record names, once the instance's own names nothing. Its neighbours keep theirs.
     Clear,
 }
 
@@ -212,7 +212,7 @@ pub enum ActionError {
 }
 
 impl<Target> Action<Target> {
-    /// Steps run one at a time, and a release waits for a running one. All other actions run beside them.
+    /// An instance's steps run one at a time, and its release waits for a running one. All other actions run beside them.
     pub(crate) fn is_step(&self) -> bool {
         match self {
             Action::LocateAddress { .. }

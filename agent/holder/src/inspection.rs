@@ -1,6 +1,7 @@
 //! What the machine shows, whoever put it there.
 
 use crate::record::{PlacedAddress, VolumeConnection};
+use crate::strays::Part;
 use crate::unit::{Activity, LastStop, UnitReading};
 use core::net::IpAddr;
 use core::num::NonZeroU8;
@@ -58,18 +59,18 @@ pub struct Scope {
     pub paths: BTreeMap<MountPath, Option<VolumeConnection>>,
     /// None of these is a device that the holder itself is using.
     pub devices: BTreeMap<Device, ServiceMount>,
-    /// The mounts of the node's own instance. What belongs to them is no use of another volume.
+    /// The mounts of the node's own instances. What belongs to them is no use of another volume.
     pub own_mounts: Vec<ServiceMount>,
     /// The holder waits for observations of the devices that began later than this.
     pub devices_after: Millis,
     /// If false, [`Inspection::is_shutting_down`] and [`Inspection::is_changing_packages`] are not needed.
     pub has_instance: bool,
-    pub probes: Probes,
+    pub probes: BTreeMap<InstanceId, Probes>,
     /// The executor asks these in the background, for as long as they are listed.
     pub clients: Vec<ClientProbe>,
 }
 
-/// What the node's own instance depends on. The executor probes it in the background, for as long as it is listed.
+/// What one of the node's own instances depends on. The executor probes it in the background, for as long as it is listed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Probes {
     pub links: Vec<LinkProbe>,
@@ -111,7 +112,7 @@ pub struct NetworkSample {
     pub surroundings: Surroundings,
 }
 
-/// What the network shows of an address of the node's own instance.
+/// What the network shows of an address of one of the node's own instances.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HeldReading {
     pub sample: NetworkSample,
@@ -177,17 +178,24 @@ pub struct Inspection {
     pub mounts: BTreeMap<MountPath, Observation<MountReading>>,
     /// A device is present if anything has it mounted or open exclusively, or writes to a linked one. The sentence says what, and how to end that.
     pub devices: BTreeMap<Device, Observation<String>>,
-    /// Each reading with the time at which the newest probe began that has ended.
-    pub dependencies: BTreeMap<Dependency, (Millis, DependencyReading)>,
-    /// The failure of each probed file system: present if it has aborted or turned read-only. The sentence says which.
-    pub file_system_failures: BTreeMap<MountPath, Observation<String>>,
-    pub held: BTreeMap<IpAddr, HeldReading>,
+    /// Two instances may have volumes of the same name at different providers, so their readings are kept apart.
+    pub probed: BTreeMap<InstanceId, ProbeReadings>,
     pub clients: BTreeMap<IpAddr, ClientReading>,
     pub is_shutting_down: bool,
     /// What the process that feeds the watchdog has last written in this boot.
     pub feeder: Option<node_lease::FeederState>,
     /// dpkg or rpm is changing packages. Read only if [`Scope::has_instance`].
     pub is_changing_packages: bool,
+}
+
+/// What the [`Probes`] of one instance have found.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ProbeReadings {
+    /// Each reading with the time at which the newest probe began that has ended.
+    pub dependencies: BTreeMap<Dependency, (Millis, DependencyReading)>,
+    /// The failure of each probed file system: present if it has aborted or turned read-only. The sentence says which.
+    pub file_system_failures: BTreeMap<MountPath, Observation<String>>,
+    pub held: BTreeMap<IpAddr, HeldReading>,
 }
 
 impl Device {
@@ -245,18 +253,30 @@ impl Inspection {
         known(self.devices.get(device).filter(|it| it.at > since))
     }
 
-    /// Why a unit, address or mount point could not be read.
-    pub(crate) fn first_failure(&self) -> Option<&str> {
-        fn failure<T>(observation: &Observation<T>) -> Option<&str> {
-            match &observation.presence {
-                Presence::Unreadable(why) => Some(why),
+    pub(crate) fn probed_for(&self, instance: &InstanceId) -> &ProbeReadings {
+        static NOTHING: ProbeReadings = ProbeReadings {
+            dependencies: BTreeMap::new(),
+            file_system_failures: BTreeMap::new(),
+            held: BTreeMap::new(),
+        };
+        self.probed.get(instance).unwrap_or(&NOTHING)
+    }
+
+    /// Why one of the units, addresses and mount points that count could not be read.
+    pub(crate) fn first_failure(&self, counts: impl Fn(&Part) -> bool) -> Option<&str> {
+        fn failures<Key: Clone, T>(
+            observations: &BTreeMap<Key, Observation<T>>,
+            part: fn(Key) -> Part,
+        ) -> impl Iterator<Item = (Part, &str)> {
+            observations.iter().filter_map(move |(key, observation)| match &observation.presence {
+                Presence::Unreadable(why) => Some((part(key.clone()), why.as_str())),
                 Presence::Present(_) | Presence::Absent => None,
-            }
+            })
         }
 
-        let units = self.units.values().filter_map(failure);
-        let addresses = self.addresses.values().filter_map(failure);
-        let mounts = self.mounts.values().filter_map(failure);
-        units.chain(addresses).chain(mounts).next()
+        let units = failures(&self.units, Part::Unit);
+        let addresses = failures(&self.addresses, Part::Address);
+        let mounts = failures(&self.mounts, Part::MountPoint);
+        units.chain(addresses).chain(mounts).find(|(part, _)| counts(part)).map(|(_, why)| why)
     }
 }

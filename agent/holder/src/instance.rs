@@ -26,7 +26,7 @@ use crate::inspection::Unknown;
 use crate::lifecycle::Lifecycle;
 use crate::reachability::WitnessWatch;
 use crate::record::{Additions, HoldRecord, HoldStage, units_and_check, without_parts};
-use crate::round::Round;
+use crate::round::InstanceRound;
 use crate::tasks::Tasks;
 use crate::time::{TICK, after};
 use core::net::IpAddr;
@@ -171,11 +171,11 @@ impl<Target: Clone> HeldInstance<Target> {
     }
 
     /// Takes the probes' readings. Called in every round, whatever the order is and whichever step is running.
-    pub(crate) fn begin_round(&mut self, round: &Round<'_>) {
+    pub(crate) fn begin_round(&mut self, round: &InstanceRound<'_>) {
         self.needs_round = false;
         self.slow_stops.forget_ended(round);
 
-        let has_recovered = self.dependencies.observe(&self.probes(), round.inspection, round.now);
+        let has_recovered = self.dependencies.observe(&self.probes(), round.probed, round.now);
         self.dependencies.count_failures(self.record.fault_limits, round.now);
         if has_recovered {
             self.retry_at_once();
@@ -184,7 +184,7 @@ impl<Target: Clone> HeldInstance<Target> {
         self.record.lifecycle.note_outage(self.dependencies.has_failing_volume(), round.now);
     }
 
-    pub(crate) fn holding(&mut self, round: &Round<'_>, tasks: &Tasks<Target>) -> Holding {
+    pub(crate) fn holding(&mut self, round: &InstanceRound<'_>, tasks: &Tasks<Target>) -> Holding {
         let mut holding = self.record.holding();
         if let ServiceState::Starting { trouble: trouble @ None } = &mut holding.state {
             *trouble = self.attempt.awaited_claim.as_ref().map(AwaitedClaim::to_string);
@@ -202,8 +202,8 @@ impl<Target: Clone> HeldInstance<Target> {
         holding
     }
 
-    fn warnings(&self, round: &Round<'_>) -> Vec<String> {
-        let mut warnings = Vec::from_iter(round.instructions.forbidden.map(str::to_owned));
+    fn warnings(&self, round: &InstanceRound<'_>) -> Vec<String> {
+        let mut warnings = Vec::from_iter(round.forbidden.map(str::to_owned));
         warnings
             .extend(self.addition_error().map(|why| format!("a new mount or address is not added: {why}")));
         warnings.extend(self.housekeeping_warning());
@@ -228,7 +228,7 @@ impl<Target: Clone> HeldInstance<Target> {
     }
 
     /// Follows all of an assignment but its service, which must be admitted first.
-    pub(crate) fn follow_assignment(&mut self, assignment: &ServiceAssignment, round: &Round<'_>) {
+    pub(crate) fn follow_assignment(&mut self, assignment: &ServiceAssignment, round: &InstanceRound<'_>) {
         self.record.follow_settings(assignment);
         self.follow_restart(assignment.restart.as_ref(), round);
     }
@@ -298,12 +298,12 @@ impl<Target: Clone> HeldInstance<Target> {
     }
 
     /// The restart limits. `None` means observe only.
-    fn limits(&self, round: &Round<'_>) -> Option<Supervision> {
-        if round.instructions.forbidden.is_some() { None } else { self.record.supervision }
+    fn limits(&self, round: &InstanceRound<'_>) -> Option<Supervision> {
+        if round.forbidden.is_some() { None } else { self.record.supervision }
     }
 
     /// One round of taking, keeping or repairing the instance.
-    pub(crate) fn hold(&mut self, round: &Round<'_>, tasks: &mut Tasks<Target>) {
+    pub(crate) fn hold(&mut self, round: &InstanceRound<'_>, tasks: &mut Tasks<Target>) {
         self.follow_use_elsewhere(round);
         self.keep_listing_users(round, tasks);
 
@@ -328,7 +328,7 @@ impl<Target: Clone> HeldInstance<Target> {
     /// One round of giving everything up. `verify` has the last word. Returns true once nothing is left.
     pub(crate) fn release(
         &mut self,
-        round: &Round<'_>,
+        round: &InstanceRound<'_>,
         tasks: &mut Tasks<Target>,
         verify: impl FnOnce() -> Progress<Target>,
     ) -> bool {
@@ -354,12 +354,12 @@ impl<Target: Clone> HeldInstance<Target> {
         is_released
     }
 
-    fn may_step(&self, round: &Round<'_>, tasks: &Tasks<Target>) -> bool {
+    fn may_step(&self, round: &InstanceRound<'_>, tasks: &Tasks<Target>) -> bool {
         round.now >= self.retry_at && !tasks.has_step()
     }
 
     /// Sets up everything except starting the units.
-    fn take(&mut self, round: &Round<'_>, tasks: &mut Tasks<Target>) -> Progress<Target> {
+    fn take(&mut self, round: &InstanceRound<'_>, tasks: &mut Tasks<Target>) -> Progress<Target> {
         self.drop_surplus(round)?;
 
         if self.record.has_run() {
@@ -399,7 +399,7 @@ impl<Target: Clone> HeldInstance<Target> {
         self.add_parts(round, tasks)
     }
 
-    fn drop_surplus(&mut self, round: &Round<'_>) -> Progress<Target> {
+    fn drop_surplus(&mut self, round: &InstanceRound<'_>) -> Progress<Target> {
         // A fenced node has tried its addresses first, and stops its units even if that has failed.
         let is_fenced = matches!(self.record.stage, HoldStage::Fenced { .. });
         if let Some(late) = self.late_units().filter(|_| !is_fenced) {
@@ -412,7 +412,7 @@ impl<Target: Clone> HeldInstance<Target> {
         self.drop_surplus_volumes(round)
     }
 
-    fn conclude(&mut self, progress: Progress<Target>, round: &Round<'_>, tasks: &mut Tasks<Target>) {
+    fn conclude(&mut self, progress: Progress<Target>, round: &InstanceRound<'_>, tasks: &mut Tasks<Target>) {
         match progress {
             Ok(()) => {
                 self.attempt = Attempt::default();

@@ -1,4 +1,4 @@
-//! The decisions of a node's holder process: which step takes, repairs or releases an instance next, and what to report.
+//! The decisions of a node's holder process: which step takes, repairs or releases each instance next, and what to report.
 //!
 //! It has no I/O, clock or threads, so that the deterministic tests run the same code as `ha-agent hold`. An executor repeats:
 //!
@@ -31,14 +31,15 @@ mod unit;
 
 pub use action::{Action, ActionError, ActionResult, Outcome, STOP_MAX, VolumeReading};
 pub use check::{CheckError, CheckPace};
-pub use holder::{Decision, Holder};
+pub use holder::{Decision, Holder, describe_overlap, overlap};
 pub use inspection::{
     AddressReading, ClientProbe, ClientReading, DependencyReading, Device, HeldReading, Inspection,
-    LinkProbe, MountReading, NetworkSample, Observation, Presence, Probes, Reply, Scope, VolumeProbe,
+    LinkProbe, MountReading, NetworkSample, Observation, Presence, ProbeReadings, Probes, Reply, Scope,
+    VolumeProbe,
 };
 pub use link::{Link, Outgoing, PollResult, RESPONSE_MAX, SentPoll, TaggedOrder, sequence_at};
-pub use record::{HoldRecord, MountSource, PlacedAddress, VolumeConnection, units_and_check};
-pub use round::{CONFIRMED_FOR, Instructions, Round};
+pub use record::{HoldRecord, MountSource, NodeRecord, PlacedAddress, VolumeConnection, units_and_check};
+pub use round::{CONFIRMED_FOR, Instructions, Round, keeps_readiness};
 pub use tasks::TaskId;
 pub use time::TICK;
 pub use unit::{Activity, LastStop, UnitReading};

@@ -5,7 +5,7 @@
 
 mod rest;
 
-use crate::record::HoldRecord;
+use crate::record::NodeRecord;
 use crate::time::after;
 use rest::{Rest, is_idle};
 use std::collections::{BTreeMap, BTreeSet};
@@ -164,12 +164,7 @@ impl<Member: Copy + Ord> Link<Member> {
     }
 
     /// Takes the result of a round under the current order.
-    pub fn publish<Target>(
-        &mut self,
-        status: HolderStatus,
-        record: Option<&HoldRecord<Target>>,
-        now: Millis,
-    ) {
+    pub fn publish<Target>(&mut self, status: HolderStatus, record: &NodeRecord<Target>, now: Millis) {
         self.published_at = now;
         self.is_idle = self.order.as_ref().is_some_and(|order| is_idle(&order.content, record, &status));
         if !self.is_idle && self.rest.as_ref().is_some_and(|rest| !rest.is_over(now)) {
@@ -417,10 +412,12 @@ impl<Member: Copy + Ord> Link<Member> {
             self.status = None;
         }
 
-        let token = order.content.token();
+        let is_asked_for = |token: &LogIndex| order.content.handovers().any(|it| it.token == *token);
         if let Some(status) = &mut self.status
-            && status.released.take_if(|released| Some(*released) != token).is_some()
+            && !status.releases().all(|it| is_asked_for(&it))
         {
+            let current = Vec::from_iter(status.releases().filter(is_asked_for));
+            status.set_releases(current);
             self.status_number += 1;
         }
 

@@ -4,11 +4,10 @@
 
 use crate::history::FaultClock;
 use crate::inspection::{ClientProbe, ClientReading, Inspection, NetworkSample, Reply};
-use crate::round::Instructions;
 use core::net::IpAddr;
 use std::collections::BTreeMap;
 use vocabulary::{
-    ASKED_ADDRESSES_MAX, AddressReport, AddressRole, Answer, Epoch, HolderOrder, InstanceId, Millis, Service,
+    ASKED_ADDRESSES_MAX, AddressReport, AddressRole, Answer, Epoch, InstanceId, Millis, Service,
     Surroundings, URGENT_CHECK_MAX,
 };
 
@@ -36,9 +35,8 @@ impl WitnessWatch {
 }
 
 /// The addresses that the order has a spare ask.
-pub(crate) fn client_probes(instructions: &Instructions<'_>) -> Vec<ClientProbe> {
-    let Some(HolderOrder::Release { prepare, .. }) = instructions.order else { return vec![] };
-    prepare.iter().flat_map(probes_of).take(ASKED_ADDRESSES_MAX).collect()
+pub(crate) fn client_probes<'a>(prepared: impl Iterator<Item = &'a Service>) -> Vec<ClientProbe> {
+    prepared.flat_map(probes_of).take(ASKED_ADDRESSES_MAX).collect()
 }
 
 fn probes_of(service: &Service) -> Vec<ClientProbe> {

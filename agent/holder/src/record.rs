@@ -2,11 +2,14 @@
 //! holder process can resume or undo the step.
 
 mod additions;
+mod node;
 
 pub(crate) use additions::Additions;
+pub use node::NodeRecord;
 
 use crate::inspection::Device;
 use crate::lifecycle::{Lifecycle, read_any_release};
+use crate::strays::Part;
 use core::net::IpAddr;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -190,6 +193,35 @@ impl<Target> HoldRecord<Target> {
         &self.service
     }
 
+    /// Every part that the node has or is about to acquire, also during a change or a release. The units include those of the checks.
+    pub fn footprint(&self) -> Service {
+        let units = BTreeSet::from_iter(self.all_units());
+        Service {
+            mounts: self.mounts().cloned().collect(),
+            addresses: self.all_addresses().cloned().collect(),
+            units: units.into_iter().cloned().collect(),
+            ..without_parts(&self.service)
+        }
+    }
+
+    pub(crate) fn has_part(&self, part: &Part) -> bool {
+        match part {
+            Part::Unit(unit) => self.all_units().any(|it| it == unit),
+            Part::MountPoint(path) => self.mounts().any(|it| it.mount.path == *path),
+            Part::Device(device) => self.mounts().any(|it| it.volume() == device.volume),
+            Part::Address(ip) => self.all_addresses().any(|it| it.address.ip == *ip),
+        }
+    }
+
+    fn all_units(&self) -> impl Iterator<Item = &UnitName> {
+        self.units.iter().chain(self.failed_stops.keys())
+    }
+
+    /// True while the node takes or holds the service.
+    pub(crate) fn is_kept(&self) -> bool {
+        matches!(self.stage, HoldStage::Taking | HoldStage::Holding)
+    }
+
     pub fn has_tenant(&self) -> bool {
         self.has_tenant
     }
@@ -209,7 +241,7 @@ impl<Target> HoldRecord<Target> {
         self.failed_stops.contains_key(unit)
     }
 
-    /// The epoch for the node's heartbeats, from when the units may start until they are stopped.
+    /// The epoch, from when the units may start until they are stopped.
     pub fn running_epoch(&self) -> Option<Epoch> {
         let has_stopped = self.stage == HoldStage::Releasing && self.units.is_empty();
         (self.has_run() && !has_stopped).then_some(self.epoch)
@@ -329,6 +361,7 @@ impl<Target> HoldRecord<Target> {
             other_users: None,
             is_shutting_down: false,
             escalation: None,
+            stale: None,
         }
     }
 

@@ -1,4 +1,4 @@
-//! The actions that the executor is carrying out.
+//! The actions that the executor is carrying out for one instance.
 
 use crate::action::Action;
 use std::collections::BTreeMap;
@@ -6,7 +6,10 @@ use vocabulary::Millis;
 
 /// Names one execution of an action.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct TaskId(u64);
+pub struct TaskId {
+    queue: u64,
+    number: u64,
+}
 
 #[derive(Clone, Debug)]
 pub(crate) struct Task<Target> {
@@ -24,12 +27,18 @@ pub(crate) struct Tasks<Target> {
 }
 
 impl<Target: Clone> Tasks<Target> {
-    pub(crate) fn new() -> Self {
-        Tasks { running: BTreeMap::new(), newest: TaskId::default(), given_out: TaskId::default() }
+    /// No two queues of a process may have the same number.
+    pub(crate) fn new(queue: u64) -> Self {
+        let before_first = TaskId { queue, number: 0 };
+        Tasks { running: BTreeMap::new(), newest: before_first, given_out: before_first }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.running.is_empty()
     }
 
     pub(crate) fn start(&mut self, now: Millis, action: Action<Target>) {
-        self.newest.0 += 1;
+        self.newest.number += 1;
         self.running.insert(self.newest, Task { action, started_at: now, has_progressed: false });
     }
 

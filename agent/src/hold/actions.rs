@@ -14,10 +14,12 @@ use crate::config::HoldConfig;
 use holder::{Action, ActionError, ActionResult, Outcome, PlacedAddress, VolumeConnection};
 use std::fmt::Display;
 use std::sync::{Arc, Weak};
-use vocabulary::{Address, HolderOrder, MountPath, Service, ServiceMount, UnitName};
+use vocabulary::{Address, Duty, HolderOrder, InstanceId, MountPath, Service, ServiceMount, UnitName};
 
 pub(super) struct TaskContext {
     pub(super) node: Arc<NodeContext>,
+    /// The instance that the action is for.
+    pub(super) instance: InstanceId,
     pub(super) allowed: Option<Arc<HoldConfig>>,
     /// The order under which the action was decided.
     pub(super) order: Option<Arc<TaggedOrder>>,
@@ -25,6 +27,12 @@ pub(super) struct TaskContext {
     pub(super) follows_failed_stop: bool,
     /// Dangles once the holder no longer waits for the result.
     pub(super) is_wanted: Weak<()>,
+}
+
+impl TaskContext {
+    fn order(&self) -> Option<&HolderOrder> {
+        self.order.as_ref().map(|it| &it.content)
+    }
 }
 
 type Performed = ActionResult<StorageTarget>;
@@ -45,15 +53,12 @@ pub(super) fn perform(
     let node = &*context.node;
     match action {
         Action::Admit(service) => done(admit(context, &service)),
-        Action::LoadUnitFiles { service, unbound } => {
-            let _writing = node.lock_unit_files();
-            done(unit_files::ensure_runtime(&node.run_dir, &service, &unbound))
-        }
+        Action::LoadUnitFiles { service, unbound } => done(load_unit_files(context, &service, &unbound)),
         Action::Permit { units, mounts } => done(permit(node, &units, &mounts)),
         Action::Revoke(units) => {
             done(units.iter().try_for_each(|it| run_dir::revoke(&node.run_dir, it.as_str())))
         }
-        Action::Clear => done(run_dir::clear_permits(&node.run_dir)),
+        Action::Clear => done(run_dir::clear_permits(&node.run_dir, &node.lock_held())),
 
         Action::LocateAddress { address, mounts } => {
             locate_address(node, &address, &mounts).map(Outcome::AddressLocated).map_err(node_fault)
@@ -64,18 +69,18 @@ pub(super) fn perform(
                 other => done(other),
             }
         }
-        Action::AddAddress(placed) => done(network::ensure(&placed).map(|_| node.announcer.again())),
+        Action::AddAddress(placed) => done(network::ensure(&placed).map(|_| node.announcer.again(&placed))),
         Action::RemoveAddress(placed) => done(network::remove(&placed)),
 
         Action::LocateVolume { wanted, recorded, was_connected } => {
-            volumes::locate(node, &wanted, recorded, was_connected)
+            volumes::locate(context, &wanted, recorded, was_connected)
         }
         Action::Connect { target, .. } => volumes::connect(&target),
-        Action::Activate(wanted) => volumes::activate(&wanted.mount),
+        Action::Activate(wanted) => volumes::activate(context, &wanted.mount),
         Action::CheckFileSystem { mount, connection } => volumes::check(&mount, &connection),
         Action::Mount { mount, connection } => volumes::mount(node, &mount, &connection),
         Action::Unmount(path) => done(volumes::unmount(node, &path)),
-        Action::Disconnect { path, target } => volumes::disconnect(node, &path, &target),
+        Action::Disconnect { path, target } => volumes::disconnect(context, &path, &target),
         Action::DescribeVolume { mount, connection } => Ok(Outcome::VolumeDescribed {
             wwid: storage::wwid(&connection.source),
             warnings: storage::warnings(&connection.source, &mount),
@@ -118,12 +123,37 @@ pub(super) fn perform(
 
 fn admit(context: &TaskContext, service: &Service) -> Result<(), String> {
     let refuse = |refusals: Vec<String>| refusals.into_iter().next().map_or(Ok(()), Err);
-    let order = context.order.as_ref().map(|it| &it.content);
-    let has_tenant = matches!(order, Some(HolderOrder::Hold(assignment)) if assignment.has_tenant);
+    let duty = context.order().map(|it| it.duty(&service.instance));
+    let has_tenant = matches!(duty, Some(Duty::Hold(assignment)) if assignment.has_tenant);
 
     refuse(admission::not_allowed(context.allowed.as_deref(), service, has_tenant))?;
     settings::install_guards(&context.node, context.allowed.as_deref())?;
-    refuse(admission::unusable(service).map_err(|error| error.to_string())?)
+    refuse(admission::unusable(service)?)?;
+    admission::overlap(service, &predecessors(context))?.map_or(Ok(()), Err)
+}
+
+/// The services that this one must fit in with. Of those that arrive together and have no record yet, the first by name goes first.
+fn predecessors(context: &TaskContext) -> Vec<Service> {
+    let mut services = context.node.lock_held().clone();
+    let has_record = |instance: &InstanceId| services.iter().any(|it| it.instance == *instance);
+    if has_record(&context.instance) {
+        return services;
+    }
+
+    let assigned = context.order().into_iter().flat_map(HolderOrder::assignments).map(|it| &it.service);
+    let arriving =
+        Vec::from_iter(assigned.filter(|it| it.instance < context.instance && !has_record(&it.instance)));
+    services.extend(arriving.into_iter().cloned());
+    services
+}
+
+fn load_unit_files(context: &TaskContext, service: &Service, unbound: &[MountPath]) -> Result<(), String> {
+    let node = &context.node;
+    let _writing = node.lock_unit_files();
+
+    let mut neighbours = node.held_and_assigned(context.order());
+    neighbours.retain(|it| it.instance != service.instance);
+    unit_files::ensure_runtime(&node.run_dir, service, unbound, &neighbours)
 }
 
 fn abort(units: &[UnitName], addresses: &[PlacedAddress], volumes: &[StorageTarget]) -> Result<(), String> {
@@ -167,6 +197,6 @@ fn find_warnings(node: &NodeContext, service: &Service) -> Performed {
     let mut warnings = space::warnings(service, &node.probes.pauses).map_err(node_fault)?;
     warnings.extend(service.file_systems().filter_map(|it| mounts::mounted_at_boot(&it.mount.path)));
     warnings.extend(admission::warnings(service).map_err(node_fault)?);
-    warnings.extend(node.announcer.failures());
+    warnings.extend(service.addresses.iter().filter_map(|it| node.announcer.failure(it.address.ip)));
     Ok(Outcome::Warnings(warnings))
 }

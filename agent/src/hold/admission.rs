@@ -69,6 +69,22 @@ fn refusal<'a>(
     Some(format!("this node does not allow {names}; under [hold] in its agent.toml, set {line}"))
 }
 
+/// Why the service cannot run beside these. Only the node knows the members of their units, which stop with either instance.
+pub(super) fn overlap(service: &Service, others: &[Service]) -> Result<Option<String>, SystemdError> {
+    for other in others.iter().filter(|it| it.instance != service.instance) {
+        if let Some(overlap) = holder::overlap(service, other) {
+            return Ok(Some(overlap));
+        }
+
+        let (own, others) =
+            (unit_files::units_with_members(service)?, unit_files::units_with_members(other)?);
+        if let Some(unit) = own.intersection(&others).next() {
+            return Ok(Some(holder::describe_overlap(&other.instance, unit)));
+        }
+    }
+    Ok(None)
+}
+
 /// Returns the unusable units and paths.
 pub(super) fn unusable(service: &Service) -> Result<Vec<String>, SystemdError> {
     let mut reasons = vec![];

@@ -4,16 +4,17 @@ mod locations;
 
 use super::client::Client;
 use super::exchange::HolderExchange;
+use super::log_line;
 use super::network::Announcer;
 use super::probes::ProbeContext;
-use super::{log_line, storage};
+use super::storage::{self, StorageTarget};
 use locations::Locations;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
-use vocabulary::ServiceMount;
+use vocabulary::{HolderOrder, InstanceId, Service, ServiceMount};
 
 /// A line that keeps coming is logged again after a pause of this length.
 const REPEAT_AFTER: Duration = Duration::from_secs(20);
@@ -25,6 +26,8 @@ pub(super) struct NodeContext {
     pub(super) probes: Arc<ProbeContext>,
     pub(super) announcer: Announcer,
     pub(super) run_dir: PathBuf,
+    /// The [footprint](holder::HoldRecord::footprint) of each instance that has a record. It is set before a round's actions start.
+    held: Mutex<Vec<Service>>,
     unit_files: Mutex<()>,
     /// When each line last came.
     logged: Mutex<BTreeMap<String, Instant>>,
@@ -52,14 +55,38 @@ impl NodeContext {
             probes,
             announcer,
             run_dir,
+            held: Mutex::default(),
             unit_files: Mutex::default(),
             logged: Mutex::default(),
         }
     }
 
-    /// The machines that this node must go on reaching: the members, and the storage of these mounts.
+    /// No instance gets a new part while this is held, so it must not be held for anything that may block.
+    pub(super) fn lock_held(&self) -> MutexGuard<'_, Vec<Service>> {
+        self.held.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn footprint_of(&self, instance: &InstanceId) -> Option<Service> {
+        self.lock_held().iter().find(|it| it.instance == *instance).cloned()
+    }
+
+    /// Where the volumes of the node's other instances are, as far as that is known.
+    pub(super) fn volumes_beside(&self, instance: &InstanceId) -> Vec<StorageTarget> {
+        let held = self.lock_held();
+        let mounts = held.iter().filter(|it| it.instance != *instance).flat_map(|it| &it.mounts);
+        mounts.filter_map(|it| self.locations.known(it)).collect()
+    }
+
+    /// What the node has, and what it is about to take under this order. An instance may be listed for both.
+    pub(super) fn held_and_assigned(&self, order: Option<&HolderOrder>) -> Vec<Service> {
+        let assigned = order.into_iter().flat_map(HolderOrder::assignments).map(|it| &it.service);
+        self.lock_held().iter().chain(assigned).cloned().collect()
+    }
+
+    /// The machines that this node must go on reaching: the members, and the storage of these mounts and of all that it holds.
     pub(super) fn peers(&self, mounts: &[ServiceMount]) -> Vec<IpAddr> {
-        let targets = mounts.iter().filter_map(|it| self.locations.known(it));
+        let held = Vec::from_iter(self.lock_held().iter().flat_map(|it| it.mounts.clone()));
+        let targets = mounts.iter().chain(&held).filter_map(|it| self.locations.known(it));
         self.client.member_addresses().into_iter().chain(targets.flat_map(|it| storage::peers(&it))).collect()
     }
 

@@ -9,12 +9,14 @@ use super::storage::StorageTarget;
 use agent_protocol::sealed::RequestNumber;
 use clip::clip;
 pub(super) use holder::TaggedOrder;
-use holder::{CONFIRMED_FOR, HoldRecord, Link, Outgoing, PollResult, SentPoll};
+use holder::{CONFIRMED_FOR, Link, NodeRecord, Outgoing, PollResult, SentPoll};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use vocabulary::{BootId, HOLDER_POLL, HelloReply, HolderResponse, HolderStatus, MachineId, Millis};
+use vocabulary::{
+    BootId, HOLDER_POLL, HelloReply, HolderResponse, HolderStatus, InstanceId, MachineId, Millis,
+};
 
 pub(super) struct HolderExchange {
     boot: BootId,
@@ -101,14 +103,22 @@ impl HolderExchange {
 
     /// Whether `order` is current, and a leader has confirmed it recently.
     pub(super) fn is_confirmed(&self, order: &Arc<TaggedOrder>) -> bool {
-        self.is_confirmed_since(order, Millis(0))
+        let link = &self.lock().link;
+        has_order(link, Some(order)) && is_confirmed_since(link, Millis(0))
     }
 
-    /// Like [`HolderExchange::is_confirmed`], but only by the response to a request that was sent after `since`.
-    pub(super) fn is_confirmed_since(&self, order: &Arc<TaggedOrder>, since: Millis) -> bool {
+    /// Whether the current order says the same of the instance as `order`, and a leader has confirmed it recently, by its response to a
+    /// request that was sent after `since`. What it says of the neighbours may have changed.
+    pub(super) fn is_duty_confirmed(
+        &self,
+        order: &TaggedOrder,
+        instance: &InstanceId,
+        since: Millis,
+    ) -> bool {
         let link = &self.lock().link;
-        let is_recent = |at: Millis| at > since && now().0.saturating_sub(at.0) <= CONFIRMED_FOR.0;
-        has_order(link, Some(order)) && link.confirmed_at().is_some_and(is_recent)
+        let is_current =
+            link.order().is_some_and(|it| it.content.duty(instance) == order.content.duty(instance));
+        is_current && is_confirmed_since(link, since)
     }
 
     /// Publishes `status` only if the `order` that it was decided under is still current, and returns whether it is.
@@ -116,7 +126,7 @@ impl HolderExchange {
         &self,
         order: Option<&Arc<TaggedOrder>>,
         mut status: HolderStatus,
-        record: Option<&HoldRecord<StorageTarget>>,
+        record: &NodeRecord<StorageTarget>,
     ) -> bool {
         clip(&mut status);
         self.change_link(|link| {
@@ -140,6 +150,10 @@ impl HolderExchange {
     }
 }
 
+fn is_confirmed_since(link: &Link<SocketAddr>, since: Millis) -> bool {
+    link.confirmed_at().is_some_and(|at| at > since && now().0.saturating_sub(at.0) <= CONFIRMED_FOR.0)
+}
+
 fn has_order(link: &Link<SocketAddr>, order: Option<&Arc<TaggedOrder>>) -> bool {
     link.order().map(Arc::as_ptr) == order.map(Arc::as_ptr)
 }
@@ -158,7 +172,7 @@ mod tests {
     fn nothing_is_confirmed_or_published_under_an_order_that_is_gone() {
         let exchange = HolderExchange::new(BootId(1), MachineId::default());
         exchange.set_members(&["127.0.0.1:1".parse().unwrap()].into());
-        assert!(exchange.publish_under(None, HolderStatus::default(), None));
+        assert!(exchange.publish_under(None, HolderStatus::default(), &NodeRecord::default()));
 
         give_order(&exchange, 1);
         let old = exchange.order().unwrap();
@@ -166,7 +180,10 @@ mod tests {
 
         give_order(&exchange, 2);
         let released = HolderStatus { released: Some(LogIndex(1)), ..HolderStatus::default() };
-        assert!(!exchange.publish_under(Some(&old), released, None) && !exchange.is_confirmed(&old));
+        assert!(
+            !exchange.publish_under(Some(&old), released, &NodeRecord::default())
+                && !exchange.is_confirmed(&old)
+        );
         assert_eq!(exchange.next_outgoing().polls[0].poll.report.status.released, None);
     }
 }

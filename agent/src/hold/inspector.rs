@@ -1,5 +1,5 @@
 //! Reads what the node shows of the parts that the holder asks for: systemd, the network, the mount table and the devices, once each.
-//! Adds what the probes of the instance's dependencies have found.
+//! Adds what the probes of each instance's dependencies have found.
 
 use super::context::NodeContext;
 use super::network::{Network, NetworkError};
@@ -9,14 +9,17 @@ use super::system::mounts::MountTable;
 use super::system::{packages, systemd, volume_links};
 use super::task::Task;
 use super::{now, storage};
-use holder::{AddressReading, Device, Inspection, MountReading, Observation, Presence, Scope, UnitReading};
+use holder::{
+    AddressReading, Device, Inspection, MountReading, Observation, Presence, ProbeReadings, Probes, Scope,
+    UnitReading,
+};
 use std::cell::LazyCell;
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
-use vocabulary::{HolderOrder, INSPECTION_AGE_MAX, Millis, MountPath, ServiceMount, UnitName};
+use vocabulary::{HolderOrder, INSPECTION_AGE_MAX, InstanceId, Millis, MountPath, ServiceMount, UnitName};
 
 /// Minimum interval between scans of the devices, a little under two rounds. Higher: a stray mount is noticed later.
 const DEVICES_EVERY: Millis = Millis(1_900);
@@ -27,10 +30,12 @@ const DISK_HANGS: &str = "a disk does not answer; see `journalctl -k`";
 type Observations<Part, Reading> = BTreeMap<Part, Observation<Reading>>;
 
 pub(super) struct Inspector {
-    prober: Prober,
+    /// One for each instance, and for one that has left while a probe of it still hangs.
+    probers: BTreeMap<InstanceId, Prober>,
+    client_prober: Prober,
     watched: DeviceScanner,
-    /// Scanned apart, so that another instance's disk that hangs cannot fail a planned move.
-    handed_over: DeviceScanner,
+    /// Each is scanned apart, so that another instance's disk that hangs cannot fail a planned move.
+    handed_over: BTreeMap<InstanceId, DeviceScanner>,
     /// Stands in for `watched` while a disk hangs, so that this hides no mount of another.
     mounts_only: DeviceScanner,
 }
@@ -66,9 +71,10 @@ enum ScanKind {
 impl Inspector {
     pub(super) fn new(node: &NodeContext) -> Inspector {
         Inspector {
-            prober: Prober::new(&node.probes),
+            probers: BTreeMap::new(),
+            client_prober: Prober::new(&node.probes),
             watched: DeviceScanner::default(),
-            handed_over: DeviceScanner::default(),
+            handed_over: BTreeMap::new(),
             mounts_only: DeviceScanner::default(),
         }
     }
@@ -86,22 +92,16 @@ impl Inspector {
         let addresses = inspect_addresses(scope, || &*network);
         let mounts = inspect_mounts(scope, || &*table);
 
-        let (mut dependencies, file_system_failures) = self.prober.observe_volumes(&scope.probes, || &*table);
         let members = node.client.member_addresses();
-        let LinkReadings { dependencies: of_links, mut held } =
-            self.prober.observe_links(&scope.probes, &members, || &*network);
-        dependencies.extend(of_links);
-        held.iter_mut().for_each(|(ip, it)| it.claimed_by = node.announcer.claimed_by(*ip));
-        let clients = self.prober.observe_services(&scope.clients, &members, || &*network);
+        let probed = self.probe_instances(node, scope, &members, || &*network, || &*table);
+        let clients = self.client_prober.observe_services(&scope.clients, &members, || &*network);
 
         Inspection {
             units,
             addresses,
             mounts,
             devices,
-            dependencies,
-            file_system_failures,
-            held,
+            probed,
             clients,
             // Asked last: a shutdown or an upgrade that has stopped a unit has begun before.
             is_shutting_down: scope.has_instance && is_shutting_down(),
@@ -110,36 +110,64 @@ impl Inspector {
         }
     }
 
+    fn probe_instances<'a>(
+        &mut self,
+        node: &NodeContext,
+        scope: &Scope,
+        members: &[IpAddr],
+        network: impl Fn() -> &'a Result<Network, NetworkError>,
+        table: impl Fn() -> &'a Result<MountTable, String>,
+    ) -> BTreeMap<InstanceId, ProbeReadings> {
+        for instance in scope.probes.keys() {
+            self.probers.entry(instance.clone()).or_insert_with(|| Prober::new(&node.probes));
+        }
+
+        let (nothing, mut probed) = (Probes::default(), BTreeMap::new());
+        for (instance, prober) in &mut self.probers {
+            let probes = scope.probes.get(instance).unwrap_or(&nothing);
+            let (mut dependencies, file_system_failures) = prober.observe_volumes(probes, &table);
+            let LinkReadings { dependencies: of_links, mut held } =
+                prober.observe_links(probes, members, &network);
+
+            dependencies.extend(of_links);
+            held.iter_mut().for_each(|(ip, it)| it.claimed_by = node.announcer.claimed_by(*ip));
+            probed.insert(instance.clone(), ProbeReadings { dependencies, file_system_failures, held });
+        }
+
+        self.probers.retain(|instance, prober| scope.probes.contains_key(instance) || prober.has_volumes());
+        probed
+    }
+
     fn inspect_devices(
         &mut self,
         node: &Arc<NodeContext>,
         scope: &Scope,
         order: Option<&HolderOrder>,
     ) -> Observations<Device, String> {
-        let handover = match order {
-            Some(HolderOrder::Release { handover, .. }) => handover.as_deref(),
-            Some(HolderOrder::Hold(_) | HolderOrder::Wait { .. }) | None => None,
-        };
-        let is_handed_over =
-            |mount: &ServiceMount| handover.is_some_and(|it| it.service.mounts.contains(mount));
-        let (handed_over, watched) =
-            scope.devices.clone().into_iter().partition(|(_, it)| is_handed_over(it));
-
-        // Neither a take-over nor a release waits for the devices of other instances.
-        let is_urgent = handover.is_some() || matches!(order, Some(HolderOrder::Hold(_)));
-        let (after, wait) = (scope.devices_after, if is_urgent { Duration::ZERO } else { DEVICES_WAIT });
-
+        let handed_over =
+            Vec::from_iter(order.into_iter().flat_map(HolderOrder::handovers).map(|it| &it.service));
         let request = |devices, kind, wait| ScanRequest {
             devices,
             own_mounts: scope.own_mounts.clone(),
             kind,
-            after,
+            after: scope.devices_after,
             wait,
         };
 
-        let mut observations =
-            self.handed_over.observe(node, &request(handed_over, ScanKind::Handover, DEVICES_WAIT));
-        let watch = request(watched, ScanKind::Watch, wait);
+        let (mut watched, mut observations) = (scope.devices.clone(), Observations::new());
+        for service in &handed_over {
+            let devices = watched.extract_if(.., |_, mount| service.mounts.contains(mount)).collect();
+            let scanner = self.handed_over.entry(service.instance.clone()).or_default();
+            observations.extend(scanner.observe(node, &request(devices, ScanKind::Handover, DEVICES_WAIT)));
+        }
+        // A scan that hangs is kept, so that the instance's next handover starts no second one.
+        self.handed_over.retain(|instance, scanner| {
+            handed_over.iter().any(|it| it.instance == *instance) || scanner.is_scanning()
+        });
+
+        // Neither a take-over nor a release waits for the devices of other instances.
+        let is_urgent = !handed_over.is_empty() || order.is_some_and(|it| it.assignments().next().is_some());
+        let watch = request(watched, ScanKind::Watch, if is_urgent { Duration::ZERO } else { DEVICES_WAIT });
         observations.extend(self.watched.observe(node, &watch));
         if self.watched.hangs() {
             observations
@@ -152,6 +180,13 @@ impl Inspector {
 }
 
 impl DeviceScanner {
+    fn is_scanning(&mut self) -> bool {
+        if let Some(observations) = Task::finished(&mut self.scan) {
+            self.observations = observations;
+        }
+        self.scan.is_some()
+    }
+
     fn age(&self) -> Millis {
         Millis(now().0.saturating_sub(self.began.0))
     }
@@ -161,15 +196,12 @@ impl DeviceScanner {
     }
 
     fn observe(&mut self, node: &Arc<NodeContext>, request: &ScanRequest) -> Observations<Device, String> {
-        if let Some(observations) = Task::finished(&mut self.scan) {
-            self.observations = observations;
-        }
-
+        let is_scanning = self.is_scanning();
         let is_asked_for = self.began <= request.after;
         let is_incomplete = request.devices.keys().any(|it| !self.observations.contains_key(it));
         let is_due = self.age() >= DEVICES_EVERY || is_asked_for || is_incomplete;
 
-        if self.scan.is_none() && is_due && !request.devices.is_empty() {
+        if !is_scanning && is_due && !request.devices.is_empty() {
             let (node, scanned) = (node.clone(), request.clone());
             self.began = now();
             self.scan = Some(Task::start_quietly("devices", move || scan_devices(&node, &scanned)));

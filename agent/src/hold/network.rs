@@ -17,6 +17,7 @@ mod probe;
 mod route;
 mod snapshot;
 mod sysctl;
+mod turn;
 mod vlan;
 
 pub use announcer::Announcer;
@@ -29,10 +30,12 @@ pub use snapshot::{LinkFault, Network};
 
 use interface::Interface;
 use std::collections::BTreeSet;
+use turn::Turn;
 use vocabulary::Cidr;
 
 /// Adds the VLAN interface, the address and its gateway where they are missing. Returns whether anything was changed.
 pub fn ensure(placed: &PlacedAddress) -> Result<bool, NetworkError> {
+    let _turn = Turn::take();
     let mut network = Network::read()?;
     let has_made_interface = vlan::ensure(&mut network, placed)?;
     let interface = network.expect_interface(&placed.interface)?;
@@ -50,12 +53,14 @@ pub fn ensure(placed: &PlacedAddress) -> Result<bool, NetworkError> {
 
 /// Creates the address's VLAN interface if it is missing, without the address. Returns whether it has done so.
 pub(crate) fn join_vlan(placed: &PlacedAddress) -> Result<bool, NetworkError> {
+    let _turn = Turn::take();
     vlan::ensure(&mut Network::read()?, placed)
 }
 
 /// Undoes [`join_vlan`], unless the interface has an address by now.
 pub(crate) fn leave_vlan(placed: &PlacedAddress) -> Result<(), NetworkError> {
-    vlan::remove_if_unused(&Network::read()?, placed)
+    let turn = Turn::take();
+    vlan::remove_if_unused(&turn, &Network::read()?, placed)
 }
 
 fn expect_no_other_prefix(interface: &Interface, wanted: Cidr) -> Result<(), NetworkError> {
@@ -97,7 +102,7 @@ pub fn restore_prefix(placed: &PlacedAddress) -> Result<(), ProbeError> {
 
 /// Undoes [`ensure`]. `Ok` means that the address was seen to be gone in the forms that a holder gives it.
 pub fn remove(placed: &PlacedAddress) -> Result<(), NetworkError> {
-    let wanted = placed.address.address;
+    let (turn, wanted) = (Turn::take(), placed.address.address);
     if let Some(interface) = Network::read()?.interface(&placed.interface) {
         address::entries(interface, wanted).try_for_each(|it| address::delete(interface, it))?;
     }
@@ -109,5 +114,5 @@ pub fn remove(placed: &PlacedAddress) -> Result<(), NetworkError> {
     }
 
     network.tables.remove(&placed.address)?;
-    vlan::remove_if_unused(&network, placed)
+    vlan::remove_if_unused(&turn, &network, placed)
 }

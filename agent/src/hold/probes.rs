@@ -104,6 +104,11 @@ impl Prober {
         self.clients.observe(probes, members, network)
     }
 
+    /// True also while a probe still hangs of a volume that is no longer listed.
+    pub(super) fn has_volumes(&self) -> bool {
+        self.volumes.has_connected()
+    }
+
     /// `table` is called only if there is a file system to probe.
     pub fn observe_volumes<'a>(
         &mut self,

@@ -18,18 +18,21 @@ use super::spare::Spare;
 use super::storage::{self, StorageTarget};
 use super::system::systemd;
 use super::{admission, log_line, now, spawn};
-use crate::config::Config;
+use crate::config::{Config, HoldConfig};
 use feeder::FeederLink;
 use foreign_logins::ForeignLogins;
 use holder::{
-    Action, ActionError, ActionResult, Decision, Holder, Instructions, Outcome, PlacedAddress, Round, TaskId,
+    Action, ActionError, ActionResult, Decision, HoldRecord, Holder, Instructions, Outcome, PlacedAddress,
+    Round, TaskId,
 };
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, Sender};
 use std::time::Duration;
-use vocabulary::{AddressReport, AddressRole, DependencyReport, DependencyTest, HolderOrder, HolderStatus};
+use vocabulary::{
+    AddressReport, AddressRole, DependencyReport, DependencyTest, HolderStatus, Holding, InstanceId,
+};
 
 enum TaskEvent {
     Progressed(TaskId),
@@ -51,16 +54,15 @@ pub(super) struct HoldReconciler {
     /// A task sees that its result is no longer wanted when its entry is dropped.
     running: BTreeMap<TaskId, Arc<()>>,
     announced: Vec<PlacedAddress>,
-    logged_state: String,
+    logged_states: BTreeSet<String>,
     foreign_logins: ForeignLogins,
 }
 
 impl HoldReconciler {
     pub(super) fn new(file: PathBuf, config: Config, run_dir: RunDir) -> Result<HoldReconciler, String> {
         let holder = Holder::new(config.boot, run_dir.load(config.boot)?, now());
-        // The service must be supervised even on a full `/run`.
-        if let Err(error) = storage::start(run_dir.path(), holder.record().iter().flat_map(|it| it.targets()))
-        {
+        // The services must be supervised even on a full `/run`.
+        if let Err(error) = storage::start(run_dir.path(), holder.records().flat_map(HoldRecord::targets)) {
             log_line(format_args!("{error}"));
         }
         if let Err(error) = storage::udev::install_rule() {
@@ -80,6 +82,7 @@ impl HoldReconciler {
         let to_wake = exchange.clone();
         systemd::on_shutdown(move || to_wake.wake());
         let node = Arc::new(NodeContext::new(exchange, client, announcer, run_dir.path().to_owned()));
+        *node.lock_held() = holder.records().map(HoldRecord::footprint).collect();
 
         Ok(HoldReconciler {
             holder,
@@ -95,7 +98,7 @@ impl HoldReconciler {
             events: mpsc::channel(),
             running: BTreeMap::new(),
             announced: Vec::new(),
-            logged_state: String::new(),
+            logged_states: BTreeSet::new(),
             foreign_logins: ForeignLogins::default(),
         })
     }
@@ -109,7 +112,7 @@ impl HoldReconciler {
 
     /// Returns the time until the next round.
     fn run_round(&mut self) -> Duration {
-        if self.settings.refresh(&self.node, self.holder.record().map(|it| it.service())) {
+        if self.settings.refresh(&self.node) {
             self.spare.check_again();
         }
         self.collect_events();
@@ -120,16 +123,14 @@ impl HoldReconciler {
         }
         self.spare.collect(order.as_ref());
         let allowed = self.settings.allowed();
-        let forbidden = self.holder.record().and_then(|held| {
-            admission::not_allowed(allowed.as_deref(), held.service(), held.has_tenant()).into_iter().next()
-        });
+        let forbidden = self.forbidden(allowed.as_deref());
         let instructions = Instructions {
             order: order.as_ref().map(|it| &it.content),
             watch: order.as_ref().and_then(|it| it.watch.as_ref()),
             watchdog: order.as_ref().and_then(|it| it.watchdog.as_ref()),
             confirmed_at,
             allowed_units: allowed.as_ref().map_or(&[], |it| &it.units),
-            forbidden: forbidden.as_deref(),
+            forbidden: &forbidden,
         };
 
         let scope = self.holder.scope(&instructions);
@@ -143,6 +144,16 @@ impl HoldReconciler {
         let pause = Duration::from_millis(decision.next_round.0.saturating_sub(now().0));
         self.carry_out(decision, order.as_ref());
         pause
+    }
+
+    /// The instances on the node that `[hold]` no longer allows, each with the reason.
+    fn forbidden(&self, allowed: Option<&HoldConfig>) -> Vec<(InstanceId, String)> {
+        let refusal = |held: &HoldRecord<StorageTarget>| {
+            let why =
+                admission::not_allowed(allowed, held.service(), held.has_tenant()).into_iter().next()?;
+            Some((held.service().instance.clone(), why))
+        };
+        self.holder.records().filter_map(refusal).collect()
     }
 
     fn collect_events(&mut self) {
@@ -159,7 +170,8 @@ impl HoldReconciler {
         self.feeder.write(feeder_task, &self.node);
 
         lines.iter().for_each(|line| self.node.log_once(line));
-        status.tested = self.tester.follow(ordered_tests(order, &status));
+        self.share_footprints();
+        status.tested = self.tester.follow(&ordered_tests(order, &status));
         self.spare.add_warnings(&mut status.prepared);
         self.replicas.follow(order.map_or(&[], |it| &it.replicas), &mut status);
         status.compared = self.comparer.follow(order.map_or(&[], |it| &it.comparisons));
@@ -172,23 +184,24 @@ impl HoldReconciler {
             self.announced = announced;
         }
 
-        match order.map(|it| (it, &it.content)) {
-            Some((order, HolderOrder::Release { prepare, reservations, .. })) if status.holding.is_none() => {
-                status.reservations = self.spare.follow_reservations(&self.node, reservations);
-                self.spare.keep_checking(&self.node, order, prepare, self.settings.allowed(), &status.strays);
+        if let Some(order) = order {
+            // An order to wait need not repeat the tasks, which keep their results meanwhile.
+            let tasks = order.content.reservations();
+            if !tasks.is_empty() || !order.content.has_wait() {
+                status.reservations = self.spare.follow_reservations(&self.node, tasks);
             }
-            Some((_, HolderOrder::Hold(_))) => self.spare = Spare::default(),
-            Some((_, HolderOrder::Release { .. } | HolderOrder::Wait { .. })) | None => {}
+            self.spare.keep_checking(&self.node, order, self.settings.allowed(), &status.strays);
         }
 
-        let is_moving = delays_shutdown || order.is_some_and(|it| it.content.token().is_some());
+        let is_moving = delays_shutdown || order.is_some_and(|it| it.content.handovers().next().is_some());
         if let Err(error) = shutdown::note_move(self.run_dir.path(), is_moving) {
             self.node.log_once(&error);
         }
 
         // The record and the status name what an action may acquire before it starts.
-        let saved = self.run_dir.save(self.holder.record()).inspect_err(|error| self.node.log_once(error));
-        let is_in_force = self.node.exchange.publish_under(order, status, self.holder.record());
+        let record = self.holder.node_record();
+        let saved = self.run_dir.save(&record).inspect_err(|error| self.node.log_once(error));
+        let is_in_force = self.node.exchange.publish_under(order, status, &record);
         for (task, action) in actions {
             let result = match &saved {
                 _ if !is_in_force => Ok(Outcome::NotStarted),
@@ -203,7 +216,21 @@ impl HoldReconciler {
         }
     }
 
+    /// Tells the other threads what each instance has. What the node lacks for others depends on which instances those are.
+    fn share_footprints(&mut self) {
+        let footprints = Vec::from_iter(self.holder.records().map(HoldRecord::footprint));
+        let mut shared = self.node.lock_held();
+
+        if shared.iter().map(|it| &it.instance).ne(footprints.iter().map(|it| &it.instance)) {
+            self.spare.check_again();
+        }
+        *shared = footprints;
+    }
+
     fn start(&mut self, task: TaskId, action: Action<StorageTarget>, order: Option<&Arc<TaggedOrder>>) {
+        // An action that was started before it in this round may have failed at once, and made it unwanted.
+        let Some(instance) = self.holder.instance_of(task).cloned() else { return };
+
         let (events, exchange) = (self.events.0.clone(), self.node.exchange.clone());
         let report = move |event| {
             if events.send(event).is_ok() {
@@ -211,13 +238,15 @@ impl HoldReconciler {
             }
         };
 
-        let has_failed_stop = |unit| self.holder.record().is_some_and(|it| it.has_failed_stop(unit));
+        let has_failed_stop =
+            |unit| self.holder.record_of(&instance).is_some_and(|it| it.has_failed_stop(unit));
         let context = TaskContext {
             node: self.node.clone(),
             allowed: self.settings.allowed(),
             order: order.cloned(),
             follows_failed_stop: matches!(&action, Action::Start(unit) if has_failed_stop(unit)),
             is_wanted: Arc::downgrade(self.running.entry(task).or_default()),
+            instance,
         };
 
         spawn("action", move || {
@@ -227,24 +256,23 @@ impl HoldReconciler {
     }
 
     fn log_state(&mut self, status: &HolderStatus) {
-        let line = status.holding.as_ref().map_or_else(String::new, |holding| {
+        let describe = |holding: &Holding| {
             let reached = holding.reached.map(|it| format!(" ({it})")).unwrap_or_default();
             format!("{} in epoch {}{reached}: {}", holding.instance, holding.epoch.0, holding.state)
-        });
-        if line != self.logged_state && !line.is_empty() {
-            log_line(format_args!("{line}"));
-        }
-        self.logged_state = line;
+        };
+        let states = BTreeSet::from_iter(status.holdings().map(describe));
+        states.difference(&self.logged_states).for_each(|line| log_line(format_args!("{line}")));
+        self.logged_states = states;
 
         let strays =
             status.strays.iter().flat_map(|(instance, it)| it.findings.iter().map(move |it| (instance, it)));
         for (instance, finding) in strays {
             self.node.log_once(&format!("this node does not hold {instance}, but {finding}"));
         }
-        let warnings = status.holding.iter().flat_map(|it| &it.warnings);
+        let warnings = status.holdings().flat_map(|it| it.warnings.iter().chain(&it.stale));
         warnings.chain(&status.stale).for_each(|line| self.node.log_once(line));
 
-        for fault in status.holding.iter().flat_map(|it| &it.faults) {
+        for fault in status.holdings().flat_map(|it| &it.faults) {
             self.node.log_once(&format!("{} fails: {}", fault.dependency, fault.why));
         }
         for AddressReport { instance, address, role, .. } in &status.addresses {
@@ -265,10 +293,8 @@ impl HoldReconciler {
     }
 }
 
-/// Only a node that holds nothing tests for others.
-fn ordered_tests<'a>(order: Option<&'a Arc<TaggedOrder>>, status: &HolderStatus) -> &'a [DependencyTest] {
-    match order.map(|it| &it.content) {
-        Some(HolderOrder::Release { tests, .. }) if status.holding.is_none() => tests,
-        Some(HolderOrder::Release { .. } | HolderOrder::Hold(_) | HolderOrder::Wait { .. }) | None => &[],
-    }
+/// A test of what the node still has would say nothing about a take-over.
+fn ordered_tests(order: Option<&Arc<TaggedOrder>>, status: &HolderStatus) -> Vec<DependencyTest> {
+    let tests = order.into_iter().flat_map(|it| it.content.tests());
+    tests.filter(|it| status.holding_of(&it.service.instance).is_none()).cloned().collect()
 }

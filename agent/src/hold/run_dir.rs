@@ -5,21 +5,22 @@
 mod process_lock;
 
 use super::storage::StorageTarget;
+use super::system::mounts;
 use atomic_file::Attributes;
-use holder::HoldRecord;
+use holder::NodeRecord;
 use process_lock::ProcessLock;
 use std::fs::{self, File, Permissions, TryLockError};
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::{PermissionsExt, symlink};
+use std::os::unix::fs::{FileExt, PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
-use vocabulary::BootId;
+use vocabulary::{BootId, Service};
 
 const RECORD: &str = "holder.json";
 const EPOCH: &str = "epoch";
 /// Bytes that a spare writes to see whether a take-over could save its record and permits.
 const TRIAL_SIZE: usize = 32 << 10;
 
-type Record = HoldRecord<StorageTarget>;
+type Record = NodeRecord<StorageTarget>;
 
 pub(super) struct RunDir {
     path: PathBuf,
@@ -65,7 +66,7 @@ impl RunDir {
         &self.path
     }
 
-    pub(super) fn load(&self, boot: BootId) -> Result<Option<Record>, String> {
+    pub(super) fn load(&self, boot: BootId) -> Result<Record, String> {
         let file = self.path.join(RECORD);
         let unreadable = |reason: String| {
             format!("cannot read {}: {reason}; what this node holds is unknown, so reboot it", file.display())
@@ -77,19 +78,46 @@ impl RunDir {
             Err(error)
                 if error.kind() == ErrorKind::NotFound && entries(&self.path.join("permits"))?.is_empty() =>
             {
-                return Ok(None);
+                return Ok(Record::default());
             }
             Err(error) => return Err(unreadable(error.to_string())),
         };
-        if record.boot() == boot {
-            return Ok(Some(record));
+        if record.instances.iter().all(|it| it.boot() == boot) {
+            return Ok(record);
         }
         // The record is from an earlier boot: the directory is not in memory, and has outlived a reboot.
-        clear_permits(&self.path).map(|()| None)
+        clear_permits(&self.path, &[]).map(|()| Record::default())
     }
 
     /// Writes the record and the epoch, or removes them if the node holds nothing.
-    pub(super) fn save(&mut self, record: Option<&Record>) -> Result<(), String> {
+    pub(super) fn save(&mut self, record: &Record) -> Result<(), String> {
+        self.replace(record).or_else(|error| self.erase_released(record).and(Err(error)))
+    }
+
+    /// Shortens the saved record in place, which needs no free space. If the process dies in that one write, the next finds the file
+    /// damaged and refuses to run.
+    fn erase_released(&mut self, current: &Record) -> Result<(), String> {
+        let file = self.path.join(RECORD);
+        let Ok(bytes) = fs::read(&file) else { return Ok(()) };
+        let Ok(mut saved) = serde_json::from_slice::<Record>(&bytes) else { return Ok(()) };
+        if !saved.drop_released(current) {
+            return Ok(());
+        }
+
+        self.saved = None;
+        if saved.is_empty() {
+            return remove(&file);
+        }
+
+        let mut json =
+            serde_json::to_vec(&saved).map_err(|error| format!("cannot encode the record: {error}"))?;
+        json.resize(json.len().max(bytes.len()), b' ');
+        let written = File::options().write(true).open(&file).and_then(|it| it.write_all_at(&json, 0));
+        written.map_err(|error| cannot("write", &file, &error))
+    }
+
+    fn replace(&mut self, record: &Record) -> Result<(), String> {
+        let record = (!record.is_empty()).then_some(record);
         let json = record.map(serde_json::to_string).transpose();
         let json = json.map_err(|error| format!("cannot encode the record: {error}"))?.unwrap_or_default();
         if self.saved.as_ref() == Some(&json) {
@@ -110,10 +138,17 @@ impl RunDir {
     }
 }
 
-/// Removes the permits and the device links, once the node holds nothing.
-pub(super) fn clear_permits(run_dir: &Path) -> Result<(), String> {
+/// Removes the permits and the device links, but for those of the `kept` services.
+pub(super) fn clear_permits(run_dir: &Path, kept: &[Service]) -> Result<(), String> {
+    let mut needed =
+        Vec::from_iter(kept.iter().flat_map(|it| &it.units).map(|it| permit_file(run_dir, it.as_str())));
+    for unit in kept.iter().flat_map(Service::file_systems).map(|it| mounts::unit_name(&it.mount.path)) {
+        needed.extend([permit_file(run_dir, &unit), device_link(run_dir, &unit)]);
+    }
+
     for dir in ["permits", "devices"] {
-        entries(&run_dir.join(dir))?.iter().try_for_each(|file| remove(file))?;
+        let files = entries(&run_dir.join(dir))?;
+        files.iter().filter(|it| !needed.contains(it)).try_for_each(|file| remove(file))?;
     }
     Ok(())
 }
@@ -189,7 +224,7 @@ mod tests {
     fn first_decision(json: &str) -> holder::Decision<StorageTarget> {
         let dir = tempfile::tempdir().unwrap();
         fs::write(dir.path().join(RECORD), json).unwrap();
-        let boot = serde_json::from_str::<Record>(json).unwrap().boot();
+        let boot = serde_json::from_str::<Record>(json).unwrap().instances[0].boot();
         let record = RunDir::lock(dir.path()).unwrap().load(boot).unwrap();
 
         let (now, inspection, lacks) = (Millis::secs(3_600), Inspection::default(), BTreeMap::new());
@@ -217,6 +252,27 @@ mod tests {
         assert_eq!((holding.epoch, holding.state.name()), (Epoch(1), "starting"));
         assert_eq!((holding.volumes.len(), holding.addresses.len()), (1, 1));
         assert!(decision.status.signed.is_some());
+    }
+
+    #[test]
+    fn release_0_4_reads_one_record_and_refuses_two() {
+        let first = include_str!("../../../chaos-tests/system/released/e2551b20/holder-starting.json");
+        let mut second: serde_json::Value = serde_json::from_str(first).unwrap();
+        second["service"]["instance"] = "neighbour".into();
+        let mut record: Record = serde_json::from_str(&format!("[{first},{second}]")).unwrap();
+        let boot = record.instances[0].boot();
+
+        let dir = tempfile::tempdir().unwrap();
+        let mut run_dir = RunDir::lock(dir.path()).unwrap();
+        for count in [2, 1] {
+            record.instances.truncate(count);
+            run_dir.save(&record).unwrap();
+            assert_eq!(run_dir.load(boot).unwrap().instances.len(), count);
+
+            let saved = fs::read(dir.path().join(RECORD)).unwrap();
+            let as_in_0_4 = serde_json::from_slice::<holder::HoldRecord<StorageTarget>>(&saved);
+            assert_eq!(as_in_0_4.is_ok(), count == 1);
+        }
     }
 
     #[test]

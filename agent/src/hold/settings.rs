@@ -9,7 +9,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use vocabulary::{ConfigFault, Service, causes};
+use vocabulary::{ConfigFault, causes};
 
 /// Interval between comparisons of the guards. Higher: a unit that a target newly wants stays unguarded for longer.
 const GUARDS_EVERY: Duration = Duration::from_secs(10);
@@ -44,13 +44,13 @@ impl Settings {
         self.allowed.clone()
     }
 
-    /// Returns true if the section has changed. `held` is the service that the node holds.
-    pub(super) fn refresh(&mut self, node: &Arc<NodeContext>, held: Option<&Service>) -> bool {
+    /// Returns true if the section has changed.
+    pub(super) fn refresh(&mut self, node: &Arc<NodeContext>) -> bool {
         let has_changed = self.read(node);
         if has_changed {
             log_line(format_args!("[hold] has changed"));
             // A unit that is no longer allowed must not stay tied to a mount that this node does not hold.
-            if let Err(error) = drop_prepared_files(node, held) {
+            if let Err(error) = drop_prepared_files(node) {
                 node.log_once(&error);
             }
             self.guards_at = None;
@@ -119,8 +119,8 @@ pub(super) fn install_guards(node: &NodeContext, allowed: Option<&HoldConfig>) -
 }
 
 /// Removes the unit files that were loaded in advance.
-fn drop_prepared_files(node: &NodeContext, held: Option<&Service>) -> Result<(), String> {
-    let kept = held.map_or(Ok(Files::new()), |it| unit_files::of_service(&node.run_dir, it));
+fn drop_prepared_files(node: &NodeContext) -> Result<(), String> {
     let _writing = node.lock_unit_files();
-    unit_files::keep_runtime(&node.run_dir, &kept.map_err(|error| error.to_string())?)
+    let held = node.lock_held().clone();
+    unit_files::set_runtime(&node.run_dir, &Files::new(), &held)
 }

@@ -1,4 +1,4 @@
-//! The background work of a node that holds nothing: its advance checks, and its reservation tasks.
+//! The background work for the instances that the node may get: its advance checks, and its reservation tasks.
 
 mod readiness;
 mod reservation_tasks;
@@ -7,14 +7,13 @@ use super::context::NodeContext;
 use super::exchange::TaggedOrder;
 use super::task::Task;
 use crate::config::HoldConfig;
+use holder::keeps_readiness;
 use readiness::{Lacks, Readiness, ReadinessCheck};
 use reservation_tasks::ReservationTasks;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use vocabulary::{
-    HolderOrder, InstanceId, ReservationReport, ReservationTask, Service, SpareReadiness, Strays,
-};
+use vocabulary::{InstanceId, ReservationReport, ReservationTask, ServiceMount, SpareReadiness, Strays};
 
 /// Interval between advance checks. Each opens connections to the storage.
 const CHECK_EVERY: Duration = Duration::from_secs(10);
@@ -54,7 +53,8 @@ impl Spare {
         if self.order.as_ref().map(Arc::as_ptr) != order.map(Arc::as_ptr) {
             self.order = order.cloned();
             self.check_again();
-            if let Some(HolderOrder::Release { prepare, .. }) = order.map(|it| &it.content) {
+            if let Some(order) = order.map(|it| &it.content).filter(|it| !keeps_readiness(it)) {
+                let prepare = order.prepare();
                 self.readiness.lacks.retain(|instance, _| prepare.iter().any(|it| it.instance == *instance));
             }
         }
@@ -70,7 +70,12 @@ impl Spare {
         node: &NodeContext,
         tasks: &[ReservationTask],
     ) -> Vec<ReservationReport> {
-        self.reservations.follow(&node.exchange, tasks);
+        // A task would change the reservation of a volume that the node is still releasing.
+        let held =
+            Vec::from_iter(node.lock_held().iter().flat_map(|it| &it.mounts).map(ServiceMount::volume));
+        let tasks = Vec::from_iter(tasks.iter().filter(|it| !held.contains(&it.volume)).cloned());
+
+        self.reservations.follow(&node.exchange, &tasks);
         self.reservations.reports()
     }
 
@@ -78,10 +83,16 @@ impl Spare {
         &mut self,
         node: &Arc<NodeContext>,
         order: &Arc<TaggedOrder>,
-        services: &[Service],
         allowed: Option<Arc<HoldConfig>>,
         strays: &BTreeMap<InstanceId, Strays>,
     ) {
+        let services = order.content.prepare();
+        // With nothing to prepare, a check only removes unit files. A node that has instances is spared that reload.
+        let has_instance = !node.lock_held().is_empty() || order.content.assignments().next().is_some();
+        if keeps_readiness(&order.content) || (services.is_empty() && has_instance) {
+            return;
+        }
+
         let count = u32::try_from(services.len()).unwrap_or(u32::MAX);
         let shortest = if self.readiness.may_recover { CHECK_IN_OUTAGE_EVERY } else { CHECK_EVERY };
         let interval = shortest.max(INTERVAL_PER_SERVICE.saturating_mul(count));
@@ -97,7 +108,6 @@ impl Spare {
             allowed,
             with_strays: strays.keys().cloned().collect(),
         };
-        let services = services.to_vec();
-        self.check = Some(Task::start(&node.exchange, "readiness", move || check.run(&services)));
+        self.check = Some(Task::start(&node.exchange, "readiness", move || check.run()));
     }
 }

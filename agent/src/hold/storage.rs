@@ -93,12 +93,12 @@ enum VolumeAccess<'a> {
 }
 
 impl VolumeAccess<'_> {
-    /// Runs `work` while no other thread connects or disconnects the volume, or changes its reservation. The volumes of one iSCSI target
-    /// or NVMe subsystem share a lock, because they share a session.
+    /// Runs `work` while no other thread connects or disconnects the volume, or changes its reservation. `work` may wait for the disk, so
+    /// the volumes of one session share no lock, except for its login and logout.
     fn locked<T>(&self, work: impl FnOnce() -> T) -> T {
         static LOCKS: Mutex<BTreeMap<String, Arc<Mutex<()>>>> = Mutex::new(BTreeMap::new());
         let name = match self {
-            VolumeAccess::Session(remote) => remote.name.to_owned(),
+            VolumeAccess::Session(remote) => format!("{} {}", remote.name, remote.number),
             VolumeAccess::Nfs(portal, path) => format!("{portal}{path}"),
             VolumeAccess::Attached(wwid) => wwid.canonical(),
             VolumeAccess::Rbd(image) => image.to_string(),
@@ -180,17 +180,33 @@ fn run_dir() -> &'static Path {
     RUN_DIR.get_or_init(|| HoldConfig::default().run_dir().to_owned())
 }
 
-/// Must come before the first [`connect`] of a holder. `held` are the volumes in its record.
+/// Must come before the first [`connect`] of a holder. `held` are the volumes in its records.
 pub fn start<'a>(run_dir: &Path, held: impl Iterator<Item = &'a StorageTarget>) -> Result<(), StorageError> {
     RUN_DIR.get_or_init(|| run_dir.to_owned());
 
     let mut remotes = Vec::new();
     for target in held {
         if let Ok(VolumeAccess::Session(remote)) = target.access() {
+            remote.note_connected();
             remotes.push(remote);
         }
     }
     session::marks::start(&remotes)
+}
+
+/// Makes the sessions with the targets of these volumes the administrator's, so that no holder closes them.
+pub(super) fn give_up_sessions<'a>(
+    run_dir: &Path,
+    targets: impl Iterator<Item = &'a StorageTarget>,
+) -> Result<(), StorageError> {
+    RUN_DIR.get_or_init(|| run_dir.to_owned());
+
+    for target in targets {
+        if let Ok(VolumeAccess::Session(remote)) = target.access() {
+            session::marks::remove_all(remote.name)?;
+        }
+    }
+    Ok(())
 }
 
 /// Makes the volume available on this node. After an `Err` it may be connected all the same: call [`disconnect`].
@@ -301,12 +317,13 @@ pub fn peers(target: &StorageTarget) -> Vec<IpAddr> {
 /// Undoes [`connect`], but keeps a session that the administrator has opened. `Ok` means that no file system of this node can write to
 /// the target any more.
 pub fn disconnect(target: &StorageTarget) -> Result<(), StorageError> {
-    disconnect_unless(target, || false)
+    disconnect_unless(target, &[], || false)
 }
 
-/// Asks `is_needed` at a moment when no other thread can connect the volume.
+/// Asks `is_needed` at a moment when no other thread can connect the volume. `neighbours` are the volumes of the node's other instances.
 pub fn disconnect_unless(
     target: &StorageTarget,
+    neighbours: &[StorageTarget],
     is_needed: impl FnOnce() -> bool,
 ) -> Result<(), StorageError> {
     let access = target.access()?;
@@ -314,7 +331,7 @@ pub fn disconnect_unless(
         if is_needed() {
             return Ok(());
         }
-        usage::prove_unused(target, &access)?;
+        usage::prove_unused(target, &access, neighbours)?;
 
         match &access {
             VolumeAccess::Session(remote) => remote.disconnect(),

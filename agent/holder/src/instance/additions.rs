@@ -5,13 +5,17 @@ use super::{HeldInstance, Progress, Purpose, act};
 use crate::action::Action;
 use crate::error::HoldError;
 use crate::record::Additions;
-use crate::round::Round;
+use crate::round::InstanceRound;
 use crate::tasks::Tasks;
 use vocabulary::Millis;
 
 impl<Target: Clone> HeldInstance<Target> {
     /// Called once everything else is in place.
-    pub(super) fn add_parts(&mut self, round: &Round<'_>, tasks: &mut Tasks<Target>) -> Progress<Target> {
+    pub(super) fn add_parts(
+        &mut self,
+        round: &InstanceRound<'_>,
+        tasks: &mut Tasks<Target>,
+    ) -> Progress<Target> {
         let is_paused = self.addition_failure.as_ref().is_some_and(|it| round.now < it.retry_at);
         if self.record.additions.is_empty() || is_paused {
             return Ok(());

@@ -6,7 +6,7 @@ use crate::action::Action;
 use crate::error::HoldError;
 use crate::inspection::{HeldReading, Inspection};
 use crate::record::{PlacedAddress, TakenAddress};
-use crate::round::Round;
+use crate::round::InstanceRound;
 use crate::tasks::Tasks;
 use vocabulary::{Address, AddressReport, AddressRole};
 
@@ -25,7 +25,11 @@ impl<Target: Clone> HeldInstance<Target> {
     }
 
     /// Finds the interfaces of new addresses, and starts probing whether another machine has them.
-    pub(super) fn start_probe(&self, round: &Round<'_>, tasks: &mut Tasks<Target>) -> Progress<Target> {
+    pub(super) fn start_probe(
+        &self,
+        round: &InstanceRound<'_>,
+        tasks: &mut Tasks<Target>,
+    ) -> Progress<Target> {
         let record = &self.record;
         let is_located = |wanted: &Address| record.addresses.iter().any(|it| it.wanted == *wanted);
         if let Some(address) =
@@ -71,7 +75,11 @@ impl<Target: Clone> HeldInstance<Target> {
     }
 
     /// Adds the probed addresses that are missing or incomplete. A missing one is probed again, unless this attempt has done that.
-    pub(super) fn add_addresses(&mut self, round: &Round<'_>, tasks: &mut Tasks<Target>) -> Progress<Target> {
+    pub(super) fn add_addresses(
+        &mut self,
+        round: &InstanceRound<'_>,
+        tasks: &mut Tasks<Target>,
+    ) -> Progress<Target> {
         let observes_only = self.is_repairing() && self.limits(round).is_none();
 
         for taken in &self.record.addresses {
@@ -131,14 +139,14 @@ impl<Target: Clone> HeldInstance<Target> {
     }
 
     /// What the network shows of the addresses. A take-over has added them first, so that this costs it no log entry.
-    pub(crate) fn address_reports(&mut self, round: &Round<'_>) -> Vec<AddressReport> {
+    pub(crate) fn address_reports(&mut self, round: &InstanceRound<'_>) -> Vec<AddressReport> {
         let (mut earlier, mut reports) = (std::mem::take(&mut self.witnesses), Vec::new());
         if !self.record.has_run() {
             return reports;
         }
 
         for address in self.record.service.addresses.iter().map(|it| it.address.ip) {
-            let Some(&HeldReading { sample, mac, claimed_by }) = round.inspection.held.get(&address) else {
+            let Some(&HeldReading { sample, mac, claimed_by }) = round.probed.held.get(&address) else {
                 continue;
             };
 

@@ -4,7 +4,7 @@
 
 use super::volumes::VolumeStage;
 use crate::history::FaultClock;
-use crate::inspection::{DependencyReading, Inspection, Presence, Probes};
+use crate::inspection::{DependencyReading, Presence, ProbeReadings, Probes};
 use crate::time::has_lasted;
 use std::collections::BTreeMap;
 use vocabulary::{
@@ -46,19 +46,17 @@ struct RecentFault {
 
 impl DependencyWatch {
     /// Returns true if a dependency has stopped failing.
-    pub(super) fn observe(&mut self, probes: &Probes, inspection: &Inspection, now: Millis) -> bool {
+    pub(super) fn observe(&mut self, probes: &Probes, probed: &ProbeReadings, now: Millis) -> bool {
         self.unreachable.retain(|volume, attempts| {
             let dependency = Dependency::Volume { volume: volume.clone() };
-            let reading = inspection.dependencies.get(&dependency);
+            let reading = probed.dependencies.get(&dependency);
             let works = matches!(reading, Some((at, DependencyReading::Works)) if *at > attempts.last_at);
             is_probed(&dependency, probes) && !works
         });
 
         let mut failing = BTreeMap::new();
         let mut unknown = Vec::new();
-        for (dependency, (_, reading)) in
-            inspection.dependencies.iter().filter(|(it, _)| is_probed(it, probes))
-        {
+        for (dependency, (_, reading)) in probed.dependencies.iter().filter(|(it, _)| is_probed(it, probes)) {
             match reading.clone() {
                 DependencyReading::Works => {}
                 DependencyReading::Fails { since, symptom, why } => {
@@ -75,7 +73,7 @@ impl DependencyWatch {
                 .entry(Dependency::Volume { volume: volume.clone() })
                 .or_insert_with(|| attempts.failing.clone());
         }
-        for (path, observation) in &inspection.file_system_failures {
+        for (path, observation) in &probed.file_system_failures {
             if let Presence::Unreadable(why) = &observation.presence {
                 unknown.push((format!("the file system at {path}"), why.clone()));
             }

@@ -6,7 +6,7 @@
 use super::supervision::is_start_of;
 use super::{HeldInstance, Progress};
 use crate::error::HoldError;
-use crate::round::Round;
+use crate::round::InstanceRound;
 use crate::tasks::Tasks;
 use crate::time::has_lasted;
 use crate::unit::{Activity, LastStop, UnitReading};
@@ -17,8 +17,8 @@ use vocabulary::{Millis, UnitName};
 const RUNNING_AFTER: Millis = Millis::secs(5);
 
 impl<Target: Clone> HeldInstance<Target> {
-    pub(crate) fn note_failed_stops(&mut self, round: &Round<'_>, tasks: &Tasks<Target>) {
-        let handed_over = round.instructions.handover().map_or(&[][..], |it| &it.service.units);
+    pub(crate) fn note_failed_stops(&mut self, round: &InstanceRound<'_>, tasks: &Tasks<Target>) {
+        let handed_over = round.handover().map_or(&[][..], |it| &it.service.units);
         let known = self.record.units.iter().chain(self.record.failed_stops.keys());
 
         for unit in Vec::from_iter(known.chain(handed_over).cloned()) {

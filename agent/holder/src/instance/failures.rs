@@ -4,7 +4,7 @@ use super::{Attempt, HeldInstance, Purpose};
 use crate::action::{Action, ActionError};
 use crate::error::HoldError;
 use crate::record::HoldStage;
-use crate::round::Round;
+use crate::round::InstanceRound;
 use crate::tasks::Tasks;
 use crate::time::{after, has_lasted};
 use vocabulary::{Millis, Obstacle, ServiceState, Supervision};
@@ -61,7 +61,7 @@ fn retry_pause(earlier_count: u32, pause_max: Millis) -> Millis {
 }
 
 impl<Target: Clone> HeldInstance<Target> {
-    pub(super) fn obstacle(&self, round: &Round<'_>, tasks: &Tasks<Target>) -> Option<Obstacle> {
+    pub(super) fn obstacle(&self, round: &InstanceRound<'_>, tasks: &Tasks<Target>) -> Option<Obstacle> {
         let now = round.now;
         let is_taking =
             matches!(self.record.stage, HoldStage::Refused | HoldStage::Taking) && !self.record.has_run();
@@ -80,7 +80,7 @@ impl<Target: Clone> HeldInstance<Target> {
         }
 
         // A check that repeats a failed one is no news, unless a release has to wait for it.
-        let is_news = fault != Some(Obstacle::Volume) || round.instructions.handover().is_some();
+        let is_news = fault != Some(Obstacle::Volume) || round.handover().is_some();
         let check = tasks.find(|it| matches!(it, Action::CheckFileSystem { .. }));
         let is_checking = check.is_some_and(|it| has_lasted(it.started_at, SLOW_CHECK, now));
         if is_checking && is_news { Some(Obstacle::FileSystemCheck) } else { fault }

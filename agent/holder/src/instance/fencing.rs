@@ -7,7 +7,7 @@ use super::{HeldInstance, Progress, act};
 use crate::action::{Action, VolumeReading};
 use crate::error::HoldError;
 use crate::record::HoldStage;
-use crate::round::Round;
+use crate::round::InstanceRound;
 use crate::tasks::Tasks;
 use crate::time::after;
 use std::collections::BTreeSet;
@@ -102,8 +102,8 @@ impl<Target: Clone> HeldInstance<Target> {
     ///
     /// Once the volume has been mounted, the array may have lost a successor's reservation. A leader must then confirm the order after the
     /// reservation was seen missing: a fence is committed before it is carried out, so a fenced node gets no such confirmation.
-    fn may_reserve_after(&self, round: &Round<'_>, path: &MountPath) -> Option<Millis> {
-        round.instructions.assignment().filter(|it| self.record.is_of(it))?;
+    fn may_reserve_after(&self, round: &InstanceRound<'_>, path: &MountPath) -> Option<Millis> {
+        round.assignment().filter(|it| self.record.is_of(it))?;
         if self.record.reached.is_none() {
             Some(Millis(0))
         } else {
@@ -112,7 +112,7 @@ impl<Target: Clone> HeldInstance<Target> {
     }
 
     /// Takes the reservation of a connected volume, if the leader's order asks for one. Called before the volume is checked or mounted.
-    pub(super) fn reserve(&self, round: &Round<'_>, wanted: &ServiceMount) -> Progress<Target> {
+    pub(super) fn reserve(&self, round: &InstanceRound<'_>, wanted: &ServiceMount) -> Progress<Target> {
         let (Some(_), Some(taken)) = (wanted.reservation_key, self.record.volume(wanted)) else {
             return Ok(());
         };
@@ -152,7 +152,7 @@ impl<Target: Clone> HeldInstance<Target> {
     }
 
     /// Starts the readings of the connected volumes that are due.
-    pub(super) fn watch_volumes(&mut self, round: &Round<'_>, tasks: &mut Tasks<Target>) {
+    pub(super) fn watch_volumes(&mut self, round: &InstanceRound<'_>, tasks: &mut Tasks<Target>) {
         let ordered_key = self.record.service.mounts.iter().filter_map(|it| it.reservation_key).max();
         self.record.reservation_key = self.record.reservation_key.max(ordered_key.unwrap_or_default());
 
@@ -167,7 +167,7 @@ impl<Target: Clone> HeldInstance<Target> {
         }
     }
 
-    fn watch_volume(&mut self, round: &Round<'_>, wanted: &ServiceMount, tasks: &mut Tasks<Target>) {
+    fn watch_volume(&mut self, round: &InstanceRound<'_>, wanted: &ServiceMount, tasks: &mut Tasks<Target>) {
         let (path, now) = (&wanted.mount.path, round.now);
         let is_watching = |action: &Action<Target>| watched_path(action) == Some(path);
         let Some(target) = self.record.volume(wanted).map(|it| it.target.clone()) else { return };
@@ -236,7 +236,7 @@ impl<Target: Clone> HeldInstance<Target> {
     }
 
     /// Undoes the take-over of a fenced node. The addresses go first, because a unit that waits for its storage may be slow to stop.
-    pub(super) fn give_up_fenced(&mut self, round: &Round<'_>) -> Progress<Target> {
+    pub(super) fn give_up_fenced(&mut self, round: &InstanceRound<'_>) -> Progress<Target> {
         // An address that cannot be removed must not keep the units running.
         if self.failure.is_none() {
             self.drop_surplus_addresses()?;

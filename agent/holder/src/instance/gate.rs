@@ -7,7 +7,7 @@ use super::{Halt, HeldInstance, Progress, Purpose};
 use crate::error::{HoldError, Loss};
 use crate::link::RESPONSE_MAX;
 use crate::record::HoldStage;
-use crate::round::Round;
+use crate::round::InstanceRound;
 use crate::time::has_lasted;
 use vocabulary::{Cidr, Service, ServiceMount, VolumeId};
 
@@ -37,7 +37,11 @@ fn linked_volumes(service: &Service) -> impl Iterator<Item = &VolumeId> {
 }
 
 impl<Target: Clone> HeldInstance<Target> {
-    pub(super) fn may_acquire(&self, round: &Round<'_>, part: Acquisition<'_>) -> Result<(), HoldError> {
+    pub(super) fn may_acquire(
+        &self,
+        round: &InstanceRound<'_>,
+        part: Acquisition<'_>,
+    ) -> Result<(), HoldError> {
         self.expect_unused_elsewhere(part)?;
         if self.is_repairing() {
             self.may_repair(round, part.loss())?;
@@ -46,8 +50,8 @@ impl<Target: Clone> HeldInstance<Target> {
     }
 
     /// Takes over what the newest order says of other nodes. That holds until another order differs, however long no leader is heard.
-    pub(super) fn follow_use_elsewhere(&mut self, round: &Round<'_>) {
-        let Some(used) = round.instructions.used_elsewhere() else { return };
+    pub(super) fn follow_use_elsewhere(&mut self, round: &InstanceRound<'_>) {
+        let Some(used) = round.used_elsewhere() else { return };
 
         if *used != self.record.used_elsewhere {
             self.record.used_elsewhere = used.clone();
@@ -85,15 +89,15 @@ impl<Target: Clone> HeldInstance<Target> {
 
     /// Gives a leader the time to answer before a lost mount is repaired, because the order of a holder that has rested or restarted may be
     /// old. Without an answer, the repair goes on. An address needs no such wait: its probe asks the network.
-    pub(super) fn await_current_order(&mut self, round: &Round<'_>) -> Progress<Target> {
+    pub(super) fn await_current_order(&mut self, round: &InstanceRound<'_>) -> Progress<Target> {
         let since = *self.lacks_mount_since.get_or_insert(round.now);
         let has_waited = has_lasted(since, RESPONSE_MAX, round.now);
 
         if round.is_confirmed() || has_waited { Ok(()) } else { Err(Halt::Wait) }
     }
 
-    pub(super) fn is_ordered(&self, round: &Round<'_>) -> bool {
-        round.instructions.assignment().is_some_and(|it| self.record.is_of(it)) && round.is_confirmed()
+    pub(super) fn is_ordered(&self, round: &InstanceRound<'_>) -> bool {
+        round.assignment().is_some_and(|it| self.record.is_of(it)) && round.is_confirmed()
     }
 
     pub(super) fn is_repairing(&self) -> bool {
@@ -101,16 +105,16 @@ impl<Target: Clone> HeldInstance<Target> {
     }
 
     /// Checks that the holder may set up anything at all. Only a repair needs no order.
-    pub(super) fn may_take(&self, round: &Round<'_>) -> Result<(), HoldError> {
-        match round.instructions.forbidden {
+    pub(super) fn may_take(&self, round: &InstanceRound<'_>) -> Result<(), HoldError> {
+        match round.forbidden {
             Some(reason) => Err(HoldError::Forbidden(reason.to_owned())),
             None if self.is_repairing() || self.is_ordered(round) => Ok(()),
             None => Err(HoldError::AwaitsOrder),
         }
     }
 
-    pub(super) fn may_repair(&self, round: &Round<'_>, lost: Loss) -> Result<(), HoldError> {
-        match (round.instructions.forbidden, self.record.supervision) {
+    pub(super) fn may_repair(&self, round: &InstanceRound<'_>, lost: Loss) -> Result<(), HoldError> {
+        match (round.forbidden, self.record.supervision) {
             (Some(forbidden), _) => Err(HoldError::RepairForbidden { lost, forbidden: forbidden.to_owned() }),
             (None, None) => Err(HoldError::InMaintenance(lost)),
             (None, Some(_)) => Ok(()),

@@ -77,12 +77,12 @@ mod tests {
             };
 
             let (now, unit) = (Millis::secs(1), service.units[0].clone());
-            let holder = Holder::new(BootId(1), Some(record), now);
+            let holder = Holder::new(BootId(1), NodeRecord { instances: vec![record] }, now);
             let mut node =
                 Node { holder, now, unit, is_unit_active: true, fails: |_| false, actions: vec![] };
             node.run_for(Millis::secs(1));
 
-            let holder = Holder::new(BootId(1), node.holder.record().cloned(), node.now);
+            let holder = Holder::new(BootId(1), node.holder.node_record(), node.now);
             Node { holder, fails, actions: vec![], ..node }
         }
 

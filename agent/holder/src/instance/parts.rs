@@ -6,7 +6,7 @@
 use super::HeldInstance;
 use crate::inspection::{DependencyReading, Unknown};
 use crate::record::{Additions, HoldStage};
-use crate::round::Round;
+use crate::round::InstanceRound;
 use crate::tasks::Tasks;
 use crate::time::has_lasted;
 use crate::unit::Activity;
@@ -72,9 +72,9 @@ fn unknown(unknown: Unknown<'_>) -> Condition {
 }
 
 /// A link stays when its device goes, and has no file system that would fail with it.
-fn device_failure<'a>(link: &ServiceMount, round: &Round<'a>) -> Option<&'a str> {
+fn device_failure<'a>(link: &ServiceMount, round: &InstanceRound<'a>) -> Option<&'a str> {
     let volume = Dependency::Volume { volume: link.mount.volume.clone() };
-    match &round.inspection.dependencies.get(&volume)?.1 {
+    match &round.probed.dependencies.get(&volume)?.1 {
         DependencyReading::Fails { why, .. } => Some(why),
         DependencyReading::Works | DependencyReading::WritesHang { .. } | DependencyReading::Unknown(_) => {
             None
@@ -87,7 +87,7 @@ impl<Target: Clone> HeldInstance<Target> {
     pub(super) fn report_parts(
         &mut self,
         holding: &Holding,
-        round: &Round<'_>,
+        round: &InstanceRound<'_>,
         tasks: &Tasks<Target>,
     ) -> Vec<PartStatus> {
         let beside = Circumstances {
@@ -100,7 +100,7 @@ impl<Target: Clone> HeldInstance<Target> {
         self.parts.update(parts, beside, round.now)
     }
 
-    fn parts_not_up(&self, round: &Round<'_>, tasks: &Tasks<Target>) -> Vec<PartStatus> {
+    fn parts_not_up(&self, round: &InstanceRound<'_>, tasks: &Tasks<Target>) -> Vec<PartStatus> {
         // Unlike the service that the node reconciles with, the ordered one keeps its parts during a release.
         let service = &self.record.ordered;
 
@@ -151,7 +151,7 @@ impl<Target: Clone> HeldInstance<Target> {
         }
     }
 
-    fn mount_condition(&self, wanted: &ServiceMount, round: &Round<'_>) -> Condition {
+    fn mount_condition(&self, wanted: &ServiceMount, round: &InstanceRound<'_>) -> Condition {
         let path = &wanted.mount.path;
         let is_taken = self.record.volume(wanted).is_some();
         if !is_taken || self.record.additions.mounts.contains(path) {
@@ -160,7 +160,7 @@ impl<Target: Clone> HeldInstance<Target> {
 
         let failure = match path.is_link() {
             true => device_failure(wanted, round),
-            false => self.file_system_failure(round.inspection, path),
+            false => self.file_system_failure(round.probed, path),
         };
         match (self.is_mounted(round, wanted), failure) {
             (Err(why), _) => unknown(why),
@@ -170,7 +170,7 @@ impl<Target: Clone> HeldInstance<Target> {
         }
     }
 
-    fn address_condition(&self, wanted: &Address, round: &Round<'_>) -> Condition {
+    fn address_condition(&self, wanted: &Address, round: &InstanceRound<'_>) -> Condition {
         let ip = wanted.address.ip;
         let is_taken = self.record.addresses.iter().any(|it| it.wanted == *wanted);
         if !is_taken || self.record.additions.addresses.contains(&ip) {
@@ -184,7 +184,7 @@ impl<Target: Clone> HeldInstance<Target> {
         }
     }
 
-    fn unit_condition(&self, unit: &UnitName, round: &Round<'_>, tasks: &Tasks<Target>) -> Condition {
+    fn unit_condition(&self, unit: &UnitName, round: &InstanceRound<'_>, tasks: &Tasks<Target>) -> Condition {
         if !self.record.units.contains(unit) {
             return self.not_set_up();
         }

@@ -2,9 +2,10 @@
 
 use super::HeldInstance;
 use crate::inspection::{
-    DependencyReading, Inspection, LinkProbe, MountReading, Presence, Probes, VolumeProbe,
+    DependencyReading, LinkProbe, MountReading, Presence, ProbeReadings, Probes, VolumeProbe,
 };
 use crate::record::HoldStage;
+use crate::round::InstanceRound;
 use vocabulary::{Dependency, Millis, Mount, MountPath, Service, ServiceMount};
 
 /// Limits of the interval between probes. Lower: more load on the storage. Higher: a failed file system is noticed later.
@@ -70,10 +71,10 @@ impl<Target: Clone> HeldInstance<Target> {
     /// Says how the file system has failed, if it was probed since it was mounted.
     pub(super) fn file_system_failure<'a>(
         &self,
-        inspection: &'a Inspection,
+        probed: &'a ProbeReadings,
         path: &MountPath,
     ) -> Option<&'a str> {
-        let observation = inspection.file_system_failures.get(path).filter(|it| it.at > self.mounted_at)?;
+        let observation = probed.file_system_failures.get(path).filter(|it| it.at > self.mounted_at)?;
         match &observation.presence {
             Presence::Present(why) => Some(why),
             Presence::Absent | Presence::Unreadable(_) => None,
@@ -81,10 +82,11 @@ impl<Target: Clone> HeldInstance<Target> {
     }
 
     /// True if every volume is mounted, and the probes have found both it and its file system working.
-    pub(super) fn are_all_mounts_sound(&self, inspection: &Inspection) -> bool {
+    pub(super) fn are_all_mounts_sound(&self, round: &InstanceRound<'_>) -> bool {
+        let InstanceRound { inspection, probed, .. } = round;
         self.record.volumes.iter().map(|it| &it.wanted.mount).all(|Mount { volume, path, .. }| {
-            let device = inspection.dependencies.get(&Dependency::Volume { volume: volume.clone() });
-            let failure = inspection.file_system_failures.get(path).filter(|it| it.at > self.mounted_at);
+            let device = probed.dependencies.get(&Dependency::Volume { volume: volume.clone() });
+            let failure = probed.file_system_failures.get(path).filter(|it| it.at > self.mounted_at);
 
             inspection.mount(path) == Ok(Some(&MountReading::Volume))
                 && matches!(device, Some((_, DependencyReading::Works)))
@@ -94,10 +96,10 @@ impl<Target: Clone> HeldInstance<Target> {
 }
 
 /// When the oldest of the current observations of the service's volumes and file systems began.
-pub(super) fn storage_probed_at(service: &Service, inspection: &Inspection) -> Millis {
+pub(super) fn storage_probed_at(service: &Service, probed: &ProbeReadings) -> Millis {
     let probed_at = |wanted: &ServiceMount| {
-        let volume = inspection.dependencies.get(&Dependency::Volume { volume: wanted.mount.volume.clone() });
-        let file_system = inspection.file_system_failures.get(&wanted.mount.path);
+        let volume = probed.dependencies.get(&Dependency::Volume { volume: wanted.mount.volume.clone() });
+        let file_system = probed.file_system_failures.get(&wanted.mount.path);
         volume.zip(file_system).map_or(Millis(0), |((at, _), file_system)| file_system.at.min(*at))
     };
     service.mounts.iter().map(probed_at).min().unwrap_or(Millis(u64::MAX))

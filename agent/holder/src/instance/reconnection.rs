@@ -7,7 +7,7 @@ use super::gate::Acquisition;
 use super::{HeldInstance, Progress, Purpose, act};
 use crate::action::{Action, ActionResult, Outcome};
 use crate::record::{HoldStage, TakenVolume};
-use crate::round::Round;
+use crate::round::InstanceRound;
 use crate::time::{after, has_lasted};
 use std::collections::BTreeSet;
 use vocabulary::{FaultLimits, Millis, MountPath};
@@ -24,7 +24,7 @@ pub(super) struct Reconnection {
 }
 
 impl<Target: Clone> HeldInstance<Target> {
-    pub(super) fn reconnect(&mut self, round: &Round<'_>) -> Progress<Target> {
+    pub(super) fn reconnect(&mut self, round: &InstanceRound<'_>) -> Progress<Target> {
         if round.now < self.reconnection.due || self.limits(round).is_none() {
             return Ok(());
         }

@@ -9,7 +9,7 @@ use crate::action::Action;
 use crate::inspection::Unknown;
 use crate::lifecycle::{ObservedUnit, ServiceObservation, UnitAction};
 use crate::record::HoldStage;
-use crate::round::Round;
+use crate::round::InstanceRound;
 use crate::tasks::Tasks;
 use crate::time::{after, has_lasted};
 use crate::unit::{Activity, UnitReading};
@@ -48,7 +48,7 @@ impl Supervisor {
     pub(super) fn read_unit<'a, Target: Clone>(
         &self,
         unit: &UnitName,
-        round: &Round<'a>,
+        round: &InstanceRound<'a>,
         tasks: &Tasks<Target>,
     ) -> Result<UnitReading, Unknown<'a>> {
         let mut reading =
@@ -78,13 +78,13 @@ fn presumed_units(service: &Service) -> Vec<ObservedUnit<'_>> {
 
 impl<Target: Clone> HeldInstance<Target> {
     /// Begins a restart that an operator has ordered, unless that was done before.
-    pub(super) fn follow_restart(&mut self, restart: Option<&Restart>, round: &Round<'_>) {
+    pub(super) fn follow_restart(&mut self, restart: Option<&Restart>, round: &InstanceRound<'_>) {
         let token = restart.map_or_else(LogIndex::default, |it| it.token);
         let done = *self.record.restarted.get_or_insert(token);
         let Some(restart) = restart else { return };
 
         let is_new = token > done;
-        let is_forbidden = round.instructions.forbidden.is_some();
+        let is_forbidden = round.forbidden.is_some();
         if !is_new || is_forbidden {
             return;
         }
@@ -102,7 +102,7 @@ impl<Target: Clone> HeldInstance<Target> {
     }
 
     /// One round for the units and the checks. While the inspection cannot tell, the checks go on and nothing is restarted.
-    pub(super) fn supervise(&mut self, round: &Round<'_>, tasks: &mut Tasks<Target>) {
+    pub(super) fn supervise(&mut self, round: &InstanceRound<'_>, tasks: &mut Tasks<Target>) {
         // An addition or a new connection may take minutes, and touches nothing that the units use.
         let is_stopping = tasks.has(|it| matches!(it, Action::Stop(_) | Action::Kill(_)));
         if is_stopping || (tasks.has_step() && self.purpose == Purpose::Upkeep) {
@@ -126,8 +126,8 @@ impl<Target: Clone> HeldInstance<Target> {
             units: &units,
             service_check: service.checks.of_service.as_ref(),
             answers: &answers,
-            file_system_failure: paths.find_map(|path| self.file_system_failure(round.inspection, path)),
-            storage_probed_at: storage_probed_at(&service, round.inspection),
+            file_system_failure: paths.find_map(|path| self.file_system_failure(round.probed, path)),
+            storage_probed_at: storage_probed_at(&service, round.probed),
             is_changing_packages: round.inspection.is_changing_packages,
             limits: self.limits(round),
             start_blocker: start_blocker.as_deref(),
@@ -162,13 +162,13 @@ impl<Target: Clone> HeldInstance<Target> {
     }
 
     /// Why no unit may be started now, as the rest of a sentence that begins with the unit.
-    fn start_blocker(&self, service: &Service, round: &Round<'_>) -> Option<String> {
+    fn start_blocker(&self, service: &Service, round: &InstanceRound<'_>) -> Option<String> {
         if let Err(error) = self.expect_links_unused_elsewhere(service) {
             return Some(format!("is not started: {error}"));
         }
 
         let has_started = self.record.reached >= Some(Milestone::UnitsStarted);
-        let may_start = round.instructions.forbidden.is_none() && (has_started || self.is_ordered(round));
+        let may_start = round.forbidden.is_none() && (has_started || self.is_ordered(round));
         (!may_start).then(|| "waits for an order from the leader".to_owned())
     }
 
@@ -176,7 +176,7 @@ impl<Target: Clone> HeldInstance<Target> {
     fn observe_units<'a>(
         &self,
         service: &'a Service,
-        round: &Round<'_>,
+        round: &InstanceRound<'_>,
         tasks: &Tasks<Target>,
     ) -> Option<Vec<ObservedUnit<'a>>> {
         let observe = |name: &'a UnitName| {
@@ -199,7 +199,7 @@ impl<Target: Clone> HeldInstance<Target> {
         &mut self,
         action: UnitAction,
         seen: &ServiceObservation<'_>,
-        round: &Round<'_>,
+        round: &InstanceRound<'_>,
         tasks: &mut Tasks<Target>,
     ) {
         match action {
@@ -224,14 +224,14 @@ impl<Target: Clone> HeldInstance<Target> {
         &mut self,
         service: &Service,
         seen: &ServiceObservation<'_>,
-        round: &Round<'_>,
+        round: &InstanceRound<'_>,
         tasks: &mut Tasks<Target>,
     ) -> Option<Millis> {
         let addresses = Vec::from_iter(service.addresses.iter().map(|it| it.address.ip));
 
         // A check would fail for lack of the address, which no restart brings back.
         let lacks_address = addresses.iter().any(|ip| round.inspection.address(*ip) == Ok(None));
-        let is_paused = lacks_address || round.instructions.forbidden.is_some();
+        let is_paused = lacks_address || round.forbidden.is_some();
 
         let plans = if is_paused { vec![] } else { self.record.lifecycle.check_plans(seen) };
         self.supervisor.checks.follow(&plans, &addresses, round.now, tasks)

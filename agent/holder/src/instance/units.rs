@@ -6,12 +6,12 @@ use super::{Halt, HeldInstance, Progress, act};
 use crate::action::Action;
 use crate::error::HoldError;
 use crate::record::units_and_check;
-use crate::round::Round;
+use crate::round::InstanceRound;
 use crate::unit::Activity;
 use vocabulary::{Service, UnitName};
 
 impl<Target: Clone> HeldInstance<Target> {
-    pub(super) fn permit(&self, round: &Round<'_>) -> Progress<Target> {
+    pub(super) fn permit(&self, round: &InstanceRound<'_>) -> Progress<Target> {
         if !self.is_permit_due(round.now) {
             return Ok(());
         }
@@ -21,13 +21,13 @@ impl<Target: Clone> HeldInstance<Target> {
     }
 
     /// True while the units have their permits and all their mounts.
-    pub(super) fn may_run(&self, established: &Service, round: &Round<'_>) -> bool {
+    pub(super) fn may_run(&self, established: &Service, round: &InstanceRound<'_>) -> bool {
         let has_mounts = established.mounts.iter().all(|it| self.is_mounted(round, it) == Ok(true));
         self.has_permits() && has_mounts && self.record.lifecycle.remount_reason().is_none()
     }
 
     /// Has the units started that come before the addresses. `Ok` once they are active.
-    pub(super) fn await_early_units(&mut self, round: &Round<'_>) -> Progress<Target> {
+    pub(super) fn await_early_units(&mut self, round: &InstanceRound<'_>) -> Progress<Target> {
         let Some(early) = self.record.early_units() else { return Ok(()) };
         self.may_take(round)?;
         self.permit(round)?;
@@ -54,7 +54,11 @@ impl<Target: Clone> HeldInstance<Target> {
     }
 
     /// Stops those of the `units` that are no longer wanted.
-    pub(super) fn drop_surplus_units(&mut self, round: &Round<'_>, units: &[UnitName]) -> Progress<Target> {
+    pub(super) fn drop_surplus_units(
+        &mut self,
+        round: &InstanceRound<'_>,
+        units: &[UnitName],
+    ) -> Progress<Target> {
         let is_wanted = |unit: &UnitName| units_and_check(&self.record.service).any(|it| it == unit);
         let surplus = Vec::from_iter(units.iter().filter(|it| !is_wanted(it)).cloned());
 
@@ -64,12 +68,12 @@ impl<Target: Clone> HeldInstance<Target> {
     }
 
     /// Called before a mount that the units need is made or removed.
-    pub(super) fn stop_all_units(&self, round: &Round<'_>) -> Progress<Target> {
+    pub(super) fn stop_all_units(&self, round: &InstanceRound<'_>) -> Progress<Target> {
         self.stop_units(round, &self.record.units)
     }
 
     /// Revokes the units' permits, then stops the units in reverse. `Ok` once their processes are seen to be gone.
-    fn stop_units(&self, round: &Round<'_>, units: &[UnitName]) -> Progress<Target> {
+    fn stop_units(&self, round: &InstanceRound<'_>, units: &[UnitName]) -> Progress<Target> {
         if !units.iter().all(|it| self.revoked.contains(it)) {
             return act(Action::Revoke(units.to_vec()));
         }

@@ -12,7 +12,7 @@ use crate::action::Action;
 use crate::error::{HoldError, Loss};
 use crate::inspection::{MountReading, Unknown};
 use crate::record::{TakenVolume, VolumeConnection};
-use crate::round::Round;
+use crate::round::InstanceRound;
 use crate::tasks::Tasks;
 use core::fmt;
 use vocabulary::{Mount, MountPath, ServiceMount, ServiceState, VolumeId, Wwid};
@@ -52,7 +52,7 @@ impl<Target: Clone> HeldInstance<Target> {
 
     pub(super) fn is_mounted<'a>(
         &self,
-        round: &Round<'a>,
+        round: &InstanceRound<'a>,
         wanted: &ServiceMount,
     ) -> Result<bool, Unknown<'a>> {
         let reading = round.inspection.mount(&wanted.mount.path)?;
@@ -60,7 +60,11 @@ impl<Target: Clone> HeldInstance<Target> {
     }
 
     /// Mounts the volumes that are not mounted, and adopts those that are.
-    pub(super) fn mount_volumes(&mut self, round: &Round<'_>, tasks: &Tasks<Target>) -> Progress<Target> {
+    pub(super) fn mount_volumes(
+        &mut self,
+        round: &InstanceRound<'_>,
+        tasks: &Tasks<Target>,
+    ) -> Progress<Target> {
         self.unmount_failed_file_systems(round)?;
 
         let missing = self.missing_mounts(round, |path| !self.record.additions.mounts.contains(path))?;
@@ -84,7 +88,11 @@ impl<Target: Clone> HeldInstance<Target> {
     }
 
     /// Units that ran before the take-over may have their volume mounted at another path. Its check then fails, with nothing stopped.
-    fn check_before_stopping(&mut self, round: &Round<'_>, missing: &[ServiceMount]) -> Progress<Target> {
+    fn check_before_stopping(
+        &mut self,
+        round: &InstanceRound<'_>,
+        missing: &[ServiceMount],
+    ) -> Progress<Target> {
         let runs = |unit| matches!(round.inspection.unit(unit), Ok(Some(it)) if it.in_use.is_some());
         self.attempt.is_adopting = self.record.reached.is_none() && self.record.units.iter().any(runs);
 
@@ -95,7 +103,7 @@ impl<Target: Clone> HeldInstance<Target> {
     }
 
     /// Mounts the volumes that are added to a running service. Its units are not bound to those yet, and go on running.
-    pub(super) fn mount_additions(&mut self, round: &Round<'_>) -> Progress<Target> {
+    pub(super) fn mount_additions(&mut self, round: &InstanceRound<'_>) -> Progress<Target> {
         let missing = self.missing_mounts(round, |path| self.record.additions.mounts.contains(path))?;
         if missing.is_empty() {
             return Ok(());
@@ -109,7 +117,7 @@ impl<Target: Clone> HeldInstance<Target> {
 
     fn missing_mounts<'a>(
         &self,
-        round: &Round<'a>,
+        round: &InstanceRound<'a>,
         is_wanted: impl Fn(&MountPath) -> bool,
     ) -> Result<Vec<ServiceMount>, Unknown<'a>> {
         let mut missing = Vec::new();
@@ -131,7 +139,7 @@ impl<Target: Clone> HeldInstance<Target> {
 
     /// Passes the gate, connects the volumes, and waits until they are claimed. Nothing is written to them yet. Each round with a missing
     /// mount comes through here before any other step towards that mount.
-    fn connect_all(&mut self, round: &Round<'_>, missing: &[ServiceMount]) -> Progress<Target> {
+    fn connect_all(&mut self, round: &InstanceRound<'_>, missing: &[ServiceMount]) -> Progress<Target> {
         for part in missing.iter().map(Acquisition::Mount) {
             self.may_acquire(round, part)?;
             if self.is_repairing() {
@@ -150,7 +158,7 @@ impl<Target: Clone> HeldInstance<Target> {
 
     /// Reserves and links the connected volumes, then activates the logical volumes. No unit has to stop for that, so a service that
     /// already runs on them is adopted.
-    fn prepare_devices(&self, round: &Round<'_>, missing: &[ServiceMount]) -> Progress<Target> {
+    fn prepare_devices(&self, round: &InstanceRound<'_>, missing: &[ServiceMount]) -> Progress<Target> {
         missing.iter().try_for_each(|wanted| self.reserve(round, wanted))?;
 
         let mut links = missing.iter().filter(|it| it.mount.path.is_link());
@@ -165,7 +173,7 @@ impl<Target: Clone> HeldInstance<Target> {
         Ok(())
     }
 
-    fn connect(&self, round: &Round<'_>, wanted: &ServiceMount) -> Progress<Target> {
+    fn connect(&self, round: &InstanceRound<'_>, wanted: &ServiceMount) -> Progress<Target> {
         let taken = self.record.volume(wanted);
         // Locate it in every attempt, because the record has no login secret.
         let Some(located) = taken.filter(|_| self.has_reached(wanted, VolumeStage::Located)) else {
@@ -221,21 +229,21 @@ impl<Target: Clone> HeldInstance<Target> {
     }
 
     /// A file system that has aborted, as after a long storage outage, recovers only by being checked and mounted again.
-    fn unmount_failed_file_systems(&mut self, round: &Round<'_>) -> Progress<Target> {
+    fn unmount_failed_file_systems(&mut self, round: &InstanceRound<'_>) -> Progress<Target> {
         let Some(why) = self.record.lifecycle.remount_reason().map(str::to_owned) else { return Ok(()) };
         self.may_repair(round, Loss::FileSystem(why.clone()))?;
         self.record.trouble.get_or_insert(ServiceState::Restarting { why });
 
         self.stop_all_units(round)?;
         // An operator may have repaired it meanwhile, and may be using it.
-        if !self.are_all_mounts_sound(round.inspection) {
+        if !self.are_all_mounts_sound(round) {
             self.unmount(round, self.record.volumes.iter().map(|it| it.path().clone()).collect())?;
         }
         self.record.lifecycle.note_unmounted();
         Ok(())
     }
 
-    pub(super) fn drop_surplus_volumes(&mut self, round: &Round<'_>) -> Progress<Target> {
+    pub(super) fn drop_surplus_volumes(&mut self, round: &InstanceRound<'_>) -> Progress<Target> {
         self.follow_corrected_paths(round)?;
 
         let surplus = self.record.surplus_volumes();
@@ -257,7 +265,7 @@ impl<Target: Clone> HeldInstance<Target> {
 
     /// Keeps a volume connected whose path is corrected before its first mount. It could not be disconnected while a service that is to
     /// be adopted has it mounted at the right path.
-    fn follow_corrected_paths(&mut self, round: &Round<'_>) -> Progress<Target> {
+    fn follow_corrected_paths(&mut self, round: &InstanceRound<'_>) -> Progress<Target> {
         if self.record.reached.is_some() {
             return Ok(());
         }
@@ -276,7 +284,7 @@ impl<Target: Clone> HeldInstance<Target> {
     }
 
     /// Unmounts the volumes, but leaves them connected.
-    fn unmount(&mut self, round: &Round<'_>, mut paths: Vec<MountPath>) -> Progress<Target> {
+    fn unmount(&mut self, round: &InstanceRound<'_>, mut paths: Vec<MountPath>) -> Progress<Target> {
         // Inner mount points first.
         paths.sort_by(|a, b| b.cmp(a));
 
@@ -305,7 +313,7 @@ impl<Target: Clone> HeldInstance<Target> {
     }
 }
 
-fn expect_no_other_mount<Target>(round: &Round<'_>, wanted: &ServiceMount) -> Progress<Target> {
+fn expect_no_other_mount<Target>(round: &InstanceRound<'_>, wanted: &ServiceMount) -> Progress<Target> {
     let Mount { volume, path, .. } = &wanted.mount;
     match round.inspection.mount(path)? {
         Some(MountReading::Other { source, .. }) => {
@@ -317,7 +325,7 @@ fn expect_no_other_mount<Target>(round: &Round<'_>, wanted: &ServiceMount) -> Pr
 }
 
 /// True if the volume is mounted at the path, perhaps under another mount.
-fn has_volume<'a>(round: &Round<'a>, path: &MountPath) -> Result<bool, Unknown<'a>> {
+fn has_volume<'a>(round: &InstanceRound<'a>, path: &MountPath) -> Result<bool, Unknown<'a>> {
     Ok(match round.inspection.mount(path)? {
         Some(MountReading::Volume) => true,
         Some(MountReading::Other { hides_volume, .. }) => *hides_volume,

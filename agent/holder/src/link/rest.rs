@@ -6,7 +6,7 @@
 //! answered sends hellos too, as in a rest that is over. They ask for a wake-up. A busy leader acknowledges them, and the holder then
 //! waits for its turn.
 
-use crate::record::{HoldRecord, HoldStage};
+use crate::record::{HoldStage, NodeRecord};
 use crate::time::after;
 use vocabulary::{
     BootId, HELLO_EVERY, Hello, HolderOrder, HolderStatus, Milestone, Millis, Owners, RestDigest, RestOffer,
@@ -121,22 +121,19 @@ impl Rest {
 /// True if the holder has no step ahead for which a leader must confirm the order ([`CONFIRMED_FOR`](crate::CONFIRMED_FOR)).
 pub(super) fn is_idle<Target>(
     order: &HolderOrder,
-    record: Option<&HoldRecord<Target>>,
+    record: &NodeRecord<Target>,
     status: &HolderStatus,
 ) -> bool {
-    match order {
-        HolderOrder::Hold(assignment) => record.is_some_and(|record| has_set_up(assignment, record, status)),
-        HolderOrder::Release { reservations, .. } => reservations.is_empty(),
-        HolderOrder::Wait { .. } => true,
-    }
+    order.reservations().is_empty() && order.assignments().all(|it| has_set_up(it, record, status))
 }
 
 fn has_set_up<Target>(
     assignment: &ServiceAssignment,
-    record: &HoldRecord<Target>,
+    record: &NodeRecord<Target>,
     status: &HolderStatus,
 ) -> bool {
-    let Some(holding) = &status.holding else { return false };
+    let instance = &assignment.service.instance;
+    let Some((record, holding)) = record.of(instance).zip(status.holding_of(instance)) else { return false };
 
     let ordered = Service { owners: Owners::default(), ..assignment.service.clone() };
     let has_accepted = record.is_of(assignment) && record.service == ordered;

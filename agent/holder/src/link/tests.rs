@@ -43,7 +43,7 @@ impl Rig {
     }
 
     fn publish(&mut self, status: HolderStatus) {
-        self.link.publish::<()>(status, None, self.now);
+        self.link.publish::<()>(status, &NodeRecord::default(), self.now);
     }
 
     fn polls(&mut self) -> Vec<SentPoll<u8>> {

@@ -23,7 +23,9 @@ pub(super) fn reserve(
     // Asked right before each command that changes the reservation.
     let may_reserve = || {
         let terms = context.order.as_ref().zip(confirmed_after);
-        terms.is_some_and(|(order, since)| context.node.exchange.is_confirmed_since(order, since))
+        terms.is_some_and(|(order, since)| {
+            context.node.exchange.is_duty_confirmed(order, &context.instance, since)
+        })
     };
     let state = reservation::acquire(target, key, may_reserve).map_err(node_fault)?;
 

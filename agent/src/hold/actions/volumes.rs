@@ -1,6 +1,6 @@
 //! Connects, checks and mounts a volume, and undoes that. Never formats or unmounts lazily.
 
-use super::{Performed, done, node_fault};
+use super::{Performed, TaskContext, done, node_fault};
 use crate::hold::context::NodeContext;
 use crate::hold::probes::Probed;
 use crate::hold::storage::{self, StorageError, StorageFault, StorageTarget};
@@ -29,14 +29,14 @@ impl From<StorageError> for ActionError {
 }
 
 pub(super) fn locate(
-    node: &NodeContext,
+    context: &TaskContext,
     wanted: &ServiceMount,
     recorded: Option<StorageTarget>,
     was_connected: bool,
 ) -> Performed {
-    let target = match (node.locations.ask(wanted, HolderRequest::Connect), recorded) {
+    let target = match (context.node.locations.ask(wanted, HolderRequest::Connect), recorded) {
         (Ok(target), Some(recorded)) if !target.volume.is_same_as(&recorded.volume) => {
-            disconnect_unprobed(node, &wanted.mount.path, &recorded)?;
+            disconnect_unprobed(context, &wanted.mount.path, &recorded)?;
             target
         }
         (Ok(target), _) => target,
@@ -56,10 +56,15 @@ pub(super) fn connect(target: &StorageTarget) -> Performed {
     Ok(Outcome::Connected(VolumeConnection { wwid, ..connection }))
 }
 
-pub(super) fn activate(mount: &Mount) -> Performed {
+pub(super) fn activate(context: &TaskContext, mount: &Mount) -> Performed {
     let volume =
         mount.lv.as_ref().ok_or_else(|| node_fault(format!("{} has no logical volume", mount.path)))?;
-    let source = storage::activate(volume, &volume_links::devices().map_err(node_fault)?)?;
+
+    // LVM reads every disk that it is shown, and a neighbour's may hang or have a group of the same name.
+    let own = context.node.footprint_of(&context.instance).map(|it| it.mounts).unwrap_or_default();
+    let devices = volume_links::devices_of(own.iter().map(|it| &it.mount.path).filter(|it| it.is_link()));
+
+    let source = storage::activate(volume, &devices)?;
     Ok(Outcome::Connected(mounts::connection(source).map_err(node_fault)?))
 }
 
@@ -137,20 +142,23 @@ pub(super) fn unmount(node: &NodeContext, path: &MountPath) -> Result<(), String
     stopped.map_err(|error| error.to_string())
 }
 
-pub(super) fn disconnect(node: &NodeContext, path: &MountPath, target: &StorageTarget) -> Performed {
-    run_dir::revoke(&node.run_dir, &mounts::unit_name(path)).map_err(node_fault)?;
-    done(disconnect_unprobed(node, path, target))
+pub(super) fn disconnect(context: &TaskContext, path: &MountPath, target: &StorageTarget) -> Performed {
+    run_dir::revoke(&context.node.run_dir, &mounts::unit_name(path)).map_err(node_fault)?;
+    done(disconnect_unprobed(context, path, target))
 }
 
 fn disconnect_unprobed(
-    node: &NodeContext,
+    context: &TaskContext,
     path: &MountPath,
     target: &StorageTarget,
 ) -> Result<(), StorageError> {
+    let node = &context.node;
+    let neighbours = node.volumes_beside(&context.instance);
+
     node.probes.pauses.while_paused(&Probed::Device(path.clone()), || {
         if path.is_link() {
             storage::free_linked(target)?;
         }
-        storage::disconnect(target)
+        storage::disconnect_unless(target, &neighbours, || false)
     })
 }

@@ -1,5 +1,6 @@
 //! Truncates a status so that it passes [`HolderStatus::check`]. The leader would refuse a longer one as a whole.
 
+use agent_protocol::sealed::HOLDER;
 use std::mem;
 use vocabulary::{
     AddressRole, DEPENDENCY_TESTS_MAX, DependencyResult, FAULTS_MAX, HolderStatus, Holding, LACKS_MAX,
@@ -8,6 +9,9 @@ use vocabulary::{
 
 /// During a configuration change, a node may have both the old and the new parts.
 const PARTS_MAX: usize = 2 * LIST_MAX;
+
+/// The most that a status may take of a request. The rest is for the poll around it.
+const STATUS_BYTES_MAX: usize = HOLDER.bytes_max - (16 << 10);
 
 pub(super) fn clip(status: &mut HolderStatus) {
     keep_first(&mut status.prepared, PREPARED_MAX);
@@ -50,11 +54,31 @@ pub(super) fn clip(status: &mut HolderStatus) {
     }
 
     status.stale.iter_mut().for_each(clip_text);
-    status.holding.iter_mut().for_each(clip_holding);
+    status.holdings_mut().for_each(clip_holding);
+
+    if serde_json::to_vec(status).is_ok_and(|it| it.len() > STATUS_BYTES_MAX) {
+        drop_details(status);
+    }
+}
+
+/// Each list is within its limit, but those of many instances add up. The leader needs only to know that something is wrong.
+fn drop_details(status: &mut HolderStatus) {
+    for readiness in status.prepared.values_mut() {
+        readiness.lacks.truncate(1);
+        readiness.warnings.clear();
+    }
+    status.strays.values_mut().for_each(|it| it.findings.truncate(1));
+
+    for holding in status.holdings_mut() {
+        holding.warnings.truncate(1);
+        holding.other_users.iter_mut().for_each(|it| it.truncate(1));
+        holding.parts.iter_mut().for_each(|it| it.why = None);
+    }
 }
 
 fn clip_holding(holding: &mut Holding) {
     clip_sentences(&mut holding.warnings);
+    holding.stale.iter_mut().for_each(clip_text);
     holding.other_users.iter_mut().for_each(clip_sentences);
     keep_first(&mut holding.volumes, PARTS_MAX);
     keep_first(&mut holding.addresses, PARTS_MAX);
@@ -142,10 +166,16 @@ mod tests {
         let plain = json!({ "instance": "db", "epoch": 1, "volumes": [], "addresses": [], "state": { "state": "running" } });
         let holding =
             Holding { faults: vec![fault; 20], parts: vec![part; 300], ..from_value(plain).unwrap() };
-        let mut status =
-            HolderStatus { holding: Some(holding), tested: vec![report; 300], ..HolderStatus::default() };
+        let named = |n| Holding {
+            instance: format!("i{n}").parse().unwrap(),
+            stale: Some(long_text()),
+            ..holding.clone()
+        };
+        let mut status = HolderStatus { tested: vec![report; 300], ..HolderStatus::default() };
+        status.set_holdings((0..vocabulary::HOLDINGS_MAX).map(named));
 
         clip(&mut status);
         assert_eq!(status.check(), Ok(()));
+        assert!(serde_json::to_vec(&status).unwrap().len() <= STATUS_BYTES_MAX);
     }
 }

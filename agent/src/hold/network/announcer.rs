@@ -63,20 +63,18 @@ impl Announcer {
         state.send_due();
     }
 
-    /// Announces all addresses as if they were new.
-    pub fn again(&self) {
+    /// Announces the address as if it were new.
+    pub fn again(&self, placed: &PlacedAddress) {
         let mut state = lock(&self.0);
-        state.restart(|_| true);
+        state.restart(|it| it == placed);
         state.send_due();
     }
 
-    /// An error message for each address that cannot be announced or watched.
-    pub fn failures(&self) -> Vec<String> {
-        lock(&self.0)
-            .entries
-            .iter()
-            .filter_map(|it| it.failure.clone().or(it.watch_failure.clone()))
-            .collect()
+    /// An error message if the address cannot be announced or watched.
+    pub fn failure(&self, ip: IpAddr) -> Option<String> {
+        let state = lock(&self.0);
+        let entry = state.entries.iter().find(|it| it.placed.address.address.ip == ip)?;
+        entry.failure.clone().or(entry.watch_failure.clone())
     }
 
     /// The other machine that has lately claimed this address.

@@ -1,6 +1,7 @@
 //! Probes whether another machine has an address. A reply blocks the take-over, but silence proves nothing.
 
 use super::frames::{self, ARP, Mac};
+use super::turn::Turn;
 use super::{Network, NetworkError, PlacedAddress, vlan};
 use nix::sys::socket::LinkAddr;
 use socket2::Socket;
@@ -37,11 +38,14 @@ pub fn probe(
     after_first_round: impl FnOnce(),
 ) -> Result<(), ProbeError> {
     // Create missing VLAN interfaces: network cards drop the frames of a VLAN that has no interface, so tagging the probe is not enough.
+    let mut turn = Turn::take();
     let (mut network, mut made) = (Network::read()?, Vec::new());
     let prepared = all.iter().try_for_each(|placed| {
         made.extend(vlan::ensure(&mut network, placed)?.then_some(placed));
         Ok(())
     });
+    all.iter().for_each(|it| turn.begin_probe(&it.interface));
+    drop(turn);
 
     let verdict = prepared.and_then(|()| match find_duplicate(all, ignored, after_first_round) {
         Ok(None) => Ok(()),
@@ -56,7 +60,10 @@ pub fn probe(
         ))),
     });
 
-    let removed = made.into_iter().try_for_each(|placed| vlan::remove_if_unused(&Network::read()?, placed));
+    let mut turn = Turn::take();
+    all.iter().for_each(|it| turn.end_probe(&it.interface));
+    let removed =
+        made.into_iter().try_for_each(|placed| vlan::remove_if_unused(&turn, &Network::read()?, placed));
     verdict.and(removed.map_err(ProbeError::from))
 }
 

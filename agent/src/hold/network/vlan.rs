@@ -1,6 +1,7 @@
 //! VLAN interfaces. An existing interface is used unchanged. An interface that the holder process created is deleted with its last address.
 
 use super::interface::{Interface, InterfaceAddress};
+use super::turn::Turn;
 use super::{LinkFault, Network, NetworkError, PlacedAddress, netlink, sysctl};
 use netlink_packet_core::{NLM_F_CREATE, NLM_F_EXCL};
 use netlink_packet_route::RouteNetlinkMessage::{DelLink, NewLink, SetLink};
@@ -86,12 +87,17 @@ pub(super) fn ensure(network: &mut Network, placed: &PlacedAddress) -> Result<bo
     Ok(true)
 }
 
-pub(super) fn remove_if_unused(network: &Network, placed: &PlacedAddress) -> Result<(), NetworkError> {
+pub(super) fn remove_if_unused(
+    turn: &Turn,
+    network: &Network,
+    placed: &PlacedAddress,
+) -> Result<(), NetworkError> {
     let name = placed.interface.as_str();
     let made = network.interface(name).filter(|it| placed.address.vlan.is_some() && is_ours(it));
     let Some(interface) = made else { return Ok(()) };
 
     let is_used = interface.has_master
+        || turn.is_probed(name)
         || !interface.addresses.iter().all(InterfaceAddress::is_automatic)
         || network.interfaces.iter().any(|it| it.parent == Some(interface.index));
     if is_used {

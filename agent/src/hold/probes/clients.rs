@@ -86,7 +86,6 @@ impl ClientProber {
         readings
     }
 
-    /// Runs in the main loop, so it is over before a take-over makes the same interface.
     fn leave_unused_vlans(&mut self) {
         let used = self.asked.values().filter_map(|it| it.vlan.clone());
         let earlier = std::mem::replace(&mut self.vlans, used.map(|it| (it.interface.clone(), it)).collect());

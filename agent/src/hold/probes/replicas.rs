@@ -56,7 +56,8 @@ impl ReplicaWatcher {
         status.replicas = self.reader.follow(watches);
 
         for (instance, failure) in self.trials.follow(watches) {
-            if let Some(holding) = status.holding.as_mut().filter(|it| it.instance == instance) {
+            let holding = status.holdings_mut().find(|it| it.instance == instance);
+            if let Some(holding) = holding {
                 holding.warnings.push(failure);
             } else if let Some(readiness) = status.prepared.get_mut(&instance) {
                 readiness.warnings.push(failure);

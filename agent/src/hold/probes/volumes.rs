@@ -93,6 +93,10 @@ impl VolumeProber {
         (dependencies, failures)
     }
 
+    pub(super) fn has_connected(&self) -> bool {
+        !self.connected.is_empty()
+    }
+
     /// `None` if the volume is not connected.
     fn connected(&mut self, probe: &VolumeProbe) -> Option<&mut ConnectedVolume> {
         let connection = probe.connection.as_ref()?;

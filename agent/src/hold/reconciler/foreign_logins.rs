@@ -7,23 +7,31 @@ use std::collections::BTreeSet;
 use std::os::unix::process::CommandExt;
 use vocabulary::{HolderOrder, InstanceId, Service, VolumeSource};
 
-/// The instances whose logins this process may have asked for as a spare.
 #[derive(Default)]
-pub(super) struct ForeignLogins(BTreeSet<InstanceId>);
+pub(super) struct ForeignLogins {
+    /// The instances whose logins this process may have asked for as a spare.
+    known: BTreeSet<InstanceId>,
+    /// The instances with a tenant that were last assigned. All instances of one order have the same tenant.
+    of_tenant: BTreeSet<InstanceId>,
+}
 
 impl ForeignLogins {
-    /// Notes the order. True if it assigns a tenant's instance, and the process may know the login of another.
+    /// Notes the order. True if it brings a tenant onto the node, and the process may know a login that the order does not give it.
     pub(super) fn must_forget(&mut self, order: &HolderOrder) -> bool {
-        match order {
-            HolderOrder::Release { prepare, .. } => {
-                self.0.extend(prepare.iter().filter(|it| has_login(it)).map(|it| it.instance.clone()));
-                false
-            }
-            HolderOrder::Hold(assignment) if assignment.has_tenant => {
-                std::mem::take(&mut self.0).iter().any(|it| *it != assignment.service.instance)
-            }
-            HolderOrder::Hold(_) | HolderOrder::Wait { .. } => false,
+        let of_tenant = order.assignments().filter(|it| it.has_tenant).map(|it| it.service.instance.clone());
+        let of_tenant = BTreeSet::from_iter(of_tenant);
+        let brings_tenant = !of_tenant.is_empty() && of_tenant.is_disjoint(&self.of_tenant);
+
+        let is_given = |instance: &InstanceId| {
+            of_tenant.contains(instance) || order.prepare().iter().any(|it| it.instance == *instance)
+        };
+        let must_forget = brings_tenant && !std::mem::take(&mut self.known).iter().all(is_given);
+
+        self.known.extend(order.prepare().iter().filter(|it| has_login(it)).map(|it| it.instance.clone()));
+        if !of_tenant.is_empty() || !order.has_wait() {
+            self.of_tenant = of_tenant;
         }
+        must_forget
     }
 }
 
@@ -64,6 +72,20 @@ mod tests {
             let mut logins = ForeignLogins::default();
             assert!(!logins.must_forget(&hold) && !logins.must_forget(&spare));
             assert_eq!(logins.must_forget(&hold), expected);
+        }
+    }
+
+    #[test]
+    fn a_node_that_has_its_tenant_is_not_restarted_for_what_it_prepares() {
+        let order = |prepare: &[Value]| {
+            let hold = json!({ "hold": { "epoch": 1, "service": service("blog"), "has_tenant": true } });
+            let order = json!({ "each": { "instances": { "blog": hold }, "prepare": prepare } });
+            serde_json::from_value::<HolderOrder>(order).unwrap()
+        };
+
+        let mut logins = ForeignLogins::default();
+        for order in [order(&[service("shop")]), order(&[service("shop")]), order(&[])] {
+            assert!(!logins.must_forget(&order));
         }
     }
 }

@@ -3,6 +3,8 @@
 //! It runs in place of the holder, which would stop that service. It stops and unmounts nothing, and changes nothing until a leader has
 //! shown that no instance has the service's volumes and addresses. The record goes last: after an interruption, either this runs again,
 //! or the holder stops the service.
+//!
+//! The instances that the leader still gives this node keep their records. All others are forgotten together, or none is.
 
 use crate::config::{Config, HoldConfig};
 use crate::hold::client::Client;
@@ -10,18 +12,17 @@ use crate::hold::exchange::{HolderExchange, TaggedOrder};
 use crate::hold::network::{self, ProbeError};
 use crate::hold::now;
 use crate::hold::run_dir::{self, RunDir};
-use crate::hold::storage::StorageTarget;
+use crate::hold::storage::{self, StorageTarget};
 use crate::hold::system::unit_files::{self, Files};
 use crate::hold::system::volume_links;
 use crate::lease::shared_file::state_file;
 use crate::ocf;
-use holder::{HoldRecord, Holder, Inspection, Instructions, Round, units_and_check};
+use holder::{HoldRecord, Holder, Inspection, Instructions, NodeRecord, Round, units_and_check};
 use std::collections::BTreeMap;
-use std::io::ErrorKind;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
-use vocabulary::{Epoch, HolderOrder, InstanceId, LogIndex, PREPARED_MAX, Service, UnitName};
+use vocabulary::{Duty, Epoch, InstanceId, LogIndex, PREPARED_MAX, Service, UnitName};
 
 /// How long to wait for a leader's answer. It covers an election.
 const ORDER_MAX: Duration = Duration::from_secs(15);
@@ -67,19 +68,16 @@ pub enum ForgetError {
 pub fn forget(config: &Config) -> Result<String, ForgetError> {
     let allowed = config.hold.clone().unwrap_or_default();
     let mut run_dir = RunDir::lock(allowed.run_dir()).map_err(ForgetError::Locked)?;
-    let Some(record) = run_dir.load(config.boot).map_err(ForgetError::Files)? else {
+    let record = run_dir.load(config.boot).map_err(ForgetError::Files)?;
+    let Some(oldest) = record.instances.first() else {
         // A spare has loaded unit files in advance.
-        remove_unit_files(run_dir.path(), &allowed).map_err(ForgetError::Files)?;
+        remove_unit_files(run_dir.path(), &allowed, &[]).map_err(ForgetError::Files)?;
         return Ok(spare_summary(&allowed));
     };
 
-    let service = record.service();
-    expect_running(&record)?;
-    if let Some(unit) = service.units.iter().find(|it| ocf::resource_of(it.as_str()).is_some()) {
-        return Err(ForgetError::RunsOcfAgent(unit.clone()));
-    }
-    if let Some(unit) = units_and_check(service).find(|it| allowed.units.contains(it)) {
-        return Err(ForgetError::StillAllowed(unit.clone()));
+    // What rules out every instance is said without a leader.
+    if record.instances.iter().all(|it| expect_able_to_stay(it, &allowed).is_err()) {
+        expect_able_to_stay(oldest, &allowed)?;
     }
     let feeder = state_file(run_dir.path(), config.boot).read().map_err(ForgetError::Files)?;
     if feeder.is_some_and(|it| it.lease.is_some()) {
@@ -87,11 +85,36 @@ pub fn forget(config: &Config) -> Result<String, ForgetError> {
     }
 
     let order = ask_leader(config, &record)?;
-    expect_deleted(service, &order)?;
+    let is_assigned =
+        |it: &HoldRecord<_>| matches!(order.content.duty(&it.service().instance), Duty::Hold(_));
+    let (kept, forgotten): (Vec<_>, Vec<_>) = record.instances.iter().cloned().partition(is_assigned);
+    if forgotten.is_empty() {
+        return Err(ForgetError::StillDescribed(oldest.service().instance.clone()));
+    }
+    for record in &forgotten {
+        expect_deleted(record.service(), &order)?;
+        expect_able_to_stay(record, &allowed)?;
+    }
 
-    record.placed_addresses().try_for_each(network::restore_prefix).map_err(ForgetError::Address)?;
-    remove_files(&mut run_dir, &allowed, service).map_err(ForgetError::Files)?;
-    Ok(summary(service))
+    let mut addresses = forgotten.iter().flat_map(HoldRecord::placed_addresses);
+    addresses.try_for_each(network::restore_prefix).map_err(ForgetError::Address)?;
+    remove_files(&mut run_dir, &allowed, &forgotten, &NodeRecord { instances: kept })
+        .map_err(ForgetError::Files)?;
+    Ok(forgotten.iter().map(|it| summary(it.service())).collect())
+}
+
+/// Fails unless the service can go on running without a holder.
+fn expect_able_to_stay(record: &HoldRecord<StorageTarget>, allowed: &HoldConfig) -> Result<(), ForgetError> {
+    let service = record.service();
+    expect_running(record)?;
+
+    if let Some(unit) = service.units.iter().find(|it| ocf::resource_of(it.as_str()).is_some()) {
+        return Err(ForgetError::RunsOcfAgent(unit.clone()));
+    }
+    match units_and_check(service).find(|it| allowed.units.contains(it)) {
+        Some(unit) => Err(ForgetError::StillAllowed(unit.clone())),
+        None => Ok(()),
+    }
 }
 
 fn expect_running(record: &HoldRecord<StorageTarget>) -> Result<(), ForgetError> {
@@ -106,15 +129,15 @@ fn expect_running(record: &HoldRecord<StorageTarget>) -> Result<(), ForgetError>
 }
 
 /// The report lists what the record has and is marked stale, so the leader takes nothing for released.
-fn ask_leader(config: &Config, record: &HoldRecord<StorageTarget>) -> Result<Arc<TaggedOrder>, ForgetError> {
+fn ask_leader(config: &Config, record: &NodeRecord<StorageTarget>) -> Result<Arc<TaggedOrder>, ForgetError> {
     let (inspection, lacks) = (Inspection::default(), BTreeMap::new());
     let round =
         Round { now: now(), instructions: Instructions::default(), inspection: &inspection, lacks: &lacks };
-    let mut status = Holder::new(config.boot, Some(record.clone()), round.now).decide(&round).status;
+    let mut status = Holder::new(config.boot, record.clone(), round.now).decide(&round).status;
     status.stale = Some("it is stopped for `ha-agent forget`; start ha-agent-hold afterwards".to_owned());
 
     let exchange = Arc::new(HolderExchange::new(config.boot, crate::node::hardware::machine_id()));
-    exchange.publish_under(None, status, None);
+    exchange.publish_under(None, status, &NodeRecord::default());
     let _client = Client::start(config, exchange.clone());
 
     exchange.wait(ORDER_MAX);
@@ -123,15 +146,12 @@ fn ask_leader(config: &Config, record: &HoldRecord<StorageTarget>) -> Result<Arc
 
 /// An order to release proves too little: a node whose instance has moved away gets one too. The watch list names every service.
 fn expect_deleted(service: &Service, order: &TaggedOrder) -> Result<(), ForgetError> {
-    match &order.content {
-        HolderOrder::Release { handover: None, .. } => {}
-        HolderOrder::Release { handover: Some(handover), .. } => {
-            return Err(ForgetError::StillDescribed(handover.service.instance.clone()));
+    match order.content.duty(&service.instance) {
+        Duty::Release(None) => {}
+        Duty::Release(Some(_)) | Duty::Hold(_) => {
+            return Err(ForgetError::StillDescribed(service.instance.clone()));
         }
-        HolderOrder::Hold(assignment) => {
-            return Err(ForgetError::StillDescribed(assignment.service.instance.clone()));
-        }
-        HolderOrder::Wait { why, .. } => return Err(ForgetError::NoOrder(why.clone())),
+        Duty::Wait { why, .. } => return Err(ForgetError::NoOrder(why.to_owned())),
     }
 
     let listed = order.watch.as_ref().map(|it| &it.services);
@@ -150,35 +170,30 @@ fn have_common_part(a: &Service, b: &Service) -> bool {
     !a.volumes.is_disjoint(&b.volumes) || !a.addresses.is_disjoint(&b.addresses)
 }
 
-fn remove_files(run_dir: &mut RunDir, allowed: &HoldConfig, service: &Service) -> Result<(), String> {
+fn remove_files(
+    run_dir: &mut RunDir,
+    allowed: &HoldConfig,
+    forgotten: &[HoldRecord<StorageTarget>],
+    kept: &NodeRecord<StorageTarget>,
+) -> Result<(), String> {
     let path = run_dir.path();
-    remove_unit_files(path, allowed)?;
-    run_dir::clear_permits(path)?;
-    remove_session_marks(path)?;
+    let footprints = Vec::from_iter(kept.instances.iter().map(HoldRecord::footprint));
+    remove_unit_files(path, allowed, &footprints)?;
+    run_dir::clear_permits(path, &footprints)?;
+    storage::give_up_sessions(path, forgotten.iter().flat_map(HoldRecord::targets))?;
 
     // A later instance would take a link for a volume that is ready, and would show its disk to LVM.
-    let mut links = service.mounts.iter().map(|it| &it.mount.path).filter(|it| it.is_link());
-    links.try_for_each(volume_links::remove)?;
+    let paths = forgotten.iter().flat_map(|it| &it.service().mounts).map(|it| &it.mount.path);
+    paths.filter(|it| it.is_link()).try_for_each(volume_links::remove)?;
 
-    run_dir.save(None)
+    run_dir.save(kept)
 }
 
-/// Keeps only the guards of the units that `[hold]` still allows.
-fn remove_unit_files(run_dir: &Path, allowed: &HoldConfig) -> Result<(), String> {
+/// Keeps only the files of the `kept` services, and the guards of the units that `[hold]` still allows.
+fn remove_unit_files(run_dir: &Path, allowed: &HoldConfig, kept: &[Service]) -> Result<(), String> {
     // One reload drops the mount units together with the drop-ins that bind the service to them. The mounts themselves stay.
-    unit_files::set_runtime(run_dir, &Files::new())?;
+    unit_files::set_runtime(run_dir, &Files::new(), kept)?;
     unit_files::set_guards(run_dir, &allowed.units)
-}
-
-/// Without its mark, a storage session is the administrator's, and no holder closes it.
-fn remove_session_marks(run_dir: &Path) -> Result<(), String> {
-    let marks = run_dir.join("sessions");
-    match std::fs::remove_dir_all(&marks) {
-        Err(error) if error.kind() != ErrorKind::NotFound => {
-            Err(format!("cannot remove {}: {error}; check that file system", marks.display()))
-        }
-        Ok(()) | Err(_) => Ok(()),
-    }
 }
 
 fn spare_summary(allowed: &HoldConfig) -> String {
@@ -210,7 +225,7 @@ fn summary(service: &Service) -> String {
 mod tests {
     use super::*;
     use serde_json::json;
-    use vocabulary::WatchList;
+    use vocabulary::{HolderOrder, WatchList};
 
     fn service(name: &str, volume: &str, address: &str) -> Service {
         let mount = json!({

@@ -1,7 +1,7 @@
-//! Keeps a node that shuts down in the cluster until its instance has moved.
+//! Keeps a node that shuts down in the cluster until its instances have moved.
 //!
 //! systemd stops the service at once, as it would anyway. A transient unit, which is ordered after our programs, the network and the
-//! storage's daemons, makes it wait with those while the holder releases the instance. That unit's stop runs [`await_move`].
+//! storage's daemons, makes it wait with those while the holder releases them. That unit's stop runs [`await_move`].
 
 use crate::hold::system::systemd;
 use crate::hold::system::unit_files::{SHUTDOWN_UNIT, STORAGE_UNITS};
@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 const NEEDED_UNITS: &str =
     "ha-agent-hold.service ha-agent.service ha-supervisord.service network-online.target drbd.service";
-/// Exists while the leader waits for this node's release.
+/// Exists while the leader waits for any release of this node.
 const MOVE_MARK: &str = "moving";
 /// How long a shutdown waits for the leader, before the release and after it. Lower: an election costs the node its power. Higher: a node
 /// without a spare takes longer to shut down.

@@ -38,8 +38,12 @@ pub(super) struct ReadinessCheck {
 
 impl ReadinessCheck {
     /// `None` if a new order has cut the check short.
-    pub(super) fn run(&self, services: &[Service]) -> Option<Readiness> {
-        let node = &self.node;
+    pub(super) fn run(&self) -> Option<Readiness> {
+        let (node, order) = (&self.node, &self.order.content);
+        let neighbours = node.held_and_assigned(Some(order));
+        let is_elsewhere = |service: &&Service| neighbours.iter().all(|it| it.instance != service.instance);
+        let services = Vec::from_iter(order.prepare().iter().filter(is_elsewhere).take(PREPARED_MAX));
+
         let guards = settings::install_guards(node, self.allowed.as_deref());
         let mut common = Vec::from_iter(guards.and_then(|()| run_dir::expect_writable(&node.run_dir)).err());
         let network = Network::read().inspect_err(|error| common.push(error.to_string())).ok();
@@ -47,13 +51,14 @@ impl ReadinessCheck {
         // If two instances need different contents for one file, the later instance loads its version at take-over.
         let (mut all_lacks, mut files) = (Lacks::new(), Files::new());
         let (mut gateways, mut may_recover) = (GatewayCheck::new(&node.probes), false);
-        for service in services.iter().take(PREPARED_MAX) {
+        for service in &services {
             if !node.exchange.is_in_force(&self.order) {
                 return None;
             }
 
-            let mut lacks =
-                self.prepare_units(service, &mut files).unwrap_or_else(|error| vec![error.to_string()]);
+            let mut lacks = self
+                .prepare_units(service, &neighbours, &mut files)
+                .unwrap_or_else(|error| vec![error.to_string()]);
 
             // A logical volume is tested together with the link of the volume that it names.
             let volumes = service.mounts.iter().filter(|it| it.mount.lv.is_none());
@@ -75,7 +80,8 @@ impl ReadinessCheck {
         if !node.exchange.is_in_force(&self.order) {
             return None;
         }
-        common.extend(unit_files::set_runtime(&node.run_dir, &files).err());
+        let untouched = node.held_and_assigned(Some(order));
+        common.extend(unit_files::set_runtime(&node.run_dir, &files, &untouched).err());
 
         for lacks in all_lacks.values_mut() {
             let mut seen = BTreeSet::new();
@@ -86,14 +92,24 @@ impl ReadinessCheck {
         let warnings = |it: &Service| {
             (it.instance.clone(), owners::differences(&it.owners.file_users, &it.owners.file_groups))
         };
-        Some(Readiness { lacks: all_lacks, warnings: services.iter().map(warnings).collect(), may_recover })
+        Some(Readiness {
+            lacks: all_lacks,
+            warnings: services.into_iter().map(warnings).collect(),
+            may_recover,
+        })
     }
 
     /// Returns the problems with the service's units and mount points. If there are none, adds its unit files to `files`.
-    fn prepare_units(&self, service: &Service, files: &mut Files) -> Result<Vec<String>, SystemdError> {
+    fn prepare_units(
+        &self,
+        service: &Service,
+        neighbours: &[Service],
+        files: &mut Files,
+    ) -> Result<Vec<String>, SystemdError> {
         let (allowed, run_dir) = (self.allowed.as_deref(), &self.node.run_dir);
         let mut lacks = admission::not_allowed(allowed, service, service.has_tenant);
         lacks.extend(admission::unusable(service)?);
+        lacks.extend(admission::overlap(service, neighbours)?);
         lacks.extend(admission::unit_lacks(service, allowed, run_dir)?);
         lacks.extend(service.file_systems().filter_map(|it| mounts::mounted_at_boot(&it.mount.path)));
 

@@ -6,9 +6,7 @@ use crate::hold::{log_line, spawn, storage};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
-use vocabulary::{
-    HolderOrder, LIST_MAX, ReservationReport, ReservationResult, ReservationTask, ReservationTaskKind,
-};
+use vocabulary::{LIST_MAX, ReservationReport, ReservationResult, ReservationTask, ReservationTaskKind};
 
 /// The pause after a failed attempt; it doubles each time. Higher: a failover waits longer after a short fault.
 const RETRY_MIN: Duration = Duration::from_millis(100);
@@ -52,10 +50,9 @@ impl ReservationTasks {
 
 fn run(exchange: &HolderExchange, task: &ReservationTask, slot: &Weak<ResultSlot>) {
     let is_ordered = || {
-        exchange.order().is_some_and(|order| {
-            matches!(&order.content, HolderOrder::Release { reservations, .. } if reservations.contains(task))
-                && exchange.is_confirmed(&order)
-        })
+        exchange
+            .order()
+            .is_some_and(|order| order.content.reservations().contains(task) && exchange.is_confirmed(&order))
     };
     let (began, mut pause, mut acquisition) = (Instant::now(), RETRY_MIN, Acquisition::default());
     while slot.strong_count() > 0 {
@@ -85,9 +82,8 @@ fn run(exchange: &HolderExchange, task: &ReservationTask, slot: &Weak<ResultSlot
 /// Logs out, unless the order to mount the volume follows. The reservation stays.
 fn close_unused_session(exchange: &HolderExchange, task: &ReservationTask) {
     let is_to_mount = || {
-        exchange.order().is_some_and(|order| match &order.content {
-            HolderOrder::Hold(it) => it.service.mounts.iter().any(|mount| mount.volume() == task.volume),
-            HolderOrder::Release { .. } | HolderOrder::Wait { .. } => false,
+        exchange.order().is_some_and(|order| {
+            order.content.assignments().flat_map(|it| &it.service.mounts).any(|it| it.volume() == task.volume)
         })
     };
     let began = Instant::now();
@@ -97,7 +93,7 @@ fn close_unused_session(exchange: &HolderExchange, task: &ReservationTask) {
         }
         sleep(RETRY_MIN);
     }
-    if let Err(error) = storage::disconnect_unless(&reservation::target_of(task), is_to_mount) {
+    if let Err(error) = storage::disconnect_unless(&reservation::target_of(task), &[], is_to_mount) {
         log_line(format_args!("volume {} stays connected: {error}", task.volume.volume));
     }
 }

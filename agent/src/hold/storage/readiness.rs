@@ -99,7 +99,7 @@ pub fn lacks(
     // A trial login would find this too, but not every volume gets one.
     if let (VolumeAccess::Session(remote), Some(chap)) = (&access, &target.chap)
         && lacks.is_empty()
-        && let Err(reason) = access.locked(|| iscsi::record::expect_secret(remote, chap))
+        && let Err(reason) = remote.between_logins(|| iscsi::record::expect_secret(remote, chap))
     {
         lacks.push(format!("volume {}: {reason}", mount.volume));
     }
@@ -208,13 +208,7 @@ fn while_logged_in<T>(
     remote: &RemoteVolume,
     work: impl FnOnce(Result<BlockDevice, StorageError>) -> T,
 ) -> (T, Result<(), StorageError>) {
-    let had_session = match remote.session() {
-        Ok(session) => session.is_some(),
-        Err(error) => return (work(Err(error)), Ok(())),
-    };
-
-    let found = work(remote.connect(target.chap.as_ref()).and_then(|path| target.device(&path)));
-    (found, if had_session { Ok(()) } else { remote.disconnect() })
+    remote.while_connected(target.chap.as_ref(), |path| work(path.and_then(|path| target.device(&path))))
 }
 
 /// Reads from a disk that every node may connect, and logs in for that if necessary. Relies on no earlier trial, and blocks for as long as

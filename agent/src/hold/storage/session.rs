@@ -2,6 +2,7 @@
 
 pub(super) mod marks;
 pub mod udev;
+mod users;
 
 use super::block::BlockDevice;
 use super::portal::Portal;
@@ -10,6 +11,7 @@ use crate::node::program;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
+use users::{Need, SessionUsers, with_users};
 use vocabulary::Chap;
 
 /// Timeout for a login or logout. open-iscsi gives up after 15 or 30 s, with a more useful error than ours.
@@ -70,14 +72,57 @@ impl RemoteVolume<'_> {
         Ok(sessions)
     }
 
-    /// Logs in if there is no session, and waits for the disk.
+    /// Logs in if there is no session, and waits for the disk. The session stays until [`Self::disconnect`].
     pub(super) fn connect(&self, chap: Option<&Chap>) -> Result<BlockDevice, StorageError> {
-        match (self.session()?, self.transport) {
-            (None, _) => self.log_in(chap)?,
-            (Some(StorageSession { is_up: false, .. }), _) => {}
-            (Some(session), Transport::Iscsi) => iscsi::rescan(&session, self.number)?,
-            // No rescan is needed: an NVMe controller reports its own changes.
-            (Some(_), Transport::NvmeTcp) => {}
+        self.open(chap, Need::Connection)
+    }
+
+    /// Has the session stay for a volume that an earlier holder process has connected.
+    pub(super) fn note_connected(&self) {
+        with_users(self.name, |users| users.add(self, Need::Connection));
+    }
+
+    /// Logs in if there is no session, runs `test` on the disk, and leaves the sessions as they were. Returns the results of `test` and of
+    /// the logout. The caller holds the volume's lock.
+    pub(super) fn while_connected<T>(
+        &self,
+        chap: Option<&Chap>,
+        test: impl FnOnce(Result<BlockDevice, StorageError>) -> T,
+    ) -> (T, Result<(), StorageError>) {
+        let found = with_users(self.name, |users| self.session().inspect(|_| users.add(self, Need::Test)));
+        let had_session = match found {
+            Ok(session) => session.is_some(),
+            Err(error) => return (test(Err(error)), Ok(())),
+        };
+
+        let result = test(self.open(chap, Need::Test));
+
+        let logout = with_users(self.name, |users| {
+            users.remove(self, Need::Test);
+            if had_session && !users.is_logout_owed { Ok(()) } else { self.close_if_unused(users) }
+        });
+        (result, logout)
+    }
+
+    /// Runs `work` while no login or logout changes the target's records.
+    pub(super) fn between_logins<T>(&self, work: impl FnOnce() -> T) -> T {
+        with_users(self.name, |_| work())
+    }
+
+    fn open(&self, chap: Option<&Chap>, need: Need) -> Result<BlockDevice, StorageError> {
+        let existing = with_users(self.name, |users| {
+            let existing = self.session()?;
+            if existing.is_none() {
+                users.forget_connections(self.portal);
+                self.log_in(chap)?;
+            }
+            users.add(self, need);
+            Ok::<_, StorageError>(existing)
+        })?;
+
+        // An NVMe controller reports its own changes. A rescan may hang with this volume, so it must not hold up the others.
+        if let Some(session) = existing.filter(|it| it.is_up && self.transport == Transport::Iscsi) {
+            iscsi::rescan(&session, self.number)?;
         }
         wait_for(|| self.disk())
     }
@@ -103,9 +148,22 @@ impl RemoteVolume<'_> {
         session.disks.remove(number).ok_or_else(not_offered)
     }
 
-    /// Logs out, unless the session is the administrator's, or one of its volumes or partitions is in use.
+    /// Undoes [`Self::connect`].
     pub(super) fn disconnect(&self) -> Result<(), StorageError> {
+        with_users(self.name, |users| {
+            users.remove(self, Need::Connection);
+            self.close_if_unused(users)
+        })
+    }
+
+    /// Logs out, unless the session is the administrator's, or one of its volumes or partitions is connected, tested or in use.
+    fn close_if_unused(&self, users: &mut SessionUsers) -> Result<(), StorageError> {
         let sessions = self.sessions()?;
+        users.is_logout_owed = sessions.first().map_or(Ok(false), |it| users.need(&it.host, &it.port))?;
+        if users.is_logout_owed {
+            return Ok(());
+        }
+
         let marks = sessions.first().map_or(Ok(Vec::new()), marks::of)?;
         if marks.is_empty() && !sessions.is_empty() {
             return Ok(());

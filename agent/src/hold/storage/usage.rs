@@ -134,7 +134,7 @@ impl Reading {
     }
 }
 
-/// For each target, what uses it on this node. `Err` means that this cannot be told. `own` are the volumes of the node's instance.
+/// For each target, what uses it on this node. `Err` means that this cannot be told. `own` are the volumes of the node's instances.
 ///
 /// The holder's own mount counts as a use. Its own check does not, and until the mount that follows, the device is not opened.
 pub fn usage(
@@ -232,10 +232,15 @@ impl<'a> Exports<'a> {
     }
 }
 
-/// `Ok` if nothing on this node can write to the target. Relies on no earlier reading.
-pub(super) fn prove_unused(target: &StorageTarget, access: &VolumeAccess) -> Result<(), StorageError> {
+/// `Ok` if nothing on this node can write to the target. Relies on no earlier reading. An export of the `neighbours` may lie
+/// below the target's, and its mount is no use of that.
+pub(super) fn prove_unused(
+    target: &StorageTarget,
+    access: &VolumeAccess,
+    neighbours: &[StorageTarget],
+) -> Result<(), StorageError> {
     Topology::fresh().devices(target, access).iter().for_each(VolumeDevices::expect_no_mount);
-    read_target(target, access, &Exports::default())?.expect_unused()
+    read_target(target, access, &Exports::among(neighbours.iter()))?.expect_unused()
 }
 
 /// The same for the disk that `path` leads to, or for its `partition`.

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
-use vocabulary::{InstanceId, MountPath, Owners, Service};
+use vocabulary::{HOLDINGS_MAX, InstanceId, MountPath, Owners, Service};
 use walk::Walk;
 
 /// Processes of one unit that are looked at each time. Higher: a service with thousands of workers costs the holder more.
@@ -58,7 +58,7 @@ fn look_up(database: &str, key: &str) -> Option<Entry> {
     entry
 }
 
-/// What the searches so far have found of the instance that this node holds.
+/// What the searches so far have found of an instance that this node holds.
 #[derive(Default)]
 struct Search {
     /// With the owners of the mounts' roots.
@@ -72,9 +72,10 @@ struct Search {
 /// The users and groups that the units' processes run as, or that own files on the mounts. Root is omitted, since it is the same
 /// everywhere. Each call looks at some more files, and blocks for as long as a file system does.
 pub(crate) fn find(service: &Service, pauses: &Pauses) -> Owners {
-    static LAST: Mutex<Option<(InstanceId, Search)>> = Mutex::new(None);
-    let last = || LAST.lock().unwrap_or_else(PoisonError::into_inner);
-    let resumed = last().take().filter(|(instance, _)| *instance == service.instance);
+    /// The one that was continued last comes first.
+    static SEARCHES: Mutex<Vec<(InstanceId, Search)>> = Mutex::new(Vec::new());
+    let searches = || SEARCHES.lock().unwrap_or_else(PoisonError::into_inner);
+    let resumed = searches().extract_if(.., |(instance, _)| *instance == service.instance).next();
     let mut search = resumed.map(|(_, search)| search).unwrap_or_default();
 
     let now = Instant::now();
@@ -87,7 +88,9 @@ pub(crate) fn find(service: &Service, pauses: &Pauses) -> Owners {
     }
 
     let owners = search.owners(now);
-    *last() = Some((service.instance.clone(), search));
+    let mut searches = searches();
+    searches.insert(0, (service.instance.clone(), search));
+    searches.truncate(HOLDINGS_MAX);
     owners
 }
 

@@ -61,7 +61,9 @@ pub(crate) fn warnings(service: &Service, pauses: &Pauses) -> Result<Vec<String>
         }
     }
 
-    *known() = full;
+    let mut known = known();
+    known.retain(|path, _| service.file_systems().all(|it| it.mount.path != *path));
+    known.extend(full);
     Ok(warnings)
 }
 

@@ -27,7 +27,7 @@ pub(crate) const GUARD: &str = "50-ha-agent-guard.conf";
 const BINDING: &str = "51-ha-agent-mounts.conf";
 /// Marks the mount units that the holder has written.
 const HEADER: &str = "# Written by `ha-agent hold`, which overwrites changes.\n";
-/// Its stop waits for the move of the node's instance (`reconciler/shutdown.rs`).
+/// Its stop waits for the move of the node's instances (`reconciler/shutdown.rs`).
 pub(crate) const SHUTDOWN_UNIT: &str = "ha-agent-shutdown.service";
 /// A shutdown stops these only after what uses a volume.
 pub(crate) const STORAGE_UNITS: &str =
@@ -217,27 +217,52 @@ fn mount_unit(run_dir: &Path, name: &str, wanted: &ServiceMount) -> String {
     )
 }
 
-/// Writes `files`, and removes the holder's other unit files from `/run`.
-pub(crate) fn set_runtime(run_dir: &Path, files: &Files) -> Result<(), String> {
-    replace(run_dir, &present(RUNTIME, BINDING)?, files)
-}
-
-/// Removes the holder's unit files in `/run` that are not in `files`. Writes nothing.
-pub(crate) fn keep_runtime(run_dir: &Path, files: &Files) -> Result<(), String> {
-    let mut surplus = present(RUNTIME, BINDING)?;
-    surplus.retain(|file| !files.contains_key(file));
-    replace(run_dir, &surplus, &Files::new())
-}
-
-/// Like [`set_runtime`] for the files of one service, but avoids a reload by keeping other instances' files. Those for the service's units,
-/// and for the units that they require, are still removed.
-pub(crate) fn ensure_runtime(run_dir: &Path, service: &Service, unbound: &[MountPath]) -> Result<(), String> {
-    let files = &with_unbound_mounts(run_dir, service, unbound)?;
-    let mut related = vec![];
+/// The names of the service's units and their members.
+pub(crate) fn units_with_members(service: &Service) -> Result<BTreeSet<String>, SystemdError> {
+    let mut units = BTreeSet::new();
     for name in units_and_check(service) {
-        let group = systemd::group(name)?;
-        related.extend(members(&group).chain([name.as_str()]).map(str::to_owned));
-        related.extend(group.units().flat_map(|it| it.requires.clone()));
+        units.extend(members(&*systemd::group(name)?).chain([name.as_str()]).map(str::to_owned));
+    }
+    Ok(units)
+}
+
+/// The files in `/run` that bear on these services, whether or not they exist. Only a service's own steps may write or remove them: a
+/// reload stops a running unit that has lost its mount unit, or has been bound to another.
+fn files_of(services: &[Service]) -> Result<BTreeSet<PathBuf>, SystemdError> {
+    let mut files = BTreeSet::new();
+    for service in services {
+        let units =
+            units_with_members(service)?.into_iter().chain(service.mounts.iter().filter_map(resource_unit));
+        files.extend(units.map(|unit| drop_in(RUNTIME, &unit, BINDING)));
+        files.extend(
+            service.file_systems().map(|it| Path::new(RUNTIME).join(mounts::unit_name(&it.mount.path))),
+        );
+    }
+    Ok(files)
+}
+
+/// Writes `files`, and removes the holder's other unit files from `/run`. Leaves those of the `untouched` services as they are.
+pub(crate) fn set_runtime(run_dir: &Path, files: &Files, untouched: &[Service]) -> Result<(), String> {
+    let kept = files_of(untouched)?;
+    let (mut old, mut new) = (present(RUNTIME, BINDING)?, files.clone());
+
+    old.retain(|file| !kept.contains(file));
+    new.retain(|file, _| !kept.contains(file));
+    replace(run_dir, &old, &new)
+}
+
+/// Like [`set_runtime`] for the files of one service, but avoids a reload by keeping those of instances that were prepared. Those for the
+/// service's units, and for the units that they require, are still removed, unless they are the `neighbours`'.
+pub(crate) fn ensure_runtime(
+    run_dir: &Path,
+    service: &Service,
+    unbound: &[MountPath],
+    neighbours: &[Service],
+) -> Result<(), String> {
+    let files = &with_unbound_mounts(run_dir, service, unbound)?;
+    let mut related = units_with_members(service)?;
+    for name in units_and_check(service) {
+        related.extend(systemd::group(name)?.units().flat_map(|it| it.requires.clone()));
     }
 
     let is_related = |file: &PathBuf| {
@@ -245,7 +270,10 @@ pub(crate) fn ensure_runtime(run_dir: &Path, service: &Service, unbound: &[Mount
             .iter()
             .any(|unit| *file == drop_in(RUNTIME, unit, BINDING) || *file == Path::new(RUNTIME).join(unit))
     };
+    let kept = files_of(neighbours)?;
     let mut old = present(RUNTIME, BINDING)?;
+
+    old.retain(|file| !kept.contains(file));
     if files.iter().all(|(file, text)| run_dir::has_content(file, text)) {
         old.retain(is_related);
     }

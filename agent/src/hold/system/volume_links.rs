@@ -3,6 +3,7 @@
 use crate::hold::run_dir;
 use crate::hold::system::mounts::device_of;
 use holder::{MountReading, VolumeConnection};
+use std::collections::BTreeSet;
 use std::fs;
 use std::io::ErrorKind;
 use std::os::unix::fs::symlink;
@@ -41,7 +42,12 @@ fn is_device_of(path: &Path, volume: &VolumeConnection) -> bool {
     has_its_number || path == Path::new(&volume.source.what)
 }
 
-/// The devices that the links lead to.
+/// The devices that these links lead to, each once.
+pub(crate) fn devices_of<'a>(links: impl Iterator<Item = &'a MountPath>) -> Vec<PathBuf> {
+    BTreeSet::from_iter(links).into_iter().filter_map(|link| fs::read_link(link.as_str()).ok()).collect()
+}
+
+/// The devices that all links lead to.
 pub(crate) fn devices() -> Result<Vec<PathBuf>, String> {
     let links = run_dir::entries(Path::new(VOLUME_LINKS))?;
     Ok(links.iter().filter_map(|link| fs::read_link(link).ok()).collect())

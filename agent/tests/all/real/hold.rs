@@ -11,6 +11,7 @@ mod helpers;
 mod leader;
 mod links;
 mod machine;
+mod neighbours;
 mod owners;
 mod raw_writers;
 mod restarts;

@@ -189,7 +189,7 @@ fn an_announcement_moves_the_entry_of_a_client() {
         let announcer = new.announce(&placed);
         wait_until("the client has moved", || placed.iter().all(|it| client.believes(it, NEW_MAC)));
         placed.iter().for_each(|it| client.visit(&new, ip(it)));
-        assert_eq!(announcer.failures(), [""; 0]);
+        assert_eq!(placed.each_ref().map(|it| announcer.failure(ip(it))), [None, None]);
     });
 }
 
@@ -229,9 +229,10 @@ fn a_port_that_forwards_late_still_gets_an_announcement() {
 fn a_carrier_or_a_request_is_announced_beyond_the_schedule() {
     lan(|[_old, new, _client]| {
         sh("ip link set port2 nomaster");
-        let announcer = new.announce(&[new.take(V4, "")]);
+        let placed = new.take(V4, "");
+        let announcer = new.announce(std::slice::from_ref(&placed));
         let flap = || drop(sh("ip link set port2 down; ip link set port2 up"));
-        for cause in [&flap as &dyn Fn(), &|| new.run(|| announcer.again())] {
+        for cause in [&flap as &dyn Fn(), &|| new.run(|| announcer.again(&placed))] {
             let (began, capture, mut count) = (Instant::now(), Capture::start(), 0);
             wait_until("there was more than one announcement a second", || {
                 cause();
@@ -256,8 +257,8 @@ fn a_dropped_address_is_announced_no_more() {
         });
         assert!(announced.iter().all(|it| *it == ip(&kept)), "{announced:?}");
         new.sh("ip link set eth0 down");
-        new.run(|| announcer.again());
-        assert_one(&announcer.failures(), "cannot announce 192.0.2.51");
+        new.run(|| announcer.again(&kept));
+        assert_one(announcer.failure(ip(&kept)).as_slice(), "cannot announce 192.0.2.51");
     });
 }
 
@@ -448,6 +449,14 @@ fn a_vlan_interface_is_made_and_goes_with_its_last_address() {
         new.give_up(&both[0]);
         assert_eq!(new.run(|| ensure(&both[1])), Ok(false));
         new.give_up(&both[1]);
+        assert_eq!(new.configuration(), before);
+
+        // It stays while another instance probes there.
+        let (leaving, arriving) = (new.take(cidr, vlan), new.locate("198.51.100.51/24", vlan));
+        let give_up = || remove(&leaving).unwrap();
+        assert_eq!(new.run(|| network::probe(std::slice::from_ref(&arriving), &[].into(), give_up)), Ok(()));
+        new.sh("ip link show eth0.100");
+        new.give_up(&arriving);
         assert_eq!(new.configuration(), before);
 
         new.sh("ip link set eth0 down; ip link set eth0 name enp129s0f0np0x up");

@@ -8,10 +8,13 @@ mod watchdog;
 pub use machine::{Fault, Lan, Machine, UnitState};
 pub use watchdog::{EmulatedWatchdog, FeederRound};
 
-use holder::{Action, ActionError, ActionResult, HoldRecord, Holder, Instructions, Link, Round, TaskId};
+use holder::{
+    Action, ActionError, ActionResult, HoldRecord, Holder, Instructions, Link, NodeRecord, Round, TaskId,
+    keeps_readiness,
+};
 use std::collections::BTreeMap;
 use vocabulary::{
-    BootId, Epoch, HolderOrder, HolderStatus, Millis, UnitName, Volume, WatchList, WatchdogOrder,
+    BootId, Epoch, HolderOrder, HolderStatus, InstanceId, Millis, UnitName, Volume, WatchList, WatchdogOrder,
 };
 
 /// Rounds in one instant. A holder that needs more is in a loop.
@@ -61,7 +64,7 @@ pub struct EmulatedNode {
     pub watchdog: Option<EmulatedWatchdog>,
     boot: BootId,
     holder: Holder<Volume>,
-    saved: Option<HoldRecord<Volume>>,
+    saved: NodeRecord<Volume>,
     running: Vec<Running>,
     status: Option<HolderStatus>,
 }
@@ -69,19 +72,20 @@ pub struct EmulatedNode {
 #[derive(Clone, Debug)]
 struct Running {
     task: TaskId,
+    instance: InstanceId,
     action: Action<Volume>,
     ends_at: Millis,
 }
 
 impl EmulatedNode {
     pub fn new(boot: BootId, now: Millis) -> EmulatedNode {
-        let holder = Holder::new(boot, None, now);
+        let holder = Holder::new(boot, NodeRecord::default(), now);
         EmulatedNode {
             machine: Machine::default(),
             watchdog: None,
             boot,
             holder,
-            saved: None,
+            saved: NodeRecord::default(),
             running: vec![],
             status: None,
         }
@@ -110,18 +114,18 @@ impl EmulatedNode {
 
     /// Like [`Self::restart_holder`], after somebody has deleted the record.
     pub fn restart_holder_without_record(&mut self, now: Millis) {
-        self.saved = None;
+        self.saved = NodeRecord::default();
         self.restart_holder(now);
     }
 
     /// Like [`Self::restart_holder`], with a record that another program has saved.
-    pub fn restart_holder_with_record(&mut self, record: HoldRecord<Volume>, now: Millis) {
-        self.saved = Some(record);
+    pub fn restart_holder_with_record(&mut self, record: NodeRecord<Volume>, now: Millis) {
+        self.saved = record;
         self.restart_holder(now);
     }
 
-    pub fn saved_record(&self) -> Option<&HoldRecord<Volume>> {
-        self.saved.as_ref()
+    pub fn saved_record(&self) -> &NodeRecord<Volume> {
+        &self.saved
     }
 
     pub fn boot(&self) -> BootId {
@@ -135,7 +139,7 @@ impl EmulatedNode {
 
     /// The epoch that the node's heartbeats carry.
     pub fn epoch(&self) -> Epoch {
-        self.saved.as_ref().and_then(HoldRecord::running_epoch).unwrap_or(Epoch(0))
+        self.saved.running_epoch().unwrap_or(Epoch(0))
     }
 
     /// True while an action is under way.
@@ -151,18 +155,25 @@ impl EmulatedNode {
     pub fn run(&mut self, now: Millis, heard: Heard<'_>, surroundings: &mut impl Surroundings) -> Millis {
         let mut allowed_units = named_units(heard);
         allowed_units.retain(|it| !self.machine.own_units.contains(it));
-        let forbidden = self.holder.record().and_then(|it| self.machine.objection(it.service()));
+        let services = self.holder.records().map(HoldRecord::service);
+        let forbidden = Vec::from_iter(
+            services.filter_map(|it| Some((it.instance.clone(), self.machine.objection(it)?))),
+        );
 
         let Heard { order, watch, watchdog, confirmed_at } = heard;
-        let (allowed_units, forbidden) = (allowed_units.as_slice(), forbidden.as_deref());
+        let (allowed_units, forbidden) = (allowed_units.as_slice(), forbidden.as_slice());
         let instructions = Instructions { order, watch, watchdog, confirmed_at, allowed_units, forbidden };
 
         for _ in 0..ROUNDS_MAX {
             self.finish_actions(now, surroundings);
             let next_round = self.run_round(now, instructions, surroundings);
 
-            let next_end =
-                self.running.iter().filter(|it| !self.machine.delays(&it.action)).map(|it| it.ends_at).min();
+            let next_end = self
+                .running
+                .iter()
+                .filter(|it| !self.machine.delays(&it.instance, &it.action))
+                .map(|it| it.ends_at)
+                .min();
             let due = next_end.map_or(next_round, |at| at.min(next_round));
             if due > now {
                 return due;
@@ -172,18 +183,26 @@ impl EmulatedNode {
     }
 
     fn finish_actions(&mut self, now: Millis, surroundings: &mut impl Surroundings) {
-        let has_ended = |it: &Running| it.ends_at <= now && !self.machine.delays(&it.action);
+        let has_ended = |it: &Running| it.ends_at <= now && !self.machine.delays(&it.instance, &it.action);
         let (ended, running) = std::mem::take(&mut self.running).into_iter().partition(has_ended);
         self.running = running;
 
-        for Running { task, action, .. } in ended {
+        for Running { task, instance, action, .. } in ended {
             // The real executor ends a reading that is no longer wanted before that changes a reservation.
             if matches!(action, Action::WatchVolume { .. }) && !self.holder.awaits(task) {
                 continue;
             }
-            let result = surroundings.intercept(&action).unwrap_or_else(|| self.machine.perform(&action));
+            let result = surroundings.intercept(&action).unwrap_or_else(|| self.perform(&instance, &action));
             self.holder.finish(task, result, now);
         }
+    }
+
+    fn perform(&mut self, instance: &InstanceId, action: &Action<Volume>) -> ActionResult<Volume> {
+        if matches!(action, Action::Clear) {
+            let named = Vec::from_iter(self.holder.records().flat_map(|it| it.footprint().units));
+            self.machine.permits.retain(|it| named.contains(it));
+        }
+        self.machine.perform(instance, action)
     }
 
     fn run_round(
@@ -196,15 +215,13 @@ impl EmulatedNode {
         inspection.feeder = self.watchdog.as_ref().and_then(|it| it.state.clone());
 
         let prepared = match instructions.order {
-            Some(HolderOrder::Release { prepare, .. }) => {
-                Vec::from_iter(prepare.iter().map(|it| &it.instance))
-            }
-            Some(HolderOrder::Wait { .. }) => {
+            Some(order) if keeps_readiness(order) => {
                 Vec::from_iter(self.status.iter().flat_map(|it| it.prepared.keys()))
             }
-            Some(HolderOrder::Hold(_)) | None => vec![],
+            Some(order) => Vec::from_iter(order.prepare().iter().map(|it| &it.instance)),
+            None => vec![],
         };
-        let lacks = BTreeMap::from_iter(prepared.into_iter().map(|it| (it.clone(), self.machine.lacks())));
+        let lacks = BTreeMap::from_iter(prepared.into_iter().map(|it| (it.clone(), self.machine.lacks(it))));
         let decision =
             self.holder.decide(&Round { now, instructions, inspection: &inspection, lacks: &lacks });
 
@@ -213,13 +230,16 @@ impl EmulatedNode {
         }
 
         let is_full = self.machine.faults.contains(&Fault::RunIsFull);
-        if !is_full || self.holder.record().is_none() {
-            self.saved = self.holder.record().cloned();
+        if is_full {
+            self.saved.drop_released(&self.holder.node_record());
+        } else {
+            self.saved = self.holder.node_record();
         }
+
         let mut status = decision.status;
-        if let (None, Some(HolderOrder::Release { tests, .. })) = (&status.holding, instructions.order) {
-            status.tested = tests.iter().flat_map(|it| self.machine.test(it)).collect();
-        }
+        let tests = instructions.order.iter().flat_map(|it| it.tests());
+        let of_others = tests.filter(|it| self.holder.record_of(&it.service.instance).is_none());
+        status.tested = of_others.flat_map(|it| self.machine.test(it)).collect();
         self.status = Some(status);
 
         let mut next_round = decision.next_round;
@@ -229,14 +249,14 @@ impl EmulatedNode {
                     ActionError::Node("cannot write /run/ha/holder.json: No space left on device".to_owned());
                 self.holder.finish(task, Err(error), now);
                 next_round = now;
-            } else {
+            } else if let Some(instance) = self.holder.instance_of(task).cloned() {
                 let duration = if self.machine.resists_stop(&action) {
                     holder::STOP_MAX
                 } else {
                     surroundings.duration(&action)
                 };
                 let ends_at = Millis(now.0 + duration.0);
-                self.running.push(Running { task, action, ends_at });
+                self.running.push(Running { task, instance, action, ends_at });
             }
         }
         next_round
@@ -245,10 +265,7 @@ impl EmulatedNode {
 
 /// Every unit that the cluster names.
 fn named_units(heard: Heard<'_>) -> Vec<UnitName> {
-    let prepared = match heard.order {
-        Some(HolderOrder::Release { prepare, .. }) => prepare.as_slice(),
-        Some(HolderOrder::Hold(_) | HolderOrder::Wait { .. }) | None => &[],
-    };
+    let prepared = heard.order.into_iter().flat_map(HolderOrder::prepare);
     let services = heard.watch.iter().flat_map(|it| &it.services).chain(prepared);
     services.flat_map(|it| it.units.clone()).collect()
 }

@@ -1,11 +1,14 @@
 //! What is set up on an emulated node, and what the holder's actions do to it. A test may change all of it, as an administrator would.
 
+mod faults;
 mod network;
 mod probes;
 
+pub use faults::Fault;
 pub use network::Lan;
 
 use core::net::IpAddr;
+use faults::{Owner, PartOwners, may_be_same};
 use holder::{
     Action, ActionError, ActionResult, Activity, AddressReading, CheckError, Inspection, LastStop,
     MountReading, MountSource, Observation, Outcome, PlacedAddress, Presence, Scope, UnitReading,
@@ -13,56 +16,9 @@ use holder::{
 };
 use probes::ProbeResults;
 use std::collections::{BTreeMap, BTreeSet};
-use vocabulary::{Millis, Mount, MountPath, Owners, Service, UnitName, Volume, Wwid};
+use vocabulary::{InstanceId, Millis, Mount, MountPath, Owners, Service, UnitName, Volume, Wwid};
 
 const INTERFACE: &str = "eth0";
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Fault {
-    /// A spare reports this in advance, and refuses the service.
-    LacksUnit,
-    RunIsFull,
-    CannotConnect,
-    DamagedVolume,
-    /// The file system check lasts as long as this fault.
-    SlowCheck,
-    /// No process can be found that keeps the mount busy.
-    BusyMount,
-    /// A shell has its working directory in the mount. A kill ends this fault.
-    ShellInMount,
-    /// The units' processes end only by a kill, which ends this fault, and with `SurvivingProcesses` not at all. Their checks fail.
-    Deadlock,
-    /// Another machine answers the probe.
-    AddressTaken,
-    /// A start lasts as long as this fault.
-    SlowStart,
-    /// Running units fail, and so does each start.
-    BrokenService,
-    /// The stop command fails, and systemd ends the processes.
-    FailingStop,
-    /// A stop leaves the processes running.
-    SurvivingProcesses,
-    /// systemd does not answer.
-    StalledSystemd,
-    /// An inspection of the devices lasts as long as this fault.
-    SlowDevices,
-    /// No device can be opened.
-    UnreadableDevices,
-    /// The link of the addresses is down. No address can be added, and no gateway answers.
-    NoCarrier,
-    /// The link's switch port forwards nothing.
-    SilentGateway,
-    /// Each read of a volume fails, and so do checks and starts. Whether a file system aborts is up to [`Machine::aborted`].
-    VolumeErrors,
-    /// Checks fail, and whatever else touches a volume lasts as long as this fault.
-    VolumeHangs,
-    /// The storage is full: the probes find that writes hang, and that reads do not.
-    WritesHang,
-    /// No probe of a link, gateway or volume can be made.
-    FailingProbes,
-    /// Probes are made only when the holder asks for new ones, as if each fault began just after a probe.
-    RareProbes,
-}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UnitState {
@@ -79,7 +35,10 @@ pub enum UnitState {
 
 #[derive(Clone, Debug, Default)]
 pub struct Machine {
+    /// Those of the whole node.
     pub faults: BTreeSet<Fault>,
+    /// Those that reach only the units, volumes and addresses of one instance. `RunIsFull` and those of the devices' inspection cannot.
+    pub instance_faults: BTreeSet<(InstanceId, Fault)>,
     /// A unit that is not listed is stopped.
     pub units: BTreeMap<UnitName, UnitState>,
     /// With the links.
@@ -120,7 +79,8 @@ pub struct Machine {
     device_number: u64,
     /// The mounts of devices that are gone, with their number.
     stale_mounts: BTreeMap<MountPath, u64>,
-    probed: ProbeResults,
+    probed: BTreeMap<InstanceId, ProbeResults>,
+    owners: PartOwners,
     /// The volume of each connection, by the connection's device.
     devices: BTreeMap<String, Volume>,
     starts: u64,
@@ -136,23 +96,24 @@ fn node_fault(why: String) -> ActionResult<Volume> {
 
 impl Machine {
     pub(crate) fn rebooted(&self) -> Machine {
-        let Machine { faults, wwids, own_units, check_errors, default_router, lan, .. } = self.clone();
-        Machine { faults, wwids, own_units, check_errors, default_router, lan, ..Machine::default() }
-    }
-
-    fn has(&self, fault: Fault) -> bool {
-        let has_ended_hang = self.is_io_aborted && self.faults.contains(&Fault::VolumeHangs);
-        match fault {
-            Fault::VolumeHangs if has_ended_hang => false,
-            Fault::VolumeErrors if has_ended_hang => true,
-            _ => self.faults.contains(&fault),
+        let Machine { faults, instance_faults, wwids, own_units, check_errors, default_router, lan, .. } =
+            self.clone();
+        Machine {
+            faults,
+            instance_faults,
+            wwids,
+            own_units,
+            check_errors,
+            default_router,
+            lan,
+            ..Machine::default()
         }
     }
 
     /// True if the unit has processes.
     pub fn runs(&self, unit: &UnitName) -> bool {
         match self.units.get(unit) {
-            Some(UnitState::Running(_)) => !self.has(Fault::BrokenService),
+            Some(UnitState::Running(_)) => !self.unit_has(unit, Fault::BrokenService),
             Some(UnitState::Abandoned) => true,
             Some(UnitState::Crashed | UnitState::StopFailed { .. }) | None => false,
         }
@@ -168,7 +129,8 @@ impl Machine {
             return;
         }
 
-        let fails = self.has(Fault::BrokenService) || self.mount_has(Fault::VolumeErrors);
+        let owner = self.owners.units.get(unit);
+        let fails = self.has_for(owner, Fault::BrokenService) || self.mount_has(owner, Fault::VolumeErrors);
         self.starts += 1;
         self.units
             .insert(unit.clone(), if fails { UnitState::Crashed } else { UnitState::Running(self.starts) });
@@ -182,9 +144,9 @@ impl Machine {
             return;
         }
 
-        if self.has(Fault::SurvivingProcesses) {
+        if self.unit_has(unit, Fault::SurvivingProcesses) {
             self.units.insert(unit.clone(), UnitState::Abandoned);
-        } else if self.has(Fault::FailingStop) {
+        } else if self.unit_has(unit, Fault::FailingStop) {
             self.units.insert(unit.clone(), UnitState::StopFailed { is_shown: true });
         } else {
             self.units.remove(unit);
@@ -215,11 +177,6 @@ impl Machine {
         self.mounts.keys().all(|it| !self.aborted.contains(it) && !self.stale_mounts.contains_key(it))
     }
 
-    /// True if this fault of the volumes reaches the units.
-    fn mount_has(&self, fault: Fault) -> bool {
-        self.has(fault) && !self.mounts.is_empty()
-    }
-
     /// As `systemctl reset-failed`.
     pub fn reset_failed(&mut self) {
         self.units.retain(|_, state| matches!(state, UnitState::Running(_) | UnitState::Abandoned));
@@ -241,22 +198,25 @@ impl Machine {
     }
 
     /// What a spare finds in advance.
-    pub(crate) fn lacks(&self) -> Vec<String> {
-        Vec::from_iter(self.has(Fault::LacksUnit).then(|| "the unit is not installed".to_owned()))
+    pub(crate) fn lacks(&self, instance: &InstanceId) -> Vec<String> {
+        Vec::from_iter(
+            self.has_for(Some(instance), Fault::LacksUnit).then(|| "the unit is not installed".to_owned()),
+        )
     }
 
     /// True while a fault keeps the action from ending.
-    pub(crate) fn delays(&self, action: &Action<Volume>) -> bool {
+    pub(crate) fn delays(&self, instance: &InstanceId, action: &Action<Volume>) -> bool {
+        let owner = Some(instance);
         let is_check = matches!(action, Action::CheckFileSystem { .. });
-        let is_slow_check = is_check && self.has(Fault::SlowCheck) && !self.is_io_aborted;
-        let is_slow_start = matches!(action, Action::Start(_)) && self.has(Fault::SlowStart);
+        let is_slow_check = is_check && self.has_for(owner, Fault::SlowCheck) && !self.is_io_aborted;
+        let is_slow_start = matches!(action, Action::Start(_)) && self.has_for(owner, Fault::SlowStart);
 
         let opens_volume = matches!(action, Action::CheckFileSystem { .. } | Action::Mount { .. });
         let uses_mount =
             matches!(action, Action::Start(_) | Action::Stop(_) | Action::Kill(_) | Action::Unmount(_));
-        let hangs = [Fault::VolumeHangs, Fault::WritesHang]
-            .into_iter()
-            .any(|hang| (opens_volume && self.has(hang)) || (uses_mount && self.mount_has(hang)));
+        let hangs = [Fault::VolumeHangs, Fault::WritesHang].into_iter().any(|hang| {
+            (opens_volume && self.has_for(owner, hang)) || (uses_mount && self.mount_has(owner, hang))
+        });
         is_slow_check || is_slow_start || hangs
     }
 
@@ -265,18 +225,18 @@ impl Machine {
             Observation { at, presence: reading.map_or(Presence::Absent, Presence::Present) }
         }
 
-        if self.has(Fault::BrokenService) {
-            let running = self.units.values_mut().filter(|it| matches!(it, UnitState::Running(_)));
-            running.for_each(|it| *it = UnitState::Crashed);
-        }
+        let running = self.units.iter().filter(|(_, state)| matches!(state, UnitState::Running(_)));
+        let broken = running.map(|(unit, _)| unit).filter(|it| self.unit_has(it, Fault::BrokenService));
+        let crashed = Vec::from_iter(broken.map(|it| (it.clone(), UnitState::Crashed)));
+        self.units.extend(crashed);
 
         let is_changing_packages = scope.has_instance && self.is_changing_packages;
         let is_shutting_down = scope.has_instance && self.is_shutting_down;
         let mut inspection = Inspection { is_changing_packages, is_shutting_down, ..Inspection::default() };
         self.has_router_answered |= self.default_router.is_some_and(|it| self.reaches(it));
-        self.probe(&scope.probes, now, &mut inspection);
-        for probe in &scope.probes.links {
-            inspection.held.extend(self.read_held(probe, now).map(|it| (probe.address.address.ip, it)));
+        self.probed.retain(|instance, _| scope.probes.contains_key(instance));
+        for (instance, probes) in &scope.probes {
+            inspection.probed.insert(instance.clone(), self.probe(instance, probes, now));
         }
         for probe in &scope.clients {
             inspection.clients.extend(self.ask_service(probe, now).map(|it| (probe.address.address.ip, it)));
@@ -311,7 +271,7 @@ impl Machine {
     }
 
     fn read_unit(&self, unit: &UnitName) -> Presence<UnitReading> {
-        if self.has(Fault::StalledSystemd) {
+        if self.unit_has(unit, Fault::StalledSystemd) {
             return Presence::Unreadable("systemd does not answer".to_owned());
         }
 
@@ -348,7 +308,8 @@ impl Machine {
         Some(format!("{} is mounted at {path}; run `umount {path}`", device_of(volume)))
     }
 
-    pub(crate) fn perform(&mut self, action: &Action<Volume>) -> ActionResult<Volume> {
+    pub(crate) fn perform(&mut self, instance: &InstanceId, action: &Action<Volume>) -> ActionResult<Volume> {
+        let owner = Some(instance);
         let needs_systemd = matches!(
             action,
             Action::Admit(_)
@@ -359,22 +320,25 @@ impl Machine {
                 | Action::Kill(_)
                 | Action::Abort { .. }
         );
-        if needs_systemd && self.has(Fault::StalledSystemd) {
+        if needs_systemd && self.has_for(owner, Fault::StalledSystemd) {
             return node_fault("systemd does not answer".to_owned());
         }
 
         match action {
             Action::Admit(service) => {
-                self.objection(service).or(self.lacks().pop()).map_or(Ok(Outcome::Done), node_fault)
+                self.owners.note(service);
+                self.objection(service).or(self.lacks(instance).pop()).map_or(Ok(Outcome::Done), node_fault)
             }
             Action::LocateAddress { address, .. } => Ok(Outcome::AddressLocated(PlacedAddress {
                 address: address.clone(),
                 interface: INTERFACE.to_owned(),
             })),
-            Action::ProbeAddresses { ignored, .. } if self.is_probe_answered(ignored) => {
+            Action::ProbeAddresses { ignored, .. } if self.is_probe_answered(owner, ignored) => {
                 Err(ActionError::AddressTaken("another machine answers on the address".to_owned()))
             }
-            Action::AddAddress(_) if self.has(Fault::NoCarrier) => node_fault(format!("{INTERFACE} is down")),
+            Action::AddAddress(_) if self.has_for(owner, Fault::NoCarrier) => {
+                node_fault(format!("{INTERFACE} is down"))
+            }
             Action::AddAddress(placed) => {
                 self.addresses.insert(placed.address.address.ip);
                 Ok(Outcome::Done)
@@ -387,7 +351,7 @@ impl Machine {
             Action::LocateVolume { wanted, .. } => Ok(Outcome::VolumeLocated(wanted.volume())),
             Action::Connect { target, .. } => {
                 self.is_io_aborted = false;
-                self.connect(target)
+                self.connect(owner, target)
             }
             Action::Abort { addresses, .. } => {
                 self.addresses.retain(|ip| addresses.iter().all(|it| it.address.address.ip != *ip));
@@ -398,13 +362,13 @@ impl Machine {
                 Ok(Outcome::Volume(VolumeReading::Reserved { weakness: None }))
             }
             Action::WatchVolume { key: None, .. } => Ok(Outcome::Volume(VolumeReading::NothingToRead)),
-            Action::Activate(wanted) => self.activate(&wanted.volume()),
+            Action::Activate(wanted) => self.activate(owner, &wanted.volume()),
             Action::CheckFileSystem { mount, .. } if mount.path.is_link() => {
-                self.reach_storage().map(|()| Outcome::Done)
+                self.reach_storage(owner).map(|()| Outcome::Done)
             }
-            Action::CheckFileSystem { connection, .. } => self.check(connection),
-            Action::Mount { mount, connection } => self.mount(&mount.path, connection),
-            Action::Unmount(path) => self.unmount(path),
+            Action::CheckFileSystem { connection, .. } => self.check(owner, connection),
+            Action::Mount { mount, connection } => self.mount(owner, &mount.path, connection),
+            Action::Unmount(path) => self.unmount(owner, path),
             Action::Disconnect { target, .. } => match self.usage(target) {
                 Some(usage) => Err(ActionError::InUse(usage)),
                 None => {
@@ -420,10 +384,6 @@ impl Machine {
             }
             Action::Revoke(units) => {
                 self.permits.retain(|it| !units.contains(it));
-                Ok(Outcome::Done)
-            }
-            Action::Clear => {
-                self.permits.clear();
                 Ok(Outcome::Done)
             }
             Action::LoadUnitFiles { service, unbound } => {
@@ -445,19 +405,19 @@ impl Machine {
                 Ok(Outcome::Done)
             }
             Action::Kill(unit) => {
-                self.faults.remove(&Fault::Deadlock);
+                self.end_fault(instance, Fault::Deadlock);
                 self.stop_unit(unit);
                 Ok(Outcome::Done)
             }
-            Action::FindUsers { .. } => Ok(Outcome::Users(self.other_users())),
+            Action::FindUsers { .. } => Ok(Outcome::Users(self.other_users(owner))),
             Action::EndUsers(_) => {
-                let users = self.other_users();
-                self.has_killed_shell |= self.faults.remove(&Fault::ShellInMount);
+                let users = self.other_users(owner);
+                self.has_killed_shell |= self.end_fault(instance, Fault::ShellInMount);
                 Ok(Outcome::Users(users))
             }
 
             Action::CheckService { unit, addresses, .. } => {
-                Ok(Outcome::Checked(self.answer_check(unit, addresses)))
+                Ok(Outcome::Checked(self.answer_check(owner, unit, addresses)))
             }
             Action::FindOwners(_) => Ok(Outcome::Owners(Owners::default())),
             Action::FindWarnings(_) => Ok(Outcome::Warnings(vec![])),
@@ -465,28 +425,31 @@ impl Machine {
                 let wwid = self.devices.get(&connection.source.what).and_then(|it| self.wwids.get(it));
                 Ok(Outcome::VolumeDescribed { wwid: wwid.cloned(), warnings: vec![] })
             }
-            Action::ProbeAddresses { .. } | Action::CompareStorageAddresses { .. } => Ok(Outcome::Done),
+            Action::ProbeAddresses { .. } | Action::CompareStorageAddresses { .. } | Action::Clear => {
+                Ok(Outcome::Done)
+            }
         }
     }
 
     /// True for a stop that the executor would give up waiting for.
     pub(crate) fn resists_stop(&self, action: &Action<Volume>) -> bool {
         let (Action::Stop(unit) | Action::Kill(unit)) = action else { return false };
-        let is_killed = matches!(action, Action::Kill(_)) && !self.has(Fault::SurvivingProcesses);
-        self.has(Fault::Deadlock) && self.runs(unit) && !is_killed
+        let is_killed = matches!(action, Action::Kill(_)) && !self.unit_has(unit, Fault::SurvivingProcesses);
+        self.unit_has(unit, Fault::Deadlock) && self.runs(unit) && !is_killed
     }
 
-    fn other_users(&self) -> Vec<String> {
+    fn other_users(&self, owner: Owner<'_>) -> Vec<String> {
         Vec::from_iter(
-            self.mount_has(Fault::ShellInMount).then(|| "process 4711 (bash) uses the mount".to_owned()),
+            self.mount_has(owner, Fault::ShellInMount)
+                .then(|| "process 4711 (bash) uses the mount".to_owned()),
         )
     }
 
-    fn connect(&mut self, volume: &Volume) -> ActionResult<Volume> {
-        if self.has(Fault::CannotConnect) {
+    fn connect(&mut self, owner: Owner<'_>, volume: &Volume) -> ActionResult<Volume> {
+        if self.has_for(owner, Fault::CannotConnect) {
             return node_fault("no path to the storage".to_owned());
         }
-        self.reach_storage()?;
+        self.reach_storage(owner)?;
 
         self.connected.insert(volume.clone());
         self.devices.insert(device_of(volume), volume.clone());
@@ -498,38 +461,43 @@ impl Machine {
         Ok(Outcome::Connected(connection))
     }
 
-    fn activate(&mut self, volume: &Volume) -> ActionResult<Volume> {
+    fn activate(&mut self, owner: Owner<'_>, volume: &Volume) -> ActionResult<Volume> {
         if self.mounts.get(&Mount::link_to(&volume.volume).path) != Some(volume) {
             return Err(ActionError::Volume(format!("no linked volume has the group of {}", volume.volume)));
         }
 
-        let connected = self.connect(volume)?;
+        let connected = self.connect(owner, volume)?;
         self.activated.insert(volume.clone());
         Ok(connected)
     }
 
-    fn check(&self, connection: &VolumeConnection) -> ActionResult<Volume> {
-        self.reach_storage()?;
+    fn check(&self, owner: Owner<'_>, connection: &VolumeConnection) -> ActionResult<Volume> {
+        self.reach_storage(owner)?;
 
         let device = &connection.source.what;
         match self.devices.get(device).and_then(|volume| self.usage(volume)) {
             Some(usage) => Err(ActionError::InUse(usage)),
-            None if self.has(Fault::DamagedVolume) => {
+            None if self.has_for(owner, Fault::DamagedVolume) => {
                 Err(ActionError::Volume(format!("the volume fails its check; run `e2fsck {device}`")))
             }
             None => Ok(Outcome::Done),
         }
     }
 
-    fn reach_storage(&self) -> Result<(), ActionError> {
-        match self.storage_failure() {
+    fn reach_storage(&self, owner: Owner<'_>) -> Result<(), ActionError> {
+        match self.storage_failure(owner) {
             Some((_, why)) => Err(ActionError::Unreachable(format!("{why}; check the storage"))),
             None => Ok(()),
         }
     }
 
-    fn mount(&mut self, path: &MountPath, connection: &VolumeConnection) -> ActionResult<Volume> {
-        if self.has(Fault::VolumeErrors) || connection.device != Some(self.device_number) {
+    fn mount(
+        &mut self,
+        owner: Owner<'_>,
+        path: &MountPath,
+        connection: &VolumeConnection,
+    ) -> ActionResult<Volume> {
+        if self.has_for(owner, Fault::VolumeErrors) || connection.device != Some(self.device_number) {
             return Err(ActionError::Volume(format!("cannot mount {path}")));
         }
 
@@ -540,9 +508,10 @@ impl Machine {
         Ok(Outcome::Done)
     }
 
-    fn unmount(&mut self, path: &MountPath) -> ActionResult<Volume> {
+    fn unmount(&mut self, owner: Owner<'_>, path: &MountPath) -> ActionResult<Volume> {
+        let is_probed = self.probed.values().any(|it| it.busy.contains(path));
         let is_busy =
-            self.has(Fault::BusyMount) || self.has(Fault::ShellInMount) || self.probed.busy.contains(path);
+            self.has_for(owner, Fault::BusyMount) || self.has_for(owner, Fault::ShellInMount) || is_probed;
         if is_busy && self.mounts.contains_key(path) {
             return node_fault(format!("{path} is busy"));
         }
@@ -560,21 +529,32 @@ impl Machine {
     /// systemd stops a unit that is bound to a mount that is not there.
     fn bind_units(&mut self, service: &Service, unbound: &[MountPath]) {
         let paths = service.file_systems().map(|it| it.mount.path.clone());
-        self.bound = paths.filter(|it| !unbound.contains(it)).collect();
-        if self.bound.iter().any(|it| !self.mounts.contains_key(it)) {
+        let bound = Vec::from_iter(paths.filter(|it| !unbound.contains(it)));
+        if bound.iter().any(|it| !self.mounts.contains_key(it)) {
             service.units.iter().for_each(|it| self.stop_unit(it));
         }
+
+        self.bound.retain(|it| !may_be_same(Some(&service.instance), self.owners.paths.get(it)));
+        self.bound.extend(bound);
     }
 
-    fn answer_check(&self, unit: &Option<UnitName>, addresses: &[IpAddr]) -> Result<(), CheckError> {
+    fn answer_check(
+        &self,
+        owner: Owner<'_>,
+        unit: &Option<UnitName>,
+        addresses: &[IpAddr],
+    ) -> Result<(), CheckError> {
         let lacks_address = addresses.first().is_some_and(|it| !self.addresses.contains(it));
-        let lacks_volume = self.mount_has(Fault::VolumeErrors) || self.mount_has(Fault::VolumeHangs);
-        let is_asked = |name: &UnitName| unit.as_ref().is_none_or(|it| it == name);
+        let lacks_volume =
+            self.mount_has(owner, Fault::VolumeErrors) || self.mount_has(owner, Fault::VolumeHangs);
+        let is_asked = |name: &UnitName| {
+            unit.as_ref().is_none_or(|it| it == name) && may_be_same(owner, self.owners.units.get(name))
+        };
         let has_crashed =
             self.units.iter().any(|(name, state)| is_asked(name) && *state == UnitState::Crashed);
 
-        if self.has(Fault::BrokenService)
-            || self.has(Fault::Deadlock)
+        if self.has_for(owner, Fault::BrokenService)
+            || self.has_for(owner, Fault::Deadlock)
             || has_crashed
             || lacks_address
             || lacks_volume

@@ -2,7 +2,7 @@
 
 use crate::action::Action;
 use crate::instance::HeldInstance;
-use crate::round::Round;
+use crate::round::InstanceRound;
 use crate::tasks::{Task, Tasks};
 use crate::time::{TICK, after, has_lasted};
 use vocabulary::{EscalationStep, HolderEscalation, Millis};
@@ -17,7 +17,7 @@ impl<Target: Clone> HeldInstance<Target> {
     /// A step that is due before anybody could read of it is not worth a log entry.
     pub(in crate::instance) fn report_escalation(
         &mut self,
-        round: &Round<'_>,
+        round: &InstanceRound<'_>,
         tasks: &Tasks<Target>,
     ) -> Option<HolderEscalation> {
         let earlier = self.escalation.take();
@@ -29,7 +29,11 @@ impl<Target: Clone> HeldInstance<Target> {
         self.escalation.map(|it| it.report)
     }
 
-    fn next_escalation(&self, round: &Round<'_>, tasks: &Tasks<Target>) -> Option<(EscalationStep, Millis)> {
+    fn next_escalation(
+        &self,
+        round: &InstanceRound<'_>,
+        tasks: &Tasks<Target>,
+    ) -> Option<(EscalationStep, Millis)> {
         let lifecycle = &self.record.lifecycle;
 
         let stop = tasks.find(|it| matches!(it, Action::Stop(_)));
@@ -39,7 +43,7 @@ impl<Target: Clone> HeldInstance<Target> {
         }
 
         let has_slow_unit = !self.slow_stops.is_empty();
-        match (round.instructions.assignment(), lifecycle.stop_overdue_at()) {
+        match (round.assignment(), lifecycle.stop_overdue_at()) {
             (Some(_), Some(due)) => has_slow_unit.then_some((EscalationStep::Move, due)),
             (Some(_), None) => lifecycle.restart_at().map(|due| (EscalationStep::Restart, due)),
             (None, _) => None,

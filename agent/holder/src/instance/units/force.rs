@@ -3,7 +3,7 @@
 use crate::action::{Action, ActionError, STOP_MAX};
 use crate::instance::HeldInstance;
 use crate::record::units_and_check;
-use crate::round::Round;
+use crate::round::InstanceRound;
 use std::collections::BTreeMap;
 use vocabulary::{Millis, StopForce, UnitName};
 
@@ -39,7 +39,7 @@ impl SlowStops {
     }
 
     /// A stop that has failed while systemd does not answer says nothing about the unit.
-    pub(in crate::instance) fn forget_ended(&mut self, round: &Round<'_>) {
+    pub(in crate::instance) fn forget_ended(&mut self, round: &InstanceRound<'_>) {
         self.0.retain(|unit, _| matches!(round.inspection.unit(unit), Ok(Some(it)) if it.in_use.is_some()));
     }
 }
@@ -47,7 +47,7 @@ impl SlowStops {
 impl<Target: Clone> HeldInstance<Target> {
     /// On a dead volume, a unit that serves nobody gets no attempt at all, because it could save nothing. Nor does any unit
     /// after the end of the lease.
-    pub(in crate::instance) fn stop_of(&self, unit: UnitName, round: &Round<'_>) -> Action<Target> {
+    pub(in crate::instance) fn stop_of(&self, unit: UnitName, round: &InstanceRound<'_>) -> Action<Target> {
         let has_dead_volume =
             self.dependencies.has_confirmed_volume_fault(self.record.fault_limits, round.now);
         let is_useless = has_dead_volume && self.kill_rule(&unit, round) == KillRule::IfSlow;
@@ -61,7 +61,11 @@ impl<Target: Clone> HeldInstance<Target> {
     }
 
     /// From the start of the next or running attempt to stop the unit. `None` while nothing suggests that it will be killed.
-    pub(in crate::instance) fn time_until_kill(&self, unit: &UnitName, round: &Round<'_>) -> Option<Millis> {
+    pub(in crate::instance) fn time_until_kill(
+        &self,
+        unit: &UnitName,
+        round: &InstanceRound<'_>,
+    ) -> Option<Millis> {
         let attempts_left = match (self.kill_rule(unit, round), self.slow_stops.0.get(unit)) {
             (KillRule::Never, _) | (KillRule::IfStalled, None | Some(0)) => return None,
             (KillRule::IfStalled, Some(stalled)) => STALLED_STOPS_MAX.saturating_sub(*stalled),
@@ -71,7 +75,7 @@ impl<Target: Clone> HeldInstance<Target> {
         Some(Millis(STOP_MAX.0 * attempts_left))
     }
 
-    fn kill_rule(&self, unit: &UnitName, round: &Round<'_>) -> KillRule {
+    fn kill_rule(&self, unit: &UnitName, round: &InstanceRound<'_>) -> KillRule {
         let is_restart = !self.revoked.contains(unit);
         if is_restart {
             let has_failed = self.record.lifecycle.restarts_failed_service();

@@ -4,17 +4,22 @@
 
 use crate::action::Action;
 use crate::instance::HeldInstance;
-use crate::round::Round;
+use crate::round::InstanceRound;
 use crate::tasks::Tasks;
 use crate::time::after;
+use node_lease::LeaseView;
 use vocabulary::Millis;
 
 /// From the end of the lease to the first attempt, and between attempts. Higher: less time is left for the release.
 const ABORT_EVERY: Millis = Millis::secs(1);
 
 impl<Target: Clone> HeldInstance<Target> {
-    pub(in crate::instance) fn abort_if_late(&mut self, round: &Round<'_>, tasks: &mut Tasks<Target>) {
-        let is_due = self.abort_at(round).is_some_and(|at| round.now >= at);
+    pub(in crate::instance) fn abort_if_late(
+        &mut self,
+        round: &InstanceRound<'_>,
+        tasks: &mut Tasks<Target>,
+    ) {
+        let is_due = self.abort_at(&round.lease()).is_some_and(|at| round.now >= at);
         if !is_due || tasks.has(Action::is_abort) {
             return;
         }
@@ -37,8 +42,8 @@ impl<Target: Clone> HeldInstance<Target> {
     }
 
     /// `None` while the lease lasts.
-    pub(crate) fn abort_at(&self, round: &Round<'_>) -> Option<Millis> {
-        let ended_at = round.lease().lease()?.until;
-        (round.now >= ended_at).then(|| after(ended_at.max(self.aborted_at.unwrap_or_default()), ABORT_EVERY))
+    pub(crate) fn abort_at(&self, lease: &LeaseView<'_>) -> Option<Millis> {
+        let ended_at = lease.lease()?.until;
+        (lease.now >= ended_at).then(|| after(ended_at.max(self.aborted_at.unwrap_or_default()), ABORT_EVERY))
     }
 }

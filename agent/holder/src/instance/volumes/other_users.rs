@@ -3,7 +3,7 @@
 use crate::action::Action;
 use crate::instance::{HeldInstance, Progress, act};
 use crate::record::VolumeConnection;
-use crate::round::Round;
+use crate::round::InstanceRound;
 use crate::tasks::Tasks;
 use crate::time::{TICK, has_lasted};
 use vocabulary::{Millis, StopForce};
@@ -25,9 +25,13 @@ impl OtherUsers {
 
 impl<Target: Clone> HeldInstance<Target> {
     /// A search reads the open files of all processes, so it runs only while the order asks for it.
-    pub(in crate::instance) fn keep_listing_users(&mut self, round: &Round<'_>, tasks: &mut Tasks<Target>) {
+    pub(in crate::instance) fn keep_listing_users(
+        &mut self,
+        round: &InstanceRound<'_>,
+        tasks: &mut Tasks<Target>,
+    ) {
         let is_search = |it: &Action<Target>| matches!(it, Action::FindUsers { .. });
-        if !round.instructions.assignment().is_some_and(|it| it.lists_users) {
+        if !round.assignment().is_some_and(|it| it.lists_users) {
             (self.other_users.found, self.other_users.searched_at) = (None, None);
             return tasks.abandon(is_search);
         }
@@ -41,7 +45,7 @@ impl<Target: Clone> HeldInstance<Target> {
     }
 
     /// Called once the units have stopped. The first unmount is tried without this, because a process may be about to end by itself.
-    pub(in crate::instance) fn end_users_in_the_way(&self, round: &Round<'_>) -> Progress<Target> {
+    pub(in crate::instance) fn end_users_in_the_way(&self, round: &InstanceRound<'_>) -> Progress<Target> {
         let may_end = round.force() >= StopForce::OtherUsers;
         if may_end && self.other_users.are_in_the_way {
             return act(Action::EndUsers(self.mounted_volumes()));

@@ -8,6 +8,7 @@ use super::decision::{MULTIPATH, NO_ABORT, NOT_PERSISTENT, ReservationKey, UNSUP
 use super::scsi::{ScsiDisk, ScsiReply};
 use super::{VolumePath, target_of};
 use crate::hold::storage::VolumeAccess;
+use crate::hold::storage::topology::Topology;
 use vocabulary::{LogIndex, ReservationResult, ReservationTask};
 
 /// One attempt. While `may_wait` is set, a reservation that the instance's node has yet to take is a reason to try again.
@@ -15,22 +16,23 @@ pub fn drill(task: &ReservationTask, may_wait: bool) -> ReservationResult {
     let target = target_of(task);
     let attempt = || {
         let access = target.access()?;
-        let test = || match VolumePath::connect(&target, &access)? {
+        let test = |path: Option<VolumePath>| match path {
             Some(VolumePath { is_multipath: true, .. }) => Ok(unproven(MULTIPATH)),
             Some(path) => drill_disk(&ScsiDisk(&path.device), task, may_wait),
             None => Ok(unproven(UNSUPPORTED)),
         };
         access.locked(|| match &access {
-            VolumeAccess::Session(remote) if remote.session()?.is_none() => {
-                let result = test();
-                let disconnected = remote.disconnect().map_err(String::from);
-                result.and_then(|result| disconnected.map(|()| result))
+            VolumeAccess::Session(remote) => {
+                let (result, logout) = remote.while_connected(None, |disk| {
+                    target.device(&disk?)?;
+                    test(VolumePath::find(&access, &Topology::fresh())?)
+                });
+                result.and_then(|result| logout.map(|()| result).map_err(String::from))
             }
-            VolumeAccess::Session(_)
-            | VolumeAccess::Attached(_)
+            VolumeAccess::Attached(_)
             | VolumeAccess::Nfs(..)
             | VolumeAccess::Rbd(_)
-            | VolumeAccess::Drbd(_) => test(),
+            | VolumeAccess::Drbd(_) => test(VolumePath::connect(&target, &access)?),
         })
     };
     attempt().unwrap_or_else(ReservationResult::Retrying)

@@ -56,6 +56,10 @@ pub(super) fn remove(remote: &RemoteVolume, marks: &[PathBuf]) -> Result<(), Sto
     files.iter().filter(|it| is_over(it)).try_for_each(|file| fs::remove_file(file).map_err(failed(file)))
 }
 
+pub(in crate::hold::storage) fn remove_all(target: &str) -> Result<(), StorageError> {
+    entries(target_directory(target)).iter().try_for_each(|file| fs::remove_file(file).map_err(failed(file)))
+}
+
 pub(super) fn portal(mark: &Path) -> Option<Portal<'_>> {
     let (host, port) = file_name(mark).rsplit_once(',')?;
     Some(Portal { host, port: port.parse().ok()? })

@@ -9,7 +9,8 @@ use super::{OtherNamespace, lacks, mount, target};
 use ha_agent::hold::storage::VolumeSharing::{Exclusive, Open};
 use ha_agent::hold::storage::reservation::{ReservationState, acquire};
 use ha_agent::hold::storage::{
-    MountSource, StorageTarget, VolumeLocation, check, connect, disconnect, peers, start, usage, warnings,
+    MountSource, StorageTarget, VolumeLocation, check, connect, disconnect, disconnect_unless, peers, start,
+    usage, warnings,
 };
 use ha_agent::hold::system::mounts::MountTable;
 use std::fs::{self, File};
@@ -142,6 +143,44 @@ fn volumes_and_partitions_share_a_session_until_the_last_goes() {
         release(&second, "/a");
         assert_eq!(sessions(), 0);
     }
+}
+
+#[test]
+#[ignore = "make test-volumes"]
+fn a_session_stays_for_a_volume_that_is_connected_and_not_yet_mounted() {
+    begin();
+    let portal = "127.0.0.1";
+    for (waiting, other) in
+        [(iscsi(portal, "two", 0), iscsi("nas", "two", 1)), (nvme("two", 1), nvme("two", 2))]
+    {
+        let other = partition(other, 1);
+        take(&other, "/b");
+        let source = connect(&waiting).unwrap();
+        release(&other, "/b");
+        assert_eq!((sessions(), check(&source, &mount(""))), (1, Ok(())));
+
+        assert_eq!((disconnect(&waiting), sessions()), (Ok(()), 0));
+    }
+}
+
+#[test]
+#[ignore = "make test-volumes"]
+fn the_logout_of_a_trial_spares_a_volume_that_was_connected_meanwhile() {
+    begin();
+    // A trial of this partition waits for seconds, because the disk has no such partition.
+    let (tried, waiting) = (partition(iscsi("127.0.0.1", "two", 1), 9), iscsi("127.0.0.1", "two", 0));
+
+    let source = std::thread::scope(|scope| {
+        let trial = scope.spawn(|| lacks(&tried, &mount(""), Open));
+        wait_until("the trial has logged in", || sessions() == 1);
+
+        let source = connect(&waiting).unwrap();
+        assert!(!trial.is_finished(), "the connection has waited for the trial");
+        source
+    });
+
+    assert_eq!((sessions(), check(&source, &mount(""))), (1, Ok(())));
+    assert_eq!((disconnect(&waiting), sessions()), (Ok(()), 0));
 }
 
 #[test]
@@ -483,5 +522,8 @@ fn the_nodes_own_export_is_no_use_of_the_export_around_it() {
     let table = MountTable::read().unwrap();
     assert_eq!(usage(&outer, &inner, &table), [Ok(None)]);
     assert!(usage(&outer, &[], &table)[0].as_ref().is_ok_and(Option::is_some));
+
+    assert_eq!(disconnect_unless(&outer[0], &inner, || false), Ok(()));
+    assert_fails(disconnect(&outer[0]), "is mounted at /b");
     release(&inner[0], "/b");
 }

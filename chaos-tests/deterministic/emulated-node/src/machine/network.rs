@@ -1,5 +1,6 @@
 //! What an emulated node finds in the network of the services' addresses.
 
+use super::faults::{Owner, may_be_same};
 use super::{Fault, Machine};
 use core::net::IpAddr;
 use holder::{ClientProbe, ClientReading, HeldReading, LinkProbe, NetworkSample, Reply};
@@ -26,15 +27,24 @@ pub struct Lan {
 }
 
 impl Machine {
-    /// The addresses that this node has, if its service does not answer.
+    /// The addresses that this node has, and whose service does not answer.
     pub fn unserved_addresses(&self) -> impl Iterator<Item = IpAddr> {
-        let serves = self.units.keys().any(|it| self.runs(it)) && self.answer_check(&None, &[]).is_ok();
-        (!serves).then_some(&self.addresses).into_iter().flatten().copied()
+        self.addresses.iter().copied().filter(|ip| !self.serves(self.owners.addresses.get(ip)))
+    }
+
+    fn serves(&self, owner: Owner<'_>) -> bool {
+        let mut units = self.units.keys().filter(|it| may_be_same(owner, self.owners.units.get(it)));
+        units.any(|it| self.runs(it)) && self.answer_check(owner, &None, &[]).is_ok()
     }
 
     /// Without a [`Lan`], every machine answers.
     pub(super) fn reaches(&self, ip: IpAddr) -> bool {
-        let forwards = !self.has(Fault::SilentGateway) && !self.has(Fault::NoCarrier);
+        self.reaches_for(None, ip)
+    }
+
+    /// The same through the link of the owner's addresses.
+    pub(super) fn reaches_for(&self, owner: Owner<'_>, ip: IpAddr) -> bool {
+        let forwards = !self.has_for(owner, Fault::SilentGateway) && !self.has_for(owner, Fault::NoCarrier);
         forwards && self.lan.as_ref().is_none_or(|it| it.answering.contains(&ip))
     }
 
@@ -48,7 +58,7 @@ impl Machine {
         probe.address.gateway.or(self.answered_router(remembered)).or(remembered)
     }
 
-    pub(super) fn read_held(&self, probe: &LinkProbe, now: Millis) -> Option<HeldReading> {
+    pub(super) fn read_held(&self, owner: Owner<'_>, probe: &LinkProbe, now: Millis) -> Option<HeldReading> {
         let lan = self.lan.as_ref()?;
         let needed = Vec::from_iter(
             self.gateway_of(probe).into_iter().chain(probe.witnesses.neighbours.first().copied()),
@@ -56,7 +66,7 @@ impl Machine {
         let witnesses = if needed.is_empty() { &lan.members } else { &needed };
 
         let surroundings = Surroundings {
-            witness: witnesses.iter().copied().find(|it| self.reaches(*it)),
+            witness: witnesses.iter().copied().find(|it| self.reaches_for(owner, *it)),
             default_router: self
                 .answered_router(probe.witnesses.router)
                 .filter(|_| probe.address.gateway.is_none()),
@@ -100,9 +110,11 @@ impl Machine {
     }
 
     /// True if a probe for an address gets an answer that counts.
-    pub(super) fn is_probe_answered(&self, ignored: &BTreeSet<Mac>) -> bool {
+    pub(super) fn is_probe_answered(&self, owner: Owner<'_>, ignored: &BTreeSet<Mac>) -> bool {
         let cached = self.lan.as_ref().and_then(|it| it.cached);
         let is_claimed = self.lan.as_ref().is_some_and(|it| it.claimed_by.is_some());
-        self.has(Fault::AddressTaken) || is_claimed || cached.is_some_and(|it| !ignored.contains(&it))
+        self.has_for(owner, Fault::AddressTaken)
+            || is_claimed
+            || cached.is_some_and(|it| !ignored.contains(&it))
     }
 }

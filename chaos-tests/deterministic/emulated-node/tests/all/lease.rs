@@ -74,6 +74,42 @@ fn a_node_lets_go_without_a_reset_and_resumes() {
 }
 
 #[test]
+fn the_end_of_the_lease_lets_go_of_all_instances() {
+    let mut rig = active_under_lease();
+    rig.order = Some(hold_all(&[db(), web()]));
+    assert!(!is_reset_within(&mut rig, Millis::secs(3), true));
+    rig.expect_running_among_others(&web());
+
+    rig.add_fault_of(&db(), Fault::Deadlock);
+    rig.add_fault_of(&web(), Fault::VolumeHangs);
+    assert!(!is_reset_within(&mut rig, OUTAGE, false));
+    expect_nothing_left(&mut rig);
+}
+
+#[test]
+fn the_lease_binds_until_the_last_instance_is_gone() {
+    let mut rig = active_under_lease();
+    rig.order = Some(hold_all(&[db(), web()]));
+    assert!(!is_reset_within(&mut rig, Millis::secs(3), true));
+
+    rig.add_fault_of(&web(), Fault::BusyMount);
+    assert!(is_reset_within(&mut rig, OUTAGE, false));
+    assert!(!rig.uses_part_of(&db()));
+}
+
+#[test]
+fn a_shutdown_lets_go_of_the_instance_that_is_not_moved() {
+    let mut rig = active_under_lease();
+    rig.order = Some(hold_all(&[db(), web()]));
+    assert!(!is_reset_within(&mut rig, Millis::secs(3), true));
+
+    rig.machine().is_shutting_down = true;
+    rig.order = Some(each([to_hand_over(&db(), TOKEN), to_hold(assignment(&web()))]).into());
+    assert!(!is_reset_within(&mut rig, Millis::secs(10), true));
+    rig.expect_released();
+}
+
+#[test]
 fn a_lease_that_returns_after_an_abort_begins_with_a_release() {
     let mut rig = active_under_lease();
     rig.add_fault(Fault::BusyMount);

@@ -10,6 +10,7 @@ mod gate;
 mod lease;
 mod life_cycle;
 mod lvm;
+mod neighbours;
 mod obstacles;
 mod parts;
 mod random_walk;

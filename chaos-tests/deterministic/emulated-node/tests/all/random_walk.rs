@@ -1,5 +1,7 @@
 //! Seeded sequences of orders, faults, restarts and durations. After every round, the machine must bear out the status.
 
+mod neighbours;
+
 use crate::rig::*;
 use emulated_node::{Fault, UnitState};
 use holder::CheckError;
@@ -141,6 +143,7 @@ fn draw_step(rig: &mut Rig, dice: &mut Dice) -> String {
 fn end_faults(rig: &mut Rig) {
     let machine = rig.machine();
     machine.faults.clear();
+    machine.instance_faults.clear();
     machine.check_errors.clear();
     machine.is_changing_packages = false;
 }
@@ -205,36 +208,42 @@ fn act_by_hand(rig: &mut Rig, dice: &mut Dice) -> &'static str {
 }
 
 fn check_release_is_true(rig: &Rig) {
-    if rig.status().released.is_none() {
-        return;
+    if rig.status().released.is_some() {
+        rig.expect_released();
+        check_is_gone(rig, &db());
     }
+}
 
+fn check_is_gone(rig: &Rig, service: &Service) {
     let has_failed_stop =
         |unit| matches!(rig.node.machine.units.get(unit), Some(UnitState::StopFailed { .. }));
-    rig.expect_released();
-    assert!(!db().units.iter().any(has_failed_stop), "released after a failed stop");
+
+    assert_eq!(rig.status().holding_of(&service.instance), None);
+    assert!(!rig.uses_part_of(service));
+    assert!(!service.units.iter().any(has_failed_stop), "released after a failed stop");
 }
 
 /// Only `/mnt` is not the holder's work.
 fn check_everything_is_listed(rig: &Rig) {
-    let (machine, holding) = (&rig.node.machine, rig.status().holding.as_ref());
+    let (machine, holdings) = (&rig.node.machine, Vec::from_iter(rig.status().holdings()));
 
     let mounted = machine.mounts.iter().filter(|(path, _)| path.as_str() != "/mnt").map(|(_, volume)| volume);
     for volume in mounted.chain(&machine.connected) {
-        assert!(holding.is_some_and(|it| it.volumes.contains(volume)), "{volume:?} is not in {holding:?}");
+        assert!(holdings.iter().any(|it| it.volumes.contains(volume)), "{volume:?} is not in {holdings:?}");
     }
     for ip in &machine.addresses {
-        assert!(holding.is_some_and(|it| it.addresses.contains(ip)), "{ip} is not in {holding:?}");
+        assert!(holdings.iter().any(|it| it.addresses.contains(ip)), "{ip} is not in {holdings:?}");
     }
     for unit in machine.units.keys().filter(|it| machine.runs(it)) {
-        let is_of = |it: &Holding| unit.as_str().starts_with(it.instance.as_str());
-        assert!(holding.is_some_and(is_of), "{unit} is not of {holding:?}");
+        let is_of = |it: &&Holding| unit.as_str().starts_with(it.instance.as_str());
+        assert!(holdings.iter().any(is_of), "{unit} is not of {holdings:?}");
     }
 }
 
 fn check(rig: &Rig) {
     check_release_is_true(rig);
     check_everything_is_listed(rig);
+    assert!(rig.status().holdings().count() <= 1, "members of release 0.4 would not see the second");
     assert_eq!(rig.status().check(), Ok(()));
 }
 

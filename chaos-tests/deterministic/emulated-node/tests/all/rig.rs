@@ -2,7 +2,7 @@
 
 use core::net::IpAddr;
 use emulated_node::{EmulatedNode, Fault, Heard, Machine, Surroundings, UnitState};
-use holder::{Action, ActionError, ActionResult, CheckError, HoldRecord, Outcome, VolumeReading};
+use holder::{Action, ActionError, ActionResult, CheckError, NodeRecord, Outcome, VolumeReading};
 use serde_json::{Value, json};
 use vocabulary::*;
 
@@ -157,12 +157,10 @@ impl Rig {
         }
 
         // The real record goes through a file.
-        if let Some(record) = self.node.saved_record() {
-            let read: HoldRecord<Volume> =
-                serde_json::from_str(&serde_json::to_string(record).unwrap()).unwrap();
-            assert_eq!(format!("{read:?}"), format!("{record:?}"));
-            self.node.restart_holder_with_record(read, self.now);
-        }
+        let record = self.node.saved_record();
+        let read: NodeRecord<Volume> = serde_json::from_str(&serde_json::to_string(record).unwrap()).unwrap();
+        assert_eq!(format!("{read:?}"), format!("{record:?}"));
+        self.node.restart_holder_with_record(read, self.now);
     }
 
     pub(crate) fn machine(&mut self) -> &mut Machine {
@@ -171,6 +169,10 @@ impl Rig {
 
     pub(crate) fn add_fault(&mut self, fault: Fault) {
         self.machine().faults.insert(fault);
+    }
+
+    pub(crate) fn add_fault_of(&mut self, service: &Service, fault: Fault) {
+        self.machine().instance_faults.insert((service.instance.clone(), fault));
     }
 
     pub(crate) fn crash(&mut self, unit: &UnitName) {
@@ -185,6 +187,7 @@ impl Rig {
     /// Ends all faults, and waits for the holder's next attempt.
     pub(crate) fn recover(&mut self) {
         self.machine().faults.clear();
+        self.machine().instance_faults.clear();
         self.run_for(RETRIED);
     }
 
@@ -204,6 +207,11 @@ impl Rig {
     #[track_caller]
     pub(crate) fn holding(&self) -> &Holding {
         self.status().holding.as_ref().unwrap()
+    }
+
+    #[track_caller]
+    pub(crate) fn holding_of(&self, service: &Service) -> &Holding {
+        self.status().holding_of(&service.instance).unwrap()
     }
 
     /// The actions so far that change what the machine has or runs.
@@ -246,11 +254,17 @@ impl Rig {
             || service.units.iter().any(|it| machine.runs(it))
     }
 
+    /// The service runs, and the node has no older instance.
     #[track_caller]
     pub(crate) fn expect_running(&self, service: &Service) {
-        let machine = &self.node.machine;
-        assert_eq!(self.holding().state, ServiceState::Running);
         assert_eq!(self.holding().instance, service.instance);
+        self.expect_running_among_others(service);
+    }
+
+    #[track_caller]
+    pub(crate) fn expect_running_among_others(&self, service: &Service) {
+        let machine = &self.node.machine;
+        assert_eq!(self.holding_of(service).state, ServiceState::Running);
 
         assert!(service.mounts.iter().all(|it| machine.mounts.get(&it.mount.path) == Some(&it.volume())));
         assert!(service.addresses.iter().all(|it| machine.addresses.contains(&it.address.ip)));
@@ -272,7 +286,7 @@ impl Rig {
     }
 }
 
-fn service(name: &str, ip: &str) -> Service {
+pub(crate) fn service(name: &str, ip: &str) -> Service {
     let mount = json!({
         "mount": { "volume": name, "path": format!("/srv/{name}") },
         "provider": "san",
@@ -401,6 +415,30 @@ pub(crate) fn hand_over(service: &Service) -> HolderOrder {
         reservations: vec![],
         tests: vec![],
     }
+}
+
+/// What an order for several instances says of one.
+pub(crate) type Entry = (InstanceId, InstanceOrder);
+
+pub(crate) fn to_hold(assignment: ServiceAssignment) -> Entry {
+    (assignment.service.instance.clone(), InstanceOrder::Hold(Box::new(assignment)))
+}
+
+pub(crate) fn to_hand_over(service: &Service, token: LogIndex) -> Entry {
+    let handover = Handover { token, epoch: Epoch(1), service: service.clone(), force: StopForce::None };
+    (service.instance.clone(), InstanceOrder::HandOver(Box::new(handover)))
+}
+
+pub(crate) fn to_wait(service: &Service) -> Entry {
+    (service.instance.clone(), InstanceOrder::Wait { why: "it is moving".to_owned(), used_elsewhere: None })
+}
+
+pub(crate) fn each(entries: impl IntoIterator<Item = Entry>) -> NodeOrder {
+    NodeOrder { instances: entries.into_iter().collect(), ..NodeOrder::default() }
+}
+
+pub(crate) fn hold_all(services: &[Service]) -> HolderOrder {
+    each(services.iter().map(|it| to_hold(assignment(it)))).into()
 }
 
 pub(crate) fn wait() -> HolderOrder {
