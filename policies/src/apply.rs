@@ -15,6 +15,7 @@ mod lookup;
 mod nodes;
 mod orders;
 pub(crate) mod policy_versions;
+mod residents;
 mod users;
 mod webhook;
 

@@ -23,6 +23,7 @@ pub use input::Input;
 pub use output::{Output, ProbeRequest, WatchedBy};
 pub use report::pace::ReportPace;
 
+use crate::state::InstanceRecord;
 use crate::apply::committed::CommittedState;
 use crate::detect::abstention::{LivenessTable, MassSilence};
 use crate::detect::observations::Observations;
@@ -518,7 +519,11 @@ fn is_expected_alive(state: &ClusterState, record: &NodeRecord) -> bool {
         }
         plan.phase == Phase::Reserved || plan.phase == Phase::Stopping && plan.service_stop().is_some()
     };
-    carries && state.plan_of_node(&record.node.name).is_none_or(is_watched)
+
+    let node = &record.node.name;
+    let runs_on = |it: &InstanceRecord| it.pause.is_none() && state.plan_in_the_way(it).is_none();
+    let mut plans = state.plans_of_node(node).peekable();
+    carries && (plans.peek().is_none() || plans.any(is_watched) || state.residents(node).any(runs_on))
 }
 
 #[cfg(test)]

@@ -7,7 +7,9 @@ mod decision;
 mod dependencies;
 mod drill;
 mod failover;
+mod home;
 mod members;
+mod neighbours;
 mod operations;
 mod power_on;
 mod preconditions;
@@ -50,6 +52,8 @@ pub(crate) struct PlanOutput {
     pub(crate) skipped: Vec<LogIndex>,
     /// If the leader must hand over: the members that can succeed it.
     pub(crate) successors: Vec<MemberId>,
+    /// The instances whose home is fit for their return.
+    pub(crate) fit_homes: BTreeSet<InstanceId>,
     /// What each subject is waiting for.
     pub(crate) waiting: BTreeMap<Subject, Vec<Waiting>>,
 }
@@ -77,7 +81,7 @@ pub(crate) fn plan(context: &PlanContext) -> PlanOutput {
     let state = context.state;
     let nodes: Vec<&NodeRecord> = state.nodes.to_reconcile().collect();
     let homes = nodes.iter().map(|record| &record.node.name).chain(state.running().flat_map(Plan::nodes));
-    let mut instances: Vec<_> = homes.filter_map(|node| state.instances.on(node)).collect();
+    let mut instances: Vec<_> = homes.flat_map(|node| state.residents(node)).collect();
     instances.extend(state.instances.to_reconcile());
     instances.sort_by_key(|record| &record.instance.name);
     instances.dedup_by_key(|record| &record.instance.name);
@@ -126,13 +130,21 @@ fn plan_for(context: &PlanContext, nodes: &[&NodeRecord], instances: &[&Instance
         context.plan_node(record, &mut output);
     }
     context.claim(&mut output);
-    for record in instances {
+    for record in in_start_order(instances) {
         context.plan_instance(record, &mut output);
     }
+    context.move_neighbours(&mut output);
     context.power_on(&mut output);
     context.drills(nodes, &mut output);
     output.begin_before_handing_over();
     output
+}
+
+/// The sequence in which instances get a place if room is short. They come sorted by name.
+fn in_start_order<'a>(instances: &[&'a InstanceRecord]) -> Vec<&'a InstanceRecord> {
+    let mut sorted = instances.to_vec();
+    sorted.sort_by_key(|record| record.instance.start_order().unwrap_or_default());
+    sorted
 }
 
 impl PlanOutput {
@@ -192,11 +204,14 @@ impl<'a> PlanContext<'a> {
         self.back_up(record, output);
         self.make_disk_volume(record, output);
 
-        if let Some(plan) = self.state.plan_of_instance(name).or_else(|| self.state.plan_of_node(node)) {
+        if let Some(plan) = self.state.plan_in_the_way(record) {
             return output.wait(Subject::Instance(name.clone()), Waiting::PlanRunning { plan: plan.id });
         }
         let Some(from) = self.state.home_of(record) else { return };
-        let Some(cause) = self.reason_to_move(record, from) else { return };
+        let Some(cause) = self.reason_to_move(record, from) else { return self.plan_return(record, from, output) };
+        if cause == Cause::Ordered && let Some(reason) = self.outside_return_hours(record) {
+            return output.wait(Subject::Instance(name.clone()), reason);
+        }
 
         let awaits_verdict = cause != Cause::Ordered && self.rejudged.contains(node);
         if awaits_verdict || output.begins() >= self.begins_max {
@@ -204,7 +219,7 @@ impl<'a> PlanContext<'a> {
         }
 
         // A service that works has no failure to which a committed refusal would belong, and nothing would clear it.
-        let still_serves = cause.is_precaution();
+        let still_serves = cause.is_precaution() || (cause == Cause::Ordered && record.is_ordered_to_return());
         match self.decide_move(record, from, cause) {
             Ok(decision) => self.begin(record, decision, output),
             Err(reason) if still_serves => output.wait(Subject::Instance(name.clone()), reason),
@@ -214,10 +229,13 @@ impl<'a> PlanContext<'a> {
 
     /// Proposes the failover, unless the state shows signs of having forgotten an earlier one.
     fn begin(&self, record: &InstanceRecord, decision: Decision, output: &mut PlanOutput) {
-        if decision.cause != Cause::Ordered
-            && let Some(mark_unverified) = self.forgotten_failover(record)
-        {
-            return output.commands.push(mark_unverified);
+        if decision.cause != Cause::Ordered && self.may_have_forgotten_failover(record) {
+            if let Some(mark_unverified) = self.forgotten_failover(record) {
+                return output.commands.push(mark_unverified);
+            }
+            if let Some(reason) = self.awaited_shared_spare(record) {
+                return output.wait(Subject::Instance(record.instance.name.clone()), reason);
+            }
         }
         output.propose(self.leader, Step::Begin(Box::new(decision)));
     }
@@ -225,7 +243,7 @@ impl<'a> PlanContext<'a> {
     /// Says why the instance does not move. The refusal is committed only when its kind changes, not when just its numbers do.
     fn withhold(&self, record: &InstanceRecord, from: &NodeRecord, reason: Waiting, output: &mut PlanOutput) {
         let node = &record.node;
-        let is_new = from.withheld.as_ref().map(discriminant) != Some(discriminant(&reason));
+        let is_new = self.state.withheld(record).map(discriminant) != Some(discriminant(&reason));
 
         // The report that ends a fault clears the refusal, which must not be committed after it.
         let may_have_recovered = record.has_faults_on(from) && self.leader_state.holders.is_ahead(node);
@@ -233,7 +251,8 @@ impl<'a> PlanContext<'a> {
         let may_commit = properties.is_committed && properties.level <= self.state.level;
 
         if is_new && may_commit && !may_have_recovered {
-            output.propose(self.leader, Step::Withhold { node: node.clone(), why: reason.clone() });
+            let instance = self.state.name_for_log(record);
+            output.propose(self.leader, Step::Withhold { node: node.clone(), instance, why: reason.clone() });
         }
         output.wait(Subject::Instance(record.instance.name.clone()), reason);
     }

@@ -384,6 +384,13 @@ pub struct Services {
     /// before anybody has looked at it. Higher: the service is unprotected for longer.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub release_after: Option<Millis>,
+    /// Return an instance to its `home` once that has been fit for this long; absent: never. Lower: a server that fails again and again
+    /// gets the instance each time.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub return_after: Option<Millis>,
+    /// When a return may begin; empty: always.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub return_during: Vec<Window>,
     /// After a power cut, power on the nodes that ran before.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub power_on: bool,
@@ -576,7 +583,8 @@ impl Policy {
     pub(crate) fn required_level(&self) -> Level {
         let drills = !self.spares.drill_windows.is_empty() || self.spares.drill_every.is_some();
         let is_scheduled = drills || self.backups.every.is_some();
-        if self.services.release_after.is_some() || self.services.move_on_critical_hardware {
+        let has_return_keys = self.services.return_after.is_some() || !self.services.return_during.is_empty();
+        if has_return_keys || self.services.release_after.is_some() || self.services.move_on_critical_hardware {
             Level::APPROVALS
         } else if self.services.fault_after.is_some() || self.services.move_on_node_fault.is_some() {
             Level::INSPECTIONS

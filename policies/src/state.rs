@@ -5,15 +5,18 @@ mod console_text;
 pub(crate) mod dependencies;
 pub(crate) mod execution_target;
 pub(crate) mod holders;
+pub(crate) mod home;
 pub(crate) mod instance;
 pub(crate) mod join_codes;
 pub(crate) mod ledger;
+pub(crate) mod neighbours;
 pub(crate) mod node;
 pub(crate) mod orders;
 pub(crate) mod pairs;
 mod references;
 pub mod select;
 pub(crate) mod service_health;
+mod sharing;
 pub(crate) mod steps;
 mod verification;
 
@@ -26,13 +29,13 @@ use crate::util::records::{Indexed, Records, Tag};
 pub use dependencies::{
     Blame, Departure, DependencyOutage, DependencyRecord, FaultEpisode, OutageKind, Retest,
 };
-pub use holders::HolderRecord;
+pub use holders::{HolderRecord, HoldingTimes};
 pub use holders::binding::HolderBinding;
 pub use holders::claims::FoundWwids;
 pub use holders::differences::DifferenceRecord;
 pub use holders::leftovers::Leftovers;
 pub use holders::reachability::{NetworkRecord, NodeMac};
-pub use instance::approval::{ApprovalOccasion, ApprovalTerms, DataLoss};
+pub use instance::approval::{Approval, ApprovalOccasion, ApprovalTerms, DataLoss};
 pub use instance::backup::Backup;
 pub use instance::disk_copy::DiskCopy;
 pub use instance::replication::{OwnCopy, PeerCopy, PeerState, Replication};
@@ -190,15 +193,25 @@ impl Default for ClusterState {
 }
 
 impl ClusterState {
-    /// The running plan that has this node as its source or its spare.
-    pub fn plan_of_node(&self, node: &NodeId) -> Option<&Plan> {
-        self.plans.tagged(Tag::Involves(node.clone())).next()
+    /// The running plans that have this node as their source or their spare, oldest first.
+    pub fn plans_of_node<'a>(&'a self, node: &NodeId) -> impl Iterator<Item = &'a Plan> + use<'a> {
+        self.plans.tagged(Tag::Involves(node.clone()))
     }
 
-    /// The failover that has yet to fence or stop this node, whether or not the node is in maintenance.
+    /// The oldest of those. It says that the node is busy, and nothing about one of its instances.
+    pub fn plan_of_node(&self, node: &NodeId) -> Option<&Plan> {
+        self.plans_of_node(node).next()
+    }
+
+    /// The failovers that have yet to fence this node or to stop an instance there, whether or not the node is in maintenance.
+    pub fn plans_leaving<'a>(&'a self, node: &NodeId) -> impl Iterator<Item = &'a Plan> + use<'a> {
+        let name = node.clone();
+        self.plans_of_node(node).filter(move |plan| plan.decision.from == name && plan.phase.is_before_proof())
+    }
+
+    /// The oldest of those.
     pub fn plan_leaving(&self, node: &NodeId) -> Option<&Plan> {
-        let mut plans = self.plans.tagged(Tag::Involves(node.clone()));
-        plans.find(|plan| plan.decision.from == *node && plan.phase.is_before_proof())
+        self.plans_leaving(node).next()
     }
 
     pub fn plan_of_instance(&self, instance: &InstanceId) -> Option<&Plan> {
@@ -210,24 +223,27 @@ impl ClusterState {
         self.plans.to_reconcile()
     }
 
-    /// Number of plans whose old node is not yet proven fenced. A drain counts only once its fence begins, because other nodes may fail
-    /// during the shutdown.
+    /// The nodes that a plan is about to fence, or has not yet proven fenced. A drain counts only once its fence begins, because other
+    /// nodes may fail during the shutdown.
+    pub(crate) fn nodes_being_fenced(&self) -> BTreeSet<&NodeId> {
+        let in_flight = self.running().filter(|plan| matches!(plan.phase, Phase::Reserved | Phase::Fencing));
+        in_flight.map(|plan| &plan.decision.from).collect()
+    }
+
     pub fn fences_in_flight(&self) -> u32 {
-        let in_flight = |plan: &&Plan| matches!(plan.phase, Phase::Reserved | Phase::Fencing);
-        u32::try_from(self.running().filter(in_flight).count()).unwrap_or(u32::MAX)
+        u32::try_from(self.nodes_being_fenced().len()).unwrap_or(u32::MAX)
     }
 
-    pub fn instance_on(&self, node: &NodeId) -> Option<&InstanceRecord> {
-        match &self.nodes.get(node)?.state {
-            NodeState::Active { instance } => self.instances.get(instance),
-            NodeState::Spare | NodeState::Reserved { .. } | NodeState::Cleaning { .. } => None,
-            NodeState::Fencing { .. } | NodeState::Quarantined { .. } => self.instances.on(node),
-        }
+    /// The fences that stand in the way of one of this node. Its own failovers share theirs.
+    pub(crate) fn fences_in_flight_beside(&self, node: &NodeId) -> u32 {
+        let others = self.nodes_being_fenced().into_iter().filter(|it| *it != node);
+        u32::try_from(others.count()).unwrap_or(u32::MAX)
     }
 
-    /// The policy of the node's instance, or the default policy.
+
+    /// The policy of the node's instances, or the default policy.
     pub fn policy_of_node(&self, node: &NodeId) -> Option<(&PolicyId, &PolicyRecord)> {
-        let wanted = self.instance_on(node).map(|record| &record.policy);
+        let wanted = self.any_resident(node).map(|record| &record.policy);
         match wanted {
             Some(wanted) => self.policies.get_key_value(wanted),
             None => self.policies.iter().find(|(name, _)| name.as_str() == DEFAULT_POLICY),
@@ -257,7 +273,8 @@ impl ClusterState {
 
     /// Checks that the decision's policy allows one more fence at a time.
     pub(crate) fn check_in_flight(&self, decision: &Decision) -> Result<(), Rejected> {
-        let (now, brakes) = (self.fences_in_flight(), &self.policy(&decision.policy.0)?.policy.brakes);
+        let now = self.fences_in_flight_beside(&decision.from);
+        let brakes = &self.policy(&decision.policy.0)?.policy.brakes;
         if brakes.allows_fence_beside(now) {
             return Ok(());
         }

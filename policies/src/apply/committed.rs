@@ -57,7 +57,7 @@ impl CommittedState {
     ) -> (Result<Applied, Rejected>, StateChange) {
         let (result, mut nodes) = self.apply_and_list_nodes(index, proposal);
 
-        let instances = nodes.iter().filter_map(|node| self.instances.on(node));
+        let instances = nodes.iter().flat_map(|node| self.residents(node));
         let testers = Vec::from_iter(instances.flat_map(|it| it.dependencies.testers()).cloned());
         nodes.extend(testers);
 

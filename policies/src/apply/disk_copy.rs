@@ -62,7 +62,7 @@ impl ClusterState {
         change: CopyChange,
     ) -> Result<(), Rejected> {
         let name =
-            self.instance_on(node).ok_or_else(|| not_found("instance on", node))?.instance.name.clone();
+            self.any_resident(node).ok_or_else(|| not_found("instance on", node))?.instance.name.clone();
         let copy = match change {
             CopyChange::BackUp => {
                 return self.back_up(events, &Actor::Cluster, &name, "before a round of copying");

@@ -8,7 +8,7 @@ use crate::apply::events::{Events, about_plan};
 use crate::event::EventKind;
 use crate::model::{Cause, Decision, Phase, Plan, Rejected, StartMethod, Verdict};
 use crate::rules::gates::Trigger;
-use crate::state::{ClusterState, LastTakeover, NodeState, PLANS_RETAINED_MAX, not_found, wrong_state};
+use crate::state::{ClusterState, InstanceRecord, LastTakeover, NodeRecord, PLANS_RETAINED_MAX, instance_key, not_found, wrong_state};
 use crate::util::invariant::invariant;
 use vocabulary::*;
 
@@ -89,7 +89,8 @@ impl ClusterState {
         let mut next = self.clone();
         let waited = plan.service_start().map_or(Millis(0), |start| events.at.since(start.at));
         let gives_back = self.level.has(LevelRule::Giveback) && decision.is_giveback();
-        let trouble = self.node(&decision.from)?.holding().and_then(|it| it.state.trouble());
+        self.node(&decision.from)?;
+        let trouble = self.moved_by(plan).and_then(|record| self.known_node(&decision.from)?.holding_for(record)?.state.trouble());
         let unknown_reason = match trouble.filter(|_| gives_back) {
             Some(last) => UnknownReason::Failed { waited, last: last.to_owned() },
             None => UnknownReason::NoAnswer { waited },
@@ -106,8 +107,14 @@ impl ClusterState {
             };
             events.push(&about_plan(plan), kind, text);
         }
-        // The earlier verdict of a spare that is to be fenced no longer applies.
-        if !gives_back {
+        // The earlier verdict of a spare that is to be fenced no longer applies. But one instance's failure is no verdict on its neighbours.
+        let is_leaving = |it: &InstanceRecord| {
+            Some(&it.instance.name) == decision.instance.as_ref()
+                || next.plans_leaving(&decision.from).any(|plan| {
+                    plan.decision.instance.as_ref() == Some(&it.instance.name) && plan.decision.shutdown.is_none()
+                })
+        };
+        if !gives_back && next.occupants(&decision.from).all(is_leaving) {
             next.node_mut(&decision.from)?.verdict = Verdict::Failed(Cause::DidNotStart);
         }
         next.create_plan(events, decision)?;
@@ -119,9 +126,7 @@ impl ClusterState {
     fn check_decision(&self, decision: &Decision, now: Wall) -> Result<Epoch, Rejected> {
         self.check_brakes(decision)?;
         let from = self.node(&decision.from)?;
-        for node in std::iter::once(&decision.from).chain(&decision.spare) {
-            self.check_no_plan(node)?;
-        }
+        self.check_no_plan_in_the_way(decision)?;
         let epoch = match (&decision.instance, &decision.spare) {
             (Some(instance), Some(spare)) => {
                 let record = self.instances.get(instance).ok_or_else(|| not_found("instance", instance))?;
@@ -130,8 +135,12 @@ impl ClusterState {
                 }
                 let spare = self.node(spare)?;
                 spare.check_no_drill()?;
-                if spare.state != NodeState::Spare && !(decision.is_in_place() && self.stays_in_place(record))
-                {
+                let has_place = if decision.is_in_place() {
+                    self.stays_in_place(record)
+                } else {
+                    spare.may_take_instances() && self.sharing_misfit(spare, record).is_none()
+                };
+                if !has_place {
                     return Err(wrong_state(spare, "spare"));
                 }
                 let max = u64::MAX;
@@ -149,7 +158,24 @@ impl ClusterState {
         Ok(epoch)
     }
 
-    /// Creates the plan and reserves its spare in one atomic change (R7).
+    /// R7: an instance has at most one plan. So has a node, unless it is shared and all its plans move instances.
+    fn check_no_plan_in_the_way(&self, decision: &Decision) -> Result<(), Rejected> {
+        for node in std::iter::once(&decision.from).chain(&decision.spare) {
+            let runs_side_by_side = self.nodes.get(node).is_some_and(NodeRecord::is_shared)
+                && decision.instance.is_some()
+                && self.plans_of_node(node).all(|plan| plan.decision.instance.is_some());
+            if !runs_side_by_side {
+                self.check_no_plan(node)?;
+            }
+        }
+
+        match decision.instance.as_ref().and_then(|name| Some((name, self.plan_of_instance(name)?))) {
+            Some((name, plan)) => Err(Rejected::PlanExists { what: instance_key(name), plan: plan.id }),
+            None => Ok(()),
+        }
+    }
+
+    /// Creates the plan and reserves its place on the spare in one atomic change (R7).
     fn create_plan(&mut self, events: &mut Events, decision: &Decision) -> Result<(), Rejected> {
         let epoch = self.check_decision(decision, events.at)?;
 
@@ -158,12 +184,9 @@ impl ClusterState {
         }
 
         let id = PlanId(events.index.0);
-        let record = self.node_mut(&decision.from)?;
-        record.withheld = None;
-        record.approved = None;
-        if let Some(spare) = decision.other_node() {
-            self.node_mut(spare)?.state = NodeState::Reserved { plan: id };
-        }
+        self.set_withheld(&decision.from, decision.instance.as_ref(), None);
+        self.drop_approval(&decision.from, decision.instance.as_ref());
+
         let moved = decision.instance.as_ref().and_then(|name| self.instances.get(name));
         let tenant = if self.level.has(LevelRule::PlanDetails) {
             moved.and_then(|it| it.instance.tenant.clone())
@@ -186,6 +209,9 @@ impl ClusterState {
 
         Self::push_begun_event(events, &plan);
         self.plans.insert(id, plan);
+        if let Some(spare) = decision.other_node() {
+            self.refresh_node(spare);
+        }
         self.forget_old_plans();
         Ok(())
     }
@@ -230,7 +256,9 @@ impl ClusterState {
         let Some(record) = record else { return Ok(()) };
         let from = self.node(&decision.from)?;
         let is_held_back = match Trigger::of(record, &decision.cause) {
-            Trigger::Failure => self.may_be_silent(from),
+            Trigger::Failure => {
+                from.maintenance.is_some() || (from.is_in_service() && self.pause_of(record).is_some())
+            }
             Trigger::Owner | Trigger::SpareFailed => from.maintenance.is_some(),
             Trigger::Operator => false,
             // No decision has these triggers.
@@ -296,16 +324,19 @@ impl ClusterState {
         let was_fenced = plan.decision.is_in_place();
         let was_seen_off = was_fenced && self.level.has(LevelRule::ReleaseWithInstance);
         let drops_evidence = self.level.has(LevelRule::DropsSpareEvidence) && !is_warm;
-        if let Some(record) = spare.and_then(|spare| self.known_node_mut(&spare)) {
+        // The node may have been powered on, or fenced, for another of its instances.
+        let is_off = spare.as_ref().is_some_and(|spare| self.residents(spare).all(|it| self.is_stopped(it)));
+        let is_off = !is_warm && (is_off || !self.level.has(LevelRule::SharedNodes));
+        if let Some(record) = spare.and_then(|spare| self.known_node_mut(&spare)).filter(|it| it.is_in_service()) {
             // Drop the evidence, which dates from the node's time as a spare.
             if drops_evidence {
                 record.evidence = crate::model::Evidence::default();
             }
-            match (stays_stopped, is_warm) {
-                (true, true) => {}
+            match (stays_stopped, is_off) {
+                (true, false) => {}
                 // Mark the node as powered off, like the node of any stopped instance: if it does not come up when the instance is started,
                 // a failover follows.
-                (true, false) => {
+                (true, true) => {
                     (record.verdict, record.judged) = (Verdict::Failed(Cause::PowerOff), events.at);
                     if was_seen_off {
                         record.evidence.power = Some(Power::Off);

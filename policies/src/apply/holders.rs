@@ -17,7 +17,8 @@ use crate::apply::node_key;
 use crate::event::EventKind;
 use crate::model::{Intent, Phase, Plan, Rejected};
 use crate::state::service_health::ServiceCondition;
-use crate::state::{ClusterState, HolderBinding, HolderIdentity, HolderRecord};
+use crate::state::{ClusterState, HolderBinding, HolderIdentity, HolderRecord, HoldingTimes};
+use crate::state::holders::has_failed;
 use vocabulary::*;
 
 /// A service that has run for this long may be moved again if it fails. Lower: a service that fails daily keeps moving between nodes.
@@ -37,11 +38,10 @@ impl ClusterState {
 
         let record = self.node_mut(node)?;
         let old = record.holder.take();
-        let stage = |status: &HolderStatus| {
-            status.holding.as_ref().map(|it| (it.epoch, ServiceCondition::of(&it.state), it.is_address_taken))
-        };
-        let since =
-            old.as_ref().filter(|old| stage(&old.status) == stage(status)).map_or(events.at, |old| old.since);
+        let times_of = |holding| holding_times(old.as_deref(), holding, record.is_shared(), events.at);
+        let HoldingTimes { since, escalates_at } = times_of(status.holdings().next());
+        let more_times = status.holdings().skip(1).map(|it| (it.instance.clone(), times_of(Some(it)))).collect();
+
         let in_maintenance = record.maintenance.is_some();
         let old_binding = old.as_ref().and_then(|old| old.binding.as_ref());
         let binding = match sender {
@@ -58,26 +58,18 @@ impl ClusterState {
             is_outdated: false,
             had_inspection: false,
             is_interrupted,
-            escalates_at: escalates_at(old.as_deref(), status, events.at),
+            escalates_at,
+            more_times,
         }));
         record.leftovers = record.leftovers_after(seen, status);
         if record.is_unmapped_by(seen, status) {
             record.note_unmapped();
         }
-        let was = |expected: ServiceCondition| {
-            old.as_ref()
-                .filter(|old| stage(&old.status).is_some_and(|(_, condition, _)| condition == expected))
-        };
-        if was(ServiceCondition::Failed).is_some() && !record.has_failed_service() {
-            record.withheld = None;
-            self.end_bare_approval_on(events, node, "its service is no longer reported as failed");
-        }
-        if was(ServiceCondition::Running).is_some_and(|old| events.at.since(old.since) >= MOVE_AGAIN)
-            && let Some(holding) = &status.holding
-            && !self.is_foreign_to(node, &holding.instance)
-            && let Some(placed) = self.instances.get_mut(&holding.instance)
-        {
-            placed.was_moved = false;
+
+        if let Some(old) = &old {
+            for before in old.status.holdings() {
+                self.note_end_of_state(events, node, before, old.times_of(&before.instance).since)?;
+            }
         }
         self.note_foreign_parts(node, events.index);
         self.note_running(node);
@@ -88,37 +80,71 @@ impl ClusterState {
         self.push_inspection_events(events, node, &old_status, status);
 
         self.note_watchdog_report(events, node)?;
-        self.conclude_restart(events, node);
-        self.note_faults(events, node, &old_status);
+        let residents = self.resident_names(node);
+        for name in &residents {
+            self.conclude_restart(events, name);
+            self.note_faults(events, name, &old_status);
+        }
         self.note_address_reports(node, &old_status, status);
-        self.note_run(node, events.at);
+        for name in &residents {
+            self.note_run(name, events.at);
+        }
         self.note_differences(node, events.at);
         self.review_faults_at(events, node)?;
 
         self.grant_claims(events, node);
         self.review_replicas(events, node, &old_status.replicas, &status.replicas);
         self.apply_reservation_reports(events, node, &status.reservations)?;
-        self.advance_plan(events, node, status)
+        self.end_service_stops(events, node, status)?;
+        status.holdings().try_for_each(|holding| self.advance_take_over(events, node, holding))
     }
 
-    /// Records the milestones of a take-over, and ends the step that waits for this report.
-    fn advance_plan(
+    /// Draws the consequences if a service that the last report had as `before`, since that time, no longer fails or has run for long.
+    fn note_end_of_state(
         &mut self,
         events: &mut Events,
         node: &NodeId,
-        status: &HolderStatus,
+        before: &Holding,
+        since: Wall,
     ) -> Result<(), Rejected> {
-        let Some(holding) = &status.holding else {
-            let stop = self.plan_of_node(node).and_then(Plan::open_service_stop);
-            let stop = stop.filter(|it| it.action.node() == node);
-            let Some(token) = status.released.filter(|token| stop.is_some_and(|it| it.token == *token))
-            else {
-                return Ok(());
-            };
-            let seen =
-                Confirmation::ReadBack("units stopped, addresses removed, volumes unmounted".to_owned());
-            return self.resolve(events, token, &Outcome::Done(seen));
-        };
+        let record = self.node(node)?;
+        // A node with one place has one service, whatever its name.
+        let name = record.is_shared().then_some(&before.instance);
+        let now = record.holdings().find(|it| name.is_none_or(|name| it.instance == *name));
+        let (still_fails, reported) = (now.is_some_and(has_failed), now.map(|it| it.instance.clone()));
+
+        if matches!(before.state, ServiceState::Failed { .. }) && !still_fails {
+            self.set_withheld(node, name, None);
+            self.end_bare_approval_on(events, node, "its service is no longer reported as failed");
+        }
+
+        let has_run_long = before.state == ServiceState::Running && events.at.since(since) >= MOVE_AGAIN;
+        if let Some(name) = reported.filter(|it| has_run_long && !self.is_foreign_to(node, it))
+            && let Some(placed) = self.instances.get_mut(&name)
+        {
+            placed.was_moved = false;
+        }
+        Ok(())
+    }
+
+    /// Ends the stops that the report confirms.
+    fn end_service_stops(&mut self, events: &mut Events, node: &NodeId, status: &HolderStatus) -> Result<(), Rejected> {
+        let record = self.node(node)?;
+        let confirmed = self.plans_leaving(node).filter_map(|plan| {
+            let token = plan.open_service_stop()?.token;
+            let is_gone = record.holding_for(self.moved_by(plan)?).is_none();
+            (is_gone && status.releases().any(|it| it == token)).then_some(token)
+        });
+
+        for token in Vec::from_iter(confirmed) {
+            let seen = Confirmation::ReadBack("units stopped, addresses removed, volumes unmounted".to_owned());
+            self.resolve(events, token, &Outcome::Done(seen))?;
+        }
+        Ok(())
+    }
+
+    /// Records the milestones of a take-over, and ends the step that waits for this report.
+    fn advance_take_over(&mut self, events: &mut Events, node: &NodeId, holding: &Holding) -> Result<(), Rejected> {
         let started = Action::StartService {
             node: node.clone(),
             instance: holding.instance.clone(),
@@ -194,7 +220,7 @@ impl ClusterState {
             return Ok(());
         }
         record.http_failing = (!answers).then_some(events.at);
-        let instance = self.instance_on(node).map(|record| &record.instance.name);
+        let instance = self.any_resident(node).map(|record| &record.instance.name);
         let about = Vec::from_iter(instance.map(about_instance).into_iter().chain([about_node(node)]));
         let text = format!("the HTTP probe of {node} {}", if answers { "passes again" } else { "fails" });
         let kind = EventKind::HttpProbed { node: node.clone(), instance: instance.cloned(), answers };
@@ -216,7 +242,7 @@ fn push_holder_events(
         let kind = EventKind::HolderHeard { node: node.clone() };
         events.push(&[about_node(node)], kind, text);
     }
-    let before = old.and_then(|old| old.status.holding.as_ref());
+    let before = || old.into_iter().flat_map(|old| old.status.holdings());
     let same = |a: &Holding, b: &Holding| (&a.instance, a.epoch) == (&b.instance, b.epoch);
     let mut push_event = |holding: &Holding, state: Option<&ServiceState>| {
         let Holding { instance, epoch, .. } = holding;
@@ -235,12 +261,10 @@ fn push_holder_events(
             format!("{instance} on {node} is {}", state.map_or("stopped".to_owned(), ToString::to_string));
         events.push(&[about_instance(instance), about_node(node)], kind, text);
     };
-    if let Some(gone) = before.filter(|before| new.holding.as_ref().is_none_or(|now| !same(before, now))) {
+    for gone in before().filter(|before| !new.holdings().any(|now| same(before, now))) {
         push_event(gone, None);
     }
-    if let Some(now) =
-        new.holding.as_ref().filter(|now| before.is_none_or(|it| !same(it, now) || it.state != now.state))
-    {
+    for now in new.holdings().filter(|now| !before().any(|it| same(it, now) && it.state == now.state)) {
         push_event(now, Some(&now.state));
     }
     for (instance, SpareReadiness { lacks, .. }) in &new.prepared {
@@ -260,15 +284,23 @@ fn push_holder_events(
     }
 }
 
-/// The time in a report counts from the first one that had it.
-fn escalates_at(old: Option<&HolderRecord>, status: &HolderStatus, now: Wall) -> Option<Wall> {
-    let escalation_in = |status: &HolderStatus| status.holding.as_ref()?.escalation;
-    let escalation = escalation_in(status)?;
+/// Each time counts from the first report that had the same state or escalation. `holding` is `None` for a report without any.
+fn holding_times(old: Option<&HolderRecord>, holding: Option<&Holding>, is_shared: bool, now: Wall) -> HoldingTimes {
+    let stage = |it: &Holding| (it.epoch, ServiceCondition::of(&it.state), it.is_address_taken);
+    let is_same_place = |before: &&Holding| !is_shared || holding.is_none_or(|it| it.instance == before.instance);
 
-    match old.filter(|it| escalation_in(&it.status) == Some(escalation)) {
-        Some(old) => old.escalates_at,
-        None => Some(Wall(now.0.saturating_add(escalation.after.0))),
-    }
+    let before = old.and_then(|old| old.status.holdings().find(is_same_place));
+    let known = old.map(|old| match before {
+        Some(before) => old.times_of(&before.instance),
+        None => HoldingTimes { since: old.since, escalates_at: None },
+    });
+
+    let since = known.filter(|_| before.map(stage) == holding.map(stage)).map_or(now, |it| it.since);
+    let escalates_at = holding.and_then(|it| it.escalation).and_then(|escalation| match known {
+        Some(known) if before.and_then(|it| it.escalation) == Some(escalation) => known.escalates_at,
+        Some(_) | None => Some(Wall(now.0.saturating_add(escalation.after.0))),
+    });
+    HoldingTimes { since, escalates_at }
 }
 
 #[cfg(test)]
@@ -308,6 +340,7 @@ mod tests {
             is_shutting_down: false,
             escalation: None,
             other_users: None,
+            stale: None,
         };
         HolderStatus { holding: Some(holding), ..HolderStatus::default() }
     }

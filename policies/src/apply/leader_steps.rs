@@ -40,7 +40,7 @@ impl ClusterState {
 
             // What is found about a node
             Step::Judge { node, verdict, evidence } => self.judge(events, node, verdict, evidence)?,
-            Step::Withhold { node, why } => self.withhold(events, node, why)?,
+            Step::Withhold { node, instance, why } => self.withhold(events, node, instance.as_ref(), why)?,
             Step::Discover { node, found } => self.discover(events, node, found)?,
             Step::Health { node, health } => self.record_health(events, node, health)?,
             Step::LeaseTerms { node, terms } => self.set_lease_terms(events, node, terms.as_deref())?,
@@ -50,7 +50,7 @@ impl ClusterState {
             Step::HttpProbed { node, answers } => self.apply_http_probe(events, node, *answers)?,
             Step::Unguarded { node, version } => self.note_unguarded(events, node, *version)?,
             Step::GuardAbsent { node } => self.note_guard_absent(events, node),
-            Step::Started { node } => self.started(events, node)?,
+            Step::Started { node, instance } => self.started(events, node, instance.as_ref())?,
             Step::Release { node } => self.release_by_policy(events, node)?,
             Step::Cleaned { node } => self.finish_cleaning(events, node)?,
             Step::Drill { node, step } => self.drill_step(events, node, step)?,
@@ -63,12 +63,13 @@ impl ClusterState {
                 self.note_second_holder(events, node, *is_reporting)?;
             }
             Step::HolderSilent { node } => self.mark_holder_silent(events, node)?,
-            Step::TestDependencies { node, token, spares, is_late } => {
-                self.set_testers(events, (node, *token), spares, *is_late)?;
+            Step::TestDependencies { node, instance, token, spares, is_late } => {
+                self.set_testers(events, (node, instance.as_ref(), *token), spares, *is_late)?;
             }
-            Step::EndRecovery { node } => self.end_recovery(events, node)?,
+            Step::EndRecovery { node, instance } => self.end_recovery(events, node, instance.as_ref())?,
 
             // Failovers
+            Step::ReturnHome { instance } => self.order_return(events, instance)?,
             Step::Begin(decision) => self.begin_failover(events, decision)?,
             Step::Replace { plan, decision } => self.replace(events, *plan, decision)?,
             Step::Place { plan, tried } => self.place(events, *plan, *tried)?,
@@ -87,8 +88,8 @@ impl ClusterState {
             Step::Finalize { tokens } => self.finalize(tokens),
 
             // Time limits
-            Step::Expire { node: None } => self.expire_disarm(events)?,
-            Step::Expire { node: Some(node) } => self.expire_on_node(events, node)?,
+            Step::Expire { node: None, .. } => self.expire_disarm(events)?,
+            Step::Expire { node: Some(node), instance } => self.expire_on_node(events, node, instance.as_ref())?,
             Step::ExpireOrder { request } => self.expire(events, request)?,
         }
         Ok(())

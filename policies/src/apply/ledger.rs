@@ -37,8 +37,11 @@ impl ClusterState {
                 forget_tries(plan, action);
                 plan.intents.push(intent);
                 enter(plan, enters, at);
-                let about = about_plan(plan);
-                if enters == Phase::Fencing {
+                let (about, is_released) = (about_plan(plan), plan.is_released());
+
+                // After a clean stop the node only loses that instance's volumes, and its other instances run on.
+                let stays_in_service = is_released && self.level.has(LevelRule::SharedNodes);
+                if enters == Phase::Fencing && !stays_in_service {
                     self.mark_fencing(action.node(), id)?;
                 }
                 (about, format!("failover {id}: {action}"))

@@ -47,6 +47,7 @@ impl ClusterState {
             self.migrate_mirror_copies(events);
         }
         if begins_approval_terms {
+            self.move_refusals_to_instances();
             self.add_terms_to_approvals(events);
         }
 
@@ -130,7 +131,7 @@ impl ClusterState {
     /// Restores the fence proofs of nodes that are being fenced again. Earlier software releases drop these proofs.
     fn keep_proofs_of_nodes_fenced_again(&mut self) {
         let nodes = self.running().map(|plan| plan.decision.from.clone());
-        for node in Vec::from_iter(nodes.filter(|node| self.instance_on(node).is_none())) {
+        for node in Vec::from_iter(nodes.filter(|node| self.any_resident(node).is_none())) {
             let last = self.fences_since_used(&node).find_map(|plan| plan.proof.clone());
             if let Some(NodeState::Fencing { earlier, .. }) =
                 self.nodes.get_mut(&node).map(|it| &mut it.state)
@@ -153,7 +154,7 @@ impl ClusterState {
         let proof = self.nodes.get(node)?.proof()?;
         let moved = self.fences_since_used(node).find_map(|plan| plan.decision.instance.clone());
         moved
-            .or_else(|| Some(self.instance_on(node)?.instance.name.clone()))
+            .or_else(|| Some(self.any_resident(node)?.instance.name.clone()))
             .filter(|_| proof.isolates_nothing())
     }
 }

@@ -6,6 +6,8 @@ mod cold_spare;
 mod hardware;
 mod watchdog;
 
+use crate::model::Plan;
+use crate::state::NodeState;
 use crate::apply::events::{Events, about_node};
 use crate::event::EventKind;
 use crate::model::{Rejected, *};
@@ -61,7 +63,7 @@ impl ClusterState {
         record.judged = events.at;
         record.awaits_power_on = false;
         if has_changed {
-            record.withheld = None;
+            self.set_withheld(node, None, None);
 
             let kind = EventKind::NodeJudged {
                 node: node.clone(),
@@ -76,55 +78,44 @@ impl ClusterState {
         if is_healthy { self.cancel_for_recovery(events, node) } else { Ok(()) }
     }
 
-    /// Cancels a failover whose cause is gone, as long as it has taken no action and so is before its point of no return (R6).
+    /// Cancels the failovers whose cause is gone, as long as none has taken action and so passed its point of no return (R6).
     fn cancel_for_recovery(&mut self, events: &mut Events, node: &NodeId) -> Result<(), Rejected> {
-        let Some(plan) = self.plan_of_node(node) else { return Ok(()) };
-
-        let has_not_acted = plan.phase == Phase::Reserved && plan.decision.from == *node;
-        let is_for_verdict = match plan.decision.cause {
-            Cause::Silent | Cause::PowerOff | Cause::ReportedDown | Cause::DegradedTooLong | Cause::Hung => {
-                true
-            }
-            Cause::Ordered
-            | Cause::DidNotStart
-            | Cause::ServiceFailed
-            | Cause::ShuttingDown
-            | Cause::NoLease
-            | Cause::DiskFailed
-            | Cause::HardwareCritical => false,
-        };
-        if !has_not_acted || !is_for_verdict {
+        if matches!(self.node(node)?.state, NodeState::Fencing { .. }) {
             return Ok(());
         }
 
-        let id = plan.id;
-        self.cancel_plan(
-            events,
-            id,
-            format!("failover {id} cancelled: {node} recovered before any action was taken"),
-        )
+        let is_groundless = |plan: &&Plan| plan.phase == Phase::Reserved && plan.decision.cause.is_verdict();
+        for id in Vec::from_iter(self.plans_leaving(node).filter(is_groundless).map(|plan| plan.id)) {
+            let text = format!("failover {id} cancelled: {node} recovered before any action was taken");
+            self.cancel_plan(events, id, text)?;
+        }
+        Ok(())
     }
 
     pub(super) fn withhold(
         &mut self,
         events: &mut Events,
         node: &NodeId,
+        name: Option<&InstanceId>,
         why: &Waiting,
     ) -> Result<(), Rejected> {
-        self.node_mut(node)?.withheld = Some(why.clone());
+        self.node(node)?;
+        self.set_withheld(node, name, Some(why));
         self.note_left_to_operator(node, events.at);
 
-        let record = self.node(node)?;
+        let (record, instance) = (self.node(node)?, self.resident(node, name));
         let kind = EventKind::ActionWithheld {
             node: node.clone(),
-            instance: self.instance_on(node).map(|it| it.instance.name.clone()),
+            instance: instance.map(|it| it.instance.name.clone()),
             why: Box::new(why.clone()),
             judged: record.judged,
             verdict: record.verdict.clone(),
             evidence: record.evidence.clone(),
-            gates: gate_statuses(self, record, why, events.at),
+            gates: gate_statuses(self, record, instance, why, events.at),
         };
-        events.push(&[about_node(node)], kind, format!("no action taken on {node}: {why}"));
+
+        let of_instance = name.filter(|_| record.is_shared()).map(|it| format!(" for {it}")).unwrap_or_default();
+        events.push(&[about_node(node)], kind, format!("no action taken on {node}{of_instance}: {why}"));
         Ok(())
     }
 

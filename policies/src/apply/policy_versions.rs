@@ -155,7 +155,10 @@ impl ClusterState {
                 record.policy = policy;
             }
         }
-        Ok(())
+
+        // The instances on a node need one policy.
+        self.instances.index_touched();
+        self.check_sharing()
     }
 }
 

@@ -53,7 +53,7 @@ fn is_needed(state: &ClusterState, node: &NodeId) -> bool {
 pub(crate) fn is_failover_pending(state: &ClusterState) -> bool {
     let is_due = |record: &NodeRecord| {
         let is_suspended = matches!(record.withheld, Some(Waiting::Hold { .. }));
-        !is_suspended && (is_down(state, record) || record.has_failed_service())
+        !is_suspended && (is_down(state, record) || record.has_any_failed_service())
     };
     state.running().next().is_some() || (state.armed.armed && state.nodes.to_reconcile().any(is_due))
 }

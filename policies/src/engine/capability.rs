@@ -219,7 +219,7 @@ impl Engine {
         };
         // Skip a member whose node is about to be stopped: it would hand the leadership back.
         let homes = self.state.member_nodes();
-        let is_stopped = |node: &&NodeId| self.state.plan_of_node(node).is_some_and(|it| it.may_stop(node));
+        let is_stopped = |node: &&NodeId| self.state.plans_of_node(node).any(|it| it.may_stop(node));
         successors.retain(|successor| !homes.get(successor).is_some_and(is_stopped));
         self.hand_over(&successors, now, outputs);
     }

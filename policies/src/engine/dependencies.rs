@@ -66,7 +66,7 @@ impl DependencyTracker {
         self.choose(state, leader_state, now);
 
         let steps = |record: &&InstanceRecord| {
-            self.tester_step(record, leader_state)
+            self.tester_step(state, record, leader_state)
                 .or_else(|| self.recovery_step(state, record, leader_state, now.mono))
         };
         records.iter().filter_map(steps).collect()
@@ -129,13 +129,14 @@ impl DependencyTracker {
         }
     }
 
-    fn tester_step(&self, record: &InstanceRecord, leader_state: &LeaderState) -> Option<Step> {
+    fn tester_step(&self, state: &ClusterState, record: &InstanceRecord, leader_state: &LeaderState) -> Option<Step> {
         let (node, episode) = (&record.node, record.dependencies.episode.as_ref()?);
         let spares = self.choices.get(&record.instance.name)?.spares.as_ref()?;
         let is_late = episode.testers.is_none() && leader_state.holders.has_missed_onset(node);
 
         (episode.testers.as_ref() != Some(spares)).then(|| Step::TestDependencies {
             node: node.clone(),
+            instance: state.name_for_log(record),
             token: episode.token,
             spares: spares.clone(),
             is_late,
@@ -175,7 +176,7 @@ impl DependencyTracker {
         let limit = if has_recovered(state, record) { RECOVERED_AFTER } else { RECOVERY_MAX };
 
         let is_over = leader_state.lease.read(now).since(timer.since) >= limit;
-        is_over.then(|| Step::EndRecovery { node: record.node.clone() })
+        is_over.then(|| Step::EndRecovery { node: record.node.clone(), instance: state.name_for_log(record) })
     }
 }
 

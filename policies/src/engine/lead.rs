@@ -5,6 +5,8 @@ mod guards;
 mod leases;
 mod outcomes;
 
+use crate::state::InstanceRecord;
+use vocabulary::InstanceId;
 use super::*;
 use crate::model::Cause;
 use crate::planner::{plan_steps, round};
@@ -104,6 +106,7 @@ impl Engine {
             + self.outlets.levels();
 
         self.note_delays(&planned.waiting, now);
+        self.note_fit_homes(&planned.fit_homes, now);
         self.add_check_reasons(&mut waiting, now);
         for (subject, reasons) in std::mem::take(&mut planned.waiting) {
             waiting.entry(subject).or_default().extend(reasons);
@@ -127,12 +130,13 @@ impl Engine {
             self.propose(Command::Lead { leader, step }, outputs);
         }
 
-        let started = starting(&self.state).filter(|record| {
-            let is_watched = self.watched.contains_key(&record.node.name);
-            has_started(&self.state, record, is_watched, &self.leader_state, Now { mono: now, wall })
+        let started = starting(&self.state).filter_map(|record| {
+            let (home, is_watched) = (self.state.home_of(record)?, self.watched.contains_key(&record.node));
+            has_started(&self.state, home, record, is_watched, &self.leader_state, Now { mono: now, wall })
+                .then(|| Step::Started { node: record.node.clone(), instance: self.state.name_for_log(record) })
         });
-        for node in Vec::from_iter(started.map(|record| record.node.name.clone())) {
-            self.propose(Command::Lead { leader, step: Step::Started { node } }, outputs);
+        for step in Vec::from_iter(started) {
+            self.propose(Command::Lead { leader, step }, outputs);
         }
 
         let hardware = self.leader_state.hardware_updates(&self.state, now).into_iter();
@@ -165,6 +169,14 @@ impl Engine {
         }
     }
 
+    fn note_fit_homes(&mut self, instances: &BTreeSet<InstanceId>, now: Mono) {
+        let since = &mut self.leader_state.home_fit_since;
+        since.retain(|name, _| instances.contains(name));
+        for name in instances {
+            since.entry(name.clone()).or_insert(now);
+        }
+    }
+
     fn add_check_reasons(&mut self, waiting: &mut BTreeMap<Subject, Vec<Waiting>>, now: Mono) {
         for (subject, reason) in self.leader_state.checks.reasons(&self.state, now) {
             waiting.entry(subject.clone()).or_default().push(reason.clone());
@@ -183,7 +195,7 @@ impl Engine {
         Now { mono: now, wall }: Now,
         outputs: &mut Vec<Output>,
     ) {
-        let PlanOutput { commands, effects, refused, skipped, successors, waiting: _ } = planned;
+        let PlanOutput { commands, effects, refused, skipped, successors, fit_homes: _, waiting: _ } = planned;
         self.propose_all(commands, leader, outputs);
         self.hand_over(&self.prefer_capable(successors), now, outputs);
 
@@ -307,11 +319,11 @@ impl Engine {
             expected = None;
         }
 
-        let mut spares =
-            self.state.instance_on(node).into_iter().flat_map(|it| self.state.spares_that_have_lost(it));
+        let mut spares = self.state.residents(node).flat_map(|it| self.state.spares_that_have_lost(it));
         // Each new report is not fresh until it is compared with the log, so only the first verdict may depend on that.
         let is_hung = record.verdict == Verdict::Failed(Cause::Hung);
-        let is_service_lost = spares.any(|spare| is_hung || self.leader_state.holders.is_fresh(spare, now));
+        let is_service_lost = spares.any(|spare| is_hung || self.leader_state.holders.is_fresh(spare, now))
+            && !self.state.residents(node).any(|it| self.state.is_still_served(it));
 
         let circumstances =
             Circumstances { colocated: self.state.member_on(node), expected, is_service_lost };
@@ -334,19 +346,20 @@ impl Engine {
 /// wrong by an hour, a timed disarm ends an hour early or late.
 fn expiry_steps(state: &ClusterState, now: Wall) -> Vec<Step> {
     let armed =
-        (!state.armed.armed && state.armed.order.has_expired(now)).then_some(Step::Expire { node: None });
+        (!state.armed.armed && state.armed.order.has_expired(now)).then_some(Step::Expire { node: None, instance: None });
     let is_over = |order: &Option<Order>| order.as_ref().is_some_and(|order| order.has_expired(now));
     let nodes = state.nodes.to_reconcile().filter(|it| is_over(&it.maintenance)).map(|it| &it.node.name);
-    let homes = state.instances.to_reconcile().filter(|it| is_over(&it.pause)).map(|it| &it.node);
-    let nodes = nodes.chain(homes).map(|node| Step::Expire { node: Some(node.clone()) });
+    let nodes = nodes.map(|node| Step::Expire { node: Some(node.clone()), instance: None });
+    let starts = state.instances.to_reconcile().filter(|it| is_over(&it.pause));
+    let starts = starts.map(|it| Step::Expire { node: Some(it.node.clone()), instance: state.name_for_log(it) });
     let orders = state.expired(now).into_iter().map(|request| Step::ExpireOrder { request });
-    armed.into_iter().chain(nodes).chain(orders).collect()
+    armed.into_iter().chain(nodes).chain(starts).chain(orders).collect()
 }
 
-/// The nodes whose instance is starting again.
-fn starting(state: &ClusterState) -> impl Iterator<Item = &NodeRecord> {
+/// The instances that are starting again.
+fn starting(state: &ClusterState) -> impl Iterator<Item = &InstanceRecord> {
     let is_start = |order: &Option<Order>| order.as_ref().is_some_and(Order::is_start);
-    let homes = state.instances.to_reconcile().filter(move |it| is_start(&it.pause));
+    let instances = state.instances.to_reconcile().filter(move |it| is_start(&it.pause));
     let below_level_3 = state.nodes.to_reconcile().filter(move |it| is_start(&it.maintenance));
-    homes.filter_map(|it| state.nodes.get(&it.node)).chain(below_level_3)
+    instances.chain(below_level_3.filter_map(|it| state.any_resident(&it.node.name)))
 }

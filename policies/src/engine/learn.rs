@@ -109,6 +109,7 @@ impl Engine {
                 self.leader_state.holders = HolderContacts::default();
                 self.leader_state.off.clear();
                 self.leader_state.health.clear();
+                self.leader_state.home_fit_since.clear();
                 self.sync_all_nodes(now, outputs);
                 self.leader_state.checks = Checks::default();
                 self.recheck(now);
@@ -211,11 +212,7 @@ impl Engine {
             }
             // Reports about a cold spare from before it started no longer apply.
             Step::Holder { node, .. } => {
-                if self
-                    .state
-                    .plan_of_node(node)
-                    .is_some_and(|plan| plan.decision.start == StartMethod::PowerOn)
-                {
+                if self.state.plans_of_node(node).any(|plan| plan.decision.start == StartMethod::PowerOn) {
                     self.leader_state.alive_since.insert(node.clone(), now);
                 }
             }
@@ -234,6 +231,7 @@ impl Engine {
             | Step::Claim { .. }
             | Step::Clean { .. }
             | Step::Release { .. }
+            | Step::ReturnHome { .. }
             | Step::Drill { .. }
             | Step::Withhold { .. }
             | Step::MarkStuck { .. }

@@ -63,12 +63,10 @@ impl Engine {
             return false;
         }
 
-        let plan = self.state.plan_of_node(node);
-        let takes_over_warm = plan.is_some_and(|it| {
+        let takes_over_warm = self.state.plans_of_node(node).any(|it| {
             it.decision.start == StartMethod::Warm && it.decision.other_node() == Some(node)
         });
-        let is_idle_spare =
-            record.state == NodeState::Spare && plan.is_none_or(|it| it.decision.from == *node);
+        let is_idle_spare = record.state == NodeState::Spare;
         let has_run =
             record.verdict != Verdict::Unknown || self.observations.unheard_for(node, now).is_some();
 

@@ -73,17 +73,34 @@ pub enum Cause {
     HardwareCritical,
     /// The node's holder is heard, but no majority of the members grants its lease, so it cannot run the service.
     NoLease,
+    /// The node must lose its power for another of its instances. This one still works, and leaves first (R11).
+    NeighbourNeedsFence,
 }
 
 impl Cause {
+    /// True if the members have found this of the whole node.
+    pub(crate) fn is_verdict(&self) -> bool {
+        match self {
+            Cause::Silent | Cause::PowerOff | Cause::ReportedDown | Cause::DegradedTooLong | Cause::Hung => true,
+            Cause::Ordered
+            | Cause::DidNotStart
+            | Cause::ServiceFailed
+            | Cause::ShuttingDown
+            | Cause::NoLease
+            | Cause::DiskFailed
+            | Cause::HardwareCritical
+            | Cause::NeighbourNeedsFence => false,
+        }
+    }
+
     /// True if a node with this verdict still answers probes.
     pub(crate) fn is_reachable(&self) -> bool {
         matches!(self, Cause::DegradedTooLong | Cause::Hung)
     }
 
-    /// True if the service still works, and leaves its node only because that may fail soon.
+    /// True if the service still works, and leaves its node only because that may fail or lose its power soon.
     pub(crate) fn is_precaution(&self) -> bool {
-        matches!(self, Cause::DiskFailed | Cause::HardwareCritical)
+        matches!(self, Cause::DiskFailed | Cause::HardwareCritical | Cause::NeighbourNeedsFence)
     }
 
     /// True if a healthy node gets this verdict when only the network between it and the members fails.
@@ -107,6 +124,7 @@ impl fmt::Display for Cause {
             Cause::DiskFailed => "its disk has failed",
             Cause::HardwareCritical => "its BMC reports critical hardware",
             Cause::NoLease => "no majority of the members grants its lease",
+            Cause::NeighbourNeedsFence => "its node must be powered off for another instance",
         })
     }
 }
@@ -199,6 +217,9 @@ pub struct Decision {
     /// Set if the instance moves because this dependency fails on `from`, and works on the spare.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fault: Option<DependencyFault>,
+    /// The cluster has ordered the move by itself, to return the instance to its home.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_return: bool,
 }
 
 /// The text for [`Cause::Ordered`] if the instance's owner gave the order.
@@ -213,6 +234,8 @@ impl Decision {
     pub fn cause_text(&self) -> String {
         if self.by_owner {
             OWNERS_ORDER.to_owned()
+        } else if self.is_return {
+            "it returns to its home".to_owned()
         } else if let Some((fault, spare)) = self.fault.as_ref().zip(self.spare.as_ref()) {
             format!("{} fails on {}, and works on {spare}", fault.dependency, self.from)
         } else if self.is_giveback() {

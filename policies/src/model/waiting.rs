@@ -278,6 +278,10 @@ pub enum Waiting {
     MovedRecently { until: Wall },
     /// A fault is acted on only once this node's holder process has repeated its report. This reason never enters the log.
     HolderReport { node: NodeId },
+    /// The node must lose its power, and keeps it until these instances have left it (R11).
+    Neighbours { node: NodeId, instances: Vec<InstanceId> },
+    /// The instance returns once its home has been fit for `after`, and not before `from`. `unfit` is why that time does not run.
+    ReturnsHome { home: NodeId, after: Millis, from: Option<Wall>, unfit: Option<String> },
     /// A failover is under way.
     PlanRunning { plan: PlanId },
     /// The node failed, but has no instance to move.

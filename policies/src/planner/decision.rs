@@ -7,6 +7,8 @@ mod checks;
 mod partners;
 mod spare_choice;
 
+use crate::rules::limits::Limits;
+use crate::policy::Brakes;
 use super::PlanContext;
 use crate::model::{Cause, Decision, Gate, GateLabel, Rollback, StartMethod, Verdict, Waiting};
 use crate::policy::Policy;
@@ -54,7 +56,9 @@ impl Candidate<'_> {
 impl PlanContext<'_> {
     /// Why the instance must leave its node; `None` if it may stay.
     pub(super) fn reason_to_move(&self, record: &InstanceRecord, from: &NodeRecord) -> Option<Cause> {
-        if record.evacuate.is_some() {
+        // A return is no operator's order, so a failure takes its place.
+        let is_sound = from.is_in_service() && !matches!(from.verdict, Verdict::Failed(_));
+        if record.evacuate.as_ref().is_some_and(|it| is_sound || !it.is_return()) {
             return Some(Cause::Ordered);
         }
 
@@ -66,7 +70,7 @@ impl PlanContext<'_> {
         }
 
         // The node was fenced on an operator's order, so the instance moves whatever the verdict is now.
-        if is_fenced {
+        if is_fenced && !self.was_fenced_for_failure(record, from) {
             return Some(Cause::Ordered);
         }
         if let Verdict::Failed(cause) = &from.verdict {
@@ -74,6 +78,16 @@ impl PlanContext<'_> {
         }
 
         self.reported_reason_to_move(record, from)
+    }
+
+    /// True if the node has failed, and was fenced for another of its instances. Nobody has ordered this one to move, so it needs all
+    /// that a failover needs.
+    fn was_fenced_for_failure(&self, record: &InstanceRecord, from: &NodeRecord) -> bool {
+        let NodeState::Quarantined { plan, .. } = &from.state else { return false };
+        let is_ordered = self.state.plans.get(plan).is_some_and(|it| it.decision.cause == Cause::Ordered);
+        let has_failed = matches!(&from.verdict, Verdict::Failed(cause) if cause.is_verdict());
+
+        from.is_shared() && has_failed && !is_ordered && record.pause.is_none()
     }
 
     /// Why the instance must leave a node that works, by its holder's report.
@@ -159,7 +173,7 @@ impl PlanContext<'_> {
             instance: Some(record),
             from,
             brakes,
-            limits: &|| self.failure_counts().limits(brakes),
+            limits: &|| self.limits_to_leave(from, brakes),
         };
         let checks = LeaderChecks { context: self, candidate: &candidate };
         let findings = gates::pass(&input, Checks::Failover(&checks))?;
@@ -167,7 +181,19 @@ impl PlanContext<'_> {
         self.decision(&candidate, findings)
     }
 
-    /// Decides on an operator's order to fence a node. Its instance, if it has one, moves in a failover of its own afterwards.
+    /// A failover that joins a fence which has begun for the node's other instances does not count that fence against itself.
+    fn limits_to_leave(&self, from: &NodeRecord, brakes: &Brakes) -> Limits {
+        let name = &from.node.name;
+        let has_begun = !from.is_in_service() || self.state.plans_leaving(name).next().is_some();
+
+        if from.is_shared() && has_begun {
+            self.failure_counts().limits_beside(name, brakes)
+        } else {
+            self.failure_counts().limits(brakes)
+        }
+    }
+
+    /// Decides on an operator's order to fence a node. Each of its instances moves in a failover of its own afterwards.
     pub(super) fn decide_fence(&self, record: &NodeRecord) -> Result<Decision, Waiting> {
         let node = &record.node.name;
         if let Some(plan) = self.state.plan_of_node(node) {
@@ -208,6 +234,7 @@ impl PlanContext<'_> {
             was_down: false,
             preempts: vec![],
             fault: None,
+            is_return: false,
         })
     }
 
@@ -413,6 +440,7 @@ impl PlanContext<'_> {
             was_down: has_details && candidate.was_down,
             preempts,
             fault: fault.cloned(),
+            is_return: candidate.cause == Cause::Ordered && record.is_ordered_to_return(),
         })
     }
 }
@@ -440,7 +468,8 @@ fn time_to_stop(
         | Cause::ShuttingDown
         | Cause::NoLease
         | Cause::DiskFailed
-        | Cause::HardwareCritical => Some(policy.takeover.shutdown_deadline),
+        | Cause::HardwareCritical
+        | Cause::NeighbourNeedsFence => Some(policy.takeover.shutdown_deadline),
         Cause::Silent
         | Cause::PowerOff
         | Cause::ReportedDown

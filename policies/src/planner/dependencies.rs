@@ -31,7 +31,7 @@ impl PlanContext<'_> {
     /// True if the service runs on a DRBD primary that has lost its disk, and may move to a current copy without a person. Until it does,
     /// it depends on both nodes and on their link.
     pub(super) fn leaves_failed_disk(&self, record: &InstanceRecord, from: &NodeRecord) -> bool {
-        if !from.has_failed_disk() || !self.leader_state.holders.is_fresh(&record.node, self.now) {
+        if !from.has_failed_disk(record) || !self.leader_state.holders.is_fresh(&record.node, self.now) {
             return false;
         }
 

@@ -10,7 +10,7 @@ use crate::policy::Policy;
 use crate::rules::gates::Trigger;
 use crate::rules::leader_state::deadlines::Excuse;
 use crate::state::NodeRecord;
-use crate::state::steps::failover::{ATTACH, END_LEASE, ISOLATE, POWER_OFF, RESTORE, SHUT_DOWN};
+use crate::state::steps::failover::{ATTACH, END_LEASE, ISOLATE, POWER_OFF, RESTORE, SHUT_DOWN, StepRule};
 use vocabulary::*;
 
 /// Minimum time for a shutdown that is sent again, enough for two BMC reads. Lower: a shutdown that has just finished is missed. Higher: a
@@ -27,6 +27,9 @@ impl<'a> PlanContext<'a> {
                 self.stop_service(plan, policy, &action, output);
             }
             Phase::Reserved | Phase::Stopping | Phase::Fencing => self.stop_old_node(plan, policy, output),
+            Phase::Moving | Phase::Starting if self.state.has_fenced_spare(plan) => {
+                self.leave_fenced_spare(plan, policy, output);
+            }
             Phase::Moving | Phase::Starting if let Some(reason) = self.second_writer(plan) => {
                 output.wait(Subject::Plan(plan.id), reason);
             }
@@ -38,7 +41,7 @@ impl<'a> PlanContext<'a> {
             }
             // A failover in place gives the node its volumes back, so no isolation protects against a false power reading. Wait while the
             // node shows life.
-            Phase::Moving if must_be_off(plan) && self.shows_life(&plan.decision.from) => {
+            Phase::Moving if self.must_be_off(plan) && self.shows_life(&plan.decision.from) => {
                 output
                     .wait(Subject::Plan(plan.id), Waiting::StillRunning { node: plan.decision.from.clone() });
             }
@@ -56,6 +59,32 @@ impl<'a> PlanContext<'a> {
                 self.explain_abstention(plan, output);
             }
             self.update_stuck(plan, is_overdue, output);
+        }
+    }
+
+    /// True if the node is about to get its instance back, and its fence rests on its power being off. That ends with the first power-on,
+    /// for whichever of its instances.
+    fn must_be_off(&self, plan: &Plan) -> bool {
+        let rests_on_power = plan.decision.is_in_place() && !plan.proof.as_ref().is_some_and(FenceProof::rests_on_watchdog);
+
+        let fenced_at = plan.proof.iter().flat_map(FenceProof::rests_on).max().unwrap_or(LogIndex(plan.id.0));
+        let power_on = Action::PowerOn { node: plan.decision.from.clone() };
+        let mut of_siblings = self.state.siblings(plan).flat_map(|it| &it.intents);
+        rests_on_power && !of_siblings.any(|it| it.action == power_on && it.token > fenced_at)
+    }
+
+    /// Plans for an instance whose new node is fenced for another. In a failover in place, that fence is the last sibling's.
+    fn leave_fenced_spare(&self, plan: &Plan, policy: &Policy, output: &mut PlanOutput) {
+        // The lease refuses these steps, which ends them. The fence may be waiting for that (R5).
+        for intent in plan.intents.iter().filter(|it| it.end.is_none() && !it.action.is_for_holder()) {
+            if StepRule::of(plan, &intent.action).is_some_and(|rule| rule.phase == plan.phase) {
+                self.run_step(plan, policy, &intent.action, output);
+            }
+        }
+
+        match self.state.plan_leaving(&plan.decision.from).filter(|_| plan.decision.is_in_place()) {
+            Some(sibling) => output.wait(Subject::Plan(plan.id), Waiting::PlanRunning { plan: sibling.id }),
+            None => self.give_up(plan, output),
         }
     }
 
@@ -95,10 +124,7 @@ impl<'a> PlanContext<'a> {
 
     /// Fences the old node: power, volumes and ports in parallel. Places the instance once the fence is proven.
     fn fence(&self, plan: &Plan, policy: &Policy, from: &NodeRecord, output: &mut PlanOutput) {
-        let power_waits = self.before_power(plan, policy, output);
-        if !power_waits && let Some(action) = POWER_OFF.current_alternative(self.state, plan) {
-            self.run_step(plan, policy, &action, output);
-        }
+        self.power_off(plan, policy, output);
         for action in &ISOLATE.ready(self.state, plan) {
             self.run_step(plan, policy, action, output);
         }
@@ -113,12 +139,34 @@ impl<'a> PlanContext<'a> {
         }
     }
 
+    /// One failover of a node sends the diagnosis and the power-off, and the others cite them.
+    fn power_off(&self, plan: &Plan, policy: &Policy, output: &mut PlanOutput) {
+        let needs_power_off = |it: &&Plan| {
+            let is_seen_off = self.state.power_offs_for(it).iter().any(|it| it.is_done());
+            !it.is_released() && !is_seen_off && self.pending_stop(it).is_none()
+        };
+        let has_not_tried = |it: &Plan| !it.intents.iter().any(|it| matches!(it.action, Action::PowerOff { .. }));
+        let waiting = self.state.plans_leaving(&plan.decision.from).filter(needs_power_off);
+        let Some(sender) = waiting.min_by_key(|it| (has_not_tried(it), it.phase != Phase::Fencing, it.id)) else { return };
+
+        if sender.id != plan.id {
+            if sender.stuck.is_none() && needs_power_off(&plan) {
+                let steps = vec![format!("power off {} in failover {}", plan.decision.from, sender.id)];
+                output.wait(Subject::Plan(plan.id), Waiting::InFlight { steps });
+            }
+        } else if !self.before_power(plan, policy, output)
+            && let Some(action) = POWER_OFF.current_alternative(self.state, plan)
+        {
+            self.run_step(plan, policy, &action, output);
+        }
+    }
+
     /// Counts from the first power-off, so that the preceding wait for older commands is not included.
     fn power_off_tried(&self, plan: &Plan, from: &NodeRecord) -> Millis {
         let first = if from.node.fencing.is_empty() {
             plan.intents.first()
         } else {
-            plan.intents.iter().find(|intent| matches!(intent.action, Action::PowerOff { .. }))
+            self.state.power_offs_for(plan).first().copied()
         };
         first.map_or(Millis(0), |first| self.leader_state.age(first.token, self.now))
     }
@@ -218,7 +266,3 @@ impl<'a> PlanContext<'a> {
     }
 }
 
-/// True if the node is about to get its instance back, and its fence rests on its power being off.
-fn must_be_off(plan: &Plan) -> bool {
-    plan.decision.is_in_place() && !plan.proof.as_ref().is_some_and(FenceProof::rests_on_watchdog)
-}

@@ -44,7 +44,7 @@ impl PlanContext<'_> {
         let needs_fence = !is_clean || !self.state.can_release(record);
         let checks_max = CHECKS_MAX.max(Millis(self.state.nodes.len() as u64 * CHECKS_PER_NODE_MAX.0));
         let levels = needs_fence.then(|| self.fence_levels(from));
-        match (failing_step(self.state, record, from, levels.as_deref(), &trouble), &from.withheld) {
+        match (failing_step(self.state, record, from, levels.as_deref(), &trouble), self.state.withheld(record)) {
             (Some(reason), _) => Err(Waiting::CannotFinish { why: Box::new(reason) }),
             (None, Some(reason @ Waiting::CannotFinish { .. }))
                 if self.now.since(self.leader_state.took_over) < checks_max =>
@@ -82,8 +82,8 @@ impl PlanContext<'_> {
         if !works || !self.state.can_release(record) {
             return Ok(());
         }
-        let other_user = || from.other_user().map(str::to_owned);
-        let why = from.holder_fault().or_else(|| from.failed_stop_with_remedy()).or_else(other_user);
+        let other_user = || from.other_user(record).map(str::to_owned);
+        let why = from.holder_fault_for(record).or_else(|| from.failed_stop_with_remedy(record)).or_else(other_user);
         match why {
             Some(why) => Err(Waiting::WouldPowerOff { node: from.node.name.clone(), why }),
             None => Ok(()),
@@ -117,18 +117,31 @@ impl PlanContext<'_> {
         output
     }
 
-    /// Detects a failover that was forgotten because all members' data was rolled back. There are two signs: the members have not seen the
-    /// instance's node since they started, and a spare is running. This scans every spare, so call it only just before a failover.
-    pub(super) fn forgotten_failover(&self, record: &InstanceRecord) -> Option<Command> {
+    /// The first sign of a failover that was forgotten because all members' data was rolled back: they have not seen the instance's node
+    /// since they started.
+    pub(super) fn may_have_forgotten_failover(&self, record: &InstanceRecord) -> bool {
         let is_never_seen =
             |observation: &Observation| matches!(observation, Observation::Silent { never: true, .. });
         let was_verified = self.state.verified_at().is_some_and(|at| at.0 > self.leader.0);
-        if !self.state.level.has(LevelRule::Verification)
-            || was_verified
-            || !self.leader_state.fresh_observations(&record.node, self.now).all(is_never_seen)
-        {
-            return None;
-        }
+
+        self.state.level.has(LevelRule::Verification)
+            && !was_verified
+            && self.leader_state.fresh_observations(&record.node, self.now).all(is_never_seen)
+    }
+
+    /// The heartbeats of a spare with instances of its own show nothing. Its holder's report does, and marks the state as unverified.
+    pub(super) fn awaited_shared_spare(&self, record: &InstanceRecord) -> Option<Waiting> {
+        let is_unheard = |spare: &&NodeRecord| {
+            let name = &spare.node.name;
+            let can_report = spare.has_heard_holder() && self.leader_state.is_seen(name, self.now);
+            spare.state != NodeState::Spare && can_report && !self.leader_state.holders.is_fresh(name, self.now)
+        };
+        let spare = self.state.spares_for(record).find(is_unheard)?;
+        Some(Waiting::HolderReport { node: spare.node.name.clone() })
+    }
+
+    /// The second sign: an empty spare is running. This scans every spare, so call it only just before a failover.
+    pub(super) fn forgotten_failover(&self, record: &InstanceRecord) -> Option<Command> {
         self.add_spare_search_work();
         let may_run_it = |spare: &&NodeRecord| {
             let name = &spare.node.name;

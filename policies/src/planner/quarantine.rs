@@ -217,8 +217,13 @@ fn running_old_node<'a>(
 }
 
 /// True if another instance has left the plan's old node since. That node was then released in between, so its quarantine is a later one.
+/// On a shared node it shows nothing, because all instances leave after one fence.
 pub(super) fn has_run_another_instance(state: &ClusterState, plan: &Plan) -> bool {
     let Some(instance) = &plan.decision.instance else { return false };
+    if state.nodes.get(&plan.decision.from).is_some_and(NodeRecord::is_shared) {
+        return false;
+    }
+
     let later = state.plans.values().filter(|it| it.id > plan.id && it.decision.from == plan.decision.from);
     later.filter_map(|it| it.decision.instance.as_ref()).any(|other| other != instance)
 }

@@ -112,14 +112,10 @@ impl PlanContext<'_> {
 
     /// A refusal is not kept: it rests on failovers that may never begin. If they do, the next pass finds it.
     fn decide_again(&self, decision: &Decision) -> Option<Decision> {
-        if self.state.plan_of_node(&decision.from).is_some() {
-            return None;
-        }
-
         let from = self.state.nodes.get(&decision.from)?;
-        match &decision.instance {
-            Some(name) => self.decide(self.state.instances.get(name)?, from, decision.cause.clone()).ok(),
-            None => self.decide_fence(from).ok(),
-        }
+        let Some(name) = &decision.instance else { return self.decide_fence(from).ok() };
+
+        let record = self.state.instances.get(name).filter(|it| self.state.plan_in_the_way(it).is_none())?;
+        self.decide(record, from, decision.cause.clone()).ok()
     }
 }

@@ -33,6 +33,8 @@ struct StopProgress {
     has_blocking_fault: bool,
     /// Nobody has ordered a giveback, so it does not hurry a node that is heard.
     is_patient: bool,
+    /// The holder's last report has the instance.
+    is_reported: bool,
     /// Why the stop has failed for good.
     failure: Option<String>,
     /// What the holder process is still retrying.
@@ -40,9 +42,9 @@ struct StopProgress {
 }
 
 impl StopProgress {
-    fn is_over(&self, from: &NodeRecord) -> bool {
+    fn is_over(&self) -> bool {
         // A holder that has just restarted reports nothing until it has the order again, and then says what is left.
-        let awaits_report = self.is_patient && from.holding().is_none();
+        let awaits_report = self.is_patient && !self.is_reported;
         let unfinished_for = Millis(self.waited.0.saturating_sub(self.unreported.0));
         let has_timed_out = unfinished_for >= self.max && !awaits_report;
 
@@ -119,7 +121,7 @@ impl PlanContext<'_> {
             || plan.decision.cause.is_precaution()
             || progress.as_ref().is_ok_and(|it| it.has_blocking_fault);
         let trigger =
-            if has_fault && !from.is_down() { Trigger::StopWithFault } else { Trigger::StopPending };
+            if has_fault && !from.is_down() && !is_ordered_off(from) { Trigger::StopWithFault } else { Trigger::StopPending };
 
         // While a fence is not possible, keep waiting for a late report.
         RunningFailover { context: self, plan, policy, from, output }.pass_gates(trigger)?;
@@ -134,29 +136,32 @@ impl PlanContext<'_> {
         from: &NodeRecord,
     ) -> Result<StopProgress, Waiting> {
         let node = &from.node.name;
+        let record = self.state.moved_by(plan).ok_or(Waiting::NothingToMove)?;
         let Elapsed { counted, excuse } = self.elapsed_in(plan);
         let must_wake_up = self.deadline_of(plan).is_some_and(|it| it.task == Task::WakeUp);
 
         // An excuse explains only why nothing is heard.
-        let has_failed =
-            self.has_failed_alone(plan, from) || self.leader_state.is_confirmed_off(from, self.now);
+        let has_failed = !from.is_in_service()
+            || is_ordered_off(from)
+            || self.has_failed_alone(plan, from)
+            || self.leader_state.is_confirmed_off(from, self.now);
         let is_heard = !must_wake_up && self.leader_state.holders.is_fresh(node, self.now);
-        let is_decided = has_failed || (is_heard && from.failed_stop().is_some());
+        let is_decided = has_failed || (is_heard && from.failed_stop(record).is_some());
         if !is_decided
             && let Some(reason) = excuse.and_then(|it| self.excused_stop_reason(it, &stop.action, from))
         {
             return Err(reason);
         }
 
-        let waited = self.since_stop_began(counted, stop, from);
+        let waited = self.since_stop_began(counted, stop, from.stopping_since(record));
         let grace = if must_wake_up { WAKE_UP_MAX } else { Millis(0) };
         let max = Millis((SHUT_DOWN.limit)(plan, policy).0.saturating_add(grace.0));
 
         let fault = self.fault_that_blocks_stop(plan, policy, from, waited);
         let is_hopeless = has_failed || fault.is_some();
-        let failure = from.failed_stop().or(fault.map(|it| format!("{} fails: {}", it.dependency, it.why)));
+        let failure = from.failed_stop(record).or(fault.map(|it| format!("{} fails: {}", it.dependency, it.why)));
 
-        let trouble = from.holding().and_then(|holding| {
+        let trouble = from.holding_for(record).and_then(|holding| {
             let ServiceState::Stopping { trouble } = &holding.state else { return None };
             trouble.clone()
         });
@@ -170,6 +175,7 @@ impl PlanContext<'_> {
             is_hopeless,
             has_blocking_fault: fault.is_some(),
             is_patient,
+            is_reported: from.holding_for(record).is_some(),
             failure,
             trouble,
         })
@@ -195,8 +201,8 @@ impl PlanContext<'_> {
     }
 
     /// A holder may begin to stop much later than it was told to, as after a file system check. Its time then counts from there.
-    fn since_stop_began(&self, counted: Millis, stop: &Intent, from: &NodeRecord) -> Millis {
-        match from.stopping_since() {
+    fn since_stop_began(&self, counted: Millis, stop: &Intent, stopping_since: Option<Wall>) -> Millis {
+        match stopping_since {
             Some(began) if began.since(stop.at) > HOLDER_POLL => {
                 counted.min(self.leader_state.lease.counted(self.wall.since(began), self.now))
             }
@@ -216,11 +222,6 @@ impl PlanContext<'_> {
         }
     }
 
-    /// Since when the node's service has lacked a dependency, or else has been in its present state.
-    pub(super) fn service_failed_at(&self, from: &NodeRecord) -> Option<Wall> {
-        let episode = self.state.instance_on(&from.node.name).and_then(|it| it.dependencies.episode.as_ref());
-        episode.map(|it| it.since).or(from.holder.as_ref().map(|it| it.since))
-    }
 
     /// True if the node is shutting down, and its holder process still waits for an order. The log's report outlasts the boot that made it.
     pub(super) fn offers_release(&self, record: &InstanceRecord, from: &NodeRecord) -> bool {
@@ -231,18 +232,23 @@ impl PlanContext<'_> {
 
     /// True if the service has failed for good and the policy moves it.
     pub(super) fn moves_failed_service(&self, record: &InstanceRecord, from: &NodeRecord) -> bool {
-        let has_failed = from.holding_of(record).is_some() && from.has_failed_service();
+        let has_failed = from.holding_of(record).is_some() && from.has_failed_service(record);
         self.state.may_move_failed_service(record) && has_failed && from.is_supervised()
     }
 }
 
+/// True if an operator has ordered a fence beside the node's failovers, which only a shared node allows. It waits for no stop.
+fn is_ordered_off(node: &NodeRecord) -> bool {
+    node.is_shared() && node.fence_order.is_some()
+}
+
 /// Fails while cutting the power would interrupt a file system check, or a person who uses the volume.
-fn check_nobody_at_work(progress: &StopProgress, stop: &Intent, from: &NodeRecord) -> Result<(), Waiting> {
-    if from.is_checking_file_system() && !progress.is_hopeless {
+fn check_nobody_at_work(progress: &StopProgress, stop: &Intent, record: &InstanceRecord, from: &NodeRecord) -> Result<(), Waiting> {
+    if from.is_checking_file_system(record) && !progress.is_hopeless {
         return Err(Waiting::FileSystemCheck { node: from.node.name.clone() });
     }
 
-    match from.other_user() {
+    match from.other_user(record) {
         Some(user) if progress.is_patient => {
             Err(Waiting::Retrying { step: stop.action.to_string(), last: user.to_owned() })
         }

@@ -84,7 +84,7 @@ impl PlanContext<'_> {
             let has_recovered = self.rejudged.contains(&spare.node.name);
             return if has_recovered { NextStep::Wait } else { NextStep::GiveUp };
         }
-        if spare.is_checking_file_system() {
+        if spare.is_checking_file_system(record) {
             return NextStep::Wait;
         }
         if self.offers_release(record, spare) {
@@ -134,12 +134,13 @@ impl PlanContext<'_> {
             true => !matches!(spare.verdict, Verdict::Failed(_)),
             false => self.leader_state.shows_life(spare, self.now),
         };
-        runs && spare.has_current_report()
+        let is_stale = self.state.moved_by(plan).is_some_and(|record| spare.stale_reason_for(record).is_some());
+        runs && spare.is_in_service() && spare.has_current_report() && !is_stale
     }
 
     /// True if a spare that is given up can release the instance as in a planned move, and so keeps its power.
     pub(super) fn can_give_back(&self, record: &InstanceRecord, spare: &NodeRecord) -> bool {
-        let plan = self.state.plan_of_node(&spare.node.name);
+        let plan = self.state.plan_of_instance(&record.instance.name);
         self.state.level.has(LevelRule::Giveback)
             && record.instance.is_held()
             && plan.is_some_and(|plan| self.can_be_asked(plan, spare))
@@ -153,11 +154,11 @@ impl PlanContext<'_> {
         is_late: bool,
     ) -> Waiting {
         let node = spare.node.name.clone();
-        if spare.is_checking_file_system() {
+        if spare.is_checking_file_system(record) {
             return Waiting::FileSystemCheck { node };
         }
 
-        let trouble = match (spare.holder_fault(), spare.holding_of(record)) {
+        let trouble = match (spare.holder_fault_for(record), spare.holding_of(record)) {
             (Some(fault), _) if self.elapsed_in(plan).excuse == Some(Excuse::HoldersCutOff) => Some(format!(
                 "{fault}, and no holder reaches the leader over the network; check its TCP connection to the members"
             )),

@@ -343,6 +343,16 @@ pub const KEYS: &[PolicyKey] = &[
         ValueKind::Time,
         "release a service's node this long after it was fenced for a failure, unless it exceeds `spares.strikes_max`, or else 3 strikes; unset: only an operator does",
     ),
+    optional(
+        "services.return_after",
+        ValueKind::Time,
+        "move a service back to its `home` once that node has been fit for this long; unset: never",
+    ),
+    key(
+        "services.return_during",
+        ValueKind::Windows,
+        "hours in which such a return may begin, written like `acting.windows`; none: always",
+    ),
     key(
         "services.power_on",
         ValueKind::Bool,

@@ -35,6 +35,8 @@ fn the_list_of_keys_is_the_document() {
     let time = Some(a_week());
     policy.services = Services {
         release_after: Some(Millis(600_000)),
+        return_after: Some(Millis(600_000)),
+        return_during: vec!["Sun 02:00-04:00".parse().unwrap()],
         restarts_max: Some(1),
         restarts_within: time,
         start_max: time,

@@ -185,6 +185,7 @@ impl Policy {
         let windows = [
             ("spares.drill_windows", &self.spares.drill_windows),
             ("disks.verify_windows", &self.disks.verify_windows),
+            ("services.return_during", &self.services.return_during),
         ];
         if let Some((key, _)) = windows.into_iter().find(|(_, windows)| windows.len() > WINDOWS_MAX) {
             return Err(BadPolicy::Unreadable(format!("{key}: more than {WINDOWS_MAX} windows")));

@@ -46,5 +46,5 @@ fn failing_fence(
         return Some(Waiting::NothingToIsolate { node });
     }
 
-    unfenceable(state, &node, levels, trouble)
+    unfenceable(state, record, levels, trouble)
 }

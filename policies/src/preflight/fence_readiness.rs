@@ -4,6 +4,7 @@
 
 mod speed;
 
+use crate::state::InstanceRecord;
 use crate::model::{Subject, Waiting};
 use crate::preflight::power_need::power_needs;
 use crate::preflight::readiness::{REASONS_MAX, TroubleLookup};
@@ -81,18 +82,16 @@ pub(crate) fn start_blocker(levels: &[DeviceCheck]) -> Option<FenceFault> {
     levels.first().filter(|level| level.power.is_some())?.blocker().filter(|fault| lasts.contains(fault))
 }
 
-/// Why the instance on this node would not fail over, if its failover needs a confirmed power-off.
+/// Why the instance would not fail over, if its failover needs a confirmed power-off.
 pub(crate) fn unfenceable(
     state: &ClusterState,
-    node: &NodeId,
+    record: &InstanceRecord,
     levels: &[DeviceCheck],
     trouble: TroubleLookup,
 ) -> Option<Waiting> {
     let fault = blocker(levels)?;
-    let record = state.instance_on(node)?;
-    let needs_power =
-        !power_needs(state, record, trouble, || state.warm_spare_for(record).is_some()).is_empty();
-    needs_power.then(|| Waiting::Unfenceable { node: node.clone(), fault })
+    let needs_power = !power_needs(state, record, trouble, || state.warm_spare_for(record).is_some()).is_empty();
+    needs_power.then(|| Waiting::Unfenceable { node: record.node.clone(), fault })
 }
 
 #[derive(Clone, Debug, Default)]
@@ -102,7 +101,7 @@ pub(crate) struct FenceChecks {
     /// Nodes that have no working fencing level.
     blocked: Vec<NodeId>,
     /// The reasons of the blocked nodes, and until when they are used.
-    reasons: Option<(Mono, Vec<(NodeId, Waiting)>)>,
+    reasons: Option<(Mono, Vec<(InstanceId, Waiting)>)>,
     /// When the nodes' results are next compared; `None` if no result has changed.
     compare_at: Option<Mono>,
     /// Lower: a new leader knows the devices later. Higher: the logins of its first checks delay failovers.
@@ -315,20 +314,19 @@ impl FenceChecks {
     ) -> Vec<(Subject, Waiting)> {
         let known = self.reasons.take().filter(|(until, _)| now < *until);
         let (until, reasons) = known.unwrap_or_else(|| {
-            let reason =
-                |node: &NodeId| Some((node.clone(), unfenceable(state, node, self.levels(node), trouble)?));
+            let reason = |record: &InstanceRecord| {
+                Some((record.instance.name.clone(), unfenceable(state, record, self.levels(&record.node), trouble)?))
+            };
             (
                 now + pause_after(self.blocked.len() * REASON_WEIGHT),
-                self.blocked.iter().filter_map(reason).collect(),
+                self.blocked.iter().flat_map(|node| state.residents(node)).filter_map(reason).collect(),
             )
         });
 
-        let of_instance = |(node, reason): &(NodeId, Waiting)| {
-            if state.plan_of_node(node).is_some() {
-                return None;
-            }
-            let record = state.instance_on(node)?;
-            Some((Subject::Instance(record.instance.name.clone()), reason.clone()))
+        let of_instance = |(name, reason): &(InstanceId, Waiting)| {
+            let record = state.instances.get(name)?;
+            let is_current = matches!(reason, Waiting::Unfenceable { node, .. } if *node == record.node);
+            (is_current && state.plan_in_the_way(record).is_none()).then(|| (Subject::Instance(name.clone()), reason.clone()))
         };
         let of_instances = reasons.iter().filter_map(of_instance).collect();
 

@@ -124,7 +124,7 @@ pub(crate) fn expected_requirements(
         providers: &state.providers,
         policy: &state.policies.get(&record.policy)?.policy,
         node: &state.nodes.get(&record.node)?.node,
-        instance: Some(&record.instance),
+        instances: &[&record.instance],
         is_released: false,
         goes_back: record.copy.as_deref().is_some_and(is_behind),
     }))

@@ -437,7 +437,7 @@ impl CheckedObject {
 /// The subject that a faulty object affects. A node's ports affect its instance, if it has one.
 fn affected_subject(owner: &Subject, state: &ClusterState) -> Subject {
     match owner {
-        Subject::Node(node) => match state.instance_on(node) {
+        Subject::Node(node) => match state.any_resident(node) {
             Some(record) => Subject::Instance(record.instance.name.clone()),
             None => owner.clone(),
         },

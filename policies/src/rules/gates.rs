@@ -8,6 +8,7 @@ pub(crate) mod checks;
 pub(crate) mod refusal;
 mod state_checks;
 
+use crate::state::neighbours::Clearance;
 use crate::model::{Cause, Gate, GateName, Waiting};
 use crate::policy::Brakes;
 use crate::rules::limits::Limits;
@@ -49,6 +50,8 @@ impl Trigger {
     /// The trigger of a failover that is to begin.
     pub(crate) fn of(record: &InstanceRecord, cause: &Cause) -> Trigger {
         match cause {
+            // No operator has asked for a return, so it passes the gates of whatever the cluster does by itself.
+            Cause::Ordered if record.is_ordered_to_return() => Failure,
             Cause::Ordered if record.evacuate.as_ref().is_some_and(|it| it.order.by.is_owner()) => Owner,
             Cause::Ordered => Operator,
             Cause::DidNotStart => SpareFailed,
@@ -61,7 +64,8 @@ impl Trigger {
             | Cause::ShuttingDown
             | Cause::NoLease
             | Cause::DiskFailed
-            | Cause::HardwareCritical => Failure,
+            | Cause::HardwareCritical
+            | Cause::NeighbourNeedsFence => Failure,
         }
     }
 }
@@ -159,12 +163,16 @@ const GATES: &[GateRule] = &[
     gate(GateName::Spare, BEGINNING, Failover(|it| it.check_spare())),
     gate(GateName::Partner, &[Failure, SpareFailed, Forecast], Failover(|it| it.check_failed_alone())),
     gate(GateName::Mode, FAILURE, Failover(|it| it.check_acting_mode())),
+    gate(GateName::Neighbours, &[Owner, Operator], State(check_neighbours)),
     // Late, so that the leader does not hand over for a fence that cannot begin.
     gate(GateName::Quorum, BEGINNING, Failover(|it| it.check_quorum())),
     unnamed(RUNNING, Stop(|it| it.check_quorum())),
     // The reports that blame the node for a fault are fresh.
     gate(GateName::Fault, BEGINNING, Failover(|it| it.check_fault_reports())),
     unnamed(UNCONFIRMED_STOP, Stop(|it| it.check_storage_reports())),
+    // R11. Last, because the neighbours are moved away while one of these is the first closed gate.
+    unnamed(GIVING_UP, Stop(|it| it.check_neighbours(Clearance::ToGiveUpStop))),
+    unnamed(&[StopFailed, StopEnded, FenceStep], Stop(|it| it.check_neighbours(Clearance::ToFence))),
 ];
 
 /// Passes the gates of the input's trigger, and returns their findings or the reason of the first closed one.

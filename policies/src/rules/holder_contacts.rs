@@ -6,7 +6,7 @@
 use crate::rules::lease_clock::{LeaseClock, LeaseTime};
 use crate::state::{ClusterState, NodeRecord};
 use std::collections::BTreeMap;
-use vocabulary::{HOLDER_POLL, HolderStatus, Holding, Millis, Mono, NodeId, REST_MIN};
+use vocabulary::{HOLDER_POLL, HolderStatus, Holding, Millis, Mono, NodeId, REST_MIN, ServiceState};
 
 /// A holder polls or sends a hello within this time. Lower: a decision waits for the next poll. Higher: a node that has just
 /// recovered is fenced.
@@ -136,7 +136,7 @@ impl HolderContacts {
     /// Notes the report that a poll has brought.
     pub(crate) fn record(&mut self, node: &NodeId, status: &HolderStatus, Arrival { heard, .. }: Arrival) {
         let contact = self.contacts.entry(node.clone()).or_default();
-        contact.hear(heard, || status.holding.as_ref().is_some_and(Holding::has_confirmed_fault));
+        contact.hear(heard, || status.holdings().any(Holding::has_confirmed_fault));
         contact.is_ahead = true;
 
         if heard.is_some() {
@@ -168,7 +168,8 @@ impl HolderContacts {
             RestState::Resting { .. } => true,
             RestState::Unknown => {
                 let can_rest = record.binding().is_some() && !record.may_have_old_holder();
-                can_rest && record.stopping_since().is_none()
+                let is_stopping = record.holdings().any(|it| matches!(it.state, ServiceState::Stopping { .. }));
+                can_rest && !is_stopping
             }
         };
 
@@ -202,8 +203,8 @@ impl HolderContacts {
             contact.wakeable_at = Some(lease_time);
         }
         if evidence == HelloEvidence::RepeatsLog {
-            let holding = || state.nodes.get(&node).and_then(NodeRecord::holding);
-            contact.hear(heard, || holding().is_some_and(Holding::has_confirmed_fault));
+            let has_fault = |record: &NodeRecord| record.holdings().any(Holding::has_confirmed_fault);
+            contact.hear(heard, || state.nodes.get(&node).is_some_and(has_fault));
         }
     }
 

@@ -1,5 +1,6 @@
 //! Computes a node's verdict from the members' observations. A pure function, one node at a time.
 
+use crate::state::InstanceRecord;
 use crate::model::{Cause, Evidence, Verdict, Waiting};
 use crate::policy::Detection;
 use crate::rules::holder_contacts::REPORT_GAP_MAX;
@@ -39,13 +40,13 @@ pub(crate) fn is_alive_for_enough(
 pub(crate) fn has_started(
     state: &ClusterState,
     record: &NodeRecord,
+    instance: &InstanceRecord,
     is_watched: bool,
     leader_state: &LeaderState,
     now: Now,
 ) -> bool {
     let node = &record.node.name;
-    let pause = state.instance_on(node).and_then(|it| state.pause_of(it));
-    let Some(order) = pause.filter(|order| order.is_start()) else { return false };
+    let Some(order) = state.pause_of(instance).filter(|order| order.is_start()) else { return false };
     if record.has_open_operation() || record.proof().is_some() {
         return false;
     }
@@ -55,7 +56,7 @@ pub(crate) fn has_started(
 
     let has_new_verdict = record.judged > order.at;
     let has_new_holding =
-        record.holding().is_some() && record.holder.as_ref().is_some_and(|it| it.since > order.at);
+        record.holding_for(instance).is_some() && record.holding_since(instance).is_some_and(|it| it > order.at);
     let would_be_missed = state.policy_for(node).is_some_and(|(_, it)| {
         now.wall.since(order.at).0 > it.policy.detection.suspect_after.0 + REPORT_AGE_MAX.0
     });
@@ -132,7 +133,7 @@ pub(crate) fn is_settled(
 pub(crate) struct Circumstances {
     /// The member that runs on the node.
     pub(crate) colocated: Option<MemberId>,
-    /// A node that reports any other epoch is degraded.
+    /// If set, a node that reports no epoch is degraded.
     pub(crate) expected: Option<Epoch>,
     /// A spare that used to get answers from the node's service has just reported that it gets none.
     pub(crate) is_service_lost: bool,
@@ -559,8 +560,9 @@ impl<'a> Case<'a> {
     }
 }
 
+/// A heartbeat has room for the epoch of one instance, so that of any will do.
 fn has_wrong_epoch(observation: &Observation, expected: Option<Epoch>) -> bool {
-    matches!((observation, expected), (Observation::Alive { epoch, .. }, Some(expected)) if *epoch != expected)
+    expected.is_some() && matches!(observation, Observation::Alive { epoch: Epoch(0) | Epoch::STANDBY, .. })
 }
 
 /// Whether the new verdict takes the old one's place.

@@ -107,6 +107,8 @@ pub(crate) struct LeaderState {
     pub(crate) unjudged: BTreeSet<NodeId>,
     /// The members whose reports counted at the last pass, each with whether it abstained.
     pub(crate) last_reporters: Vec<(MemberId, bool)>,
+    /// Since when the home of each instance that may return there has been fit for it. A new leader counts anew.
+    pub(crate) home_fit_since: BTreeMap<InstanceId, Mono>,
     /// The newest reading from each BMC.
     pub(crate) powers: BTreeMap<NodeId, PowerReading>,
     /// The nodes whose latest power reading under this leadership was "off".

@@ -61,7 +61,7 @@ pub(crate) struct FailureCounts<'a> {
     in_cluster: FailedNodes<'a>,
     /// Whether a hold has just ended.
     pub(crate) settles: bool,
-    in_flight: u32,
+    in_flight: BTreeSet<&'a NodeId>,
     /// Fences in flight that have had errors, and so may not finish soon.
     in_trouble: u32,
     /// The nodes whose fence has begun in the last ten minutes.
@@ -100,8 +100,8 @@ impl<'a> FailureCounts<'a> {
             failed_in,
             in_cluster,
             settles: false,
-            in_flight: state.fences_in_flight(),
-            in_trouble: count(state.running().filter(is_in_trouble).count()),
+            in_flight: state.nodes_being_fenced(),
+            in_trouble: count(BTreeSet::from_iter(state.running().filter(is_in_trouble).map(|it| &it.decision.from)).len()),
             begun: fences_begun(state, is_recent),
         }
     }
@@ -115,10 +115,10 @@ impl<'a> FailureCounts<'a> {
         self.limits_with(self.hold(brakes))
     }
 
-    /// The counts for a node whose move turns into a fence. The move has counted as begun, and must not stand in its own way.
+    /// The counts for a fence of this node. All its failovers share that fence, so none stands in the way of another.
     pub(crate) fn limits_beside(&self, node: &NodeId, brakes: &Brakes) -> Limits {
-        let others = self.begun.iter().filter(|it| **it != node);
-        Limits { begun: count(others.count()), ..self.limits(brakes) }
+        let others = |nodes: &BTreeSet<&NodeId>| count(nodes.len() - usize::from(nodes.contains(node)));
+        Limits { in_flight: others(&self.in_flight), begun: others(&self.begun), ..self.limits(brakes) }
     }
 
     /// The counts as if this node had failed too. A fence that goes well is over within moments, and is ignored.
@@ -130,7 +130,7 @@ impl<'a> FailureCounts<'a> {
         Limits {
             failed_nodes,
             settles: self.settles,
-            in_flight: self.in_flight,
+            in_flight: count(self.in_flight.len()),
             begun: count(self.begun.len()),
         }
     }
@@ -206,7 +206,7 @@ fn counts_as_failed(
             // A spare may be silent until its failover has started it.
             let takes_over = |plan: &Plan| plan.decision.spare.as_ref() == Some(node) && plan.proof.is_some();
             matches!(record.verdict, Verdict::Failed(_))
-                || fell_silent(node) && !state.plan_of_node(node).is_some_and(takes_over)
+                || fell_silent(node) && !state.plans_of_node(node).any(takes_over)
         }
         NodeState::Reserved { .. } => matches!(record.verdict, Verdict::Failed(_)),
         NodeState::Cleaning { .. } => false,

@@ -4,6 +4,8 @@
 
 mod needs;
 
+use crate::model::Plan;
+use crate::state::{InstanceRecord, NodeState};
 use needs::deploys;
 pub(crate) use needs::{misfit, port_mismatch};
 
@@ -17,7 +19,6 @@ use crate::preflight::risk::{Risk, safest};
 use crate::rules::leader_state::Presence;
 use crate::state::{ClusterState, FailedStart, NodeRecord, pairs};
 use std::borrow::Cow;
-use std::collections::BTreeMap;
 use vocabulary::*;
 
 /// Maximum number of other spares named in a decision. Bounds its log entry.
@@ -52,8 +53,10 @@ pub(crate) struct SpareCandidate<'a> {
     pub(crate) presence: Presence,
     /// An operator has asked for this very spare.
     is_named: bool,
-    /// A running failover that involves the node although it is a spare.
+    /// A running failover that keeps the node from taking an instance.
     plan: Option<PlanId>,
+    /// The number of its residents and arrivals.
+    pub(crate) occupants: usize,
     /// Its hardware. `mismatch` is what it lacks compared with the declared hardware.
     capabilities: Cow<'a, Capabilities>,
     mismatch: Option<String>,
@@ -94,11 +97,41 @@ impl SpareCandidate<'_> {
     /// Why the service may not start on the spare, although it lacks nothing for certain.
     fn start_risk(&self, instance: &Instance) -> Option<String> {
         let record = self.state.instances.get(&instance.name)?;
+        if let Some(neighbour) = self.unstoppable_resident() {
+            return Some(format!("it may lose its power, because {neighbour} does not stop there"));
+        }
         if let Some(FailedStart { at, why, .. }) = record.runs.failed_starts.get(&self.record.node.name) {
             return Some(format!("the service failed to start there at {}: {why}", second(*at)));
         }
 
         Some(self.prepared(instance).filter(|it| !it.warnings.is_empty())?.warnings.join("; "))
+    }
+
+    fn unstoppable_resident(&self) -> Option<&InstanceId> {
+        let node = &self.record.node.name;
+        let does_not_stop = |record: &&InstanceRecord| {
+            let plan = self.state.plan_of_instance(&record.instance.name).filter(|plan| plan.may_stop(node));
+            plan.is_some_and(|plan| {
+                plan.has_failed_stop() || plan.stuck.is_some() || self.record.failed_stop(record).is_some()
+            })
+        };
+        self.state.residents(node).find(does_not_stop).map(|it| &it.instance.name)
+    }
+
+    /// Why the node's own instances keep it from taking this one.
+    fn occupancy_misfit(&self, instance: &Instance) -> Option<String> {
+        if self.record.state == NodeState::Spare {
+            return None;
+        }
+
+        // It may have just died. A power-on would then cross its own instances' failovers.
+        let is_settled = |it: &InstanceRecord| {
+            !self.state.is_stopped(it) && self.state.plan_of_instance(&it.instance.name).is_none()
+        };
+        let is_silent = !self.is_warm() && self.state.residents(&self.record.node.name).any(is_settled);
+
+        let misfit = self.state.sharing_misfit(self.record, self.state.instances.get(&instance.name)?);
+        misfit.or_else(|| is_silent.then(|| "it has instances of its own, and is silent".to_owned()))
     }
 
     fn differs(&self, instance: &Instance) -> bool {
@@ -110,7 +143,7 @@ impl SpareCandidate<'_> {
     fn disqualifying_risk(&self, request: &PlacementRequest) -> Option<String> {
         let from = request.from;
         let has_failed = from.is_down() || matches!(from.verdict, Verdict::Failed(_));
-        let has_fault = from.holding().is_some_and(|it| it.has_confirmed_fault());
+        let has_fault = from.holding_named(&request.instance.name).is_some_and(|it| it.has_confirmed_fault());
 
         let may_try = has_failed || has_fault || from.is_shutting_down() || self.is_named;
         if may_try { None } else { self.start_risk(request.instance) }
@@ -168,20 +201,19 @@ pub(crate) struct PlacementRequest<'a> {
     pub(crate) kexecs: bool,
 }
 
-/// All spares, whether they fit or not: the hot and warm ones first, then by name.
+/// All nodes that may take an instance, whether they fit or not: the hot and warm ones first, then by name.
 pub(crate) fn candidates<'a>(
     state: &'a ClusterState,
     presence: impl Fn(&NodeId) -> Presence,
     trouble: TroubleLookup,
     now: Wall,
 ) -> Vec<SpareCandidate<'a>> {
-    let plans: BTreeMap<&NodeId, PlanId> =
-        state.running().flat_map(|plan| plan.nodes().map(|node| (node, plan.id))).collect();
-    let candidate = |record| SpareCandidate {
+    let candidate = |record: &'a NodeRecord| SpareCandidate {
         record,
         presence: presence(&record.node.name),
         is_named: false,
-        plan: plans.get(&record.node.name).copied(),
+        plan: state.plans_of_node(&record.node.name).find(|plan| occupies(plan, record)).map(|plan| plan.id),
+        occupants: state.occupants(&record.node.name).count(),
         capabilities: record.capabilities(),
         mismatch: record.mismatch(),
         ports_out: unusable_ports(&record.node, trouble),
@@ -189,15 +221,22 @@ pub(crate) fn candidates<'a>(
         state,
         now,
     };
-    let mut candidates: Vec<SpareCandidate> = state.nodes.spares().map(candidate).collect();
+    let mut candidates: Vec<SpareCandidate> = state.possible_spares().map(candidate).collect();
     candidates.sort_by_key(|spare| !spare.presence.waits_hot && !spare.is_warm());
     candidates
 }
 
-/// Checks the pair, the DRBD copies, the holder's findings, the agent key and the failure domains.
+/// True if the plan keeps every other instance from the node. On a shared node, only one does that is about to fence it.
+fn occupies(plan: &Plan, node: &NodeRecord) -> bool {
+    let fences_at_once = plan.decision.shutdown.is_none() && plan.may_stop(&node.node.name);
+    !node.is_shared() || fences_at_once
+}
+
+/// Checks the pair, the node's own instances, the DRBD copies, the holder's findings, the agent key and the failure domains.
 pub(crate) fn location_misfit(request: &PlacementRequest, spare: &SpareCandidate) -> Option<String> {
     // These checks are not in `NEEDS`, which is evaluated once for all instances with the same requirements, whatever their name or project.
     pairs::misfit(request.from, spare.record)
+        .or_else(|| spare.occupancy_misfit(request.instance))
         .or_else(|| replica_misfit(request, spare))
         .or_else(|| spare.lacks(request.instance))
         .or_else(|| spare.disqualifying_test(request))
@@ -307,12 +346,15 @@ fn choose_by(
     objection: Objection,
     gives_up: Vec<Relaxation>,
 ) -> Result<Choice, Vec<(NodeId, String)>> {
-    let own = state.plan_of_node(&request.from.node.name).map(|plan| plan.id);
+    let own = state.plan_of_instance(&request.instance.name).map(|plan| plan.id);
     let mut misfits = vec![];
     let mut fitting = vec![];
     let mut far = 0;
     // The spares of other pairs are not listed: they would bury the one reason that matters.
-    for spare in candidates.iter().filter(|spare| !pairs::is_of_other_pair(request.from, spare.record)) {
+    let is_listed = |spare: &&SpareCandidate| {
+        spare.record.node.name != request.from.node.name && !pairs::is_of_other_pair(request.from, spare.record)
+    };
+    for spare in candidates.iter().filter(is_listed) {
         let misfit =
             misfit(request.instance, request.spares, spare).or_else(|| location_misfit(request, spare));
         match misfit.or_else(|| objection(&spare.record.node.name)).or_else(|| in_other_failover(spare, own))
@@ -352,8 +394,12 @@ fn why_not_taken(other: Preference, chosen: Preference, request: &PlacementReque
         Preference { may_not_start: true, .. } => "the service may not start there".to_owned(),
         Preference { risk: Some(risk), .. } => format!("last resort: {risk}"),
         Preference { fails_test: true, .. } => "it gets no answer in the instance's network".to_owned(),
+        Preference { is_away: true, .. } if !chosen.is_away => format!("fits, but is not its home{also}"),
         Preference { shared: 0, start, .. } if start > chosen.start => {
             format!("fits, but would start later{also}")
+        }
+        Preference { shared: 0, occupants, .. } if occupants > chosen.occupants => {
+            format!("fits, but has more instances{also}")
         }
         Preference { shared: 0, differs: true, .. } if !chosen.differs => {
             format!("fits, but its files or packages differ from {from}'s{also}")
@@ -371,10 +417,13 @@ pub(crate) struct Preference<'a> {
     may_not_start: bool,
     pub(crate) risk: Option<Risk>,
     fails_test: bool,
+    /// The instance has a home to go to, and this is another node.
+    is_away: bool,
     /// The number of failure domains shared with the failed node. Fewer is better: the fault may reach its neighbours.
     shared: usize,
     /// Quicker start methods rank first. A hot spare is also known to work.
     start: StartMethod,
+    occupants: usize,
     /// Its files or packages differ. This comes after `start`, because nothing is known of a cold spare's.
     differs: bool,
     /// A spare that runs a member ranks lower: if it failed too, the cluster would lose a vote.
@@ -383,11 +432,16 @@ pub(crate) struct Preference<'a> {
 }
 
 impl Preference<'_> {
+    /// The rank once so many more instances have a place on the spare.
+    pub(crate) fn with_arrivals(self, arrivals: usize) -> Self {
+        Preference { occupants: self.occupants + arrivals, ..self }
+    }
+
     /// Whether no later candidate can be better, given that hot spares come first.
     pub(crate) fn is_best(&self) -> bool {
         let is_sound = self.risk.is_none() && !self.fails_test && !self.may_not_start;
-        let is_apart = self.shared == 0 && !self.has_member;
-        is_sound && is_apart && !self.differs && self.start <= StartMethod::PowerOn
+        let is_apart = self.shared == 0 && !self.has_member && self.occupants == 0;
+        is_sound && is_apart && !self.is_away && !self.differs && self.start <= StartMethod::PowerOn
     }
 }
 
@@ -416,8 +470,10 @@ pub(crate) fn preference<'a>(request: &PlacementRequest, spare: &SpareCandidate<
         may_not_start: spare.start_risk(request.instance).is_some(),
         risk,
         fails_test,
+        is_away: request.instance.home.as_ref().is_some_and(|home| *home != node.name && *home != from.name),
         shared: shared.count(),
         start,
+        occupants: spare.occupants,
         differs: spare.differs(request.instance),
         has_member: node.member.is_some(),
         node: &node.name,

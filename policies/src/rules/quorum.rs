@@ -25,14 +25,13 @@ impl Quorum<'_> {
         let Some(member) = self.state.member_on(node).filter(|member| voters.contains(member)) else {
             return Ok(None);
         };
-        let (homes, own) = (self.state.member_nodes(), self.state.plan_of_node(node));
+        let homes = self.state.member_nodes();
+        let stop_of = |home: &NodeId| self.state.plans_of_node(home).find(|plan| self.may_stop_member(plan, home));
+        let own = stop_of(node).or_else(|| self.state.plan_of_node(node));
         // If two failovers would each stop a member, the older failover goes first. A failover whose member is already down does not wait.
         let is_up = self.leader_state.takes_part(member, self.now);
         let goes_first = |plan: &Plan| is_up && own.is_none_or(|own| plan.id < own.id);
-        let is_leaving = |home: &&NodeId| {
-            let plan = self.state.plan_of_node(home).filter(|plan| self.may_stop_member(plan, home));
-            plan.is_some_and(goes_first) || self.has_pending_stop(home)
-        };
+        let is_leaving = |home: &&NodeId| stop_of(home).is_some_and(goes_first) || self.has_pending_stop(home);
         let stays = |voter: &MemberId| {
             self.leader_state.takes_part(*voter, self.now) && !homes.get(voter).is_some_and(is_leaving)
         };
@@ -57,7 +56,7 @@ impl Quorum<'_> {
         else {
             return false;
         };
-        let planned = self.state.plan_of_node(node).into_iter().filter(|plan| !plan.is_released());
+        let planned = self.state.plans_of_node(node).filter(|plan| !plan.is_released());
         let planned = planned.flat_map(|plan| &plan.intents).filter(|intent| !intent.action.is_for_holder());
         planned.chain(record.operation_intents()).any(|intent: &Intent| {
             // A new leader waits again for even the oldest commands to drain. Skip commands that ended long ago, so that they do not delay

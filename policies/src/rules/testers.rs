@@ -9,7 +9,7 @@ use crate::rules::placement::{
     PlacementRequest, Preference, SpareCandidate, domain_misfit, misfit, preference,
 };
 use crate::state::dependencies::TESTERS_MAX;
-use crate::state::{ClusterState, InstanceRecord, NodeState, pairs};
+use crate::state::{ClusterState, InstanceRecord, pairs};
 use std::collections::{BTreeMap, BTreeSet};
 use vocabulary::*;
 
@@ -58,11 +58,11 @@ pub(crate) fn choose_testers(request: &TesterRequest, candidates: &[SpareCandida
 
 /// The spare that is about to get the instance. Its result decides whether a stop that hangs may end in a fence.
 fn reserved_spare<'a>(request: &TesterRequest<'a>) -> Option<&'a NodeId> {
-    let Plan { id, decision, .. } = request.state.plan_of_instance(&request.record.instance.name)?;
+    let Plan { phase, decision, .. } = request.state.plan_of_instance(&request.record.instance.name)?;
     let spare = request.state.nodes.get(decision.spare.as_ref()?)?;
 
     let is_ready = spare.can_test() && (request.is_seen)(&spare.node.name);
-    (is_ready && spare.state == NodeState::Reserved { plan: *id }).then_some(&spare.node.name)
+    (is_ready && phase.is_before_proof() && !decision.is_in_place()).then_some(&spare.node.name)
 }
 
 fn ranks<'a>(request: &TesterRequest, candidates: &[SpareCandidate<'a>]) -> Vec<TesterRank<'a>> {
@@ -95,7 +95,7 @@ fn ranks<'a>(request: &TesterRequest, candidates: &[SpareCandidate<'a>]) -> Vec<
         })
     };
     let can_test = |it: &&SpareCandidate<'a>| {
-        it.presence.is_seen && it.record.can_test() && it.record.is_trusted_with(record)
+        it.presence.is_seen && it.record.is_spare_for(record) && it.record.can_test() && it.record.is_trusted_with(record)
     };
     candidates.iter().filter(can_test).filter_map(rank).collect()
 }

@@ -222,6 +222,7 @@ pub(crate) mod tests {
             instance: Some(web.clone()),
             from: n1,
             spare: Some(s1.clone()),
+            is_return: false,
             cause: Cause::Silent,
             evidence: Evidence::default(),
             policy: ("quick".parse().unwrap(), LogIndex(0)),

@@ -249,8 +249,7 @@ impl NodeRecord {
 
     /// True for a spare whose holder process carries out tests. One of release 0.3 does not, and reports no inspections either.
     pub(crate) fn can_test(&self) -> bool {
-        let is_spare = matches!(self.state, NodeState::Spare | NodeState::Reserved { .. });
-        is_spare && self.is_reporting() && !self.may_have_old_holder() && !self.has_second_holder()
+        self.stands_by() && self.is_reporting() && !self.may_have_old_holder() && !self.has_second_holder()
     }
 
     /// The results in the holder's last report that concern this instance, whatever their token.
@@ -382,8 +381,8 @@ fn compare_with_working<'a>(
     {
         return Comparison::Recovering { spare };
     }
-    if !home.is_reporting() {
-        let why = home.holder_fault().unwrap_or_else(|| "its holder's report is out of date".to_owned());
+    if !home.is_reporting() || home.stale_reason_for(record).is_some() {
+        let why = home.holder_fault_for(record).unwrap_or_else(|| "its holder's report is out of date".to_owned());
         return Comparison::Unknown { dependency, why };
     }
 

@@ -98,7 +98,7 @@ impl ClusterState {
     }
 
     pub(crate) fn fitting_spares_at(&self, record: &InstanceRecord, provider: &Provider) -> NameList {
-        let spares = self.nodes.spares().filter(|spare| self.could_take(spare, record));
+        let spares = self.spares_for(record).filter(|spare| self.could_take(spare, record));
         spares.filter_map(|spare| named(spare, provider)).collect()
     }
 

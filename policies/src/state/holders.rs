@@ -9,6 +9,7 @@ pub(crate) mod claims;
 pub(crate) mod differences;
 pub(crate) mod leftovers;
 mod missing_parts;
+mod order;
 pub(crate) mod reachability;
 pub(crate) mod report;
 mod rest;
@@ -18,10 +19,9 @@ pub(crate) mod strays;
 mod trust;
 mod used_elsewhere;
 
-use crate::model::{Phase, Plan, Verdict};
-use crate::policy::Policy;
-use crate::state::holders::report::OLD_HOLDER;
-use crate::state::{ClusterState, HolderBinding, InstanceRecord, NodeRecord, NodeState, pairs};
+use std::collections::BTreeMap;
+use crate::model::{Plan, Verdict};
+use crate::state::{ClusterState, HolderBinding, InstanceRecord, NodeRecord, pairs};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use vocabulary::*;
@@ -30,7 +30,7 @@ use vocabulary::*;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct HolderRecord {
     pub status: HolderStatus,
-    /// When the service entered its present state.
+    /// When the first service of the report entered its present state.
     pub since: Wall,
     /// The holder process has stopped reporting, although its node kept answering.
     pub is_silent: bool,
@@ -46,15 +46,31 @@ pub struct HolderRecord {
     /// The report had an inspection, which was dropped when the node lost its power. So the holder is newer than release 0.3.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub had_inspection: bool,
-    /// The node has rebooted while it held its service, which has not run since.
+    /// The node has rebooted while it held a service, and one of its services has not run since.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_interrupted: bool,
     /// When [`Holding::escalation`] is due.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub escalates_at: Option<Wall>,
+    /// `since` and `escalates_at` for each of the report's other services.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub more_times: BTreeMap<InstanceId, HoldingTimes>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct HoldingTimes {
+    pub since: Wall,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub escalates_at: Option<Wall>,
 }
 
 impl HolderRecord {
+    /// For an instance that the report does not have, `since` is the time of some report without it.
+    pub fn times_of(&self, instance: &InstanceId) -> HoldingTimes {
+        let first = HoldingTimes { since: self.since, escalates_at: self.escalates_at };
+        self.more_times.get(instance).copied().unwrap_or(first)
+    }
+
     /// True if the holder process is known to have the feature.
     pub fn has(&self, feature: Feature) -> bool {
         self.status.version.unwrap_or_else(|| self.inferred_version()).has(feature)
@@ -69,13 +85,38 @@ impl HolderRecord {
 
 impl NodeRecord {
     /// What the node's holder process last reported as set up on the node.
-    pub fn holding(&self) -> Option<&Holding> {
-        self.holder.as_ref()?.status.holding.as_ref()
+    pub fn holdings(&self) -> impl Iterator<Item = &Holding> + Clone {
+        self.holder.iter().flat_map(|it| it.status.holdings())
     }
 
-    /// Like `holding`, but only if the holder process reported this instance in its current epoch.
+    pub fn holds_anything(&self) -> bool {
+        self.holdings().next().is_some()
+    }
+
+    /// What the holder process has reported under this name, in any epoch.
+    pub fn holding_named(&self, instance: &InstanceId) -> Option<&Holding> {
+        self.holder.as_ref()?.status.holding_of(instance)
+    }
+
+    /// What takes the instance's place on the node: itself in any epoch, or whatever a node with one place has.
+    pub fn holding_for(&self, record: &InstanceRecord) -> Option<&Holding> {
+        if self.is_shared() { self.holding_named(&record.instance.name) } else { self.holdings().next() }
+    }
+
+    /// What the holder process has reported of this instance in its current epoch.
     pub fn holding_of(&self, record: &InstanceRecord) -> Option<&Holding> {
-        self.holding().filter(|it| it.instance == record.instance.name && it.epoch == record.epoch)
+        self.holding_named(&record.instance.name).filter(|it| it.epoch == record.epoch)
+    }
+
+    /// When the instance's service entered its present state here.
+    pub fn holding_since(&self, record: &InstanceRecord) -> Option<Wall> {
+        Some(self.holder.as_ref()?.times_of(&record.instance.name).since)
+    }
+
+    /// When the escalation that the holder has announced for the instance is due.
+    pub fn escalates_at(&self, record: &InstanceRecord) -> Option<Wall> {
+        self.holding_for(record)?;
+        self.holder.as_ref()?.times_of(&record.instance.name).escalates_at
     }
 
     /// In maintenance the holder process restarts nothing, so a failure that it reported then says little.
@@ -99,14 +140,16 @@ impl NodeRecord {
         answers && self.holder.as_ref().is_some_and(|holder| !holder.is_silent)
     }
 
-    /// True if the service has used up its restarts, or has lacked a link or a volume for longer than the policy allows.
-    pub(crate) fn has_failed_service(&self) -> bool {
-        self.holding()
-            .is_some_and(|it| matches!(it.state, ServiceState::Failed { .. }) || it.has_confirmed_fault())
+    pub(crate) fn has_failed_service(&self, record: &InstanceRecord) -> bool {
+        self.holding_for(record).is_some_and(has_failed)
     }
 
-    pub(crate) fn has_failure_to_approve(&self) -> bool {
-        matches!(self.verdict, Verdict::Failed(_)) || self.has_failed_service()
+    pub(crate) fn has_any_failed_service(&self) -> bool {
+        self.holdings().any(has_failed)
+    }
+
+    pub(crate) fn has_failure_to_approve(&self, record: &InstanceRecord) -> bool {
+        matches!(self.verdict, Verdict::Failed(_)) || self.has_failed_service(record)
     }
 
     /// True if the holder process is of release 0.4 or older, and does not know all keys of today's checks.
@@ -120,6 +163,11 @@ impl NodeRecord {
     }
 }
 
+/// True if the service has used up its restarts, or has lacked a link or a volume for longer than the policy allows.
+pub(crate) fn has_failed(holding: &Holding) -> bool {
+    matches!(holding.state, ServiceState::Failed { .. }) || holding.has_confirmed_fault()
+}
+
 impl ClusterState {
     /// False if the inventory or a DRBD copy rules the spare out for good. It then neither asks the service nor compares it.
     pub(crate) fn is_meant_for(&self, spare: &NodeRecord, record: &InstanceRecord) -> bool {
@@ -129,129 +177,9 @@ impl ClusterState {
         is_of_pair && has_labels && record.replica_misfit(&spare.node.name).is_none()
     }
 
-    /// The order and the watch list for the holder process that has sent `report`.
-    pub fn answer_holder(&self, node: &NodeId, report: &HolderReport) -> (HolderOrder, Option<WatchList>) {
-        match self.check_holder_bound(node, report) {
-            Ok(()) => (self.holder_order(node, &report.status), self.holder_watch(node)),
-            Err(why) => (HolderOrder::wait(why), None),
-        }
-    }
 
-    /// The order for the node's bound holder process. `status` is what the holder has just reported, which may not be committed yet.
-    pub fn holder_order(&self, node: &NodeId, status: &HolderStatus) -> HolderOrder {
-        let mut order = self.holder_order_without_list(node, status);
-        if let (HolderOrder::Release { prepare, .. }, Some(record)) = (&mut order, self.nodes.get(node))
-            && matches!(record.state, NodeState::Spare | NodeState::Reserved { .. })
-        {
-            let visible = Vec::from_iter(self.instances_visible_to(record));
-            let mut tests = self.client_tests(record, &visible);
 
-            prepare.extend(visible.iter().map(|it| Service {
-                has_tenant: it.instance.tenant.is_some(),
-                client_test: tests.remove(&it.instance.name),
-                ..self.service_on(it, &record.node)
-            }));
-        }
-        order
-    }
 
-    /// The order without the list of services that a spare checks in advance, which is expensive to build.
-    pub fn holder_order_without_list(&self, node: &NodeId, status: &HolderStatus) -> HolderOrder {
-        let Some(record) = self.nodes.get(node) else {
-            return HolderOrder::wait("the node is not in the inventory");
-        };
-        let wait = |why: &str| self.order_to_wait(record, why);
-        if !self.level.has(LevelRule::Holders) {
-            return wait("not all members are upgraded");
-        }
-        if self.unverified().is_some() || self.is_behind(status) {
-            return wait("the cluster's records may be out of date; run `hactl verify`");
-        }
-        // Waiting until the first report is committed guarantees that a node without a holder record has never received an order.
-        if record.holder.is_none() {
-            return wait("its first report is being recorded");
-        }
-
-        let (assignment, placed) = match (self.intended_order(record), self.instance_on(node)) {
-            (HolderOrder::Hold(assignment), Some(placed)) => (assignment, placed),
-            (order, _) => return order,
-        };
-        let needs_lease = record.lease.as_ref().is_some_and(|it| it.terms.is_some());
-        if needs_lease && !status.version.is_some_and(|it| it.has(Feature::Leases)) {
-            return wait("this ha-agent is too old for a lease");
-        }
-        if record.open_watchdog_drill().is_some() {
-            return wait("a drill of its watchdog is about to reset the node");
-        }
-        if let Some(why) =
-            self.blocker_during_release(placed, record).or_else(|| self.start_blocker(placed, record))
-        {
-            return wait(&why);
-        }
-
-        let has_gate = record.holder.as_ref().is_some_and(|it| it.has(Feature::UsedElsewhere));
-        if has_gate || assignment.used_elsewhere.is_empty() {
-            HolderOrder::Hold(assignment)
-        } else {
-            self.order_without_gate(placed, record, *assignment)
-        }
-    }
-
-    /// The order that follows from the records, if they are right and no other node is in the way.
-    pub(crate) fn intended_order(&self, record: &NodeRecord) -> HolderOrder {
-        let wait = |why: &str| self.order_to_wait(record, why);
-        let node = &record.node.name;
-        let plan = self.plan_of_node(node);
-        let stop = plan.and_then(Plan::service_stop).filter(|stop| stop.action.node() == node);
-        let placed = match &record.state {
-            NodeState::Active { instance } if stop.is_none() => self.instances.get(instance),
-            // Do not order the holder process to release the service: if the fence cannot be completed, nothing would restart the service.
-            NodeState::Fencing { .. } if stop.is_none() => return wait("the node is being fenced"),
-            NodeState::Spare | NodeState::Reserved { .. } => {
-                let (reservations, tests) = (self.reservation_tasks(record), self.dependency_tests(record));
-                return HolderOrder::Release { handover: None, prepare: vec![], reservations, tests };
-            }
-            NodeState::Active { .. }
-            | NodeState::Fencing { .. }
-            | NodeState::Quarantined { .. }
-            | NodeState::Cleaning { .. } => None,
-        };
-        let Some(placed) = placed.filter(|it| it.instance.is_held() && !self.is_stopped(it)) else {
-            let handover = stop.zip(plan).and_then(|(stop, plan)| {
-                let carried = self.carried(plan)?;
-                let (service, force) = (self.service_on(carried, &record.node), self.stop_force(plan));
-                Some(Box::new(Handover { token: stop.token, epoch: carried.epoch, service, force }))
-            });
-            return HolderOrder::Release { handover, prepare: vec![], reservations: vec![], tests: vec![] };
-        };
-        // The service may start only once the intent to start it is committed (R1). That step comes after the volumes and ports have moved.
-        if plan.is_some_and(|plan| plan.phase >= Phase::Moving && plan.service_start().is_none()) {
-            return wait("the failover has not reached its last step");
-        }
-        let needs_newer_holder = placed.instance.needs_newer_holder() || !placed.replications.is_empty();
-        if needs_newer_holder && record.may_have_old_holder() {
-            return wait(OLD_HOLDER);
-        }
-        let policy = self.policies.get(&placed.policy).map(|it| &it.policy);
-        let is_in_maintenance = record.maintenance.is_some();
-        let supervision = if is_in_maintenance { None } else { policy.map(|it| it.services.supervision()) };
-
-        let service = self.service_on(placed, &record.node);
-        HolderOrder::Hold(Box::new(ServiceAssignment {
-            epoch: placed.epoch,
-            signed: Some(service.assignment_to_sign(placed.epoch, self.verified_at().unwrap_or_default())),
-            service,
-            supervision,
-            used_elsewhere: self.used_elsewhere(placed),
-            claims: self.claims_of(&placed.instance),
-            fault_limits: policy.map(Policy::fault_limits).unwrap_or_default(),
-            witnesses: placed.witnesses(),
-            former_macs: self.former_macs(placed, record),
-            restart: placed.restart.clone(),
-            has_tenant: placed.instance.tenant.is_some(),
-            lists_users: self.needs_other_users(placed, record),
-        }))
-    }
 
     /// Whether the old node's holder process stops the service, instead of the node being shut down. The method is fixed once the stop's
     /// intent is committed (R1), even if a holder reports for the first time afterwards.
@@ -333,15 +261,16 @@ impl ClusterState {
             epoch > self.instances.get(instance).map_or(self.epochs_gone, |record| record.epoch)
         };
         // What a rollback makes this state forget was signed under its verification, or under a later one.
-        if let Some(signed) = &status.signed {
-            return signed.verified >= verified && is_unknown(&signed.instance, signed.epoch);
+        let mut signed = status.signed_assignments().peekable();
+        if signed.peek().is_some() {
+            return signed.any(|it| it.verified >= verified && is_unknown(&it.instance, it.epoch));
         }
 
         // Until all members are upgraded, the leader that made the placement may have been one that does not sign.
         if self.level.has(LevelRule::SignedAssignments) {
             return false;
         }
-        status.holding.as_ref().is_some_and(|it| is_unknown(&it.instance, it.epoch))
+        status.holdings().any(|it| is_unknown(&it.instance, it.epoch))
     }
 
     /// True if committing the report would change anything.

@@ -10,8 +10,9 @@ mod resumption;
 pub(super) mod runs;
 mod stored;
 
+use crate::model::Waiting;
 use crate::state::{
-    Backup, DependencyRecord, DifferenceRecord, DiskCopy, NodeRecord, Order, Replication, Reservations,
+    Approval, Backup, DependencyRecord, DifferenceRecord, DiskCopy, NodeRecord, Order, Replication, Reservations,
     RunHistory,
 };
 use crate::util::records::{Indexed, Tag};
@@ -32,13 +33,15 @@ impl Indexed for InstanceRecord {
             || self.backing_up().is_some()
             || self.lacks_disk_volume()
             || self.dependencies.is_open()
+            || self.may_return_to().is_some()
     }
 
     fn tags(&self) -> impl Iterator<Item = Tag> {
-        self.dependencies.testers().chain(self.dependencies.retests.keys()).cloned().map(Tag::TestedOn)
+        let testers = self.dependencies.testers().chain(self.dependencies.retests.keys());
+        testers.cloned().map(Tag::TestedOn).chain(self.approval.is_some().then_some(Tag::Approved))
     }
 
-    fn home(&self) -> Option<&NodeId> {
+    fn node(&self) -> Option<&NodeId> {
         Some(&self.node)
     }
 }
@@ -87,6 +90,18 @@ pub struct InstanceRecord {
     pub runs: RunHistory,
     #[serde(skip_serializing_if = "DifferenceRecord::is_empty")]
     pub differences: DifferenceRecord,
+    /// The committed reason why it does not leave its node. Below cluster level 5 the node has it ([`ClusterState::withheld`]).
+    ///
+    /// [`ClusterState::withheld`]: crate::ClusterState::withheld
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub withheld: Option<Box<Waiting>>,
+    /// An operator's approval of its failover. It ends with the failover, or when its terms no longer hold. Below cluster level 5 the node
+    /// has it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub approval: Option<Box<Approval>>,
+    /// The order because of which it does not return to its home by itself: an operator's move, or a return that was tried.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stays_away: Option<Box<Order>>,
 }
 
 impl InstanceRecord {
@@ -98,6 +113,11 @@ impl InstanceRecord {
     /// True if it is ordered to move, and its node is to stop it cleanly first.
     pub(crate) fn has_planned_move(&self) -> bool {
         self.evacuate.as_ref().is_some_and(|order| order.shutdown.is_some())
+    }
+
+    /// True if it is ordered to move, and its node is to be fenced at once.
+    pub(crate) fn has_move_by_fence(&self) -> bool {
+        self.evacuate.as_ref().is_some_and(|order| order.shutdown.is_none())
     }
 
     /// True while the volume for the copy of the instance's local disk has not been created yet.

@@ -37,19 +37,16 @@ pub struct NodeRecord {
     pub evidence: Evidence,
     /// When the verdict was committed.
     pub judged: Wall,
-    /// The committed reason why a failed node is not acted on.
+    /// The committed reason why an instance does not leave it. From cluster level 5 on, this is a copy of the first instance's.
     pub withheld: Option<Waiting>,
     /// No new instance may be placed on it.
     pub cordoned: bool,
     /// An operator's order to leave the node alone. Below cluster level 3, this field also stores the pause of the node's instance
     /// (`desired.rs`).
     pub maintenance: Option<Order>,
-    /// An operator's approval to move its instance. It ends with the failover, or when its terms no longer hold.
+    /// An operator's approval to move an instance. From cluster level 5 on, this is a copy of the first instance's.
     #[serde(default)]
     pub approved: Option<Order>,
-    /// What that approval accepts. Absent below cluster level 5.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub approval_terms: Option<Box<ApprovalTerms>>,
     /// The times at which the node was fenced because it had failed or did not start, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub strikes: Vec<Wall>,
@@ -137,16 +134,16 @@ impl Indexed for NodeRecord {
         let strays = self.strays().map(|(instance, _)| Tag::StraysOf(instance.clone()));
         let leftovers = self.leftovers.is_some().then_some(Tag::Leftovers);
         let silent = self.has_silent_holder().then_some(Tag::SilentHolder);
-        let approval = self.approval_terms.is_some().then_some(Tag::ApprovalTerms);
+        let has_place = self.may_take_instances().then_some(Tag::MayTakeInstances);
         let inspected = match self.state {
-            NodeState::Active { .. } => None,
-            NodeState::Spare => self.inspected().map(Tag::SpareInspected),
+            NodeState::Active { .. } if has_place.is_none() => None,
+            NodeState::Spare | NodeState::Active { .. } => self.inspected().map(Tag::SpareInspected),
             NodeState::Reserved { .. }
             | NodeState::Fencing { .. }
             | NodeState::Quarantined { .. }
             | NodeState::Cleaning { .. } => self.inspected().map(Tag::OutOfServiceInspected),
         };
-        strays.chain(leftovers).chain(silent).chain(approval).chain(inspected)
+        strays.chain(leftovers).chain(silent).chain(has_place).chain(inspected)
     }
 
     fn needs_reconcile(&self) -> bool {
@@ -160,9 +157,9 @@ impl Indexed for NodeRecord {
             || self.drilling().is_some()
             || self.leftovers.is_some()
             || self.strays().next().is_some()
-            || self.has_failed_service()
+            || self.has_any_failed_service()
             || self.is_shutting_down()
-            || self.has_failed_disk()
+            || self.has_any_failed_disk()
             || self.serves_on_critical_hardware()
             || self.lacks_grants_since().is_some()
     }
@@ -232,7 +229,6 @@ impl NodeRecord {
             maintenance: None,
             fence_order: None,
             approved: None,
-            approval_terms: None,
             strikes: vec![],
             takeover: None,
             confirmed_off: None,
@@ -255,15 +251,15 @@ impl NodeRecord {
     }
 }
 
-/// A node's lifecycle state.
+/// A node's lifecycle state. `Spare`, `Reserved` and `Active` follow from its instances ([`ClusterState::state_in_service`]).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum NodeState {
     /// No instance, ready to take one.
     Spare,
-    /// Reserved by a plan.
+    /// No instance yet, but this plan has reserved a place.
     Reserved { plan: PlanId },
-    /// Runs an instance.
+    /// Runs this instance, and may run others.
     Active { instance: InstanceId },
     /// Is being fenced.
     Fencing {

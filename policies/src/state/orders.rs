@@ -4,6 +4,8 @@
 
 pub(crate) mod admission;
 
+use crate::state::NodeRecord;
+use std::collections::BTreeSet;
 use crate::model::{Actor, Cause, Pause, Phase, Plan, Rejected, Request};
 use crate::state::{ClusterState, Evacuation, InstanceRecord, NodeState, not_found};
 use serde::{Deserialize, Serialize};
@@ -27,7 +29,7 @@ pub struct Order {
     /// Set only on an order that stops or starts an instance.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pause: Option<Pause>,
-    /// Set only on an order to move or fence: its log index.
+    /// Set only on an order to move or fence, and on the confirmation of a power-off: its log index.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub id: Option<LogIndex>,
 }
@@ -68,6 +70,15 @@ impl InstanceRecord {
     }
 }
 
+/// The instances of a node share the request for its drain or its release.
+fn once_each(requests: impl Iterator<Item = Request>) -> impl Iterator<Item = Request> {
+    let mut nodes = BTreeSet::new();
+    requests.filter(move |request| match request {
+        Request::Drain(node) | Request::Release(node) => nodes.insert(node.clone()),
+        Request::Evacuate(_) | Request::Move(_) | Request::Fence(_) => true,
+    })
+}
+
 impl ClusterState {
     /// The pending orders that have expired.
     pub(crate) fn expired(&self, now: Wall) -> Vec<Request> {
@@ -78,7 +89,7 @@ impl ClusterState {
         let fences =
             self.nodes.to_reconcile().filter(|record| record.fence_order.as_ref().is_some_and(is_over));
         let fences = fences.map(|record| Request::Fence(record.node.name.clone()));
-        moves.chain(fences).filter(|request| self.withdrawable(request).is_ok()).collect()
+        once_each(moves.chain(fences)).filter(|request| self.withdrawable(request).is_ok()).collect()
     }
 
     /// The orders that can still be cancelled, oldest first.
@@ -92,7 +103,7 @@ impl ClusterState {
         let others = self.nodes.to_reconcile().flat_map(|record| {
             [Request::Fence(record.node.name.clone()), Request::Release(record.node.name.clone())]
         });
-        let open = moves.chain(others).filter_map(|it| self.withdrawable(&it).ok().map(|order| (it, order)));
+        let open = once_each(moves).chain(others).filter_map(|it| self.withdrawable(&it).ok().map(|order| (it, order)));
         let mut open = Vec::from_iter(open);
         open.sort_by_key(|(_, order)| order.at);
         open
@@ -101,31 +112,23 @@ impl ClusterState {
     /// The pending order that `request` identifies, or why there is none.
     pub fn withdrawable(&self, request: &Request) -> Result<&Order, Rejected> {
         let order = match request {
-            Request::Evacuate(instance) => {
-                let evacuation = self.instances.get(instance).and_then(|it| it.evacuate.as_ref());
-                evacuation.filter(|it| it.shutdown.is_none() && !it.is_release()).map(|it| &it.order)
-            }
-            Request::Move(instance) => {
-                let evacuation = self.instances.get(instance).and_then(|it| it.evacuate.as_ref());
-                evacuation.filter(|it| it.destination.is_some()).map(|it| &it.order)
-            }
-            Request::Drain(node) => {
-                let evacuation = self.instances.on(node).and_then(|it| it.evacuate.as_ref());
-                evacuation.filter(|it| it.is_drain()).map(|it| &it.order)
-            }
             Request::Fence(node) => self.nodes.get(node).and_then(|it| it.fence_order.as_ref()),
-            Request::Release(node) if let Some(record) = self.instance_on(node) => {
-                record.evacuate.as_ref().filter(|it| it.is_release()).map(|it| &it.order)
-            }
-            Request::Release(node) => self.nodes.get(node).and_then(|record| {
+            Request::Release(node) if self.any_resident(node).is_none() => self.nodes.get(node).and_then(|record| {
                 let NodeState::Cleaning { plan: Some(_), proof: Some(_), order } = &record.state else {
                     return None;
                 };
                 record.cleans().next().is_none().then_some(order)
             }),
+            Request::Evacuate(_) | Request::Move(_) | Request::Drain(_) | Request::Release(_) => {
+                self.ordered_by(request).into_iter().find_map(|it| Some(&it.evacuate.as_ref()?.order))
+            }
         };
         let order = order.ok_or_else(|| not_found("pending order to", request))?;
-        match self.plan_of_request(request).filter(|plan| plan.phase != Phase::Reserved) {
+
+        // The instances of a drain move one by one, so it can be cancelled for those that have not begun to.
+        let has_rest = matches!(request, Request::Drain(_))
+            && self.ordered_by(request).into_iter().any(|it| self.has_not_begun_to_move(it));
+        match self.plans_of_request(request).find(|plan| plan.phase != Phase::Reserved && !has_rest) {
             Some(plan) => {
                 let fence = plan.intents.first().map_or(LogIndex(plan.id.0), |intent| intent.token);
                 Err(Rejected::PointOfNoReturn { plan: plan.id, fence })
@@ -134,8 +137,24 @@ impl ClusterState {
         }
     }
 
-    pub(crate) fn plan_of_request(&self, request: &Request) -> Option<&Plan> {
-        self.running().find(|Plan { decision, phase, .. }| {
+    /// The instances whose pending order to move `request` identifies.
+    pub(crate) fn ordered_by(&self, request: &Request) -> Vec<&InstanceRecord> {
+        let concerned = match request {
+            Request::Evacuate(name) | Request::Move(name) => Vec::from_iter(self.instances.get(name)),
+            Request::Drain(node) | Request::Release(node) => self.residents(node).collect(),
+            Request::Fence(_) => vec![],
+        };
+
+        let has_order = |record: &&InstanceRecord| record.evacuate.as_ref().is_some_and(|it| record.request(it) == *request);
+        concerned.into_iter().filter(has_order).collect()
+    }
+
+    pub(crate) fn has_not_begun_to_move(&self, record: &InstanceRecord) -> bool {
+        self.plan_of_instance(&record.instance.name).is_none_or(|plan| plan.phase == Phase::Reserved)
+    }
+
+    pub(crate) fn plans_of_request<'a>(&'a self, request: &'a Request) -> impl Iterator<Item = &'a Plan> {
+        self.running().filter(move |plan @ Plan { decision, phase, .. }| {
             // A failover that has begun fulfils the operator's order, whatever the failover's cause.
             let counts = decision.cause == Cause::Ordered || *phase != Phase::Reserved;
             counts
@@ -145,7 +164,10 @@ impl ClusterState {
                     }
                     Request::Drain(node) => decision.from == *node && decision.instance.is_some(),
                     Request::Fence(node) => {
-                        decision.from == *node && (decision.instance.is_none() || *phase != Phase::Reserved)
+                        // On a shared node, the order is what lets a failover go on that waits for neighbours.
+                        let is_shared = self.nodes.get(node).is_some_and(NodeRecord::is_shared);
+                        let has_begun = if is_shared { *phase == Phase::Fencing && plan.may_stop(node) } else { *phase != Phase::Reserved };
+                        decision.from == *node && (decision.instance.is_none() || has_begun)
                     }
                     Request::Release(node) => decision.from == *node && decision.is_resumption(),
                 }

@@ -103,11 +103,11 @@ fn held_stop_health(
     }
 
     // Match the instance in any epoch: after a restore, the instance's record may be older than what runs on the node.
-    let holding = home.holding().filter(|it| it.instance == record.instance.name);
+    let holding = home.holding_named(&record.instance.name);
     if holding.is_none() && is_empty_report_final(home, order) {
         return stopped;
     }
-    if let Some(trouble) = unreachable_reason(home).or_else(|| unreliable_report(home)) {
+    if let Some(trouble) = unreachable_reason(home).or_else(|| unreliable_report(home, record)) {
         return ServiceHealth::new(ServiceCondition::Unknown, Some(trouble));
     }
 
@@ -117,7 +117,7 @@ fn held_stop_health(
     };
     let is_stopping = matches!(holding.state, ServiceState::Stopping { .. });
     let trouble = holding.state.trouble().filter(|_| is_stopping).map(str::to_owned);
-    ServiceHealth::new(ServiceCondition::Stopping, home.failed_stop_with_remedy().or(trouble))
+    ServiceHealth::new(ServiceCondition::Stopping, home.failed_stop_with_remedy(record).or(trouble))
 }
 
 /// True until the holder process has inspected its node after a stop that came before its first report of the instance.
@@ -133,7 +133,7 @@ fn awaits_inspection(state: &ClusterState, record: &InstanceRecord, home: &NodeR
 fn is_proven_off(home: &NodeRecord) -> bool {
     let is_switched_off = |intent: &Intent| {
         let has_run_since =
-            home.holder.as_ref().is_some_and(|it| it.since > intent.at && it.status.holding.is_some());
+            home.holder.as_ref().is_some_and(|holder| holder.status.holdings().any(|it| holder.times_of(&it.instance).since > intent.at));
         let has_returned = home.verdict == Verdict::Healthy && home.judged > intent.at;
         intent.turns_off()
             && intent.is_done()
@@ -145,7 +145,7 @@ fn is_proven_off(home: &NodeRecord) -> bool {
 
     // Such a fence makes the cluster forget the holding. One that was reported since shows that the BMC cannot be believed.
     if home.proof().is_some_and(FenceProof::leaves_nothing_held) {
-        return home.holding().is_none();
+        return !home.holds_anything();
     }
 
     is_down && home.operation_intents().next_back().is_some_and(is_switched_off)
@@ -186,7 +186,7 @@ fn unreachable_reason(home: &NodeRecord) -> Option<String> {
 }
 
 /// Why the holder's report says nothing about the present, with the next step.
-fn unreliable_report(home: &NodeRecord) -> Option<String> {
+fn unreliable_report(home: &NodeRecord, record: &InstanceRecord) -> Option<String> {
     let node = &home.node.name;
     if home.holder.is_none() {
         return Some(format!(
@@ -198,7 +198,7 @@ fn unreliable_report(home: &NodeRecord) -> Option<String> {
             "the holder of {node} is silent; check the node's network, and `systemctl status ha-agent-hold` there"
         ));
     }
-    home.stale_reason().map(|why| format!("the holder of {node} cannot inspect the node: {why}"))
+    home.stale_reason_for(record).map(|why| format!("the holder of {node} cannot inspect the node: {why}"))
 }
 
 /// The health of an instance that this order has stopped by shutting its node down. It is stopped only if its node was seen off, or an
@@ -290,7 +290,7 @@ impl ClusterState {
     fn reported_health(&self, record: &InstanceRecord, home: &NodeRecord) -> ServiceHealth {
         let outage = self.dependency_outage(record);
         if outage.is_none()
-            && let Some(trouble) = unreliable_report(home)
+            && let Some(trouble) = unreliable_report(home, record)
         {
             return ServiceHealth::new(ServiceCondition::Unknown, Some(trouble));
         }
@@ -300,11 +300,11 @@ impl ClusterState {
                 return ServiceHealth::new(ServiceCondition::Failed, Some(trouble));
             }
 
-            let old = || home.holding()?.state.trouble().map(str::to_owned);
+            let old = || home.holding_for(record)?.state.trouble().map(str::to_owned);
             let trouble = self.held_elsewhere(record).map(|reason| reason.to_string()).or_else(old);
             return ServiceHealth::new(ServiceCondition::Starting, trouble);
         };
-        let warnings = holding.warnings.iter().cloned().chain(home.failed_stop_with_remedy()).collect();
+        let warnings = holding.warnings.iter().cloned().chain(home.failed_stop_with_remedy(record)).collect();
 
         // The holder's own state covers only what it sets up, and may be `Running` while no client gets through.
         if let Some(outage) = outage {
@@ -321,7 +321,7 @@ impl ClusterState {
             | ServiceState::Stopping { .. } => ServiceCondition::of(&holding.state),
         };
         let trouble = holding.state.trouble().map(str::to_owned);
-        ServiceHealth { condition, since: home.holder.as_ref().map(|it| it.since), trouble, warnings }
+        ServiceHealth { condition, since: home.holding_since(record), trouble, warnings }
     }
 
     /// True if a start lacks its mounts or addresses, and the cluster will do nothing more about that.
@@ -339,15 +339,15 @@ impl ClusterState {
         }
     }
 
-    /// The epoch that the node's heartbeats must carry, if they are the only sign that the node still runs its instance. That is the case
+    /// An epoch that the node's heartbeats should carry, if they are the only sign that the node still runs an instance. That is the case
     /// when its holder process ran the service and is now silent. After a reboot, the heartbeats carry no epoch.
     pub(crate) fn expected_epoch(&self, home: &NodeRecord) -> Option<Epoch> {
         if !home.has_silent_holder() {
             return None;
         }
 
-        let record = self.instance_on(&home.node.name).filter(|it| it.instance.is_held())?;
-        let holding = home.holding_of(record)?;
-        (holding.state == ServiceState::Running).then_some(holding.epoch)
+        let held = self.residents(&home.node.name).filter(|it| it.instance.is_held());
+        let mut holdings = held.filter_map(|record| home.holding_of(record));
+        holdings.find(|it| it.state == ServiceState::Running).map(|it| it.epoch)
     }
 }

@@ -75,6 +75,12 @@ pub(crate) fn contradicts(action: &Action, older: &Action, same_instance: bool) 
         | (_, AccessEffect::Reads)
         | (AccessEffect::Removes, AccessEffect::Removes) => false,
         (AccessEffect::Removes, AccessEffect::Grants) => same_node && action.is_undone_by(older),
+        // A holder stops and starts each instance by itself, and a preemption concerns one volume.
+        (AccessEffect::Grants, AccessEffect::Removes)
+            if matches!(older, Action::StopService { .. } | Action::Preempt { .. }) =>
+        {
+            same_node && same_instance
+        }
         (AccessEffect::Grants, AccessEffect::Removes) => same_node,
         (AccessEffect::Grants, AccessEffect::Grants) => same_instance && !same_node,
     }

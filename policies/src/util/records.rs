@@ -24,8 +24,10 @@ pub enum Tag {
     Leftovers,
     /// A node whose holder process is silent.
     SilentHolder,
-    /// A node with the terms of an approval.
-    ApprovalTerms,
+    /// An instance with an approval.
+    Approved,
+    /// A node that can take an instance: an empty spare, or a shared node in service.
+    MayTakeInstances,
     /// A spare whose holder process has covered this revision of its watch list.
     SpareInspected(LogIndex),
     /// The same for a node that is neither a spare nor active.
@@ -44,8 +46,8 @@ pub trait Indexed: Clone {
     /// The fencing tokens of the record's operations.
     fn tokens(&self) -> impl Iterator<Item = LogIndex>;
 
-    /// The node by which [`Records::on`] finds this record. No two records have the same node.
-    fn home(&self) -> Option<&NodeId> {
+    /// The node by which [`Records::on`] finds this record.
+    fn node(&self) -> Option<&NodeId> {
         None
     }
 
@@ -67,7 +69,8 @@ struct RecordsInner<K, V> {
     written: BTreeSet<K>,
     to_reconcile: BTreeSet<K>,
     spares: BTreeSet<K>,
-    by_home: BTreeMap<NodeId, K>,
+    /// Each list is sorted. Most have one key, for which a set would take ten times the memory.
+    by_node: BTreeMap<NodeId, Vec<K>>,
     by_tag: BTreeMap<Tag, BTreeSet<K>>,
     by_token: BTreeMap<LogIndex, K>,
 }
@@ -120,13 +123,22 @@ impl<K: Ord + Clone, V: Indexed> Records<K, V> {
         keys.filter_map(|key| self.get(key)).filter(|record| record.is_spare())
     }
 
-    pub fn on(&self, node: &NodeId) -> Option<&V> {
-        let keys = self.0.by_home.get(node).into_iter().chain(&self.0.touched);
-        keys.filter_map(|key| self.get(key)).find(|record| record.home() == Some(node))
+    /// The records of this node, in key order.
+    pub fn on<'a>(&'a self, node: &NodeId) -> impl Iterator<Item = &'a V> + Clone + use<'a, K, V> {
+        let mut indexed = self.0.by_node.get(node).into_iter().flatten().peekable();
+        let mut touched = self.0.touched.iter().peekable();
+        let keys = iter::from_fn(move || match (indexed.peek(), touched.peek()) {
+            (Some(one), Some(other)) if other < one => touched.next(),
+            (Some(_), _) => indexed.next(),
+            (None, _) => touched.next(),
+        });
+
+        let node = node.clone();
+        keys.filter_map(|key| self.get(key)).filter(move |record| record.node() == Some(&node))
     }
 
     /// The records with this tag, in key order.
-    pub(crate) fn tagged(&self, tag: Tag) -> impl Iterator<Item = &V> {
+    pub(crate) fn tagged(&self, tag: Tag) -> impl Iterator<Item = &V> + Clone {
         let touched = &self.0.touched;
         let keys = self.0.by_tag.get(&tag).unwrap_or(touched).union(touched);
         keys.filter_map(|key| self.get(key)).filter(move |record| record.tags().any(|it| it == tag))
@@ -165,7 +177,7 @@ impl<K: Ord + Clone, V: Indexed> Records<K, V> {
         inner.touched.extend(inner.all.keys().cloned());
         inner.to_reconcile.clear();
         inner.spares.clear();
-        inner.by_home.clear();
+        inner.by_node.clear();
         inner.by_tag.clear();
         inner.by_token.clear();
         inner.all.values_mut().map(Arc::make_mut)
@@ -188,8 +200,13 @@ impl<K: Ord + Clone, V: Indexed> Records<K, V> {
         if inner.touched.insert(key.clone()) {
             inner.to_reconcile.remove(key);
             inner.spares.remove(key);
-            if let Some(home) = inner.all.get(key).and_then(|record| record.home()) {
-                inner.by_home.remove(home);
+            if let Some(node) = inner.all.get(key).and_then(|record| record.node())
+                && let Some(keys) = inner.by_node.get_mut(node)
+            {
+                keys.retain(|it| it != key);
+                if keys.is_empty() {
+                    inner.by_node.remove(node);
+                }
             }
             for token in inner.all.get(key).into_iter().flat_map(|record| record.tokens()) {
                 inner.by_token.remove(&token);
@@ -225,7 +242,10 @@ impl<K: Ord + Clone, V: Indexed> Records<K, V> {
             inner.to_reconcile.extend(record.needs_reconcile().then(|| key.clone()));
             inner.spares.extend(record.is_spare().then(|| key.clone()));
             inner.by_token.extend(record.tokens().map(|token| (token, key.clone())));
-            inner.by_home.extend(record.home().map(|home| (home.clone(), key.clone())));
+            if let Some(node) = record.node() {
+                let keys = inner.by_node.entry(node.clone()).or_insert_with(|| Vec::with_capacity(1));
+                keys.insert(keys.partition_point(|it| it < key), key.clone());
+            }
             for tag in record.tags() {
                 inner.by_tag.entry(tag).or_default().insert(key.clone());
             }
@@ -236,14 +256,14 @@ impl<K: Ord + Clone, V: Indexed> Records<K, V> {
 
 impl<K, V> Default for Records<K, V> {
     fn default() -> Self {
-        let (all, touched, written, to_reconcile, spares, by_home, by_tag, by_token) = Default::default();
+        let (all, touched, written, to_reconcile, spares, by_node, by_tag, by_token) = Default::default();
         Records(Arc::new(RecordsInner {
             all,
             touched,
             written,
             to_reconcile,
             spares,
-            by_home,
+            by_node,
             by_tag,
             by_token,
         }))
@@ -329,7 +349,7 @@ mod tests {
         fn is_spare(&self) -> bool {
             !self.1
         }
-        fn home(&self) -> Option<&NodeId> {
+        fn node(&self) -> Option<&NodeId> {
             Some(&self.0)
         }
         fn tags(&self) -> impl Iterator<Item = Tag> {
@@ -377,11 +397,11 @@ mod tests {
                 prop_assert!(records.iter().eq(&plain) && copy.0.iter().eq(&copy.1));
                 prop_assert!(records.to_reconcile().eq(plain.values().filter(|it| it.1)));
                 prop_assert!(records.spares().eq(plain.values().filter(|it| !it.1)));
-                prop_assert!((0..6).map(node).all(|home| records.on(&home) == plain.values().find(|it| it.0 == home)));
+                prop_assert!((0..6).map(node).all(|home| records.on(&home).eq(plain.values().filter(|it| it.0 == home))));
                 prop_assert!(records.tagged(Tag::Leftovers).eq(plain.values().filter(|it| it.1)));
                 let below_home = Tag::SpareInspected(LogIndex(0))..Tag::SpareInspected(LogIndex(home.into()));
                 prop_assert_eq!(records.find_tagged(&below_home, |it| it.1), plain.values().find(|it| it.1 && it.0 < node(home)));
-                prop_assert!((0..6u8).all(|home| records.owner_of(LogIndex(home.into())) == records.on(&node(home))));
+                prop_assert!((0..6u8).all(|home| records.owner_of(LogIndex(home.into())) == records.on(&node(home)).next()));
             }
         }
     }

@@ -19,9 +19,10 @@
 //!   `volume vol-web`, `image img-web`): `fine`, `unclaimed`, `absent TEXT`, `faulty TEXT`, `unprovable
 //!   TEXT`, or `nothing TEXT` for unknown. Also valid in the timeline.
 //! * `storage NAME`: a provider of kind `iscsi`, for copies of local disks.
-//! * `nas`: a provider of kind `shared`, with the volumes of the instances `db`, `web` and `mail`.
+//! * `nas`: a provider of kind `shared`, with the volumes of the instances `db`, `web`, `mail`, `mq` and `app1` to `app10`.
 //! * `san`, `ceph`: the same with reservations; a provider that fences by blocklist.
-//! * `drbd`: a provider of kind `drbd`, with the resources `db` and `logs` for the instance `db`. Every holder has replicas of them.
+//! * `drbd`: a provider of kind `drbd`, with the resources `db` and `logs` for the instance `db`, and `web` and `mq` for the
+//!   instances of those names. Every holder has replicas of them.
 //! * `level N`: the initial cluster level; default: the newest.
 //! * `disarmed`: the cluster starts disarmed.
 //! * `commit TIME`: the commit latency; default: 2ms.
@@ -39,6 +40,7 @@
 //! * `agentless`, `http`, `blind`: has no agent; has an HTTP probe; has no TCP probe.
 //! * `holder`, `member=2`: runs the real holder on an emulated machine, with 100 ms between the milestones of
 //!   a take-over; runs that member.
+//! * `room=2`: its `instances_max`. Such a node needs `ports=0`, and its instances `held networks=0`.
 //! * `storage=1`: the last byte of its storage address.
 //! * `epoch=N`: the agent reports this epoch after every boot.
 //! * `label.K=V`, `K=V`: a label; a failure domain (`rack=r1`).
@@ -52,6 +54,7 @@
 //! * `held`, `held=STORAGE`, `address=50`: has a unit, a check, an address, and mounts on `nas` or on that
 //!   `storage`; the last byte of the address, or of several (`50+60`).
 //! * `gateway`, `tcp=8080`: the address of a held instance has a gateway; its check is that port.
+//! * `home=NODE`, `apart=A+B`: its home; the instances that it must not share a node with.
 //! * `cloud`: uses a cloud for volumes, networks and boot.
 //! * `tenant=T`, `label.K=V`, `K=V`: its tenant; its own label; a label that its spare needs.
 //!
@@ -77,6 +80,7 @@
 //! * `lan router dies`, `router returns`, `isolates its ports`, `gets a firewall`, `foreign machine comes`, `foreign machine goes`,
 //!   `answers from its cache`, `splits off s1 s2`: what happens in that network.
 //! * `n1 holder has a shell in the mount`, `finds the service deadlocked`: faults that a kill ends.
+//! * `n1 holder of db fails to stop`: a fault of the machine that concerns only the parts of this instance.
 //! * `n1 holder sees a shutdown`: systemd has begun one. `n1 shuts down` is its end.
 //! * `n1 holder fails its check`: the service gives no answer, although its unit is active.
 //! * `n1 holder recovers`, `restarts`: an administrator repairs all of that; the process starts again.

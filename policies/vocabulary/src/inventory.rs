@@ -33,6 +33,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use utoipa::ToSchema;
 use watchdog::WatchdogLevel;
 
+/// The highest `instances_max` of a node. Bounds the size of a holder's order and of its report.
+pub const INSTANCES_ON_NODE_MAX: u32 = 16;
+
 /// The configuration of a physical server.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
@@ -85,6 +88,9 @@ pub struct Node {
     /// The member that runs on the node's own system and never moves.
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "one_member")]
     pub member: Option<MemberId>,
+    /// How many services it may run at a time, from 1 to 16. Absent: 1.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub instances_max: Option<u32>,
 }
 
 impl Node {
@@ -180,6 +186,12 @@ pub struct Instance {
     pub name: InstanceId,
     /// The instance's initial node. Afterwards, the cluster tracks where the instance runs.
     pub node: NodeId,
+    /// The node that it prefers. It returns there by itself if its policy sets `services.return_after`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub home: Option<NodeId>,
+    /// Instances with which it never shares a node. It is enough that one of two names the other.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub apart_from: BTreeSet<InstanceId>,
     /// The policy that protects the instance; absent: the most specific policy that applies to the instance, or the default policy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub policy: Option<PolicyId>,
@@ -320,6 +332,9 @@ impl Instance {
         let Instance {
             name: _,
             node: _,
+            // Placement looks these up for each instance.
+            home: _,
+            apart_from: _,
             policy: _,
             tenant: _,
             labels: _,

@@ -41,7 +41,7 @@ impl ClusterState {
     /// Records it if the node is left to its operator, because that may end before a leader has looked at the node. Only the guard's
     /// next report clears the record.
     pub(in crate::apply) fn note_left_to_operator(&mut self, node: &NodeId, at: Wall) {
-        let Some(record) = self.instance_on(node).filter(|it| it.copy.is_some()) else { return };
+        let Some(record) = self.any_resident(node).filter(|it| it.copy.is_some()) else { return };
         if !self.must_note_left_to_operator(node, at) {
             return;
         }

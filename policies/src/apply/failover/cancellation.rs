@@ -26,15 +26,15 @@ impl ClusterState {
                 return Err(Rejected::WrongPhase { plan: id, phase: plan.phase });
             }
         }
-        let from = plan.decision.from.clone();
+        let (from, instance) = (plan.decision.from.clone(), plan.decision.instance.clone());
         let moving = self.carried(plan).and_then(|record| record.evacuate.as_ref()).map(|it| &it.order);
         for given in moving.into_iter().chain(&self.node(&from)?.fence_order) {
             self.may_end(by, given)?;
         }
         self.cancel_plan(events, id, format!("{by} cancelled failover {id}: {reason}"))?;
         // Mark the failover as called off; otherwise the same failover would begin again at once.
-        let record = self.node_mut(&from)?;
-        record.withheld = Some(Waiting::CalledOff { by: by.to_string(), reason: reason.to_owned() });
+        let cancelled = Waiting::CalledOff { by: by.to_string(), reason: reason.to_owned() };
+        self.set_withheld(&from, instance.as_ref(), Some(&cancelled));
         self.note_left_to_operator(&from, events.at);
         Ok(())
     }
@@ -54,15 +54,18 @@ impl ClusterState {
         plan.stuck = None;
         events.push(&about_plan(plan), EventKind::FailoverCancelled { failover: id }, text);
         let decision = plan.decision.clone();
-        if let Some(record) = decision.other_node().and_then(|spare| self.known_node_mut(spare)) {
-            record.state = NodeState::Spare;
+        if let Some(spare) = decision.other_node() {
+            self.refresh_node(spare);
         }
         if let Some(record) = decision.instance.and_then(|instance| self.known_instance_mut(&instance)) {
             record.evacuate = None;
         }
-        let record = self.node_mut(&decision.from)?;
-        record.fence_order = None;
-        record.confirmed_off = None;
+
+        // The node's other failovers may still need these.
+        if self.plan_leaving(&decision.from).is_none() {
+            let record = self.node_mut(&decision.from)?;
+            (record.fence_order, record.confirmed_off) = (None, None);
+        }
         Ok(())
     }
 }

@@ -5,7 +5,7 @@ use crate::apply::events::{Events, about_node, about_plan};
 use crate::event::{EventKind, RestartFailure};
 use crate::model::{Actor, Cause, Decision, FenceProof, Phase, Plan, Rejected, Rollback, Verdict};
 use crate::policy::STRIKES_RETAINED_MAX;
-use crate::state::{ClusterState, InstanceRecord, NodeState, OldDisk, not_found};
+use crate::state::{ClusterState, Evacuation, InstanceRecord, NodeState, OldDisk, Order, not_found};
 use vocabulary::*;
 
 impl ClusterState {
@@ -75,36 +75,53 @@ impl ClusterState {
         Ok(())
     }
 
-    /// A node that has released the instance is a spare. One that was fenced is quarantined, unless it is about to get the instance back.
+    /// A node that has released the instance stays in service. One that was fenced is quarantined, unless it is about to get the instance back.
     fn retire_old_node(
         &mut self,
         events: &mut Events,
         plan: &Plan,
         proof: FenceProof,
     ) -> Result<(), Rejected> {
-        let Decision { from, cause, rollback, .. } = &plan.decision;
-        let old_disk = self.moved_by(plan).and_then(|record| OldDisk::of(record, rollback.as_ref()));
+        let Decision { from, instance, .. } = &plan.decision;
+        self.set_withheld(from, instance.as_ref(), None);
 
-        let forgets_verdict = self.level.has(LevelRule::ReleaseWithInstance);
+        let is_last = self.plan_leaving(from).is_none();
+        let only_moved = instance.as_ref().filter(|_| plan.is_released() && self.level.has(LevelRule::SharedNodes));
         let record = self.node_mut(from)?;
         record.http_failing = None;
-        record.confirmed_off = None;
-        record.withheld = None;
+        record.confirmed_off.take_if(|_| is_last);
+
+        if let Some(instance) = only_moved {
+            record.forget_holding_of(instance);
+            return Ok(());
+        }
         if proof.leaves_nothing_held() {
             record.forget_holding();
             record.note_unmapped();
         }
 
+        // Below cluster level 5, a node counts as being fenced while a released instance's volumes are revoked.
         if plan.is_released() {
-            record.state = NodeState::Spare;
+            self.return_to_service(from);
             return Ok(());
         }
+        self.retire_fenced_node(events, plan, proof)
+    }
 
+    fn retire_fenced_node(&mut self, events: &mut Events, plan: &Plan, proof: FenceProof) -> Result<(), Rejected> {
+        let Decision { from, cause, rollback, .. } = &plan.decision;
+        let old_disk = self.moved_by(plan).and_then(|record| OldDisk::of(record, rollback.as_ref()));
+        let (level, is_last) = (self.level, self.plan_leaving(from).is_none());
+
+        let record = self.node_mut(from)?;
         record.fence_order = None;
         if proof.leaves_nothing_held() {
             record.forget_inspection();
         }
-        if *cause != Cause::Ordered {
+
+        // One fence is one strike, however many instances leave.
+        let has_its_strike = record.proof().is_some() && level.has(LevelRule::SharedNodes);
+        if *cause != Cause::Ordered && !has_its_strike {
             record.strikes.push(events.at);
             record.strikes.drain(..record.strikes.len().saturating_sub(STRIKES_RETAINED_MAX));
         }
@@ -114,14 +131,30 @@ impl ClusterState {
             record.maintenance.take_if(|order| order.pause.is_some());
 
             // The node starts like a cold spare. An old verdict "failed" would have it given up at its holder's first report.
-            if forgets_verdict {
+            if level.has(LevelRule::ReleaseWithInstance) {
                 record.verdict = Verdict::Unknown;
+            }
+
+            // Otherwise a power-on for this instance would cross the power-off for the next.
+            if is_last {
+                self.return_to_service(from);
             }
             return Ok(());
         }
 
+        // A plan without steps has only cited another's, by whose time the limits count the node.
+        let by = match &record.state {
+            NodeState::Quarantined { plan: by, .. } | NodeState::Fencing { plan: by, .. }
+                if plan.intents.is_empty() && record.is_shared() => *by,
+            NodeState::Spare
+            | NodeState::Reserved { .. }
+            | NodeState::Active { .. }
+            | NodeState::Fencing { .. }
+            | NodeState::Quarantined { .. }
+            | NodeState::Cleaning { .. } => plan.id,
+        };
         record.old_disk = old_disk.or(record.old_disk.take());
-        self.quarantine(events, from, plan.id, proof)
+        self.quarantine(events, from, by, proof)
     }
 
     /// Does nothing for a failover that only fences.
@@ -130,13 +163,19 @@ impl ClusterState {
         let (Some(instance), Some(spare)) = (&decision.instance, &decision.spare) else { return Ok(()) };
 
         self.end_restart(events, instance, RestartFailure::Moved);
-        self.node_mut(spare)?.state = NodeState::Active { instance: instance.clone() };
+        if self.level.has(LevelRule::ApprovalTerms) {
+            self.end_approval(events, instance, "it has been used");
+        }
         let level = self.level;
         if let Some(record) = self.known_instance_mut(instance) {
             record.runs.note_departure(&decision.from, events.at);
+            record.note_move_from_home(decision);
             record.move_to(spare, plan, events);
             record.count_move(decision, level);
         }
+        self.refresh_node(&decision.from);
+        self.refresh_node(spare);
+
         if decision.is_resumption() {
             self.require_comparison(events, instance, "its node may start without the guard");
         }
@@ -225,6 +264,21 @@ impl InstanceRecord {
         // A failover that began below cluster level 3 starts a stopped instance.
         if !decision.stays_stopped {
             self.pause = None;
+        }
+    }
+
+    /// An operator's choice of another node suspends the return, until the service runs at its home or has to move anyway.
+    fn note_move_from_home(&mut self, decision: &Decision) {
+        let is_choice = |it: &&Evacuation| !it.is_drain() && !it.in_place && !it.is_return();
+        let ends_away = self.instance.home.as_ref().is_some_and(|home| Some(home) != decision.spare.as_ref());
+
+        if decision.cause == Cause::Ordered {
+            if let Some(evacuation) = self.evacuate.as_ref().filter(is_choice) {
+                let order = Order { until: None, id: None, ..evacuation.order.clone() };
+                self.stays_away = (ends_away && self.instance.is_held()).then(|| Box::new(order));
+            }
+        } else if decision.cause != Cause::DidNotStart {
+            self.stays_away = None;
         }
     }
 

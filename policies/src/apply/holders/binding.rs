@@ -46,14 +46,13 @@ impl ClusterState {
         let Some(old) = self.nodes.get(node).and_then(|it| it.holder.as_ref()) else { return false };
         let is_new_boot =
             old.binding.as_ref().zip(sender).is_some_and(|(old, new)| old.identity.boot != new.boot);
-        let was_interrupted = old.is_interrupted || (is_new_boot && old.status.holding.is_some());
+        let was_interrupted = old.is_interrupted || (is_new_boot && old.status.holdings().next().is_some());
         if !was_interrupted || !self.level.has(LevelRule::UnplannedStarts) {
             return false;
         }
 
-        let should_run = self.instance_on(node).is_some_and(|it| self.pause_of(it).is_none());
-        let runs = status.holding.as_ref().is_some_and(|it| it.state == ServiceState::Running);
-        should_run && !runs
+        let mut should_run = self.residents(node).filter(|it| self.pause_of(it).is_none());
+        should_run.any(|it| status.holding_of(&it.instance.name).is_none_or(|it| it.state != ServiceState::Running))
     }
 
     pub(in crate::apply) fn note_second_holder(

@@ -17,19 +17,19 @@ use vocabulary::*;
 const FIRST_RESULT_DELAY_MAX: Millis = Millis(2 * HOLDER_POLL.0);
 
 impl ClusterState {
-    /// Opens or closes the episode of the node's instance. `old` is the node's previous report.
-    pub(super) fn note_faults(&mut self, events: &mut Events, node: &NodeId, old: &HolderStatus) {
-        let Some(record) = self.instances.on(node) else { return };
-        let (name, has_episode) = (record.instance.name.clone(), record.dependencies.episode.is_some());
-        let known = match &old.holding {
+    /// Opens or closes the instance's episode. `old` is its node's previous report.
+    pub(super) fn note_faults(&mut self, events: &mut Events, name: &InstanceId, old: &HolderStatus) {
+        let Some(record) = self.known_instance(name) else { return };
+        let has_episode = record.dependencies.episode.is_some();
+        let known = match old.holding_of(name) {
             Some(holding) if has_episode => &holding.faults[..],
             Some(_) | None => &[],
         };
         self.push_fault_events(events, record, known);
 
         match (has_episode, self.faults(record).is_empty()) {
-            (false, false) => self.open_episode(events, &name),
-            (true, true) => self.close_episode(events, &name, OutageKind::of(known)),
+            (false, false) => self.open_episode(events, name),
+            (true, true) => self.close_episode(events, name, OutageKind::of(known)),
             (false, true) | (true, false) => {}
         }
     }
@@ -50,9 +50,7 @@ impl ClusterState {
         // being left for its fault reports none as soon as it has released the failing part.
         let state = self.nodes.get(&node).and_then(|home| home.holding_of(record)).map(|it| &it.state);
         let needs_time = matches!(state, Some(ServiceState::Failed { .. } | ServiceState::Stopping { .. }));
-        let is_left_for_fault = self
-            .plan_of_node(&node)
-            .is_some_and(|it| it.decision.from == node && it.decision.fault.is_some());
+        let is_left_for_fault = self.plan_of_instance(name).is_some_and(|it| it.decision.from == node && it.decision.fault.is_some());
         if needs_time && !is_left_for_fault {
             self.allow_recovery(name, kind);
         }
@@ -60,8 +58,8 @@ impl ClusterState {
         if let Some(record) = self.known_instance_mut(name) {
             record.dependencies.episode = None;
         }
-        if let Some(home) = self.nodes.get_mut(&node).filter(|it| !matches!(it.verdict, Verdict::Failed(_))) {
-            home.withheld = None;
+        if self.nodes.get(&node).is_some_and(|it| !matches!(it.verdict, Verdict::Failed(_))) {
+            self.set_withheld(&node, Some(name), None);
             self.end_bare_approval(events, name, "its node no longer reports a fault");
         }
     }
@@ -93,14 +91,11 @@ impl ClusterState {
         }
     }
 
-    /// Draws the consequences of a change in the node's report, for its own instance and for those that it tests.
+    /// Draws the consequences of a change in the node's report, for its own instances and for those that it tests.
     pub(super) fn review_faults_at(&mut self, events: &mut Events, node: &NodeId) -> Result<(), Rejected> {
-        let own = self
-            .instances
-            .on(node)
-            .filter(|it| it.dependencies.is_open() || self.plan_of_node(node).is_some());
+        let own = self.residents(node).filter(|it| it.dependencies.is_open() || self.plan_in_the_way(it).is_some());
         let tested = self.instances.tagged(Tag::TestedOn(node.clone()));
-        let names = own.into_iter().chain(tested).map(|it| it.instance.name.clone());
+        let names = own.chain(tested).map(|it| it.instance.name.clone());
 
         for name in Vec::from_iter(names) {
             self.end_retest(&name, node);
@@ -185,13 +180,13 @@ impl ClusterState {
     pub(in crate::apply) fn set_testers(
         &mut self,
         events: &mut Events,
-        (node, token): (&NodeId, LogIndex),
+        (node, name, token): (&NodeId, Option<&InstanceId>, LogIndex),
         spares: &BTreeSet<NodeId>,
         is_late: bool,
     ) -> Result<(), Rejected> {
         let is_current =
             |it: &&InstanceRecord| it.dependencies.episode.as_ref().is_some_and(|it| it.token == token);
-        let Some(record) = self.instances.on(node).filter(is_current) else { return Ok(()) };
+        let Some(record) = self.resident(node, name).filter(is_current) else { return Ok(()) };
         let (name, kind) = (record.instance.name.clone(), OutageKind::of(self.faults(record)));
 
         let spares = BTreeSet::from_iter(spares.iter().take(TESTERS_MAX).cloned());
@@ -223,8 +218,9 @@ impl ClusterState {
         &mut self,
         events: &mut Events,
         node: &NodeId,
+        name: Option<&InstanceId>,
     ) -> Result<(), Rejected> {
-        let Some(name) = self.instances.on(node).map(|it| it.instance.name.clone()) else { return Ok(()) };
+        let Some(name) = self.resident(node, name).map(|it| it.instance.name.clone()) else { return Ok(()) };
         if let Some(record) = self.known_instance_mut(&name) {
             record.dependencies.recovery = None;
         }

@@ -1,5 +1,6 @@
 //! Records what a node may still hold after its instance was changed or deleted (`state/holders/leftovers.rs`).
 
+use vocabulary::InstanceId;
 use crate::apply::instance_key;
 use crate::model::Rejected;
 use crate::state::holders::leftovers::held_by;
@@ -7,7 +8,7 @@ use crate::state::{ClusterState, NodeRecord, NodeState};
 use core::net::IpAddr;
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use vocabulary::{Holding, Instance, LogIndex, NodeId, Volume};
+use vocabulary::{Instance, LogIndex, NodeId, Volume};
 
 type Parts = (BTreeSet<Volume>, BTreeSet<IpAddr>);
 
@@ -16,7 +17,20 @@ impl NodeRecord {
     pub(in crate::apply) fn forget_holding(&mut self) {
         self.leftovers = None;
         if let Some(holder) = &mut self.holder {
-            holder.status.holding = None;
+            holder.status.set_holdings([]);
+            holder.more_times.clear();
+        }
+    }
+
+    /// Clears what the node has reported of one instance, which it is known not to hold.
+    pub(in crate::apply) fn forget_holding_of(&mut self, instance: &InstanceId) {
+        let Some(holder) = &mut self.holder else { return };
+        holder.status.retain_holdings(|it| it.instance != *instance);
+        holder.more_times.remove(instance);
+
+        let first = holder.status.holdings().next();
+        if let Some(times) = first.and_then(|it| holder.more_times.remove(&it.instance)) {
+            (holder.since, holder.escalates_at) = (times.since, times.escalates_at);
         }
     }
 }
@@ -28,19 +42,21 @@ impl ClusterState {
         self.add_leftovers(node, parts(old), since);
     }
 
-    /// Records volumes and addresses that the node reports but its instance does not have. Skips a fenced node: its fence proof covers them.
+    /// Records volumes and addresses that the node reports but its instances do not have. Skips a fenced node: its fence proof covers them.
     pub(in crate::apply) fn note_foreign_parts(&mut self, node: &NodeId, since: LogIndex) {
         let in_service =
             |record: &&NodeRecord| matches!(record.state, NodeState::Spare | NodeState::Active { .. });
         let Some(record) = self.nodes.get(node).filter(in_service) else { return };
-        let Some(Holding { volumes, addresses, .. }) = record.holding() else { return };
-        self.add_leftovers(node, (volumes.clone(), addresses.clone()), since);
+
+        let volumes = record.holdings().flat_map(|it| &it.volumes).cloned().collect();
+        let addresses = record.holdings().flat_map(|it| &it.addresses).copied().collect();
+        self.add_leftovers(node, (volumes, addresses), since);
     }
 
-    fn add_leftovers(&mut self, node: &NodeId, (volumes, addresses): Parts, since: LogIndex) {
-        let (own_volumes, own_addresses) =
-            self.instance_on(node).map(|it| parts(&it.instance)).unwrap_or_default();
-        let (volumes, addresses) = (&volumes - &own_volumes, &addresses - &own_addresses);
+    fn add_leftovers(&mut self, node: &NodeId, (mut volumes, mut addresses): Parts, since: LogIndex) {
+        for (own_volumes, own_addresses) in self.residents(node).map(|it| parts(&it.instance)) {
+            (volumes, addresses) = (&volumes - &own_volumes, &addresses - &own_addresses);
+        }
         if volumes.is_empty() && addresses.is_empty() {
             return;
         }

@@ -4,7 +4,7 @@ use crate::apply::events::{Events, about_instance, about_node};
 use crate::event::EventKind;
 use crate::model::{Decision, Phase, Plan, Rejected};
 use crate::state::{
-    ClusterState, InstanceRecord, NodeRecord, NodeState, OwnCopy, PeerCopy, PeerState, Replication,
+    ClusterState, InstanceRecord, NodeRecord, OwnCopy, PeerCopy, PeerState, Replication,
 };
 use std::collections::BTreeMap;
 use vocabulary::*;
@@ -52,7 +52,7 @@ impl ClusterState {
             let (instance, node) = (record.instance.name.clone(), record.node.clone());
             return Err(WriteAloneRefusal::OtherNode { instance, node });
         }
-        let may_write = if request.is_primary { self.may_keep_writing(node) } else { !self.is_leaving(node) };
+        let may_write = if request.is_primary { self.may_keep_writing(record) } else { !self.is_leaving(record) };
         if !may_write {
             return Err(WriteAloneRefusal::Leaving);
         }
@@ -71,26 +71,28 @@ impl ClusterState {
     }
 
     /// Whether the instance's node, if it is primary, gets the permission when it loses its peer.
-    fn may_keep_writing(&self, node: &NodeId) -> bool {
-        !self.is_leaving(node) || self.is_releasing(node)
+    fn may_keep_writing(&self, record: &InstanceRecord) -> bool {
+        !self.is_leaving(record) || self.is_releasing(record)
     }
 
-    /// True once a failover from the node is decided, or the node is fenced, unless it has got its instance back since.
-    fn is_leaving(&self, node: &NodeId) -> bool {
-        let is_active = self.nodes.get(node).is_some_and(|it| matches!(it.state, NodeState::Active { .. }));
+    /// True once the instance's failover is decided, or its node is fenced, unless that has got the instance back since.
+    fn is_leaving(&self, record: &InstanceRecord) -> bool {
+        let is_in_service = self.nodes.get(&record.node).is_some_and(NodeRecord::is_in_service);
         let leaves = |plan: &Plan| {
             let is_back = plan.decision.is_resumption() && !plan.phase.is_before_proof();
-            plan.decision.from == *node && !is_back
+            plan.decision.from == record.node && !is_back
         };
-        !is_active || self.plan_of_node(node).is_some_and(leaves)
+        !is_in_service || self.plan_in_the_way(record).is_some_and(leaves)
     }
 
     /// True while a planned move waits for the node to release its instance. The node must finish its writes for that, with or without
     /// its peer. If it does so without, the spare's copy is unproven ([`Replication::swap_copies`]).
-    fn is_releasing(&self, node: &NodeId) -> bool {
-        self.plan_of_node(node).is_some_and(|plan| {
+    fn is_releasing(&self, record: &InstanceRecord) -> bool {
+        let is_in_service = self.nodes.get(&record.node).is_some_and(NodeRecord::is_in_service);
+
+        self.plan_in_the_way(record).is_some_and(|plan| {
             let is_before_fence = matches!(plan.phase, Phase::Reserved | Phase::Stopping);
-            plan.decision.from == *node && plan.decision.shutdown.is_some() && is_before_fence
+            plan.decision.from == record.node && plan.decision.shutdown.is_some() && is_before_fence && is_in_service
         })
     }
 
@@ -102,7 +104,8 @@ impl ClusterState {
         request: &WriteAloneRequest,
     ) -> Result<(), Rejected> {
         self.check_write_alone(node, request)?;
-        let Some(record) = self.instance_on(node) else { return Ok(()) };
+        let has_resource = |it: &&InstanceRecord| it.replications.values().any(|it| it.location.resource == request.resource);
+        let Some(record) = self.residents(node).find(has_resource) else { return Ok(()) };
 
         let name = record.instance.name.clone();
         for (volume, old) in record.replications.clone() {
@@ -160,7 +163,7 @@ impl ClusterState {
         }
 
         // A primary that waits for a permission which it will never get acknowledges nothing.
-        self.may_keep_writing(&record.node).then(|| old.clone().with_peer_behind(at))
+        self.may_keep_writing(record).then(|| old.clone().with_peer_behind(at))
     }
 
     /// The volume's new record, if the instance's node has read both copies as in sync after the newest permission.
@@ -207,7 +210,7 @@ impl ClusterState {
             replica.is_connected() && replica.disk == ReplicaDisk::UpToDate && has_same_data
         };
 
-        let mut spares = self.nodes.spares().filter(|it| it.has_current_report());
+        let mut spares = self.possible_spares().filter(|it| it.is_spare_for(record) && it.has_current_report());
         spares.find(|spare| spare.replica(&record.instance.name, volume).is_some_and(is_peer))
     }
 

@@ -12,7 +12,7 @@ impl ClusterState {
     /// renews its instance's key itself.
     pub(in crate::apply) fn renew_reservation_keys(&mut self, index: LogIndex) {
         let mounting = self.instances.values().filter(|it| it.instance.has_held_volumes());
-        let idle = mounting.filter(|it| self.plan_of_node(&it.node).is_none());
+        let idle = mounting.filter(|it| self.plan_in_the_way(it).is_none());
         for name in Vec::from_iter(idle.map(|it| it.instance.name.clone())) {
             self.instances.get_mut(&name).into_iter().for_each(|it| it.renew_reservation_key(index));
         }

@@ -8,9 +8,10 @@ use std::collections::BTreeMap;
 use vocabulary::*;
 
 impl ClusterState {
-    /// Called after each report of the node.
-    pub(super) fn note_run(&mut self, node: &NodeId, at: Wall) {
-        let Some((record, home)) = self.instances.on(node).zip(self.nodes.get(node)) else { return };
+    /// Called after each report of the instance's node.
+    pub(super) fn note_run(&mut self, name: &InstanceId, at: Wall) {
+        let Some(record) = self.known_instance(name) else { return };
+        let (node, Some(home)) = (&record.node, self.home_of(record)) else { return };
         if !self.level.has(LevelRule::RunHistory) {
             return;
         }
@@ -24,7 +25,7 @@ impl ClusterState {
         }
 
         // After an outage that others had too, a failure says nothing about the node.
-        let has_used_up_restarts = home.has_failed_service() && home.is_supervised();
+        let has_used_up_restarts = home.has_failed_service(record) && home.is_supervised();
         let cannot_start = runs.stage == RunStage::Unstarted || has_used_up_restarts;
         if cannot_start
             && !record.dependencies.is_open()
@@ -40,11 +41,12 @@ impl ClusterState {
         runs.last_ran.retain(|it, _| self.nodes.contains_key(it));
         runs.failed_starts.retain(|it, _| self.nodes.contains_key(it));
 
-        let name = record.instance.name.clone();
-        if runs != record.runs
-            && let Some(record) = self.instances.get_mut(&name)
+        let has_returned = record.stays_away.is_some() && record.away_from().is_none() && runs.stage == RunStage::Running;
+        if (runs != record.runs || has_returned)
+            && let Some(record) = self.instances.get_mut(name)
         {
             record.runs = runs;
+            record.stays_away.take_if(|_| has_returned);
         }
     }
 

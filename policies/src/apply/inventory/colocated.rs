@@ -13,7 +13,7 @@ impl ClusterState {
         let mut nodes = BTreeMap::new();
         for (name, record) in &self.nodes {
             let Some(member) = record.node.member else { continue };
-            let why = match (nodes.insert(member, name), self.instance_on(name).map(|it| &it.instance)) {
+            let why = match (nodes.insert(member, name), self.any_resident(name).map(|it| &it.instance)) {
                 (Some(other), _) => format!(
                     "member {} already runs on {other}; remove `member` from one of the two",
                     member.0

@@ -55,7 +55,7 @@ impl ClusterState {
                 return in_use(format!("it runs {instance}; move or delete that instance first"));
             }
             NodeState::Quarantined { .. } => {
-                return in_use(match self.instance_on(name) {
+                return in_use(match self.any_resident(name) {
                     Some(record) => format!(
                         "{} is still assigned to it; move or delete that instance first",
                         record.instance.name
@@ -81,6 +81,9 @@ impl ClusterState {
                  `systemctl status ha-agent-hold` there. If the server is dead, run `hactl fence {name}`"
             ));
         }
+        if let Some(record) = self.instances.values().find(|it| it.instance.home.as_ref() == Some(name)) {
+            return in_use(format!("it is the home of {}; give that instance another, or none", record.instance.name));
+        }
         self.nodes.remove(name);
         Ok(())
     }
@@ -95,11 +98,14 @@ impl ClusterState {
     ) -> Result<(NodeId, String), Rejected> {
         let known = self.instances.get(name).ok_or_else(|| not_found("instance", name))?;
         let (node, epoch, old) = (known.node.clone(), known.epoch, known.instance.clone());
+        self.set_withheld(&node, Some(name), None);
+        self.drop_approval(&node, Some(name));
+
+        let has_neighbours = self.occupants(&node).any(|it| it.instance.name != *name);
         let record = self.node_mut(&node)?;
-        record.withheld = None;
-        record.approved = None;
         record.http_failing = None;
         let freed = match record.state {
+            NodeState::Active { .. } if has_neighbours => format!("{node} stops {name}, and keeps its other instances"),
             NodeState::Active { .. } if old.is_held() => {
                 record.cordoned = true;
                 record.state = NodeState::Cleaning { plan: None, order, proof: None };
@@ -124,8 +130,20 @@ impl ClusterState {
         };
         self.epochs_gone = self.epochs_gone.max(epoch);
         self.instances.remove(name);
+        self.refresh_node(&node);
+        self.forget_apart_from(name);
         self.note_removed_parts(&node, &old, index);
         Ok((node, freed))
+    }
+
+    /// Keeps an export valid, and the next instance of this name free of the rule.
+    fn forget_apart_from(&mut self, deleted: &InstanceId) {
+        let naming = self.instances.values().filter(|it| it.instance.apart_from.contains(deleted));
+        for name in Vec::from_iter(naming.map(|it| it.instance.name.clone())) {
+            if let Some(record) = self.known_instance_mut(&name) {
+                std::sync::Arc::make_mut(&mut record.instance).apart_from.remove(deleted);
+            }
+        }
     }
 
     fn delete_provider(&mut self, name: &ProviderId) -> Result<(), Rejected> {

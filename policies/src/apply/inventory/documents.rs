@@ -86,6 +86,7 @@ impl ClusterState {
                 self.note_key_known(&instance);
             }
         }
+        documents.instances.iter().try_for_each(|it| self.check_placement_keys(it))?;
         self.check_claims()?;
         self.check_members()?;
         self.check_services()?;
@@ -124,6 +125,7 @@ impl ClusterState {
         checked_later: &BTreeSet<&InstanceId>,
     ) -> Result<(), Rejected> {
         check_node(node)?;
+        self.check_room(node)?;
         for port in &node.ports {
             if !self.providers.contains_key(&port.provider) {
                 return Err(not_found("provider", &port.provider));
@@ -132,12 +134,11 @@ impl ClusterState {
         self.check_standby(node)?;
         self.check_addresses_stay(node)?;
         self.check_clouds(node)?;
-        let known = self.nodes.get(&node.name).zip(self.plan_of_node(&node.name));
-        let is_in_failover = known.is_some();
-        if let Some(why) = known.and_then(|(old, plan)| self.node_change_blocker(plan, &old.node, node)) {
+        let (known, is_in_failover) = (self.nodes.get(&node.name), self.plan_of_node(&node.name).is_some());
+        if let Some(why) = self.plans_of_node(&node.name).find_map(|plan| self.node_change_blocker(plan, &known?.node, node)) {
             return Err(Rejected::InUse { what: format!("node/{}", node.name), why });
         }
-        let unchanged = self.instance_on(&node.name).filter(|it| !checked_later.contains(&it.instance.name));
+        let unchanged = self.any_resident(&node.name).filter(|it| !checked_later.contains(&it.instance.name));
         let networks = unchanged.map_or(&[][..], |record| &record.instance.networks);
         let bad = |why| Err(Rejected::BadValue { what: format!("node/{}", node.name), why });
         if node.ports.len() < networks.len() {
@@ -154,7 +155,8 @@ impl ClusterState {
             if record.node.agent_key != node.agent_key {
                 (record.agent_name, record.key_known_to) = (None, BTreeSet::new());
             }
-            if record.node != *node && !is_in_failover {
+            let has_only_new_room = *record.node == Node { instances_max: record.node.instances_max, ..Node::clone(node) };
+            if !has_only_new_room && !is_in_failover {
                 record.check_no_drill()?;
                 // The node's addresses may have changed, so earlier observations no longer apply.
                 record.verdict = Verdict::Unknown;
@@ -238,7 +240,7 @@ impl ClusterState {
         let what = format!("instance/{}", instance.name);
         let bad = |why: String| Rejected::BadValue { what: what.clone(), why };
         let tables = [&instance.needs, &instance.labels].map(BTreeMap::len);
-        let lists = [instance.volumes.len(), instance.networks.len()];
+        let lists = [instance.volumes.len(), instance.networks.len(), instance.apart_from.len()];
         let vlans = || instance.networks.iter().filter_map(Network::vlans);
         let tagged = vlans().map(|vlans| vlans.tagged.len());
         if tables.into_iter().chain(lists).chain(tagged).any(|length| length > LIST_MAX) {
@@ -291,9 +293,8 @@ impl ClusterState {
         }
         node.check_no_drill()?;
         let is_active = matches!(node.state, NodeState::Active { .. });
-        if known.is_none() && node.state != NodeState::Spare {
-            let (node, found) = (instance.node.clone(), node.state.to_string());
-            return Err(Rejected::WrongState { node, found, wanted: "spare".to_owned() });
+        if known.is_none() {
+            self.check_takes_new_instance(node)?;
         }
         if let Some(why) = node.needs_new_key(instance).filter(|_| known.is_none()) {
             return Err(bad(format!("{}: {why}", node.node.name)));
@@ -311,10 +312,14 @@ impl ClusterState {
         if let Some(record) = self.instances.get_mut(&instance.name) {
             let new = with_disk(instance, record.instance.disk.clone());
             let (old, node) = (std::mem::replace(&mut record.instance, new), record.node.clone());
+            if old.home != instance.home {
+                record.stays_away = None;
+            }
             // A failover renews the key itself, and counts on the old one until then.
             if old.volumes != instance.volumes && is_active {
                 record.renew_reservation_key(index);
             }
+            self.instances.index_touched();
             self.note_removed_parts(&node, &old, index);
             return Ok(());
         }
@@ -322,9 +327,6 @@ impl ClusterState {
         let max = u64::MAX;
         let too_many = || Rejected::TooMany { what: "placements of all instances".to_owned(), now: max, max };
         let epoch = Epoch(self.epochs_gone.0.checked_add(1).ok_or_else(too_many)?);
-        if let Some(record) = self.nodes.get_mut(&instance.node) {
-            record.state = NodeState::Active { instance: instance.name.clone() };
-        }
         let mut record = InstanceRecord {
             instance: with_disk(instance, None),
             node: instance.node.clone(),
@@ -344,9 +346,16 @@ impl ClusterState {
             replications: Default::default(),
             runs: Default::default(),
             differences: Default::default(),
+            withheld: None,
+            approval: None,
+            stays_away: None,
         };
         record.renew_reservation_key(index);
         self.instances.insert(instance.name.clone(), record);
+
+        // Otherwise each lookup would examine all instances that these documents have added.
+        self.instances.index_touched();
+        self.refresh_node(&instance.node);
         self.note_running(&instance.node);
         Ok(())
     }

@@ -36,6 +36,12 @@ impl ClusterState {
         self.nodes.insert(name.clone(), record);
         for record in self.instances.values_mut() {
             rename(&mut record.node);
+            if record.node == *name {
+                record.withheld = None;
+            }
+            if record.instance.home.as_ref() == Some(old) {
+                Arc::make_mut(&mut record.instance).home = Some(name.clone());
+            }
             record.dependencies.rename_node(old, name);
             record.runs.rename_node(old, name);
             if let Some(since) = record.differences.patching_since.remove(old) {

@@ -1,5 +1,6 @@
 //! Validates held instances and shared volumes for `hactl apply`.
 
+use crate::state::InstanceRecord;
 use super::checks::validate_checks;
 use crate::apply::{instance_key, node_key};
 use crate::model::Rejected;
@@ -215,7 +216,8 @@ impl ClusterState {
             }
             let volume = Volume { provider: new.name.clone(), volume: name.clone() };
             if let Some(record) = self.nodes.values().find(|it| it.has_mounted(&volume)) {
-                let user = self.instance_on(&record.node.name).map(|it| &it.instance.name);
+                let mounts_it = |it: &&InstanceRecord| record.holding_for(it).is_some_and(|it| it.volumes.contains(&volume));
+                let user = self.residents(&record.node.name).find(mounts_it).map(|it| &it.instance.name);
                 let is_given_up = record.leftovers.as_ref().is_some_and(|it| it.volumes.contains(&volume))
                     || instances.iter().any(|it| Some(&it.name) == user && !it.volumes.contains(&volume));
                 let next = match now {
@@ -240,8 +242,8 @@ impl ClusterState {
 
 impl NodeRecord {
     fn has_mounted(&self, volume: &Volume) -> bool {
-        let holding = self.holding().filter(|it| it.reached >= Some(Milestone::Mounted));
-        holding.is_some_and(|it| it.volumes.contains(volume))
+        let mut holdings = self.holdings().filter(|it| it.reached >= Some(Milestone::Mounted));
+        holdings.any(|it| it.volumes.contains(volume))
             || self.leftovers.as_ref().is_some_and(|it| it.volumes.contains(volume))
     }
 }

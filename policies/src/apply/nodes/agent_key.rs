@@ -18,7 +18,7 @@ impl ClusterState {
             | NodeState::Reserved { .. }
             | NodeState::Active { .. }
             | NodeState::Fencing { .. }
-            | NodeState::Cleaning { .. } => self.instance_on(&record.node.name),
+            | NodeState::Cleaning { .. } => self.any_resident(&record.node.name),
         };
         let known = |it: &NodeRecord| Some((it.node.name.clone(), instance_of(it)?.instance.tenant.clone()?));
         for (node, project) in Vec::from_iter(self.nodes.values().filter_map(known)) {

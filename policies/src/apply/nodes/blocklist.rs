@@ -22,7 +22,7 @@ impl ClusterState {
             && intent.end.is_none()
             && has_blocklist(&self.providers, provider)
         {
-            let by_holder = self.instance_on(node).is_some_and(|it| it.instance.is_held());
+            let by_holder = self.any_resident(node).is_some_and(|it| it.instance.is_held());
             let Some(record) = self.known_node_mut(node) else { return };
             let entry = record.blocklisted.get_or_insert_default();
             entry.providers.insert(provider.clone());

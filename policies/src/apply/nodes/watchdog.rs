@@ -71,7 +71,7 @@ impl ClusterState {
 
     /// What a reset of this spare would interrupt.
     fn harm_of_reset(&self, spare: &NodeRecord) -> Option<String> {
-        let used = spare.holding().map(|it| &it.instance).or_else(|| Some(spare.strays().next()?.0));
+        let used = spare.holdings().next().map(|it| &it.instance).or_else(|| Some(spare.strays().next()?.0));
         if let Some(instance) = used {
             return Some(format!("it still uses a part of {instance}; free that first"));
         }

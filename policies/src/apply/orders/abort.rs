@@ -57,16 +57,26 @@ impl ClusterState {
         let node = plan.decision.spare.as_ref().filter(|_| plan.phase >= Phase::Moving);
         let node = node.unwrap_or(&plan.decision.from).clone();
         let instance = self.carried(plan).map(|record| record.instance.name.clone());
+        let stopped = Vec::from_iter(self.isolated_by(plan).into_iter().map(|it| it.name.clone()));
         let (about, earlier) = (about_plan(plan), self.node(&node)?.proof().cloned());
+
+        // A quarantine would stop the neighbours too (R11). The instance stays on their node, so no other gets its parts.
+        let keeps_running = plan.decision.instance.is_some() && !self.neighbours_in_the_way(&node, instance.as_ref()).is_empty();
         self.end_unfinished(events, id)?;
         // While the state is unverified, leave the node and the instance alone, because the state may be wrong about them. `hactl verify`
         // compares them with the servers.
         let mut text = format!("{by} aborted failover {id}: {reason}");
         if self.unverified().is_none() {
-            let proof = earlier.unwrap_or_else(|| FenceProof::aborted(by));
-            self.quarantine(events, &node, id, proof)?;
-            text = format!("{text}; {node} is quarantined");
-            if let Some(record) = instance.as_ref().and_then(|name| self.known_instance_mut(name)) {
+            if keeps_running {
+                text = format!("{text}; {node} stays on for its other instances");
+            } else {
+                let proof = earlier.unwrap_or_else(|| FenceProof::aborted(by));
+                self.quarantine(events, &node, id, proof)?;
+                text = format!("{text}; {node} is quarantined");
+            }
+
+            for name in &stopped {
+                let Some(record) = self.known_instance_mut(name) else { continue };
                 record.pause = Some(Order { pause: Some(Pause::ShutDown), ..order.clone() });
                 text =
                     format!("{text}, and {} is stopped until `hactl instance start`", record.instance.name);
@@ -119,25 +129,29 @@ impl ClusterState {
         let plan = self.plan_mut(id)?;
         enter(plan, phase, events.at);
         plan.stuck = None;
-        if let Some(record) = spare.and_then(|spare| self.known_node_mut(&spare))
-            && record.state == (NodeState::Reserved { plan: id })
-        {
-            record.state = NodeState::Spare;
+        if let Some(spare) = &spare {
+            self.refresh_node(spare);
         }
         if is_moved && let Some(record) = instance.as_ref().and_then(|it| self.known_instance_mut(it)) {
             record.evacuate = None;
         }
+        self.set_withheld(&from, instance.as_ref().filter(|_| is_moved), None);
+
+        // The fence goes on for the node's other failovers.
+        if self.plans_leaving(&from).any(|plan| plan.may_stop(&from) && plan.phase != Phase::Stopping) {
+            return Ok(());
+        }
+
         let record = self.node_mut(&from)?;
         // If the instance has already left the old node, keep the operator's order to fence that node. After a clean move, the fence needs a
         // separate failover.
         record.fence_order.take_if(|_| !has_left);
-        (record.confirmed_off, record.withheld) = (None, None);
+        record.confirmed_off = None;
         if let NodeState::Fencing { earlier, .. } = &record.state {
-            record.state = match (earlier.clone(), instance) {
-                (Some(proof), _) => NodeState::Quarantined { plan: id, proof, unclean: None },
-                (None, Some(instance)) => NodeState::Active { instance },
-                (None, None) => NodeState::Spare,
-            };
+            match earlier.clone() {
+                Some(proof) => record.state = NodeState::Quarantined { plan: id, proof, unclean: None },
+                None => self.return_to_service(&from),
+            }
         }
         Ok(())
     }

@@ -1,5 +1,6 @@
 //! An operator's approval of a failover, or of the data loss that it causes.
 
+use crate::state::Approval;
 use crate::apply::events::{Events, about_instance, about_node};
 use crate::apply::instance_key;
 use crate::event::EventKind;
@@ -32,16 +33,18 @@ impl ClusterState {
 
         // A data loss can be approved whatever the verdict, because a move that an operator ordered also waits for this approval.
         let awaits_data_loss =
-            obstacle.is_some() && home.withheld.as_ref().is_some_and(Waiting::is_data_loss);
-        let is_awaited = home.has_failure_to_approve() || awaits_data_loss;
+            obstacle.is_some() && self.withheld(record).is_some_and(Waiting::is_data_loss);
+        let is_awaited = home.has_failure_to_approve(record) || awaits_data_loss;
         if !is_awaited || (needs_terms && terms.is_none()) {
             let (found, wanted) = (format!("judged {}", home.verdict), "failed".to_owned());
             return Err(Rejected::WrongState { node, found, wanted });
         }
 
         let (by, reason) = (order.by.clone(), order.reason.clone());
-        let home = self.node_mut(&node)?;
-        (home.approved, home.approval_terms) = (Some(order), terms.map(Box::new));
+        match terms {
+            Some(terms) => self.set_approval(name, Some(Approval { order, terms })),
+            None => self.node_mut(&node)?.approved = Some(order),
+        }
 
         let about = [about_instance(name), about_node(&node)];
         let text = format!("{by} approved the failover of {name} from {node}: {reason}");
@@ -49,33 +52,37 @@ impl ClusterState {
         Ok(())
     }
 
+    fn set_approval(&mut self, name: &InstanceId, approval: Option<Approval>) {
+        let Some(record) = self.known_instance_mut(name) else { return };
+        record.approval = approval.map(Box::new);
+
+        let node = record.node.clone();
+        self.refresh_node(&node);
+    }
+
     /// Runs after every entry. An approval that no longer counts must not count again if the facts return to what they were.
     pub(in crate::apply) fn end_outdated_approvals(&mut self, events: &mut Events) {
-        let outdated = self.nodes.tagged(Tag::ApprovalTerms).filter_map(|home| {
-            let why = match self.instances.on(&home.node.name) {
-                Some(record) if home.approved.is_some() => self.broken_term(record, home)?,
-                Some(_) | None => "it has been used".to_owned(),
-            };
-            Some((home.node.name.clone(), why))
+        let outdated = self.instances.tagged(Tag::Approved).filter_map(|record| {
+            Some((record.instance.name.clone(), self.broken_term(record, self.home_of(record)?)?))
         });
 
-        for (node, why) in Vec::from_iter(outdated) {
-            self.end_approval_on(events, &node, &why);
+        for (name, why) in Vec::from_iter(outdated) {
+            self.end_approval(events, &name, &why);
         }
     }
 
-    /// Gives each approval of a lower cluster level the terms under which it counts now.
+    /// Moves each approval of a lower cluster level to its instance, with the terms under which it counts now.
     pub(in crate::apply) fn add_terms_to_approvals(&mut self, events: &mut Events) {
-        let approved = self.nodes.values().filter(|home| home.approved.is_some()).map(|home| {
-            let record = self.instances.on(&home.node.name);
-            (home.node.name.clone(), record.and_then(|record| self.approval_terms(record, home)))
-        });
+        let approved = self.nodes.values().filter_map(|home| Some((home.node.name.clone(), home.approved.clone()?)));
 
-        for (node, terms) in Vec::from_iter(approved) {
-            match (terms, self.known_node_mut(&node)) {
-                (Some(terms), Some(home)) => home.approval_terms = Some(Box::new(terms)),
-                (None, _) | (_, None) => self.end_approval_on(events, &node, "no failover waits for it"),
+        for (node, order) in Vec::from_iter(approved) {
+            let record = self.any_resident(&node).zip(self.known_node(&node));
+            match record.map(|(record, home)| (record.instance.name.clone(), self.approval_terms(record, home))) {
+                Some((name, Some(terms))) => self.set_approval(&name, Some(Approval { order, terms })),
+                Some((name, None)) => push_approval_ended(events, &name, &node, "no failover waits for it"),
+                None => {}
             }
+            self.refresh_node(&node);
         }
     }
 
@@ -93,23 +100,38 @@ impl ClusterState {
     }
 
     /// Ends an approval whatever its terms: an operator has ordered something else, or the records that it rests on may be out of date.
+    /// Every unused approval ends here, unless its instance is deleted or adopted.
     pub(in crate::apply) fn end_approval(&mut self, events: &mut Events, name: &InstanceId, why: &str) {
-        if let Some(node) = self.known_instance(name).map(|record| record.node.clone()) {
-            self.end_approval_on(events, &node, why);
+        let Some(record) = self.known_instance(name) else { return };
+        let node = record.node.clone();
+        let is_on_node = !self.level.has(LevelRule::ApprovalTerms) && self.home_of(record).is_some_and(|it| it.approved.is_some());
+
+        if record.approval.is_some() || is_on_node {
+            self.drop_approval(&node, Some(name));
+            push_approval_ended(events, name, &node, why);
         }
     }
 
-    /// Ends the node's approval, if it has one. Every unused approval ends here, unless its instance is deleted or adopted.
+    /// The same for all instances of the node.
     pub(in crate::apply) fn end_approval_on(&mut self, events: &mut Events, node: &NodeId, why: &str) {
-        let Some(home) = self.known_node_mut(node) else { return };
-        home.approval_terms = None;
-        if home.approved.take().is_none() {
-            return;
+        for name in self.resident_names(node) {
+            self.end_approval(events, &name, why);
         }
-        let Some(name) = self.instance_on(node).map(|record| &record.instance.name) else { return };
-
-        let about = [about_instance(name), about_node(node)];
-        let text = format!("the approval to fail over {name} from {node} has ended: {why}");
-        events.push(&about, EventKind::ApprovalEnded { instance: name.clone(), node: node.clone() }, text);
+        self.drop_approval(node, None);
     }
+
+    /// Removes the approval of one of the node's instances without an event.
+    pub(in crate::apply) fn drop_approval(&mut self, node: &NodeId, name: Option<&InstanceId>) {
+        if !self.level.has(LevelRule::ApprovalTerms) {
+            self.known_node_mut(node).into_iter().for_each(|it| it.approved = None);
+        } else if let Some(name) = name {
+            self.set_approval(name, None);
+        }
+    }
+}
+
+fn push_approval_ended(events: &mut Events, name: &InstanceId, node: &NodeId, why: &str) {
+    let about = [about_instance(name), about_node(node)];
+    let text = format!("the approval to fail over {name} from {node} has ended: {why}");
+    events.push(&about, EventKind::ApprovalEnded { instance: name.clone(), node: node.clone() }, text);
 }

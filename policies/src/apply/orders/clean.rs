@@ -31,11 +31,11 @@ impl ClusterState {
             return Err(wrong_state(record, "unblocked at its storage"));
         }
 
-        record.state = NodeState::Spare;
         record.verdict = Verdict::Unknown;
         record.withheld = None;
         record.old_disk = None;
         record.awaits_power_on = record.node.member.is_some() || is_unattended;
+        self.return_to_service(node);
 
         let kind = EventKind::NodeCleaned { node: node.clone() };
         events.push(&[about_node(node)], kind, format!("{node} is a spare again"));

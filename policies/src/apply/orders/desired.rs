@@ -1,11 +1,12 @@
 //! Stops and starts instances, by setting and ending their pause (`state/instance/pause.rs`).
 
+use crate::state::InstanceRecord;
 use crate::apply::events::{Events, about_instance, about_node};
 use crate::apply::{instance_key, not_found, wrong_state};
 use crate::event::{EventKind, RestartFailure};
 use crate::model::{Pause, PowerAction, Rejected};
 use crate::state::service_health::ServiceCondition;
-use crate::state::{ClusterState, NodeRecord, NodeState, Order};
+use crate::state::{ClusterState, NodeState, Order};
 use vocabulary::*;
 
 impl ClusterState {
@@ -73,7 +74,8 @@ impl ClusterState {
             return Err(error);
         }
 
-        self.node_mut(&node)?.withheld = None;
+        self.set_withheld(&node, Some(name), None);
+        self.drop_return_order(name);
         self.note_left_to_operator(&node, events.at);
 
         let held = self.instances.get(name).filter(|record| record.instance.is_held());
@@ -100,61 +102,73 @@ impl ClusterState {
             return Err(wrong_state(record, "the node of an instance"));
         };
         if self.level.has(LevelRule::InstancePause) {
-            return self.set_pause(events, &instance, pause, &order, None);
+            // A neighbour that was shut down before the power cut stays so.
+            let is_kept = |it: &InstanceRecord| record.is_shared() && pause == Pause::Starting && self.is_stopped(it);
+            let names = Vec::from_iter(self.residents(node).filter(|it| !is_kept(it)).map(|it| it.instance.name.clone()));
+            return names.iter().try_for_each(|name| self.set_pause(events, name, pause, &order, None));
         }
         push_pause_event(events, (&instance, node), pause, None, &order);
         self.node_mut(node)?.maintenance = Some(Order { pause: Some(pause), ..order });
         Ok(())
     }
 
-    /// Marks the node's instance as stopped if its start order expired while waiting for a failover, so that it does not start later.
+    /// Marks an instance of the node as stopped if its start order expired while waiting for a failover, so that it does not start later.
     /// Returns that instance.
-    pub(in crate::apply) fn stop_unstarted(&mut self, node: &NodeId, expired: &Order) -> Option<InstanceId> {
+    pub(in crate::apply) fn stop_unstarted(
+        &mut self,
+        node: &NodeId,
+        name: Option<&InstanceId>,
+        expired: &Order,
+    ) -> Option<InstanceId> {
+        let record = self.resident(node, name)?;
         let waits = self.level.has(LevelRule::InstancePause)
             && expired.is_start()
             && matches!(self.nodes.get(node)?.state, NodeState::Quarantined { .. })
-            && self.plan_of_node(node).is_none();
-        let name = self.instance_on(node).filter(|_| waits)?.instance.name.clone();
+            && self.plan_in_the_way(record).is_none();
+        let name = waits.then(|| record.instance.name.clone())?;
+
         let stop = Order::own("its start has expired", expired.until?);
         self.instances.get_mut(&name)?.pause = Some(Order { pause: Some(Pause::ShutDown), ..stop });
         Some(name)
     }
 
-    /// Removes the pause of the node's instance if `is_over` returns true for it.
+    /// Removes the pause of an instance of the node if `is_over` returns true for it.
     pub(in crate::apply) fn end_pause(
         &mut self,
         node: &NodeId,
+        name: Option<&InstanceId>,
         is_over: impl Fn(&Order) -> bool,
     ) -> Option<Order> {
         let is_it = |order: &mut Order| order.pause.is_some() && is_over(order);
-        let name = self.instance_on(node).filter(|it| it.pause.is_some()).map(|it| it.instance.name.clone());
+        let name = self.resident(node, name).filter(|it| it.pause.is_some()).map(|it| it.instance.name.clone());
         match name {
             Some(name) => self.instances.get_mut(&name)?.pause.take_if(is_it),
             None => self.nodes.get_mut(node)?.maintenance.take_if(is_it),
         }
     }
 
-    pub(in crate::apply) fn started(&mut self, events: &mut Events, node: &NodeId) -> Result<(), Rejected> {
-        if self.end_pause(node, |order| order.pause == Some(Pause::Starting)).is_none() {
+    pub(in crate::apply) fn started(&mut self, events: &mut Events, node: &NodeId, name: Option<&InstanceId>) -> Result<(), Rejected> {
+        if self.end_pause(node, name, |order| order.pause == Some(Pause::Starting)).is_none() {
             return Err(wrong_state(self.node(node)?, "starting"));
         }
-        let instance = self.instance_on(node).map(|record| &record.instance.name);
+        let instance = self.resident(node, name).map(|record| &record.instance.name);
         let about = Vec::from_iter(instance.map(about_instance).into_iter().chain([about_node(node)]));
         let kind = EventKind::Started { instance: instance.cloned(), node: node.clone() };
         events.push(&about, kind, format!("{node} is up, and its instance is protected again"));
         Ok(())
     }
 
-    /// Clears `is_new` once the node's instance is known to have run there, so that it may fail over.
+    /// Clears `is_new` of the instances that are known to have run on the node, so that they may fail over.
     pub(in crate::apply) fn note_running(&mut self, node: &NodeId) {
-        let Some(record) = self.instance_on(node).filter(|record| record.is_new) else { return };
-        let runs = |home: &NodeRecord| match record.instance.kind() {
+        let Some(home) = self.nodes.get(node) else { return };
+        let runs = |record: &&InstanceRecord| match record.instance.kind() {
             InstanceKind::Service => home.holding_of(record).is_some(),
             InstanceKind::System => home.is_seen_running(),
         };
-        let name = self.nodes.get(node).is_some_and(runs).then(|| record.instance.name.clone());
-        if let Some(record) = name.and_then(|name| self.known_instance_mut(&name)) {
-            record.is_new = false;
+
+        let seen = self.residents(node).filter(|it| it.is_new).filter(runs);
+        for name in Vec::from_iter(seen.map(|it| it.instance.name.clone())) {
+            self.known_instance_mut(&name).into_iter().for_each(|it| it.is_new = false);
         }
     }
 }

@@ -15,7 +15,7 @@ impl ClusterState {
         order: Order,
     ) -> Result<(), Rejected> {
         // Otherwise the release would power the node on right after this fence.
-        if self.instance_on(node).is_some_and(|record| record.is_to_resume()) {
+        if self.residents(node).any(|record| record.is_to_resume()) {
             self.withdraw(events, &Request::Release(node.clone()), &order)?;
         }
 
@@ -53,13 +53,15 @@ impl ClusterState {
         let is_being_fenced = self.plan_leaving(node).is_some();
         let is_quarantined = matches!(record.state, NodeState::Quarantined { .. });
         if is_being_fenced {
-            self.node_mut(node)?.confirmed_off = Some(order);
+            // It counts only for the failovers that run now.
+            let id = self.level.has(LevelRule::SharedNodes).then_some(events.index);
+            self.node_mut(node)?.confirmed_off = Some(Order { id, ..order });
         } else if is_quarantined && record.may_write_if_unblocked() {
             self.node_mut(node)?.note_unmapped();
         } else if record.awaits_holder_confirmed_off() {
             self.node_mut(node)?.forget_bound_holder();
         } else {
-            let next = self.instance_on(node).map(|it| {
+            let next = self.any_resident(node).map(|it| {
                 format!("; confirm once its failover has begun (see `hactl explain {}`)", it.instance.name)
             });
             return Err(wrong_state(record, &format!("being fenced{}", next.unwrap_or_default())));
@@ -77,12 +79,13 @@ impl ClusterState {
         order: Order,
     ) -> Result<(), Rejected> {
         let in_use = |why| Err(Rejected::InUse { what: node_key(node), why });
-        if let Some(record) = self.instance_on(node) {
-            let name = record.instance.name.clone();
-            return match self.resumption_obstacle(record) {
-                Some(why) => in_use(format!("{name} is still assigned to it; {why}")),
-                None => self.release_with_instance(events, node, name, order),
-            };
+        if let Some((record, why)) = self.residents(node).find_map(|it| Some((it, self.resumption_obstacle(it)?))) {
+            return in_use(format!("{} is still assigned to it; {why}", record.instance.name));
+        }
+
+        let residents = self.resident_names(node);
+        if !residents.is_empty() {
+            return residents.into_iter().try_for_each(|name| self.release_with_instance(events, node, name, order.clone()));
         }
 
         let record = self.node_mut(node)?;

@@ -1,10 +1,12 @@
 //! Takes a node out of use: a cordon keeps new instances away, and a maintenance also keeps the cluster from acting on it.
 
+use crate::model::Plan;
+use vocabulary::InstanceId;
 use crate::apply::events::{Events, about_instance, about_node};
 use crate::event::EventKind;
 use crate::model::{Actor, Phase, Rejected, Request};
 use crate::rules::gates::Trigger;
-use crate::state::{ClusterState, Evacuation, Order};
+use crate::state::{ClusterState, Order};
 use vocabulary::*;
 
 impl ClusterState {
@@ -61,16 +63,17 @@ impl ClusterState {
         Ok(())
     }
 
-    /// Ends the node's maintenance or its instance's start, whichever has run out of time.
+    /// Ends the node's maintenance or an instance's start, whichever has run out of time.
     pub(in crate::apply) fn expire_on_node(
         &mut self,
         events: &mut Events,
         node: &NodeId,
+        name: Option<&InstanceId>,
     ) -> Result<(), Rejected> {
         let is_over = |order: &Order| order.has_expired(events.at);
         let maintenance = self.node_mut(node)?.maintenance.take_if(|order| is_over(order));
-        let order = maintenance.or_else(|| self.end_pause(node, is_over)).ok_or(Rejected::NothingLapsed)?;
-        let stopped = self.stop_unstarted(node, &order);
+        let order = maintenance.or_else(|| self.end_pause(node, name, is_over)).ok_or(Rejected::NothingLapsed)?;
+        let stopped = self.stop_unstarted(node, name, &order);
         self.note_expiry(events, &order, std::slice::from_ref(node));
 
         let Order { by, reason, pause, .. } = order;
@@ -90,40 +93,34 @@ impl ClusterState {
         Ok(())
     }
 
-    /// Cancels the node's failover if it has taken no action yet and no operator ordered it.
+    /// Cancels the node's failovers that have taken no action yet, and that no operator has ordered.
     fn cancel_for_maintenance(&mut self, events: &mut Events, node: &NodeId) -> Result<(), Rejected> {
         if !self.level.has(LevelRule::MaintenanceStopsFailover) {
             return Ok(());
         }
-        let Some(plan) = self.plan_of_node(node) else { return Ok(()) };
 
-        let has_not_acted = plan.phase == Phase::Reserved && plan.decision.from == *node;
-        let trigger = self.moved_by(plan).map(|record| Trigger::of(record, &plan.decision.cause));
-        if !has_not_acted || !matches!(trigger, Some(Trigger::Failure | Trigger::Owner)) {
-            return Ok(());
+        let yields = |plan: &&Plan| {
+            let trigger = self.moved_by(plan).map(|record| Trigger::of(record, &plan.decision.cause));
+            plan.phase == Phase::Reserved && matches!(trigger, Some(Trigger::Failure | Trigger::Owner))
+        };
+        for id in Vec::from_iter(self.plans_leaving(node).filter(yields).map(|plan| plan.id)) {
+            self.cancel_plan(events, id, format!("failover {id} cancelled: {node} is in maintenance"))?;
         }
-
-        let id = plan.id;
-        self.cancel_plan(events, id, format!("failover {id} cancelled: {node} is in maintenance"))
+        Ok(())
     }
 
     /// Withdraws a node's pending drain, such as one that waits for a spare, when the node is uncordoned.
     fn withdraw_drain(&mut self, events: &mut Events, node: &NodeId) {
-        let Some(record) = self.instance_on(node) else { return };
-        let name = record.instance.name.clone();
-        let has_drain = record.evacuate.as_ref().is_some_and(Evacuation::is_drain);
-        if !has_drain || self.plan_of_instance(&name).is_some() {
-            return;
-        }
+        let request = Request::Drain(node.clone());
+        let names = self.ordered_by(&request).into_iter().map(|it| it.instance.name.clone());
 
-        let kind =
-            EventKind::OrderCancelled { by: None, request: Request::Drain(node.clone()), reason: None };
-        let text = format!("the pending move of {name} off {node} is cancelled");
-        events.push(&[about_instance(&name), about_node(node)], kind, text);
+        for name in Vec::from_iter(names.filter(|name| self.plan_of_instance(name).is_none())) {
+            let kind = EventKind::OrderCancelled { by: None, request: request.clone(), reason: None };
+            let text = format!("the pending move of {name} off {node} is cancelled");
+            events.push(&[about_instance(&name), about_node(node)], kind, text);
 
-        self.forget_pending_move(events, &name);
-        if let Some(record) = self.known_node_mut(node) {
-            record.withheld = None;
+            self.forget_pending_move(events, &name);
+            self.set_withheld(node, Some(&name), None);
         }
     }
 }

@@ -53,7 +53,7 @@ impl ClusterState {
         if !matches!(home.state, NodeState::Active { .. }) || matches!(home.verdict, Verdict::Failed(_)) {
             return Some(format!("its node {node} is down; see `hactl explain {name}`"));
         }
-        if let Some(fault) = home.holder_fault() {
+        if let Some(fault) = home.holder_fault_for(record) {
             return Some(format!(
                 "{node} cannot restart it: {fault}; check `systemctl status ha-agent-hold` there"
             ));
@@ -68,10 +68,10 @@ impl ClusterState {
         })
     }
 
-    /// Ends the restart of the node's instance if the holder process has begun it, and now reports that the service runs or has failed.
-    pub(in crate::apply) fn conclude_restart(&mut self, events: &mut Events, node: &NodeId) {
-        let Some(record) = self.instance_on(node) else { return };
-        let holding = self.nodes.get(node).and_then(|home| home.holding_of(record));
+    /// Ends the instance's restart if the holder process has begun it, and now reports that the service runs or has failed.
+    pub(in crate::apply) fn conclude_restart(&mut self, events: &mut Events, name: &InstanceId) {
+        let Some(record) = self.known_instance(name) else { return };
+        let holding = self.home_of(record).and_then(|home| home.holding_of(record));
         let Some((restart, holding)) = record.restart.as_ref().zip(holding) else { return };
         if !has_begun(restart, holding) {
             return;
@@ -86,8 +86,7 @@ impl ClusterState {
                 return;
             }
         };
-        let name = record.instance.name.clone();
-        self.end_restart_with(events, &name, failure);
+        self.end_restart_with(events, name, failure);
     }
 
     /// Ends the instance's restart if a change has removed what it was to restart.

@@ -56,7 +56,9 @@ impl ClusterState {
             return Err(Rejected::InUse { what: instance_key(name), why: why.to_owned() });
         }
         let (old, target) = (record.node.clone(), self.node(node)?);
-        if old == *node || self.instance_on(node).is_some() {
+        let is_occupied = self.any_resident(node).is_some();
+        let has_place = target.is_in_service() && self.sharing_misfit(target, record).is_none();
+        if old == *node || (is_occupied && !has_place) {
             return Err(wrong_state(target, "free; adopt its own instance to another node first"));
         }
         let networks = &record.instance.networks;
@@ -67,7 +69,7 @@ impl ClusterState {
             return Err(Rejected::BadValue { what: node_key(node), why });
         }
         // Use the epoch that the node's holder process reports: in any other epoch, the holder would stop the service and start it again.
-        let held = target.holding().filter(|holding| holding.instance == *name).map(|holding| holding.epoch);
+        let held = target.holding_named(name).map(|holding| holding.epoch);
         let epoch = Epoch(record.epoch.0.saturating_add(1)).max(seen).max(held.unwrap_or_default());
         if self.level.has(LevelRule::SignedAssignments)
             && epoch.0.saturating_sub(record.epoch.0) > FORGOTTEN_EPOCHS_MAX
@@ -87,12 +89,17 @@ impl ClusterState {
     ) -> Result<(), Rejected> {
         let (old, epoch) = self.check_adoption(name, node, seen)?;
 
+        self.set_withheld(&old, Some(name), None);
+        self.drop_approval(&old, Some(name));
+
+        let is_left_empty = self.residents(&old).count() == 1;
         let from = self.node_mut(&old)?;
         if matches!(from.state, NodeState::Active { .. }) {
-            (from.state, from.verdict, from.cordoned) = (NodeState::Spare, Verdict::Unknown, true);
+            from.cordoned = true;
+            if is_left_empty {
+                from.verdict = Verdict::Unknown;
+            }
         }
-        (from.withheld, from.approved) = (None, None);
-        self.node_mut(node)?.state = NodeState::Active { instance: name.clone() };
         if let Some(record) = self.known_instance_mut(name) {
             record.runs.note_departure(&old, events.at);
             record.dependencies.network.forget_answers();
@@ -102,13 +109,21 @@ impl ClusterState {
                 replication.peer = Some(PeerCopy { node: old.clone(), state: PeerState::Unknown });
             }
         }
+        self.refresh_node(&old);
+        self.return_to_service(node);
         self.note_key_known(name);
         // If the new node reports holding the instance, that report is newer than whatever is recorded for the old node.
-        match self.node(node)?.holding().is_some_and(|holding| holding.instance == *name) {
-            true => self.node_mut(&old)?.forget_holding(),
-            false => self.note_foreign_parts(&old, events.index),
+        match (self.node(node)?.holding_named(name).is_some(), self.node(&old)?.is_shared()) {
+            (true, true) => self.node_mut(&old)?.forget_holding_of(name),
+            (true, false) => self.node_mut(&old)?.forget_holding(),
+            (false, _) => self.note_foreign_parts(&old, events.index),
         }
+
+        // What the new node has of the instance is no leftover any more. On a shared node, the rest of its report may still be.
         self.node_mut(node)?.leftovers = None;
+        if self.node(node)?.is_shared() {
+            self.note_foreign_parts(node, events.index);
+        }
         let about = [about_instance(name), about_node(&old), about_node(node)];
         let text = format!("{by} recorded that {name} runs on {node}: {reason}");
         let kind = EventKind::Adopted {

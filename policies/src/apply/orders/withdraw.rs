@@ -1,11 +1,12 @@
 //! Stores the orders of operators and owners that have to wait, and ends those that are cancelled or expire.
 
+use crate::model::{Phase, Plan};
 use crate::apply::events::{Events, about_instance, about_node};
 use crate::apply::not_found;
 use crate::event::EventKind;
 use crate::model::{Cause, Decision, Rejected, Request};
 use crate::state::orders::ORDER_WAIT_MAX;
-use crate::state::{ClusterState, Evacuation, NodeRecord, NodeState, Order};
+use crate::state::{ClusterState, Evacuation, NodeState, Order};
 use vocabulary::*;
 
 impl ClusterState {
@@ -36,13 +37,14 @@ impl ClusterState {
         name: &InstanceId,
         evacuation: Evacuation,
     ) -> Result<NodeId, Rejected> {
+        self.drop_return_order(name);
         let record = self.instances.get(name).ok_or_else(|| not_found("instance", name))?;
         let (node, same) = (record.node.clone(), record.evacuate.as_ref().map(|it| &it.order));
         let order = self.pending_order(events, evacuation.order.clone(), same);
         if let Some(record) = self.known_instance_mut(name) {
             record.evacuate = Some(Evacuation { order, ..evacuation });
         }
-        self.node_mut(&node)?.withheld = None;
+        self.set_withheld(&node, Some(name), None);
         Ok(node)
     }
 
@@ -77,8 +79,14 @@ impl ClusterState {
             }
             Request::Drain(node) | Request::Fence(node) | Request::Release(node) => node.clone(),
         };
-        let instance = self.instances.on(&node).map(|record| record.instance.name.clone());
-        let about = Vec::from_iter(instance.iter().map(about_instance).chain([about_node(&node)]));
+        let instances = match request {
+            Request::Fence(_) => self.resident_names(&node),
+            Request::Evacuate(_) | Request::Move(_) | Request::Drain(_) | Request::Release(_) => {
+                let waiting = self.ordered_by(request).into_iter().filter(|it| self.has_not_begun_to_move(it));
+                waiting.map(|it| it.instance.name.clone()).collect()
+            }
+        };
+        let about = Vec::from_iter(instances.iter().map(about_instance).chain([about_node(&node)]));
         let text = format!("{by} cancelled the order by {given_by} to {request}: {reason}");
         let kind = EventKind::OrderCancelled {
             by: Some(by.clone()),
@@ -86,31 +94,39 @@ impl ClusterState {
             reason: Some(reason.clone()),
         };
         events.push(&about, kind, text);
+
         let fence_order = self.node(&node)?.fence_order.clone();
-        if let Some(id) = self.plan_of_request(request).map(|plan| plan.id) {
+        let is_for_order = |plan: &&Plan| {
+            let is_of_instance = plan.decision.instance.as_ref().is_none_or(|name| instances.contains(name));
+            plan.phase == Phase::Reserved && is_of_instance
+        };
+        for id in Vec::from_iter(self.plans_of_request(request).filter(is_for_order).map(|plan| plan.id)) {
             self.cancel_plan(events, id, format!("failover {id} cancelled before any action was taken"))?;
         }
+
         let record = self.node_mut(&node)?;
-        (record.fence_order, record.withheld) = (fence_order, None);
+        record.fence_order = fence_order;
         match request {
             Request::Fence(_) => record.fence_order = None,
             Request::Release(_) => {
                 if let NodeState::Cleaning { plan: Some(plan), proof: Some(proof), .. } = &record.state {
-                    record.state =
-                        NodeState::Quarantined { plan: *plan, proof: proof.clone(), unclean: None };
-                }
-                if let Some(name) = instance {
-                    self.forget_pending_move(events, &name);
+                    record.state = NodeState::Quarantined { plan: *plan, proof: proof.clone(), unclean: None };
                 }
             }
-            Request::Evacuate(_) | Request::Move(_) | Request::Drain(_) => {
-                if matches!(request, Request::Drain(_)) {
-                    let text = format!("{node} stays cordoned until `hactl node uncordon {node}`");
-                    events.push(&about, EventKind::StillCordoned { node: node.clone() }, text);
-                }
-                if let Some(name) = instance {
-                    self.forget_pending_move(events, &name);
-                }
+            Request::Drain(_) => {
+                let text = format!("{node} stays cordoned until `hactl node uncordon {node}`");
+                events.push(&about, EventKind::StillCordoned { node: node.clone() }, text);
+            }
+            Request::Evacuate(_) | Request::Move(_) => {}
+        }
+
+        if instances.is_empty() {
+            self.set_withheld(&node, None, None);
+        }
+        for name in &instances {
+            self.set_withheld(&node, Some(name), None);
+            if !matches!(request, Request::Fence(_)) {
+                self.forget_pending_move(events, name);
             }
         }
         Ok(())
@@ -122,8 +138,7 @@ impl ClusterState {
         let Some(record) = self.known_instance_mut(name) else { return };
         record.evacuate = None;
 
-        let node = record.node.clone();
-        let has_failed = self.nodes.get(&node).is_some_and(NodeRecord::has_failure_to_approve);
+        let has_failed = self.known_instance(name).is_some_and(|record| self.home_of(record).is_some_and(|it| it.has_failure_to_approve(record)));
         if self.level.has(LevelRule::CopyEvidence) && !has_failed {
             self.end_bare_approval(events, name, "its move is cancelled");
         }

@@ -47,8 +47,9 @@ impl Engine {
     /// True if the node is heard, nothing is under way on it, and a move of its instance would not need the BMC. A move that does need it is
     /// refused if the last poll failed.
     fn is_in_steady_service(&self, node: &NodeId) -> bool {
-        let (Some(record), Some(instance)) = (self.state.nodes.get(node), self.state.instance_on(node))
-        else {
+        // A node with room for more is a spare too, and a failover needs a recent reading of that.
+        let record = self.state.nodes.get(node).filter(|it| !it.is_shared());
+        let Some((record, instance)) = record.zip(self.state.any_resident(node)) else {
             return false;
         };
 
@@ -81,6 +82,7 @@ mod tests {
         record.holder = Some(Box::new(HolderRecord {
             status: HolderStatus::default(),
             since: Wall(0),
+            more_times: Default::default(),
             is_silent: false,
             in_maintenance: false,
             binding: None,

@@ -68,7 +68,7 @@ impl Engine {
             return false;
         };
 
-        let has_service = self.state.instance_on(node).is_some_and(|it| it.instance.is_held());
+        let has_service = self.state.any_resident(node).is_some_and(|it| it.instance.is_held());
         let after = if has_service { Millis(0) } else { policy.policy.detection.gray_after };
         self.observations.expire_shutdown_notice(node, after, !record.node.probe.is_empty(), now)
     }

@@ -9,6 +9,7 @@
 //! A boot that reports while the BMC of a cold spare reads "off" runs on a copy, and is not bound: no fence would reach it. The BMC may
 //! have been wrong, though. So that ends once the spare has been on for long enough to report by itself, and has not.
 
+use vocabulary::Holding;
 use super::silence::HOLDER_SILENT_AFTER;
 use crate::model::Step;
 use crate::rules::holder_contacts::RestState;
@@ -84,8 +85,8 @@ impl HolderBoots {
 
         let Some(binding) = record.binding() else {
             // A record of level 3 names no boot. The boot that holds its instance is the node, and not a copy that reports first.
-            let reported = report.status.holding.as_ref().map(|it| (&it.instance, it.epoch));
-            let agrees = record.holding().is_none_or(|it| reported == Some((&it.instance, it.epoch)));
+            let is_reported = |known: &Holding| report.status.holding_of(&known.instance).is_some_and(|it| it.epoch == known.epoch);
+            let agrees = record.holdings().all(is_reported);
             let is_admitted = agrees || is_silent;
             if is_admitted {
                 self.bound_polled.insert(node.clone(), now);

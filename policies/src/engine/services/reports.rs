@@ -172,7 +172,7 @@ impl ReportPriority {
     fn of(status: &HolderStatus, record: &NodeRecord) -> ReportPriority {
         if !status.tested.is_empty() {
             ReportPriority::Tests
-        } else if status.holding.iter().chain(record.holding()).any(|it| !it.faults.is_empty()) {
+        } else if status.holdings().chain(record.holdings()).any(|it| !it.faults.is_empty()) {
             ReportPriority::Faults
         } else {
             ReportPriority::Other

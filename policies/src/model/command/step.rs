@@ -28,6 +28,9 @@ pub enum Step {
     /// Records why no action is taken on a failed node.
     Withhold {
         node: NodeId,
+        /// Which of the node's instances. Absent below cluster level 5.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        instance: Option<InstanceId>,
         why: Waiting,
     },
     /// Create a plan and reserve its spare atomically (R7).
@@ -86,6 +89,9 @@ pub enum Step {
     /// These spares test what fails on the node, in the episode with this token.
     TestDependencies {
         node: NodeId,
+        /// Which of the node's instances. Absent below cluster level 5.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        instance: Option<InstanceId>,
         token: LogIndex,
         spares: std::collections::BTreeSet<NodeId>,
         /// The fault began while the leader was not hearing the node, so the spares may have had it too.
@@ -94,6 +100,9 @@ pub enum Step {
     /// The node has had its time to recover from an outage.
     EndRecovery {
         node: NodeId,
+        /// Which of the node's instances. Absent below cluster level 5.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        instance: Option<InstanceId>,
     },
     /// The `probe.http` of a node with an agent has started or stopped failing.
     HttpProbed {
@@ -121,6 +130,9 @@ pub enum Step {
     #[serde(rename = "lapse")]
     Expire {
         node: Option<NodeId>,
+        /// The instance whose start it is. Absent below cluster level 5.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        instance: Option<InstanceId>,
     },
     /// An operator's order that would cut power has waited for too long.
     #[serde(rename = "expire")]
@@ -134,6 +146,13 @@ pub enum Step {
     /// A node that was [`Pause::Starting`] is up.
     Started {
         node: NodeId,
+        /// Which of the node's instances. Absent below cluster level 5.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        instance: Option<InstanceId>,
+    },
+    /// The instance's home has been fit for the time of `services.return_after`.
+    ReturnHome {
+        instance: InstanceId,
     },
     /// The time of `services.release_after` has passed for a quarantined node.
     Release {
@@ -247,7 +266,7 @@ impl Step {
             Step::Health { node, .. } => Some((Topic::Health, node)),
             Step::LeaseTerms { node, .. } => Some((Topic::Lease, node)),
             Step::HttpProbed { node, .. } => Some((Topic::Http, node)),
-            Step::TestDependencies { node, .. } | Step::EndRecovery { node } => {
+            Step::TestDependencies { node, .. } | Step::EndRecovery { node, .. } => {
                 Some((Topic::Dependencies, node))
             }
             _ => None,

@@ -24,6 +24,7 @@ pub enum GateName {
     Spare,
     Partner,
     Mode,
+    Neighbours,
     Quorum,
     Fault,
 }

@@ -165,13 +165,15 @@ impl fmt::Display for FenceProof {
     }
 }
 
-/// What is known of the node's power besides the plan's own steps.
+/// What is known of the node's power.
 #[derive(Clone, Copy)]
 pub(crate) struct PowerOffAttempt<'a> {
     /// How long the power-off has been tried.
     pub(crate) tried: Millis,
     /// The operator who has confirmed that the node is off, and the reason.
     pub(crate) confirmation: Option<(&'a Actor, &'a str)>,
+    /// The attempts that count for the plan, oldest first. Some may be those of another failover of the node.
+    pub(crate) power_offs: &'a [&'a Intent],
 }
 
 /// How far a [`Requirement`] is met; the best first.
@@ -198,7 +200,7 @@ pub(crate) fn prove(fence: &Fence, plan: &Plan, attempt: PowerOffAttempt) -> Res
     }
 
     let mut proof = FenceProof::empty(ProofMethod::Released);
-    proof.power = plan.powered_off().map(|intent| intent.token);
+    proof.power = attempt.power_offs.iter().rfind(|it| it.is_done()).map(|it| it.token);
     for intent in requirements.steps.iter().filter_map(|step| plan.done(step)) {
         let tokens = if intent.is_unproven() { &mut proof.unproven } else { &mut proof.isolation };
         tokens.push(intent.token);
@@ -230,7 +232,7 @@ pub(crate) fn prove(fence: &Fence, plan: &Plan, attempt: PowerOffAttempt) -> Res
             Ok(FenceProof { accepted, ..proof })
         }
         None => {
-            check_isolation_alone(fence, &requirements, plan, attempt.tried)?;
+            check_isolation_alone(fence, &requirements, plan, attempt)?;
             let accepted = ProofMethod::IsolationAlone { tried: attempt.tried };
             Ok(FenceProof { accepted, unproven_addresses: requirements.addresses, ..proof })
         }
@@ -254,16 +256,16 @@ fn check_isolation_alone(
     fence: &Fence,
     requirements: &FenceRequirements,
     plan: &Plan,
-    tried: Millis,
+    PowerOffAttempt { tried, power_offs, .. }: PowerOffAttempt,
 ) -> Result<(), Waiting> {
     let worst = requirements.without_power.iter().map(|it| progress(it, plan)).max().unwrap_or(Progress::Met);
     let isolation_alone = fence.policy.fencing.isolation_alone;
     let has_tried_enough = matches!(isolation_alone, After::Time(after) if tried >= after);
 
     match worst {
-        Progress::Unmet => Err(power_proof_missing(fence.node, plan, After::Never)),
+        Progress::Unmet => Err(power_proof_missing(fence.node, power_offs, After::Never)),
         Progress::Pending | Progress::Met if !has_tried_enough => {
-            Err(power_proof_missing(fence.node, plan, isolation_alone))
+            Err(power_proof_missing(fence.node, power_offs, isolation_alone))
         }
         Progress::Pending => {
             let open = plan.preemptions().filter(|action| !plan.ended(action));
@@ -289,9 +291,8 @@ fn progress(requirement: &Requirement, plan: &Plan) -> Progress {
     }
 }
 
-fn power_proof_missing(node: &Node, plan: &Plan, isolation_alone: After) -> Waiting {
-    let power_offs = plan.intents.iter().filter(|it| matches!(it.action, Action::PowerOff { .. }));
-    let last_error = power_offs.rev().find_map(Intent::trouble);
+fn power_proof_missing(node: &Node, power_offs: &[&Intent], isolation_alone: After) -> Waiting {
+    let last_error = power_offs.iter().rev().find_map(|it| it.trouble());
     let no_device = node.fencing.is_empty().then(|| "it has no fence device".to_owned());
 
     Waiting::PowerProofMissing { node: node.name.clone(), last: last_error.or(no_device), isolation_alone }

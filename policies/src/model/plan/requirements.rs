@@ -17,8 +17,8 @@ pub(crate) struct Fence<'a> {
     pub(crate) providers: &'a Providers,
     pub(crate) policy: &'a Policy,
     pub(crate) node: &'a Node,
-    /// What the node runs; `None` if it has nothing.
-    pub(crate) instance: Option<&'a Instance>,
+    /// What the fence takes from the node.
+    pub(crate) instances: &'a [&'a Instance],
     /// The node's holder process has reported that it gave the instance up.
     pub(crate) is_released: bool,
     /// The instance will start from an older state of its data, or on the same node.
@@ -67,23 +67,25 @@ pub(crate) enum PowerReason {
 
 impl FenceRequirements {
     pub(crate) fn of(fence: &Fence) -> FenceRequirements {
-        let Fence { providers, policy, node, instance, is_released, goes_back } = *fence;
+        let Fence { providers, policy, node, instances, is_released, goes_back } = *fence;
 
-        let steps = isolation_steps(providers, node, instance, is_released);
-        let volumes = instance.into_iter().flat_map(|it| &it.volumes);
+        let steps = isolation_steps(providers, node, instances, is_released);
+        let volumes = instances.iter().flat_map(|it| &it.volumes);
         let shared_volumes = Vec::from_iter(volumes.filter(|it| is_shared(providers, it)).cloned());
-        let addresses = Vec::from_iter(instance.into_iter().flat_map(unisolated_addresses));
+        let addresses = Vec::from_iter(instances.iter().copied().flat_map(unisolated_addresses));
 
         // Whoever configures a shared volume or a service has consented to a fence by power alone.
         let has_volume_or_port = !steps.is_empty() || !shared_volumes.is_empty();
-        let has_consent = policy.fencing.power_alone || instance.is_none_or(Instance::is_held);
+        let has_consent = policy.fencing.power_alone || instances.iter().all(|it| it.is_held());
         let is_power_enough = has_volume_or_port || has_consent;
 
         let mut power_reasons = vec![];
         if policy.addresses.unproven == UnprovenAddress::Wait {
             power_reasons.extend(addresses.iter().copied().map(PowerReason::Address));
         }
-        if !has_volume_or_port && addresses.is_empty() {
+        let has_only_units = |it: &&Instance| it.volumes.is_empty() && it.addresses.is_empty();
+        let has_unisolated_neighbour = instances.len() > 1 && instances.iter().any(has_only_units);
+        if (!has_volume_or_port && addresses.is_empty()) || has_unisolated_neighbour {
             power_reasons.push(PowerReason::NothingToIsolate);
         }
         if goes_back {
@@ -121,19 +123,19 @@ pub(crate) fn has_blocklist(providers: &Providers, name: &ProviderId) -> bool {
     providers.get(name).is_some_and(|it| it.kind.has(ProviderCapability::Blocklist))
 }
 
-/// The steps by which the members cut the node off from everything that `instance` owns, other than a power-off. A node that has released
+/// The steps by which the members cut the node off from everything that the instances own, other than a power-off. A node that has released
 /// the instance is a spare at once, so it is put on no blocklist.
 pub(crate) fn isolation_steps(
     providers: &Providers,
     node: &Node,
-    instance: Option<&Instance>,
+    instances: &[&Instance],
     is_released: bool,
 ) -> Vec<Action> {
     let needs_revoking = |volume: &&Volume| {
         let stays_unblocked = is_released && has_blocklist(providers, &volume.provider);
         !stays_unblocked && !is_shared(providers, volume)
     };
-    let volumes = instance.into_iter().flat_map(Instance::all_volumes).filter(needs_revoking);
+    let volumes = instances.iter().flat_map(|it| it.all_volumes()).filter(needs_revoking);
     let revocations = volumes.map(|volume| Action::Revoke {
         node: node.name.clone(),
         provider: volume.provider.clone(),

@@ -165,6 +165,7 @@ impl Waiting {
             }
             Waiting::QuorumNeeds { .. } => closes(Gate::Quorum, Level::FIRST),
             Waiting::HandsOver { .. } => closes(Gate::Quorum, Level::FIRST).progress(EndsByItself),
+            Waiting::Neighbours { .. } => closes(Gate::Neighbours, Level::APPROVALS),
             Waiting::HolderReport { .. } => closes(Gate::Fault, Level::INSPECTIONS).brief(),
 
             // Found in advance
@@ -192,6 +193,9 @@ impl Waiting {
             | Waiting::StillRunning { .. }
             | Waiting::LeaseStillGranted { .. }
             | Waiting::PlanRunning { .. } => PLAIN,
+
+            // An instance that works
+            Waiting::ReturnsHome { .. } => PLAIN,
 
             // A node without an instance to protect
             Waiting::NothingToMove

@@ -1,5 +1,6 @@
 //! The words for each reason. The alternate form, `{:#}`, leaves out the advice.
 
+use vocabulary::InstanceId;
 use super::{RETURN_TIME, Waiting, writes_after};
 use crate::model::waiting::write_would_abstain;
 use crate::policy::After;
@@ -365,6 +366,18 @@ impl fmt::Display for Waiting {
                 advise(f, format_args!("; repair the node, or run `hactl instance move`"))
             }
             Waiting::HolderReport { node } => write!(f, "waiting for a new report from the holder of {node}"),
+            Waiting::Neighbours { node, instances } => {
+                let names = Vec::from_iter(instances.iter().map(InstanceId::as_str)).join(", ");
+                write!(f, "{node} must be powered off, and stays on while it has {names}")?;
+                advise(f, format_args!("; move or shut down what cannot leave by itself, or run `hactl fence {node}`, which stops it too"))
+            }
+            Waiting::ReturnsHome { home, after, from, unfit } => {
+                write!(f, "it returns to its home {home} once that has been fit for {after}")?;
+                if let Some(from) = from {
+                    write!(f, ", and not before {}", crate::policy::window::minute(*from))?;
+                }
+                unfit.iter().try_for_each(|why| write!(f, "; now: {why}"))
+            }
             Waiting::PlanRunning { plan } => write!(f, "failover {plan} is in progress"),
             Waiting::NothingToMove => write!(f, "it has no instance: nothing to move"),
             Waiting::Quarantined => {

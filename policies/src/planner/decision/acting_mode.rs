@@ -2,6 +2,8 @@
 //!
 //! Orders do not ask, and neither do failovers that have begun, which only roll forward (R4).
 
+use crate::state::{InstanceRecord, NodeRecord};
+use vocabulary::Wall;
 use super::Candidate;
 use crate::model::{Cause, Gate, GateLabel, Waiting};
 use crate::planner::PlanContext;
@@ -46,7 +48,7 @@ impl PlanContext<'_> {
         let After::Time(after) = policy.policy.acting.unapproved_after else { return None };
 
         // The timeout counts from the failure, or from when approval became required if that is later.
-        let failed_for = match self.service_failed_at(from) {
+        let failed_for = match service_failed_at(record, from) {
             Some(since) if *cause == Cause::ServiceFailed => self.wall.since(since),
             Some(_) | None => self.leader_state.failed_for(&from.node.name, self.now),
         };
@@ -54,4 +56,9 @@ impl PlanContext<'_> {
 
         (waited >= after).then(|| format!("timed out after {after}; the policy proceeds without it"))
     }
+}
+
+/// Since when the service has lacked a dependency, or else has been in its present state.
+fn service_failed_at(record: &InstanceRecord, from: &NodeRecord) -> Option<Wall> {
+    record.dependencies.episode.as_ref().map(|it| it.since).or(from.holding_since(record))
 }

@@ -1,5 +1,6 @@
 //! Which spares a failover may choose from, depending on why it runs. `placement.rs` ranks them.
 
+use vocabulary::InstanceId;
 use crate::model::{Cause, Plan};
 use crate::planner::PlanContext;
 use crate::rules::placement::{Choice, PlacementRequest, choose, choose_named, choose_unless};
@@ -51,7 +52,7 @@ impl PlanContext<'_> {
         request: &PlacementRequest,
         gives_back: bool,
     ) -> Result<Choice, Vec<(NodeId, String)>> {
-        let objection = self.given_back_objection(&request.from.node.name);
+        let objection = self.given_back_objection(&request.instance.name);
         match choose_unless(self.state, self.candidates(), request, &objection) {
             Err(_) if !gives_back => choose(self.state, self.candidates(), request),
             choice => choice,
@@ -89,7 +90,7 @@ impl PlanContext<'_> {
         request: &PlacementRequest,
         working: &WorkingSpares,
     ) -> Result<Choice, Vec<(NodeId, String)>> {
-        let has_given_back = self.given_back_objection(&request.from.node.name);
+        let has_given_back = self.given_back_objection(&request.instance.name);
         let objection = |spare: &NodeId| {
             let why = "it has not shown that it is free of the fault, or the instance has just left it";
             has_given_back(spare).or_else(|| (!working.contains_key(spare)).then(|| why.to_owned()))
@@ -97,9 +98,9 @@ impl PlanContext<'_> {
         choose_unless(self.state, self.candidates(), request, &objection)
     }
 
-    /// Objects to the spares that have handed the instance back in the failover that has come to this node.
-    fn given_back_objection(&self, node: &NodeId) -> impl Fn(&NodeId) -> Option<String> {
-        let plan = self.state.plan_of_node(node);
+    /// Objects to the spares that have handed the instance back in its running failover.
+    fn given_back_objection(&self, instance: &InstanceId) -> impl Fn(&NodeId) -> Option<String> {
+        let plan = self.state.plan_of_instance(instance);
         let given_back = plan.map(|plan| self.state.given_back(plan)).unwrap_or_default();
         let why = "it could not start the instance earlier in this failover";
         move |spare| given_back.contains(spare).then(|| why.to_owned())

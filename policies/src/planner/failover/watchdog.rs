@@ -45,7 +45,7 @@ impl PlanContext<'_> {
             |it: &Observation| matches!(it, Observation::Alive { epoch, .. } if *epoch != Epoch(0));
         let is_holder_heard =
             self.leader_state.holders.alive_at(&node).is_some_and(|at| self.now.since(at) <= REPORT_GAP_MAX);
-        let reports_holding = is_holder_heard && from.holding().is_some();
+        let reports_holding = is_holder_heard && from.holds_anything();
         if reports_holding || self.leader_state.fresh_observations(&node, self.now).any(runs_service) {
             return Err(Waiting::WatchdogFailed { node });
         }

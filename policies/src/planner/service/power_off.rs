@@ -1,5 +1,6 @@
 //! Takes a running failover through the gates that stand before the power-off of its old node (`rules/gates.rs`).
 
+use crate::state::neighbours::Clearance;
 use super::StopProgress;
 use crate::model::{Command, Plan, Step, Waiting};
 use crate::planner::{PlanContext, PlanOutput};
@@ -75,12 +76,13 @@ impl RunningFailover<'_, '_> {
 impl StopChecks for RunningFailover<'_, '_> {
     fn check_nobody_at_work(&self) -> Result<(), Waiting> {
         let Some((progress, stop)) = self.progress()?.zip(self.plan.service_stop()) else { return Ok(()) };
-        super::check_nobody_at_work(&progress, stop, self.from)
+        let Some(record) = self.context.state.moved_by(self.plan) else { return Ok(()) };
+        super::check_nobody_at_work(&progress, stop, record, self.from)
     }
 
     fn check_stop_is_over(&self) -> Result<(), Waiting> {
         match self.progress()? {
-            Some(progress) if !progress.is_over(self.from) => Err(progress.into_waiting(self.from)),
+            Some(progress) if !progress.is_over() => Err(progress.into_waiting(self.from)),
             Some(_) | None => Ok(()),
         }
     }
@@ -91,7 +93,8 @@ impl StopChecks for RunningFailover<'_, '_> {
 
     fn check_no_other_stop_ends(&self) -> Result<(), Waiting> {
         let ends_stop = |it: &Command| matches!(it, Command::Lead { step: Step::Resolve { .. }, .. });
-        let has_ended = self.context.state.running().any(Plan::has_failed_stop);
+        let is_of_other_node = |it: &&Plan| it.decision.from != self.from.node.name;
+        let has_ended = self.context.state.running().filter(is_of_other_node).any(Plan::has_failed_stop);
         self.keep_waiting_if(has_ended || self.output.commands.iter().any(ends_stop))
     }
 
@@ -101,6 +104,13 @@ impl StopChecks for RunningFailover<'_, '_> {
             return Ok(());
         }
         self.context.may_stop(&self.from.node.name).map(drop)
+    }
+
+    fn check_neighbours(&self, clearance: Clearance) -> Result<(), Waiting> {
+        if self.plan.is_released() {
+            return Ok(());
+        }
+        self.context.state.check_neighbours(self.from, self.plan.decision.instance.as_ref(), clearance)
     }
 
     fn check_storage_reports(&self) -> Result<(), Waiting> {

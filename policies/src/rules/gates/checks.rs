@@ -2,6 +2,7 @@
 //!
 //! They are traits because `apply` reads the table too, so the table cannot name the planner or the coverage. Both must answer a new gate.
 
+use crate::state::neighbours::Clearance;
 use super::Passage;
 use crate::model::{Gate, Waiting};
 
@@ -62,4 +63,7 @@ pub(crate) trait StopChecks {
 
     /// If the node's storage fails, the node and a spare that reaches that storage have just repeated their reports.
     fn check_storage_reports(&self) -> Result<(), Waiting>;
+
+    /// The node's other instances have come this far with leaving it, or the node keeps its power anyway.
+    fn check_neighbours(&self, clearance: Clearance) -> Result<(), Waiting>;
 }

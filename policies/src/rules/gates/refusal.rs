@@ -3,6 +3,7 @@
 //! The planner commits only the reason of the first closed gate. So the gates before it are open, and one behind it has a status only if
 //! the replicated state alone determines it.
 
+use crate::state::InstanceRecord;
 use super::{GATES, GateRule, Trigger};
 use crate::model::{GateName, GateStatus, Waiting};
 use crate::policy::{Mode, Policy};
@@ -14,6 +15,7 @@ use vocabulary::Wall;
 pub(crate) fn gate_statuses(
     state: &ClusterState,
     record: &NodeRecord,
+    instance: Option<&InstanceRecord>,
     reason: &Waiting,
     at: Wall,
 ) -> Vec<GateStatus> {
@@ -22,7 +24,7 @@ pub(crate) fn gate_statuses(
     let (Some(closed), Some((_, policy))) = (closed, state.policy_for(&record.node.name)) else {
         return vec![];
     };
-    let refusal = Refusal { state, record, policy: &policy.policy, at };
+    let refusal = Refusal { state, record, instance, policy: &policy.policy, at };
 
     let mut statuses = vec![];
     for (position, (name, rule)) in named().enumerate() {
@@ -40,6 +42,7 @@ pub(crate) fn gate_statuses(
 struct Refusal<'a> {
     state: &'a ClusterState,
     record: &'a NodeRecord,
+    instance: Option<&'a InstanceRecord>,
     policy: &'a Policy,
     at: Wall,
 }
@@ -47,8 +50,7 @@ struct Refusal<'a> {
 impl Refusal<'_> {
     /// Whether the gate is listed although it is not the closed one. Those that rarely matter would bury the others.
     fn lists(&self, name: GateName, rule: &GateRule) -> bool {
-        let node = &self.record.node.name;
-        let instance = self.state.instance_on(node);
+        let (node, instance) = (&self.record.node.name, self.instance);
 
         let is_quarantined = matches!(self.record.state, NodeState::Quarantined { .. });
         let is_ordered = is_quarantined || instance.is_some_and(|it| it.evacuate.is_some());
@@ -75,6 +77,7 @@ impl Refusal<'_> {
             | GateName::Finish
             | GateName::Instance
             | GateName::Partner
+            | GateName::Neighbours
             | GateName::Fault => false,
         }
     }
@@ -85,11 +88,11 @@ impl Refusal<'_> {
         match gate {
             GateName::Armed => Some(self.state.armed.armed),
             GateName::Maintenance => Some(self.record.maintenance.is_none()),
-            GateName::FencesInFlight => Some(brakes.allows_fence_beside(self.state.fences_in_flight())),
+            GateName::FencesInFlight => Some(brakes.allows_fence_beside(self.state.fences_in_flight_beside(&self.record.node.name))),
             GateName::Mode => Some(match acting.mode_in(&acting.hour(self.at)) {
                 Mode::Automatic => true,
                 Mode::Shadow => false,
-                Mode::Approval => self.record.approved.is_some(),
+                Mode::Approval => self.instance.is_some_and(|it| self.state.approval(it).is_some()),
             }),
             _ => None,
         }

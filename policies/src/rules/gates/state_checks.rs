@@ -1,5 +1,6 @@
 //! The gates that the replicated state alone decides.
 
+use crate::state::neighbours::Clearance;
 use super::{GateInput, Passage, Trigger, closed_by};
 use crate::model::{Cause, Gate, GateLabel, OWNERS_ORDER, Verdict, Waiting};
 use crate::state::OutageKind;
@@ -12,11 +13,9 @@ pub(super) fn check_not_cancelled(input: &GateInput) -> Passage {
     // A cancellation ends when the verdict changes, as it would if a healthy node died.
     let would_end =
         trigger == Trigger::Forecast && matches!(from.verdict, Verdict::Healthy | Verdict::Unknown);
-    if instance.is_none() || would_end {
-        return Ok(vec![]);
-    }
+    let Some(record) = instance.filter(|_| !would_end) else { return Ok(vec![]) };
 
-    match &from.withheld {
+    match input.state.withheld(record) {
         Some(cancelled @ Waiting::CalledOff { .. }) => Err(cancelled.clone()),
         Some(_) | None => Ok(vec![]),
     }
@@ -28,13 +27,13 @@ pub(super) fn check_dependencies(input: &GateInput) -> Passage {
 }
 
 pub(super) fn check_no_storage_outage(input: &GateInput) -> Passage {
-    closed_by(input.instance.and_then(|record| input.state.storage_outage(record)))
+    closed_by(input.state.storage_outage_on(&input.from.node.name))
 }
 
 /// The fault that the move is for has not reached the spare since. No outage excuses a node that is down.
 pub(super) fn check_fault_not_shared(input: &GateInput) -> Passage {
     let GateInput { state, instance, from, .. } = *input;
-    let is_for_fault = state.plan_of_node(&from.node.name).is_some_and(|plan| plan.decision.fault.is_some());
+    let is_for_fault = instance.and_then(|it| state.plan_of_instance(&it.instance.name)).is_some_and(|plan| plan.decision.fault.is_some());
     if !is_for_fault || from.is_down() {
         return Ok(vec![]);
     }
@@ -50,7 +49,8 @@ pub(super) fn check_not_recovering(input: &GateInput) -> Passage {
     if input.from.is_down() {
         return Ok(vec![]);
     }
-    closed_by(input.instance.and_then(|record| record.recovering_from(OutageKind::Storage)))
+    let mut residents = input.state.residents(&input.from.node.name);
+    closed_by(residents.find_map(|record| record.recovering_from(OutageKind::Storage)))
 }
 
 pub(super) fn record_order(input: &GateInput) -> Passage {
@@ -90,4 +90,12 @@ pub(super) fn check_seen_running(input: &GateInput) -> Passage {
 /// No other node has a volume, an address or a unit of the instance.
 pub(super) fn check_parts_free(input: &GateInput) -> Passage {
     closed_by(input.instance.and_then(|record| input.state.move_blocker(record, input.from)))
+}
+
+/// An order that fences a working node waits for its other instances as an order, which can be cancelled and expires (R11).
+pub(super) fn check_neighbours(input: &GateInput) -> Passage {
+    let has_failed = matches!(input.from.verdict, Verdict::Failed(_));
+    let Some(record) = input.instance.filter(|it| it.has_move_by_fence() && !has_failed) else { return Ok(vec![]) };
+
+    closed_by(input.state.check_neighbours(input.from, Some(&record.instance.name), Clearance::ToBegin).err())
 }

@@ -151,7 +151,8 @@ fn holder(instance: &Instance, _: &Spares, spare: &SpareCandidate) -> Option<Str
         (instance.needs_newer_holder() && record.may_have_old_holder(), OLD_HOLDER),
         (record.verdict == Verdict::Degraded, "degraded; see `hactl status`"),
         (
-            record.leftovers.is_some() || record.holding().is_some(),
+            // On a shared node these are its other instances'. The holder takes nothing that overlaps with what it still has.
+            !record.is_shared() && (record.leftovers.is_some() || record.holds_anything()),
             "it has not freed the volumes or addresses of its last instance",
         ),
     ];

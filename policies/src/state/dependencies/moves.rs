@@ -41,7 +41,7 @@ impl ClusterState {
             Cause::ServiceFailed => self.check_failed_service(record, now)?,
             Cause::DidNotStart if self.can_release_untested(record) => return Ok(None),
             Cause::DidNotStart => self.check_take_over(record, now)?,
-            Cause::DegradedTooLong | Cause::Hung | Cause::DiskFailed | Cause::HardwareCritical => None,
+            Cause::DegradedTooLong | Cause::Hung | Cause::DiskFailed | Cause::HardwareCritical | Cause::NeighbourNeedsFence => None,
             Cause::Ordered if is_planned && self.can_release_untested(record) => return Ok(None),
             Cause::Ordered if is_planned => None,
             Cause::Ordered
@@ -55,6 +55,11 @@ impl ClusterState {
         };
 
         self.storage_outage(record).map_or(Ok(spares), Err)
+    }
+
+    /// Like `storage_outage`, for any of the node's instances. A power-off would hit them all.
+    pub(crate) fn storage_outage_on(&self, node: &NodeId) -> Option<Waiting> {
+        self.residents(node).find_map(|record| self.storage_outage(record))
     }
 
     /// Why the instance's node must keep its power although it cannot stop, or its writes are stale: the storage may be failing for all.

@@ -5,7 +5,7 @@
 
 use crate::model::Verdict;
 use crate::model::holder_identity::HolderIdentity;
-use crate::state::{ClusterState, NodeRecord, NodeState};
+use crate::state::{ClusterState, NodeRecord};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use vocabulary::{BootId, HolderReport, LevelRule, LogIndex, NodeId};
@@ -71,11 +71,10 @@ impl ClusterState {
         }
 
         let has_reported_parts =
-            record.holding().is_some() || record.leftovers.is_some() || record.strays().next().is_some();
-        let runs_service = self
-            .instance_on(&record.node.name)
-            .is_some_and(|placed| placed.instance.is_held() && !self.is_stopped(placed));
-        let may_take_reservations = matches!(record.state, NodeState::Reserved { .. });
+            record.holds_anything() || record.leftovers.is_some() || record.strays().next().is_some();
+        let node = &record.node.name;
+        let runs_service = self.residents(node).any(|it| it.instance.is_held() && !self.is_stopped(it));
+        let may_take_reservations = self.arrivals(node).next().is_some();
         has_reported_parts || runs_service || may_take_reservations
     }
 }

@@ -72,8 +72,13 @@ impl ClusterState {
 
     /// A claim that the node waits for and can have. Unverified records keep their claims, so that `verify` can compare them.
     pub(crate) fn grantable_claim(&self, node: &NodeId) -> Option<(InstanceId, Volume, Wwid)> {
-        let record = self.instance_on(node).filter(|_| self.unverified().is_none())?;
-        let wanted = self.wanted_claims(record).find(|it| self.other_claimant(it).is_none())?;
-        Some((record.instance.name.clone(), wanted.volume.clone(), wanted.wwid.clone()))
+        if self.unverified().is_some() {
+            return None;
+        }
+
+        self.residents(node).find_map(|record| {
+            let wanted = self.wanted_claims(record).find(|it| self.other_claimant(it).is_none())?;
+            Some((record.instance.name.clone(), wanted.volume.clone(), wanted.wwid.clone()))
+        })
     }
 }

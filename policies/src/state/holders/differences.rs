@@ -1,6 +1,6 @@
 //! What differs between an instance's node and its spares, and what each holder is told to compare (`docs/differences.md`).
 
-use crate::state::{ClusterState, InstanceRecord, NodeRecord, NodeState, RunStage};
+use crate::state::{ClusterState, InstanceRecord, NodeRecord, RunStage};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use utoipa::ToSchema;
@@ -41,15 +41,17 @@ impl ClusterState {
             |it: &&NodeRecord| it.holder.as_ref().is_some_and(|it| it.has(Feature::Comparisons));
         let Some(node) = self.nodes.get(node).filter(can_compare) else { return vec![] };
 
-        if node.state == NodeState::Spare {
-            let visible = self.instances_visible_to(node).filter(|it| self.is_meant_for(node, it));
-            let tasks = visible.filter_map(|it| Some(it.comparison_task(Some(self.manifest_of(it)?))));
-            return tasks.take(COMPARED_MAX).collect();
-        }
-
         // Only a node on which the service has run shows what it needs.
-        let own = self.instance_on(&node.node.name).filter(|it| it.runs.stage != RunStage::Unstarted);
-        Vec::from_iter(own.map(|it| it.comparison_task(None)))
+        let own = self.residents(&node.node.name).filter(|it| it.runs.stage != RunStage::Unstarted);
+        let mut tasks = Vec::from_iter(own.map(|it| it.comparison_task(None)));
+
+        if node.may_take_instances() {
+            let others = self.instances_stood_by_for(node).filter(|it| self.is_meant_for(node, it));
+            let others = others.filter_map(|it| Some(it.comparison_task(Some(self.manifest_of(it)?))));
+            tasks.extend(others.take(COMPARED_MAX));
+        }
+        tasks.truncate(COMPARED_MAX);
+        tasks
     }
 
     fn manifest_of(&self, record: &InstanceRecord) -> Option<&Manifest> {
@@ -69,7 +71,7 @@ impl ClusterState {
             return None;
         };
 
-        let is_current = spare.state == NodeState::Spare && self.manifest_of(record)?.digest == *reference;
+        let is_current = spare.may_take_instances() && self.manifest_of(record)?.digest == *reference;
         is_current.then(|| first.iter().filter(|it| !it.is_among(&record.differences.accepted)).collect())
     }
 

@@ -28,9 +28,8 @@ impl NodeRecord {
     pub(crate) fn leftovers_after(&self, seen: LogIndex, status: &HolderStatus) -> Option<Box<Leftovers>> {
         let mut left = self.leftovers.clone()?;
         if seen >= left.since && status.stale.is_none() {
-            let holding = status.holding.as_ref();
-            left.volumes.retain(|volume| holding.is_some_and(|it| it.volumes.contains(volume)));
-            left.addresses.retain(|address| holding.is_some_and(|it| it.addresses.contains(address)));
+            left.volumes.retain(|volume| status.holdings().any(|it| it.volumes.contains(volume)));
+            left.addresses.retain(|address| status.holdings().any(|it| it.addresses.contains(address)));
         }
         (!left.volumes.is_empty() || !left.addresses.is_empty()).then_some(left)
     }

@@ -227,6 +227,11 @@ impl ClusterState {
         self.spares_that_have_lost(record).next().is_some()
     }
 
+    /// True if the service answers a spare, and none has lost it.
+    pub(crate) fn is_still_served(&self, record: &InstanceRecord) -> bool {
+        self.client_views(record).any(|it| it.answer == Answer::Service) && !self.have_spares_lost(record)
+    }
+
     pub(crate) fn spares_that_have_lost<'a>(
         &'a self,
         record: &'a InstanceRecord,

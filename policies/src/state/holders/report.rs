@@ -2,7 +2,7 @@
 
 use crate::model::command::status_at_level_4;
 use crate::model::{Cause, Phase, Plan};
-use crate::state::{ClusterState, NodeRecord};
+use crate::state::{ClusterState, InstanceRecord, NodeRecord};
 use std::collections::BTreeSet;
 use vocabulary::{HolderStatus, LevelRule, NodeId, Obstacle, Owners, ServiceState, Wall};
 
@@ -24,51 +24,62 @@ impl NodeRecord {
         self.stale_reason().map(|why| format!("its holder cannot inspect the node: {why}"))
     }
 
+    /// Like `stale_reason`, but also if the holder cannot inspect this instance alone.
+    pub(crate) fn stale_reason_for(&self, record: &InstanceRecord) -> Option<&str> {
+        self.stale_reason().or_else(|| self.holding_for(record)?.stale.as_deref())
+    }
+
+    /// Why the holder's last report of this instance may no longer be true.
+    pub(crate) fn holder_fault_for(&self, record: &InstanceRecord) -> Option<String> {
+        let of_instance = || Some(format!("its holder cannot inspect the service: {}", self.stale_reason_for(record)?));
+        self.holder_fault().or_else(of_instance)
+    }
+
     /// True if a holder process has reported, and is neither silent nor stale.
     pub(crate) fn has_current_report(&self) -> bool {
         self.holder.is_some() && self.holder_fault().is_none()
     }
 
     /// True while the holder process waits for a file system check. It knows of that even if it cannot inspect its node.
-    pub(crate) fn is_checking_file_system(&self) -> bool {
-        let obstacle = self.holding().and_then(|it| it.obstacle);
+    pub(crate) fn is_checking_file_system(&self, record: &InstanceRecord) -> bool {
+        let obstacle = self.holding_for(record).and_then(|it| it.obstacle);
         obstacle == Some(Obstacle::FileSystemCheck) && !self.has_silent_holder()
     }
 
-    /// When the holder process began to stop its instance, if it is doing so.
-    pub(crate) fn stopping_since(&self) -> Option<Wall> {
-        let is_stopping = matches!(self.holding()?.state, ServiceState::Stopping { .. });
-        if is_stopping { self.holder.as_ref().map(|it| it.since) } else { None }
+    /// When the holder process began to stop the instance, if it is doing so.
+    pub(crate) fn stopping_since(&self, record: &InstanceRecord) -> Option<Wall> {
+        let is_stopping = matches!(self.holding_for(record)?.state, ServiceState::Stopping { .. });
+        if is_stopping { self.holding_since(record) } else { None }
     }
 
-    /// What uses a part of the node's instance apart from the holder process, and the command that ends that.
-    pub(crate) fn other_user(&self) -> Option<&str> {
-        self.holding().filter(|it| it.obstacle == Some(Obstacle::InUse))?.state.trouble()
+    /// What uses a part of the instance apart from the holder process, and the command that ends that.
+    pub(crate) fn other_user(&self, record: &InstanceRecord) -> Option<&str> {
+        self.holding_for(record).filter(|it| it.obstacle == Some(Obstacle::InUse))?.state.trouble()
     }
 
     /// Names the units whose last stop failed, if there are any.
-    pub(crate) fn failed_stop(&self) -> Option<String> {
-        Some(format!("the last stop of {} failed", self.failed_units()?.join(", ")))
+    pub(crate) fn failed_stop(&self, record: &InstanceRecord) -> Option<String> {
+        Some(format!("the last stop of {} failed", self.failed_units(record)?.join(", ")))
     }
 
     /// Like `failed_stop`, with the next step.
-    pub(crate) fn failed_stop_with_remedy(&self) -> Option<String> {
-        let (failure, units) = (self.failed_stop()?, self.failed_units()?.join(" "));
+    pub(crate) fn failed_stop_with_remedy(&self, record: &InstanceRecord) -> Option<String> {
+        let (failure, units) = (self.failed_stop(record)?, self.failed_units(record)?.join(" "));
         let node = &self.node.name;
         Some(format!(
             "{failure}; on {node}, end what is left of it, then run `systemctl reset-failed {units}`"
         ))
     }
 
-    fn failed_units(&self) -> Option<Vec<String>> {
-        let units = &self.holding()?.failed_stops;
+    fn failed_units(&self, record: &InstanceRecord) -> Option<Vec<String>> {
+        let units = &self.holding_for(record)?.failed_stops;
         (!units.is_empty()).then(|| units.iter().map(ToString::to_string).collect())
     }
 
     /// Whether this node, the plan's spare, is known to have run during the take-over, so that silence indicates a failure.
     pub(crate) fn has_come_up_for(&self, plan: &Plan) -> bool {
         let is_reported =
-            |instance| self.holding().is_some_and(|it| (&it.instance, it.epoch) == (instance, plan.epoch));
+            |instance| self.holding_named(instance).is_some_and(|it| it.epoch == plan.epoch);
         plan.has_live_spare() || plan.decision.instance.as_ref().is_some_and(is_reported)
     }
 }
@@ -76,7 +87,7 @@ impl NodeRecord {
 impl ClusterState {
     /// What the log keeps of a bound holder's status: no signature, and nothing that a member would drop.
     pub fn status_for_log(&self, status: HolderStatus) -> HolderStatus {
-        let status = HolderStatus { signed: None, ..status };
+        let status = HolderStatus { signed: None, more_signed: vec![], ..status };
         if self.level.has(LevelRule::HolderVersions) { status } else { status_at_level_4(&status) }
     }
 

@@ -1,6 +1,6 @@
 //! Which holder processes may rest, that is, send hellos instead of polls, and for how long.
 
-use crate::state::{ClusterState, NodeState};
+use crate::state::{ClusterState, NodeRecord};
 use crate::util::schedule::spread;
 use vocabulary::{HolderReport, Millis, NodeId, REST_MIN};
 
@@ -39,7 +39,7 @@ impl ClusterState {
 
     /// True if the node is a spare, or takes part in a failover. Its holder process is served before the others.
     pub fn may_need_holder_soon(&self, node: &NodeId) -> bool {
-        self.nodes.get(node).is_some_and(|it| it.state == NodeState::Spare)
+        self.nodes.get(node).is_some_and(NodeRecord::may_take_instances)
             || self.plan_of_node(node).is_some()
     }
 }

@@ -1,6 +1,6 @@
 //! What a spare's holder process is asked to do for other nodes' instances: test their dependencies, and try their reservations.
 
-use crate::state::{ClusterState, InstanceRecord, NodeRecord, NodeState};
+use crate::state::{ClusterState, InstanceRecord, NodeRecord};
 use crate::util::records::Tag;
 use std::collections::BTreeSet;
 use vocabulary::*;
@@ -54,11 +54,9 @@ impl ClusterState {
         self.nodes.get(&record.node).map_or(&[], |home| home.faults_of(record))
     }
 
-    /// True if the instance has come to the node without a report, as by an adoption, and its episode does not match the node's faults.
+    /// True if an instance has come to the node without a report, as by an adoption, and its episode does not match the node's faults.
     pub(crate) fn is_episode_outdated(&self, node: &NodeId) -> bool {
-        self.instances
-            .on(node)
-            .is_some_and(|it| it.dependencies.episode.is_some() == self.faults(it).is_empty())
+        self.residents(node).any(|it| it.dependencies.episode.is_some() == self.faults(it).is_empty())
     }
 
     /// The tasks of a spare's holder process. A spare that a failover has reserved does no drills.
@@ -67,10 +65,11 @@ impl ClusterState {
             let location = self.reserved_volume(&volume)?.clone();
             Some(ReservationTask { kind, token, volume, location, owner_key: record.reservations.key })
         };
-        if let NodeState::Reserved { plan } = &spare.state {
-            let Some(plan) = self.plans.get(plan) else { return vec![] };
-            let open = plan.intents.iter().filter(|intent| intent.end.is_none());
-            let preemptions = open.filter_map(|intent| {
+        let mut arrivals = self.arrivals(&spare.node.name).peekable();
+        if arrivals.peek().is_some() {
+            let intents = arrivals.flat_map(|plan| plan.intents.iter().map(move |intent| (plan, intent)));
+            let open = intents.filter(|(_, intent)| intent.end.is_none());
+            let preemptions = open.filter_map(|(plan, intent)| {
                 let Action::Preempt { provider, volume, .. } = intent.action.clone() else { return None };
                 task(
                     ReservationTaskKind::Preempt,

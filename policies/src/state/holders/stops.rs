@@ -33,9 +33,9 @@ pub(crate) fn time_to_release(fault: &DependencyFault, policy: &Policy) -> Optio
 }
 
 impl NodeRecord {
-    /// True if the last report says that the node is shutting down with its instance.
+    /// True if the last report says that the node is shutting down with an instance.
     pub(crate) fn is_shutting_down(&self) -> bool {
-        self.holding().is_some_and(|it| it.is_shutting_down)
+        self.holdings().any(|it| it.is_shutting_down)
     }
 }
 
@@ -48,7 +48,7 @@ impl ClusterState {
             home.has_current_report() && home.holder.as_ref().is_some_and(|it| it.has(Feature::OtherUsers));
         let may_serve = home.holding_of(record).is_some()
             && !self.is_stopped(record)
-            && !home.has_failed_service()
+            && !home.has_failed_service(record)
             && !home.is_shutting_down();
 
         is_ordered && can_look && may_serve && !record.instance.mounts.is_empty()

@@ -53,29 +53,33 @@ impl ClusterState {
         self.instances.values().filter(is_visible).take(PREPARED_MAX)
     }
 
+    /// Those of them that the node may be given.
+    pub(crate) fn instances_stood_by_for<'a>(
+        &'a self,
+        node: &'a NodeRecord,
+    ) -> impl Iterator<Item = &'a InstanceRecord> {
+        let visible = node.stands_by().then(|| self.instances_visible_to(node));
+        visible.into_iter().flatten().filter(|it| node.is_spare_for(it))
+    }
+
     /// True if the node holds the volume's instance, or is a spare that may take it.
     pub fn may_get_login(&self, node: &NodeId, volume: &Volume) -> bool {
         let Some(record) = self.nodes.get(node) else { return false };
-        let mounts = |it: &InstanceRecord| it.instance.is_held() && it.instance.volumes.contains(volume);
-
-        match record.state {
-            NodeState::Active { .. } | NodeState::Fencing { .. } => {
-                self.instance_on(node).is_some_and(mounts)
-            }
-            NodeState::Spare | NodeState::Reserved { .. } => {
-                self.instances.values().any(|it| mounts(it) && record.is_trusted_with(it))
-            }
-            NodeState::Quarantined { .. } | NodeState::Cleaning { .. } => false,
+        if matches!(record.state, NodeState::Quarantined { .. } | NodeState::Cleaning { .. }) {
+            return false;
         }
+
+        let mounts = |it: &InstanceRecord| it.instance.is_held() && it.instance.volumes.contains(volume);
+        let may_take = || self.instances.values().any(|it| mounts(it) && record.is_trusted_with(it));
+        self.residents(node).any(mounts) || (record.stands_by() && may_take())
     }
 
     /// Removes from a report what the node is not believed.
     pub(crate) fn confine_report(&self, node: &NodeRecord, status: &mut HolderStatus) {
-        let signed = status.signed.as_ref();
-        if status.holding.as_ref().is_some_and(|it| !self.believes_holding(node, it, signed)) {
+        if !status.holdings().all(|it| self.believes_holding(node, it, status)) {
             // The node may have anything. So the last report stays, and this one confirms nothing.
-            status.holding = node.holding().cloned();
-            status.released = None;
+            status.set_holdings(node.holdings().cloned());
+            status.set_releases([]);
             status.stale = Some(NOT_ASSIGNED.to_owned());
         }
 
@@ -104,11 +108,11 @@ impl ClusterState {
         &self,
         node: &NodeRecord,
         holding: &Holding,
-        signed: Option<&SignedAssignment>,
+        status: &HolderStatus,
     ) -> bool {
         let is_same = |instance: &InstanceId, epoch| *instance == holding.instance && epoch == holding.epoch;
-        let signed = signed.filter(|it| is_same(&it.instance, it.epoch));
-        let reported_before = node.holding().filter(|it| is_same(&it.instance, it.epoch));
+        let signed = status.signed_assignments().find(|it| is_same(&it.instance, it.epoch));
+        let reported_before = node.holdings().find(|it| is_same(&it.instance, it.epoch));
         let named = self.instances.get(&holding.instance);
         let own = named.filter(|it| self.is_assigned_to(node, it));
 
@@ -122,7 +126,7 @@ impl ClusterState {
 
         let believes_part = |part: Part| {
             let is_recorded = own.is_some_and(|it| part.is_of(&it.instance))
-                || node.holding().is_some_and(|it| part.is_among(&it.volumes, &it.addresses))
+                || node.holdings().any(|it| part.is_among(&it.volumes, &it.addresses))
                 || node.leftovers.as_ref().is_some_and(|it| part.is_among(&it.volumes, &it.addresses));
             if is_recorded {
                 return true;
@@ -155,10 +159,8 @@ impl ClusterState {
     /// True if the instance is on the node, or a failover is moving it away from there.
     fn is_assigned_to(&self, node: &NodeRecord, record: &InstanceRecord) -> bool {
         let name = &node.node.name;
-        let leaving = self.plan_of_node(name).filter(|plan| plan.decision.from == *name);
-        let carried = leaving.and_then(|plan| self.carried(plan));
-
-        record.node == *name || carried.is_some_and(|it| it.instance.name == record.instance.name)
+        let plan = self.plan_of_instance(&record.instance.name);
+        record.node == *name || plan.is_some_and(|plan| plan.decision.from == *name)
     }
 }
 

@@ -3,6 +3,7 @@
 //! The holder's gate does the rest (`agent/holder/src/instance/gate.rs`). Holders of releases 0.3 and 0.4 have none, and get the order
 //! that comes closest.
 
+use vocabulary::{Feature, InstanceOrder};
 use crate::state::{ClusterState, InstanceRecord, NodeRecord};
 use crate::util::records::Tag;
 use vocabulary::*;
@@ -35,28 +36,40 @@ impl ClusterState {
     }
 
     /// An order to wait. A holder repairs its instance under that order too, so it says what is in use elsewhere.
-    pub(super) fn order_to_wait(&self, home: &NodeRecord, why: &str) -> HolderOrder {
-        let held = self.instance_on(&home.node.name).filter(|it| home.holding_of(it).is_some());
-        HolderOrder::Wait { why: why.to_owned(), used_elsewhere: held.map(|it| self.used_elsewhere(it)) }
+    pub(super) fn instance_waits(&self, record: &InstanceRecord, home: &NodeRecord, why: &str) -> InstanceOrder {
+        let used_elsewhere = home.holding_of(record).map(|_| self.used_elsewhere(record));
+        InstanceOrder::Wait { why: why.to_owned(), used_elsewhere }
     }
 
-    /// Replaces an assignment for a holder that ignores [`ServiceAssignment::used_elsewhere`].
+    /// The same for all that the node has, also for what the records do not know.
+    pub(super) fn order_to_wait(&self, home: &NodeRecord, why: &str) -> HolderOrder {
+        let held = self.residents(&home.node.name).filter(|it| home.holding_of(it).is_some());
+        let used_elsewhere = held.map(|it| self.used_elsewhere(it)).reduce(|mut all, more| {
+            all.volumes.extend(more.volumes);
+            all.addresses.extend(more.addresses);
+            all
+        });
+        HolderOrder::Wait { why: why.to_owned(), used_elsewhere }
+    }
+
+    /// Adapts an assignment to a holder that ignores [`ServiceAssignment::used_elsewhere`], or returns why that holder must wait.
     ///
     /// Such a holder takes nothing new while it is told to wait, and repairs nothing without supervision. No order does both, so the choice
     /// follows what it is about to do.
-    pub(super) fn order_without_gate(
+    pub(super) fn make_up_for_gate(
         &self,
         record: &InstanceRecord,
         home: &NodeRecord,
-        assignment: ServiceAssignment,
-    ) -> HolderOrder {
-        let is_taking = home.holding_of(record).is_none_or(|it| is_taking(home, it, &assignment));
-        match self.held_elsewhere(record) {
-            Some(reason) if is_taking => self.order_to_wait(home, &reason.to_string()),
-            Some(_) | None => {
-                HolderOrder::Hold(Box::new(ServiceAssignment { supervision: None, ..assignment }))
-            }
+        assignment: &mut ServiceAssignment,
+    ) -> Option<String> {
+        let has_gate = home.holder.as_ref().is_some_and(|it| it.has(Feature::UsedElsewhere));
+        if has_gate || assignment.used_elsewhere.is_empty() {
+            return None;
         }
+
+        assignment.supervision = None;
+        let is_taking = home.holding_of(record).is_none_or(|it| is_taking(home, it, assignment));
+        self.held_elsewhere(record).filter(|_| is_taking).map(|it| it.to_string())
     }
 }
 

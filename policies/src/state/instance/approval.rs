@@ -1,10 +1,18 @@
 //! What an operator's approval accepts. It counts only while all of that still holds, so nothing that changes has to remember to end it.
 
+use crate::model::Waiting;
+use vocabulary::LevelRule;
 use crate::model::Verdict;
 use crate::state::{ClusterState, InstanceRecord, NodeRecord, NodeState, Order};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use vocabulary::*;
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Approval {
+    pub order: Order,
+    pub terms: ApprovalTerms,
+}
 
 /// The facts under which an approval was given.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -49,18 +57,30 @@ pub enum DataLoss {
 }
 
 impl ClusterState {
+    /// The committed reason why the instance does not leave its node.
+    pub fn withheld<'a>(&'a self, record: &'a InstanceRecord) -> Option<&'a Waiting> {
+        if self.level.has(LevelRule::SharedNodes) {
+            return record.withheld.as_deref();
+        }
+        self.nodes.get(&record.node)?.withheld.as_ref()
+    }
+
     /// The approval of the instance's failover, if there is one that counts. Below cluster level 5 it has no terms.
-    pub(crate) fn approval(&self, record: &InstanceRecord) -> Option<&Order> {
+    pub fn approval<'a>(&'a self, record: &'a InstanceRecord) -> Option<&'a Order> {
         let home = self.nodes.get(&record.node)?;
-        let order = home.approved.as_ref()?;
-        self.broken_term(record, home).is_none().then_some(order)
+        if !self.level.has(LevelRule::ApprovalTerms) {
+            return home.approved.as_ref();
+        }
+
+        let approval = record.approval.as_ref()?;
+        self.broken_term(record, home).is_none().then_some(&approval.order)
     }
 
     /// The terms of an approval that is given now; `None` if the instance has no reason to leave its node.
     pub(crate) fn approval_terms(&self, record: &InstanceRecord, home: &NodeRecord) -> Option<ApprovalTerms> {
         let occasion = if matches!(home.verdict, Verdict::Failed(_)) {
             ApprovalOccasion::FailedNode
-        } else if home.has_failed_service() {
+        } else if home.has_failed_service(record) {
             ApprovalOccasion::FailedService { fault: fault_token(record) }
         } else if is_fenced(home) {
             ApprovalOccasion::FencedNode
@@ -70,9 +90,9 @@ impl ClusterState {
         Some(ApprovalTerms { verdict: home.verdict.clone(), occasion, losses: self.data_losses(record) })
     }
 
-    /// What has changed since the node's approval was given.
+    /// What has changed since the instance's approval was given.
     pub(crate) fn broken_term(&self, record: &InstanceRecord, home: &NodeRecord) -> Option<String> {
-        let terms = home.approval_terms.as_ref()?;
+        let terms = &record.approval.as_ref()?.terms;
         if terms.verdict != home.verdict {
             return Some(format!("{} is judged {}", home.node.name, home.verdict));
         }
@@ -100,7 +120,7 @@ impl ApprovalOccasion {
                 Some("its node no longer reports a fault")
             }
             ApprovalOccasion::FailedService { .. } => {
-                (!home.has_failed_service()).then_some("its service is no longer reported as failed")
+                (!home.has_failed_service(record)).then_some("its service is no longer reported as failed")
             }
             ApprovalOccasion::FencedNode => (!is_fenced(home)).then_some("its node is no longer fenced"),
             ApprovalOccasion::Move { order } => {

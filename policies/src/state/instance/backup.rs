@@ -59,7 +59,7 @@ impl ClusterState {
                 && record.backing_up().is_none()
                 && record.restoring().is_none()
                 && record.copy.as_ref().is_none_or(|copy| copy.is_consistent())
-                && self.plan_of_instance(&record.instance.name).or(self.plan_of_node(&record.node)).is_none()
+                && self.plan_in_the_way(record).is_none()
         };
         let mut due = Vec::from_iter(self.scheduled().filter(is_due).map(|(record, _)| record));
         due.sort_by_key(|record| last(record));

@@ -61,7 +61,7 @@ impl ClusterState {
     }
 
     pub(crate) fn served_by(&self, home: &NodeRecord) -> Option<&InstanceRecord> {
-        self.instance_on(&home.node.name).filter(|_| matches!(home.state, NodeState::Active { .. }))
+        self.any_resident(&home.node.name).filter(|_| matches!(home.state, NodeState::Active { .. }))
     }
 
     /// The action that creates the copy's volume, if it has none yet.

@@ -1,7 +1,7 @@
 //! Whether an instance should run.
 //!
 //! An instance runs unless it has a *pause*: it was stopped on purpose, or is starting again. A paused instance does not fail over, and
-//! its node is allowed to be silent. Below level 3 the pause is stored as a maintenance of the node.
+//! a node whose instances are all paused is allowed to be silent. Below level 3 the pause is stored as a maintenance of the node.
 
 use crate::model::{Intent, Pause, Verdict};
 use crate::state::{ClusterState, InstanceRecord, NodeRecord, NodeState, Order};
@@ -34,9 +34,11 @@ impl ClusterState {
         self.nodes.get(&record.node)?.maintenance.as_ref().filter(|it| it.pause.is_some())
     }
 
-    /// Like `pause_of`, for the node's instance.
+    /// The pause of the node's first instance, if all its instances have one.
     pub fn pause_on(&self, node: &NodeId) -> Option<Pause> {
-        self.pause_of(self.instance_on(node)?)?.pause
+        let mut pauses = self.residents(node).map(|it| self.pause_of(it)?.pause);
+        let first = pauses.next()??;
+        pauses.all(|it| it.is_some()).then_some(first)
     }
 
     pub fn is_stopped(&self, record: &InstanceRecord) -> bool {
@@ -54,8 +56,7 @@ impl ClusterState {
             return true;
         }
 
-        let NodeState::Active { instance } = &record.state else { return false };
-        self.instances.get(instance).and_then(|it| self.pause_of(it)?.pause).is_some()
+        matches!(record.state, NodeState::Active { .. }) && self.pause_on(&record.node.name).is_some()
     }
 
     pub(crate) fn start_powers_on(&self, record: &InstanceRecord) -> bool {
@@ -64,7 +65,9 @@ impl ClusterState {
                 InstanceKind::Service => node.verdict == Verdict::Healthy,
                 InstanceKind::System => false,
             };
-            matches!(node.state, NodeState::Active { .. }) && !is_up
+            // A power-on would hold back the failover of a neighbour that should run.
+            let has_running_neighbour = self.residents(&record.node).any(|it| it.instance.name != record.instance.name && self.pause_of(it).is_none());
+            matches!(node.state, NodeState::Active { .. }) && !is_up && !has_running_neighbour
         })
     }
 }

@@ -86,10 +86,20 @@ impl NodeRecord {
         self.replica_report(instance, volume)?.reading.replica()
     }
 
-    /// True if the last report says that a primary on this node has lost its disk.
-    pub(crate) fn has_failed_disk(&self) -> bool {
-        let reports = self.holder.iter().flat_map(|it| &it.status.replicas);
-        reports.filter_map(|it| it.reading.replica()).any(|it| it.symptom == Some(ReplicaSymptom::DiskFailed))
+    /// True if the last report says that a primary of the instance has lost its disk on this node.
+    pub(crate) fn has_failed_disk(&self, record: &InstanceRecord) -> bool {
+        self.failed_disks().any(|it| *it == record.instance.name)
+    }
+
+    pub(crate) fn has_any_failed_disk(&self) -> bool {
+        self.failed_disks().next().is_some()
+    }
+
+    fn failed_disks(&self) -> impl Iterator<Item = &InstanceId> {
+        let has_failed = |it: &&ReplicaReport| {
+            it.reading.replica().is_some_and(|it| it.symptom == Some(ReplicaSymptom::DiskFailed))
+        };
+        self.holder.iter().flat_map(|it| &it.status.replicas).filter(has_failed).map(|it| &it.instance)
     }
 }
 
@@ -107,18 +117,17 @@ impl ClusterState {
         self.providers.get(&volume.provider)?.kind.drbd_volumes()?.get(&volume.volume)
     }
 
-    /// The replicas that the node's holder process reads: those of its instance, or those whose peer it is or may be.
+    /// The replicas that the node's holder process reads: those of its instances, and those whose peer it is or may be.
     pub fn replica_watches(&self, node: &NodeId) -> Vec<ReplicaWatch> {
         let Some(record) = self.nodes.get(node) else { return vec![] };
         if self.providers.values().all(|it| it.kind.drbd_volumes().is_none()) {
             return vec![];
         }
 
-        let instances = match record.state {
-            NodeState::Spare | NodeState::Reserved { .. } => self.instances_visible_to(record).collect(),
-            NodeState::Active { .. } | NodeState::Fencing { .. } => Vec::from_iter(self.instance_on(node)),
-            NodeState::Quarantined { .. } | NodeState::Cleaning { .. } => vec![],
-        };
+        if matches!(record.state, NodeState::Quarantined { .. } | NodeState::Cleaning { .. }) {
+            return vec![];
+        }
+        let instances = self.residents(node).chain(self.instances_stood_by_for(record));
 
         let (mut known, mut possible) = (vec![], vec![]);
         for instance in instances {
@@ -198,7 +207,7 @@ impl ClusterState {
 
         let peer = match &replication.peer {
             Some(peer) => self.nodes.get(&peer.node).filter(is_split),
-            None => self.nodes.spares().find(is_split),
+            None => self.possible_spares().filter(|it| it.is_spare_for(record)).find(is_split),
         };
         peer.map(|it| &it.node.name)
     }

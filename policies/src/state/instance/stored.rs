@@ -1,5 +1,7 @@
 //! Reads an instance's record from a snapshot of any release.
 
+use crate::model::Waiting;
+use crate::state::Approval;
 use super::{Evacuation, InstanceRecord};
 use crate::state::{
     Backup, DependencyRecord, DifferenceRecord, DiskCopy, Order, Replication, Reservations, RunHistory,
@@ -42,6 +44,12 @@ pub(super) struct StoredInstance {
     runs: RunHistory,
     #[serde(default)]
     differences: DifferenceRecord,
+    #[serde(default)]
+    withheld: Option<Box<Waiting>>,
+    #[serde(default)]
+    approval: Option<Box<Approval>>,
+    #[serde(default)]
+    stays_away: Option<Box<Order>>,
 }
 
 impl From<StoredInstance> for InstanceRecord {
@@ -64,6 +72,9 @@ impl From<StoredInstance> for InstanceRecord {
             replications,
             runs,
             differences,
+            withheld,
+            approval,
+            stays_away,
         } = stored;
         let policy = policy.or_else(|| instance.policy.clone()).unwrap_or_default();
         InstanceRecord {
@@ -84,6 +95,9 @@ impl From<StoredInstance> for InstanceRecord {
             replications,
             runs,
             differences,
+            withheld,
+            approval,
+            stays_away,
         }
     }
 }

@@ -33,7 +33,7 @@ impl NodeRecord {
     pub(crate) fn is_unmapped_by(&self, seen: LogIndex, status: &HolderStatus) -> bool {
         let is_held =
             self.blocklisted.as_ref().is_some_and(|it| it.may_write && it.by_holder && seen >= it.since);
-        is_held && status.holding.is_none() && status.stale.is_none()
+        is_held && status.holdings().next().is_none() && status.stale.is_none()
     }
 
     /// The attempts to put the node back on this provider's blocklist since its last fence, newest first.

@@ -40,7 +40,7 @@ impl NodeRecord {
     }
 
     pub(crate) fn serves_on_critical_hardware(&self) -> bool {
-        self.hardware_severity() == HealthSeverity::Critical && self.holding().is_some()
+        self.hardware_severity() == HealthSeverity::Critical && self.holds_anything()
     }
 
     /// True if the record would change with this reading.

@@ -7,7 +7,7 @@ use vocabulary::*;
 impl ClusterState {
     /// The member that runs on the node's own system, or inside the node's instance.
     pub fn member_on(&self, node: &NodeId) -> Option<MemberId> {
-        self.nodes.get(node)?.node.member.or_else(|| self.instance_on(node)?.instance.member)
+        self.nodes.get(node)?.node.member.or_else(|| self.any_resident(node)?.instance.member)
     }
 
     /// The node of each colocated member. Scans every node and instance.

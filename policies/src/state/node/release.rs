@@ -27,7 +27,7 @@ impl ClusterState {
             || record.operations.iter().any(|it| it.is_manual() && it.intent.at >= fenced_at);
         let is_left_to_cluster = self.armed.armed && !has_order;
 
-        let is_free = self.instance_on(node).is_none() && self.plan_of_node(node).is_none();
+        let is_free = self.any_resident(node).is_none() && self.plan_of_node(node).is_none();
         // A cloud's cleaning would erase the server's disks.
         let needs_cleaning = record.cloud().is_some() || record.may_write_if_unblocked();
 

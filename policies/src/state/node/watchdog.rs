@@ -1,6 +1,5 @@
 //! When a node's watchdog can complete a fence, and which lease the node holds its service under (`docs/development/architecture.md`).
 
-use crate::model::Plan;
 use crate::state::{ClusterState, NodeRecord, NodeState, Order};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -213,7 +212,7 @@ impl ClusterState {
     }
 
     fn usable_watchdog<'a>(&self, record: &'a NodeRecord) -> Result<&'a WatchdogDevice, WatchdogObstacle> {
-        if self.instance_on(&record.node.name).is_some_and(|it| !is_for_watchdog(&it.instance)) {
+        if self.any_resident(&record.node.name).is_some_and(|it| !is_for_watchdog(&it.instance)) {
             return Err(WatchdogObstacle::NotForInstance);
         }
 
@@ -225,7 +224,7 @@ impl ClusterState {
     /// The terms whose end would complete a fence of the node now. Empty if its watchdog completes none.
     pub(crate) fn fencing_terms<'a>(&self, record: &'a NodeRecord) -> Vec<&'a LeaseTerms> {
         let Some(lease) = &record.lease else { return vec![] };
-        let fits = self.instance_on(&record.node.name).is_none_or(|it| is_for_watchdog(&it.instance));
+        let fits = self.any_resident(&record.node.name).is_none_or(|it| is_for_watchdog(&it.instance));
         if fits { lease.terms_in_force() } else { vec![] }
     }
 
@@ -244,8 +243,8 @@ impl ClusterState {
 
     /// True from the step of a fence that ends the node's lease until the fence is over. Its terms then stay as they are.
     pub(crate) fn is_ending_lease(&self, record: &NodeRecord) -> bool {
-        let NodeState::Fencing { plan, .. } = &record.state else { return false };
-        self.plans.get(plan).and_then(Plan::lease_end).is_some()
+        // This is asked for each grant, so the state goes first.
+        !record.is_in_service() && self.plans_leaving(&record.node.name).any(|plan| plan.lease_end().is_some())
     }
 
     /// Whether a member with this state grants the node's request for a lease.
@@ -264,7 +263,7 @@ impl ClusterState {
 
         // A service that has come to the node since the order waits for the drill.
         let service_waits =
-            self.instance_on(node).is_some_and(|it| it.instance.is_held()) && record.holding().is_none();
+            self.any_resident(node).is_some_and(|it| it.instance.is_held()) && !record.holds_anything();
         let is_free = (record.state == NodeState::Spare || service_waits) && self.unverified().is_none();
         Some(WatchdogOrder {
             revision: record.lease.as_ref().map(|it| it.revision).unwrap_or_default(),

@@ -3,6 +3,7 @@
 //! It covers conflicts between an order and other work on the same node or instance. Preconditions of a single kind of order, such as a
 //! backup to restore, are checked where that order is applied.
 
+use vocabulary::InstanceId;
 use crate::model::{Command, Intent, Object, Phase, Plan, PowerAction, Rejected};
 use crate::state::{ClusterState, Evacuation, InstanceRecord, NodeRecord, Order, instance_key, node_key};
 use AdmissionRule::{
@@ -30,7 +31,7 @@ pub enum AdmissionRule {
 pub enum Situation {
     /// A failover moves the instance.
     Moving,
-    /// The node is involved in a failover that does not move the instance.
+    /// The node is involved in a failover that does not move the instance. An order for one instance ignores those of its neighbours.
     Fencing,
     /// Another order to move the instance is pending.
     MoveOrdered,
@@ -92,6 +93,11 @@ type NodesOfCommand<'a> = [Option<&'a NodeId>; 2];
 impl ClusterState {
     /// Rejects an order that conflicts with work in progress. An order about an unknown object passes.
     pub(crate) fn admit_command(&self, order: &Order, command: &Command) -> Result<(), Rejected> {
+        // A fence is an operator's way out for a failover that waits for neighbours (R11).
+        if matches!(command, Command::Fence { node, .. } if self.has_fence_behind_neighbours(node)) {
+            return Ok(());
+        }
+
         let Some((row, nodes)) = self.row_of(command) else { return Ok(()) };
         let refuses = |rule: &AdmissionRule| match rule {
             AdmissionRule::Accept | AdmissionRule::Wait | AdmissionRule::RefuseForSpare => false,
@@ -104,14 +110,26 @@ impl ClusterState {
                 self.check_no_failover_needs(&node.node.name)?;
             }
 
+            let instances = self.instances_of_order(command, &node.node.name);
             let refused = SITUATIONS.iter().zip(&row.rules).filter(|(_, rule)| refuses(rule));
-            if let Some(reason) =
-                refused.into_iter().find_map(|(it, _)| self.refusal(*it, node, order, command))
-            {
-                return Err(reason);
+            for (situation, _) in refused {
+                let mut refusals = instances.iter().map(|it| self.refusal(*situation, node, *it, order, command));
+                if let Some(reason) = refusals.find_map(|it| it) {
+                    return Err(reason);
+                }
             }
         }
         Ok(())
+    }
+
+    /// The instances on the node that the command affects, or one `None` if there is none.
+    fn instances_of_order(&self, command: &Command, node: &NodeId) -> Vec<Option<&InstanceRecord>> {
+        let named = ordered_instance(command).and_then(|name| self.resident(node, Some(name)));
+        if named.is_some() || self.any_resident(node).is_none() {
+            return vec![named];
+        }
+
+        self.residents(node).map(Some).collect()
     }
 
     /// A failover cannot change its spare at will. It would still attach, boot and power on a node that somebody believes to be left alone.
@@ -206,7 +224,7 @@ impl ClusterState {
     }
 
     fn releases_with_instance(&self, node: &NodeId) -> bool {
-        self.level.has(LevelRule::ReleaseWithInstance) && self.instance_on(node).is_some()
+        self.level.has(LevelRule::ReleaseWithInstance) && self.any_resident(node).is_some()
     }
 
     /// The refusal for this situation; `None` if the node is not in the situation.
@@ -214,10 +232,11 @@ impl ClusterState {
         &self,
         situation: Situation,
         home: &NodeRecord,
+        record: Option<&InstanceRecord>,
         order: &Order,
         command: &Command,
     ) -> Option<Rejected> {
-        let (node, record) = (&home.node.name, self.instances.on(&home.node.name));
+        let node = &home.node.name;
         let name = record.map(|record| &record.instance.name);
         let in_use = |why| Rejected::InUse { what: name.map_or_else(|| node_key(node), instance_key), why };
         let pending = |given @ Order { by, reason, .. }: &Order, request| {
@@ -232,10 +251,16 @@ impl ClusterState {
                 what: instance_key(name?),
                 plan: self.plan_of_instance(name?)?.id,
             }),
-            Situation::Fencing => self.check_no_plan(node).err(),
+            Situation::Fencing => {
+                let plan = match record.filter(|_| ordered_instance(command).is_some()) {
+                    Some(record) => self.plan_in_the_way(record),
+                    None => self.plan_of_node(node),
+                };
+                Some(Rejected::PlanExists { what: node_key(node), plan: plan?.id })
+            }
             Situation::MoveOrdered => {
                 let (record, waiting) = (record?, record?.evacuate.as_ref()?);
-                (!is_repeated(waiting, command)).then(|| pending(&waiting.order, record.request(waiting)))
+                (!is_repeated(waiting, command) && !waiting.is_return()).then(|| pending(&waiting.order, record.request(waiting)))
             }
             Situation::FenceOrdered => {
                 Some(pending(home.fence_order.as_ref()?, crate::model::Request::Fence(node.clone())))
@@ -265,6 +290,23 @@ impl ClusterState {
                 )
             }),
         }
+    }
+}
+
+/// The instance of an order that leaves the node's other instances alone.
+fn ordered_instance(command: &Command) -> Option<&InstanceId> {
+    #[expect(clippy::wildcard_enum_match_arm, reason = "any other order is checked against all instances of its node")]
+    match command {
+        Command::Evacuate { instance, .. }
+        | Command::Move { instance, .. }
+        | Command::Restore { instance, .. }
+        | Command::Approve { instance, .. }
+        | Command::Stop { instance, .. }
+        | Command::Start { instance, .. }
+        | Command::Restart { instance, .. }
+        | Command::Backup { instance, .. }
+        | Command::Delete { what: Object::Instance(instance), .. } => Some(instance),
+        _ => None,
     }
 }
 

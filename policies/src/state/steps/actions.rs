@@ -3,7 +3,7 @@
 use crate::model::{Cause, Plan, Rollback, StartMethod, is_shared, isolation_steps};
 use crate::state::{ClusterState, InstanceRecord};
 use vocabulary::{
-    Action, LevelRule, Millis, Network, NodeId, ProviderCapability, ProviderId, SnapshotName, Vlans, Volume,
+    Action, Instance, LevelRule, Millis, Network, NodeId, ProviderCapability, ProviderId, SnapshotName, Vlans, Volume,
     VolumeId,
 };
 
@@ -40,7 +40,8 @@ pub(super) fn diagnose(state: &ClusterState, plan: &Plan) -> Vec<Action> {
         | Cause::ShuttingDown
         | Cause::NoLease
         | Cause::DiskFailed
-        | Cause::HardwareCritical => vec![],
+        | Cause::HardwareCritical
+        | Cause::NeighbourNeedsFence => vec![],
         Cause::DidNotStart if plan.decision.is_giveback() => vec![],
         Cause::Silent
         | Cause::PowerOff
@@ -61,6 +62,7 @@ pub(super) fn crash_dump(state: &ClusterState, plan: &Plan) -> Vec<Action> {
         | Cause::NoLease
         | Cause::DiskFailed
         | Cause::HardwareCritical
+        | Cause::NeighbourNeedsFence
         | Cause::PowerOff
         | Cause::ReportedDown => vec![],
         Cause::DidNotStart if plan.decision.is_giveback() => vec![],
@@ -91,11 +93,11 @@ pub(super) fn end_lease(state: &ClusterState, plan: &Plan) -> Vec<Action> {
 }
 
 pub(super) fn isolate(state: &ClusterState, plan: &Plan) -> Vec<Action> {
-    let instance = state.carried(plan).map(|record| &*record.instance);
+    let instances = state.isolated_by(plan);
     state
         .nodes
         .get(&plan.decision.from)
-        .map_or(vec![], |from| isolation_steps(&state.providers, &from.node, instance, plan.is_released()))
+        .map_or(vec![], |from| isolation_steps(&state.providers, &from.node, &instances, plan.is_released()))
 }
 
 pub(super) fn restore(state: &ClusterState, plan: &Plan) -> Vec<Action> {
@@ -138,12 +140,19 @@ impl ClusterState {
         inspects || home.holding_of(record).is_some() || self.is_stopped(record)
     }
 
-    /// The instance whose volumes and networks the old node may still access: the instance that moves or, for a fence-only plan, the
-    /// instance on the node.
+    /// The instance that moves or, for a fence-only plan, any instance on the node.
     pub(crate) fn carried(&self, plan: &Plan) -> Option<&InstanceRecord> {
         match &plan.decision.instance {
             Some(instance) => self.instances.get(instance),
-            None => self.instance_on(&plan.decision.from),
+            None => self.any_resident(&plan.decision.from),
+        }
+    }
+
+    /// The instances whose volumes and networks the plan takes from its old node: the one that moves or, for a fence-only plan, all.
+    pub(crate) fn isolated_by(&self, plan: &Plan) -> Vec<&Instance> {
+        match &plan.decision.instance {
+            Some(name) => self.instances.get(name).map(|it| &*it.instance).into_iter().collect(),
+            None => self.residents(&plan.decision.from).map(|it| &*it.instance).collect(),
         }
     }
 

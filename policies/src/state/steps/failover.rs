@@ -1,5 +1,6 @@
 //! The steps of a failover, in sequence. No step leads from the phase `Fencing` to `Moving`; only the completed fence proof does (R3).
 
+use crate::state::neighbours::Clearance;
 use super::actions;
 use crate::model::{Intent, Phase, Plan, Rejected, StartMethod};
 use crate::policy::Policy;
@@ -286,6 +287,14 @@ pub(super) fn admit(state: &ClusterState, plan: &Plan, action: &Action) -> Resul
         state.check_in_flight(&plan.decision)?;
         check_no_outage(state, plan)?;
     }
+    if rule.phase == Phase::Fencing && !plan.is_released() {
+        let from = state.node(&plan.decision.from)?;
+        let neighbours = state.check_neighbours(from, plan.decision.instance.as_ref(), Clearance::ToFence);
+        neighbours.map_err(|missing| Rejected::NotProven { plan: plan.id, missing })?;
+    }
+    if rule.phase > Phase::Fencing && state.has_fenced_spare(plan) {
+        return Err(Rejected::NotAStep { plan: plan.id, action: action.to_string() });
+    }
     Ok(rule.phase)
 }
 
@@ -295,7 +304,7 @@ fn check_no_outage(state: &ClusterState, plan: &Plan) -> Result<(), Rejected> {
         return Ok(());
     }
 
-    match state.carried(plan).and_then(|record| state.storage_outage(record)) {
+    match state.storage_outage_on(&plan.decision.from) {
         Some(reason) => Err(Rejected::NotProven { plan: plan.id, missing: reason }),
         None => Ok(()),
     }
@@ -305,7 +314,7 @@ pub(super) fn wants(state: &ClusterState, plan: &Plan, effect: &Effect) -> bool 
     StepRule::of(plan, &effect.action).is_some_and(|rule| match rule.send_window {
         SendWindow::Always => plan.phase <= Phase::Fencing || !plan.decision.is_in_place(),
         SendWindow::InPhase | SendWindow::WhileListed | SendWindow::WhileNewest
-            if plan.phase != rule.phase =>
+            if plan.phase != rule.phase || state.has_fenced_spare(plan) =>
         {
             false
         }
@@ -319,6 +328,12 @@ pub(super) fn wants(state: &ClusterState, plan: &Plan, effect: &Effect) -> bool 
 }
 
 impl ClusterState {
+    /// True if the plan has assigned its instance to a node that is being fenced, or was, for another of its instances. Such a node
+    /// gets nothing.
+    pub(crate) fn has_fenced_spare(&self, plan: &Plan) -> bool {
+        !plan.phase.is_before_proof() && self.spare_of(plan).is_some_and(|it| !it.is_in_service())
+    }
+
     /// The actions of the plan's present phase, whether they are ready or not.
     pub fn phase_actions(&self, plan: &Plan) -> Vec<Action> {
         self.actions_of(plan, |rule| rule.follows(plan.phase) && rule.phase <= plan.phase.max(Phase::Fencing))

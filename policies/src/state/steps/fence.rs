@@ -1,9 +1,11 @@
 //! Proves a running failover's fence from the committed state. The planner and `apply` ask the same question.
+//!
+//! The failovers of one node share its power-off. Each may cite one whose intent is newer than itself, whichever plan has sent it (R2).
 
-use crate::model::{Fence, FenceProof, Plan, PowerOffAttempt, Waiting, prove};
+use crate::model::{Fence, FenceProof, Intent, Plan, PowerOffAttempt, Waiting, prove};
 use crate::policy::Policy;
-use crate::state::{ClusterState, NodeRecord};
-use vocabulary::Millis;
+use crate::state::{ClusterState, InstanceRecord, NodeRecord};
+use vocabulary::{Action, Millis};
 
 impl ClusterState {
     /// `from` and `policy` are the plan's. `tried` is how long the power-off has been attempted.
@@ -17,16 +19,54 @@ impl ClusterState {
         policy: &Policy,
         tried: Millis,
     ) -> Result<FenceProof, Waiting> {
+        self.check_all_resume(plan)?;
+
         let fence = Fence {
             providers: &self.providers,
             policy,
             node: &from.node,
-            instance: self.carried(plan).map(|record| &*record.instance),
+            instances: &self.isolated_by(plan),
             is_released: plan.is_released(),
             goes_back: plan.decision.rollback.is_some() || plan.decision.is_in_place(),
         };
-        let confirmation = from.confirmed_off.as_ref().map(|order| (&order.by, order.reason.as_str()));
 
-        prove(&fence, plan, PowerOffAttempt { tried, confirmation })
+        // Below cluster level 5 a confirmation has no index, and ends with its only plan.
+        let confirmed_off = from.confirmed_off.as_ref().filter(|it| it.id.is_none_or(|at| at.0 > plan.id.0));
+        let confirmation = confirmed_off.map(|order| (&order.by, order.reason.as_str()));
+
+        prove(&fence, plan, PowerOffAttempt { tried, confirmation, power_offs: &self.power_offs_for(plan) })
+    }
+
+    /// A released node gets all its instances back together. One that came later would need another power-off.
+    fn check_all_resume(&self, plan: &Plan) -> Result<(), Waiting> {
+        let node = &plan.decision.from;
+        let resumes = |it: &InstanceRecord| self.plan_of_instance(&it.instance.name).is_some_and(|it| it.decision.is_resumption());
+
+        match self.residents(node).find(|it| plan.decision.is_resumption() && !resumes(it)) {
+            Some(InstanceRecord { instance, .. }) => Err(Waiting::Retrying {
+                step: format!("release {node}"),
+                last: format!("it does not get {0} back yet; see `hactl explain {0}`", instance.name),
+            }),
+            None => Ok(()),
+        }
+    }
+
+    /// The attempts to power off the plan's old node that count for the plan, oldest first.
+    pub(crate) fn power_offs_for<'a>(&'a self, plan: &'a Plan) -> Vec<&'a Intent> {
+        let from = &plan.decision.from;
+        let counts = |it: &&Intent| {
+            matches!(&it.action, Action::PowerOff { node, .. } if node == from) && it.token.0 > plan.id.0
+        };
+
+        let mut power_offs = Vec::from_iter(self.siblings(plan).chain([plan]).flat_map(|it| &it.intents).filter(counts));
+        power_offs.sort_by_key(|it| it.token);
+        power_offs
+    }
+
+    /// The other plans on record that leave the same node. Only a shared node has two at a time.
+    pub(crate) fn siblings<'a>(&'a self, plan: &'a Plan) -> impl Iterator<Item = &'a Plan> {
+        let is_shared = self.nodes.get(&plan.decision.from).is_some_and(NodeRecord::is_shared);
+        let all = is_shared.then(|| self.plans.values()).into_iter().flatten();
+        all.filter(|it| it.id != plan.id && it.decision.from == plan.decision.from)
     }
 }

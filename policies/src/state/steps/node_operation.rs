@@ -173,7 +173,7 @@ impl ClusterState {
     /// True if the cluster must not power the node on. The node of a stopped held instance may be powered on, because its holder process
     /// starts nothing.
     fn forbids_power_on(&self, record: &NodeRecord) -> bool {
-        let has_holder = self.instance_on(&record.node.name).is_some_and(|it| it.instance.is_held());
+        let has_holder = self.any_resident(&record.node.name).is_some_and(|it| it.instance.is_held());
         record.maintenance.is_some() || self.may_be_silent(record) && !has_holder
     }
 
@@ -343,8 +343,7 @@ pub(super) fn wants(state: &ClusterState, owner: &OperationOwner, action: &Actio
         OperationOwner::Node(_) if matches!(action, Action::Block { .. }) => true,
         OperationOwner::Node(_) => is_undisturbed || record.must_stay_off(),
         OperationOwner::Backup(name) => {
-            let stays = state.instances.get(name).is_some_and(|instance| instance.node == *node);
-            is_undisturbed && stays && state.plan_of_instance(name).is_none()
+            state.instances.get(name).is_some_and(|it| it.node == *node && state.plan_in_the_way(it).is_none())
         }
     }
 }

@@ -61,6 +61,9 @@ pub(super) fn nodes_and_instances_agree(state: &ClusterState) -> Result<(), Stri
             NodeState::Spare | NodeState::Quarantined { .. } | NodeState::Cleaning { .. } => true,
         };
         holds!(fits, "{name} is {} without a reason", record.state);
+        let is_derived = !record.is_in_service() || record.state == state.state_in_service(record);
+        holds!(is_derived, "{name} is {}, which does not follow from its instances", record.state);
+
         let is_taken = matches!(record.state, NodeState::Active { .. } | NodeState::Reserved { .. });
         let is_drilled = record.drill.as_ref().is_some_and(|drill| drill.ended().is_none());
         holds!(!(is_taken && is_drilled), "{name} was taken during its drill");
@@ -177,7 +180,7 @@ pub(super) fn unproven_stays_off(before: &ClusterState, state: &ClusterState) ->
     let is_unproven = |proof: &FenceProof| proof.holds_only_while_off() && !proof.is_aborted();
     for (name, _) in before.nodes.iter().filter(|(_, old)| old.proof().is_some_and(is_unproven)) {
         let Some(record) = state.nodes.get(name) else { continue };
-        let was_to_resume = before.instance_on(name).is_some_and(InstanceRecord::is_to_resume);
+        let was_to_resume = before.any_resident(name).is_some_and(InstanceRecord::is_to_resume);
         let has_resumed = was_to_resume && state.plan_of_node(name).is_some_and(|plan| plan.proof.is_some());
         let is_released = matches!(record.state, NodeState::Cleaning { .. }) || has_resumed;
         let is_adopted = before.unverified().is_some() && matches!(record.state, NodeState::Active { .. });

@@ -247,6 +247,7 @@ fn node(name_: &str, ports: usize) -> Node {
     Node {
         links: Default::default(),
         member: None,
+        instances_max: None,
         name: name(name_),
         identity: Identity::default(),
         domains: Default::default(),
@@ -275,6 +276,8 @@ fn instance(name_: &str, node: &str) -> Instance {
         checks: Default::default(),
         name: name(name_),
         node: name(node),
+        home: None,
+        apart_from: Default::default(),
         policy: Some(name("quick")),
         tenant: None,
         labels: Default::default(),
@@ -384,6 +387,7 @@ pub fn command(state: &ClusterState, want: &CommandSpec) -> Command {
             order: order.and_then(|it| it.order.id),
             by_owner: false,
             was_down: false,
+            is_return: false,
             preempts: vec![],
             fault: None,
         })
@@ -410,8 +414,8 @@ pub fn command(state: &ClusterState, want: &CommandSpec) -> Command {
             let pause = if *is_stop { Pause::ShutDown } else { Pause::Starting };
             Command::Pause { node: node(at), pause, reason: reason(), until: None }
         }
-        CommandSpec::Started(at) => lead(Step::Started { node: node(at) }),
-        CommandSpec::Lapse(at) => lead(Step::Expire { node: Some(node(at)) }),
+        CommandSpec::Started(at) => lead(Step::Started { node: node(at), instance: None }),
+        CommandSpec::Lapse(at) => lead(Step::Expire { node: Some(node(at)), instance: None }),
         CommandSpec::Move(at, to) => Command::Move {
             instance: instance(at),
             to: to.as_ref().map(node),

@@ -174,6 +174,7 @@ impl Holder {
             ["watchdog", "is", "softdog"] => {
                 SOFTDOG.clone_into(&mut self.watchdog().ok_or("it has no watchdog")?.device.driver);
             }
+            ["of", instance, fault @ ..] => self.add_fault_of(instance, &fault.join(" "))?,
             ["is", "old"] => self.is_old = true,
             ["has", "no", "gate"] => self.lacks_gate = true,
             ["lies", "about", instance] => {
@@ -242,6 +243,14 @@ impl Holder {
         Ok(())
     }
 
+    fn add_fault_of(&mut self, instance: &str, name: &str) -> Result<(), String> {
+        let instance = instance.parse().map_err(|it: BadName| it.to_string())?;
+        let (_, fault) = MACHINE_FAULTS.iter().find(|(known, _)| *known == name).ok_or(name)?;
+
+        self.machine().instance_faults.insert((instance, *fault));
+        Ok(())
+    }
+
     fn restart(&mut self, now: Millis) {
         self.link.restart(now);
         self.exchange = Exchange::default();
@@ -254,6 +263,7 @@ impl Holder {
 
         let machine = &mut self.link.node.machine;
         machine.faults.clear();
+        machine.instance_faults.clear();
         machine.check_errors.clear();
         for (unit, state) in &mut machine.units {
             if *state == UnitState::Crashed && machine.permits.contains(unit) {
@@ -292,9 +302,9 @@ impl Holder {
     }
 
     fn run(&mut self, now: Millis) {
-        if let (Some(wwid), Some(HolderOrder::Hold(assignment))) = (&self.storage.wwid, self.link.order()) {
-            let wwids =
-                Vec::from_iter(assignment.service.mounts.iter().map(|it| (it.volume(), wwid.clone())));
+        if let (Some(wwid), Some(order)) = (&self.storage.wwid, self.link.order()) {
+            let mounts = order.assignments().flat_map(|it| &it.service.mounts);
+            let wwids = Vec::from_iter(mounts.map(|it| (it.volume(), wwid.clone())));
             self.link.node.machine.wwids.extend(wwids);
         }
 
@@ -303,13 +313,13 @@ impl Holder {
 
     fn status(&self) -> HolderStatus {
         let mut status = self.link.status();
-        if let (None, Some(HolderOrder::Release { reservations, .. })) = (&status.holding, self.link.order())
-        {
-            status.reservations = reservations.iter().map(|it| self.storage.carry_out(it)).collect();
-        }
 
-        let is_primary =
-            status.holding.is_some() && !self.storage.faults.contains(&StorageFault::NoPromotion);
+        let tasks = self.link.order().into_iter().flat_map(HolderOrder::reservations);
+        let has_room = status.holding.is_none() || matches!(self.link.order(), Some(HolderOrder::Each(_)));
+        status.reservations = tasks.filter(|_| has_room).map(|it| self.storage.carry_out(it)).collect();
+
+        let can_promote = !self.storage.faults.contains(&StorageFault::NoPromotion);
+        let is_primary = |instance: &InstanceId| can_promote && status.holding_of(instance).is_some();
         status.replicas = self.replica.reports(is_primary);
         self.replica.void_tests(&mut status.tested);
 
@@ -390,7 +400,7 @@ fn drop_use_elsewhere(order: &mut HolderOrder) {
     match order {
         HolderOrder::Hold(assignment) => assignment.used_elsewhere = UsedElsewhere::default(),
         HolderOrder::Wait { used_elsewhere, .. } => *used_elsewhere = None,
-        HolderOrder::Release { .. } => {}
+        HolderOrder::Release { .. } | HolderOrder::Each(_) => {}
     }
 }
 
@@ -427,10 +437,11 @@ pub(super) fn hold(
 
 const NAS: &str = "nas";
 
-/// Has the volumes of the instances `db`, `web` and `mail`, and a second one for `db`.
+/// Has the volumes of the instances `db`, `web`, `mail`, `mq` and `app1` to `app10`, and a second one for `db`.
 pub(super) fn nas() -> Result<Provider, String> {
-    let volume = |name| format!("volumes.vol-{name}.url = 'nfs://192.0.2.1/{name}'\n");
-    let volumes = ["db", "db-2", "web", "mail"].map(volume).concat();
+    let volume = |name: String| format!("volumes.vol-{name}.url = 'nfs://192.0.2.1/{name}'\n");
+    let names = ["db", "db-2", "web", "mail", "mq"].map(str::to_owned).into_iter();
+    let volumes = String::from_iter(names.chain((1..=10).map(|it| format!("app{it}"))).map(volume));
     toml::from_str(&format!("name = '{NAS}'\nkind = 'shared'\n{volumes}")).map_err(|it| it.to_string())
 }
 
@@ -445,12 +456,11 @@ pub(super) fn san() -> Result<Provider, String> {
     .map_err(|it| it.to_string())
 }
 
-/// Has two volumes for the instance `db`, in the resources `db` and `logs`.
+/// Has two volumes for the instance `db`, in the resources `db` and `logs`, and one each for `web` and `mq`.
 pub(super) fn drbd() -> Result<Provider, String> {
-    toml::from_str(
-        "name = 'drbd'\nkind = 'drbd'\nvolumes.vol-db.resource = 'db'\nvolumes.vol-db-2.resource = 'logs'",
-    )
-    .map_err(|it| it.to_string())
+    let volume = |(name, resource)| format!("volumes.vol-{name}.resource = '{resource}'\n");
+    let volumes = [("db", "db"), ("db-2", "logs"), ("web", "web"), ("mq", "mq")].map(volume).concat();
+    toml::from_str(&format!("name = 'drbd'\nkind = 'drbd'\n{volumes}")).map_err(|it| it.to_string())
 }
 
 /// Storage that fences by blocklist.

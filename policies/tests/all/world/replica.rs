@@ -1,4 +1,4 @@
-//! A node's DRBD replica as its holder reads it. The script sets its state; it is primary while the holder has an instance, unless DRBD refuses that.
+//! A node's DRBD replica as its holder reads it. The script sets its state; it is primary while the holder has its instance, unless DRBD refuses that.
 
 use policies::*;
 use std::collections::BTreeMap;
@@ -94,12 +94,12 @@ impl EmulatedReplica {
         }
     }
 
-    pub(super) fn reports(&self, is_primary: bool) -> Vec<ReplicaReport> {
+    pub(super) fn reports(&self, is_primary: impl Fn(&InstanceId) -> bool) -> Vec<ReplicaReport> {
         let state = |watch: &ReplicaWatch| {
             self.states.get(watch.location.resource.as_str()).cloned().unwrap_or(IN_SYNC)
         };
         let report = |watch: &ReplicaWatch| {
-            let replica = state(watch);
+            let (replica, is_primary) = (state(watch), is_primary(&watch.instance));
             let symptom = replica.symptom.filter(|it| is_primary || *it != ReplicaSymptom::DiskFailed);
             ReplicaReport {
                 instance: watch.instance.clone(),

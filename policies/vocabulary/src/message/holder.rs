@@ -4,10 +4,12 @@
 //! fields are ignored, because agents and members are upgraded in any order.
 
 mod escalation;
+mod order;
 mod report;
 mod watchdog;
 
 pub use escalation::*;
+pub use order::*;
 pub use report::*;
 pub use watchdog::*;
 
@@ -25,7 +27,6 @@ use crate::message::disk::VolumeLogin;
 use crate::message::hello::{HELLO_EVERY, RestOffer};
 use crate::message::reachability::{ClientTest, Witnesses};
 use crate::message::replica::{ReplicaWatch, WriteAloneRequest};
-use crate::message::reservation::ReservationTask;
 use crate::message::signed_assignment::SignedAssignment;
 use crate::message::used_elsewhere::UsedElsewhere;
 use core::net::{IpAddr, SocketAddr};
@@ -142,48 +143,6 @@ pub struct WatchList {
     pub revision: LogIndex,
     /// At most [`PREPARED_MAX`].
     pub services: Vec<Service>,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum HolderOrder {
-    /// Run this assignment and nothing else.
-    Hold(Box<ServiceAssignment>),
-    /// Release everything: units, addresses and volumes.
-    Release {
-        /// Set in a planned move.
-        handover: Option<Box<Handover>>,
-        /// Services that the node may be assigned later. The holder reports what is missing for each.
-        prepare: Vec<Service>,
-        /// The holder reports the result of each in [`HolderStatus::reservations`].
-        #[serde(default, skip_serializing_if = "Vec::is_empty")]
-        reservations: Vec<ReservationTask>,
-        /// The holder reports the results in [`HolderStatus::tested`].
-        #[serde(default, skip_serializing_if = "Vec::is_empty")]
-        tests: Vec<DependencyTest>,
-    },
-    /// Keep whatever is set up on the node, and start nothing.
-    Wait {
-        why: String,
-        /// For the repairs of the instance that the node holds. `None`: what an earlier order has said still holds.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        used_elsewhere: Option<UsedElsewhere>,
-    },
-}
-
-impl HolderOrder {
-    /// An order to wait that says nothing about other nodes.
-    pub fn wait(why: impl Into<String>) -> HolderOrder {
-        HolderOrder::Wait { why: why.into(), used_elsewhere: None }
-    }
-
-    /// The value of [`HolderStatus::released`] once this order has been carried out.
-    pub fn token(&self) -> Option<LogIndex> {
-        match self {
-            HolderOrder::Release { handover, .. } => handover.as_ref().map(|it| it.token),
-            HolderOrder::Hold(_) | HolderOrder::Wait { .. } => None,
-        }
-    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -28,6 +28,8 @@ pub enum Feature {
     OtherUsers,
     /// It holds nothing without the lease that its [`WatchdogOrder`](crate::WatchdogOrder) asks for.
     Leases,
+    /// It holds more than one instance, and prepares and tests for others meanwhile.
+    SeveralInstances,
 }
 
 impl Feature {
@@ -39,7 +41,8 @@ impl Feature {
             | Feature::ClientTests
             | Feature::Comparisons
             | Feature::OtherUsers
-            | Feature::Leases => HolderVersion([0, 5, 0]),
+            | Feature::Leases
+            | Feature::SeveralInstances => HolderVersion([0, 5, 0]),
         }
     }
 }

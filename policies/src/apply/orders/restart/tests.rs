@@ -58,6 +58,7 @@ fn failed(why: &str) -> ServiceState {
 
 fn holding(state: ServiceState, restarted: Option<LogIndex>) -> HolderStatus {
     let holding = Holding {
+        stale: None,
         instance: "shop".parse().unwrap(),
         epoch: Epoch(1),
         volumes: [].into(),

@@ -8,6 +8,12 @@ impl Step {
         match self {
             Step::Holder { status, .. } if **status != status_at_level_4(status) => Level::APPROVALS,
             Step::Release { .. }
+            | Step::ReturnHome { .. }
+            | Step::Withhold { instance: Some(_), .. }
+            | Step::TestDependencies { instance: Some(_), .. }
+            | Step::EndRecovery { instance: Some(_), .. }
+            | Step::Started { instance: Some(_), .. }
+            | Step::Expire { instance: Some(_), .. }
             | Step::Health { .. }
             | Step::LeaseTerms { .. }
             | Step::Operate { action: Action::EndLease { .. }, .. } => Level::APPROVALS,
@@ -66,6 +72,8 @@ pub(crate) fn status_at_level_4(status: &HolderStatus) -> HolderStatus {
         config_fault: None,
         watchdog: None,
         addresses: vec![],
+        more_holdings: vec![],
+        more_released: vec![],
         ..status.clone()
     };
     status.compared.clear();
@@ -77,6 +85,7 @@ pub(crate) fn status_at_level_4(status: &HolderStatus) -> HolderStatus {
         holding.owners.file_users.clear();
         holding.owners.file_groups.clear();
         (holding.other_users, holding.is_shutting_down, holding.escalation) = (None, false, None);
+        holding.stale = None;
     }
     status
 }
@@ -86,7 +95,9 @@ pub(crate) fn status_at_level_3(status: &HolderStatus) -> HolderStatus {
     let HolderStatus {
         version: _,
         holding,
+        more_holdings: _,
         released,
+        more_released: _,
         prepared,
         reservations,
         tested: _,
@@ -99,6 +110,7 @@ pub(crate) fn status_at_level_3(status: &HolderStatus) -> HolderStatus {
         config_fault: _,
         watchdog: _,
         signed: _,
+        more_signed: _,
     } = status_at_level_4(status);
     let holding = holding.map(|holding| Holding {
         obstacle: None,

@@ -165,11 +165,12 @@ fn prove_with(facts: &[Fact]) -> Result<FenceProof, Waiting> {
     policy.addresses.unproven =
         if has(PolicyAcceptsAddresses) { UnprovenAddress::Accept } else { UnprovenAddress::Wait };
 
+    let instances = Vec::from_iter((!has(NoInstance)).then_some(&instance));
     let fence = Fence {
         providers: &providers,
         policy: &policy,
         node: &node,
-        instance: (!has(NoInstance)).then_some(&instance),
+        instances: &instances,
         is_released: has(Released),
         goes_back: has(GoesBack),
     };
@@ -177,7 +178,9 @@ fn prove_with(facts: &[Fact]) -> Result<FenceProof, Waiting> {
     let operator = Actor::from("admin");
     let confirmation = has(ConfirmedOff).then_some((&operator, "its lamp is dark"));
 
-    prove(&fence, &plan, PowerOffAttempt { tried, confirmation })
+    let power_offs = Vec::from_iter(plan.intents.iter().filter(|it| matches!(it.action, Action::PowerOff { .. })));
+
+    prove(&fence, &plan, PowerOffAttempt { tried, confirmation, power_offs: &power_offs })
 }
 
 fn add_fact(fact: Fact, node: &mut Node, instance: &mut Instance, plan: &mut Plan) {
@@ -243,6 +246,7 @@ pub(crate) fn plan_to_fence(node: &NodeId) -> Plan {
         instance: None,
         from: node.clone(),
         spare: None,
+        is_return: false,
         cause: Cause::Silent,
         evidence: Evidence::default(),
         policy: (PolicyId::default(), LogIndex(0)),

@@ -107,8 +107,9 @@ impl Case<'_> {
         &self.record.node.name
     }
 
-    fn plan(&self) -> Option<&Plan> {
-        self.state.plan_of_node(self.node())
+    /// The failovers to the node. An excuse of one is an excuse for all: that costs time, and nobody's power.
+    fn take_overs(&self) -> impl Iterator<Item = &Plan> {
+        self.state.plans_of_node(self.node()).filter(|plan| plan.decision.spare.as_ref() == Some(self.node()))
     }
 
     fn contact(&self) -> Contact {
@@ -156,12 +157,12 @@ fn is_expected_back(case: &Case) -> bool {
 }
 
 fn is_failover_paused(case: &Case) -> bool {
-    case.plan().is_some_and(|plan| case.leader_state.paused.contains(&plan.id))
+    case.take_overs().any(|plan| case.leader_state.paused.contains(&plan.id))
 }
 
 fn is_restoring(case: &Case) -> bool {
     let restores = |intent: &Intent| matches!(intent.action, Action::Restore { .. }) && intent.end.is_none();
-    case.plan().is_some_and(|plan| plan.intents.iter().any(restores))
+    case.take_overs().any(|plan| plan.intents.iter().any(restores))
 }
 
 fn is_queued(case: &Case) -> bool {

@@ -144,6 +144,7 @@ fn node(name: NodeId, hot: bool, options: &mut BTreeMap<&str, &str>) -> Result<N
     fencing.extend(options.remove("outlets").map(outlets).transpose()?);
     let http = options.remove("http").map(|_| parse(&format!("http://{name}:8080/healthz"))).transpose()?;
     let member = options.remove("member").map(parse).transpose()?;
+    let instances_max = options.remove("room").map(parse).transpose()?;
     let storage_address =
         options.remove("storage").map(|last| parse(&format!("198.51.100.{last}"))).transpose()?;
     let watchdog = WatchdogLevel { fence: options.remove("watchdog").is_some(), ..WatchdogLevel::default() };
@@ -176,6 +177,7 @@ fn node(name: NodeId, hot: bool, options: &mut BTreeMap<&str, &str>) -> Result<N
         links: BTreeMap::new(),
         storage_addresses: storage_address.into_iter().collect(),
         member,
+        instances_max,
     })
 }
 
@@ -259,6 +261,9 @@ fn instance(name: InstanceId, node: NodeId, options: &mut BTreeMap<&str, &str>) 
         None => boot.then(|| Ok(Boot { provider: parse(provider)?, image: format!("img-{name}") })),
     };
     let member = options.remove("member").map(parse).transpose()?;
+    let home = options.remove("home").map(parse).transpose()?;
+    let apart_from = options.remove("apart").into_iter().flat_map(|names| names.split('+')).map(parse);
+    let apart_from = apart_from.collect::<Result<_, String>>()?;
     let needs = options.iter().filter(|(key, _)| !is_label(key));
     let needs = needs.map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
     let requires = Requirements::default();
@@ -266,6 +271,8 @@ fn instance(name: InstanceId, node: NodeId, options: &mut BTreeMap<&str, &str>) 
     Ok(Instance {
         name,
         node,
+        home,
+        apart_from,
         policy,
         tenant,
         labels,

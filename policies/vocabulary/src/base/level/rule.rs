@@ -140,6 +140,8 @@ pub enum LevelRule {
     HardwareHealth,
     /// A node can hold its service under a lease, whose end completes a fence.
     NodeLeases,
+    /// A node can have several instances. A refusal and an approval are recorded with the instance.
+    SharedNodes,
 }
 
 impl LevelRule {
@@ -210,7 +212,8 @@ impl LevelRule {
             | LevelRule::ReplicaSymptoms
             | LevelRule::MovingPresets
             | LevelRule::HardwareHealth
-            | LevelRule::NodeLeases => Level::APPROVALS,
+            | LevelRule::NodeLeases
+            | LevelRule::SharedNodes => Level::APPROVALS,
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use super::{HolderEscalation, Owners, PREPARED_MAX, WatchdogReport};
 use crate::base::primitives::*;
-use crate::inventory::Volume;
+use crate::inventory::{INSTANCES_ON_NODE_MAX, Volume};
 use crate::inventory::service::UnitName;
 use crate::inventory::shared_volume::Wwid;
 use crate::message::comparison::{COMPARED_MAX, ComparisonResult};
@@ -22,6 +22,8 @@ use utoipa::ToSchema;
 /// A report that rests on an older inspection is stale. Lower: a reload of a busy systemd makes a service `unknown`. Higher: a dead service
 /// is listed as running for longer.
 pub const INSPECTION_AGE_MAX: Millis = Millis::secs(10);
+/// Maximum number of holdings in one report. A node may still be releasing some instances when it gets others.
+pub const HOLDINGS_MAX: usize = 2 * INSTANCES_ON_NODE_MAX as usize;
 /// Maximum number of missing prerequisites reported per instance.
 pub const LACKS_MAX: usize = 8;
 /// Longest sentence in a report, in characters.
@@ -67,12 +69,18 @@ pub struct HolderStatus {
     /// `None` from a holder before release 0.5, and below cluster level 5.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub version: Option<HolderVersion>,
-    /// `None` only if the node has no unit, address, mount or connection of any instance.
+    /// The instance that the node has had for the longest. `None` only if the node has no unit, address, mount or connection of any instance.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub holding: Option<Holding>,
-    /// The fencing token of the current [`Handover`], once the handover is complete.
+    /// The node's other instances, oldest first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub more_holdings: Vec<Holding>,
+    /// The fencing token of a current [`Handover`], once the handover is complete.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub released: Option<LogIndex>,
+    /// Those of the other handovers that are complete.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub more_released: Vec<LogIndex>,
     /// The result for each instance that this spare has been checked for.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub prepared: BTreeMap<InstanceId, SpareReadiness>,
@@ -82,7 +90,7 @@ pub struct HolderStatus {
     /// The newest results of the current order's [`DependencyTest`]s.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub tested: Vec<DependencyReport>,
-    /// One for each address of `holding`, or else of the current order's [`ClientTest`]s, once its network has been asked.
+    /// One for each address of the holdings and of the current order's [`ClientTest`]s, once its network has been asked.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub addresses: Vec<AddressReport>,
     /// The newest readings of the response's [`ReplicaWatch`]es.
@@ -110,6 +118,58 @@ pub struct HolderStatus {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(ignore)]
     pub signed: Option<SignedAssignment>,
+    /// The same for the node's other instances.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schema(ignore)]
+    pub more_signed: Vec<SignedAssignment>,
+}
+
+/// Releases up to 0.4 know one instance on a node. So each list is encoded as its first item and the rest, and is read and written here.
+impl HolderStatus {
+    /// Oldest first.
+    pub fn holdings(&self) -> impl Iterator<Item = &Holding> + Clone {
+        self.holding.iter().chain(&self.more_holdings)
+    }
+
+    pub fn holdings_mut(&mut self) -> impl Iterator<Item = &mut Holding> {
+        self.holding.iter_mut().chain(&mut self.more_holdings)
+    }
+
+    /// What the node has of this instance, in whichever epoch.
+    pub fn holding_of(&self, instance: &InstanceId) -> Option<&Holding> {
+        self.holdings().find(|it| it.instance == *instance)
+    }
+
+    pub fn set_holdings(&mut self, holdings: impl IntoIterator<Item = Holding>) {
+        (self.holding, self.more_holdings) = first_and_rest(holdings);
+    }
+
+    pub fn retain_holdings(&mut self, is_kept: impl FnMut(&Holding) -> bool) {
+        let all = self.holding.take().into_iter().chain(std::mem::take(&mut self.more_holdings));
+        self.set_holdings(all.filter(is_kept));
+    }
+
+    /// The tokens of the handovers that are complete.
+    pub fn releases(&self) -> impl Iterator<Item = LogIndex> {
+        self.released.iter().chain(&self.more_released).copied()
+    }
+
+    pub fn set_releases(&mut self, tokens: impl IntoIterator<Item = LogIndex>) {
+        (self.released, self.more_released) = first_and_rest(tokens);
+    }
+
+    pub fn signed_assignments(&self) -> impl Iterator<Item = &SignedAssignment> + Clone {
+        self.signed.iter().chain(&self.more_signed)
+    }
+
+    pub fn set_signed_assignments(&mut self, assignments: impl IntoIterator<Item = SignedAssignment>) {
+        (self.signed, self.more_signed) = first_and_rest(assignments);
+    }
+}
+
+fn first_and_rest<T>(items: impl IntoIterator<Item = T>) -> (Option<T>, Vec<T>) {
+    let mut items = items.into_iter();
+    (items.next(), items.collect())
 }
 
 /// An error in a node's `agent.toml` or in its key file. It has no text, because a parser's message may quote a secret.
@@ -197,6 +257,9 @@ pub struct Holding {
     pub is_shutting_down: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub escalation: Option<HolderEscalation>,
+    /// Like [`HolderStatus::stale`], if only this instance's parts cannot be read, and those of the node's other instances can.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stale: Option<String>,
 }
 
 /// What keeps a take-over from its mounts and addresses, or a release from its end. The holder names a fault only once it has outlasted a
@@ -287,6 +350,11 @@ impl fmt::Display for ServiceState {
 impl HolderStatus {
     /// Checks that the status is small enough for the log. A holder truncates its sentences and lists to these limits.
     pub fn check(&self) -> Result<(), String> {
+        let instances = BTreeSet::from_iter(self.holdings().map(|it| &it.instance));
+        if instances.len() != self.holdings().count() {
+            return Err("the holder's report has an instance twice".to_owned());
+        }
+
         let has_long_list = self.list_lengths().into_iter().any(|(length, max)| length > max);
         let has_long_sentence = self.sentences().any(|text| text.chars().count() > SENTENCE_MAX);
         if has_long_list || has_long_sentence || !self.compared.values().all(ComparisonResult::fits) {
@@ -301,6 +369,9 @@ impl HolderStatus {
         let mut lengths = vec![
             (self.prepared.len(), PREPARED_MAX),
             (self.strays.len(), PREPARED_MAX),
+            (self.holdings().count(), HOLDINGS_MAX),
+            (self.releases().count(), HOLDINGS_MAX),
+            (self.signed_assignments().count(), HOLDINGS_MAX),
             (self.reservations.len(), LIST_MAX),
             (self.replicas.len(), REPLICAS_MAX),
             (self.addresses.len(), LIST_MAX),
@@ -314,7 +385,7 @@ impl HolderStatus {
         for it in self.strays.values() {
             lengths.extend([it.volumes.len(), it.addresses.len(), it.units.len()].map(old_and_new));
         }
-        if let Some(it) = &self.holding {
+        for it in self.holdings() {
             let volumes = [it.volumes.len(), it.unreserved.len(), it.wwids.len()];
             let owners = it.owners.lists().map(BTreeMap::len);
             let others = [it.addresses.len(), it.failed_stops.len(), it.parts.len()];
@@ -327,7 +398,7 @@ impl HolderStatus {
     fn sentence_lists(&self) -> impl Iterator<Item = &Vec<String>> {
         let lacks = self.prepared.values().flat_map(|it| [&it.lacks, &it.warnings]);
         let findings = self.strays.values().map(|it| &it.findings);
-        let of_holding = self.holding.iter().flat_map(|it| it.other_users.iter().chain([&it.warnings]));
+        let of_holding = self.holdings().flat_map(|it| it.other_users.iter().chain([&it.warnings]));
         lacks.chain(findings).chain(of_holding)
     }
 
@@ -337,7 +408,7 @@ impl HolderStatus {
         let tests = self.tested.iter().filter_map(|it| it.result.text());
         let replicas = self.replicas.iter().filter_map(|it| it.reading.trouble());
         let addresses = self.addresses.iter().filter_map(AddressReport::why);
-        let holding = self.holding.iter().flat_map(Holding::sentences);
+        let holding = self.holdings().flat_map(Holding::sentences);
         let watchdog = self.watchdog.iter().flat_map(|it| it.sentences());
         listed
             .chain(reservations)
@@ -359,6 +430,6 @@ impl Holding {
         let names = self.owners.lists().into_iter().flat_map(BTreeMap::keys);
         let faults = self.faults.iter().map(|it| &it.why);
         let parts = self.parts.iter().filter_map(|it| it.why.as_ref());
-        names.chain(faults).chain(parts).map(String::as_str).chain(self.state.trouble())
+        names.chain(faults).chain(parts).chain(&self.stale).map(String::as_str).chain(self.state.trouble())
     }
 }

@@ -40,7 +40,7 @@ fn node_level(node: &Node) -> Level {
         matches!(device.bmc(), Some(FenceDevice::Redfish { ignore_chassis: true, .. }))
     };
 
-    if node.fencing.iter().any(ignores_chassis) || !node.watchdog.is_empty() {
+    if node.fencing.iter().any(ignores_chassis) || !node.watchdog.is_empty() || node.instances_max.is_some() {
         Level::APPROVALS
     } else if has_service_keys || agents.any(AgentDevice::needs_level_3) {
         Level::SERVICES
@@ -55,7 +55,9 @@ fn instance_level(instance: &Instance) -> Level {
     let checks = instance.all_checks();
     let has_outside_gateway = instance.addresses.iter().any(vocabulary::Address::has_outside_gateway);
 
-    if checks.name_address() || has_outside_gateway || !instance.compare.is_empty() {
+    let has_placement_keys = instance.home.is_some() || !instance.apart_from.is_empty();
+
+    if has_placement_keys || checks.name_address() || has_outside_gateway || !instance.compare.is_empty() {
         Level::APPROVALS
     } else if !checks.fit_level_3() || instance.needs_newer_holder() {
         Level::INSPECTIONS

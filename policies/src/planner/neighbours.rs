@@ -1,0 +1,32 @@
+//! Moves instances cleanly off a node that must lose its power for another (R11, `state/neighbours.rs`).
+//!
+//! Nothing records that a node is being emptied. Its instances leave for as long as a failover or an order waits for nothing else, so a
+//! stop that ends after all leaves the rest where they are.
+
+use super::{PlanContext, PlanOutput, in_start_order};
+use crate::model::{Cause, Subject, Waiting};
+use std::collections::BTreeSet;
+
+impl PlanContext<'_> {
+    /// Call this once all failovers and instances have been planned.
+    pub(super) fn move_neighbours(&self, output: &mut PlanOutput) {
+        let names = output.waiting.values().flatten().filter_map(|reason| {
+            if let Waiting::Neighbours { instances, .. } = reason { Some(instances) } else { None }
+        });
+        let names = BTreeSet::from_iter(names.flatten());
+        let in_the_way = Vec::from_iter(names.into_iter().filter_map(|name| self.state.instances.get(name)));
+
+        for record in in_start_order(&in_the_way) {
+            let Some(from) = self.state.home_of(record) else { continue };
+            let has_own_reason = self.state.plan_in_the_way(record).is_some() || self.reason_to_move(record, from).is_some();
+            if has_own_reason || record.pause.is_some() || output.begins() >= self.begins_max {
+                continue;
+            }
+
+            match self.decide(record, from, Cause::NeighbourNeedsFence) {
+                Ok(decision) => self.begin(record, decision, output),
+                Err(reason) => output.wait(Subject::Instance(record.instance.name.clone()), reason),
+            }
+        }
+    }
+}

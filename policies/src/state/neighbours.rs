@@ -1,0 +1,84 @@
+//! R11: a node that is not down loses its power for one instance only once its other instances, the *neighbours*, are out of the way.
+//!
+//! The gates ask this before each step of a fence, and `apply` asks again. Meanwhile the planner moves the neighbours away cleanly.
+
+use crate::model::{Phase, Plan, Waiting};
+use crate::state::{ClusterState, InstanceRecord, NodeRecord};
+use vocabulary::{InstanceId, NodeId};
+
+/// How far a neighbour must have come for it to be out of the way.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Clearance {
+    /// Enough to begin a failover that fences: it is leaving by a fence too, or is ordered to.
+    ToBegin,
+    /// Enough to give up a stop: its own stop has begun. Two stops that hang would otherwise wait for each other.
+    ToGiveUpStop,
+    /// Enough to cut the power: its own stop is over.
+    ToFence,
+}
+
+impl ClusterState {
+    /// The instances that a power-off of the node would stop, other than `except`.
+    pub fn neighbours_in_the_way(&self, node: &NodeId, except: Option<&InstanceId>) -> Vec<InstanceId> {
+        self.nodes.get(node).map_or(vec![], |node| self.neighbours(node, except, Clearance::ToFence))
+    }
+
+    /// Fails while the node must keep its power for its other instances.
+    pub(crate) fn check_neighbours(
+        &self,
+        node: &NodeRecord,
+        instance: Option<&InstanceId>,
+        clearance: Clearance,
+    ) -> Result<(), Waiting> {
+        // Only an operator orders the fence of a whole node, or says that it is off.
+        let is_operators_choice =
+            instance.is_none() || node.fence_order.is_some() || node.confirmed_off.is_some();
+        if is_operators_choice {
+            return Ok(());
+        }
+
+        let instances = self.neighbours(node, instance, clearance);
+        if instances.is_empty() {
+            Ok(())
+        } else {
+            Err(Waiting::Neighbours { node: node.node.name.clone(), instances })
+        }
+    }
+
+    /// True if a failover that has not released its instance would have to wait for neighbours before it fences the node.
+    pub(crate) fn has_fence_behind_neighbours(&self, node: &NodeId) -> bool {
+        self.plans_leaving(node).any(|plan| {
+            plan.may_stop(node) && !self.neighbours_in_the_way(node, plan.decision.instance.as_ref()).is_empty()
+        })
+    }
+
+    fn neighbours(&self, node: &NodeRecord, except: Option<&InstanceId>, clearance: Clearance) -> Vec<InstanceId> {
+        if node.is_down() {
+            return vec![];
+        }
+        let name = &node.node.name;
+
+        let residents = self.residents(name).filter(|it| !self.is_leaving_enough(it, clearance));
+        // Until then an arrival still runs on its old node. If it counted, two moves that cross would wait for each other.
+        let arrivals = self.arrivals(name).filter(|plan| plan.phase == Phase::Fencing);
+
+        let all = residents.chain(arrivals.filter_map(|plan| self.moved_by(plan)));
+        let should_run = all.filter(|it| Some(&it.instance.name) != except && !self.is_stopped(it));
+        should_run.map(|it| it.instance.name.clone()).collect()
+    }
+
+    fn is_leaving_enough(&self, record: &InstanceRecord, clearance: Clearance) -> bool {
+        let is_from_here = |plan: &&Plan| plan.decision.from == record.node && plan.phase.is_before_proof();
+        let Some(plan) = self.plan_of_instance(&record.instance.name).filter(is_from_here) else {
+            return clearance == Clearance::ToBegin && record.has_move_by_fence();
+        };
+
+        let is_to_be_fenced = plan.decision.shutdown.is_none() || plan.phase == Phase::Fencing;
+        let stop = plan.service_stop();
+        let has_stopped_enough = match clearance {
+            Clearance::ToGiveUpStop => stop.is_some(),
+            Clearance::ToBegin | Clearance::ToFence => stop.is_some_and(|it| it.end.is_some()),
+        };
+        is_to_be_fenced || has_stopped_enough
+    }
+}
