@@ -107,7 +107,7 @@ impl ClusterState {
                 self.pause(events, node, *pause, Order { until: *until, ..order(reason) })?;
             }
             Command::Drain { node, reason, shutdown, ends_users } => {
-                self.order_drain(events, node, *shutdown, *ends_users, order(reason))?;
+                self.order_drain(events, node, *shutdown, *ends_users, &order(reason))?;
             }
             Command::Fence { node, reason } => self.order_fence(events, node, order(reason))?,
             Command::ConfirmOff { node, reason } => self.confirm_off(events, node, order(reason))?,

@@ -23,7 +23,6 @@ pub use input::Input;
 pub use output::{Output, ProbeRequest, WatchedBy};
 pub use report::pace::ReportPace;
 
-use crate::state::InstanceRecord;
 use crate::apply::committed::CommittedState;
 use crate::detect::abstention::{LivenessTable, MassSilence};
 use crate::detect::observations::Observations;
@@ -42,6 +41,7 @@ use crate::rules::leader_state::deadlines::{Deadline, Task};
 use crate::rules::leader_state::{LeaderState, PowerReading};
 use crate::rules::outlet_checks::OutletChecks;
 use crate::rules::quorum::Quorum;
+use crate::state::InstanceRecord;
 use crate::state::ledger::Operation;
 use crate::state::{ClusterState, NodeRecord, NodeState};
 use crate::util::pace::{RateLimit, pause_after};

@@ -584,7 +584,8 @@ impl Policy {
         let drills = !self.spares.drill_windows.is_empty() || self.spares.drill_every.is_some();
         let is_scheduled = drills || self.backups.every.is_some();
         let has_return_keys = self.services.return_after.is_some() || !self.services.return_during.is_empty();
-        if has_return_keys || self.services.release_after.is_some() || self.services.move_on_critical_hardware {
+        if has_return_keys || self.services.release_after.is_some() || self.services.move_on_critical_hardware
+        {
             Level::APPROVALS
         } else if self.services.fault_after.is_some() || self.services.move_on_node_fault.is_some() {
             Level::INSPECTIONS

@@ -29,12 +29,12 @@ use crate::util::records::{Indexed, Records, Tag};
 pub use dependencies::{
     Blame, Departure, DependencyOutage, DependencyRecord, FaultEpisode, OutageKind, Retest,
 };
-pub use holders::{HolderRecord, HoldingTimes};
 pub use holders::binding::HolderBinding;
 pub use holders::claims::FoundWwids;
 pub use holders::differences::DifferenceRecord;
 pub use holders::leftovers::Leftovers;
 pub use holders::reachability::{NetworkRecord, NodeMac};
+pub use holders::{HolderRecord, HoldingTimes};
 pub use instance::approval::{Approval, ApprovalOccasion, ApprovalTerms, DataLoss};
 pub use instance::backup::Backup;
 pub use instance::disk_copy::DiskCopy;
@@ -206,7 +206,8 @@ impl ClusterState {
     /// The failovers that have yet to fence this node or to stop an instance there, whether or not the node is in maintenance.
     pub fn plans_leaving<'a>(&'a self, node: &NodeId) -> impl Iterator<Item = &'a Plan> + use<'a> {
         let name = node.clone();
-        self.plans_of_node(node).filter(move |plan| plan.decision.from == name && plan.phase.is_before_proof())
+        self.plans_of_node(node)
+            .filter(move |plan| plan.decision.from == name && plan.phase.is_before_proof())
     }
 
     /// The oldest of those.
@@ -239,7 +240,6 @@ impl ClusterState {
         let others = self.nodes_being_fenced().into_iter().filter(|it| *it != node);
         u32::try_from(others.count()).unwrap_or(u32::MAX)
     }
-
 
     /// The policy of the node's instances, or the default policy.
     pub fn policy_of_node(&self, node: &NodeId) -> Option<(&PolicyId, &PolicyRecord)> {

@@ -8,7 +8,10 @@ use crate::apply::events::{Events, about_plan};
 use crate::event::EventKind;
 use crate::model::{Cause, Decision, Phase, Plan, Rejected, StartMethod, Verdict};
 use crate::rules::gates::Trigger;
-use crate::state::{ClusterState, InstanceRecord, LastTakeover, NodeRecord, PLANS_RETAINED_MAX, instance_key, not_found, wrong_state};
+use crate::state::{
+    ClusterState, InstanceRecord, LastTakeover, NodeRecord, PLANS_RETAINED_MAX, instance_key, not_found,
+    wrong_state,
+};
 use crate::util::invariant::invariant;
 use vocabulary::*;
 
@@ -90,7 +93,9 @@ impl ClusterState {
         let waited = plan.service_start().map_or(Millis(0), |start| events.at.since(start.at));
         let gives_back = self.level.has(LevelRule::Giveback) && decision.is_giveback();
         self.node(&decision.from)?;
-        let trouble = self.moved_by(plan).and_then(|record| self.known_node(&decision.from)?.holding_for(record)?.state.trouble());
+        let trouble = self
+            .moved_by(plan)
+            .and_then(|record| self.known_node(&decision.from)?.holding_for(record)?.state.trouble());
         let unknown_reason = match trouble.filter(|_| gives_back) {
             Some(last) => UnknownReason::Failed { waited, last: last.to_owned() },
             None => UnknownReason::NoAnswer { waited },
@@ -111,7 +116,8 @@ impl ClusterState {
         let is_leaving = |it: &InstanceRecord| {
             Some(&it.instance.name) == decision.instance.as_ref()
                 || next.plans_leaving(&decision.from).any(|plan| {
-                    plan.decision.instance.as_ref() == Some(&it.instance.name) && plan.decision.shutdown.is_none()
+                    plan.decision.instance.as_ref() == Some(&it.instance.name)
+                        && plan.decision.shutdown.is_none()
                 })
         };
         if !gives_back && next.occupants(&decision.from).all(is_leaving) {
@@ -327,7 +333,9 @@ impl ClusterState {
         // The node may have been powered on, or fenced, for another of its instances.
         let is_off = spare.as_ref().is_some_and(|spare| self.residents(spare).all(|it| self.is_stopped(it)));
         let is_off = !is_warm && (is_off || !self.level.has(LevelRule::SharedNodes));
-        if let Some(record) = spare.and_then(|spare| self.known_node_mut(&spare)).filter(|it| it.is_in_service()) {
+        if let Some(record) =
+            spare.and_then(|spare| self.known_node_mut(&spare)).filter(|it| it.is_in_service())
+        {
             // Drop the evidence, which dates from the node's time as a spare.
             if drops_evidence {
                 record.evidence = crate::model::Evidence::default();

@@ -16,9 +16,9 @@ use crate::apply::holders::strays::push_stray_events;
 use crate::apply::node_key;
 use crate::event::EventKind;
 use crate::model::{Intent, Phase, Plan, Rejected};
+use crate::state::holders::has_failed;
 use crate::state::service_health::ServiceCondition;
 use crate::state::{ClusterState, HolderBinding, HolderIdentity, HolderRecord, HoldingTimes};
-use crate::state::holders::has_failed;
 use vocabulary::*;
 
 /// A service that has run for this long may be moved again if it fails. Lower: a service that fails daily keeps moving between nodes.
@@ -40,7 +40,8 @@ impl ClusterState {
         let old = record.holder.take();
         let times_of = |holding| holding_times(old.as_deref(), holding, record.is_shared(), events.at);
         let HoldingTimes { since, escalates_at } = times_of(status.holdings().next());
-        let more_times = status.holdings().skip(1).map(|it| (it.instance.clone(), times_of(Some(it)))).collect();
+        let more_times =
+            status.holdings().skip(1).map(|it| (it.instance.clone(), times_of(Some(it)))).collect();
 
         let in_maintenance = record.maintenance.is_some();
         let old_binding = old.as_ref().and_then(|old| old.binding.as_ref());
@@ -128,7 +129,12 @@ impl ClusterState {
     }
 
     /// Ends the stops that the report confirms.
-    fn end_service_stops(&mut self, events: &mut Events, node: &NodeId, status: &HolderStatus) -> Result<(), Rejected> {
+    fn end_service_stops(
+        &mut self,
+        events: &mut Events,
+        node: &NodeId,
+        status: &HolderStatus,
+    ) -> Result<(), Rejected> {
         let record = self.node(node)?;
         let confirmed = self.plans_leaving(node).filter_map(|plan| {
             let token = plan.open_service_stop()?.token;
@@ -137,14 +143,20 @@ impl ClusterState {
         });
 
         for token in Vec::from_iter(confirmed) {
-            let seen = Confirmation::ReadBack("units stopped, addresses removed, volumes unmounted".to_owned());
+            let seen =
+                Confirmation::ReadBack("units stopped, addresses removed, volumes unmounted".to_owned());
             self.resolve(events, token, &Outcome::Done(seen))?;
         }
         Ok(())
     }
 
     /// Records the milestones of a take-over, and ends the step that waits for this report.
-    fn advance_take_over(&mut self, events: &mut Events, node: &NodeId, holding: &Holding) -> Result<(), Rejected> {
+    fn advance_take_over(
+        &mut self,
+        events: &mut Events,
+        node: &NodeId,
+        holding: &Holding,
+    ) -> Result<(), Rejected> {
         let started = Action::StartService {
             node: node.clone(),
             instance: holding.instance.clone(),
@@ -285,9 +297,15 @@ fn push_holder_events(
 }
 
 /// Each time counts from the first report that had the same state or escalation. `holding` is `None` for a report without any.
-fn holding_times(old: Option<&HolderRecord>, holding: Option<&Holding>, is_shared: bool, now: Wall) -> HoldingTimes {
+fn holding_times(
+    old: Option<&HolderRecord>,
+    holding: Option<&Holding>,
+    is_shared: bool,
+    now: Wall,
+) -> HoldingTimes {
     let stage = |it: &Holding| (it.epoch, ServiceCondition::of(&it.state), it.is_address_taken);
-    let is_same_place = |before: &&Holding| !is_shared || holding.is_none_or(|it| it.instance == before.instance);
+    let is_same_place =
+        |before: &&Holding| !is_shared || holding.is_none_or(|it| it.instance == before.instance);
 
     let before = old.and_then(|old| old.status.holdings().find(is_same_place));
     let known = old.map(|old| match before {

@@ -89,7 +89,9 @@ impl ClusterState {
 
             // Time limits
             Step::Expire { node: None, .. } => self.expire_disarm(events)?,
-            Step::Expire { node: Some(node), instance } => self.expire_on_node(events, node, instance.as_ref())?,
+            Step::Expire { node: Some(node), instance } => {
+                self.expire_on_node(events, node, instance.as_ref())?
+            }
             Step::ExpireOrder { request } => self.expire(events, request)?,
         }
         Ok(())

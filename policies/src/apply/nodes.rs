@@ -6,12 +6,12 @@ mod cold_spare;
 mod hardware;
 mod watchdog;
 
-use crate::model::Plan;
-use crate::state::NodeState;
 use crate::apply::events::{Events, about_node};
 use crate::event::EventKind;
+use crate::model::Plan;
 use crate::model::{Rejected, *};
 use crate::rules::gates::refusal::gate_statuses;
+use crate::state::NodeState;
 use crate::state::{ClusterState, NodeRecord, *};
 use vocabulary::*;
 
@@ -114,7 +114,8 @@ impl ClusterState {
             gates: gate_statuses(self, record, instance, why, events.at),
         };
 
-        let of_instance = name.filter(|_| record.is_shared()).map(|it| format!(" for {it}")).unwrap_or_default();
+        let of_instance =
+            name.filter(|_| record.is_shared()).map(|it| format!(" for {it}")).unwrap_or_default();
         events.push(&[about_node(node)], kind, format!("no action taken on {node}{of_instance}: {why}"));
         Ok(())
     }

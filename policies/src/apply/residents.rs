@@ -42,7 +42,9 @@ impl ClusterState {
             name.is_none_or(|name| it.instance.name == *name) && it.withheld.as_deref() != why
         };
         for name in Vec::from_iter(self.residents(node).filter(changes).map(|it| it.instance.name.clone())) {
-            self.known_instance_mut(&name).into_iter().for_each(|it| it.withheld = why.cloned().map(Box::new));
+            self.known_instance_mut(&name)
+                .into_iter()
+                .for_each(|it| it.withheld = why.cloned().map(Box::new));
         }
         self.refresh_node(node);
     }
@@ -53,7 +55,9 @@ impl ClusterState {
             Some((record.instance.name.clone(), self.home_of(record)?.withheld.clone()?))
         });
         for (name, why) in Vec::from_iter(refusals) {
-            self.known_instance_mut(&name).into_iter().for_each(|it| it.withheld = Some(Box::new(why.clone())));
+            self.known_instance_mut(&name)
+                .into_iter()
+                .for_each(|it| it.withheld = Some(Box::new(why.clone())));
         }
     }
 
@@ -115,18 +119,22 @@ impl ClusterState {
             let occupants = Vec::from_iter(self.occupants(name));
             let max = node.node.instances_max.unwrap_or(1) as usize;
             if occupants.len() > max {
+                let count = occupants.len();
+                let can_grow = count <= INSTANCES_ON_NODE_MAX as usize;
+                let or_more = format!(", or run `hactl node share {name} --max {count}`");
                 let why = format!(
-                    "it would have {} instances, and has room for {max}; move some away, or run `hactl node share {name}`",
-                    occupants.len()
+                    "it would have {count} instances, and has room for {max}; move some away{}",
+                    if can_grow { &or_more } else { "" }
                 );
                 return Err(Rejected::BadValue { what: node_key(name), why });
             }
 
             for (position, record) in occupants.iter().enumerate() {
-                let conflict = occupants.iter().take(position).find_map(|other| record.sharing_conflict(other));
+                let conflict =
+                    occupants.iter().take(position).find_map(|other| record.sharing_conflict(other));
                 if let Some(why) = conflict {
-                    let why = format!("it cannot share {name}: {why}");
-                    return Err(Rejected::BadValue { what: instance_key(&record.instance.name), why });
+                    let why = format!("its instances cannot share it: {why}");
+                    return Err(Rejected::BadValue { what: node_key(name), why });
                 }
             }
         }

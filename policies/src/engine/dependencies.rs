@@ -129,7 +129,12 @@ impl DependencyTracker {
         }
     }
 
-    fn tester_step(&self, state: &ClusterState, record: &InstanceRecord, leader_state: &LeaderState) -> Option<Step> {
+    fn tester_step(
+        &self,
+        state: &ClusterState,
+        record: &InstanceRecord,
+        leader_state: &LeaderState,
+    ) -> Option<Step> {
         let (node, episode) = (&record.node, record.dependencies.episode.as_ref()?);
         let spares = self.choices.get(&record.instance.name)?.spares.as_ref()?;
         let is_late = episode.testers.is_none() && leader_state.holders.has_missed_onset(node);

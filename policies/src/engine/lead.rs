@@ -5,14 +5,14 @@ mod guards;
 mod leases;
 mod outcomes;
 
-use crate::state::InstanceRecord;
-use vocabulary::InstanceId;
 use super::*;
 use crate::model::Cause;
 use crate::planner::{plan_steps, round};
 use crate::rules::judge::{Circumstances, has_started, is_settled, judge};
 use crate::rules::leader_state::deadlines::Task;
+use crate::state::InstanceRecord;
 use crate::state::Order;
+use vocabulary::InstanceId;
 
 /// The interval between handover attempts, longer than a handover takes. Lower: a leader without a possible successor commits nothing
 /// most of the time. Higher: the failover waits longer after a failed attempt.
@@ -133,7 +133,10 @@ impl Engine {
         let started = starting(&self.state).filter_map(|record| {
             let (home, is_watched) = (self.state.home_of(record)?, self.watched.contains_key(&record.node));
             has_started(&self.state, home, record, is_watched, &self.leader_state, Now { mono: now, wall })
-                .then(|| Step::Started { node: record.node.clone(), instance: self.state.name_for_log(record) })
+                .then(|| Step::Started {
+                    node: record.node.clone(),
+                    instance: self.state.name_for_log(record),
+                })
         });
         for step in Vec::from_iter(started) {
             self.propose(Command::Lead { leader, step }, outputs);
@@ -195,7 +198,8 @@ impl Engine {
         Now { mono: now, wall }: Now,
         outputs: &mut Vec<Output>,
     ) {
-        let PlanOutput { commands, effects, refused, skipped, successors, fit_homes: _, waiting: _ } = planned;
+        let PlanOutput { commands, effects, refused, skipped, successors, fit_homes: _, waiting: _ } =
+            planned;
         self.propose_all(commands, leader, outputs);
         self.hand_over(&self.prefer_capable(successors), now, outputs);
 
@@ -345,13 +349,14 @@ impl Engine {
 /// The steps for operators' orders that have expired. This uses the wall clock, because operators specify a time of day. If that clock is
 /// wrong by an hour, a timed disarm ends an hour early or late.
 fn expiry_steps(state: &ClusterState, now: Wall) -> Vec<Step> {
-    let armed =
-        (!state.armed.armed && state.armed.order.has_expired(now)).then_some(Step::Expire { node: None, instance: None });
+    let armed = (!state.armed.armed && state.armed.order.has_expired(now))
+        .then_some(Step::Expire { node: None, instance: None });
     let is_over = |order: &Option<Order>| order.as_ref().is_some_and(|order| order.has_expired(now));
     let nodes = state.nodes.to_reconcile().filter(|it| is_over(&it.maintenance)).map(|it| &it.node.name);
     let nodes = nodes.map(|node| Step::Expire { node: Some(node.clone()), instance: None });
     let starts = state.instances.to_reconcile().filter(|it| is_over(&it.pause));
-    let starts = starts.map(|it| Step::Expire { node: Some(it.node.clone()), instance: state.name_for_log(it) });
+    let starts =
+        starts.map(|it| Step::Expire { node: Some(it.node.clone()), instance: state.name_for_log(it) });
     let orders = state.expired(now).into_iter().map(|request| Step::ExpireOrder { request });
     armed.into_iter().chain(nodes).chain(starts).chain(orders).collect()
 }

@@ -63,9 +63,10 @@ impl Engine {
             return false;
         }
 
-        let takes_over_warm = self.state.plans_of_node(node).any(|it| {
-            it.decision.start == StartMethod::Warm && it.decision.other_node() == Some(node)
-        });
+        let takes_over_warm = self
+            .state
+            .plans_of_node(node)
+            .any(|it| it.decision.start == StartMethod::Warm && it.decision.other_node() == Some(node));
         let is_idle_spare = record.state == NodeState::Spare;
         let has_run =
             record.verdict != Verdict::Unknown || self.observations.unheard_for(node, now).is_some();

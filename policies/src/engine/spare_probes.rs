@@ -20,13 +20,15 @@ impl Engine {
             return;
         }
 
-        let reserved = self.state.plans_of_node(silent).filter_map(|plan| self.state.nodes.get(plan.decision.other_node()?));
+        let reserved = self
+            .state
+            .plans_of_node(silent)
+            .filter_map(|plan| self.state.nodes.get(plan.decision.other_node()?));
         let reserved = reserved.filter(|it| !it.may_take_instances());
         let free = self.state.possible_spares().filter(|it| may_stand_in(from, it));
         let others = reserved.chain(free).filter(|it| it.node.name != *silent);
         let is_running = |it: &&NodeRecord| self.observations.alive_epoch(&it.node.name).is_some();
-        let spares =
-            Vec::from_iter(others.filter(is_running).take(SPARES_PROBED_MAX));
+        let spares = Vec::from_iter(others.filter(is_running).take(SPARES_PROBED_MAX));
 
         for spare in spares.into_iter().map(|record| &record.node) {
             self.observations.unconfirmed.insert(spare.name.clone());

@@ -81,7 +81,9 @@ impl Cause {
     /// True if the members have found this of the whole node.
     pub(crate) fn is_verdict(&self) -> bool {
         match self {
-            Cause::Silent | Cause::PowerOff | Cause::ReportedDown | Cause::DegradedTooLong | Cause::Hung => true,
+            Cause::Silent | Cause::PowerOff | Cause::ReportedDown | Cause::DegradedTooLong | Cause::Hung => {
+                true
+            }
             Cause::Ordered
             | Cause::DidNotStart
             | Cause::ServiceFailed

@@ -7,16 +7,16 @@ mod checks;
 mod partners;
 mod spare_choice;
 
-use crate::rules::limits::Limits;
-use crate::policy::Brakes;
 use super::PlanContext;
 use crate::model::{Cause, Decision, Gate, GateLabel, Rollback, StartMethod, Verdict, Waiting};
+use crate::policy::Brakes;
 use crate::policy::Policy;
 use crate::policy::relaxation::format_relaxations;
 use crate::rules::absent_guard::{UnguardedWrites, unguarded_writes};
 use crate::rules::gates;
 use crate::rules::gates::checks::Checks;
 use crate::rules::gates::{GateInput, Passage, Trigger};
+use crate::rules::limits::Limits;
 use crate::rules::placement::{Choice, PlacementRequest};
 use crate::state::GRANTS_RETURN_MAX;
 use crate::state::dependencies::WorkingSpares;

@@ -65,7 +65,8 @@ impl<'a> PlanContext<'a> {
     /// True if the node is about to get its instance back, and its fence rests on its power being off. That ends with the first power-on,
     /// for whichever of its instances.
     fn must_be_off(&self, plan: &Plan) -> bool {
-        let rests_on_power = plan.decision.is_in_place() && !plan.proof.as_ref().is_some_and(FenceProof::rests_on_watchdog);
+        let rests_on_power =
+            plan.decision.is_in_place() && !plan.proof.as_ref().is_some_and(FenceProof::rests_on_watchdog);
 
         let fenced_at = plan.proof.iter().flat_map(FenceProof::rests_on).max().unwrap_or(LogIndex(plan.id.0));
         let power_on = Action::PowerOn { node: plan.decision.from.clone() };
@@ -145,9 +146,13 @@ impl<'a> PlanContext<'a> {
             let is_seen_off = self.state.power_offs_for(it).iter().any(|it| it.is_done());
             !it.is_released() && !is_seen_off && self.pending_stop(it).is_none()
         };
-        let has_not_tried = |it: &Plan| !it.intents.iter().any(|it| matches!(it.action, Action::PowerOff { .. }));
+        let has_not_tried =
+            |it: &Plan| !it.intents.iter().any(|it| matches!(it.action, Action::PowerOff { .. }));
         let waiting = self.state.plans_leaving(&plan.decision.from).filter(needs_power_off);
-        let Some(sender) = waiting.min_by_key(|it| (has_not_tried(it), it.phase != Phase::Fencing, it.id)) else { return };
+        let Some(sender) = waiting.min_by_key(|it| (has_not_tried(it), it.phase != Phase::Fencing, it.id))
+        else {
+            return;
+        };
 
         if sender.id != plan.id {
             if sender.stuck.is_none() && needs_power_off(&plan) {
@@ -251,8 +256,13 @@ impl<'a> PlanContext<'a> {
         let reasons = output.waiting.get(&Subject::Plan(plan.id)).map_or(&[][..], Vec::as_slice);
         let has = |progress| reasons.iter().any(|it| it.properties().progress == progress);
 
-        let has_no_errors = plan.intents.iter().all(|intent| intent.trouble().is_none());
-        let goes_on = has(PlanProgress::GoesOn) || (has_no_errors && has(PlanProgress::Attempt));
+        // A plan whose stop has failed stays in that phase while another plan of the node sends the power-off.
+        let awaits_sibling =
+            plan.phase == Phase::Stopping && self.state.siblings(plan).any(|it| it.phase.is_before_proof());
+        let has_no_errors = awaits_sibling || plan.intents.iter().all(|intent| intent.trouble().is_none());
+        let goes_on = has(PlanProgress::GoesOn)
+            || (has_no_errors && has(PlanProgress::Attempt))
+            || reasons.iter().any(|it| self.are_neighbours_leaving(it));
         let obstacle = reasons.iter().rfind(|it| it.properties().progress == PlanProgress::Stuck);
         let reason = if goes_on { None } else { obstacle.map(Waiting::to_string) };
 
@@ -265,4 +275,3 @@ impl<'a> PlanContext<'a> {
         }
     }
 }
-

@@ -15,12 +15,14 @@ impl PlanContext<'_> {
         }
 
         let name = &record.instance.name;
-        let unfit = self.check_may_leave(record, from).and_then(|()| self.check_home(record, from, home)).err();
+        let unfit =
+            self.check_may_leave(record, from).and_then(|()| self.check_home(record, from, home)).err();
         if unfit.is_none() {
             output.fit_homes.insert(name.clone());
         }
 
-        let has_lasted = self.leader_state.home_fit_since.get(name).is_some_and(|at| self.now.since(*at) >= after);
+        let has_lasted =
+            self.leader_state.home_fit_since.get(name).is_some_and(|at| self.now.since(*at) >= after);
         let next_window = self.state.next_return_window(record, self.wall);
         if unfit.is_none() && has_lasted && next_window.is_none() {
             return output.propose(self.leader, Step::ReturnHome { instance: name.clone() });
@@ -41,7 +43,8 @@ impl PlanContext<'_> {
 
     /// Only a service that runs is moved for no need, and only while the cluster may act by itself.
     fn check_may_leave(&self, record: &InstanceRecord, from: &NodeRecord) -> Result<(), String> {
-        let is_automatic = self.state.policy_of(record).is_some_and(|it| it.policy.acting.is_automatic_at(self.wall));
+        let is_automatic =
+            self.state.policy_of(record).is_some_and(|it| it.policy.acting.is_automatic_at(self.wall));
         let runs = from.verdict == Verdict::Healthy
             && from.is_reporting()
             && from.holding_of(record).is_some_and(|it| it.state == ServiceState::Running);
@@ -64,10 +67,18 @@ impl PlanContext<'_> {
             return Err(format!("{home} is {}", state.as_deref().unwrap_or("no node")));
         };
 
-        let request = PlacementRequest { instance: &record.instance, spares: &policy.policy.spares, from, kexecs: false };
-        let choice = choose(self.state, std::slice::from_ref(candidate), &request).map_err(|mut misfits| {
-            misfits.pop().map_or_else(|| format!("{home} is of another pair"), |(_, why)| format!("{home}: {why}"))
-        })?;
+        let request = PlacementRequest {
+            instance: &record.instance,
+            spares: &policy.policy.spares,
+            from,
+            kexecs: false,
+        };
+        let choice =
+            choose(self.state, std::slice::from_ref(candidate), &request).map_err(|mut misfits| {
+                misfits
+                    .pop()
+                    .map_or_else(|| format!("{home} is of another pair"), |(_, why)| format!("{home}: {why}"))
+            })?;
 
         match choice.risk {
             Some(risk) => Err(format!("{home}: {risk}")),

@@ -5,6 +5,7 @@
 
 use super::{PlanContext, PlanOutput, in_start_order};
 use crate::model::{Cause, Subject, Waiting};
+use crate::state::InstanceRecord;
 use std::collections::BTreeSet;
 
 impl PlanContext<'_> {
@@ -18,7 +19,8 @@ impl PlanContext<'_> {
 
         for record in in_start_order(&in_the_way) {
             let Some(from) = self.state.home_of(record) else { continue };
-            let has_own_reason = self.state.plan_in_the_way(record).is_some() || self.reason_to_move(record, from).is_some();
+            let has_own_reason =
+                self.state.plan_in_the_way(record).is_some() || self.reason_to_move(record, from).is_some();
             if has_own_reason || record.pause.is_some() || output.begins() >= self.begins_max {
                 continue;
             }
@@ -28,5 +30,19 @@ impl PlanContext<'_> {
                 Err(reason) => output.wait(Subject::Instance(record.instance.name.clone()), reason),
             }
         }
+    }
+
+    /// True if `reason` is a wait for neighbours that needs no operator: each of them is on its way, or can begin now.
+    pub(super) fn are_neighbours_leaving(&self, reason: &Waiting) -> bool {
+        let Waiting::Neighbours { instances, .. } = reason else { return false };
+
+        let can_begin = |record: &InstanceRecord| {
+            let from = self.state.home_of(record).filter(|_| record.pause.is_none());
+            from.is_some_and(|from| self.decide(record, from, Cause::NeighbourNeedsFence).is_ok())
+        };
+        instances.iter().all(|name| match self.state.plan_of_instance(name) {
+            Some(plan) => plan.stuck.is_none(),
+            None => self.state.instances.get(name).is_some_and(can_begin),
+        })
     }
 }

@@ -34,7 +34,8 @@ impl PlanContext<'_> {
     }
 
     fn rank(&self, record: &NodeRecord) -> i64 {
-        let label = |name| self.state.residents(name).map(|it| it.instance.start_order().unwrap_or_default()).min();
+        let label =
+            |name| self.state.residents(name).map(|it| it.instance.start_order().unwrap_or_default()).min();
         if record.node.member.is_some() { i64::MIN } else { label(&record.node.name).unwrap_or(i64::MAX) }
     }
 

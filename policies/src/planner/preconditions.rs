@@ -44,7 +44,10 @@ impl PlanContext<'_> {
         let needs_fence = !is_clean || !self.state.can_release(record);
         let checks_max = CHECKS_MAX.max(Millis(self.state.nodes.len() as u64 * CHECKS_PER_NODE_MAX.0));
         let levels = needs_fence.then(|| self.fence_levels(from));
-        match (failing_step(self.state, record, from, levels.as_deref(), &trouble), self.state.withheld(record)) {
+        match (
+            failing_step(self.state, record, from, levels.as_deref(), &trouble),
+            self.state.withheld(record),
+        ) {
             (Some(reason), _) => Err(Waiting::CannotFinish { why: Box::new(reason) }),
             (None, Some(reason @ Waiting::CannotFinish { .. }))
                 if self.now.since(self.leader_state.took_over) < checks_max =>
@@ -83,7 +86,10 @@ impl PlanContext<'_> {
             return Ok(());
         }
         let other_user = || from.other_user(record).map(str::to_owned);
-        let why = from.holder_fault_for(record).or_else(|| from.failed_stop_with_remedy(record)).or_else(other_user);
+        let why = from
+            .holder_fault_for(record)
+            .or_else(|| from.failed_stop_with_remedy(record))
+            .or_else(other_user);
         match why {
             Some(why) => Err(Waiting::WouldPowerOff { node: from.node.name.clone(), why }),
             None => Ok(()),
@@ -134,7 +140,9 @@ impl PlanContext<'_> {
         let is_unheard = |spare: &&NodeRecord| {
             let name = &spare.node.name;
             let can_report = spare.has_heard_holder() && self.leader_state.is_seen(name, self.now);
-            spare.state != NodeState::Spare && can_report && !self.leader_state.holders.is_fresh(name, self.now)
+            spare.state != NodeState::Spare
+                && can_report
+                && !self.leader_state.holders.is_fresh(name, self.now)
         };
         let spare = self.state.spares_for(record).find(is_unheard)?;
         Some(Waiting::HolderReport { node: spare.node.name.clone() })

@@ -120,8 +120,11 @@ impl PlanContext<'_> {
         let has_fault = plan.decision.fault.is_some()
             || plan.decision.cause.is_precaution()
             || progress.as_ref().is_ok_and(|it| it.has_blocking_fault);
-        let trigger =
-            if has_fault && !from.is_down() && !is_ordered_off(from) { Trigger::StopWithFault } else { Trigger::StopPending };
+        let trigger = if has_fault && !from.is_down() && !is_ordered_off(from) {
+            Trigger::StopWithFault
+        } else {
+            Trigger::StopPending
+        };
 
         // While a fence is not possible, keep waiting for a late report.
         RunningFailover { context: self, plan, policy, from, output }.pass_gates(trigger)?;
@@ -159,7 +162,8 @@ impl PlanContext<'_> {
 
         let fault = self.fault_that_blocks_stop(plan, policy, from, waited);
         let is_hopeless = has_failed || fault.is_some();
-        let failure = from.failed_stop(record).or(fault.map(|it| format!("{} fails: {}", it.dependency, it.why)));
+        let failure =
+            from.failed_stop(record).or(fault.map(|it| format!("{} fails: {}", it.dependency, it.why)));
 
         let trouble = from.holding_for(record).and_then(|holding| {
             let ServiceState::Stopping { trouble } = &holding.state else { return None };
@@ -222,7 +226,6 @@ impl PlanContext<'_> {
         }
     }
 
-
     /// True if the node is shutting down, and its holder process still waits for an order. The log's report outlasts the boot that made it.
     pub(super) fn offers_release(&self, record: &InstanceRecord, from: &NodeRecord) -> bool {
         let is_waiting =
@@ -243,7 +246,12 @@ fn is_ordered_off(node: &NodeRecord) -> bool {
 }
 
 /// Fails while cutting the power would interrupt a file system check, or a person who uses the volume.
-fn check_nobody_at_work(progress: &StopProgress, stop: &Intent, record: &InstanceRecord, from: &NodeRecord) -> Result<(), Waiting> {
+fn check_nobody_at_work(
+    progress: &StopProgress,
+    stop: &Intent,
+    record: &InstanceRecord,
+    from: &NodeRecord,
+) -> Result<(), Waiting> {
     if from.is_checking_file_system(record) && !progress.is_hopeless {
         return Err(Waiting::FileSystemCheck { node: from.node.name.clone() });
     }

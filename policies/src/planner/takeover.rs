@@ -134,7 +134,8 @@ impl PlanContext<'_> {
             true => !matches!(spare.verdict, Verdict::Failed(_)),
             false => self.leader_state.shows_life(spare, self.now),
         };
-        let is_stale = self.state.moved_by(plan).is_some_and(|record| spare.stale_reason_for(record).is_some());
+        let is_stale =
+            self.state.moved_by(plan).is_some_and(|record| spare.stale_reason_for(record).is_some());
         runs && spare.is_in_service() && spare.has_current_report() && !is_stale
     }
 

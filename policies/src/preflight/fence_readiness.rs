@@ -4,11 +4,11 @@
 
 mod speed;
 
-use crate::state::InstanceRecord;
 use crate::model::{Subject, Waiting};
 use crate::preflight::power_need::power_needs;
 use crate::preflight::readiness::{REASONS_MAX, TroubleLookup};
 use crate::state::ClusterState;
+use crate::state::InstanceRecord;
 use crate::util::pace::{RateLimit, pause_after};
 use crate::util::periodic::PeriodicChecks;
 use crate::util::schedule::spread;
@@ -90,7 +90,8 @@ pub(crate) fn unfenceable(
     trouble: TroubleLookup,
 ) -> Option<Waiting> {
     let fault = blocker(levels)?;
-    let needs_power = !power_needs(state, record, trouble, || state.warm_spare_for(record).is_some()).is_empty();
+    let needs_power =
+        !power_needs(state, record, trouble, || state.warm_spare_for(record).is_some()).is_empty();
     needs_power.then(|| Waiting::Unfenceable { node: record.node.clone(), fault })
 }
 
@@ -315,7 +316,10 @@ impl FenceChecks {
         let known = self.reasons.take().filter(|(until, _)| now < *until);
         let (until, reasons) = known.unwrap_or_else(|| {
             let reason = |record: &InstanceRecord| {
-                Some((record.instance.name.clone(), unfenceable(state, record, self.levels(&record.node), trouble)?))
+                Some((
+                    record.instance.name.clone(),
+                    unfenceable(state, record, self.levels(&record.node), trouble)?,
+                ))
             };
             (
                 now + pause_after(self.blocked.len() * REASON_WEIGHT),
@@ -326,7 +330,8 @@ impl FenceChecks {
         let of_instance = |(name, reason): &(InstanceId, Waiting)| {
             let record = state.instances.get(name)?;
             let is_current = matches!(reason, Waiting::Unfenceable { node, .. } if *node == record.node);
-            (is_current && state.plan_in_the_way(record).is_none()).then(|| (Subject::Instance(name.clone()), reason.clone()))
+            (is_current && state.plan_in_the_way(record).is_none())
+                .then(|| (Subject::Instance(name.clone()), reason.clone()))
         };
         let of_instances = reasons.iter().filter_map(of_instance).collect();
 

@@ -8,10 +8,10 @@ pub(crate) mod checks;
 pub(crate) mod refusal;
 mod state_checks;
 
-use crate::state::neighbours::Clearance;
 use crate::model::{Cause, Gate, GateName, Waiting};
 use crate::policy::Brakes;
 use crate::rules::limits::Limits;
+use crate::state::neighbours::Clearance;
 use crate::state::{ClusterState, InstanceRecord, NodeRecord};
 use Check::{Failover, Limit, State, Stop};
 use Trigger::{
@@ -171,8 +171,8 @@ const GATES: &[GateRule] = &[
     gate(GateName::Fault, BEGINNING, Failover(|it| it.check_fault_reports())),
     unnamed(UNCONFIRMED_STOP, Stop(|it| it.check_storage_reports())),
     // R11. Last, because the neighbours are moved away while one of these is the first closed gate.
-    unnamed(GIVING_UP, Stop(|it| it.check_neighbours(Clearance::ToGiveUpStop))),
-    unnamed(&[StopFailed, StopEnded, FenceStep], Stop(|it| it.check_neighbours(Clearance::ToFence))),
+    unnamed(GIVING_UP, Stop(|it| it.check_neighbours(Clearance::GiveUpStop))),
+    unnamed(&[StopFailed, StopEnded, FenceStep], Stop(|it| it.check_neighbours(Clearance::Fence))),
 ];
 
 /// Passes the gates of the input's trigger, and returns their findings or the reason of the first closed one.

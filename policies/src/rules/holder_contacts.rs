@@ -168,7 +168,8 @@ impl HolderContacts {
             RestState::Resting { .. } => true,
             RestState::Unknown => {
                 let can_rest = record.binding().is_some() && !record.may_have_old_holder();
-                let is_stopping = record.holdings().any(|it| matches!(it.state, ServiceState::Stopping { .. }));
+                let is_stopping =
+                    record.holdings().any(|it| matches!(it.state, ServiceState::Stopping { .. }));
                 can_rest && !is_stopping
             }
         };

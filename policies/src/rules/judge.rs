@@ -1,10 +1,10 @@
 //! Computes a node's verdict from the members' observations. A pure function, one node at a time.
 
-use crate::state::InstanceRecord;
 use crate::model::{Cause, Evidence, Verdict, Waiting};
 use crate::policy::Detection;
 use crate::rules::holder_contacts::REPORT_GAP_MAX;
 use crate::rules::leader_state::{LeaderState, REPORT_AGE_MAX};
+use crate::state::InstanceRecord;
 use crate::state::{ClusterState, NodeRecord};
 use crate::util::count;
 use std::collections::BTreeSet;
@@ -55,8 +55,8 @@ pub(crate) fn has_started(
     }
 
     let has_new_verdict = record.judged > order.at;
-    let has_new_holding =
-        record.holding_for(instance).is_some() && record.holding_since(instance).is_some_and(|it| it > order.at);
+    let has_new_holding = record.holding_for(instance).is_some()
+        && record.holding_since(instance).is_some_and(|it| it > order.at);
     let would_be_missed = state.policy_for(node).is_some_and(|(_, it)| {
         now.wall.since(order.at).0 > it.policy.detection.suspect_after.0 + REPORT_AGE_MAX.0
     });

@@ -101,7 +101,9 @@ impl<'a> FailureCounts<'a> {
             in_cluster,
             settles: false,
             in_flight: state.nodes_being_fenced(),
-            in_trouble: count(BTreeSet::from_iter(state.running().filter(is_in_trouble).map(|it| &it.decision.from)).len()),
+            in_trouble: count(
+                BTreeSet::from_iter(state.running().filter(is_in_trouble).map(|it| &it.decision.from)).len(),
+            ),
             begun: fences_begun(state, is_recent),
         }
     }

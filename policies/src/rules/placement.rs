@@ -352,7 +352,8 @@ fn choose_by(
     let mut far = 0;
     // The spares of other pairs are not listed: they would bury the one reason that matters.
     let is_listed = |spare: &&SpareCandidate| {
-        spare.record.node.name != request.from.node.name && !pairs::is_of_other_pair(request.from, spare.record)
+        spare.record.node.name != request.from.node.name
+            && !pairs::is_of_other_pair(request.from, spare.record)
     };
     for spare in candidates.iter().filter(is_listed) {
         let misfit =

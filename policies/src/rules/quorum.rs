@@ -26,12 +26,14 @@ impl Quorum<'_> {
             return Ok(None);
         };
         let homes = self.state.member_nodes();
-        let stop_of = |home: &NodeId| self.state.plans_of_node(home).find(|plan| self.may_stop_member(plan, home));
+        let stop_of =
+            |home: &NodeId| self.state.plans_of_node(home).find(|plan| self.may_stop_member(plan, home));
         let own = stop_of(node).or_else(|| self.state.plan_of_node(node));
         // If two failovers would each stop a member, the older failover goes first. A failover whose member is already down does not wait.
         let is_up = self.leader_state.takes_part(member, self.now);
         let goes_first = |plan: &Plan| is_up && own.is_none_or(|own| plan.id < own.id);
-        let is_leaving = |home: &&NodeId| stop_of(home).is_some_and(goes_first) || self.has_pending_stop(home);
+        let is_leaving =
+            |home: &&NodeId| stop_of(home).is_some_and(goes_first) || self.has_pending_stop(home);
         let stays = |voter: &MemberId| {
             self.leader_state.takes_part(*voter, self.now) && !homes.get(voter).is_some_and(is_leaving)
         };

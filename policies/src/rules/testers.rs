@@ -95,7 +95,10 @@ fn ranks<'a>(request: &TesterRequest, candidates: &[SpareCandidate<'a>]) -> Vec<
         })
     };
     let can_test = |it: &&SpareCandidate<'a>| {
-        it.presence.is_seen && it.record.is_spare_for(record) && it.record.can_test() && it.record.is_trusted_with(record)
+        it.presence.is_seen
+            && it.record.is_spare_for(record)
+            && it.record.can_test()
+            && it.record.is_trusted_with(record)
     };
     candidates.iter().filter(can_test).filter_map(rank).collect()
 }

@@ -382,7 +382,8 @@ fn compare_with_working<'a>(
         return Comparison::Recovering { spare };
     }
     if !home.is_reporting() || home.stale_reason_for(record).is_some() {
-        let why = home.holder_fault_for(record).unwrap_or_else(|| "its holder's report is out of date".to_owned());
+        let why =
+            home.holder_fault_for(record).unwrap_or_else(|| "its holder's report is out of date".to_owned());
         return Comparison::Unknown { dependency, why };
     }
 

@@ -19,10 +19,10 @@ pub(crate) mod strays;
 mod trust;
 mod used_elsewhere;
 
-use std::collections::BTreeMap;
 use crate::model::{Plan, Verdict};
 use crate::state::{ClusterState, HolderBinding, InstanceRecord, NodeRecord, pairs};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use utoipa::ToSchema;
 use vocabulary::*;
 
@@ -176,10 +176,6 @@ impl ClusterState {
 
         is_of_pair && has_labels && record.replica_misfit(&spare.node.name).is_none()
     }
-
-
-
-
 
     /// Whether the old node's holder process stops the service, instead of the node being shut down. The method is fixed once the stop's
     /// intent is committed (R1), even if a holder reports for the first time afterwards.

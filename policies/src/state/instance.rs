@@ -12,8 +12,8 @@ mod stored;
 
 use crate::model::Waiting;
 use crate::state::{
-    Approval, Backup, DependencyRecord, DifferenceRecord, DiskCopy, NodeRecord, Order, Replication, Reservations,
-    RunHistory,
+    Approval, Backup, DependencyRecord, DifferenceRecord, DiskCopy, NodeRecord, Order, Replication,
+    Reservations, RunHistory,
 };
 use crate::util::records::{Indexed, Tag};
 use serde::{Deserialize, Serialize};

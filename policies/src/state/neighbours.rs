@@ -10,17 +10,17 @@ use vocabulary::{InstanceId, NodeId};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Clearance {
     /// Enough to begin a failover that fences: it is leaving by a fence too, or is ordered to.
-    ToBegin,
+    Begin,
     /// Enough to give up a stop: its own stop has begun. Two stops that hang would otherwise wait for each other.
-    ToGiveUpStop,
+    GiveUpStop,
     /// Enough to cut the power: its own stop is over.
-    ToFence,
+    Fence,
 }
 
 impl ClusterState {
     /// The instances that a power-off of the node would stop, other than `except`.
     pub fn neighbours_in_the_way(&self, node: &NodeId, except: Option<&InstanceId>) -> Vec<InstanceId> {
-        self.nodes.get(node).map_or(vec![], |node| self.neighbours(node, except, Clearance::ToFence))
+        self.nodes.get(node).map_or(vec![], |node| self.neighbours(node, except, Clearance::Fence))
     }
 
     /// Fails while the node must keep its power for its other instances.
@@ -48,11 +48,17 @@ impl ClusterState {
     /// True if a failover that has not released its instance would have to wait for neighbours before it fences the node.
     pub(crate) fn has_fence_behind_neighbours(&self, node: &NodeId) -> bool {
         self.plans_leaving(node).any(|plan| {
-            plan.may_stop(node) && !self.neighbours_in_the_way(node, plan.decision.instance.as_ref()).is_empty()
+            plan.may_stop(node)
+                && !self.neighbours_in_the_way(node, plan.decision.instance.as_ref()).is_empty()
         })
     }
 
-    fn neighbours(&self, node: &NodeRecord, except: Option<&InstanceId>, clearance: Clearance) -> Vec<InstanceId> {
+    fn neighbours(
+        &self,
+        node: &NodeRecord,
+        except: Option<&InstanceId>,
+        clearance: Clearance,
+    ) -> Vec<InstanceId> {
         if node.is_down() {
             return vec![];
         }
@@ -70,14 +76,14 @@ impl ClusterState {
     fn is_leaving_enough(&self, record: &InstanceRecord, clearance: Clearance) -> bool {
         let is_from_here = |plan: &&Plan| plan.decision.from == record.node && plan.phase.is_before_proof();
         let Some(plan) = self.plan_of_instance(&record.instance.name).filter(is_from_here) else {
-            return clearance == Clearance::ToBegin && record.has_move_by_fence();
+            return clearance == Clearance::Begin && record.has_move_by_fence();
         };
 
         let is_to_be_fenced = plan.decision.shutdown.is_none() || plan.phase == Phase::Fencing;
         let stop = plan.service_stop();
         let has_stopped_enough = match clearance {
-            Clearance::ToGiveUpStop => stop.is_some(),
-            Clearance::ToBegin | Clearance::ToFence => stop.is_some_and(|it| it.end.is_some()),
+            Clearance::GiveUpStop => stop.is_some(),
+            Clearance::Begin | Clearance::Fence => stop.is_some_and(|it| it.end.is_some()),
         };
         is_to_be_fenced || has_stopped_enough
     }

@@ -4,11 +4,11 @@
 
 pub(crate) mod admission;
 
-use crate::state::NodeRecord;
-use std::collections::BTreeSet;
 use crate::model::{Actor, Cause, Pause, Phase, Plan, Rejected, Request};
+use crate::state::NodeRecord;
 use crate::state::{ClusterState, Evacuation, InstanceRecord, NodeState, not_found};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use utoipa::ToSchema;
 use vocabulary::*;
 
@@ -103,7 +103,9 @@ impl ClusterState {
         let others = self.nodes.to_reconcile().flat_map(|record| {
             [Request::Fence(record.node.name.clone()), Request::Release(record.node.name.clone())]
         });
-        let open = once_each(moves).chain(others).filter_map(|it| self.withdrawable(&it).ok().map(|order| (it, order)));
+        let open = once_each(moves)
+            .chain(others)
+            .filter_map(|it| self.withdrawable(&it).ok().map(|order| (it, order)));
         let mut open = Vec::from_iter(open);
         open.sort_by_key(|(_, order)| order.at);
         open
@@ -113,12 +115,14 @@ impl ClusterState {
     pub fn withdrawable(&self, request: &Request) -> Result<&Order, Rejected> {
         let order = match request {
             Request::Fence(node) => self.nodes.get(node).and_then(|it| it.fence_order.as_ref()),
-            Request::Release(node) if self.any_resident(node).is_none() => self.nodes.get(node).and_then(|record| {
-                let NodeState::Cleaning { plan: Some(_), proof: Some(_), order } = &record.state else {
-                    return None;
-                };
-                record.cleans().next().is_none().then_some(order)
-            }),
+            Request::Release(node) if self.any_resident(node).is_none() => {
+                self.nodes.get(node).and_then(|record| {
+                    let NodeState::Cleaning { plan: Some(_), proof: Some(_), order } = &record.state else {
+                        return None;
+                    };
+                    record.cleans().next().is_none().then_some(order)
+                })
+            }
             Request::Evacuate(_) | Request::Move(_) | Request::Drain(_) | Request::Release(_) => {
                 self.ordered_by(request).into_iter().find_map(|it| Some(&it.evacuate.as_ref()?.order))
             }
@@ -145,7 +149,9 @@ impl ClusterState {
             Request::Fence(_) => vec![],
         };
 
-        let has_order = |record: &&InstanceRecord| record.evacuate.as_ref().is_some_and(|it| record.request(it) == *request);
+        let has_order = |record: &&InstanceRecord| {
+            record.evacuate.as_ref().is_some_and(|it| record.request(it) == *request)
+        };
         concerned.into_iter().filter(has_order).collect()
     }
 
@@ -166,7 +172,11 @@ impl ClusterState {
                     Request::Fence(node) => {
                         // On a shared node, the order is what lets a failover go on that waits for neighbours.
                         let is_shared = self.nodes.get(node).is_some_and(NodeRecord::is_shared);
-                        let has_begun = if is_shared { *phase == Phase::Fencing && plan.may_stop(node) } else { *phase != Phase::Reserved };
+                        let has_begun = if is_shared {
+                            *phase == Phase::Fencing && plan.may_stop(node)
+                        } else {
+                            *phase != Phase::Reserved
+                        };
                         decision.from == *node && (decision.instance.is_none() || has_begun)
                     }
                     Request::Release(node) => decision.from == *node && decision.is_resumption(),

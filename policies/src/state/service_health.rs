@@ -132,8 +132,9 @@ fn awaits_inspection(state: &ClusterState, record: &InstanceRecord, home: &NodeR
 /// True if a fence or a later command has seen the node's power off, and nothing shows that it has run since.
 fn is_proven_off(home: &NodeRecord) -> bool {
     let is_switched_off = |intent: &Intent| {
-        let has_run_since =
-            home.holder.as_ref().is_some_and(|holder| holder.status.holdings().any(|it| holder.times_of(&it.instance).since > intent.at));
+        let has_run_since = home.holder.as_ref().is_some_and(|holder| {
+            holder.status.holdings().any(|it| holder.times_of(&it.instance).since > intent.at)
+        });
         let has_returned = home.verdict == Verdict::Healthy && home.judged > intent.at;
         intent.turns_off()
             && intent.is_done()

@@ -57,7 +57,7 @@ impl InstanceRecord {
         }
         // The owner of one may read this, so the other is not named.
         if own.tenant != theirs.tenant {
-            return Some("it has an instance of another tenant".to_owned());
+            return Some("it would have instances of different tenants".to_owned());
         }
         if own.apart_from.contains(name) || theirs.apart_from.contains(&own.name) {
             return Some(format!("{} and {name} are to be kept apart", own.name));
@@ -115,12 +115,19 @@ fn local_ports(instance: &Instance) -> BTreeSet<NonZeroU16> {
         CheckMethod::Unit(_) | CheckMethod::Http(_) => None,
     };
 
-    if instance.addresses.is_empty() { checks(instance).filter_map(port_of).collect() } else { BTreeSet::new() }
+    if instance.addresses.is_empty() {
+        checks(instance).filter_map(port_of).collect()
+    } else {
+        BTreeSet::new()
+    }
 }
 
 impl ClusterState {
     /// By name.
-    pub fn residents<'a>(&'a self, node: &NodeId) -> impl Iterator<Item = &'a InstanceRecord> + Clone + use<'a> {
+    pub fn residents<'a>(
+        &'a self,
+        node: &NodeId,
+    ) -> impl Iterator<Item = &'a InstanceRecord> + Clone + use<'a> {
         self.instances.on(node)
     }
 
@@ -146,7 +153,8 @@ impl ClusterState {
     /// The plans that have reserved a place on the node, and have not assigned their instance to it yet.
     pub fn arrivals<'a>(&'a self, node: &NodeId) -> impl Iterator<Item = &'a Plan> + use<'a> {
         let name = node.clone();
-        let arrives = move |plan: &&Plan| plan.decision.other_node() == Some(&name) && plan.phase.is_before_proof();
+        let arrives =
+            move |plan: &&Plan| plan.decision.other_node() == Some(&name) && plan.phase.is_before_proof();
         self.plans_of_node(node).filter(arrives)
     }
 
@@ -161,16 +169,25 @@ impl ClusterState {
     }
 
     /// Those of them on which this instance is not.
-    pub(crate) fn spares_for<'a>(&'a self, record: &'a InstanceRecord) -> impl Iterator<Item = &'a NodeRecord> {
+    pub(crate) fn spares_for<'a>(
+        &'a self,
+        record: &'a InstanceRecord,
+    ) -> impl Iterator<Item = &'a NodeRecord> {
         self.possible_spares().filter(|it| it.node.name != record.node)
     }
 
     /// The nodes that `hactl node share` should name together with this one: those of its pair, or both of a site with two.
-    pub(crate) fn nodes_to_share_with<'a>(&'a self, node: &'a NodeRecord) -> impl Iterator<Item = &'a NodeId> {
+    pub(crate) fn nodes_to_share_with<'a>(
+        &'a self,
+        node: &'a NodeRecord,
+    ) -> impl Iterator<Item = &'a NodeId> {
         let is_pair = self.nodes.len() == 2 || pairs::label_of(node).is_some();
         let is_partner = move |it: &NodeRecord| is_pair && pairs::may_stand_in(node, it);
 
-        self.nodes.values().filter(move |it| it.node.name == node.node.name || is_partner(it)).map(|it| &it.node.name)
+        self.nodes
+            .values()
+            .filter(move |it| it.node.name == node.node.name || is_partner(it))
+            .map(|it| &it.node.name)
     }
 
     /// Why the node's other occupants leave no place for the instance.

@@ -203,7 +203,8 @@ fn a_batch_is_applied_whole_or_not_at_all_and_holds_no_effect() {
     let mut state = ClusterState { level: Level::NEWEST, ..ClusterState::default() };
     apply(&mut state, Command::ApplyInventory(Box::new(documents()))).unwrap();
     let nodes = state.nodes.clone();
-    let withhold = |number| Step::Withhold { node: node(number), instance: None, why: Waiting::NothingToMove };
+    let withhold =
+        |number| Step::Withhold { node: node(number), instance: None, why: Waiting::NothingToMove };
     let batch =
         |second| Command::Lead { leader: LeaderEpoch(0), step: Step::Batch(vec![withhold(0), second]) };
     for second in [withhold(NODES), Step::Raise { level: Level::NEWEST }, Step::Batch(vec![])] {

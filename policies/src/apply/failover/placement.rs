@@ -66,12 +66,16 @@ impl ClusterState {
         stored.stuck = None;
         enter(stored, next_phase, events.at);
 
-        let (kind, what) = if plan.is_released() {
-            (EventKind::NodeVacated { failover, node: node.clone() }, "a spare")
-        } else {
-            (EventKind::NodeFenced { failover, node: node.clone() }, "fenced")
+        let is_shared = self.known_node(node).is_some_and(|it| it.is_shared());
+        let vacated = EventKind::NodeVacated { failover, node: node.clone() };
+        let (kind, text) = match &plan.decision.instance {
+            _ if !plan.is_released() => {
+                (EventKind::NodeFenced { failover, node: node.clone() }, format!("{node} is fenced: {proof}"))
+            }
+            Some(instance) if is_shared => (vacated, format!("{node} has released {instance}")),
+            Some(_) | None => (vacated, format!("{node} is a spare: {proof}")),
         };
-        events.push(&about_plan(plan), kind, format!("failover {failover}: {node} is {what}: {proof}"));
+        events.push(&about_plan(plan), kind, format!("failover {failover}: {text}"));
         Ok(())
     }
 
@@ -86,7 +90,8 @@ impl ClusterState {
         self.set_withheld(from, instance.as_ref(), None);
 
         let is_last = self.plan_leaving(from).is_none();
-        let only_moved = instance.as_ref().filter(|_| plan.is_released() && self.level.has(LevelRule::SharedNodes));
+        let only_moved =
+            instance.as_ref().filter(|_| plan.is_released() && self.level.has(LevelRule::SharedNodes));
         let record = self.node_mut(from)?;
         record.http_failing = None;
         record.confirmed_off.take_if(|_| is_last);
@@ -108,7 +113,12 @@ impl ClusterState {
         self.retire_fenced_node(events, plan, proof)
     }
 
-    fn retire_fenced_node(&mut self, events: &mut Events, plan: &Plan, proof: FenceProof) -> Result<(), Rejected> {
+    fn retire_fenced_node(
+        &mut self,
+        events: &mut Events,
+        plan: &Plan,
+        proof: FenceProof,
+    ) -> Result<(), Rejected> {
         let Decision { from, cause, rollback, .. } = &plan.decision;
         let old_disk = self.moved_by(plan).and_then(|record| OldDisk::of(record, rollback.as_ref()));
         let (level, is_last) = (self.level, self.plan_leaving(from).is_none());
@@ -145,7 +155,10 @@ impl ClusterState {
         // A plan without steps has only cited another's, by whose time the limits count the node.
         let by = match &record.state {
             NodeState::Quarantined { plan: by, .. } | NodeState::Fencing { plan: by, .. }
-                if plan.intents.is_empty() && record.is_shared() => *by,
+                if plan.intents.is_empty() && record.is_shared() =>
+            {
+                *by
+            }
             NodeState::Spare
             | NodeState::Reserved { .. }
             | NodeState::Active { .. }

@@ -52,7 +52,8 @@ impl ClusterState {
         }
 
         let mut should_run = self.residents(node).filter(|it| self.pause_of(it).is_none());
-        should_run.any(|it| status.holding_of(&it.instance.name).is_none_or(|it| it.state != ServiceState::Running))
+        should_run
+            .any(|it| status.holding_of(&it.instance.name).is_none_or(|it| it.state != ServiceState::Running))
     }
 
     pub(in crate::apply) fn note_second_holder(

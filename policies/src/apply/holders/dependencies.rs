@@ -50,7 +50,9 @@ impl ClusterState {
         // being left for its fault reports none as soon as it has released the failing part.
         let state = self.nodes.get(&node).and_then(|home| home.holding_of(record)).map(|it| &it.state);
         let needs_time = matches!(state, Some(ServiceState::Failed { .. } | ServiceState::Stopping { .. }));
-        let is_left_for_fault = self.plan_of_instance(name).is_some_and(|it| it.decision.from == node && it.decision.fault.is_some());
+        let is_left_for_fault = self
+            .plan_of_instance(name)
+            .is_some_and(|it| it.decision.from == node && it.decision.fault.is_some());
         if needs_time && !is_left_for_fault {
             self.allow_recovery(name, kind);
         }
@@ -93,7 +95,8 @@ impl ClusterState {
 
     /// Draws the consequences of a change in the node's report, for its own instances and for those that it tests.
     pub(super) fn review_faults_at(&mut self, events: &mut Events, node: &NodeId) -> Result<(), Rejected> {
-        let own = self.residents(node).filter(|it| it.dependencies.is_open() || self.plan_in_the_way(it).is_some());
+        let own =
+            self.residents(node).filter(|it| it.dependencies.is_open() || self.plan_in_the_way(it).is_some());
         let tested = self.instances.tagged(Tag::TestedOn(node.clone()));
         let names = own.chain(tested).map(|it| it.instance.name.clone());
 

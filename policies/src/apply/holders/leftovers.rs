@@ -1,6 +1,5 @@
 //! Records what a node may still hold after its instance was changed or deleted (`state/holders/leftovers.rs`).
 
-use vocabulary::InstanceId;
 use crate::apply::instance_key;
 use crate::model::Rejected;
 use crate::state::holders::leftovers::held_by;
@@ -8,6 +7,7 @@ use crate::state::{ClusterState, NodeRecord, NodeState};
 use core::net::IpAddr;
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use vocabulary::InstanceId;
 use vocabulary::{Instance, LogIndex, NodeId, Volume};
 
 type Parts = (BTreeSet<Volume>, BTreeSet<IpAddr>);

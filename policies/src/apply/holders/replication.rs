@@ -3,9 +3,7 @@
 use crate::apply::events::{Events, about_instance, about_node};
 use crate::event::EventKind;
 use crate::model::{Decision, Phase, Plan, Rejected};
-use crate::state::{
-    ClusterState, InstanceRecord, NodeRecord, OwnCopy, PeerCopy, PeerState, Replication,
-};
+use crate::state::{ClusterState, InstanceRecord, NodeRecord, OwnCopy, PeerCopy, PeerState, Replication};
 use std::collections::BTreeMap;
 use vocabulary::*;
 
@@ -52,7 +50,8 @@ impl ClusterState {
             let (instance, node) = (record.instance.name.clone(), record.node.clone());
             return Err(WriteAloneRefusal::OtherNode { instance, node });
         }
-        let may_write = if request.is_primary { self.may_keep_writing(record) } else { !self.is_leaving(record) };
+        let may_write =
+            if request.is_primary { self.may_keep_writing(record) } else { !self.is_leaving(record) };
         if !may_write {
             return Err(WriteAloneRefusal::Leaving);
         }
@@ -92,7 +91,10 @@ impl ClusterState {
 
         self.plan_in_the_way(record).is_some_and(|plan| {
             let is_before_fence = matches!(plan.phase, Phase::Reserved | Phase::Stopping);
-            plan.decision.from == record.node && plan.decision.shutdown.is_some() && is_before_fence && is_in_service
+            plan.decision.from == record.node
+                && plan.decision.shutdown.is_some()
+                && is_before_fence
+                && is_in_service
         })
     }
 
@@ -104,7 +106,9 @@ impl ClusterState {
         request: &WriteAloneRequest,
     ) -> Result<(), Rejected> {
         self.check_write_alone(node, request)?;
-        let has_resource = |it: &&InstanceRecord| it.replications.values().any(|it| it.location.resource == request.resource);
+        let has_resource = |it: &&InstanceRecord| {
+            it.replications.values().any(|it| it.location.resource == request.resource)
+        };
         let Some(record) = self.residents(node).find(has_resource) else { return Ok(()) };
 
         let name = record.instance.name.clone();
@@ -210,7 +214,8 @@ impl ClusterState {
             replica.is_connected() && replica.disk == ReplicaDisk::UpToDate && has_same_data
         };
 
-        let mut spares = self.possible_spares().filter(|it| it.is_spare_for(record) && it.has_current_report());
+        let mut spares =
+            self.possible_spares().filter(|it| it.is_spare_for(record) && it.has_current_report());
         spares.find(|spare| spare.replica(&record.instance.name, volume).is_some_and(is_peer))
     }
 

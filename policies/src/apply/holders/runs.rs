@@ -41,7 +41,8 @@ impl ClusterState {
         runs.last_ran.retain(|it, _| self.nodes.contains_key(it));
         runs.failed_starts.retain(|it, _| self.nodes.contains_key(it));
 
-        let has_returned = record.stays_away.is_some() && record.away_from().is_none() && runs.stage == RunStage::Running;
+        let has_returned =
+            record.stays_away.is_some() && record.away_from().is_none() && runs.stage == RunStage::Running;
         if (runs != record.runs || has_returned)
             && let Some(record) = self.instances.get_mut(name)
         {

@@ -82,7 +82,10 @@ impl ClusterState {
             ));
         }
         if let Some(record) = self.instances.values().find(|it| it.instance.home.as_ref() == Some(name)) {
-            return in_use(format!("it is the home of {}; give that instance another, or none", record.instance.name));
+            return in_use(format!(
+                "it is the home of {}; give that instance another, or none",
+                record.instance.name
+            ));
         }
         self.nodes.remove(name);
         Ok(())
@@ -105,7 +108,9 @@ impl ClusterState {
         let record = self.node_mut(&node)?;
         record.http_failing = None;
         let freed = match record.state {
-            NodeState::Active { .. } if has_neighbours => format!("{node} stops {name}, and keeps its other instances"),
+            NodeState::Active { .. } if has_neighbours => {
+                format!("{node} stops {name}, and keeps its other instances")
+            }
             NodeState::Active { .. } if old.is_held() => {
                 record.cordoned = true;
                 record.state = NodeState::Cleaning { plan: None, order, proof: None };

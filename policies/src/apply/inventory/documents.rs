@@ -135,7 +135,9 @@ impl ClusterState {
         self.check_addresses_stay(node)?;
         self.check_clouds(node)?;
         let (known, is_in_failover) = (self.nodes.get(&node.name), self.plan_of_node(&node.name).is_some());
-        if let Some(why) = self.plans_of_node(&node.name).find_map(|plan| self.node_change_blocker(plan, &known?.node, node)) {
+        if let Some(why) =
+            self.plans_of_node(&node.name).find_map(|plan| self.node_change_blocker(plan, &known?.node, node))
+        {
             return Err(Rejected::InUse { what: format!("node/{}", node.name), why });
         }
         let unchanged = self.any_resident(&node.name).filter(|it| !checked_later.contains(&it.instance.name));
@@ -155,7 +157,8 @@ impl ClusterState {
             if record.node.agent_key != node.agent_key {
                 (record.agent_name, record.key_known_to) = (None, BTreeSet::new());
             }
-            let has_only_new_room = *record.node == Node { instances_max: record.node.instances_max, ..Node::clone(node) };
+            let has_only_new_room =
+                *record.node == Node { instances_max: record.node.instances_max, ..Node::clone(node) };
             if !has_only_new_room && !is_in_failover {
                 record.check_no_drill()?;
                 // The node's addresses may have changed, so earlier observations no longer apply.

@@ -1,9 +1,9 @@
 //! Validates held instances and shared volumes for `hactl apply`.
 
-use crate::state::InstanceRecord;
 use super::checks::validate_checks;
 use crate::apply::{instance_key, node_key};
 use crate::model::Rejected;
+use crate::state::InstanceRecord;
 use crate::state::{ClusterState, NodeRecord};
 use core::net::{IpAddr, SocketAddr};
 use std::collections::{BTreeMap, BTreeSet};
@@ -216,7 +216,9 @@ impl ClusterState {
             }
             let volume = Volume { provider: new.name.clone(), volume: name.clone() };
             if let Some(record) = self.nodes.values().find(|it| it.has_mounted(&volume)) {
-                let mounts_it = |it: &&InstanceRecord| record.holding_for(it).is_some_and(|it| it.volumes.contains(&volume));
+                let mounts_it = |it: &&InstanceRecord| {
+                    record.holding_for(it).is_some_and(|it| it.volumes.contains(&volume))
+                };
                 let user = self.residents(&record.node.name).find(mounts_it).map(|it| &it.instance.name);
                 let is_given_up = record.leftovers.as_ref().is_some_and(|it| it.volumes.contains(&volume))
                     || instances.iter().any(|it| Some(&it.name) == user && !it.volumes.contains(&volume));

@@ -61,7 +61,8 @@ impl ClusterState {
         let (about, earlier) = (about_plan(plan), self.node(&node)?.proof().cloned());
 
         // A quarantine would stop the neighbours too (R11). The instance stays on their node, so no other gets its parts.
-        let keeps_running = plan.decision.instance.is_some() && !self.neighbours_in_the_way(&node, instance.as_ref()).is_empty();
+        let keeps_running = plan.decision.instance.is_some()
+            && !self.neighbours_in_the_way(&node, instance.as_ref()).is_empty();
         self.end_unfinished(events, id)?;
         // While the state is unverified, leave the node and the instance alone, because the state may be wrong about them. `hactl verify`
         // compares them with the servers.

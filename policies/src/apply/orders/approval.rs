@@ -1,10 +1,10 @@
 //! An operator's approval of a failover, or of the data loss that it causes.
 
-use crate::state::Approval;
 use crate::apply::events::{Events, about_instance, about_node};
 use crate::apply::instance_key;
 use crate::event::EventKind;
 use crate::model::{Rejected, Waiting};
+use crate::state::Approval;
 use crate::state::{ClusterState, Order, not_found};
 use crate::util::records::Tag;
 use vocabulary::*;
@@ -32,8 +32,7 @@ impl ClusterState {
         let terms = if needs_terms { self.approval_terms(record, home) } else { None };
 
         // A data loss can be approved whatever the verdict, because a move that an operator ordered also waits for this approval.
-        let awaits_data_loss =
-            obstacle.is_some() && self.withheld(record).is_some_and(Waiting::is_data_loss);
+        let awaits_data_loss = obstacle.is_some() && self.withheld(record).is_some_and(Waiting::is_data_loss);
         let is_awaited = home.has_failure_to_approve(record) || awaits_data_loss;
         if !is_awaited || (needs_terms && terms.is_none()) {
             let (found, wanted) = (format!("judged {}", home.verdict), "failed".to_owned());
@@ -73,11 +72,14 @@ impl ClusterState {
 
     /// Moves each approval of a lower cluster level to its instance, with the terms under which it counts now.
     pub(in crate::apply) fn add_terms_to_approvals(&mut self, events: &mut Events) {
-        let approved = self.nodes.values().filter_map(|home| Some((home.node.name.clone(), home.approved.clone()?)));
+        let approved =
+            self.nodes.values().filter_map(|home| Some((home.node.name.clone(), home.approved.clone()?)));
 
         for (node, order) in Vec::from_iter(approved) {
             let record = self.any_resident(&node).zip(self.known_node(&node));
-            match record.map(|(record, home)| (record.instance.name.clone(), self.approval_terms(record, home))) {
+            match record
+                .map(|(record, home)| (record.instance.name.clone(), self.approval_terms(record, home)))
+            {
                 Some((name, Some(terms))) => self.set_approval(&name, Some(Approval { order, terms })),
                 Some((name, None)) => push_approval_ended(events, &name, &node, "no failover waits for it"),
                 None => {}
@@ -104,7 +106,8 @@ impl ClusterState {
     pub(in crate::apply) fn end_approval(&mut self, events: &mut Events, name: &InstanceId, why: &str) {
         let Some(record) = self.known_instance(name) else { return };
         let node = record.node.clone();
-        let is_on_node = !self.level.has(LevelRule::ApprovalTerms) && self.home_of(record).is_some_and(|it| it.approved.is_some());
+        let is_on_node = !self.level.has(LevelRule::ApprovalTerms)
+            && self.home_of(record).is_some_and(|it| it.approved.is_some());
 
         if record.approval.is_some() || is_on_node {
             self.drop_approval(&node, Some(name));

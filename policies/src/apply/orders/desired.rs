@@ -1,10 +1,10 @@
 //! Stops and starts instances, by setting and ending their pause (`state/instance/pause.rs`).
 
-use crate::state::InstanceRecord;
 use crate::apply::events::{Events, about_instance, about_node};
 use crate::apply::{instance_key, not_found, wrong_state};
 use crate::event::{EventKind, RestartFailure};
 use crate::model::{Pause, PowerAction, Rejected};
+use crate::state::InstanceRecord;
 use crate::state::service_health::ServiceCondition;
 use crate::state::{ClusterState, NodeState, Order};
 use vocabulary::*;
@@ -103,8 +103,11 @@ impl ClusterState {
         };
         if self.level.has(LevelRule::InstancePause) {
             // A neighbour that was shut down before the power cut stays so.
-            let is_kept = |it: &InstanceRecord| record.is_shared() && pause == Pause::Starting && self.is_stopped(it);
-            let names = Vec::from_iter(self.residents(node).filter(|it| !is_kept(it)).map(|it| it.instance.name.clone()));
+            let is_kept =
+                |it: &InstanceRecord| record.is_shared() && pause == Pause::Starting && self.is_stopped(it);
+            let names = Vec::from_iter(
+                self.residents(node).filter(|it| !is_kept(it)).map(|it| it.instance.name.clone()),
+            );
             return names.iter().try_for_each(|name| self.set_pause(events, name, pause, &order, None));
         }
         push_pause_event(events, (&instance, node), pause, None, &order);
@@ -140,14 +143,20 @@ impl ClusterState {
         is_over: impl Fn(&Order) -> bool,
     ) -> Option<Order> {
         let is_it = |order: &mut Order| order.pause.is_some() && is_over(order);
-        let name = self.resident(node, name).filter(|it| it.pause.is_some()).map(|it| it.instance.name.clone());
+        let name =
+            self.resident(node, name).filter(|it| it.pause.is_some()).map(|it| it.instance.name.clone());
         match name {
             Some(name) => self.instances.get_mut(&name)?.pause.take_if(is_it),
             None => self.nodes.get_mut(node)?.maintenance.take_if(is_it),
         }
     }
 
-    pub(in crate::apply) fn started(&mut self, events: &mut Events, node: &NodeId, name: Option<&InstanceId>) -> Result<(), Rejected> {
+    pub(in crate::apply) fn started(
+        &mut self,
+        events: &mut Events,
+        node: &NodeId,
+        name: Option<&InstanceId>,
+    ) -> Result<(), Rejected> {
         if self.end_pause(node, name, |order| order.pause == Some(Pause::Starting)).is_none() {
             return Err(wrong_state(self.node(node)?, "starting"));
         }

@@ -79,13 +79,17 @@ impl ClusterState {
         order: Order,
     ) -> Result<(), Rejected> {
         let in_use = |why| Err(Rejected::InUse { what: node_key(node), why });
-        if let Some((record, why)) = self.residents(node).find_map(|it| Some((it, self.resumption_obstacle(it)?))) {
+        if let Some((record, why)) =
+            self.residents(node).find_map(|it| Some((it, self.resumption_obstacle(it)?)))
+        {
             return in_use(format!("{} is still assigned to it; {why}", record.instance.name));
         }
 
         let residents = self.resident_names(node);
         if !residents.is_empty() {
-            return residents.into_iter().try_for_each(|name| self.release_with_instance(events, node, name, order.clone()));
+            return residents
+                .into_iter()
+                .try_for_each(|name| self.release_with_instance(events, node, name, order.clone()));
         }
 
         let record = self.node_mut(node)?;

@@ -1,12 +1,12 @@
 //! Takes a node out of use: a cordon keeps new instances away, and a maintenance also keeps the cluster from acting on it.
 
-use crate::model::Plan;
-use vocabulary::InstanceId;
 use crate::apply::events::{Events, about_instance, about_node};
 use crate::event::EventKind;
+use crate::model::Plan;
 use crate::model::{Actor, Phase, Rejected, Request};
 use crate::rules::gates::Trigger;
 use crate::state::{ClusterState, Order};
+use vocabulary::InstanceId;
 use vocabulary::*;
 
 impl ClusterState {
@@ -72,7 +72,8 @@ impl ClusterState {
     ) -> Result<(), Rejected> {
         let is_over = |order: &Order| order.has_expired(events.at);
         let maintenance = self.node_mut(node)?.maintenance.take_if(|order| is_over(order));
-        let order = maintenance.or_else(|| self.end_pause(node, name, is_over)).ok_or(Rejected::NothingLapsed)?;
+        let order =
+            maintenance.or_else(|| self.end_pause(node, name, is_over)).ok_or(Rejected::NothingLapsed)?;
         let stopped = self.stop_unstarted(node, name, &order);
         self.note_expiry(events, &order, std::slice::from_ref(node));
 

@@ -1,9 +1,9 @@
 //! Orders that move an instance.
 
-use crate::state::InstanceRecord;
 use crate::apply::events::{Events, about_instance, about_node};
 use crate::event::EventKind;
 use crate::model::Rejected;
+use crate::state::InstanceRecord;
 use crate::state::{ClusterState, Destination, Evacuation, NodeState, Order, not_found, wrong_state};
 use vocabulary::*;
 
@@ -32,7 +32,7 @@ impl ClusterState {
         node: &NodeId,
         shutdown: Millis,
         ends_users: bool,
-        order: Order,
+        order: &Order,
     ) -> Result<(), Rejected> {
         let (by, reason) = (order.by.clone(), order.reason.clone());
         let record = self.node_mut(node)?;
@@ -46,11 +46,14 @@ impl ClusterState {
         };
 
         for name in self.resident_names(node) {
-            let evacuation = Evacuation { shutdown: Some(shutdown), ends_users, ..Evacuation::new(order.clone()) };
+            let evacuation =
+                Evacuation { shutdown: Some(shutdown), ends_users, ..Evacuation::new(order.clone()) };
             self.queue_move(events, &name, evacuation)?;
 
             let about = [about_instance(&name), about_node(node)];
-            let text = format!("{by} requested a drain of {node} to move {name} (shutdown timeout {shutdown}): {reason}");
+            let text = format!(
+                "{by} requested a drain of {node} to move {name} (shutdown timeout {shutdown}): {reason}"
+            );
             let (by, node, reason) = (by.clone(), node.clone(), reason.clone());
             events.push(&about, EventKind::DrainRequested { by, instance: Some(name), node, reason }, text);
         }
@@ -95,9 +98,14 @@ impl ClusterState {
     }
 
     /// Orders the move of an instance to its home. Only one is ordered: the next needs the service to have run there, or to have moved again.
-    pub(in crate::apply) fn order_return(&mut self, events: &mut Events, name: &InstanceId) -> Result<(), Rejected> {
+    pub(in crate::apply) fn order_return(
+        &mut self,
+        events: &mut Events,
+        name: &InstanceId,
+    ) -> Result<(), Rejected> {
         let record = self.instances.get(name).ok_or_else(|| not_found("instance", name))?;
-        let is_at_rest = record.evacuate.is_none() && record.pause.is_none() && self.plan_in_the_way(record).is_none();
+        let is_at_rest =
+            record.evacuate.is_none() && record.pause.is_none() && self.plan_in_the_way(record).is_none();
         let home = record.may_return_to().filter(|_| is_at_rest && self.return_after(record).is_some());
         let home = home.cloned().ok_or_else(|| not_found("reason for the return of", name))?;
         if !self.armed.armed {
@@ -106,7 +114,9 @@ impl ClusterState {
 
         let order = Order::own("its home has been fit for services.return_after", events.at);
         self.order_move(events, name, Some(&home), false, order.clone())?;
-        self.known_instance_mut(name).into_iter().for_each(|it| it.stays_away = Some(Box::new(order.clone())));
+        self.known_instance_mut(name)
+            .into_iter()
+            .for_each(|it| it.stays_away = Some(Box::new(order.clone())));
         Ok(())
     }
 

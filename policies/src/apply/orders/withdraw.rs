@@ -1,10 +1,10 @@
 //! Stores the orders of operators and owners that have to wait, and ends those that are cancelled or expire.
 
-use crate::model::{Phase, Plan};
 use crate::apply::events::{Events, about_instance, about_node};
 use crate::apply::not_found;
 use crate::event::EventKind;
 use crate::model::{Cause, Decision, Rejected, Request};
+use crate::model::{Phase, Plan};
 use crate::state::orders::ORDER_WAIT_MAX;
 use crate::state::{ClusterState, Evacuation, NodeState, Order};
 use vocabulary::*;
@@ -82,7 +82,8 @@ impl ClusterState {
         let instances = match request {
             Request::Fence(_) => self.resident_names(&node),
             Request::Evacuate(_) | Request::Move(_) | Request::Drain(_) | Request::Release(_) => {
-                let waiting = self.ordered_by(request).into_iter().filter(|it| self.has_not_begun_to_move(it));
+                let waiting =
+                    self.ordered_by(request).into_iter().filter(|it| self.has_not_begun_to_move(it));
                 waiting.map(|it| it.instance.name.clone()).collect()
             }
         };
@@ -110,7 +111,8 @@ impl ClusterState {
             Request::Fence(_) => record.fence_order = None,
             Request::Release(_) => {
                 if let NodeState::Cleaning { plan: Some(plan), proof: Some(proof), .. } = &record.state {
-                    record.state = NodeState::Quarantined { plan: *plan, proof: proof.clone(), unclean: None };
+                    record.state =
+                        NodeState::Quarantined { plan: *plan, proof: proof.clone(), unclean: None };
                 }
             }
             Request::Drain(_) => {
@@ -138,7 +140,9 @@ impl ClusterState {
         let Some(record) = self.known_instance_mut(name) else { return };
         record.evacuate = None;
 
-        let has_failed = self.known_instance(name).is_some_and(|record| self.home_of(record).is_some_and(|it| it.has_failure_to_approve(record)));
+        let has_failed = self
+            .known_instance(name)
+            .is_some_and(|record| self.home_of(record).is_some_and(|it| it.has_failure_to_approve(record)));
         if self.level.has(LevelRule::CopyEvidence) && !has_failed {
             self.end_bare_approval(events, name, "its move is cancelled");
         }

@@ -9,13 +9,13 @@
 //! A boot that reports while the BMC of a cold spare reads "off" runs on a copy, and is not bound: no fence would reach it. The BMC may
 //! have been wrong, though. So that ends once the spare has been on for long enough to report by itself, and has not.
 
-use vocabulary::Holding;
 use super::silence::HOLDER_SILENT_AFTER;
 use crate::model::Step;
 use crate::rules::holder_contacts::RestState;
 use crate::rules::lease_clock::LeaseTime;
 use crate::state::{ClusterState, NodeRecord, NodeState};
 use std::collections::BTreeMap;
+use vocabulary::Holding;
 use vocabulary::{BootId, HELLO_EVERY, HOLDER_POLL, HolderReport, Millis, NodeId, Power};
 
 /// A boot that runs reports within this time. Lower: a copy of a virtual machine with the same hardware ids replaces the original.
@@ -85,7 +85,9 @@ impl HolderBoots {
 
         let Some(binding) = record.binding() else {
             // A record of level 3 names no boot. The boot that holds its instance is the node, and not a copy that reports first.
-            let is_reported = |known: &Holding| report.status.holding_of(&known.instance).is_some_and(|it| it.epoch == known.epoch);
+            let is_reported = |known: &Holding| {
+                report.status.holding_of(&known.instance).is_some_and(|it| it.epoch == known.epoch)
+            };
             let agrees = record.holdings().all(is_reported);
             let is_admitted = agrees || is_silent;
             if is_admitted {

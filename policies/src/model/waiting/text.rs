@@ -1,11 +1,11 @@
 //! The words for each reason. The alternate form, `{:#}`, leaves out the advice.
 
-use vocabulary::InstanceId;
 use super::{RETURN_TIME, Waiting, writes_after};
 use crate::model::waiting::write_would_abstain;
 use crate::policy::After;
 use crate::policy::window::{minute, second};
 use std::fmt;
+use vocabulary::InstanceId;
 use vocabulary::*;
 
 /// Writes advice on the next step. The `{:#}` format omits it, because the list of problems gives its own advice.
@@ -369,7 +369,12 @@ impl fmt::Display for Waiting {
             Waiting::Neighbours { node, instances } => {
                 let names = Vec::from_iter(instances.iter().map(InstanceId::as_str)).join(", ");
                 write!(f, "{node} must be powered off, and stays on while it has {names}")?;
-                advise(f, format_args!("; move or shut down what cannot leave by itself, or run `hactl fence {node}`, which stops it too"))
+                advise(
+                    f,
+                    format_args!(
+                        "; move or shut down what cannot leave by itself, or run `hactl fence {node}`, which stops it too"
+                    ),
+                )
             }
             Waiting::ReturnsHome { home, after, from, unfit } => {
                 write!(f, "it returns to its home {home} once that has been fit for {after}")?;

@@ -2,14 +2,14 @@
 //!
 //! Orders do not ask, and neither do failovers that have begun, which only roll forward (R4).
 
-use crate::state::{InstanceRecord, NodeRecord};
-use vocabulary::Wall;
 use super::Candidate;
 use crate::model::{Cause, Gate, GateLabel, Waiting};
 use crate::planner::PlanContext;
 use crate::policy::{After, Mode};
 use crate::rules::gates::Passage;
+use crate::state::{InstanceRecord, NodeRecord};
 use vocabulary::Millis;
+use vocabulary::Wall;
 
 impl PlanContext<'_> {
     pub(super) fn check_acting_mode(&self, candidate: &Candidate) -> Passage {

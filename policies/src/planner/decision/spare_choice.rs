@@ -1,11 +1,11 @@
 //! Which spares a failover may choose from, depending on why it runs. `placement.rs` ranks them.
 
-use vocabulary::InstanceId;
 use crate::model::{Cause, Plan};
 use crate::planner::PlanContext;
 use crate::rules::placement::{Choice, PlacementRequest, choose, choose_named, choose_unless};
 use crate::state::dependencies::WorkingSpares;
 use crate::state::{Destination, InstanceRecord, NodeRecord};
+use vocabulary::InstanceId;
 use vocabulary::{Millis, NodeId};
 
 /// A server that overheats under load is healthy again as a spare. Lower: a service moves to and fro between two such servers.

@@ -1,6 +1,5 @@
 //! Takes a running failover through the gates that stand before the power-off of its old node (`rules/gates.rs`).
 
-use crate::state::neighbours::Clearance;
 use super::StopProgress;
 use crate::model::{Command, Plan, Step, Waiting};
 use crate::planner::{PlanContext, PlanOutput};
@@ -9,6 +8,7 @@ use crate::rules::gates::checks::{Checks, StopChecks};
 use crate::rules::gates::{self, GateInput, Trigger};
 use crate::state::NodeRecord;
 use crate::state::dependencies::Comparison;
+use crate::state::neighbours::Clearance;
 
 /// A failover that has not fenced its old node yet.
 pub(in crate::planner) struct RunningFailover<'a, 'state> {

@@ -2,9 +2,9 @@
 //!
 //! They are traits because `apply` reads the table too, so the table cannot name the planner or the coverage. Both must answer a new gate.
 
-use crate::state::neighbours::Clearance;
 use super::Passage;
 use crate::model::{Gate, Waiting};
+use crate::state::neighbours::Clearance;
 
 /// Who answers those gates.
 #[derive(Clone, Copy)]

@@ -3,10 +3,10 @@
 //! The planner commits only the reason of the first closed gate. So the gates before it are open, and one behind it has a status only if
 //! the replicated state alone determines it.
 
-use crate::state::InstanceRecord;
 use super::{GATES, GateRule, Trigger};
 use crate::model::{GateName, GateStatus, Waiting};
 use crate::policy::{Mode, Policy};
+use crate::state::InstanceRecord;
 use crate::state::{ClusterState, NodeRecord, NodeState};
 use std::cmp::Ordering;
 use vocabulary::Wall;
@@ -88,7 +88,9 @@ impl Refusal<'_> {
         match gate {
             GateName::Armed => Some(self.state.armed.armed),
             GateName::Maintenance => Some(self.record.maintenance.is_none()),
-            GateName::FencesInFlight => Some(brakes.allows_fence_beside(self.state.fences_in_flight_beside(&self.record.node.name))),
+            GateName::FencesInFlight => {
+                Some(brakes.allows_fence_beside(self.state.fences_in_flight_beside(&self.record.node.name)))
+            }
             GateName::Mode => Some(match acting.mode_in(&acting.hour(self.at)) {
                 Mode::Automatic => true,
                 Mode::Shadow => false,

@@ -1,10 +1,10 @@
 //! The gates that the replicated state alone decides.
 
-use crate::state::neighbours::Clearance;
 use super::{GateInput, Passage, Trigger, closed_by};
 use crate::model::{Cause, Gate, GateLabel, OWNERS_ORDER, Verdict, Waiting};
 use crate::state::OutageKind;
 use crate::state::dependencies::Comparison;
+use crate::state::neighbours::Clearance;
 
 /// No operator has cancelled this very failover.
 pub(super) fn check_not_cancelled(input: &GateInput) -> Passage {
@@ -33,7 +33,9 @@ pub(super) fn check_no_storage_outage(input: &GateInput) -> Passage {
 /// The fault that the move is for has not reached the spare since. No outage excuses a node that is down.
 pub(super) fn check_fault_not_shared(input: &GateInput) -> Passage {
     let GateInput { state, instance, from, .. } = *input;
-    let is_for_fault = instance.and_then(|it| state.plan_of_instance(&it.instance.name)).is_some_and(|plan| plan.decision.fault.is_some());
+    let is_for_fault = instance
+        .and_then(|it| state.plan_of_instance(&it.instance.name))
+        .is_some_and(|plan| plan.decision.fault.is_some());
     if !is_for_fault || from.is_down() {
         return Ok(vec![]);
     }
@@ -95,7 +97,9 @@ pub(super) fn check_parts_free(input: &GateInput) -> Passage {
 /// An order that fences a working node waits for its other instances as an order, which can be cancelled and expires (R11).
 pub(super) fn check_neighbours(input: &GateInput) -> Passage {
     let has_failed = matches!(input.from.verdict, Verdict::Failed(_));
-    let Some(record) = input.instance.filter(|it| it.has_move_by_fence() && !has_failed) else { return Ok(vec![]) };
+    let Some(record) = input.instance.filter(|it| it.has_move_by_fence() && !has_failed) else {
+        return Ok(vec![]);
+    };
 
-    closed_by(input.state.check_neighbours(input.from, Some(&record.instance.name), Clearance::ToBegin).err())
+    closed_by(input.state.check_neighbours(input.from, Some(&record.instance.name), Clearance::Begin).err())
 }

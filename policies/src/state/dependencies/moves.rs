@@ -41,7 +41,11 @@ impl ClusterState {
             Cause::ServiceFailed => self.check_failed_service(record, now)?,
             Cause::DidNotStart if self.can_release_untested(record) => return Ok(None),
             Cause::DidNotStart => self.check_take_over(record, now)?,
-            Cause::DegradedTooLong | Cause::Hung | Cause::DiskFailed | Cause::HardwareCritical | Cause::NeighbourNeedsFence => None,
+            Cause::DegradedTooLong
+            | Cause::Hung
+            | Cause::DiskFailed
+            | Cause::HardwareCritical
+            | Cause::NeighbourNeedsFence => None,
             Cause::Ordered if is_planned && self.can_release_untested(record) => return Ok(None),
             Cause::Ordered if is_planned => None,
             Cause::Ordered

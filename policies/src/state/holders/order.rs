@@ -54,11 +54,19 @@ impl ClusterState {
         }
         if record.stands_by() {
             order.prepare = spare_list(record);
-            (order.reservations, order.tests) = (self.reservation_tasks(record), self.dependency_tests(record));
+            (order.reservations, order.tests) =
+                (self.reservation_tasks(record), self.dependency_tests(record));
         }
 
         // The log may not know yet that the holder was replaced by an older one.
         let reads_all_orders = status.version.is_some_and(|it| it.has(Feature::SeveralInstances));
+
+        // Under the older orders a holder takes one instance at a time, so an arrival would wait for the release of another.
+        let releases_another = status.holdings().any(|it| !order.instances.contains_key(&it.instance));
+        if releases_another && reads_all_orders && record.is_shared() {
+            return HolderOrder::Each(Box::new(order));
+        }
+
         match HolderOrder::from(order) {
             HolderOrder::Each(_) if !reads_all_orders => {
                 self.order_to_wait(record, "this ha-agent is too old for several instances")
@@ -91,16 +99,28 @@ impl ClusterState {
         let instances = Vec::from_iter(self.instances_stood_by_for(spare));
         let mut tests = self.client_tests(spare, &instances);
 
-        let to_prepare = |it: &&InstanceRecord| Service {
+        // An instance that has just been assigned stays in the list. The holder would otherwise remove the unit files that it has prepared.
+        let has_arrived = |it: &&InstanceRecord| {
+            self.plan_of_instance(&it.instance.name).is_some() && spare.holding_of(it).is_none()
+        };
+        let arrived = self.residents(&spare.node.name).filter(has_arrived);
+
+        let to_prepare = |it: &InstanceRecord| Service {
             has_tenant: it.instance.tenant.is_some(),
             client_test: tests.remove(&it.instance.name),
             ..self.service_on(it, &spare.node)
         };
-        instances.iter().map(to_prepare).collect()
+        instances.into_iter().chain(arrived).take(PREPARED_MAX).map(to_prepare).collect()
     }
 
     /// Turns an order to hold into one to wait, if the node cannot take the instance yet or another node is in the way.
-    fn hold_back(&self, order: &mut InstanceOrder, placed: &InstanceRecord, record: &NodeRecord, status: &HolderStatus) {
+    fn hold_back(
+        &self,
+        order: &mut InstanceOrder,
+        placed: &InstanceRecord,
+        record: &NodeRecord,
+        status: &HolderStatus,
+    ) {
         let InstanceOrder::Hold(assignment) = order else { return };
 
         let needs_lease = record.lease.as_ref().is_some_and(|it| it.terms.is_some());

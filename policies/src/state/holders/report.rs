@@ -31,7 +31,8 @@ impl NodeRecord {
 
     /// Why the holder's last report of this instance may no longer be true.
     pub(crate) fn holder_fault_for(&self, record: &InstanceRecord) -> Option<String> {
-        let of_instance = || Some(format!("its holder cannot inspect the service: {}", self.stale_reason_for(record)?));
+        let of_instance =
+            || Some(format!("its holder cannot inspect the service: {}", self.stale_reason_for(record)?));
         self.holder_fault().or_else(of_instance)
     }
 
@@ -78,8 +79,7 @@ impl NodeRecord {
 
     /// Whether this node, the plan's spare, is known to have run during the take-over, so that silence indicates a failure.
     pub(crate) fn has_come_up_for(&self, plan: &Plan) -> bool {
-        let is_reported =
-            |instance| self.holding_named(instance).is_some_and(|it| it.epoch == plan.epoch);
+        let is_reported = |instance| self.holding_named(instance).is_some_and(|it| it.epoch == plan.epoch);
         plan.has_live_spare() || plan.decision.instance.as_ref().is_some_and(is_reported)
     }
 }

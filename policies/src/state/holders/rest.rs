@@ -39,7 +39,6 @@ impl ClusterState {
 
     /// True if the node is a spare, or takes part in a failover. Its holder process is served before the others.
     pub fn may_need_holder_soon(&self, node: &NodeId) -> bool {
-        self.nodes.get(node).is_some_and(NodeRecord::may_take_instances)
-            || self.plan_of_node(node).is_some()
+        self.nodes.get(node).is_some_and(NodeRecord::may_take_instances) || self.plan_of_node(node).is_some()
     }
 }

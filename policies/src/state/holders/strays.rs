@@ -66,7 +66,8 @@ impl ClusterState {
     /// `None` if the node gets no list.
     pub fn holder_watch_revision(&self, node: &NodeId) -> Option<LogIndex> {
         let only_serves = |it: &NodeRecord| matches!(it.state, NodeState::Active { .. }) && !it.stands_by();
-        let is_exempt = self.nodes.len() > ALL_WATCH_NODES_MAX && self.nodes.get(node).is_some_and(only_serves);
+        let is_exempt =
+            self.nodes.len() > ALL_WATCH_NODES_MAX && self.nodes.get(node).is_some_and(only_serves);
 
         let gets_list = self.level.has(LevelRule::Strays) && !is_exempt;
         gets_list.then_some(self.watch_revision)

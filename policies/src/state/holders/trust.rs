@@ -104,12 +104,7 @@ impl ClusterState {
         self.level.has(LevelRule::SignedAssignments) && !node.is_trusted_with(record)
     }
 
-    fn believes_holding(
-        &self,
-        node: &NodeRecord,
-        holding: &Holding,
-        status: &HolderStatus,
-    ) -> bool {
+    fn believes_holding(&self, node: &NodeRecord, holding: &Holding, status: &HolderStatus) -> bool {
         let is_same = |instance: &InstanceId, epoch| *instance == holding.instance && epoch == holding.epoch;
         let signed = status.signed_assignments().find(|it| is_same(&it.instance, it.epoch));
         let reported_before = node.holdings().find(|it| is_same(&it.instance, it.epoch));

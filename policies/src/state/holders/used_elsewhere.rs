@@ -3,10 +3,10 @@
 //! The holder's gate does the rest (`agent/holder/src/instance/gate.rs`). Holders of releases 0.3 and 0.4 have none, and get the order
 //! that comes closest.
 
-use vocabulary::{Feature, InstanceOrder};
 use crate::state::{ClusterState, InstanceRecord, NodeRecord};
 use crate::util::records::Tag;
 use vocabulary::*;
+use vocabulary::{Feature, InstanceOrder};
 
 /// How a holder of release 0.4 begins its warning of an addition that it goes on trying.
 const FAILED_ADDITION_0_4: &str = "a new mount or address is not added";
@@ -36,7 +36,12 @@ impl ClusterState {
     }
 
     /// An order to wait. A holder repairs its instance under that order too, so it says what is in use elsewhere.
-    pub(super) fn instance_waits(&self, record: &InstanceRecord, home: &NodeRecord, why: &str) -> InstanceOrder {
+    pub(super) fn instance_waits(
+        &self,
+        record: &InstanceRecord,
+        home: &NodeRecord,
+        why: &str,
+    ) -> InstanceOrder {
         let used_elsewhere = home.holding_of(record).map(|_| self.used_elsewhere(record));
         InstanceOrder::Wait { why: why.to_owned(), used_elsewhere }
     }

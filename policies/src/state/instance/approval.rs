@@ -1,11 +1,11 @@
 //! What an operator's approval accepts. It counts only while all of that still holds, so nothing that changes has to remember to end it.
 
-use crate::model::Waiting;
-use vocabulary::LevelRule;
 use crate::model::Verdict;
+use crate::model::Waiting;
 use crate::state::{ClusterState, InstanceRecord, NodeRecord, NodeState, Order};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
+use vocabulary::LevelRule;
 use vocabulary::*;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

@@ -66,7 +66,9 @@ impl ClusterState {
                 InstanceKind::System => false,
             };
             // A power-on would hold back the failover of a neighbour that should run.
-            let has_running_neighbour = self.residents(&record.node).any(|it| it.instance.name != record.instance.name && self.pause_of(it).is_none());
+            let has_running_neighbour = self
+                .residents(&record.node)
+                .any(|it| it.instance.name != record.instance.name && self.pause_of(it).is_none());
             matches!(node.state, NodeState::Active { .. }) && !is_up && !has_running_neighbour
         })
     }

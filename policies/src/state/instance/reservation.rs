@@ -73,6 +73,9 @@ impl ClusterState {
                 && home.is_none_or(|home| pairs::misfit(home, spare).is_none())
                 && prepared.is_some_and(|it| it.lacks.is_empty())
         };
-        self.possible_spares().filter(|it| it.is_spare_for(record)).filter(is_ready).min_by_key(|spare| spare.cordoned)
+        self.possible_spares()
+            .filter(|it| it.is_spare_for(record))
+            .filter(is_ready)
+            .min_by_key(|spare| spare.cordoned)
     }
 }

@@ -1,8 +1,8 @@
 //! Reads an instance's record from a snapshot of any release.
 
+use super::{Evacuation, InstanceRecord};
 use crate::model::Waiting;
 use crate::state::Approval;
-use super::{Evacuation, InstanceRecord};
 use crate::state::{
     Backup, DependencyRecord, DifferenceRecord, DiskCopy, Order, Replication, Reservations, RunHistory,
 };

@@ -244,7 +244,8 @@ impl ClusterState {
     /// True from the step of a fence that ends the node's lease until the fence is over. Its terms then stay as they are.
     pub(crate) fn is_ending_lease(&self, record: &NodeRecord) -> bool {
         // This is asked for each grant, so the state goes first.
-        !record.is_in_service() && self.plans_leaving(&record.node.name).any(|plan| plan.lease_end().is_some())
+        !record.is_in_service()
+            && self.plans_leaving(&record.node.name).any(|plan| plan.lease_end().is_some())
     }
 
     /// Whether a member with this state grants the node's request for a lease.

@@ -3,12 +3,12 @@
 //! It covers conflicts between an order and other work on the same node or instance. Preconditions of a single kind of order, such as a
 //! backup to restore, are checked where that order is applied.
 
-use vocabulary::InstanceId;
 use crate::model::{Command, Intent, Object, Phase, Plan, PowerAction, Rejected};
 use crate::state::{ClusterState, Evacuation, InstanceRecord, NodeRecord, Order, instance_key, node_key};
 use AdmissionRule::{
     Accept as A, Refuse as R, RefuseForSpare as S, RefuseFromLevel3 as N, RefuseOwners as O, Wait as W,
 };
+use vocabulary::InstanceId;
 use vocabulary::{Action, LevelRule, NodeId};
 
 /// A cell of the admission table.
@@ -113,7 +113,8 @@ impl ClusterState {
             let instances = self.instances_of_order(command, &node.node.name);
             let refused = SITUATIONS.iter().zip(&row.rules).filter(|(_, rule)| refuses(rule));
             for (situation, _) in refused {
-                let mut refusals = instances.iter().map(|it| self.refusal(*situation, node, *it, order, command));
+                let mut refusals =
+                    instances.iter().map(|it| self.refusal(*situation, node, *it, order, command));
                 if let Some(reason) = refusals.find_map(|it| it) {
                     return Err(reason);
                 }
@@ -260,7 +261,8 @@ impl ClusterState {
             }
             Situation::MoveOrdered => {
                 let (record, waiting) = (record?, record?.evacuate.as_ref()?);
-                (!is_repeated(waiting, command) && !waiting.is_return()).then(|| pending(&waiting.order, record.request(waiting)))
+                (!is_repeated(waiting, command) && !waiting.is_return())
+                    .then(|| pending(&waiting.order, record.request(waiting)))
             }
             Situation::FenceOrdered => {
                 Some(pending(home.fence_order.as_ref()?, crate::model::Request::Fence(node.clone())))
@@ -295,7 +297,10 @@ impl ClusterState {
 
 /// The instance of an order that leaves the node's other instances alone.
 fn ordered_instance(command: &Command) -> Option<&InstanceId> {
-    #[expect(clippy::wildcard_enum_match_arm, reason = "any other order is checked against all instances of its node")]
+    #[expect(
+        clippy::wildcard_enum_match_arm,
+        reason = "any other order is checked against all instances of its node"
+    )]
     match command {
         Command::Evacuate { instance, .. }
         | Command::Move { instance, .. }

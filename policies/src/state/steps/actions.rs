@@ -3,8 +3,8 @@
 use crate::model::{Cause, Plan, Rollback, StartMethod, is_shared, isolation_steps};
 use crate::state::{ClusterState, InstanceRecord};
 use vocabulary::{
-    Action, Instance, LevelRule, Millis, Network, NodeId, ProviderCapability, ProviderId, SnapshotName, Vlans, Volume,
-    VolumeId,
+    Action, Instance, LevelRule, Millis, Network, NodeId, ProviderCapability, ProviderId, SnapshotName,
+    Vlans, Volume, VolumeId,
 };
 
 pub(super) fn shut_down(state: &ClusterState, plan: &Plan) -> Vec<Action> {

@@ -1,10 +1,10 @@
 //! The steps of a failover, in sequence. No step leads from the phase `Fencing` to `Moving`; only the completed fence proof does (R3).
 
-use crate::state::neighbours::Clearance;
 use super::actions;
 use crate::model::{Intent, Phase, Plan, Rejected, StartMethod};
 use crate::policy::Policy;
 use crate::state::ClusterState;
+use crate::state::neighbours::Clearance;
 use vocabulary::{Action, Effect, Millis};
 
 pub(crate) struct StepRule {
@@ -289,7 +289,7 @@ pub(super) fn admit(state: &ClusterState, plan: &Plan, action: &Action) -> Resul
     }
     if rule.phase == Phase::Fencing && !plan.is_released() {
         let from = state.node(&plan.decision.from)?;
-        let neighbours = state.check_neighbours(from, plan.decision.instance.as_ref(), Clearance::ToFence);
+        let neighbours = state.check_neighbours(from, plan.decision.instance.as_ref(), Clearance::Fence);
         neighbours.map_err(|missing| Rejected::NotProven { plan: plan.id, missing })?;
     }
     if rule.phase > Phase::Fencing && state.has_fenced_spare(plan) {

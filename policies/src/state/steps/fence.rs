@@ -40,7 +40,9 @@ impl ClusterState {
     /// A released node gets all its instances back together. One that came later would need another power-off.
     fn check_all_resume(&self, plan: &Plan) -> Result<(), Waiting> {
         let node = &plan.decision.from;
-        let resumes = |it: &InstanceRecord| self.plan_of_instance(&it.instance.name).is_some_and(|it| it.decision.is_resumption());
+        let resumes = |it: &InstanceRecord| {
+            self.plan_of_instance(&it.instance.name).is_some_and(|it| it.decision.is_resumption())
+        };
 
         match self.residents(node).find(|it| plan.decision.is_resumption() && !resumes(it)) {
             Some(InstanceRecord { instance, .. }) => Err(Waiting::Retrying {
@@ -58,7 +60,8 @@ impl ClusterState {
             matches!(&it.action, Action::PowerOff { node, .. } if node == from) && it.token.0 > plan.id.0
         };
 
-        let mut power_offs = Vec::from_iter(self.siblings(plan).chain([plan]).flat_map(|it| &it.intents).filter(counts));
+        let mut power_offs =
+            Vec::from_iter(self.siblings(plan).chain([plan]).flat_map(|it| &it.intents).filter(counts));
         power_offs.sort_by_key(|it| it.token);
         power_offs
     }

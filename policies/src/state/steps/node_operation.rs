@@ -342,8 +342,9 @@ pub(super) fn wants(state: &ClusterState, owner: &OperationOwner, action: &Actio
         // The failover rests on the entry.
         OperationOwner::Node(_) if matches!(action, Action::Block { .. }) => true,
         OperationOwner::Node(_) => is_undisturbed || record.must_stay_off(),
-        OperationOwner::Backup(name) => {
-            state.instances.get(name).is_some_and(|it| it.node == *node && state.plan_in_the_way(it).is_none())
-        }
+        OperationOwner::Backup(name) => state
+            .instances
+            .get(name)
+            .is_some_and(|it| it.node == *node && state.plan_in_the_way(it).is_none()),
     }
 }

@@ -178,7 +178,8 @@ fn prove_with(facts: &[Fact]) -> Result<FenceProof, Waiting> {
     let operator = Actor::from("admin");
     let confirmation = has(ConfirmedOff).then_some((&operator, "its lamp is dark"));
 
-    let power_offs = Vec::from_iter(plan.intents.iter().filter(|it| matches!(it.action, Action::PowerOff { .. })));
+    let power_offs =
+        Vec::from_iter(plan.intents.iter().filter(|it| matches!(it.action, Action::PowerOff { .. })));
 
     prove(&fence, &plan, PowerOffAttempt { tried, confirmation, power_offs: &power_offs })
 }

@@ -73,8 +73,7 @@ impl ClusterState {
 
         let has_let_go = |node: &NodeRecord| {
             let name = &record.instance.name;
-            let has_parts = node.holding_named(name).is_some()
-                || node.strays().any(|(it, _)| it == name);
+            let has_parts = node.holding_named(name).is_some() || node.strays().any(|(it, _)| it == name);
             // An answer is the last guard against an operator who has confirmed the wrong machine.
             let is_shown_gone =
                 |proof: &FenceProof| proof.leaves_nothing_held() && !proof.rests_on_operator();

@@ -87,11 +87,16 @@ impl From<NodeOrder> for HolderOrder {
             Some((_, InstanceOrder::HandOver(handover))) => {
                 HolderOrder::Release { handover: Some(handover), prepare, reservations, tests }
             }
-            Some(only) if has_tasks => {
-                HolderOrder::Each(Box::new(NodeOrder { instances: [only].into(), prepare, reservations, tests }))
-            }
+            Some(only) if has_tasks => HolderOrder::Each(Box::new(NodeOrder {
+                instances: [only].into(),
+                prepare,
+                reservations,
+                tests,
+            })),
             Some((_, InstanceOrder::Hold(assignment))) => HolderOrder::Hold(assignment),
-            Some((_, InstanceOrder::Wait { why, used_elsewhere })) => HolderOrder::Wait { why, used_elsewhere },
+            Some((_, InstanceOrder::Wait { why, used_elsewhere })) => {
+                HolderOrder::Wait { why, used_elsewhere }
+            }
         }
     }
 }
@@ -116,7 +121,9 @@ impl HolderOrder {
 
     pub fn duty(&self, instance: &InstanceId) -> Duty<'_> {
         match self {
-            HolderOrder::Hold(assignment) if assignment.service.instance == *instance => Duty::Hold(assignment),
+            HolderOrder::Hold(assignment) if assignment.service.instance == *instance => {
+                Duty::Hold(assignment)
+            }
             HolderOrder::Hold(_) => Duty::Release(None),
             HolderOrder::Release { handover, .. } => {
                 Duty::Release(handover.as_deref().filter(|it| it.service.instance == *instance))
@@ -134,7 +141,9 @@ impl HolderOrder {
     pub fn duties(&self) -> impl Iterator<Item = Duty<'_>> + Clone {
         let (only, each) = match self {
             HolderOrder::Hold(assignment) => (Some(Duty::Hold(assignment)), None),
-            HolderOrder::Release { handover, .. } => (handover.as_deref().map(|it| Duty::Release(Some(it))), None),
+            HolderOrder::Release { handover, .. } => {
+                (handover.as_deref().map(|it| Duty::Release(Some(it))), None)
+            }
             HolderOrder::Wait { why, used_elsewhere } => {
                 (Some(Duty::Wait { why, used_elsewhere: used_elsewhere.as_ref() }), None)
             }
@@ -153,7 +162,9 @@ impl HolderOrder {
             HolderOrder::Release { .. } | HolderOrder::Wait { .. } => vec![],
             HolderOrder::Each(order) => {
                 let orders = order.instances.values_mut();
-                orders.filter_map(|it| if let InstanceOrder::Hold(it) = it { Some(&mut **it) } else { None }).collect()
+                orders
+                    .filter_map(|it| if let InstanceOrder::Hold(it) = it { Some(&mut **it) } else { None })
+                    .collect()
             }
         }
     }

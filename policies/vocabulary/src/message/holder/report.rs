@@ -2,9 +2,9 @@
 
 use super::{HolderEscalation, Owners, PREPARED_MAX, WatchdogReport};
 use crate::base::primitives::*;
-use crate::inventory::{INSTANCES_ON_NODE_MAX, Volume};
 use crate::inventory::service::UnitName;
 use crate::inventory::shared_volume::Wwid;
+use crate::inventory::{INSTANCES_ON_NODE_MAX, Volume};
 use crate::message::comparison::{COMPARED_MAX, ComparisonResult};
 use crate::message::dependency::{DEPENDENCY_TESTS_MAX, DependencyFault, DependencyReport, FAULTS_MAX};
 use crate::message::holder_version::HolderVersion;
