@@ -208,14 +208,14 @@ impl<'a> PlanContext<'a> {
             return output.wait(Subject::Instance(name.clone()), Waiting::PlanRunning { plan: plan.id });
         }
         let Some(from) = self.state.home_of(record) else { return };
+        if record.is_ordered_to_return()
+            && let Err(why) = self.check_return_stands(record, from)
+        {
+            return output.propose(self.leader, Step::CancelReturn { instance: name.clone(), why });
+        }
         let Some(cause) = self.reason_to_move(record, from) else {
             return self.plan_return(record, from, output);
         };
-        if cause == Cause::Ordered
-            && let Some(reason) = self.outside_return_hours(record)
-        {
-            return output.wait(Subject::Instance(name.clone()), reason);
-        }
 
         let awaits_verdict = cause != Cause::Ordered && self.rejudged.contains(node);
         if awaits_verdict || output.begins() >= self.begins_max {
@@ -223,8 +223,7 @@ impl<'a> PlanContext<'a> {
         }
 
         // A service that works has no failure to which a committed refusal would belong, and nothing would clear it.
-        let still_serves =
-            cause.is_precaution() || (cause == Cause::Ordered && record.is_ordered_to_return());
+        let still_serves = (cause.is_precaution() && from.is_in_service()) || record.is_ordered_to_return();
         match self.decide_move(record, from, cause) {
             Ok(decision) => self.begin(record, decision, output),
             Err(reason) if still_serves => output.wait(Subject::Instance(name.clone()), reason),

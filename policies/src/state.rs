@@ -225,10 +225,12 @@ impl ClusterState {
     }
 
     /// The nodes that a plan is about to fence, or has not yet proven fenced. A drain counts only once its fence begins, because other
-    /// nodes may fail during the shutdown.
+    /// nodes may fail during the shutdown. So does a failover that waits for neighbours.
     pub(crate) fn nodes_being_fenced(&self) -> BTreeSet<&NodeId> {
-        let in_flight = self.running().filter(|plan| matches!(plan.phase, Phase::Reserved | Phase::Fencing));
-        in_flight.map(|plan| &plan.decision.from).collect()
+        let is_in_flight = |plan: &&Plan| {
+            plan.phase == Phase::Fencing || (plan.phase == Phase::Reserved && !self.awaits_neighbours(plan))
+        };
+        self.running().filter(is_in_flight).map(|plan| &plan.decision.from).collect()
     }
 
     pub fn fences_in_flight(&self) -> u32 {

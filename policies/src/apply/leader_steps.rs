@@ -70,6 +70,7 @@ impl ClusterState {
 
             // Failovers
             Step::ReturnHome { instance } => self.order_return(events, instance)?,
+            Step::CancelReturn { instance, why } => self.cancel_return(events, instance, why)?,
             Step::Begin(decision) => self.begin_failover(events, decision)?,
             Step::Replace { plan, decision } => self.replace(events, *plan, decision)?,
             Step::Place { plan, tried } => self.place(events, *plan, *tried)?,
@@ -90,7 +91,7 @@ impl ClusterState {
             // Time limits
             Step::Expire { node: None, .. } => self.expire_disarm(events)?,
             Step::Expire { node: Some(node), instance } => {
-                self.expire_on_node(events, node, instance.as_ref())?
+                self.expire_on_node(events, node, instance.as_ref())?;
             }
             Step::ExpireOrder { request } => self.expire(events, request)?,
         }

@@ -232,6 +232,7 @@ impl Engine {
             | Step::Clean { .. }
             | Step::Release { .. }
             | Step::ReturnHome { .. }
+            | Step::CancelReturn { .. }
             | Step::Drill { .. }
             | Step::Withhold { .. }
             | Step::MarkStuck { .. }

@@ -73,7 +73,7 @@ pub enum Cause {
     HardwareCritical,
     /// The node's holder is heard, but no majority of the members grants its lease, so it cannot run the service.
     NoLease,
-    /// The node must lose its power for another of its instances. This one still works, and leaves first (R11).
+    /// The node must lose its power for another of its instances, so this one leaves first (R11). Or it has lost it, and this one follows.
     NeighbourNeedsFence,
 }
 

@@ -56,9 +56,7 @@ impl Candidate<'_> {
 impl PlanContext<'_> {
     /// Why the instance must leave its node; `None` if it may stay.
     pub(super) fn reason_to_move(&self, record: &InstanceRecord, from: &NodeRecord) -> Option<Cause> {
-        // A return is no operator's order, so a failure takes its place.
-        let is_sound = from.is_in_service() && !matches!(from.verdict, Verdict::Failed(_));
-        if record.evacuate.as_ref().is_some_and(|it| is_sound || !it.is_return()) {
+        if record.evacuate.is_some() {
             return Some(Cause::Ordered);
         }
 
@@ -69,9 +67,9 @@ impl PlanContext<'_> {
             return None;
         }
 
-        // The node was fenced on an operator's order, so the instance moves whatever the verdict is now.
-        if is_fenced && !self.was_fenced_for_failure(record, from) {
-            return Some(Cause::Ordered);
+        // The node was fenced, so the instance moves whatever the verdict is now.
+        if is_fenced {
+            return Some(self.cause_to_leave_fenced_node(record, from));
         }
         if let Verdict::Failed(cause) = &from.verdict {
             return Some(cause.clone());
@@ -80,14 +78,25 @@ impl PlanContext<'_> {
         self.reported_reason_to_move(record, from)
     }
 
-    /// True if the node has failed, and was fenced for another of its instances. Nobody has ordered this one to move, so it needs all
-    /// that a failover needs.
-    fn was_fenced_for_failure(&self, record: &InstanceRecord, from: &NodeRecord) -> bool {
-        let NodeState::Quarantined { plan, .. } = &from.state else { return false };
-        let is_ordered = self.state.plans.get(plan).is_some_and(|it| it.decision.cause == Cause::Ordered);
-        let has_failed = matches!(&from.verdict, Verdict::Failed(cause) if cause.is_verdict());
+    /// `Ordered`, unless the node was fenced for another of its instances. Then nobody has ordered this one to move, and it needs all that
+    /// a failover needs, such as its own approval.
+    fn cause_to_leave_fenced_node(&self, record: &InstanceRecord, from: &NodeRecord) -> Cause {
+        let fence = if let NodeState::Quarantined { plan, .. } = &from.state {
+            self.state.plans.get(plan)
+        } else {
+            None
+        };
+        let was_whole_node_ordered = fence.is_some_and(|it| it.decision.instance.is_none());
+        if !from.is_shared() || was_whole_node_ordered || record.pause.is_some() {
+            return Cause::Ordered;
+        }
 
-        from.is_shared() && has_failed && !is_ordered && record.pause.is_none()
+        if let Verdict::Failed(cause) = &from.verdict
+            && cause.is_verdict()
+        {
+            return cause.clone();
+        }
+        Cause::NeighbourNeedsFence
     }
 
     /// Why the instance must leave a node that works, by its holder's report.

@@ -32,13 +32,19 @@ impl PlanContext<'_> {
         output.wait(Subject::Instance(name.clone()), reason);
     }
 
-    /// Holds back a return that was ordered in its hours, and could not begin in them.
-    pub(super) fn outside_return_hours(&self, record: &InstanceRecord) -> Option<Waiting> {
-        let home = record.away_from().filter(|_| record.is_ordered_to_return())?.clone();
-        let from = self.state.next_return_window(record, self.wall)?;
+    /// A return that has not begun lasts only while it could be ordered. Otherwise it would stand in the way of a failover.
+    pub(super) fn check_return_stands(
+        &self,
+        record: &InstanceRecord,
+        from: &NodeRecord,
+    ) -> Result<(), String> {
+        let home = record.away_from().ok_or("it has no other home")?;
+        if self.state.next_return_window(record, self.wall).is_some() {
+            return Err("the hours of services.return_during are over".to_owned());
+        }
 
-        let after = self.state.policy_of(record)?.policy.services.return_after.unwrap_or_default();
-        Some(Waiting::ReturnsHome { home, after, from: Some(from), unfit: None })
+        self.check_may_leave(record, from)?;
+        self.check_home(record, from, home)
     }
 
     /// Only a service that runs is moved for no need, and only while the cluster may act by itself.
@@ -46,6 +52,7 @@ impl PlanContext<'_> {
         let is_automatic =
             self.state.policy_of(record).is_some_and(|it| it.policy.acting.is_automatic_at(self.wall));
         let runs = from.verdict == Verdict::Healthy
+            && from.fence_order.is_none()
             && from.is_reporting()
             && from.holding_of(record).is_some_and(|it| it.state == ServiceState::Running);
 

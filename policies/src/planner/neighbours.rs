@@ -4,8 +4,8 @@
 //! stop that ends after all leaves the rest where they are.
 
 use super::{PlanContext, PlanOutput, in_start_order};
-use crate::model::{Cause, Subject, Waiting};
-use crate::state::InstanceRecord;
+use crate::model::{Cause, Subject, Verdict, Waiting};
+use crate::state::{InstanceRecord, NodeRecord};
 use std::collections::BTreeSet;
 
 impl PlanContext<'_> {
@@ -18,10 +18,10 @@ impl PlanContext<'_> {
         let in_the_way = Vec::from_iter(names.into_iter().filter_map(|name| self.state.instances.get(name)));
 
         for record in in_start_order(&in_the_way) {
-            let Some(from) = self.state.home_of(record) else { continue };
+            let Some(from) = self.node_to_leave(record) else { continue };
             let has_own_reason =
                 self.state.plan_in_the_way(record).is_some() || self.reason_to_move(record, from).is_some();
-            if has_own_reason || record.pause.is_some() || output.begins() >= self.begins_max {
+            if has_own_reason || output.begins() >= self.begins_max {
                 continue;
             }
 
@@ -32,12 +32,17 @@ impl PlanContext<'_> {
         }
     }
 
+    /// The neighbour's node, if a clean move can take it from there. A node that nobody has heard would never confirm the stop.
+    fn node_to_leave(&self, record: &InstanceRecord) -> Option<&NodeRecord> {
+        self.state.home_of(record).filter(|it| it.verdict != Verdict::Unknown && record.pause.is_none())
+    }
+
     /// True if `reason` is a wait for neighbours that needs no operator: each of them is on its way, or can begin now.
     pub(super) fn are_neighbours_leaving(&self, reason: &Waiting) -> bool {
         let Waiting::Neighbours { instances, .. } = reason else { return false };
 
         let can_begin = |record: &InstanceRecord| {
-            let from = self.state.home_of(record).filter(|_| record.pause.is_none());
+            let from = self.node_to_leave(record);
             from.is_some_and(|from| self.decide(record, from, Cause::NeighbourNeedsFence).is_ok())
         };
         instances.iter().all(|name| match self.state.plan_of_instance(name) {

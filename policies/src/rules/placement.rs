@@ -100,6 +100,14 @@ impl SpareCandidate<'_> {
         if let Some(neighbour) = self.unstoppable_resident() {
             return Some(format!("it may lose its power, because {neighbour} does not stop there"));
         }
+        if let Some(neighbour) =
+            self.state.residents(&self.record.node.name).find(|it| it.has_move_by_fence())
+        {
+            return Some(format!(
+                "it is to lose its power for the evacuation of {}",
+                neighbour.instance.name
+            ));
+        }
         if let Some(FailedStart { at, why, .. }) = record.runs.failed_starts.get(&self.record.node.name) {
             return Some(format!("the service failed to start there at {}: {why}", second(*at)));
         }

@@ -20,6 +20,7 @@ mod trust;
 mod used_elsewhere;
 
 use crate::model::{Plan, Verdict};
+use crate::state::NodeState;
 use crate::state::{ClusterState, HolderBinding, InstanceRecord, NodeRecord, pairs};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -149,7 +150,8 @@ impl NodeRecord {
     }
 
     pub(crate) fn has_failure_to_approve(&self, record: &InstanceRecord) -> bool {
-        matches!(self.verdict, Verdict::Failed(_)) || self.has_failed_service(record)
+        let was_left_behind = self.is_shared() && matches!(self.state, NodeState::Quarantined { .. });
+        matches!(self.verdict, Verdict::Failed(_)) || self.has_failed_service(record) || was_left_behind
     }
 
     /// True if the holder process is of release 0.4 or older, and does not know all keys of today's checks.

@@ -45,12 +45,23 @@ impl ClusterState {
         }
     }
 
-    /// True if a failover that has not released its instance would have to wait for neighbours before it fences the node.
+    /// True if the plan cannot cut its old node's power until neighbours have left. That may take as long as an operator does.
+    pub(crate) fn awaits_neighbours(&self, plan: &Plan) -> bool {
+        let (from, instance) = (&plan.decision.from, plan.decision.instance.as_ref());
+        let is_held_back = |node| self.check_neighbours(node, instance, Clearance::Fence).is_err();
+        self.nodes.get(from).is_some_and(|node| node.is_shared() && is_held_back(node))
+    }
+
+    /// True if an evacuation, or a failover that has not released its instance, would have to wait for neighbours before it fences the node.
     pub(crate) fn has_fence_behind_neighbours(&self, node: &NodeId) -> bool {
-        self.plans_leaving(node).any(|plan| {
-            plan.may_stop(node)
-                && !self.neighbours_in_the_way(node, plan.decision.instance.as_ref()).is_empty()
-        })
+        let failovers = self
+            .plans_leaving(node)
+            .filter(|plan| plan.may_stop(node))
+            .map(|plan| plan.decision.instance.as_ref());
+        let evacuations =
+            self.residents(node).filter(|it| it.has_move_by_fence()).map(|it| Some(&it.instance.name));
+
+        failovers.chain(evacuations).any(|instance| !self.neighbours_in_the_way(node, instance).is_empty())
     }
 
     fn neighbours(
@@ -69,7 +80,11 @@ impl ClusterState {
         let arrivals = self.arrivals(name).filter(|plan| plan.phase == Phase::Fencing);
 
         let all = residents.chain(arrivals.filter_map(|plan| self.moved_by(plan)));
-        let should_run = all.filter(|it| Some(&it.instance.name) != except && !self.is_stopped(it));
+        let is_still_stopping = |it: &InstanceRecord| {
+            node.has_current_report() && node.holding_for(it).is_some() && node.failed_stop(it).is_none()
+        };
+        let others = all.filter(|it| Some(&it.instance.name) != except);
+        let should_run = others.filter(|it| !self.is_stopped(it) || is_still_stopping(it));
         should_run.map(|it| it.instance.name.clone()).collect()
     }
 

@@ -31,11 +31,42 @@ impl ClusterState {
         for given in moving.into_iter().chain(&self.node(&from)?.fence_order) {
             self.may_end(by, given)?;
         }
+        let is_resumption = plan.decision.is_resumption();
         self.cancel_plan(events, id, format!("{by} cancelled failover {id}: {reason}"))?;
+        if is_resumption {
+            self.cancel_other_resumptions(events, &from)?;
+        }
+
         // Mark the failover as called off; otherwise the same failover would begin again at once.
         let cancelled = Waiting::CalledOff { by: by.to_string(), reason: reason.to_owned() };
         self.set_withheld(&from, instance.as_ref(), Some(&cancelled));
         self.note_left_to_operator(&from, events.at);
+        Ok(())
+    }
+
+    /// The failovers of one release reach their point of no return together.
+    fn check_release_has_not_begun(&self, id: PlanId) -> Result<(), Rejected> {
+        let Some(plan) = self.plans.get(&id).filter(|it| it.decision.is_resumption()) else { return Ok(()) };
+
+        let others = self.plans_of_node(&plan.decision.from).filter(|it| it.decision.is_resumption());
+        match others.flat_map(|it| &it.intents).next() {
+            Some(first) => Err(Rejected::PointOfNoReturn { plan: id, fence: first.token }),
+            None => Ok(()),
+        }
+    }
+
+    /// A released node gets all its instances back, or none.
+    fn cancel_other_resumptions(&mut self, events: &mut Events, node: &NodeId) -> Result<(), Rejected> {
+        for id in
+            Vec::from_iter(self.plans_leaving(node).filter(|it| it.decision.is_resumption()).map(|it| it.id))
+        {
+            self.cancel_plan(events, id, format!("failover {id} cancelled with the release of {node}"))?;
+        }
+        for name in self.resident_names(node) {
+            if let Some(record) = self.known_instance_mut(&name).filter(|it| it.is_to_resume()) {
+                record.evacuate = None;
+            }
+        }
         Ok(())
     }
 
@@ -46,6 +77,7 @@ impl ClusterState {
         id: PlanId,
         text: String,
     ) -> Result<(), Rejected> {
+        self.check_release_has_not_begun(id)?;
         self.note_unrestored_copy(events, id);
 
         let at = events.at;

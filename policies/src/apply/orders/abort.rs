@@ -61,8 +61,19 @@ impl ClusterState {
         let (about, earlier) = (about_plan(plan), self.node(&node)?.proof().cloned());
 
         // A quarantine would stop the neighbours too (R11). The instance stays on their node, so no other gets its parts.
-        let keeps_running = plan.decision.instance.is_some()
-            && !self.neighbours_in_the_way(&node, instance.as_ref()).is_empty();
+        let neighbours = self.neighbours_in_the_way(&node, instance.as_ref());
+        let keeps_running = plan.decision.instance.is_some() && !neighbours.is_empty();
+
+        // A start on a node in service has no failover, so it would skip the steps and the waits that this one has not passed.
+        let is_half_placed = plan.phase >= Phase::Moving && plan.service_start().is_none();
+        if keeps_running && is_half_placed && self.unverified().is_none() {
+            let neighbours = Vec::from_iter(neighbours.iter().map(InstanceId::as_str)).join(", ");
+            let why = format!(
+                "an abort now has to quarantine {node}, which runs {neighbours}; move or shut that down first, or repair what \
+                 `hactl explain failover/{id}` names"
+            );
+            return Err(Rejected::InUse { what: format!("failover {id}"), why });
+        }
         self.end_unfinished(events, id)?;
         // While the state is unverified, leave the node and the instance alone, because the state may be wrong about them. `hactl verify`
         // compares them with the servers.

@@ -3,6 +3,7 @@
 use crate::apply::events::{Events, about_instance, about_node};
 use crate::event::EventKind;
 use crate::model::Rejected;
+use crate::model::Request;
 use crate::state::InstanceRecord;
 use crate::state::{ClusterState, Destination, Evacuation, NodeState, Order, not_found, wrong_state};
 use vocabulary::*;
@@ -117,6 +118,22 @@ impl ClusterState {
         self.known_instance_mut(name)
             .into_iter()
             .for_each(|it| it.stays_away = Some(Box::new(order.clone())));
+        Ok(())
+    }
+
+    /// The return may be ordered again.
+    pub(in crate::apply) fn cancel_return(
+        &mut self,
+        events: &mut Events,
+        name: &InstanceId,
+        why: &str,
+    ) -> Result<(), Rejected> {
+        if !self.instances.get(name).is_some_and(InstanceRecord::is_ordered_to_return) {
+            return Err(not_found("pending return of", name));
+        }
+
+        self.withdraw(events, &Request::Move(name.clone()), &Order::own(why, events.at))?;
+        self.known_instance_mut(name).into_iter().for_each(|it| it.stays_away = None);
         Ok(())
     }
 

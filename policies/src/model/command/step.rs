@@ -154,6 +154,11 @@ pub enum Step {
     ReturnHome {
         instance: InstanceId,
     },
+    /// A return has not begun, and could no longer be ordered.
+    CancelReturn {
+        instance: InstanceId,
+        why: String,
+    },
     /// The time of `services.release_after` has passed for a quarantined node.
     Release {
         node: NodeId,

@@ -93,8 +93,11 @@ impl StopChecks for RunningFailover<'_, '_> {
 
     fn check_no_other_stop_ends(&self) -> Result<(), Waiting> {
         let ends_stop = |it: &Command| matches!(it, Command::Lead { step: Step::Resolve { .. }, .. });
-        let is_of_other_node = |it: &&Plan| it.decision.from != self.from.node.name;
-        let has_ended = self.context.state.running().filter(is_of_other_node).any(Plan::has_failed_stop);
+        let state = self.context.state;
+        let is_about_to_fence_another = |it: &Plan| {
+            it.decision.from != self.from.node.name && it.has_failed_stop() && !state.awaits_neighbours(it)
+        };
+        let has_ended = state.running().any(is_about_to_fence_another);
         self.keep_waiting_if(has_ended || self.output.commands.iter().any(ends_stop))
     }
 

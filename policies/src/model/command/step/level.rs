@@ -9,6 +9,7 @@ impl Step {
             Step::Holder { status, .. } if **status != status_at_level_4(status) => Level::APPROVALS,
             Step::Release { .. }
             | Step::ReturnHome { .. }
+            | Step::CancelReturn { .. }
             | Step::Withhold { instance: Some(_), .. }
             | Step::TestDependencies { instance: Some(_), .. }
             | Step::EndRecovery { instance: Some(_), .. }
