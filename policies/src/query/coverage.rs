@@ -6,6 +6,7 @@
 mod builder;
 mod classes;
 mod hold;
+mod places;
 
 pub use hold::HoldReason;
 
@@ -19,7 +20,8 @@ use crate::preflight::risk::{LastResort, Risk};
 use crate::rules::leader_state::{BRAKE_WINDOW, LastPower, Presence};
 use crate::rules::limits::FailureCounts;
 use crate::rules::placement::{PlacementRequest, SpareCandidate, candidates, choose, choose_named};
-use crate::state::{ClusterState, InstanceRecord, NodeState};
+use crate::state::{ClusterState, InstanceRecord, NodeRecord};
+use places::{Places, relaxation_levels, start_order};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use utoipa::ToSchema;
@@ -135,8 +137,9 @@ impl Coverage {
             }
 
             if record.instance.is_held() && state.level.has(LevelRule::RunHistory) {
-                let is_spare =
-                    |node: &NodeId| state.nodes.get(node).is_some_and(|it| it.state == NodeState::Spare);
+                let is_spare = |node: &NodeId| {
+                    *node != record.node && state.nodes.get(node).is_some_and(NodeRecord::may_take_instances)
+                };
                 let ran = record.runs.last_ran.iter().filter(|(node, _)| is_spare(node));
 
                 let mut last_ran = BTreeMap::from([(spare.node.name.clone(), None)]);
@@ -241,6 +244,33 @@ impl Coverage {
             Cover::Spare(_) | Cover::Lesser { .. } | Cover::Moving(_) => None,
         })
     }
+}
+
+/// The spare of each of these residents of `from` if an operator ordered them all off the node, in the planner's sequence.
+///
+/// The coverage cannot say this. It names only the first obstacle, which may be one that an order passes, such as a maintenance.
+pub(super) fn spares_for_order<'a>(
+    state: &'a ClusterState,
+    view: &View,
+    from: &'a NodeRecord,
+    residents: impl Iterator<Item = &'a InstanceRecord>,
+) -> Vec<(&'a InstanceRecord, Result<NodeId, Waiting>)> {
+    let candidates = FailedChecks::of(view).candidates(state, view);
+    let relaxation_levels = relaxation_levels(state);
+    let mut places = Places::new(state, &relaxation_levels, &candidates);
+
+    let mut residents = Vec::from_iter(residents);
+    residents.sort_by_key(|record| start_order(record));
+
+    let mut spares = vec![];
+    for record in residents {
+        let spare = state.rollback(record).and_then(|_| places.choose(record, from));
+        if let Ok(spare) = spare {
+            places.promise(record, spare);
+        }
+        spares.push((record, spare.map(|it| it.preference.node.clone())));
+    }
+    spares
 }
 
 /// A view's provider checks that did not pass, indexed by check.

@@ -6,14 +6,14 @@
 
 use crate::engine::view::View;
 use crate::model::{Command, Proposal, Rejected, Verdict, Waiting};
-use crate::query::coverage::{Cover, Coverage, Loss};
-use crate::state::{ClusterState, NodeRecord, NodeState};
+use crate::query::coverage::{Cover, Coverage, Loss, spares_for_order};
+use crate::state::{ClusterState, InstanceRecord, NodeRecord, NodeState};
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 use std::cell::LazyCell;
 use std::collections::BTreeMap;
 use std::fmt;
-use vocabulary::NodeId;
+use vocabulary::{InstanceId, NodeId};
 
 /// An instance or failure domain that is covered now, but would not be after the order.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -58,10 +58,9 @@ impl LossKind {
 /// True for a spare that an operator has taken out of use, and for a node that is being drained.
 fn is_out_of_service(state: &ClusterState, record: &NodeRecord) -> bool {
     let is_unusable = record.cordoned || record.maintenance.is_some();
-    let order = state.instance_on(&record.node.name).and_then(|it| it.evacuate.as_ref());
-    let is_draining = order.is_some_and(|it| it.is_drain());
+    let mut orders = state.residents(&record.node.name).filter_map(|it| it.evacuate.as_ref());
 
-    (record.state == NodeState::Spare && is_unusable) || is_draining
+    (record.may_take_instances() && is_unusable) || orders.any(|it| it.is_drain())
 }
 
 /// The coverage that this command would remove. The result omits anything already uncovered, new nodes that have not been seen yet, and
@@ -96,16 +95,22 @@ pub fn coverage_losses_from(
         Some(known) => Cow::Borrowed(known),
         None => Cow::Owned(Coverage::without_limits(&before, view)),
     });
+    let mut left_behind = BTreeMap::new();
     if let Command::Drain { node, .. } = proposal.command.unforced() {
-        simulate_drain(&mut after, node, &covered);
+        left_behind = simulate_drain(&mut after, view, node, &covered);
     }
     assume_seen(&mut after, &before);
     let after = Coverage::without_limits(&after, view);
 
     let mut gaps = vec![];
+    for (name, why) in &left_behind {
+        let why = format!("the drain has no place for it, so it stays where it is ({:#})", why.shortened());
+        gaps.push(CoverageLoss { about: format!("instance/{name}"), why });
+    }
     for (name, cover) in &after.instances {
         if let Cover::Uncovered(why) = cover
             && !is_intended(cover)
+            && !left_behind.contains_key(name)
             && covered.instances.get(name).is_some_and(is_covered)
         {
             gaps.push(CoverageLoss { about: format!("instance/{name}"), why: why.to_string() });
@@ -132,11 +137,7 @@ fn is_intended(cover: &Cover) -> bool {
 
 /// Why the loss of a domain would no longer be covered; `None` if it stays covered or was not covered before. An instance that is uncovered
 /// even when only its own node fails is reported separately.
-fn newly_uncovered(
-    before: &Loss,
-    after: &Loss,
-    covers: &BTreeMap<crate::InstanceId, Cover>,
-) -> Option<String> {
+fn newly_uncovered(before: &Loss, after: &Loss, covers: &BTreeMap<InstanceId, Cover>) -> Option<String> {
     if let (None, Some(held)) = (&before.held, &after.held) {
         return Some(held.to_string());
     }
@@ -153,19 +154,64 @@ fn newly_uncovered(
     })
 }
 
-/// Simulates the completed drain: the instance runs on the spare that covers it, and its old node is cordoned. Evacuations and fences
-/// are not simulated, because they are too urgent for a confirmation.
-fn simulate_drain(state: &mut ClusterState, drained: &NodeId, before: &Coverage) {
-    let Some(from) = state.nodes.get_mut(drained) else { return };
-    let NodeState::Active { instance } = from.state.clone() else { return };
-    let cover = before.instances.get(&instance);
-    let Some(Cover::Spare(spare) | Cover::Lesser { spare, .. }) = cover else { return };
-    from.state = NodeState::Spare;
-    if let Some(record) = state.instances.get_mut(&instance) {
-        (record.node, record.evacuate) = (spare.clone(), None);
+/// Simulates the completed drain: the instances run on their spares, and their old node is cordoned. Evacuations and fences are not
+/// simulated, because they are too urgent for a confirmation.
+///
+/// Returns the instances of a shared node that find no place. Their neighbours' moves would make the drain look like a success.
+fn simulate_drain(
+    state: &mut ClusterState,
+    view: &View,
+    drained: &NodeId,
+    before: &Coverage,
+) -> BTreeMap<InstanceId, Waiting> {
+    let mut left_behind = BTreeMap::new();
+    for (name, spare) in drain_spares(state, view, drained, before) {
+        match spare {
+            Ok(spare) => assume_moved(state, &name, spare),
+            Err(why) => drop(left_behind.insert(name, why)),
+        }
     }
-    if let Some(to) = state.nodes.get_mut(spare) {
-        to.state = NodeState::Active { instance };
+    left_behind
+}
+
+fn drain_spares(
+    state: &ClusterState,
+    view: &View,
+    drained: &NodeId,
+    before: &Coverage,
+) -> Vec<(InstanceId, Result<NodeId, Waiting>)> {
+    let Some(from) = state.nodes.get(drained).filter(|it| matches!(it.state, NodeState::Active { .. }))
+    else {
+        return vec![];
+    };
+    let is_to_move = |it: &&InstanceRecord| state.plan_of_instance(&it.instance.name).is_none();
+    let residents = state.residents(drained).filter(is_to_move);
+
+    // Stopped instances move too. They are not in the coverage, and take places from their neighbours.
+    if from.is_shared() {
+        let spares = spares_for_order(state, view, from, residents).into_iter();
+        return spares.map(|(record, spare)| (record.instance.name.clone(), spare)).collect();
+    }
+
+    let with_spare = |record: &InstanceRecord| match before.instances.get(&record.instance.name)? {
+        Cover::Spare(spare) | Cover::Lesser { spare, .. } => {
+            Some((record.instance.name.clone(), Ok(spare.clone())))
+        }
+        Cover::Moving(_) | Cover::Uncovered(_) => None,
+    };
+    residents.filter_map(with_spare).collect()
+}
+
+pub(super) fn assume_moved(state: &mut ClusterState, name: &InstanceId, spare: NodeId) {
+    let Some(record) = state.instances.get_mut(name) else { return };
+    let from = std::mem::replace(&mut record.node, spare.clone());
+    record.evacuate = None;
+
+    for node in [from, spare] {
+        let derived = state.nodes.get(&node).map(|it| state.state_in_service(it));
+        if let Some((record, derived)) = state.nodes.get_mut(&node).zip(derived) {
+            record.state = derived;
+        }
     }
 }
 

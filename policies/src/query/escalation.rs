@@ -96,14 +96,34 @@ impl Service<'_> {
 
     fn holders_escalation(&self) -> Option<Escalation> {
         let step = self.home.holding_of(self.record)?.escalation?.step;
-        let at = self.home.holder.as_ref().filter(|it| !it.is_silent)?.escalates_at;
+        if self.home.has_silent_holder() {
+            return None;
+        }
 
         let condition = match step {
             EscalationStep::Restart => "unless it recovers",
             EscalationStep::Move if !self.state.may_move_failed_service(self.record) => return None,
             EscalationStep::Kill | EscalationStep::Move | EscalationStep::Fence => "unless its units stop",
         };
-        Some(Escalation { step, at, condition: condition.to_owned() })
+        let at = self.home.escalates_at(self.record);
+        Some(self.after_neighbours(Escalation { step, at, condition: condition.to_owned() }))
+    }
+
+    /// The power is cut only once the node's other instances have left (R11), and nobody knows when that is.
+    fn after_neighbours(&self, escalation: Escalation) -> Escalation {
+        if escalation.step != EscalationStep::Fence {
+            return escalation;
+        }
+
+        let neighbours =
+            self.state.neighbours_in_the_way(&self.record.node, Some(&self.record.instance.name));
+        if neighbours.is_empty() {
+            return escalation;
+        }
+
+        let names = Vec::from_iter(neighbours.iter().map(ToString::to_string)).join(", ");
+        let condition = format!("{}; first, {names} must leave the node", escalation.condition);
+        Escalation { at: None, condition, ..escalation }
     }
 
     fn pending_move(&self) -> Option<Escalation> {
@@ -152,10 +172,10 @@ impl Service<'_> {
             limit = faults.iter().filter_map(|it| time_to_release(it, self.policy)).fold(limit, Ord::min);
         }
 
-        Some(Escalation {
+        Some(self.after_neighbours(Escalation {
             step: EscalationStep::Fence,
             at: Some(Wall(stop.at.0.saturating_add(limit.0))),
             condition: format!("unless {} releases the service", plan.decision.from),
-        })
+        }))
     }
 }

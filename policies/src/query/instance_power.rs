@@ -49,6 +49,8 @@ pub enum PowerRefusal {
     Down,
     #[error("cannot be shut down before all members are upgraded")]
     NotUpgraded,
+    #[error("shares its node with other instances, which an NMI would crash too")]
+    SharesNode,
 }
 
 impl PowerRefusal {
@@ -64,6 +66,7 @@ impl PowerRefusal {
             PowerRefusal::ShutDown => "start it first",
             PowerRefusal::Down => "evacuate it, or wait for its failover",
             PowerRefusal::NotUpgraded => "ask an operator to finish the upgrade",
+            PowerRefusal::SharesNode => "restart it instead, or move the others away first",
         }
     }
 }
@@ -108,12 +111,21 @@ pub fn commands(
             let until = Wall(now.0.saturating_add(deadline));
             vec![manual_power(PowerAction::PowerOn), paused(Pause::Starting, Some(until))]
         }
+        (InstanceAction::Interrupt, _) if has_running_neighbour(state, instance) => {
+            return Err(PowerRefusal::SharesNode);
+        }
         (InstanceAction::Interrupt, _) => vec![manual_power(PowerAction::Interrupt)],
     };
     if commands.iter().any(|command| command.required_level() > state.level) {
         return Err(PowerRefusal::NotUpgraded);
     }
     Ok(commands)
+}
+
+fn has_running_neighbour(state: &ClusterState, instance: &InstanceRecord) -> bool {
+    let mut neighbours =
+        state.residents(&instance.node).filter(|it| it.instance.name != instance.instance.name);
+    neighbours.any(|it| !state.is_stopped(it))
 }
 
 fn may_use_bmc(

@@ -11,6 +11,7 @@ pub mod preview;
 pub mod problems;
 pub mod record_check;
 pub mod replay;
+mod sharing;
 pub mod spares;
 pub mod unheard_nodes;
 pub mod wait_end;

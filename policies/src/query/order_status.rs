@@ -3,10 +3,12 @@
 //! The state alone is not enough, because it may reflect a later order. So the order is tracked through the events that follow it.
 
 mod failover;
+mod tracker;
 
 pub use failover::FailoverStatus;
+pub use tracker::OrderTracker;
 
-use crate::event::{Event, EventCode, EventKind};
+use crate::event::{Event, EventKind, EventSubject};
 use crate::model::{DrillResult, Pause, Request, Verdict};
 use crate::state::service_health::ServiceCondition;
 use crate::state::{ClusterState, DrillStage, InstanceRecord, NodeRecord, NodeState, Order};
@@ -24,9 +26,9 @@ pub enum OrderStatus {
     Lost,
 }
 
-/// Follows one accepted order.
+/// Follows what an order asks of one instance, or of a node without regard to its instances.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct OrderTracker {
+struct OrderPart {
     index: LogIndex,
     goal: Goal,
     instance: Option<InstanceId>,
@@ -121,10 +123,9 @@ fn has_nothing_to_do(kind: &EventKind) -> bool {
     }
 }
 
-impl OrderTracker {
-    /// Starts tracking the order at `index`. `events` are the events of the order's own log entry.
-    pub fn new(index: LogIndex, events: &[Event]) -> OrderTracker {
-        let mut tracker = OrderTracker {
+impl OrderPart {
+    fn immediate(index: LogIndex) -> OrderPart {
+        OrderPart {
             index,
             goal: Goal::Immediate,
             instance: None,
@@ -132,46 +133,19 @@ impl OrderTracker {
             failovers: vec![],
             end: Some(OrderStatus::Done),
             other_withdrawn: None,
-        };
-        let switches_power = events.iter().any(|it| it.code() == Some(EventCode::StepBegun));
-
-        // Use the last event that has a goal: the event of a stop or start comes after the event of its power command.
-        for event in events.iter().rev() {
-            let Some(kind) = event.kind() else { continue };
-            let Some((goal, instance)) = order_of(&kind) else { continue };
-
-            tracker.goal = goal;
-            tracker.instance = instance;
-            tracker.node = event.node().cloned();
-            tracker.end = (!switches_power && has_nothing_to_do(&kind)).then_some(OrderStatus::Done);
-            break;
         }
-        tracker
     }
 
-    pub fn index(&self) -> LogIndex {
-        self.index
+    /// The part that the event records, if any. `switches_power`: the order's log entry has begun a power command.
+    fn recorded_by(event: &Event, index: LogIndex, switches_power: bool) -> Option<OrderPart> {
+        let kind = event.kind()?;
+        let (goal, instance) = order_of(&kind)?;
+        let end = (!switches_power && has_nothing_to_do(&kind)).then_some(OrderStatus::Done);
+
+        Some(OrderPart { goal, instance, node: event.node().cloned(), end, ..OrderPart::immediate(index) })
     }
 
-    pub fn goal(&self) -> &Goal {
-        &self.goal
-    }
-
-    pub fn instance(&self) -> Option<&InstanceId> {
-        self.instance.as_ref()
-    }
-
-    pub fn node(&self) -> Option<&NodeId> {
-        self.node.as_ref()
-    }
-
-    /// The failovers for this order: the replaced ones first, the current one last.
-    pub fn failovers(&self) -> &[PlanId] {
-        &self.failovers
-    }
-
-    /// False for an event that [`OrderTracker::observe`] would ignore.
-    pub fn concerns(&self, event: &Event) -> bool {
+    fn concerns(&self, event: &Event) -> bool {
         let is_about_instance = self.instance.as_ref().is_some_and(|it| event.is_about_instance(it));
         let is_about_node = self.node.as_ref().is_some_and(|it| event.is_about_node(it));
         let is_open = self.end.is_none() && event.index > self.index;
@@ -179,8 +153,7 @@ impl OrderTracker {
         is_open && (is_about_instance || is_about_node)
     }
 
-    /// Processes one of the events that follow the order. Pass the events oldest first.
-    pub fn observe(&mut self, event: &Event) {
+    fn observe(&mut self, event: &Event) {
         if !self.concerns(event) {
             return;
         }
@@ -205,6 +178,11 @@ impl OrderTracker {
 
     fn is_own_node(&self, node: &NodeId) -> bool {
         self.node.as_ref() == Some(node)
+    }
+
+    fn is_about_neighbour(&self, event: &Event) -> bool {
+        let is_about_any = event.about.iter().any(|it| matches!(it, EventSubject::Instance(_)));
+        is_about_any && self.instance.as_ref().is_some_and(|own| !event.is_about_instance(own))
     }
 
     fn failover_begun_for_it(&self, kind: &EventKind) -> Option<PlanId> {
@@ -267,6 +245,10 @@ impl OrderTracker {
             return self.end_by_own_command(action, outcome);
         }
 
+        if self.is_about_neighbour(event) {
+            return None;
+        }
+
         let removes_instance = matches!(kind, EventKind::Deleted { .. } | EventKind::Adopted { .. });
         let is_gone =
             removes_instance && self.instance.as_ref().is_some_and(|it| event.is_about_instance(it));
@@ -274,7 +256,10 @@ impl OrderTracker {
 
         match self.goal {
             Goal::Backup => self.end_of_backup(kind),
-            Goal::Immediate | Goal::Power | Goal::Fence => None,
+            Goal::Immediate | Goal::Power => None,
+            // The plans of a node share its fence, and any of them may be the last to complete it.
+            Goal::Fence => matches!(kind, EventKind::NodeFenced { node, .. } if self.is_own_node(node))
+                .then_some(End::Done),
             Goal::Move { .. } | Goal::Approve | Goal::Start(_) | Goal::Stop | Goal::Restart if is_gone => {
                 Some(End::Unfinished)
             }
@@ -339,8 +324,7 @@ impl OrderTracker {
         }
     }
 
-    /// The order's name in the list of pending orders.
-    pub fn request(&self) -> Option<Request> {
+    fn request(&self) -> Option<Request> {
         match &self.goal {
             Goal::Move { request, .. } => Some(request.clone()),
             Goal::Fence => self.node.clone().map(Request::Fence),
@@ -356,8 +340,7 @@ impl OrderTracker {
         }
     }
 
-    /// The order's status. `state` must be the state as of the last observed event.
-    pub fn status(&self, state: &ClusterState) -> OrderStatus {
+    fn status(&self, state: &ClusterState) -> OrderStatus {
         if let Some(end) = &self.end {
             return end.clone();
         }
@@ -379,7 +362,7 @@ impl OrderTracker {
         match self.goal {
             Goal::Immediate => Some(Done),
             Goal::Move { .. } => is_own(&instance?.evacuate.as_ref()?.order).then_some(Waiting),
-            Goal::Approve => node?.approved.is_some().then_some(Waiting),
+            Goal::Approve => state.approval(instance?).is_some().then_some(Waiting),
             Goal::Fence => is_own(node?.fence_order.as_ref()?).then_some(Waiting),
             Goal::Release => matches!(node?.state, NodeState::Cleaning { .. } | NodeState::Fencing { .. })
                 .then_some(Running),

@@ -145,6 +145,12 @@ fn project(mut engine: Engine, now: Now) -> Projection {
         let Some(record) = judged.nodes.get_mut(&node) else { continue };
         (record.verdict, record.evidence) = (verdict, evidence);
         (record.withheld, record.approved) = (None, None);
+
+        for name in judged.resident_names(&node) {
+            if let Some(record) = judged.instances.get_mut(&name) {
+                (record.withheld, record.approval) = (None, None);
+            }
+        }
     }
 
     let engine = engine.assuming(judged);
@@ -155,9 +161,13 @@ fn project(mut engine: Engine, now: Now) -> Projection {
         let (Some(record), Some(reason)) = (engine.state().instances.get(instance), reasons.last()) else {
             continue;
         };
-        fences.insert(record.node.clone(), FenceDecision::Withheld(reason.clone()));
+        if !matches!(reason, Waiting::ReturnsHome { .. }) {
+            fences.insert(record.node.clone(), FenceDecision::Withheld(reason.clone()));
+        }
     }
-    for command in output.commands {
+
+    // One failover is enough to fence a node. If it has several, the first names the spare.
+    for command in output.commands.into_iter().rev() {
         if let Command::Lead { step: Step::Begin(decision), .. } = command {
             fences.insert(decision.from, FenceDecision::Fenced { spare: decision.spare });
         }

@@ -10,6 +10,7 @@ mod devices;
 mod differences;
 mod failovers;
 mod instances;
+mod neighbours;
 mod nodes;
 mod reachability;
 mod services;
@@ -27,7 +28,8 @@ pub use services::{Outage, outage, service_advice};
 use crate::engine::view::View;
 use crate::model::{Plan, Waiting};
 use crate::query::coverage::Coverage;
-use crate::state::{ClusterState, NodeRecord};
+use crate::query::sharing::SharingOptions;
+use crate::state::{ClusterState, InstanceRecord, NodeRecord, NodeState};
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -291,7 +293,7 @@ pub fn problems(
     members: &MemberFacts,
 ) -> Vec<Problem> {
     let plans = state.running().flat_map(|plan| plan.nodes().map(move |node| (node, plan))).collect();
-    let context = ProblemContext { state, view, coverage, plans };
+    let context = ProblemContext { state, view, coverage, plans, sharing: SharingOptions::of(state) };
     let mut all = context.of_failovers();
     context.of_nodes(&mut all);
     context.of_instances(&mut all);
@@ -317,11 +319,28 @@ struct ProblemContext<'a> {
     state: &'a ClusterState,
     view: &'a View,
     coverage: &'a Coverage,
-    /// The running failovers, indexed by each node that they involve.
+    /// One running failover for each node that is involved in any.
     plans: BTreeMap<&'a NodeId, &'a Plan>,
+    sharing: SharingOptions<'a>,
 }
 
 impl ProblemContext<'_> {
+    /// True if the problem of a running failover speaks for the instance. That of a neighbour's failover does not.
+    fn is_in_failover(&self, record: &InstanceRecord) -> bool {
+        let carries_it =
+            |plan: &Plan| self.state.carried(plan).is_some_and(|it| it.instance.name == record.instance.name);
+        self.plans.contains_key(&record.node) && self.state.plans_of_node(&record.node).any(carries_it)
+    }
+
+    /// The failover whose problem speaks for the node. `None` while the node goes on serving an instance that is in no failover.
+    fn failover_of_node(&self, record: &NodeRecord) -> Option<&Plan> {
+        let plan = self.plans.get(&record.node.name)?;
+        let goes_on_serving = matches!(record.state, NodeState::Active { .. })
+            && self.state.residents(&record.node.name).any(|it| !self.is_in_failover(it));
+
+        (!goes_on_serving).then_some(plan)
+    }
+
     fn node_reasons(&self, node: &NodeId) -> &[Waiting] {
         self.view.nodes.get(node).map_or(&[], |node| &node.waiting)
     }

@@ -2,6 +2,7 @@
 
 mod holders;
 
+use crate::query::sharing::names_of;
 use crate::{Check, ClusterState, Epoch, Finding, Holding, NodeId, NodeRecord, NodeState, Power, View};
 
 /// Something that contradicts the records, or is not known yet.
@@ -49,11 +50,14 @@ fn node_difference(state: &ClusterState, view: &View, record: &NodeRecord) -> Op
         Some(Power::Off) => "power is off",
         None => "power is unknown",
     };
-    if let NodeState::Active { instance } = &record.state {
-        let epoch = state.instances.get(instance)?.epoch;
+    if let NodeState::Active { .. } = &record.state {
+        let residents = Vec::from_iter(state.residents(name));
+        let (instance, epoch) = residents.first().map(|it| (&it.instance.name, it.epoch))?;
         let found = match reported {
             Some(Epoch::STANDBY) => "it waits as a hot spare".to_owned(),
-            Some(seen) if seen == Epoch(0) || seen == epoch => return None,
+            Some(seen) if seen == Epoch(0) || residents.iter().any(|it| it.epoch == seen) => return None,
+            // A heartbeat has room for one epoch. The holder's report has all, and is compared instead.
+            Some(_) if record.is_shared() => return None,
             Some(seen) => format!("its agent reports epoch {}, not {}", seen.0, epoch.0),
             None if !is_watched && power == Some(Power::On) => return None,
             // The holder's report is compared instead.
@@ -63,10 +67,10 @@ fn node_difference(state: &ClusterState, view: &View, record: &NodeRecord) -> Op
         let next = format!(
             "if {instance} runs elsewhere: hactl instance adopt {instance} --node NODE --reason TEXT"
         );
-        return Some((format!("should run {instance}, but {found}"), next));
+        return Some((format!("should run {}, but {found}", names_of(residents)), next));
     }
     let is_warm = record.holder.is_some() && !record.has_silent_holder();
-    if let Some(Holding { instance, epoch, .. }) = record.holding()
+    if let Some(Holding { instance, epoch, .. }) = record.holdings().next()
         && (reported.is_some() || reports_without_heartbeats(record))
     {
         let next = format!("hactl instance adopt {instance} --node {name} --reason TEXT");
@@ -158,6 +162,7 @@ mod tests {
                 had_inspection: false,
                 is_interrupted: false,
                 escalates_at: None,
+                more_times: [].into(),
             };
             let record = NodeRecord {
                 state: NodeState::Spare,

@@ -4,13 +4,11 @@
 //! reserves no spare.
 
 use crate::engine::view::View;
-use crate::model::Waiting;
 use crate::policy::Spares;
-use crate::query::coverage::{Cover, Coverage, FailedChecks};
-use crate::rules::placement::{
-    PlacementRequest, SpareCandidate, choose, in_other_failover, location_misfit, misfit,
-};
-use crate::state::{ClusterState, InstanceRecord};
+use crate::query::coverage::{Cover, Coverage, FailedChecks, spares_for_order};
+use crate::query::sharing::names_of;
+use crate::rules::placement::{PlacementRequest, SpareCandidate, in_other_failover, location_misfit, misfit};
+use crate::state::{ClusterState, InstanceRecord, NodeState};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use vocabulary::*;
@@ -57,39 +55,48 @@ pub fn spare_uses(state: &ClusterState, view: &View) -> BTreeMap<NodeId, SpareUs
     candidates.iter().map(of_spare).collect()
 }
 
-/// What an operator should know before fencing the node: its instance would have nowhere to go.
-///
-/// The coverage cannot say this. It names only the first obstacle, which may be one that an order passes, such as a maintenance.
+/// What an operator should know before fencing the node: which instances that stops, if they are several, and which have nowhere to go.
 pub fn fence_warning(state: &ClusterState, view: &View, node: &NodeId) -> Option<String> {
-    let from = state.nodes.get(node)?;
-    let record = state.served_by(from)?;
-    let (instance, spares) = (&*record.instance, &state.policy_of(record)?.policy.spares);
+    let from = state.nodes.get(node).filter(|it| matches!(it.state, NodeState::Active { .. }))?;
+    let residents = || state.residents(node);
 
-    let reason = state.rollback(record).err().or_else(|| {
-        let candidates = FailedChecks::of(view).candidates(state, view);
-        let request = PlacementRequest { instance, spares, from, kexecs: false };
-        let missing = choose(state, &candidates, &request).err()?;
-        Some(Waiting::NoFittingSpare { missing: missing.into() })
-    })?;
+    let running = Vec::from_iter(residents().filter(|it| !state.is_stopped(it)));
+    let stops =
+        (running.len() > 1).then(|| format!("this stops all instances on {node}: {}", names_of(running)));
 
-    let way_back = match state.resumption_obstacle(record) {
-        None => format!(", or until `hactl node release {node}`"),
-        Some(_) => String::new(),
-    };
-    let (name, reason) = (&instance.name, reason.shortened());
-    Some(format!("{name} has nowhere to go ({reason:#}); it stays down until that changes{way_back}"))
+    let can_resume = residents().all(|it| state.resumption_obstacle(it).is_none());
+    let way_back = if can_resume { format!(", or until `hactl node release {node}`") } else { String::new() };
+
+    // One that is being moved has its place. One that is stopped stays, and takes none from a neighbour.
+    let has_place =
+        |it: &InstanceRecord| from.is_shared() && state.plan_of_instance(&it.instance.name).is_some();
+    let stays = |it: &InstanceRecord| from.is_shared() && state.is_stopped(it);
+    let to_place = residents().filter(|it| !has_place(it) && !stays(it));
+
+    let left_out = spares_for_order(state, view, from, to_place).into_iter().filter_map(|(record, spare)| {
+        let (name, reason) = (&record.instance.name, spare.err()?.shortened());
+        Some(format!("{name} has nowhere to go ({reason:#}); it stays down until that changes{way_back}"))
+    });
+
+    let warnings = Vec::from_iter(stops.into_iter().chain(left_out));
+    (!warnings.is_empty()).then(|| warnings.join("; "))
 }
 
 fn fit(state: &ClusterState, groups: &[RequirementGroup], spare: &SpareCandidate) -> SpareUse {
     let (mut fits, mut misses) = (0, BTreeSet::new());
     for group in groups {
+        let mut of_others = group.members.iter().filter(|it| it.node != spare.record.node.name).peekable();
+        if of_others.peek().is_none() {
+            continue;
+        }
+
         if let Some(reason) =
             misfit(group.instance, group.spares, spare).or_else(|| in_other_failover(spare, None))
         {
             misses.insert(reason);
             continue;
         }
-        for record in &group.members {
+        for record in of_others {
             let Some(from) = state.nodes.get(&record.node) else { continue };
             let request =
                 PlacementRequest { instance: &record.instance, spares: group.spares, from, kexecs: false };

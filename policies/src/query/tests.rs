@@ -1,5 +1,7 @@
 //! A cluster with one instance, for the tests of queries.
 
+mod shared_nodes;
+
 use crate::{ClusterState, Command, LogIndex, Proposal, Wall};
 
 /// `web` runs on n1, which has an agent and a BMC.

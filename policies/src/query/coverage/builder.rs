@@ -1,26 +1,22 @@
-//! Passes each instance through the gates and the placement of a failover: alone, and together with its failure domains.
+//! Passes each instance through the gates and the placement of a failover: together with the other instances of its node, and with
+//! those of its failure domains.
 
 mod forecast;
 
-use super::classes::RequirementClasses;
 use super::hold::{Domain, NodeCounts, hold_reason};
+use super::places::{BestSpare, Places, relaxation_levels, start_order};
 use super::{Cover, Coverage, FailedChecks, Loss, presence};
 use crate::engine::view::View;
 use crate::model::Waiting;
 use crate::planner::blocklist::blocked_nodes;
 use crate::planner::quarantine::unisolated_and_running;
-use crate::policy::Policy;
-use crate::policy::relaxation::Relaxation;
-use crate::policy::relaxation_levels::RelaxationLevel;
 use crate::preflight::fence_readiness::FenceReadiness;
-use crate::preflight::risk::{LastResort, safest};
+use crate::preflight::risk::LastResort;
 use crate::rules::limits::FailureCounts;
-use crate::rules::placement::{PlacementRequest, Preference, SpareCandidate, location_misfit, preference};
 use crate::state::{ClusterState, InstanceRecord, NodeRecord};
 use forecast::forecast;
-use std::cell::RefCell;
 use std::collections::BTreeMap;
-use vocabulary::{NodeId, PolicyId};
+use vocabulary::{InstanceId, NodeId};
 
 impl Coverage {
     pub(super) fn compute(
@@ -31,12 +27,7 @@ impl Coverage {
     ) -> Coverage {
         let troubles = &FailedChecks::of(view);
         let candidates = &troubles.candidates(state, view);
-        let classes = RefCell::new(RequirementClasses::new(state, candidates));
-
-        let policies = state.policies.iter();
-        let relaxation_levels = &policies
-            .map(|(name, record)| (name.clone(), record.policy.spares.relaxation_levels()))
-            .collect();
+        let relaxation_levels = &relaxation_levels(state);
 
         let builder = CoverageBuilder {
             state,
@@ -46,24 +37,21 @@ impl Coverage {
             fences: view.fence_faults(state),
             paused: paused_failovers(state, view),
             troubles,
-            relaxation_levels,
-            candidates,
-            classes,
+            places: Places::new(state, relaxation_levels, candidates),
         };
         builder.build()
     }
 }
 
-/// The nodes whose failover would pause, because an earlier node of their instance may still write.
-fn paused_failovers(state: &ClusterState, view: &View) -> BTreeMap<NodeId, Waiting> {
+/// The instances whose failover would pause, because an earlier node of theirs may still write.
+fn paused_failovers(state: &ClusterState, view: &View) -> BTreeMap<InstanceId, Waiting> {
     let paused = unisolated_and_running(state, |node| presence(view, node)).filter_map(|(plan, old)| {
-        let home = &state.instances.get(plan.decision.instance.as_ref()?)?.node;
-        Some((home.clone(), Waiting::OldNodeOn { node: old.node.name.clone() }))
+        Some((plan.decision.instance.clone()?, Waiting::OldNodeOn { node: old.node.name.clone() }))
     });
     let unblocked = blocked_nodes(state).filter_map(|(instance, old)| {
         let reasons = &view.nodes.get(&old.node.name)?.waiting;
         let reason = reasons.iter().find(|it| matches!(it, Waiting::NotBlocklisted { .. }))?;
-        Some((state.instances.get(instance)?.node.clone(), reason.clone()))
+        Some((instance.clone(), reason.clone()))
     });
 
     paused.chain(unblocked).collect()
@@ -76,28 +64,52 @@ struct CoverageBuilder<'a> {
     /// Set if the members would abstain after one more failure.
     abstention: Option<&'a Waiting>,
     fences: BTreeMap<NodeId, FenceReadiness>,
-    paused: BTreeMap<NodeId, Waiting>,
+    paused: BTreeMap<InstanceId, Waiting>,
     troubles: &'a FailedChecks<'a>,
-    relaxation_levels: &'a BTreeMap<PolicyId, Vec<RelaxationLevel>>,
-    candidates: &'a [SpareCandidate<'a>],
-    classes: RefCell<RequirementClasses<'a>>,
+    places: Places<'a>,
 }
 
-/// The spare that the planner would choose.
-#[derive(Clone, Copy)]
-struct BestSpare<'a> {
-    /// Its position among the candidates.
-    index: usize,
-    preference: Preference<'a>,
-    gives_up: &'a [Relaxation],
-}
+/// An instance with its node.
+type Resident<'a> = (&'a InstanceRecord, &'a NodeRecord);
 
 impl<'a> CoverageBuilder<'a> {
-    fn build(self) -> Coverage {
+    fn build(mut self) -> Coverage {
         let troubles = self.troubles.0.values().copied().cloned().collect();
         let mut coverage = Coverage { troubles, ..Coverage::default() };
 
-        let mut domains: BTreeMap<Domain, Vec<(&'a InstanceRecord, &'a NodeRecord)>> = BTreeMap::new();
+        let mut protected = self.protected_instances(&mut coverage);
+        protected.sort_by_cached_key(|(record, _)| start_order(record));
+
+        // Grouping only the shared nodes saves a map of all nodes.
+        let mut shared: BTreeMap<&NodeId, Vec<Resident>> = BTreeMap::new();
+        let mut domains: BTreeMap<Domain, Vec<Resident>> = BTreeMap::new();
+        for resident @ (_, from) in protected {
+            for (kind, domain) in &from.node.domains {
+                domains.entry((kind, domain)).or_default().push(resident);
+            }
+
+            if from.is_shared() {
+                shared.entry(&from.node.name).or_default().push(resident);
+            } else {
+                self.add_covers(&[resident], &mut coverage);
+            }
+        }
+        for residents in shared.values() {
+            self.add_covers(residents, &mut coverage);
+        }
+
+        let node_counts = NodeCounts::of(self.state);
+        for (domain, instances) in domains {
+            let held = hold_reason(self.state, domain, &instances, &node_counts);
+            let loss = Loss { held, ..self.place_all(domain, &instances, &coverage) };
+            coverage.losses.insert(format!("{}/{}", domain.0, domain.1), loss);
+        }
+        Coverage { fences: self.fences, ..coverage }
+    }
+
+    /// The instances that need a spare. Enters the others in the coverage.
+    fn protected_instances(&self, coverage: &mut Coverage) -> Vec<Resident<'a>> {
+        let mut protected = Vec::with_capacity(self.state.instances.len());
         for record in self.state.instances.values() {
             let name = &record.instance.name;
             let Some(from) = self.state.nodes.get(&record.node) else { continue };
@@ -118,29 +130,61 @@ impl<'a> CoverageBuilder<'a> {
                 continue;
             }
 
-            for (kind, domain) in &from.node.domains {
-                domains.entry((kind, domain)).or_default().push((record, from));
-            }
-            self.add_cover(record, from, &mut coverage);
+            protected.push((record, from));
         }
-
-        let node_counts = NodeCounts::of(self.state);
-        for (domain, instances) in domains {
-            let held = hold_reason(self.state, domain, &instances, &node_counts);
-            let loss = Loss { held, ..self.place_all(domain, &instances, &coverage) };
-            coverage.losses.insert(format!("{}/{}", domain.0, domain.1), loss);
-        }
-        Coverage { fences: self.fences, ..coverage }
+        protected
     }
 
-    fn add_cover(&self, record: &'a InstanceRecord, from: &'a NodeRecord, coverage: &mut Coverage) {
-        let name = &record.instance.name;
-        let cover = match forecast(self, record, from) {
+    /// Forecasts the loss of one node. An instance whose failover would not begin takes no place from the later ones.
+    fn add_covers(&mut self, residents: &[Resident<'a>], coverage: &mut Coverage) {
+        self.places.forget_promises();
+
+        let mut residents = residents.iter().peekable();
+        while let Some(&(record, from)) = residents.next() {
+            let spare = forecast(self, record, from);
+            if let (Ok(spare), Some(_)) = (&spare, residents.peek()) {
+                self.places.promise(record, *spare);
+            }
+            coverage.add_cover(&record.instance.name, spare);
+        }
+    }
+
+    /// Places the instances of a lost domain one after the other, in the sequence in which a leader would.
+    /// Real failures come in any order, so an optimal matching would promise too much.
+    fn place_all(&mut self, (kind, domain): Domain, instances: &[Resident<'a>], coverage: &Coverage) -> Loss {
+        self.places.forget_promises();
+        let survives =
+            |spare: &NodeRecord| spare.node.domains.get(kind).is_none_or(|of_spare| of_spare != domain);
+
+        let mut loss = Loss::default();
+        for (record, from) in instances {
+            let name = &record.instance.name;
+            let has_one = match coverage.instances.get(name) {
+                Some(Cover::Spare(_) | Cover::Lesser { .. }) => true,
+                Some(Cover::Moving(_) | Cover::Uncovered(_)) | None => false,
+            };
+
+            let best = if has_one { self.places.best(record, from, survives) } else { None };
+            loss.spares.insert(name.clone(), best.map(|it| it.preference.node.clone()));
+            let Some(best) = best else { continue };
+
+            if !best.gives_up.is_empty() {
+                loss.gives_up.insert(name.clone(), best.gives_up.to_vec());
+            }
+            self.places.promise(record, best);
+        }
+        loss
+    }
+}
+
+impl Coverage {
+    fn add_cover(&mut self, name: &InstanceId, spare: Result<BestSpare, Waiting>) {
+        let cover = match spare {
             Err(reason) => Cover::Uncovered(reason),
             Ok(BestSpare { preference, gives_up, .. }) => {
                 let spare = preference.node.clone();
                 if let Some(risk) = preference.risk {
-                    coverage.last_resorts.insert(name.clone(), LastResort { spare: spare.clone(), risk });
+                    self.last_resorts.insert(name.clone(), LastResort { spare: spare.clone(), risk });
                 }
 
                 match gives_up {
@@ -149,93 +193,6 @@ impl<'a> CoverageBuilder<'a> {
                 }
             }
         };
-        coverage.instances.insert(name.clone(), cover);
-    }
-
-    /// What each spare lacks, even with all preferences given up.
-    fn no_spare(&self, record: &'a InstanceRecord, from: &'a NodeRecord, policy: &'a Policy) -> Waiting {
-        let most_relaxed = self.relaxation_levels.get(&record.policy).and_then(|levels| levels.last());
-        let spares = most_relaxed.map_or(&policy.spares, |level| &level.spares);
-        let kexecs = self.state.kexecs(&record.instance, policy);
-
-        let request = PlacementRequest { instance: &record.instance, spares, from, kexecs };
-        Waiting::NoFittingSpare { missing: self.classes.borrow_mut().misfits(&request) }
-    }
-
-    /// Places the instances of a lost domain one after the other, sorted by name, as a leader would.
-    /// Real failures come in any order, so an optimal matching would promise too much.
-    fn place_all(
-        &self,
-        (kind, domain): Domain,
-        instances: &[(&'a InstanceRecord, &'a NodeRecord)],
-        coverage: &Coverage,
-    ) -> Loss {
-        let mut is_free = vec![true; self.candidates.len()];
-        let mut loss = Loss::default();
-        for (record, from) in instances {
-            let name = &record.instance.name;
-            let has_one = match coverage.instances.get(name) {
-                Some(Cover::Spare(_) | Cover::Lesser { .. }) => true,
-                Some(Cover::Moving(_) | Cover::Uncovered(_)) | None => false,
-            };
-            let is_left = |index: usize, spare: &NodeRecord| {
-                is_free.get(index) == Some(&true)
-                    && spare.node.domains.get(kind).is_none_or(|of_spare| of_spare != domain)
-            };
-
-            let best = if has_one { self.best(record, from, is_left) } else { None };
-            loss.spares.insert(name.clone(), best.map(|it| it.preference.node.clone()));
-            let Some(best) = best else { continue };
-
-            if !best.gives_up.is_empty() {
-                loss.gives_up.insert(name.clone(), best.gives_up.to_vec());
-            }
-            if let Some(is_free) = is_free.get_mut(best.index) {
-                *is_free = false;
-            }
-        }
-        loss
-    }
-
-    /// Chooses among the remaining spares. `is_left` gets the position and the record of a candidate.
-    fn best(
-        &self,
-        record: &'a InstanceRecord,
-        from: &'a NodeRecord,
-        is_left: impl Fn(usize, &NodeRecord) -> bool,
-    ) -> Option<BestSpare<'a>> {
-        let kexecs = self.state.kexecs(&record.instance, &self.state.policies.get(&record.policy)?.policy);
-        let choices = self.relaxation_levels.get(&record.policy)?.iter().filter_map(
-            |RelaxationLevel { gives_up, spares }| {
-                let request = PlacementRequest { instance: &record.instance, spares, from, kexecs };
-                self.best_by(&request, gives_up, &is_left)
-            },
-        );
-        safest(choices, |it| it.preference.risk)
-    }
-
-    fn best_by(
-        &self,
-        request: &PlacementRequest<'a>,
-        gives_up: &'a [Relaxation],
-        is_left: &impl Fn(usize, &NodeRecord) -> bool,
-    ) -> Option<BestSpare<'a>> {
-        let fitting = self.classes.borrow_mut().fitting(request);
-        let mut found: Option<BestSpare> = None;
-        for &(index, spare) in fitting.iter().filter(|(index, spare)| is_left(*index, spare.record)) {
-            // The rank comes first, because it costs less to find than a misfit.
-            let preference = preference(request, spare);
-            let is_better = found.is_none_or(|best| preference < best.preference);
-            if !is_better || location_misfit(request, spare).is_some() {
-                continue;
-            }
-
-            found = Some(BestSpare { index, preference, gives_up });
-            // Candidates are sorted hot first, then by name, so no later one is better.
-            if preference.is_best() {
-                break;
-            }
-        }
-        found
+        self.instances.insert(name.clone(), cover);
     }
 }

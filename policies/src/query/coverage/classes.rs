@@ -47,9 +47,16 @@ impl<'a> RequirementClasses<'a> {
     }
 
     /// What the planner would list if no spare fits. In an outage all instances of a class usually share one list.
-    pub(super) fn misfits(&mut self, request: &PlacementRequest<'a>) -> Misfits {
+    /// `taken` says why the instances that come first leave no place on the candidate at a position.
+    pub(super) fn misfits(
+        &mut self,
+        request: &PlacementRequest<'a>,
+        taken: impl Fn(usize) -> Option<String>,
+    ) -> Misfits {
         let class = self.class_of(request);
-        let is_listed = |spare: &SpareCandidate| !is_of_other_pair(request.from, spare.record);
+        let is_listed = |spare: &SpareCandidate| {
+            spare.record.node.name != request.from.node.name && !is_of_other_pair(request.from, spare.record)
+        };
 
         if let Some(shared) = class.misfits
             && self.candidates.iter().take(MISFITS_MAX).all(is_listed)
@@ -57,15 +64,17 @@ impl<'a> RequirementClasses<'a> {
             return shared;
         }
 
-        let with_reason = |spare: &SpareCandidate| {
+        let with_reason = |(index, spare): (usize, &SpareCandidate)| {
             let reason = misfit(request.instance, request.spares, spare)
                 .or_else(|| location_misfit(request, spare))
-                .or_else(|| in_other_failover(spare, None))?;
+                .or_else(|| in_other_failover(spare, None))
+                .or_else(|| taken(index))?;
             Some((spare.record.node.name.clone(), reason))
         };
         self.candidates
             .iter()
-            .filter(|spare| is_listed(spare))
+            .enumerate()
+            .filter(|(_, spare)| is_listed(spare))
             .filter_map(with_reason)
             .take(MISFITS_MAX)
             .collect()

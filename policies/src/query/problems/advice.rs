@@ -3,6 +3,7 @@
 use super::{ProblemContext, ProblemSubject};
 use crate::model::{Command, Pause, PowerAction, Request, Verdict, Waiting};
 use crate::preflight::risk::{LastResort, Risk};
+use crate::query::sharing::names_of;
 use crate::state::steps::node_operation::admit_order;
 use crate::state::{ClusterState, InstanceRecord, NodeState, Order};
 use std::fmt;
@@ -28,6 +29,7 @@ pub enum Remedy {
     /// Restarts this unit, or else all.
     Restart(InstanceId, Option<UnitName>),
     Evacuate(InstanceId),
+    Fence(NodeId),
     Approve(InstanceId),
     AcceptSpare(InstanceId, NodeId),
     Acknowledge(NodeId),
@@ -93,7 +95,7 @@ impl Advice {
 
     /// True if the text warns that the step cuts a node's power or leaves an instance stopped.
     pub fn stops_service(&self) -> bool {
-        matches!(self.remedy, Remedy::Evacuate(_) | Remedy::Approve(_) | Remedy::Abort(_))
+        matches!(self.remedy, Remedy::Evacuate(_) | Remedy::Fence(_) | Remedy::Approve(_) | Remedy::Abort(_))
     }
 
     /// True if the step is safe only after a person has checked the condition.
@@ -115,6 +117,7 @@ impl Advice {
             Remedy::Start(instance) => Command::Start { instance, reason },
             Remedy::Restart(instance, unit) => Command::Restart { instance, unit, reason },
             Remedy::Evacuate(instance) => Command::Evacuate { instance, reason },
+            Remedy::Fence(node) => Command::Fence { node, reason },
             Remedy::Approve(instance) => Command::Approve { instance, reason },
             Remedy::AcceptSpare(instance, node) => Command::AcceptSpare { instance, node, reason },
             Remedy::Acknowledge(node) => Command::Acknowledge { node, reason },
@@ -173,6 +176,7 @@ impl fmt::Display for Advice {
             Remedy::Restart(name, None) => format!("instance restart {name}"),
             Remedy::Restart(name, Some(unit)) => format!("instance restart {name} --unit {unit}"),
             Remedy::Evacuate(name) => format!("instance evacuate {name}"),
+            Remedy::Fence(node) => format!("fence {node}"),
             Remedy::Approve(name) => format!("failover approve {name}"),
             Remedy::AcceptSpare(name, node) => format!("instance accept {name} --spare {node}"),
             Remedy::Acknowledge(node) => format!("node acknowledge {node}"),
@@ -203,15 +207,17 @@ impl ProblemContext<'_> {
             (record.evacuate.is_none() && (has_failed || is_fenced)).then_some(advice)
         };
         let approve = |condition: String| {
-            let needs_approval = home.withheld.as_ref().is_some_and(Waiting::is_data_loss)
+            let needs_approval = self.state.withheld(record).is_some_and(Waiting::is_data_loss)
                 && self.state.rollback(record).is_err();
             let advice = Advice::when(condition, Remedy::Approve(name.clone()));
-            (has_failed || home.has_failed_service() || needs_approval).then_some(advice)
+            (has_failed || home.has_failed_service(record) || needs_approval).then_some(advice)
         };
         if self.state.unverified().is_some() {
             Some(Advice::manual("hactl verify"))
         } else if let Waiting::OutsideWindow { meanwhile, .. } = reason {
             self.advice_for_blocked(record, meanwhile)
+        } else if let Waiting::Neighbours { .. } = reason {
+            self.stranded_neighbours([reason]).map(|it| it.advice(name))
         } else if let Waiting::Approval { .. } = reason {
             approve(format!("to let it fail over (this may cut the power of {node})"))
         } else if reason.is_data_loss() {
@@ -222,7 +228,7 @@ impl ProblemContext<'_> {
             evacuate(format!("{node} is really dead"))
         } else if is_fenced
             && has_nowhere_to_go(reason)
-            && let Some(release) = self.release_with_instance(record)
+            && let Some(release) = self.release_with_residents(node)
         {
             Some(release)
         } else {
@@ -230,14 +236,16 @@ impl ProblemContext<'_> {
         }
     }
 
-    /// The advice to give a quarantined node its instance back, if that is possible and no other order waits.
-    pub(super) fn release_with_instance(&self, record: &InstanceRecord) -> Option<Advice> {
-        let (name, node) = (&record.instance.name, &record.node);
-        if self.state.resumption_obstacle(record).is_some() || record.evacuate.is_some() {
+    /// The advice to give a quarantined node its instances back, if it has any, that is possible, and no other order waits.
+    pub(super) fn release_with_residents(&self, node: &NodeId) -> Option<Advice> {
+        let residents = Vec::from_iter(self.state.residents(node));
+        let can_resume =
+            |it: &&InstanceRecord| self.state.resumption_obstacle(it).is_none() && it.evacuate.is_none();
+        if residents.is_empty() || !residents.iter().all(can_resume) {
             return None;
         }
 
-        let condition = format!("to give {name} back to {node}, once that is repaired");
+        let condition = format!("to give {} back to {node}, once that is repaired", names_of(residents));
         Some(Advice::when(condition, Remedy::Release(node.clone())))
     }
 
@@ -257,9 +265,12 @@ impl ProblemContext<'_> {
                     let fence = self.view.nodes.get(*spare).and_then(|it| it.fence.as_ref());
                     fence.is_some_and(|it| it.blocker().is_some())
                 };
-                match missing.iter().map(|(spare, _)| spare).find(is_unfenceable) {
-                    Some(spare) => format!("hactl node check {spare}"),
-                    None => "free or add a spare; see hactl spare list".to_owned(),
+                if let Some(spare) = missing.iter().map(|(spare, _)| spare).find(is_unfenceable) {
+                    format!("hactl node check {spare}")
+                } else if let Some(option) = self.sharing.for_instance(record) {
+                    option.command()
+                } else {
+                    "free or add a spare; see hactl spare list".to_owned()
                 }
             }
             Waiting::QuorumNeeds { .. } => "start or add members; see hactl member list".to_owned(),

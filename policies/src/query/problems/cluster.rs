@@ -167,7 +167,7 @@ impl ProblemContext<'_> {
         let Some((node, home)) = node.and_then(|node| self.state.nodes.get_key_value(node)) else {
             return problem;
         };
-        let plan = self.plans.get(node);
+        let plan = self.failover_of_node(home);
         let is_planned = self.state.may_be_silent(home) || plan.is_some_and(|it| it.decision.is_planned());
         if !is_planned && plan.is_none() && !matches!(home.verdict, Verdict::Failed(_)) {
             return problem;

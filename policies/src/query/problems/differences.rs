@@ -1,7 +1,7 @@
 //! The problem of a spare whose units, packages or configuration differ from those of an instance's node.
 
 use super::{Advice, Problem, ProblemCode, ProblemContext, ProblemSubject, Remedy, Severity};
-use crate::state::{InstanceRecord, NodeRecord, NodeState};
+use crate::state::{InstanceRecord, NodeRecord};
 use vocabulary::{DIFFERENCES_MAX, Difference, Millis, NodeId};
 
 /// For how long other versions of packages, and what comes with them, pass for patching that is under way.
@@ -11,10 +11,9 @@ const NAMED_MAX: usize = 5;
 
 impl ProblemContext<'_> {
     pub(super) fn of_differences(&self, all: &mut Vec<Problem>) {
-        let is_reporting_spare = |it: &&NodeRecord| it.state == NodeState::Spare && it.has_heard_holder();
-
-        for spare in self.state.nodes.values().filter(is_reporting_spare) {
-            let records = spare.comparisons().filter_map(|(name, _)| self.state.instances.get(name));
+        for spare in self.state.possible_spares().filter(|it| it.has_heard_holder()) {
+            let compared = spare.comparisons().filter_map(|(name, _)| self.state.instances.get(name));
+            let records = compared.filter(|record| spare.is_spare_for(record));
             all.extend(records.filter_map(|record| self.differing_spare(record, spare)));
         }
     }

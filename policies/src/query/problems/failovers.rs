@@ -10,7 +10,7 @@ use crate::model::{Phase, Plan, Request, StartMethod, Verdict, Waiting};
 use crate::policy::window::utc;
 use crate::state::service_health::ServiceCondition;
 use crate::state::{ClusterState, InstanceRecord, Order};
-use vocabulary::{Action, LogIndex};
+use vocabulary::{Action, LogIndex, NodeId};
 
 /// All that an operator can do about a running failover, safest first. Empty unless it is stuck or has a failing step.
 pub fn failover_advice(state: &ClusterState, plan: &Plan) -> Vec<Advice> {
@@ -101,8 +101,15 @@ impl ProblemContext<'_> {
         let is_planned = is_planned(self.state, plan);
         let still_runs = still_runs(self.state, plan);
 
-        let problem = match &plan.stuck {
-            Some(stuck) => {
+        let stranded = self.stranded_neighbours(reasons).zip(carried);
+        let problem = match (stranded, &plan.stuck) {
+            (Some((stranded, record)), _) => {
+                let text = format!("stuck: {}; {stranded}", self.text([stranded.reason], None));
+                Problem::new(ProblemCode::FailoverStuck, Severity::Critical, subject, text)
+                    .because(Some(stranded.reason))
+                    .next(stranded.advice(&record.instance.name))
+            }
+            (None, Some(stuck)) => {
                 // The stored message includes advice; only the leader still has the structured reason.
                 let reason = reasons.iter().find(|why| why.to_string() == *stuck);
                 let mut text = reason.map_or_else(|| stuck.clone(), |why| self.text([why], None));
@@ -119,7 +126,7 @@ impl ProblemContext<'_> {
                     .because(reason)
                     .next(self.advice_for_stuck(plan, reasons))
             }
-            None => {
+            (None, None) => {
                 let waits =
                     if reasons.is_empty() { "in progress".to_owned() } else { self.text(reasons, None) };
                 let has_fault = should_run.is_some_and(|it| self.state.dependency_outage(it).is_some());
@@ -222,7 +229,7 @@ impl ProblemContext<'_> {
                 let record = self.state.carried(plan)?;
                 Some(super::dependencies::advice(record, &self.state.dependency_outage(record)?))
             }
-            Waiting::Recovering { .. } | Waiting::SparesTesting { .. } => {
+            Waiting::Recovering { .. } | Waiting::SparesTesting { .. } | Waiting::Neighbours { .. } => {
                 Some(Advice::manual("wait; it continues by itself"))
             }
             Waiting::HeldElsewhere { .. } | Waiting::Strays { .. } => {
@@ -256,43 +263,75 @@ impl ProblemContext<'_> {
     }
 
     pub(super) fn of_orders(&self, all: &mut Vec<Problem>) {
-        for (request, Order { by, reason, at, until, .. }) in self.state.pending() {
-            let (subject, node) = match &request {
-                Request::Evacuate(name) | Request::Move(name) => {
-                    let Some(record) = self.state.instances.get(name) else { continue };
-                    (ProblemSubject::Instance(name.clone()), record.node.clone())
-                }
-                Request::Drain(node) | Request::Fence(node) | Request::Release(node) => {
-                    (ProblemSubject::Node(node.clone()), node.clone())
-                }
-            };
-            let record = self.state.instances.on(&node);
-            let reasons = match (&request, record) {
-                (
-                    Request::Evacuate(_) | Request::Move(_) | Request::Drain(_) | Request::Release(_),
-                    Some(record),
-                ) => self.blockers(record),
-                _ => self.node_reasons(&node).iter().collect(),
-            };
-            let mut text = format!("the order by {by} to {request} ({reason}) is waiting");
-            text.extend(until.map(|until| format!(", at most until {}", utc(until))));
-            text.extend(
-                (!reasons.is_empty()).then(|| format!(": {}", self.text(reasons.iter().copied(), None))),
-            );
-            let has_error = reasons.iter().any(|reason| reason.is_error());
-            let severity = if has_error { Severity::Warning } else { Severity::Info };
-            let condition = match reasons.first() {
-                Some(Waiting::WouldPowerOff { .. }) => "repair that, and the move begins; or withdraw it",
-                Some(Waiting::VolumeInUse { .. }) => {
-                    "end those processes, or repeat the order with `--end-users`; or withdraw it"
-                }
-                Some(_) | None => "to withdraw it",
-            };
-            let problem = Problem::new(ProblemCode::OrderWaiting, severity, subject, text)
-                .because(reasons.first().copied())
-                .next(Advice::when(condition, Remedy::Withdraw(request)));
-            let instance = record.map(|record| record.instance.name.clone());
-            all.push(Problem { instance, node: Some(node), since: Some(*at), ..problem });
-        }
+        all.extend(
+            self.state.pending().into_iter().filter_map(|(request, order)| self.of_order(request, order)),
+        );
     }
+
+    fn of_order(&self, request: Request, order: &Order) -> Option<Problem> {
+        let Order { by, reason, at, until, .. } = order;
+        let (subject, node, records) = match &request {
+            Request::Evacuate(name) | Request::Move(name) => {
+                let record = self.state.instances.get(name)?;
+                (ProblemSubject::Instance(name.clone()), record.node.clone(), vec![record])
+            }
+            Request::Drain(node) | Request::Fence(node) | Request::Release(node) => {
+                (ProblemSubject::Node(node.clone()), node.clone(), self.state.ordered_by(&request))
+            }
+        };
+
+        let (reasons, mut waits) = if records.is_empty() {
+            let reasons = Vec::from_iter(self.node_reasons(&node));
+            (reasons.clone(), self.text(reasons, None))
+        } else {
+            let names_instances = matches!(subject, ProblemSubject::Node(_)) && self.is_shared(&node);
+            let reasons = Vec::from_iter(records.iter().flat_map(|it| self.blockers(it)));
+            (reasons, self.blockers_text(&records, names_instances))
+        };
+        let stranded = self.stranded_neighbours(reasons.iter().copied()).zip(records.first());
+        waits.extend(stranded.as_ref().map(|(it, _)| format!("; {it}")));
+
+        let mut text = format!("the order by {by} to {request} ({reason}) is waiting");
+        text.extend(until.map(|until| format!(", at most until {}", utc(until))));
+        text.extend((!waits.is_empty()).then(|| format!(": {waits}")));
+
+        let has_error = reasons.iter().any(|reason| reason.is_error());
+        let (severity, next) = match stranded {
+            Some((stranded, record)) => (Severity::Critical, stranded.advice(&record.instance.name)),
+            None if has_error => (Severity::Warning, withdraw(request, &reasons)),
+            None => (Severity::Info, withdraw(request, &reasons)),
+        };
+
+        let concerned = records.first().copied().or_else(|| self.state.any_resident(&node));
+        let problem = Problem::new(ProblemCode::OrderWaiting, severity, subject, text);
+        Some(Problem {
+            instance: concerned.map(|record| record.instance.name.clone()),
+            node: Some(node),
+            since: Some(*at),
+            ..problem.because(reasons.first().copied()).next(next)
+        })
+    }
+
+    fn is_shared(&self, node: &NodeId) -> bool {
+        self.state.nodes.get(node).is_some_and(|it| it.is_shared())
+    }
+
+    fn blockers_text(&self, records: &[&InstanceRecord], names_instances: bool) -> String {
+        let describe = |record: &&InstanceRecord| {
+            let text = Some(self.text(self.blockers(record), None)).filter(|it| !it.is_empty())?;
+            Some(if names_instances { format!("for {}, {text}", record.instance.name) } else { text })
+        };
+        Vec::from_iter(records.iter().filter_map(describe)).join("; ")
+    }
+}
+
+fn withdraw(request: Request, reasons: &[&Waiting]) -> Advice {
+    let condition = match reasons.first() {
+        Some(Waiting::WouldPowerOff { .. }) => "repair that, and the move begins; or withdraw it",
+        Some(Waiting::VolumeInUse { .. }) => {
+            "end those processes, or repeat the order with `--end-users`; or withdraw it"
+        }
+        Some(_) | None => "to withdraw it",
+    };
+    Advice::when(condition, Remedy::Withdraw(request))
 }

@@ -16,7 +16,7 @@ impl ProblemContext<'_> {
     pub(super) fn of_instances(&self, all: &mut Vec<Problem>) {
         for record in self.state.instances.values() {
             let Some(home) = self.state.nodes.get(&record.node) else { continue };
-            if !self.plans.contains_key(&record.node) {
+            if !self.is_in_failover(record) {
                 all.extend(self.down(record, home).or_else(|| self.pause(record, home)));
                 all.extend(self.service(record, home).or_else(|| self.unconfirmed_service(record, home)));
                 all.extend(self.backing_up(record));
@@ -84,9 +84,11 @@ impl ProblemContext<'_> {
     /// Why the instance is not moved: the leader's current reasons, or else the reason committed to the log.
     pub(super) fn blockers<'a>(&'a self, record: &'a InstanceRecord) -> Vec<&'a Waiting> {
         let reasons = self.instance_reasons(&record.instance.name).iter();
-        let reasons = Vec::from_iter(reasons.filter(|reason| !matches!(reason, Waiting::InFlight { .. })));
-        let withheld = self.state.nodes.get(&record.node).and_then(|home| home.withheld.as_ref());
-        if reasons.is_empty() { Vec::from_iter(withheld) } else { reasons }
+        let reasons = Vec::from_iter(
+            reasons
+                .filter(|reason| !matches!(reason, Waiting::InFlight { .. } | Waiting::ReturnsHome { .. })),
+        );
+        if reasons.is_empty() { Vec::from_iter(self.state.withheld(record)) } else { reasons }
     }
 
     fn down(&self, record: &InstanceRecord, home: &NodeRecord) -> Option<Problem> {
@@ -94,6 +96,9 @@ impl ProblemContext<'_> {
         let mut text = match (&home.state, &home.verdict) {
             (NodeState::Quarantined { .. }, _) if !self.state.is_stopped(record) => {
                 format!("its node {node} is quarantined")
+            }
+            (NodeState::Fencing { .. }, _) if !self.state.is_stopped(record) => {
+                format!("its node {node} is being fenced")
             }
             (_, Verdict::Failed(cause))
                 if !self.state.may_be_silent(home) && !self.state.is_stopped(record) =>
@@ -173,7 +178,7 @@ impl ProblemContext<'_> {
         let replication = self.state.suspended_replica(record)?;
         let (home, resource) = (&record.node, &replication.location.resource);
 
-        let stays_on_node = self.state.unverified().is_none() && self.state.plan_of_node(home).is_none();
+        let stays_on_node = self.state.unverified().is_none() && self.state.plan_in_the_way(record).is_none();
         let next = if stays_on_node && replication.current_peer().is_none() {
             format!(
                 "see `journalctl -k` on {home}; if the fence-peer handler has failed, run `drbdadm resume-io {resource}` there"

@@ -2,13 +2,14 @@
 
 use super::advice::{check_agent, holder_journal};
 use super::devices::{device_problem, hardware_problem};
+use super::instances::about;
 use super::services::outdated_holder;
 use super::{Advice, Impact, Problem, ProblemCode, ProblemContext, ProblemSubject, Remedy, Severity};
 use crate::engine::view::{NodeView, View};
 use crate::model::{Intent, Plan, Request, Verdict, Waiting};
 use crate::policy::window::utc;
 use crate::query::coverage::Cover;
-use crate::state::{ClusterState, NodeRecord, NodeState, Order};
+use crate::state::{ClusterState, InstanceRecord, NodeRecord, NodeState, Order};
 use std::cell::LazyCell;
 use vocabulary::{MemberId, NodeId, SecondSender};
 
@@ -22,7 +23,7 @@ impl ProblemContext<'_> {
             let reasons = view.map_or(&[][..], |it| &it.waiting);
             let is_in_use = !self.state.may_be_silent(record);
 
-            all.extend(self.maintenance(record));
+            self.maintenance(record, all);
             all.extend(self.quarantine(record));
             self.equipment(record, view, is_in_use, all);
             all.extend(hardware_problem(record));
@@ -31,7 +32,7 @@ impl ProblemContext<'_> {
             all.extend(misconfigured_agent(record));
             let is_reset_on_purpose =
                 record.open_watchdog_drill().is_some() && !self.is_drill_overdue(record);
-            if is_in_use && !is_reset_on_purpose && !self.plans.contains_key(&record.node.name) {
+            if is_in_use && !is_reset_on_purpose && self.failover_of_node(record).is_none() {
                 all.extend(self.health(record, reasons));
             }
             all.extend(view.and_then(|view| self.silent_agent(record, view)));
@@ -61,30 +62,56 @@ impl ProblemContext<'_> {
         Some(warning(ProblemCode::AgentSilent, name, text).next(next))
     }
 
-    fn maintenance(&self, record: &NodeRecord) -> Option<Problem> {
-        let (name, Order { by, reason, at, until, .. }) = (&record.node.name, record.maintenance()?);
+    fn maintenance(&self, record: &NodeRecord, all: &mut Vec<Problem>) {
+        let Some(Order { by, reason, at, until, .. }) = record.maintenance() else { return };
+        let name = &record.node.name;
+        let has_failed = matches!(record.verdict, Verdict::Failed(_));
+
         let until = until.map(|at| format!(" until {}", utc(at))).unwrap_or_default();
         let mut text = format!("in maintenance{until} by {by}: {reason}");
-        let has_failed = matches!(record.verdict, Verdict::Failed(_));
         text.extend(has_failed.then(|| format!("; {}", record.verdict)));
-        let is_active = matches!(record.state, NodeState::Active { .. }) && !self.plans.contains_key(name);
-        let instance = self.state.instance_on(name).filter(|it| is_active && !self.state.is_stopped(it));
+
         let next = Advice::when("when the work is done", Remedy::EndMaintenance(name.clone()));
-        Some(Problem {
-            instance: instance.map(|it| it.instance.name.clone()),
-            impact: instance.map(|_| if has_failed { Impact::Down } else { Impact::Unprotected }),
+        let of_node = Problem {
             reason: Some(Waiting::Maintenance { node: name.clone(), reason: reason.clone() }),
             since: Some(*at),
             ..Problem::new(ProblemCode::Maintenance, Severity::Info, ProblemSubject::Node(name.clone()), text)
                 .next(next)
-        })
+        };
+
+        let is_active = matches!(record.state, NodeState::Active { .. });
+        let is_affected =
+            |it: &&InstanceRecord| is_active && !self.state.is_stopped(it) && !self.is_in_failover(it);
+        let affected = Vec::from_iter(self.state.residents(name).filter(is_affected));
+        let impact = Some(if has_failed { Impact::Down } else { Impact::Unprotected });
+
+        // A problem has room for one instance.
+        if let [only] = affected.as_slice() {
+            return all.push(Problem { instance: Some(only.instance.name.clone()), impact, ..of_node });
+        }
+
+        let of_resident = |resident: &&InstanceRecord| {
+            let text = format!("its node {name} is in maintenance");
+            let problem = about(resident, ProblemCode::Maintenance, Severity::Info, text);
+            Problem { impact, since: Some(*at), ..problem.because(of_node.reason.as_ref()) }
+        };
+        let of_residents = Vec::from_iter(affected.iter().map(of_resident));
+        all.push(of_node);
+        all.extend(of_residents);
     }
 
     /// The problem of an active node whose agent key another project knows. A spare with an exposed key is simply not used, and the coverage
     /// reports that.
     fn exposed_key(&self, record: &NodeRecord) -> Option<Problem> {
-        let (name, NodeState::Active { instance }) = (&record.node.name, &record.state) else { return None };
-        record.exposes_key(&self.state.instances.get(instance)?.instance).then(|| {
+        if record.key_known_to.is_empty() || !matches!(record.state, NodeState::Active { .. }) {
+            return None;
+        }
+
+        // All residents have the same tenant.
+        let name = &record.node.name;
+        let resident = &self.state.any_resident(name)?.instance;
+        let instance = &resident.name;
+        record.exposes_key(resident).then(|| {
             let next = format!(
                 "hactl node maintenance on {name} --reason TEXT, then join it again with hactl node join-code {name}"
             );
@@ -123,13 +150,9 @@ impl ProblemContext<'_> {
             None => (ProblemCode::Quarantined, "quarantined".to_owned(), "once it is repaired"),
         };
         text.extend(record.offered_to().map(|to| format!("; {to} may read its old disk")));
-        let next = match (self.plans.get(name), self.state.instance_on(name)) {
-            (Some(plan), _) => Advice::explain(&ProblemSubject::Failover(plan.id)),
-            (None, Some(it)) if it.evacuate.is_some() => Advice::manual("hactl order list"),
-            (None, Some(it)) => self.release_with_instance(it).unwrap_or_else(|| {
-                Advice::manual(format!("release it after {} has left it", it.instance.name))
-            }),
-            (None, None) => Advice::when(condition, Remedy::Release(name.clone())),
+        let next = match self.plans.get(name) {
+            Some(plan) => Advice::explain(&ProblemSubject::Failover(plan.id)),
+            None => self.advice_for_release(name, condition),
         };
         let was_vacated = |it: &Plan| it.decision.is_planned() && it.decision.shutdown.is_some();
         let is_planned = record.maintenance.is_some()
@@ -138,14 +161,30 @@ impl ProblemContext<'_> {
         Some(Problem { severity, ..warning(code, name, text).next(next) })
     }
 
-    /// Checks a node that should be up and is not in a failover. An active node's failure is reported on its instance.
+    /// `condition` is that for the release of a node without instances.
+    fn advice_for_release(&self, node: &NodeId, condition: &str) -> Advice {
+        let residents = || self.state.residents(node);
+        if residents().any(|it| it.evacuate.is_some()) {
+            return Advice::manual("hactl order list");
+        }
+
+        match residents().find(|it| self.state.resumption_obstacle(it).is_some()) {
+            Some(it) => Advice::manual(format!("release it after {} has left it", it.instance.name)),
+            None => self
+                .release_with_residents(node)
+                .unwrap_or_else(|| Advice::when(condition, Remedy::Release(node.clone()))),
+        }
+    }
+
+    /// Checks a node that should be up and is not in a failover. An active node's failure is reported on each of its instances.
     fn health(&self, record: &NodeRecord, reasons: &[Waiting]) -> Option<Problem> {
         if record.verdict == Verdict::Healthy && reasons.is_empty() {
             return None;
         }
 
         let name = &record.node.name;
-        let instance = self.state.instance_on(name).map(|it| &it.instance.name);
+        let running = self.state.residents(name).find(|it| !self.state.is_stopped(it));
+        let instance = running.or_else(|| self.state.any_resident(name)).map(|it| &it.instance.name);
         let problem = |code, text| Problem { instance: instance.cloned(), ..warning(code, name, text) };
         let text = || self.text(reasons, Some(record));
         let is_degraded =
@@ -255,9 +294,7 @@ impl ProblemContext<'_> {
             add(ProblemCode::SecondSender, text, Advice::manual(next));
         }
         // Report probe faults only where an instance should run. Any other node may be off, and then have no route or DNS name.
-        if !view.probe_faults.is_empty()
-            && self.state.instance_on(name).is_some_and(|it| !self.state.is_stopped(it))
-        {
+        if !view.probe_faults.is_empty() && self.state.residents(name).any(|it| !self.state.is_stopped(it)) {
             let next = Advice::explain(&ProblemSubject::Node(name.clone()));
             add(ProblemCode::ProbeFault, view.probe_warnings().join("; "), next);
         }
@@ -307,10 +344,14 @@ pub fn expected_agents(state: &ClusterState) -> impl Iterator<Item = &NodeId> {
 }
 
 pub(crate) fn expects_agent(state: &ClusterState, record: &NodeRecord) -> bool {
-    let NodeState::Active { instance } = &record.state else { return false };
-    record.node.agent_key.is_some()
-        && state.plan_of_instance(instance).is_none()
-        && !state.may_be_silent(record)
+    if !matches!(record.state, NodeState::Active { .. }) || record.node.agent_key.is_none() {
+        return false;
+    }
+
+    let name = &record.node.name;
+    let has_settled_resident = state.plan_of_node(name).is_none()
+        || state.residents(name).any(|it| state.plan_of_instance(&it.instance.name).is_none());
+    has_settled_resident && !state.may_be_silent(record)
 }
 
 pub fn is_silent(view: &View, node: &NodeId, member: MemberId) -> bool {

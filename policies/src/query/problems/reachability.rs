@@ -29,7 +29,7 @@ impl ProblemContext<'_> {
         let (home, spare) = (self.state.nodes.get(&record.node)?, self.state.nodes.get(view.spare)?);
 
         // A fault that the node has found itself explains what the spares see.
-        if self.plans.contains_key(&record.node) || record.has_faults_on(home) {
+        if self.is_in_failover(record) || record.has_faults_on(home) {
             return None;
         }
 

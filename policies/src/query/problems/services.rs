@@ -10,7 +10,9 @@ use crate::model::{Verdict, Waiting};
 use crate::rules::leader_state::REPORT_AGE_MAX;
 use crate::state::service_health::{ServiceCondition, ServiceHealth};
 use crate::state::{ClusterState, InstanceRecord, NodeRecord, NodeState};
-use vocabulary::{Holding, Millis, Observation, PartCondition, ServicePart, ServiceState, UnitName, Wall};
+use vocabulary::{
+    Epoch, Holding, Millis, Observation, PartCondition, ServicePart, ServiceState, UnitName, Wall,
+};
 
 /// Maximum number of instances named in one problem.
 const NAMED_MAX: usize = 5;
@@ -240,11 +242,11 @@ impl ProblemContext<'_> {
             text = format!("{text}: {why}");
         }
 
-        let approval =
-            reason.filter(|it| awaits_approval(it)).and_then(|it| self.advice_for_blocked(record, it));
+        let choice =
+            reason.filter(|it| awaits_operator(it)).and_then(|it| self.advice_for_blocked(record, it));
         Some(Problem {
             impact: matches!(kind, Outage::Down | Outage::SlowStart).then_some(Impact::ServiceDown),
-            next: approval.or_else(|| service_advice(self.state, record, self.view.at)),
+            next: choice.or_else(|| service_advice(self.state, record, self.view.at)),
             since: health.since,
             ..about(record, code, severity, text).because(reason)
         })
@@ -253,16 +255,18 @@ impl ProblemContext<'_> {
     /// The problem of a service that runs according to the log, while the heartbeats do not bear that out. After a power cut, the members
     /// may be back before the holder can correct the log.
     pub(super) fn unconfirmed_service(&self, record: &InstanceRecord, home: &NodeRecord) -> Option<Problem> {
-        let (node, holder) = (&record.node, home.holder.as_ref()?);
-        let holding = home.holding_of(record).filter(|it| it.state == ServiceState::Running)?;
+        let (node, since) = (&record.node, home.holding_since(record)?);
+        let is_running = home.holding_of(record)?.state == ServiceState::Running;
         let has_failed = matches!(home.verdict, Verdict::Failed(_));
-        if self.view.leads.is_none() || has_failed || self.state.may_be_silent(home) {
+        if !is_running || self.view.leads.is_none() || has_failed || self.state.may_be_silent(home) {
             return None;
         }
 
         let seen = self.view.nodes.get(node)?;
         if let Some(epoch) = seen.heartbeat_epoch() {
-            let has_rebooted = epoch != holding.epoch && self.view.at.since(holder.since) > EPOCH_DELAY_MAX;
+            // A heartbeat has room for one epoch, so with several instances it says only whether there is any.
+            let is_expected = if home.is_shared() { epoch != Epoch(0) } else { epoch == record.epoch };
+            let has_rebooted = !is_expected && self.view.at.since(since) > EPOCH_DELAY_MAX;
             return has_rebooted.then(|| {
                 let text = format!("{node} has rebooted, and its holder has not reported yet");
                 let problem = about(record, ProblemCode::ServiceDown, Severity::Critical, text);
@@ -322,9 +326,9 @@ pub(super) fn outdated_holder(record: &NodeRecord, with_newer_checks: &[&Instanc
     Some(Problem::new(ProblemCode::HolderOutdated, severity, subject, text).next(next))
 }
 
-fn awaits_approval(reason: &Waiting) -> bool {
+fn awaits_operator(reason: &Waiting) -> bool {
     if let Waiting::OutsideWindow { meanwhile, .. } = reason {
-        return awaits_approval(meanwhile);
+        return awaits_operator(meanwhile);
     }
-    matches!(reason, Waiting::Approval { .. } | Waiting::ReplicaBehind { .. })
+    matches!(reason, Waiting::Approval { .. } | Waiting::ReplicaBehind { .. } | Waiting::Neighbours { .. })
 }

@@ -127,6 +127,7 @@ fn holding(state: ServiceState) -> Holding {
         is_shutting_down: false,
         escalation: None,
         other_users: None,
+        stale: None,
     }
 }
 
@@ -266,6 +267,7 @@ fn a_lost_volume_is_one_problem_that_says_whose_fault_it_is() {
         let token = cluster.holds(Holding { faults, warnings, ..holding(ServiceState::Running) });
         cluster.lead(Step::TestDependencies {
             node: name("n1"),
+            instance: None,
             token,
             spares: [name("n2")].into(),
             is_late: false,

@@ -24,14 +24,14 @@ impl ProblemContext<'_> {
             record.lease.as_ref().is_some_and(|it| self.view.at.since(it.since) > CONFIRMATION_MAX);
         let check_holder = format!("on {name}, check `systemctl status ha-agent-hold ha-agent-watchdog`");
 
-        if record.awaits_suspension() && record.holding().is_some() {
+        if record.awaits_suspension() && record.holds_anything() {
             let severity = if is_overdue { Severity::Warning } else { Severity::Info };
             let text = "it has not confirmed that its lease is suspended, so it still needs a majority of the members";
             return problem(severity, text, check_holder);
         }
         if record.watchdog_report().is_some_and(|it| it.lacks_grants) {
             let severity =
-                if self.state.instance_on(name).is_some() { Severity::Critical } else { Severity::Warning };
+                if self.state.any_resident(name).is_some() { Severity::Critical } else { Severity::Warning };
             let next =
                 format!("let UDP pass between {name} and the members' heartbeat port, in both directions");
             return problem(

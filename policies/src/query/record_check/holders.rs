@@ -3,7 +3,7 @@
 use crate::state::holders::strays::stray_parts;
 use crate::state::{ClusterState, NodeRecord};
 use std::collections::BTreeSet;
-use vocabulary::{HolderOrder, Holding, ServiceAssignment, ServiceMount};
+use vocabulary::{Duty, Holding, InstanceId, ServiceAssignment, ServiceMount};
 
 /// Each difference, and the next step. `is_running`: the node sends heartbeats.
 pub(super) fn differences(
@@ -17,29 +17,49 @@ pub(super) fn differences(
         let next = format!("wait a few seconds, then see `systemctl status ha-agent-hold` on {name}");
         return Vec::from_iter(is_running.then_some((what, next)));
     }
-    if let Some(why) = &holder.status.stale {
+    if let Some(why) =
+        holder.status.stale.as_ref().or_else(|| record.holdings().find_map(|it| it.stale.as_ref()))
+    {
         let next = format!("on {name}, see `journalctl -u ha-agent-hold`");
         return vec![(format!("cannot tell what it has: {why}"), next)];
     }
 
-    let mut found = match (state.intended_order(record), record.holding()) {
-        (HolderOrder::Hold(assignment), Some(holding)) => changes(&assignment, holding),
-        (HolderOrder::Hold(assignment), None) => {
-            let instance = &assignment.service.instance;
+    let order = state.intended_order(record);
+    let is_to_stop = |it: &&Holding| matches!(order.duty(&it.instance), Duty::Release(_));
+    let mut to_stop = record.holdings().filter(is_to_stop);
+
+    let mut found = vec![];
+    for assignment in order.assignments() {
+        let instance = &assignment.service.instance;
+
+        // A node with room for one would exchange the one instance for the other.
+        let replaced = || if record.is_shared() { None } else { to_stop.next() };
+        if let Some(holding) = holder.status.holding_of(instance).or_else(replaced) {
+            found.extend(changes(assignment, holding));
+        } else {
             let next = format!("if it should stay stopped: hactl instance shutdown {instance} --reason TEXT");
-            vec![(format!("does not run {instance}; arming would start it"), next)]
+            found.push((format!("does not run {instance}; arming would start it"), next));
         }
-        (HolderOrder::Release { .. }, Some(Holding { instance, .. })) => {
-            let next = format!("if it should run: hactl instance start {instance} --reason TEXT");
-            vec![(format!("runs {instance}; arming would stop it"), next)]
-        }
-        (HolderOrder::Release { .. }, None) | (HolderOrder::Wait { .. }, _) => vec![],
-    };
+    }
+    found.extend(to_stop.map(|holding| stop(state, record, &holding.instance)));
+
     for (instance, strays) in record.strays() {
         let what = format!("does not hold {instance}, but uses its {}", stray_parts(strays));
         found.push((what, format!("end that use on {name}; see `hactl status`")));
     }
     found
+}
+
+fn stop(state: &ClusterState, record: &NodeRecord, instance: &InstanceId) -> (String, String) {
+    let node = &record.node.name;
+    let is_recorded_elsewhere = state.instances.get(instance).is_some_and(|it| it.node != *node);
+
+    let next = if is_recorded_elsewhere && record.is_shared() {
+        format!("if it should run there: hactl instance adopt {instance} --node {node} --reason TEXT")
+    } else {
+        format!("if it should run: hactl instance start {instance} --reason TEXT")
+    };
+    (format!("runs {instance}; arming would stop it"), next)
 }
 
 fn changes(assignment: &ServiceAssignment, holding: &Holding) -> Vec<(String, String)> {

@@ -88,6 +88,7 @@ fn stub_node(name: NodeId) -> Node {
         capabilities: vocabulary::Capabilities::default(),
         links: BTreeMap::new(),
         member: None,
+        instances_max: None,
         storage_addresses: [].into(),
     }
 }

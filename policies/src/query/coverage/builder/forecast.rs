@@ -48,10 +48,7 @@ pub(super) fn forecast<'a>(
 
 impl<'a> Forecast<'_, 'a> {
     fn spare(&self) -> Result<BestSpare<'a>, Waiting> {
-        let Forecast { builder, record, from, policy, .. } = *self;
-        let choose =
-            || builder.best(record, from, |_, _| true).ok_or_else(|| builder.no_spare(record, from, policy));
-        self.spare.get_or_init(choose).clone()
+        self.spare.get_or_init(|| self.builder.places.choose(self.record, self.from)).clone()
     }
 }
 
@@ -68,7 +65,7 @@ impl FailoverChecks for Forecast<'_, '_> {
 
     fn check_would_finish(&self) -> Passage {
         let Forecast { builder, record, from, .. } = *self;
-        if let Some(reason) = builder.paused.get(&record.node) {
+        if let Some(reason) = builder.paused.get(&record.instance.name) {
             return Err(reason.clone());
         }
 
@@ -93,7 +90,7 @@ impl FailoverChecks for Forecast<'_, '_> {
             return Err(reason.clone());
         }
 
-        match &self.from.withheld {
+        match self.builder.state.withheld(self.record) {
             // This ends when the verdict changes, so it applies only to a node that has failed or is fenced.
             Some(reason)
                 if reason.properties().gate == Some(GateName::Partner)
