@@ -217,11 +217,15 @@ fn running_old_node<'a>(
 }
 
 /// True if another instance has left the plan's old node since. That node was then released in between, so its quarantine is a later one.
-/// On a shared node it shows nothing, because all instances leave after one fence.
 pub(super) fn has_run_another_instance(state: &ClusterState, plan: &Plan) -> bool {
     let Some(instance) = &plan.decision.instance else { return false };
-    if state.nodes.get(&plan.decision.from).is_some_and(NodeRecord::is_shared) {
-        return false;
+
+    // Several instances leave a shared node in one quarantine, so only its proof can tell.
+    if let Some(node) = state.nodes.get(&plan.decision.from).filter(|it| it.is_shared()) {
+        return node
+            .proof()
+            .zip(plan.proof.as_ref())
+            .is_some_and(|(now, then)| !now.may_have_inherited(then));
     }
 
     let later = state.plans.values().filter(|it| it.id > plan.id && it.decision.from == plan.decision.from);

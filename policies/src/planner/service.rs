@@ -120,7 +120,7 @@ impl PlanContext<'_> {
         let has_fault = plan.decision.fault.is_some()
             || plan.decision.cause.is_precaution()
             || progress.as_ref().is_ok_and(|it| it.has_blocking_fault);
-        let trigger = if has_fault && !from.is_down() && !is_ordered_off(from) {
+        let trigger = if has_fault && !from.is_down() && !from.is_ordered_off() {
             Trigger::StopWithFault
         } else {
             Trigger::StopPending
@@ -145,7 +145,7 @@ impl PlanContext<'_> {
 
         // An excuse explains only why nothing is heard.
         let has_failed = !from.is_in_service()
-            || is_ordered_off(from)
+            || from.is_ordered_off()
             || self.has_failed_alone(plan, from)
             || self.leader_state.is_confirmed_off(from, self.now);
         let is_heard = !must_wake_up && self.leader_state.holders.is_fresh(node, self.now);
@@ -238,11 +238,6 @@ impl PlanContext<'_> {
         let has_failed = from.holding_of(record).is_some() && from.has_failed_service(record);
         self.state.may_move_failed_service(record) && has_failed && from.is_supervised()
     }
-}
-
-/// True if an operator has ordered a fence beside the node's failovers, which only a shared node allows. It waits for no stop.
-fn is_ordered_off(node: &NodeRecord) -> bool {
-    node.is_shared() && node.fence_order.is_some()
 }
 
 /// Fails while cutting the power would interrupt a file system check, or a person who uses the volume.

@@ -234,10 +234,11 @@ pub(crate) fn candidates<'a>(
     candidates
 }
 
-/// True if the plan keeps every other instance from the node. On a shared node, only one does that is about to fence it.
+/// True if the plan keeps every other instance from the node. On a shared node, only one does that is about to fence it, or needs it
+/// to stay off.
 fn occupies(plan: &Plan, node: &NodeRecord) -> bool {
     let fences_at_once = plan.decision.shutdown.is_none() && plan.may_stop(&node.node.name);
-    !node.is_shared() || fences_at_once
+    !node.is_shared() || fences_at_once || plan.decision.is_in_place()
 }
 
 /// Checks the pair, the node's own instances, the DRBD copies, the holder's findings, the agent key and the failure domains.

@@ -17,6 +17,13 @@ pub(crate) enum Clearance {
     Fence,
 }
 
+impl NodeRecord {
+    /// True if an operator has ordered the fence of a shared node. That also ends the waits of its running failovers.
+    pub(crate) fn is_ordered_off(&self) -> bool {
+        self.is_shared() && self.fence_order.is_some()
+    }
+}
+
 impl ClusterState {
     /// The instances that a power-off of the node would stop, other than `except`.
     pub fn neighbours_in_the_way(&self, node: &NodeId, except: Option<&InstanceId>) -> Vec<InstanceId> {

@@ -135,8 +135,11 @@ impl ClusterState {
         };
         events.push(&about, kind, text);
 
-        let text =
-            format!("{old} is out of use; check that it is off and has no access to the volumes of {name}");
+        let text = if self.any_resident(&old).is_some() {
+            format!("{old} keeps its other instances; check that it no longer uses the volumes of {name}")
+        } else {
+            format!("{old} is out of use; check that it is off and has no access to the volumes of {name}")
+        };
         let kind = EventKind::NodeAbandoned { node: old.clone(), instance: name.clone() };
         events.push(&about, kind, text);
         Ok(())

@@ -95,6 +95,12 @@ impl FenceProof {
             self.unproven.clone_from(&earlier.unproven);
         }
     }
+
+    /// False if this proof lacks what `earlier` has left open, which only a release in between explains.
+    pub(crate) fn may_have_inherited(&self, earlier: &FenceProof) -> bool {
+        earlier.unrevoked.iter().all(|it| self.unrevoked.contains(it))
+    }
+
     pub fn accepted(&self) -> &ProofMethod {
         &self.accepted
     }

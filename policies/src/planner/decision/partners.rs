@@ -13,6 +13,11 @@ impl PlanContext<'_> {
         cause: &Cause,
         spare: &NodeId,
     ) -> Result<(), Waiting> {
+        // A node that is fenced for another instance may be heard again, and gets nothing back for that.
+        if self.state.nodes.get(node).is_some_and(|it| it.is_shared() && !it.is_in_service()) {
+            return Ok(());
+        }
+
         let is_unreachable = cause.may_be_outage() || *cause == Cause::PowerOff;
         if is_unreachable {
             check_still_failed(self.state, node, self.leader_state, self.now)?;

@@ -27,7 +27,7 @@ pub(super) fn check_dependencies(input: &GateInput) -> Passage {
 }
 
 pub(super) fn check_no_storage_outage(input: &GateInput) -> Passage {
-    closed_by(input.state.storage_outage_on(&input.from.node.name))
+    closed_by(input.instance.and_then(|record| input.state.outage_before_fence(record)))
 }
 
 /// The fault that the move is for has not reached the spare since. No outage excuses a node that is down.
@@ -48,11 +48,10 @@ pub(super) fn check_fault_not_shared(input: &GateInput) -> Passage {
 
 /// A node that runs has had its time to recover from an outage of the storage.
 pub(super) fn check_not_recovering(input: &GateInput) -> Passage {
-    if input.from.is_down() {
+    if input.from.is_down() || input.from.is_ordered_off() {
         return Ok(vec![]);
     }
-    let mut residents = input.state.residents(&input.from.node.name);
-    closed_by(residents.find_map(|record| record.recovering_from(OutageKind::Storage)))
+    closed_by(input.instance.and_then(|record| record.recovering_from(OutageKind::Storage)))
 }
 
 pub(super) fn record_order(input: &GateInput) -> Passage {

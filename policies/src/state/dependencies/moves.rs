@@ -61,9 +61,10 @@ impl ClusterState {
         self.storage_outage(record).map_or(Ok(spares), Err)
     }
 
-    /// Like `storage_outage`, for any of the node's instances. A power-off would hit them all.
-    pub(crate) fn storage_outage_on(&self, node: &NodeId) -> Option<Waiting> {
-        self.residents(node).find_map(|record| self.storage_outage(record))
+    /// The storage outage that keeps a failed stop from ending in a fence. Each neighbour answers for itself, and keeps the power on by R11.
+    pub(crate) fn outage_before_fence(&self, record: &InstanceRecord) -> Option<Waiting> {
+        let is_ordered_off = self.nodes.get(&record.node).is_some_and(NodeRecord::is_ordered_off);
+        if is_ordered_off { None } else { self.storage_outage(record) }
     }
 
     /// Why the instance's node must keep its power although it cannot stop, or its writes are stale: the storage may be failing for all.

@@ -304,7 +304,7 @@ fn check_no_outage(state: &ClusterState, plan: &Plan) -> Result<(), Rejected> {
         return Ok(());
     }
 
-    match state.storage_outage_on(&plan.decision.from) {
+    match state.moved_by(plan).and_then(|record| state.outage_before_fence(record)) {
         Some(reason) => Err(Rejected::NotProven { plan: plan.id, missing: reason }),
         None => Ok(()),
     }
