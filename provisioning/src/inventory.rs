@@ -329,6 +329,7 @@ impl NodeConverter<'_> {
             agent_key: None,
             links: BTreeMap::new(),
             member: None,
+            instances_max: None,
             capabilities,
             storage_addresses: [].into(),
         }
@@ -396,6 +397,8 @@ impl NodeConverter<'_> {
         NodeUsage::Runs(Box::new(Instance {
             name,
             node: self.name.clone(),
+            home: None,
+            apart_from: [].into(),
             policy: None,
             tenant,
             labels: BTreeMap::new(),

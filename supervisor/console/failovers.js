@@ -4,9 +4,9 @@ import { get, isOwner, mayOrder, row } from './api.js';
 import { h } from './dom.js';
 import { orderButton } from './orders.js';
 import { advice, commonCause } from './overview.js';
-import { button, check, checks, crumb, evidence, failoverTable, head, link, pager, panel, refusalTable, stack, table, told } from './parts.js';
+import { button, check, checks, crumb, evidence, failoverTable, head, instanceLink, link, pager, panel, refusalTable, stack, table, told } from './parts.js';
 import { split, waterfall } from './waterfall.js';
-import { CAUSES, awaitsCheck, because, cap, clock, day, downtime, isOver, many, millis, moment, outcome, sentence, silence, took, variant, why } from './words.js';
+import { CAUSES, awaitsCheck, because, cap, clock, day, downtime, isOver, many, millis, moment, occupants, outcome, sentence, silence, took, variant, why } from './words.js';
 
 /** A stuck failover retries forever, so only its latest attempts are shown. */
 const TRIES_SHOWN_MAX = 3;
@@ -111,10 +111,12 @@ function proofs({ intents, proof, decision }) {
 
 function story(line, plan, needsWord) {
   const { instance, from, spare, cause, phase, stuck, down_since, reasons } = line;
-  const isMove = cause === 'ordered' && Boolean(line.clean || plan.decision.shutdown);
+  const isForNeighbour = cause === 'neighbour_needs_fence';
+  const isMove = isForNeighbour || (cause === 'ordered' && Boolean(line.clean || plan.decision.shutdown));
   const [went, goes] = isMove ? ['moved', 'is moving'] : cause === 'ordered' ? ['was evacuated', 'is being evacuated'] : ['failed over', 'is failing over'];
   const { fault } = plan.decision, loss = fault && `lost its ${['link', 'gateway'].includes(fault.dependency.kind) ? 'network' : 'storage'} (${fault.why})`;
-  const what = isMove ? 'The move was planned.' : `${from} ${loss ?? CAUSES[cause]}.`, since = `${day(down_since)}, ${clock(down_since)} UTC`;
+  const plannedFor = line.is_return ? `${spare} is its home.` : 'The move was planned.';
+  const what = isMove && !isForNeighbour ? plannedFor : `${from} ${loss ?? CAUSES[cause]}.`, since = `${day(down_since)}, ${clock(down_since)} UTC`;
   if (phase === 'failed') return [`${instance} did not start on ${spare}`, `${since}. ${what} ${spare} has the volumes and addresses; the instance’s page says how the service is now.`];
   if (phase === 'done' && awaitsCheck(line)) return [`${instance} was started on ${spare}, but its check has not passed`, `${since}. ${what}`];
   if (phase === 'done' && plan.decision.stays_stopped) return [`${instance} ${went} from ${from} to ${spare}, and stays stopped`, `${since}. ${what}`];
@@ -182,7 +184,7 @@ export async function failoverPage(id) {
     panel('Step by step', null, waterfall(parts.flatMap((part) => [part, ...all.filter((step) => step.phase === part.phase)]), begin, end)),
     h('div', { class: 'cols' },
       stack(
-        !['ordered', 'service_failed', 'shutting_down', 'disk_failed', 'hardware_critical', 'no_lease'].includes(plan.decision.cause) && panel(`Why ${from} counted as down`, null, evidence(plan.decision.evidence)),
+        !['ordered', 'service_failed', 'shutting_down', 'disk_failed', 'hardware_critical', 'no_lease', 'neighbour_needs_fence'].includes(plan.decision.cause) && panel(`Why ${from} counted as down`, null, evidence(plan.decision.evidence)),
         !isOwner() && panel('What was checked before acting', `policy ${policy[0]}`, checks(gates.map(({ name, found }) => check('yes', 'ok', h('b', {}, `${cap(name)}: `), found))))),
       stack(
         panel(line.clean ? 'Proof of the clean stop' : `Proof that ${from} can do no harm`, null, proofs(plan)),
@@ -205,6 +207,7 @@ const GATES = {
   disk: () => 'Would the spare have the data of its local disk?',
   finish: () => 'Would the move finish?',
   spare: () => 'Does a spare fit?',
+  neighbours: () => 'Have the node’s other instances left?',
   partner: () => 'Is its partner known to be outside the outage?',
   mode: () => 'Does the policy let the cluster act?',
   quorum: () => 'Can the cluster do without the member on this node?',
@@ -246,11 +249,13 @@ function remedies(reason, node, instance, policy, group) {
 }
 
 export async function heldPage(name) {
-  const [{ record, now, policy }, node, overview, [refusal]] = await Promise.all([
+  const [{ record, now, policy }, node, overview, refusals] = await Promise.all([
     get(`/v1/nodes/${name}`), row('nodes', name), get('/v1/overview'), get('/v1/refusals', { node: name }),
   ]);
-  const line = node.instance && await row('instances', node.instance);
-  if (node.failover || line?.condition !== 'down') {
+  const lines = await Promise.all(occupants(node).map((it) => row('instances', it.name)));
+  const [line, ...others] = lines.filter(({ condition, failover }) => condition === 'down' && (!failover || isOver(failover.phase)));
+  const refusal = refusals.find(({ instance }) => instance === line?.name) ?? refusals[0];
+  if (!line) {
     return [crumb('failovers', 'Failovers'), head(`${name} is not waiting any more`, null,
       node.failover && button(`failovers/f${node.failover}`, 'Its failover'), refusal && button(`refusals/${refusal.id}`, 'Why it waited'),
       button(`nodes/${name}`, 'Node'))];
@@ -268,7 +273,9 @@ export async function heldPage(name) {
         refusal && !refusal.end && gatePanel(refusal.reasons.at(-1))),
       stack(
         panel(`Why ${name} counts as down`, moment(record.judged), evidence(record.evidence)),
-        group?.count > 1 && panel('Down for the same reason', many(group.count, 'node'),
+        others.length > 0 && panel(`Also down on ${name}`, null,
+          table([['Instance', (it) => instanceLink(it.name)], ['Reason', (it) => sentence(why(it.reasons[0]))]], others)),
+        group?.count > 1 && panel('Down for the same reason', many(group.count, 'instance'),
           table([['Node', (it) => link(`held/${it.node}`, it.node)], ['Instance', (it) => it.instance]], group.about)))),
     panel('Step by step', null, waterfall([
       { phase: 'seen', name: 'No heartbeat', from: begin, to: record.judged, result: judged(record.evidence) },

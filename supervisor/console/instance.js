@@ -4,8 +4,8 @@ import { get, isOwner, mayOrder, row } from './api.js';
 import { h } from './dom.js';
 import { orderButton, problemText } from './orders.js';
 import { lackList, problemPanel } from './overview.js';
-import { answer, crumb, empty, head, history, isStep, link, nodeLink, note, pairs, panel, search, stack, state, table } from './parts.js';
-import { awaitsCheck, because, cap, downtime, isOver, looks, moment, outcome, sentence, whyLeft } from './words.js';
+import { answer, crumb, empty, head, history, instanceLinks, isStep, link, nodeLink, note, pairs, panel, search, stack, state, table } from './parts.js';
+import { awaitsCheck, because, cap, downtime, isOver, looks, millis, moment, outcome, sentence, took, whyLeft } from './words.js';
 
 const EVENTS_READ_MAX = 100;
 const EVENTS_SHOWN_MAX = 12;
@@ -58,7 +58,8 @@ function status(line, power) {
   return answer(shape, tone === 'bad' || (tone === 'ok' && line.protected) ? tone : 'warn', title(`${word} on ${node}${line.protected || power.paused ? '' : ', not protected'}`), protection(line, power), moved);
 }
 
-function actions({ name, condition, reasons, failover }, { paused, orders }, backupsKept, canRelease, { mounts, addresses, units }) {
+function actions({ name, condition, reasons, failover }, { paused, orders }, backupsKept, { can_release: canRelease, neighbours = [], record }) {
+  const { mounts, addresses, units } = record.instance;
   const isHeld = Boolean(mounts ?? addresses ?? units);
   const isUp = ['running', 'degraded', 'unknown'].includes(condition) || condition.startsWith('service_');
   const isBusy = orders.some((it) => !it.done && !it.trouble);
@@ -72,11 +73,12 @@ function actions({ name, condition, reasons, failover }, { paused, orders }, bac
     [...(isHeld ? ['stop-service', 'Stops its service. Its node stays on.'] : ['shutdown', 'Shuts it down cleanly and leaves it off.']), (isUp || ['starting', 'stopping'].includes(condition)) && !isBusy],
     ['backup', backupsKept ? `Snapshots its volumes. The last ${backupsKept} are kept.` : 'Its policy keeps no backups.', backupsKept && !isMoving],
     !isOwner() && [canRelease ? 'move-service' : 'move', move, mayMove],
-    ['evacuate', 'Cuts its node’s power at once and starts it on a spare.', !isMoving && !paused && !(isOwner() && condition === 'maintenance')],
+    ['evacuate', `${neighbours.length ? 'Moves its neighbours away, cuts its node’s power' : 'Cuts its node’s power at once'} and starts it on a spare.`,
+      !isMoving && !paused && !(isOwner() && condition === 'maintenance')],
     ['nmi', 'Makes its kernel write a crash dump.', (isUp || condition === 'starting') && !isBusy],
   ];
   return h('ul', { class: 'acts-list' }, offered.filter(Boolean).map(([kind, text, isPossible]) => h('li', {},
-    h('p', { class: 'small muted' }, text), orderButton(kind, name, { body: { isStopped, units }, disabled: !isPossible }))));
+    h('p', { class: 'small muted' }, text), orderButton(kind, name, { body: { isStopped, units, neighbours }, disabled: !isPossible }))));
 }
 
 function consoleLog(name, log, view) {
@@ -110,6 +112,15 @@ export function ofWaiting({ kind, name, restore, waiting, until, ...order }) {
 function lastRun({ runs }, spare) {
   const at = runs?.last_ran?.[spare];
   return at ? `${moment(at)} UTC` : 'no run on record';
+}
+
+function wayHome({ record: { instance, node, stays_away: order }, return_after: after }) {
+  if (node === instance.home) return null;
+  if (after && !order) return note(`It returns once that node has been fit for ${took(millis(after))}.`);
+
+  const suspension = order?.by === 'the cluster' ? 'The cluster has ordered its return once, and does not repeat that.' : `Its return is suspended, because ${order?.by} has moved it.`;
+  const command = isOwner() ? '' : ` To return it, run \`hactl instance move ${instance.name} --to ${instance.home}\`.`;
+  return note(`${after ? suspension : 'It does not return by itself.'}${command}`);
 }
 
 /** The power commands are the node's. Those from before the instance came there, and those that the cluster gave, did not concern it. */
@@ -155,7 +166,7 @@ export async function instancePage(name, view) {
     get(`/v1/instances/${name}`), row('instances', name), get(`/v1/instances/${name}/power`), get('/v1/events', { about: `instance/${name}`, limit: EVENTS_READ_MAX }),
     get(`/v1/instances/${name}/policy`), get('/v1/orders'),
   ]);
-  const { record, can_release, parts = [] } = detail;
+  const { record, neighbours = [], parts = [] } = detail;
   const { networks = [], volumes = [], mounts, boot } = record.instance;
   const news = events.filter((it) => !isStep(it)).slice(-EVENTS_SHOWN_MAX);
 
@@ -171,8 +182,11 @@ export async function instancePage(name, view) {
     problemPanel(line.problems?.filter((it) => !IN_STATUS.includes(it.problem) || hasLackList(it))),
     h('div', { class: 'cols wide-left' },
       stack(!isService && log, panel('Orders', null, ordered), panel('History', null, history(news)), isService && log),
-      stack(!isService && servicePanel(parts, line), mayOrder() && panel('Actions', null, actions(line, power, policy.backups?.kept, can_release, record.instance)), panel('Details', null, pairs(
+      stack(!isService && servicePanel(parts, line), mayOrder() && panel('Actions', null, actions(line, power, policy.backups?.kept, detail)), panel('Details', null, pairs(
         ['Node', nodeLink(line.node)],
+        neighbours.length > 0 && ['Shared with', instanceLinks(neighbours.map((other) => ({ name: other })))],
+        record.instance.home && ['Home', [nodeLink(record.instance.home), wayHome(detail)]],
+        record.instance.apart_from && ['Apart from', record.instance.apart_from.join(', ')],
         line.spare && ['Spare', nodeLink(line.spare)],
         line.spare && isService && !isOwner() && ['Last ran there', lastRun(record, line.spare)],
         ['Policy', isOwner() ? line.policy : link(`policies/${line.policy}`, line.policy)],

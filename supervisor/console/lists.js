@@ -2,8 +2,8 @@
 
 import { get, isOwner } from './api.js';
 import { h } from './dom.js';
-import { answer, badge, chips, empty, filters, head, instanceLink, link, nodeLink, pager, search, state, table } from './parts.js';
-import { many, moment, number, sum } from './words.js';
+import { answer, badge, chips, empty, filters, head, instanceLink, instanceLinks, link, nodeLink, pager, search, state, table } from './parts.js';
+import { many, moment, number, occupants, sum } from './words.js';
 
 const find = (list, view) => get(`/v1/search/${list}`, { ...filters(view), after: view.pages.at(-1) });
 
@@ -19,8 +19,8 @@ function listing(found, noun, columns, view) {
 export const nodesPage = async (_, view) => [head('Nodes'), listing(await find('nodes', view), 'node', [
   ['Node', (row) => nodeLink(row.name)],
   ['State', badge],
-  ['Instance', (row) => row.instance && instanceLink(row.instance)],
-  ['Spare for it', (row) => row.spare, 'wide'],
+  ['Instance', (row) => instanceLinks(occupants(row))],
+  ['Spare for it', (row) => [...new Set(occupants(row).map(({ spare }) => spare).filter(Boolean))].join(', '), 'wide'],
   ['Rack', (row) => row.domains.rack, 'wide'],
   ['Power', (row) => row.power ?? 'not read', 'nowrap wide'],
 ], view)];

@@ -5,9 +5,9 @@ import { h } from './dom.js';
 import { ofWaiting, orderTable } from './instance.js';
 import { orderButton } from './orders.js';
 import { advice, isHeard, problemPanel } from './overview.js';
-import { badge, bullets, check, checks, crumb, evidence, failoverTable, head, history, instanceLink, isStep, nodeLink, pairs, panel, refusalTable, stack, state } from './parts.js';
+import { badge, bullets, check, checks, crumb, evidence, failoverTable, head, history, instanceLinks, isStep, nodeLink, pairs, panel, refusalTable, stack, state } from './parts.js';
 import { findings } from './providers.js';
-import { cap, millis, moment, sentence, sight, took, variant, why } from './words.js';
+import { cap, millis, moment, occupants, sentence, sight, took, variant, why } from './words.js';
 
 const EVENTS_READ_MAX = 100;
 const EVENTS_MAX = 12;
@@ -60,7 +60,8 @@ export async function nodePage(name) {
     get('/v1/refusals', { node: name }), get('/v1/search/failovers', { name, limit: FAILOVERS_MAX }), get('/v1/orders'), get('/v1/overview'),
   ]);
   const { maintenance, cordoned, drill } = record;
-  const waiting = allOrders.filter((it) => (it.instance ? it.instance === line.instance : it.name === name));
+  const instances = occupants(line), hasSeveral = instances.length > 1;
+  const waiting = allOrders.filter((it) => (it.instance ? instances.some((own) => own.name === it.instance) : it.name === name));
   const canRelease = record.holder && line.instance && (await get(`/v1/instances/${line.instance}`)).can_release;
   const isStopped = line.instance && (await row('instances', line.instance)).condition === 'off';
   const isPossible = (kind) => ({ drain: Boolean(line.instance), drill: !drill || Boolean(drill.stage.ended) })[kind] ?? true;
@@ -75,13 +76,14 @@ export async function nodePage(name) {
   ];
   return [
     crumb('nodes', 'Nodes'),
-    head(name, null, orders.filter(Boolean).map((kind) => orderButton(kind, name, { body: { isStopped } }))),
+    head(name, null, orders.filter(Boolean).map((kind) => orderButton(kind, name, { body: { isStopped, instances: instances.map((it) => it.name) } }))),
     problemPanel(line.problems?.filter(({ problem }) => problem !== 'quarantined')),
     h('div', { class: 'cols' },
       stack(
         panel('Now', badge(line), pairs(
-          ['Instance', line.instance ? instanceLink(line.instance) : 'none'],
-          line.spare && ['Spare for it', nodeLink(line.spare)],
+          [hasSeveral ? 'Instances' : 'Instance', instances.length ? instanceLinks(instances) : 'none'],
+          ...instances.map((it) => it.spare && [hasSeveral ? `Spare of ${it.name}` : 'Spare for it', nodeLink(it.spare)]),
+          line.is_shared && ['Shared', `runs up to ${record.node.instances_max} services`],
           line.silent_since && ['Last heartbeat', `${moment(line.silent_since)} UTC`],
           ['Power', line.power ?? 'not read'],
           record.hardware_fault && ['Hardware', hardwareState(record.hardware_fault)],

@@ -3,7 +3,7 @@
 
 import { Refused, isOwner, mayOrder, send } from './api.js';
 import { $, h, show } from './dom.js';
-import { cap, sentence } from './words.js';
+import { cap, names, sentence } from './words.js';
 
 const LOOK_AGAIN_MS = 1000;
 
@@ -11,6 +11,11 @@ const ofInstance = (name, verb) => ({ path: `/v1/instances/${name}/${verb}`, ins
 const ofNode = (name, verb) => ({ path: `/v1/nodes/${name}/${verb}`, node: name });
 
 const arrives = (isStopped) => (isStopped ? 'is assigned to a spare, where it stays stopped' : 'starts on a spare');
+
+function drained(instances, isStopped) {
+  if (instances.length > 1) return `${instances.join(', ')}: each is stopped, and started on a spare. One that was stopped stays so.`;
+  return isStopped ? `Its instance ${arrives(isStopped)}.` : 'The service is stopped, and started on a spare.';
+}
 
 const ORDERS = {
   backup: (name) => ({
@@ -43,17 +48,21 @@ const ORDERS = {
     ...ofInstance(name, 'nmi'), label: 'Send NMI', title: `Send an NMI to ${name}?`, typed: true,
     what: ['Its kernel stops at once and writes a crash dump, if it is set up to.', 'Then it counts as failed and fails over.'],
   }),
-  evacuate: (name) => ({
+  evacuate: (name, { neighbours = [] } = {}) => ({
     ...ofInstance(name, 'evacuate'), label: 'Evacuate', title: `Evacuate ${name}?`, typed: true,
-    what: ['Its node is fenced: the power is cut without a clean shutdown, and unsaved data is lost.', 'It starts on a spare with the same networks and volumes. Without a spare, the order waits.'],
+    what: [
+      ...(neighbours.length ? [`First ${names(neighbours)} must move away cleanly. Until then the order waits.`] : []),
+      'Its node is fenced: the power is cut without a clean shutdown, and unsaved data is lost.', 'It starts on a spare with the same networks and volumes. Without a spare, the order waits.',
+    ],
   }),
   move: (name, { isStopped }) => ({
     ...ofInstance(name, 'move'), label: 'Move', title: `Move ${name} to a spare?`, typed: true,
     what: [`Its node is shut down cleanly and fenced, and it ${arrives(isStopped)}.`, 'The node is quarantined until somebody releases it.'],
   }),
-  'move-service': (name, { isStopped }) => ({
+  'move-service': (name, { isStopped, neighbours = [] }) => ({
     ...ofInstance(name, 'move'), label: 'Move', title: `Move ${name} to a spare?`,
-    what: [isStopped ? `It ${arrives(isStopped)}.` : 'Its service is stopped, and started on a spare with the same addresses and volumes.', 'Its node stays on and becomes a spare.'],
+    what: [isStopped ? `It ${arrives(isStopped)}.` : 'Its service is stopped, and started on a spare with the same addresses and volumes.',
+      neighbours.length ? `Its node goes on running ${names(neighbours)}.` : 'Its node stays on and becomes a spare.'],
   }),
   approve: (name) => ({
     ...ofInstance(name, 'approve'), label: 'Approve', title: `Approve the failover of ${name}?`,
@@ -82,17 +91,18 @@ const ORDERS = {
     ...ofNode(name, 'confirm-off'), label: 'Confirm off', title: `Is ${name} really off?`, typed: true,
     what: ['Say so only if you have seen it: all power cords pulled, or no light on it.', 'If it still runs, two servers may write to one volume and destroy its data.'],
   }),
-  fence: (name) => ({
+  fence: (name, { instances = [] } = {}) => ({
     ...ofNode(name, 'fence'), label: 'Fence', title: `Fence ${name}?`, typed: true,
-    what: ['It is powered off and cut off from its volumes and networks.', 'Its instance starts on a spare.'],
+    what: ['It is powered off and cut off from its volumes and networks.',
+      instances.length > 1 ? `This interrupts ${instances.join(', ')}. Each starts on a spare.` : 'Its instance starts on a spare.'],
   }),
   drain: (name, { isStopped }) => ({
     ...ofNode(name, 'drain'), label: 'Drain', title: `Drain ${name}?`, typed: true,
     what: [`It is shut down cleanly and fenced, and its instance ${arrives(isStopped)}.`, 'It takes no instance until it is uncordoned.'],
   }),
-  'drain-service': (name, { isStopped }) => ({
+  'drain-service': (name, { isStopped, instances = [] }) => ({
     ...ofNode(name, 'drain'), label: 'Drain', title: `Drain ${name}?`, typed: true,
-    what: [isStopped ? `Its instance ${arrives(isStopped)}.` : 'The service is stopped, and started on a spare.', 'The node stays on, and takes no instance until it is uncordoned.'],
+    what: [drained(instances, isStopped), 'The node stays on, and takes no instance until it is uncordoned.'],
   }),
   release: (name) => ({
     ...ofNode(name, 'release'), label: 'Release', title: `Release ${name}?`,

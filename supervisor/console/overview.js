@@ -176,20 +176,21 @@ const fact = (key, isWell, value, ...notes) => h('div', {}, h('dt', {}, key),
   h('dd', { class: 'v' }, isWell ? icon('yes', 'ok') : icon('warn', 'warn'), value), notes.map((note) => note && h('dd', {}, note)));
 
 function facts(overview) {
-  const { armed, members, answered_by, nodes, spares_usable, instances, covered, losses_total, losses_covered } = overview;
+  const { armed, members, answered_by, nodes, spares_usable, spares_busy = 0, instances, covered, losses_total, losses_covered } = overview;
   const voters = members.filter((it) => it.voter), leader = !has(overview, 'not_acting') && members.find((it) => it.leader);
   const heard = voters.filter((it) => isHeard(it, answered_by)).length;
   const mayFail = heard - Math.floor(voters.length / 2) - 1, all = sum(instances), faulty = (nodes.spare ?? 0) - spares_usable;
   const isBlind = ['not_acting', 'not_judging', 'unverified'].some((code) => has(overview, code)) || hasProblem(overview, 'lease_too_short');
   const acting = !armed.armed ? 'Disarmed' : isBlind ? 'Not working' : isSuspended(overview) ? 'Suspended' : 'Armed';
-  const running = all - (instances.off ?? 0), areUnused = spares_usable > 0 && running > 0 && !covered;
+  const running = all - (instances.off ?? 0), spares = spares_usable + spares_busy, areUnused = spares > 0 && running > 0 && !covered;
   return h('dl', { class: 'panel facts' },
     fact('Automatic failover', acting === 'Armed', acting,
       armed.order.at ? `by ${armed.order.by}, ${moment(armed.order.at)}` : 'never armed',
       !has(overview, 'unverified') && orderButton(armed.armed ? 'disarm' : 'arm', null, { class: 'plain' })),
     fact('Cluster members', leader && heard === voters.length && mayFail > 0, `${heard} of ${voters.length} answer`,
       leader ? `member ${leader.id} leads` : 'no leader', leader && mayFail >= 0 && (mayFail ? `survives losing ${mayFail}` : 'cannot lose another')),
-    fact('Spares left', spares_usable > 0 && !faulty && !areUnused, number(spares_usable), areUnused && 'no instance would fail over',
+    fact('Spares left', spares > 0 && !faulty && !areUnused, number(spares), areUnused && 'no instance would fail over',
+      spares_busy > 0 && `${many(spares_busy, 'runs', 'run')} other instances too`,
       faulty > 0 && link('nodes', `${many(faulty, 'other is', 'others are')} faulty`), nodes.moving && `${nodes.moving} reserved for a failover`),
     fact('Instances with a spare', !isBlind && all > 0 && covered === running, `${number(covered)} of ${number(all)}`,
       instances.off && `${number(instances.off)} stopped`, losses_total > 0 && `failure domains covered: ${losses_covered} of ${losses_total}`));

@@ -8,6 +8,7 @@ export const link = (to, ...text) => h('a', { href: `#/${to}` }, text);
 export const button = (to, text) => h('a', { class: 'button', href: `#/${to}` }, text);
 export const nodeLink = (name) => (isOwner() ? name : link(`nodes/${name}`, name));
 export const instanceLink = (name) => link(`instances/${name}`, name);
+export const instanceLinks = (instances) => instances.map(({ name }, at) => [at > 0 && ', ', instanceLink(name)]);
 export const crumb = (to, text) => h('p', { class: 'crumb' }, link(to, `‹ ${text}`));
 export const empty = (title, ...text) => h('div', { class: 'empty' }, h('strong', {}, title), text);
 export const state = (shape, tone, text) => h('span', { class: `state ${tone}` }, icon(shape), h('span', {}, text));

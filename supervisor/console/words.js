@@ -121,9 +121,16 @@ export const CAUSES = {
   disk_failed: 'lost its disk',
   hardware_critical: 'had critical hardware',
   no_lease: 'got no lease from the members',
+  neighbour_needs_fence: 'had to be powered off for another instance',
 };
 
-export const whyLeft = ({ from, cause, clean }) => (cause === 'ordered' ? `somebody ${clean ? 'asked for the move' : 'ordered it'}` : `${from} ${CAUSES[cause]}`);
+export function whyLeft({ from, spare, cause, clean, is_return: isReturn }) {
+  if (isReturn) return `${spare} is its home`;
+  return cause === 'ordered' ? `somebody ${clean ? 'asked for the move' : 'ordered it'}` : `${from} ${CAUSES[cause]}`;
+}
+
+/** The instances in a node's row, each with its condition and its spare. A leader of release 0.4 sends only one, as keys of the row. */
+export const occupants = ({ instances, instance, condition, spare }) => instances ?? (instance ? [{ name: instance, condition, spare }] : []);
 
 const OWNERS_REASONS = {
   no_fitting_spare: 'no spare fits it',

@@ -105,6 +105,7 @@ pub(crate) fn mid_failover() -> ClusterFixture {
         stays_stopped: false,
         order: None,
         by_owner: false,
+        is_return: false,
         was_down: false,
         preempts: vec![],
         fault: None,
@@ -199,6 +200,7 @@ pub(crate) fn holding(state: ServiceState, reached: Option<Milestone>, epoch: Ep
         is_shutting_down: false,
         escalation: None,
         other_users: None,
+        stale: None,
     };
     HolderStatus { holding: Some(holding), ..HolderStatus::default() }
 }
@@ -284,6 +286,7 @@ pub(crate) fn moved() -> ClusterFixture {
         stays_stopped: false,
         order: Some(order),
         by_owner: false,
+        is_return: false,
         was_down: false,
         preempts: vec![],
         fault: None,
@@ -303,4 +306,98 @@ pub(crate) fn moved() -> ClusterFixture {
         );
     }
     fixture
+}
+
+/// Three services without volumes. `mail` and `web` have their homes on different nodes.
+const SHARING: &str = r#"
+[[instance]]
+name = "mail"
+node = "n1"
+home = "n1"
+units = ["dovecot.service"]
+[[instance]]
+name = "mqtt"
+node = "n1"
+units = ["mosquitto.service"]
+[[instance]]
+name = "web"
+node = "n2"
+home = "n2"
+units = ["nginx.service"]
+"#;
+
+/// A pair of shared nodes without an empty spare: `mail` and `mqtt` run on n1, and `web` on n2.
+pub(crate) fn shared() -> ClusterFixture {
+    let mut fixture = ClusterFixture::default();
+    fixture.state.level = Level::NEWEST;
+    let node = |number| Node { ports: vec![], instances_max: Some(4), ..configured_node(number) };
+    let documents = Documents { nodes: vec![node(1), node(2)], ..toml::from_str(SHARING).unwrap() };
+    fixture.apply(0, "admin", Command::ApplyInventory(Box::new(documents)));
+    fixture.apply(1, "admin", Command::Arm { reason: "go live".into() });
+    fixture.apply(3, "member/m1", Command::TookOver { member: MemberId(1), boot: BootId(7) });
+
+    for node in ["n1", "n2"] {
+        let (verdict, evidence) = (Verdict::Healthy, Evidence::default());
+        fixture.apply_step(4, Step::Judge { node: name(node), verdict, evidence });
+        let alive = Observation::Alive { epoch: Epoch(1), write_stale: None, few_paths: None };
+        let observations = [(MemberId(1), alive)].into();
+        fixture.view.nodes.insert(name(node), NodeView { observations, ..NodeView::default() });
+        fixture.report(5, node, fixture.all_running(node));
+    }
+    fixture
+}
+
+impl ClusterFixture {
+    /// The report of a holder that runs all instances of its node, and could take every other one.
+    pub(crate) fn all_running(&self, node: &str) -> HolderStatus {
+        let (own, others): (Vec<_>, Vec<_>) =
+            self.state.instances.values().partition(|it| it.node.as_str() == node);
+        let running = |record: &InstanceRecord| Holding {
+            instance: record.instance.name.clone(),
+            volumes: [].into(),
+            addresses: [].into(),
+            ..holding(ServiceState::Running, Some(Milestone::CheckPassed), record.epoch).holding.unwrap()
+        };
+
+        let mut status = HolderStatus {
+            version: Some(HolderVersion::CURRENT),
+            inspected: Some(self.state.applied),
+            prepared: others.iter().map(|it| (it.instance.name.clone(), SpareReadiness::default())).collect(),
+            ..HolderStatus::default()
+        };
+        status.set_holdings(own.into_iter().map(running));
+        status
+    }
+
+    /// Begins the move that the instance's waiting order asks for, and returns the token of its stop.
+    pub(crate) fn begin_move(&mut self, seconds: u64, instance: &str, to: &str) -> LogIndex {
+        let record = self.state.instances[&name::<InstanceId>(instance)].clone();
+        let order = record.evacuate.as_ref().unwrap();
+        let decision = Decision {
+            instance: Some(name(instance)),
+            from: record.node.clone(),
+            spare: Some(name(to)),
+            policy: (record.policy.clone(), self.state.policies[&record.policy].version),
+            shutdown: order.shutdown,
+            order: order.order.id,
+            ..moved().last_plan().decision.clone()
+        };
+
+        let plan = PlanId(self.apply_step(seconds, Step::Begin(Box::new(decision))).0);
+        let action = Action::StopService { node: record.node, instance: name(instance) };
+        self.apply_step(seconds, Step::Intend { plan, action })
+    }
+
+    /// Fails n1 of [`shared`], and records another reason for leaving each of its instances there.
+    pub(crate) fn withhold_both(&mut self) {
+        let verdict = Verdict::Failed(Cause::Silent);
+        self.apply_step(60, Step::Judge { node: name("n1"), verdict, evidence: evidence() });
+
+        let approval =
+            Waiting::Approval { instance: name("mail"), spare: name("n2"), unapproved_after: After::Never };
+        let no_room = Waiting::NoFittingSpare { missing: [(name("n2"), "it is full".to_owned())].into() };
+        for (instance, why) in [("mail", approval), ("mqtt", no_room)] {
+            self.apply_step(60, Step::Withhold { node: name("n1"), instance: Some(name(instance)), why });
+        }
+    }
 }

@@ -466,7 +466,7 @@ fn describe_nodes(r: &Registry, state: &ClusterState) -> Result<(), MetricsError
         "1 if action on a failed node is blocked, or a released node could not be cleaned.",
         &["node", "reason"],
     )?;
-    let counts = gauges("ha_nodes", "Nodes by state.", &["state"])?;
+    let counts = gauges("ha_nodes", "Nodes by state; a `spare` has no instance.", &["state"])?;
     let maintenance = gauges("ha_node_maintenance", "1 if the node is in maintenance.", &["node"])?;
     let mismatch =
         gauges("ha_node_mismatch", "1 if the node's agent found less hardware than is declared.", &["node"])?;
@@ -474,9 +474,10 @@ fn describe_nodes(r: &Registry, state: &ClusterState) -> Result<(), MetricsError
         counts.with_label_values(&[state]).set(0);
     }
     for (name, record) in &state.nodes {
+        let of_instances = state.residents(name).filter_map(|it| state.withheld(it));
         let name = name.as_str();
         counts.with_label_values(&[record.state.name()]).inc();
-        if let Some(reason) = &record.withheld {
+        for reason in record.withheld.iter().chain(of_instances) {
             waiting.with_label_values(&[name, &variant_name(reason)]).set(1);
         }
         if record.maintenance.is_some() {

@@ -10,6 +10,7 @@ use crate::types::{FailoverDetail, InstanceDetail, NodeDetail, OrderStage, Order
 use OrderProgress::{Done, Ended, UnderWay};
 use policies::query::order_status::FailoverStatus;
 use policies::{Confirmation, Intent, LogIndex, Milestone, OrderStatus, Outcome, Phase, Plan, Waiting, Wall};
+use std::collections::BTreeMap;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum OrderProgress {
@@ -25,6 +26,30 @@ impl OrderProgress {
     /// The progress of an order about which nothing is known but its status.
     pub fn of(status: &OrderStatus) -> OrderProgress {
         OrderProgress::new(status, vec![])
+    }
+
+    /// The progress of an order that has a part for each of a node's instances. It is under way until every part has ended.
+    pub fn of_all(parts: impl IntoIterator<Item = OrderProgress>) -> OrderProgress {
+        let (mut steps, mut failures, mut is_under_way) = (vec![], vec![], false);
+        for part in parts {
+            is_under_way |= matches!(part, UnderWay(_));
+            match part {
+                UnderWay(lines) | Done(lines) => steps.extend(lines),
+                Ended(lines, reason) => {
+                    steps.extend(lines);
+                    failures.push(reason);
+                }
+            }
+        }
+        failures.dedup();
+
+        if is_under_way {
+            UnderWay(with(steps, failures))
+        } else if failures.is_empty() {
+            Done(steps)
+        } else {
+            Ended(steps, failures.join("; "))
+        }
     }
 
     /// `waiting` is shown only while the order is open.
@@ -186,7 +211,13 @@ pub fn fence(status: &OrderStatus, detail: &NodeDetail, plans: &[FailoverDetail]
     let name = &detail.record.node.name;
     // Ignore clean moves: they leave the node on, so the fence order stays pending.
     let plans = Vec::from_iter(plans.iter().filter(|it| !it.plan.is_released()));
-    let Some(last) = plans.last() else { return OrderProgress::new(status, node_waiting(detail)) };
+
+    // Each instance has its own failover, and the node is fenced once all have their proof.
+    let newest = BTreeMap::from_iter(plans.iter().map(|it| (&it.plan.decision.instance, *it)));
+    let having = |wanted| newest.values().find(|it| FailoverStatus::of_fence(&it.plan) == wanted);
+    let deciding = having(FailoverStatus::Running).or_else(|| having(FailoverStatus::Stuck));
+    let deciding = deciding.or_else(|| having(FailoverStatus::Done)).or(plans.last());
+    let Some(last) = deciding else { return OrderProgress::new(status, node_waiting(detail)) };
 
     let lines = Vec::from_iter(plans.iter().copied().flat_map(steps));
     match FailoverStatus::of_fence(&last.plan) {

@@ -233,8 +233,8 @@ pub(crate) enum Verb {
     },
     /// Power off and isolate a node.
     ///
-    /// Cuts its power, volumes and network, even if it is healthy. Its instance moves to a spare. If the node still works, use
-    /// `node drain`.
+    /// Cuts its power, volumes and network, even if it is healthy. Its instances move to spares; none is stopped cleanly first. If the
+    /// node still works, use `node drain`.
     #[command(
         after_help = "Example:\n  hactl fence node-3 --reason 'smoke in rack 4' --wait\n  hactl fence node-3 --reason drill --yes node-3"
     )]

@@ -2,7 +2,7 @@
 
 use crate::security::seal::{Seal, Secret};
 use agent_protocol::key::Key;
-use policies::{NodeId, Sealed, SignedAssignment};
+use policies::{HolderOrder, HolderStatus, NodeId, Sealed, SignedAssignment};
 use zeroize::Zeroizing;
 
 /// The key for one node's assignments. Only members can derive it, and it changes with the node's agent key.
@@ -32,11 +32,23 @@ impl AssignmentKey {
         Some((AssignmentKey(Zeroizing::new(hasher.finalize().into())), agent_key))
     }
 
-    pub(super) fn sign(&self, assignment: &mut SignedAssignment) {
+    pub(super) fn sign_order(&self, order: &mut HolderOrder) {
+        for assignment in order.assignments_mut() {
+            assignment.signed.iter_mut().for_each(|it| self.sign(it));
+        }
+    }
+
+    /// Removes the assignments that no member has signed for this node.
+    pub(super) fn drop_unsigned(&self, status: &mut HolderStatus) {
+        let signed = Vec::from_iter(status.signed_assignments().filter(|it| self.has_signed(it)).cloned());
+        status.set_signed_assignments(signed);
+    }
+
+    fn sign(&self, assignment: &mut SignedAssignment) {
         assignment.signature = self.signature(assignment).to_hex().to_string();
     }
 
-    pub(super) fn has_signed(&self, assignment: &SignedAssignment) -> bool {
+    fn has_signed(&self, assignment: &SignedAssignment) -> bool {
         // Hashes are compared in constant time.
         blake3::Hash::from_hex(&assignment.signature).is_ok_and(|it| it == self.signature(assignment))
     }
@@ -110,5 +122,20 @@ mod tests {
         ] {
             assert!(!key(1, 1).has_signed(&changed), "{changed:?}");
         }
+    }
+
+    #[test]
+    fn every_assignment_of_an_order_is_signed_and_every_one_of_a_report_is_checked() {
+        let fixture = crate::fixture::shared();
+        let mut status = fixture.all_running("n1");
+        let mut order = fixture.state.holder_order(&"n1".parse().unwrap(), &status);
+        key(1, 1).sign_order(&mut order);
+        let signed = Vec::from_iter(order.assignments().filter_map(|it| it.signed.clone()));
+        assert_eq!(signed.len(), 2);
+
+        let changed = signed.iter().map(|it| SignedAssignment { epoch: Epoch(9), ..it.clone() });
+        status.set_signed_assignments(changed.clone().chain(signed.clone()).chain(changed));
+        key(1, 1).drop_unsigned(&mut status);
+        assert!(status.signed_assignments().eq(&signed));
     }
 }

@@ -42,7 +42,7 @@ impl<P: PowerDriver> Consoles<P> {
         }
         for (node, device) in &self.0 {
             if let Some(console) = device.console() {
-                console.set_occupant(state.instances.on(node).map(occupant));
+                console.set_occupant(occupant(state, node));
             }
             device.listen(true);
         }
@@ -54,9 +54,11 @@ impl<P: PowerDriver> Consoles<P> {
     }
 }
 
-/// Identifies the owner of a node's console while this instance is on the node.
-pub fn occupant(record: &InstanceRecord) -> String {
-    format!("{} {} {:?}", record.instance.name, record.epoch, record.instance.tenant)
+/// Identifies the owner of a node's console. It changes whenever an instance comes or goes, so that none sees output from before its time.
+pub fn occupant(state: &ClusterState, node: &NodeId) -> Option<String> {
+    let identity =
+        |it: &InstanceRecord| format!("{} {} {:?}", it.instance.name, it.epoch, it.instance.tenant);
+    state.residents(node).map(identity).reduce(|all, next| format!("{all}, {next}"))
 }
 
 /// Whether two device handles share a console. Each look-up returns a new handle, so comparing only handles would cause a BMC login every

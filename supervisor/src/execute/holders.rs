@@ -15,8 +15,8 @@ use crate::security::seal::Seal;
 use order::{rest_digest, tagged_order};
 use parking_lot::Mutex;
 use policies::{
-    ClusterState, HOLDER_POLL, HolderOrder, HolderPoll, HolderReport, HolderResponse, Input, LeaderEpoch,
-    Millis, NodeId, RestOffer, StateChange,
+    ClusterState, HOLDER_POLL, HolderPoll, HolderReport, HolderResponse, Input, LeaderEpoch, Millis, NodeId,
+    RestOffer, StateChange,
 };
 use raft_store::Store;
 use resting::{RestingHolders, SCAN_EVERY};
@@ -88,7 +88,7 @@ impl Holders {
         key: &AssignmentKey,
         mut poll: HolderPoll,
     ) -> Option<HolderResponse> {
-        poll.report.status.signed.take_if(|it| !key.has_signed(it));
+        key.drop_unsigned(&mut poll.report.status);
         self.resting.lock().note_poll(node, &poll.report);
 
         let place = self.places.try_acquire();
@@ -130,8 +130,8 @@ impl Holders {
             if is_crowded_out && !has_news && !must_repeat {
                 response.retry_after = HOLDER_POLL;
             }
-            if let Some(HolderOrder::Hold(assignment)) = &mut response.order {
-                assignment.signed.iter_mut().for_each(|it| key.sign(it));
+            if let Some(order) = &mut response.order {
+                key.sign_order(order);
             }
             return Some(response);
         }

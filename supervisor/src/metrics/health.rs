@@ -4,7 +4,7 @@ use super::gauge_text::{GaugeText, Series};
 use super::{MetricsError, ScrapeContext, add};
 use crate::security::expiry::Validity;
 use policies::query::problems::{expected_agents, is_silent};
-use policies::{Cause, Wall};
+use policies::{Cause, Decision, Wall};
 use prometheus::{IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry};
 
 #[derive(Clone, Debug)]
@@ -49,11 +49,12 @@ pub(super) fn describe(r: &Registry, context: ScrapeContext<'_>) -> Result<(), M
     for id in context.members.all.iter().map(|it| it.id).filter(|_| context.leader == Some(me)) {
         up.with_label_values(&[&id.0.to_string()]).set(i64::from(view.is_up(id)));
     }
-    let help = "When the last failover from the node began; `trigger` is `failure` or `operator`.";
+    let help = "When the last failover from the node began; `trigger` is `failure`, `operator`, `return` (to its home) or `neighbour` (which needs a fence).";
     let began = gauges(r, "ha_failover_start_timestamp_seconds", help, &["node", "trigger"])?;
     for plan in state.plans.values() {
-        let trigger = if plan.decision.cause == Cause::Ordered { "operator" } else { "failure" };
-        began.with_label_values(&[plan.decision.from.as_str(), trigger]).set(timestamp(plan.at));
+        began
+            .with_label_values(&[plan.decision.from.as_str(), trigger(&plan.decision)])
+            .set(timestamp(plan.at));
     }
     let help = "Instances with `backups.every` whose last backup failed.";
     add(r, IntGauge::new("ha_backups_failed", help))?.set(state.backups_failed().map(|_| 1).sum());
@@ -71,11 +72,20 @@ pub(super) fn describe(r: &Registry, context: ScrapeContext<'_>) -> Result<(), M
     Ok(())
 }
 
+fn trigger(decision: &Decision) -> &'static str {
+    match decision.cause {
+        _ if decision.is_return => "return",
+        Cause::Ordered => "operator",
+        Cause::NeighbourNeedsFence => "neighbour",
+        _ => "failure",
+    }
+}
+
 /// Adds the gauges that have a series for every instance or active node.
 pub(super) fn describe_placements(gauges: &mut GaugeText, context: ScrapeContext<'_>) {
     let ScrapeContext { state, view, me, .. } = context;
 
-    let help = "1 if this member gets no heartbeats from an active node; absent during maintenance and failover, and while its instance is stopped.";
+    let help = "1 if this member gets no heartbeats from an active node; absent during maintenance and failover, and while all its instances are stopped.";
     let agents =
         expected_agents(state).map(|node| Series::new([("node", node.as_str())], is_silent(view, node, me)));
     gauges.add("ha_agent_silent", help, agents);

@@ -77,7 +77,7 @@ fn what_happened_is_counted_by_its_words() {
     metrics.heartbeats([("accepted", 5)]);
     metrics.heartbeats([("accepted", 7)]);
     metrics.request_served("GET", "/v1/nodes/{name}", 200, Duration::from_millis(2));
-    let step = Step::Withhold { node, why: Waiting::FencesInFlight { now: 1, max: 1 } };
+    let step = Step::Withhold { node, instance: None, why: Waiting::FencesInFlight { now: 1, max: 1 } };
     let command = Command::Lead { leader: LeaderEpoch(1), step };
     metrics.applied(&Proposal { at: Wall(0), by: "member/m1".into(), command }, &ClusterState::default());
     let text = text(&metrics, &ClusterState::default());
@@ -119,7 +119,7 @@ pub(super) fn everything() -> String {
     let lead = |step| Command::Lead { leader: LeaderEpoch(3), step };
     let verdict = Verdict::Failed(Cause::Silent);
     let judge = lead(Step::Judge { node: n1.clone(), verdict, evidence: Evidence::default() });
-    let withhold = lead(Step::Withhold { node: n1.clone(), why: Waiting::NothingToMove });
+    let withhold = lead(Step::Withhold { node: n1.clone(), instance: None, why: Waiting::NothingToMove });
     let found = Box::new(Capabilities { cpus: Some(32), ..Capabilities::default() });
     let discover = lead(Step::Discover { node: n1.clone(), found });
     let describe = Command::ApplyInventory(Box::new(documents));
@@ -250,4 +250,24 @@ fn the_reference_lists_every_metric() {
         found.push_str(&format!("- `{name}{labels}`: {help}\n"));
     }
     test_support::manual::assert_section("metrics.md", "metrics", &found);
+}
+
+#[test]
+fn a_node_with_several_instances_repeats_no_series() {
+    let mut fixture = crate::fixture::shared();
+    fixture.withhold_both();
+    let text = text(&Metrics::new("demo", MemberId(1)).unwrap(), &fixture.state);
+
+    let series = Vec::from_iter(
+        text.lines().filter(|it| !it.starts_with('#')).filter_map(|it| Some(it.rsplit_once(' ')?.0)),
+    );
+    assert_eq!(std::collections::BTreeSet::from_iter(&series).len(), series.len(), "{text}");
+    for line in [
+        r#"ha_node_withheld{node="n1",reason="approval"} 1"#,
+        r#"ha_node_withheld{node="n1",reason="no_fitting_spare"} 1"#,
+        r#"ha_nodes{state="active"} 2"#,
+        r#"ha_nodes{state="spare"} 0"#,
+    ] {
+        assert!(text.lines().any(|found| found == line), "{line} is not in\n{text}");
+    }
 }

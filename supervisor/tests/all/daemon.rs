@@ -105,10 +105,9 @@ impl Daemon {
                         console.opened(jiff::Timestamp::UNIX_EPOCH);
                         console.add(b"Kernel panic - not syncing\r\n");
                         // The BMC under a tenant's instance has stopped answering.
-                        if let Some(record) =
-                            engine.state().instance_on(&node).filter(|it| it.instance.tenant.is_some())
-                        {
-                            console.set_occupant(Some(supervisor::execute::consoles::occupant(record)));
+                        if engine.state().any_resident(&node).is_some_and(|it| it.instance.tenant.is_some()) {
+                            console
+                                .set_occupant(supervisor::execute::consoles::occupant(engine.state(), &node));
                             console.closed(format!(
                                 "no answer from {}",
                                 engine.state().nodes[&node].node.fencing[0].place()

@@ -277,6 +277,7 @@ async fn fail_service(site: &Site, owner: &str) {
     let mut of_spare = json!({"inspected": inspected, "prepared": {"orders": {"lacks": [marked("lack")]}}});
     site.report("n4", of_spare.clone()).await;
     site.lead(Step::TestDependencies {
+        instance: None,
         node: name("n3"),
         token,
         spares: [name("n4")].into(),

@@ -292,6 +292,7 @@ impl MachineDescription {
         Node {
             links: Default::default(),
             member: None,
+            instances_max: None,
             name: self.name.clone(),
             identity: Identity { guid: Some(self.guid.clone()), ..Identity::default() },
             domains: BTreeMap::from([("rack".to_owned(), self.cabinet.clone())]),
@@ -344,6 +345,8 @@ impl InstanceDescription {
             mounts: vec![],
             units: vec![],
             addresses_after: None,
+            home: None,
+            apart_from: Default::default(),
             compare: Default::default(),
             check: None,
             checks: BTreeMap::new(),

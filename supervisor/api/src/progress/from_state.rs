@@ -5,7 +5,7 @@
 use super::OrderProgress::{self, Done, Ended, UnderWay};
 use super::{node_waiting, operation_of, with};
 use crate::types::{FailoverDetail, InstanceDetail, NodeDetail};
-use policies::{Cause, DrillResult, LogIndex, NodeState, OrderStatus};
+use policies::{Cause, DrillResult, LogIndex, NodeRecord, NodeState, OrderStatus};
 
 /// Progress of `instance evacuate` or `instance move`, committed at `order`. `plans` are the instance's later failovers, oldest first.
 pub fn evacuation(order: LogIndex, detail: &InstanceDetail, plans: &[FailoverDetail]) -> OrderProgress {
@@ -35,8 +35,10 @@ pub fn approval(
 ) -> OrderProgress {
     let (name, plans) = (&detail.record.instance.name, after(order, plans));
 
+    // Below cluster level 5, an approval is recorded only with the node.
+    let is_approved = |node: &NodeRecord| node.approved.is_some() || detail.record.approval.is_some();
     let status = match node.map(|it| &it.record) {
-        Some(record) if record.approved.is_none() && plans.is_empty() => {
+        Some(record) if !is_approved(record) && plans.is_empty() => {
             OrderStatus::Ended(format!("{name} was not moved: {} is {}", record.node.name, record.verdict))
         }
         Some(_) | None => OrderStatus::Running,

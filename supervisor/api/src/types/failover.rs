@@ -22,6 +22,9 @@ pub struct FailoverLine {
     /// True if the instance's owner requested it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub by_owner: bool,
+    /// True if the cluster moves the instance back to its home.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_return: bool,
     /// What the source node has lost, if the failover is for that.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lost: Option<Dependency>,
@@ -40,6 +43,7 @@ impl FailoverLine {
     pub fn cause_text(&self) -> String {
         match &self.lost {
             _ if self.by_owner => OWNERS_ORDER.to_owned(),
+            _ if self.is_return => "it returns to its home".to_owned(),
             Some(dependency) => format!("it has lost {dependency}"),
             None => self.cause.to_string(),
         }

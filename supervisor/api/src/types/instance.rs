@@ -2,7 +2,7 @@
 
 use crate::types::FailoverLine;
 use policies::{
-    CheckResult, Escalation, InstanceId, InstanceRecord, LogIndex, NodeId, Order, PartStatus, PlanId,
+    CheckResult, Escalation, InstanceId, InstanceRecord, LogIndex, Millis, NodeId, Order, PartStatus, PlanId,
     PolicyId, SelectionReason, ServiceHealth, TenantId, Verdict, Wall,
 };
 use serde::{Deserialize, Serialize};
@@ -70,6 +70,12 @@ pub struct InstanceDetail {
     /// True if a move or a drain would stop the instance through the node's holder process, so that the node stays on.
     #[serde(default)]
     pub can_release: bool,
+    /// The other instances on its node.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub neighbours: Vec<InstanceId>,
+    /// How long its `home` must be fit before it returns there. Absent if it has no home, or never returns by itself.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub return_after: Option<Millis>,
     /// What the cluster will do to end its outage, mildest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub escalations: Vec<Escalation>,

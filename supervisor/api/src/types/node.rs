@@ -21,8 +21,11 @@ pub struct NodeLine {
     pub verdict: Verdict,
     /// The last BMC reading: `on`, `off`, `no answer`; `null` if this member has not queried it.
     pub power: Option<String>,
-    /// The instance assigned to it.
+    /// The first of `instances`.
     pub instance: Option<InstanceId>,
+    /// The instances assigned to it. Older members omit it.
+    #[serde(default)]
+    pub instances: Vec<InstanceId>,
     /// True if it is excluded as a failover target.
     pub cordoned: bool,
     /// True if automatic fencing is suspended for it.
@@ -52,6 +55,13 @@ pub struct NodeLine {
     pub state_name: String,
 }
 
+impl NodeLine {
+    /// Its instances, also from a member that reports only `instance`.
+    pub fn residents(&self) -> &[InstanceId] {
+        if self.instances.is_empty() { self.instance.as_slice() } else { &self.instances }
+    }
+}
+
 /// Response to `node show`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct NodeDetail {
@@ -59,8 +69,14 @@ pub struct NodeDetail {
     pub record: NodeRecord,
     /// What the members see now.
     pub view: NodeView,
-    /// The instance assigned to it.
+    /// The first of `instances`.
     pub instance: Option<InstanceId>,
+    /// The instances assigned to it. Older members omit it.
+    #[serde(default)]
+    pub instances: Vec<InstanceId>,
+    /// The instances that a failover is about to assign to it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub arrivals: Vec<InstanceId>,
     /// The policy that applies to it.
     pub policy: Option<PolicyId>,
     /// Provider checks of its ports; reported only by the leader.
@@ -71,9 +87,33 @@ pub struct NodeDetail {
     /// The state as one word, such as `active` or `spare`. Older members omit it.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub state_name: String,
-    /// Set if its instance would have nowhere to go after a fence; reported only by the leader.
+    /// Set if one of its instances would have nowhere to go after a fence; reported only by the leader.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fence_warning: Option<String>,
+}
+
+impl NodeDetail {
+    /// Its instances, also from a member that reports only `instance`.
+    pub fn residents(&self) -> &[InstanceId] {
+        if self.instances.is_empty() { self.instance.as_slice() } else { &self.instances }
+    }
+}
+
+/// A node's state in words. The state itself names only one of the node's `instances`.
+pub fn state_text(state: &NodeState, instances: &[InstanceId]) -> String {
+    match (state, instances) {
+        (NodeState::Active { .. }, [_, _, ..]) => format!("active with {}", listed(instances)),
+        _ => state.to_string(),
+    }
+}
+
+/// Joins names, as in `mail, mqtt and web`.
+pub fn listed(instances: &[InstanceId]) -> String {
+    let names = Vec::from_iter(instances.iter().map(InstanceId::as_str));
+    match names.split_last() {
+        Some((last, others)) if !others.is_empty() => format!("{} and {last}", others.join(", ")),
+        Some(_) | None => names.concat(),
+    }
 }
 
 /// Response to `node power status`.
@@ -126,6 +166,9 @@ pub struct SpareLine {
     pub strikes: Vec<Wall>,
     /// Its failure domains.
     pub domains: BTreeMap<String, String>,
+    /// The instances that it runs already, if it is shared.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub instances: Vec<InstanceId>,
     /// Instances that would move to it if their node were lost now.
     pub covers: Vec<InstanceId>,
     /// Number of instances whose requirements it meets.

@@ -70,9 +70,12 @@ pub struct OrderLine {
     /// When the order expires if it has not begun by then.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub until: Option<Wall>,
-    /// The instance that it moves.
+    /// The first of `instances`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub instance: Option<InstanceId>,
+    /// The instances that it has yet to move.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub instances: Vec<InstanceId>,
     /// The backup, if it is a restore.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restore: Option<BackupId>,
@@ -126,7 +129,7 @@ impl OperationLine {
 
     fn of(state: &ClusterState, Operation { owner, order, intent }: Operation) -> OperationLine {
         let decision = state.plans.owner_of(intent.token).map(|plan| &plan.decision);
-        let decider = match decision.filter(|it| it.cause == Cause::Ordered) {
+        let decider = match decision.filter(|it| it.cause == Cause::Ordered && !it.is_return) {
             Some(ordered) if ordered.by_owner => "its owner".to_owned(),
             Some(_) => "an operator".to_owned(),
             None => Actor::Cluster.to_string(),

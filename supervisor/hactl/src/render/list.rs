@@ -6,7 +6,9 @@ use ha_api::base::time;
 use ha_api::types::{
     FailoverLine, InstanceLine, MemberLine, MemberList, NodeLine, OperationLine, PolicyDetail,
 };
-use policies::{After, Millis, NodeState, Outcome, Phase, ServiceCondition, ServiceHealth, Verdict};
+use policies::{
+    After, InstanceId, Millis, NodeState, Outcome, Phase, ServiceCondition, ServiceHealth, Verdict,
+};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
@@ -29,7 +31,7 @@ pub(crate) fn nodes(nodes: &[NodeLine], screen: &Screen) -> String {
             Some("no answer") => screen.tint(Tone::Warning, "no answer"),
             read => or_dash(read.map(str::to_owned)),
         };
-        let instance = or_dash(node.instance.as_ref().map(ToString::to_string));
+        let instance = or_dash(Some(names(node.residents())));
         let first = vec![node.name.to_string(), state, verdict(&node.verdict, screen), power, instance];
         columns(screen, first, node_wide(node, screen), vec![or_dash(Some(node.waiting.join("; ")))])
     };
@@ -231,6 +233,11 @@ pub(crate) fn contexts(contexts: &[ContextDetail], screen: &Screen) -> String {
     };
     let headers = columns(screen, vec!["CURRENT", "NAME", "ENDPOINTS"], vec!["CA", "CERT", "TOKEN"], vec![]);
     screen.table(&headers, contexts.iter().map(row).collect(), "The file defines no contexts.")
+}
+
+/// Formats the names as one word, such as `mail,web`.
+pub(super) fn names(instances: &[InstanceId]) -> String {
+    Vec::from_iter(instances.iter().map(InstanceId::as_str)).join(",")
 }
 
 /// Formats the map as one word, such as `rack=r1,pdu=p2`, so that columns stay aligned for `awk`.

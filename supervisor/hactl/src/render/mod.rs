@@ -109,6 +109,8 @@ pub(crate) fn user_name(by: &Actor) -> String {
 #[cfg(test)]
 mod service_tests;
 #[cfg(test)]
+mod sharing_tests;
+#[cfg(test)]
 mod status_tests;
 #[cfg(test)]
 pub(crate) mod tests;

@@ -1,6 +1,6 @@
 //! `hactl spare list` and `hactl provider list`.
 
-use super::list::{columns, pairs};
+use super::list::{columns, names, pairs};
 use super::{Screen, Tone, or_dash};
 use ha_api::base::time::length;
 use ha_api::types::{HolderState, ProviderLine, SpareLine};
@@ -10,6 +10,7 @@ use policies::{LastTakeover, StartMethod};
 const COVERS_MAX: usize = 3;
 
 pub(crate) fn spares(spares: &[SpareLine], screen: &Screen) -> String {
+    let has_busy_spare = spares.iter().any(|it| !it.instances.is_empty());
     let row = |spare: &SpareLine| {
         let state = match (spare.cordoned, spare.maintenance) {
             (false, false) if spare.fits == 0 && !spare.misses.is_empty() => {
@@ -32,7 +33,7 @@ pub(crate) fn spares(spares: &[SpareLine], screen: &Screen) -> String {
         let more = spare.covers.len().saturating_sub(COVERS_MAX);
         let mut covers: Vec<String> = spare.covers.iter().take(COVERS_MAX).map(ToString::to_string).collect();
         covers.extend((more > 0).then(|| format!("+{more}")));
-        let first = vec![
+        let mut first = vec![
             spare.name.to_string(),
             state,
             power,
@@ -44,11 +45,13 @@ pub(crate) fn spares(spares: &[SpareLine], screen: &Screen) -> String {
             spare.fits.to_string(),
             or_dash(Some(covers.join(","))),
         ];
+        first.extend(has_busy_spare.then(|| or_dash(Some(names(&spare.instances)))));
         let wide = vec![or_dash(spare.serial.clone()), or_dash(Some(spare.hardware.join(", ")))];
         columns(screen, first, wide, vec![or_dash(Some(spare.misses.join("; ")))])
     };
-    let first =
+    let mut first =
         vec!["NAME", "STATE", "POWER", "TAKEOVER", "CPUS", "MEMORY", "STRIKES", "DOMAINS", "FITS", "COVERS"];
+    first.extend(has_busy_spare.then_some("RUNS"));
     let headers = columns(screen, first, vec!["SERIAL", "HARDWARE"], vec!["UNFIT"]);
     let none = "No spares. Add one with `hactl spare add`, or free one with `hactl node release`.";
     screen.table(&headers, spares.iter().map(row).collect(), none)

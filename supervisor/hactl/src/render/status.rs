@@ -341,9 +341,12 @@ fn nodes(status: &ClusterStatus, screen: &Screen) -> String {
     let order = ["active", "spare", "reserved", "fencing", "quarantined", "cleaning"];
     let count = |word: &str| status.nodes.get(word).copied().unwrap_or(0);
     let all: u64 = status.nodes.values().sum();
+    // A shared node is the spare of other nodes' instances, although it counts as active.
+    let has_spare = status.overview.iter().flat_map(|it| &it.placements).any(|it| it.spare.is_some());
     let part = |word: &&str| {
         let text = format!("{} {word}", count(word));
         match *word {
+            "spare" if count(word) == 0 && has_spare => None,
             "spare" if count(word) == 0 => Some(screen.tint(Tone::Bad, &text)),
             "active" | "spare" => Some(text),
             _ if count(word) == 0 => None,

@@ -21,6 +21,7 @@ mod real {
     mod policy;
     mod providers;
     mod services;
+    mod sharing;
     mod stock;
     mod tenants;
     mod users;

@@ -256,6 +256,7 @@ const LIMITS: &str = "\
     each with its last {policies/src/apply/policy_versions.rs VERSIONS_RETAINED_MAX} versions.
 - Users and revoked names: {policies/src/model/access.rs USERS_MAX} each. Tokens of one member: \
     {supervisor/src/security/auth.rs TOKENS_MAX}.
+- Services on one node: {policies/vocabulary/src/inventory.rs INSTANCES_ON_NODE_MAX}.
 - A list in a node or instance: {policies/vocabulary/src/base/primitives.rs LIST_MAX} items.
 - A label, domain or probe address: {policies/vocabulary/src/base/primitives.rs TEXT_MAX bytes}. \
     A reason: {supervisor/src/api/http/request.rs REASON_BYTES_MAX bytes}.

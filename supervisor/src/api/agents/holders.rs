@@ -146,7 +146,11 @@ async fn check_unused(state: &ApiState, node: &NodeId, volume: &Volume) -> Resul
     let name = state.store.read(|state| {
         let provider =
             state.providers.get(&volume.provider).filter(|it| it.kind.has(ProviderCapability::Blocklist))?;
-        state.nodes.get(node)?.node.name_at(provider).filter(|_| state.plan_of_node(node).is_none())
+
+        let mut moving =
+            state.plans_of_node(node).filter_map(|it| state.instances.get(it.decision.instance.as_ref()?));
+        let is_moving = moving.any(|it| it.instance.all_volumes().any(|own| own == volume));
+        state.nodes.get(node)?.node.name_at(provider).filter(|_| !is_moving)
     });
     let Some(name) = name else { return Ok(()) };
     let users = Initiators { active: Some((node.clone(), name)), spares: [].into() };

@@ -15,7 +15,7 @@ use ha_api::progress::{self, OrderProgress, from_state};
 use ha_api::types::{OrderStage, OrderState};
 use ha_api::{ErrorCode, Problem};
 use policies::query::order_status::Goal;
-use policies::{Event, LogIndex, OrderStatus, OrderTracker, Wall};
+use policies::{ClusterState, Event, LogIndex, OrderStatus, OrderTracker, Wall};
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
@@ -58,10 +58,24 @@ fn progress_of(facts: Facts<'_>, order: &OrderTracker, status: &OrderStatus) -> 
     })
 }
 
-fn state_of(facts: Facts<'_>, event: Event, order: &OrderTracker, status: &OrderStatus) -> OrderState {
-    let is_waiting = *status == OrderStatus::Waiting;
-    let mut progress = progress_of(facts, order, status).unwrap_or_else(|| OrderProgress::of(status));
-    if is_waiting
+/// A drain or a release has a part for each of the node's instances.
+fn parts_of(state: &ClusterState, order: &OrderTracker) -> Vec<(OrderTracker, OrderStatus)> {
+    let with_status = |part: OrderTracker| {
+        let status = part.status(state);
+        (part, status)
+    };
+    order.parts().map(with_status).collect()
+}
+
+fn state_of(facts: Facts<'_>, event: Event, parts: &[(OrderTracker, OrderStatus)]) -> OrderState {
+    let progress = parts.iter().map(|(order, status)| {
+        progress_of(facts, order, status).unwrap_or_else(|| OrderProgress::of(status))
+    });
+    let mut progress = OrderProgress::of_all(progress);
+
+    let waiting = parts.iter().find(|(_, status)| *status == OrderStatus::Waiting);
+    let is_waiting = waiting.is_some();
+    if let Some((order, _)) = waiting
         && let OrderProgress::UnderWay(steps) = &mut progress
         && !steps.is_empty()
     {
@@ -117,13 +131,14 @@ async fn read(Call(state, caller): Call, Path(index): Path<String>) -> Result<Js
     let (mut live, until) = (state.store.history().subscribe(), Instant::now() + HISTORY_LAG_MAX);
     loop {
         let order = follow(&state, &caller, OrderTracker::new(index, &events), event.at).await?;
-        let status = state.store.read(|committed| order.status(committed));
+        let parts = state.store.read(|committed| parts_of(committed, &order));
+
         // The history may be a moment behind the state, so wait briefly for more events before reporting an order as lost.
-        if status != OrderStatus::Lost
+        if parts.iter().all(|(_, status)| *status != OrderStatus::Lost)
             || Instant::now() >= until
             || timeout_at(until, live.recv()).await.is_err()
         {
-            let mut found = facts(&state, &caller, |facts| state_of(facts, event, &order, &status)).await?;
+            let mut found = facts(&state, &caller, |facts| state_of(facts, event, &parts)).await?;
             let texts = found.steps.iter_mut().chain(&mut found.trouble).chain([&mut found.order.text]);
             texts.for_each(|text| caller.shorten_names(text));
             return Ok(Json(found));
@@ -177,7 +192,7 @@ mod tests {
         let mut order = OrderTracker::new(index, &own);
         fixture.events.iter().for_each(|event| order.observe(event));
         let facts = Facts { state: &fixture.state, view: &fixture.view, now: NOW };
-        state_of(facts, own[0].clone(), &order, &order.status(&fixture.state))
+        state_of(facts, own[0].clone(), &parts_of(&fixture.state, &order))
     }
 
     fn at_level_3() -> ClusterFixture {
@@ -254,5 +269,36 @@ mod tests {
             first.trouble.unwrap().ends_with("oops") && second.steps[0].contains("web moves from n1 to n2")
         );
         assert_eq!(state(&fixture, LogIndex(2)).stage, OrderStage::Done, "arming needs no time");
+    }
+
+    #[test]
+    fn a_drain_is_done_only_when_every_instance_has_moved() {
+        let mut fixture = crate::fixture::shared();
+        let (reason, shutdown) = ("DIMMs".into(), Millis::secs(60));
+        let order = fixture.apply(
+            59,
+            "admin",
+            Command::Drain { node: name("n1"), reason, shutdown, ends_users: false },
+        );
+
+        for (instance, stage) in [("mail", OrderStage::UnderWay), ("mqtt", OrderStage::Done)] {
+            let stop = fixture.begin_move(60, instance, "n2");
+            let plan = fixture.last_plan().id;
+            let mut status = fixture.all_running("n1");
+            status.retain_holdings(|it| it.instance.as_str() != instance);
+            status.set_releases([stop]);
+            fixture.report(61, "n1", status);
+
+            fixture.apply_step(62, Step::Place { plan, tried: Millis(0) });
+            let (node, epoch) = (name("n2"), fixture.last_plan().epoch);
+            let action = policies::Action::StartService { node, instance: name(instance), epoch };
+            fixture.apply_step(62, Step::Intend { plan, action });
+            fixture.report(63, "n2", fixture.all_running("n2"));
+            fixture.apply_step(63, Step::Finish { plan, seen: "units started".into() });
+
+            let progress = state(&fixture, order);
+            assert_eq!(progress.stage, stage, "{progress:?}");
+            assert!(progress.steps.contains(&format!("{instance} runs on n2")), "{progress:?}");
+        }
     }
 }

@@ -10,7 +10,7 @@ use axum::Json;
 use axum::extract::Path;
 use ha_api::Problem;
 use ha_api::types::{Committed, OrderLine, ReasonRequest};
-use policies::{Command, Request};
+use policies::{Command, InstanceRecord, Order, Phase, Request};
 
 pub(super) fn register(table: &mut RouteTable) {
     table.add(routes!(list), Reader, Own, Leader);
@@ -18,17 +18,22 @@ pub(super) fn register(table: &mut RouteTable) {
 }
 
 fn lines(facts: Facts<'_>) -> Vec<OrderLine> {
-    let line = |(request, order): (Request, &policies::Order)| {
-        let (moved, node) = match &request {
-            Request::Evacuate(name) | Request::Move(name) => (facts.state.instances.get(name), None),
-            Request::Drain(node) => (facts.state.instance_on(node), None),
-            Request::Release(node) if let Some(record) = facts.state.instance_on(node) => {
-                (Some(record), None)
+    let line = |(request, order): (Request, &Order)| {
+        let moved = moved_by(facts, &request, order);
+        let reasons = match &request {
+            Request::Fence(node) | Request::Release(node) if moved.is_empty() => {
+                facts.view.nodes.get(node).map(|it| it.waiting.clone()).unwrap_or_default()
             }
-            Request::Fence(node) | Request::Release(node) => (None, facts.view.nodes.get(node)),
+            _ => moved
+                .iter()
+                .filter_map(|it| facts.view.instances.get(&it.instance.name))
+                .flatten()
+                .cloned()
+                .collect(),
         };
-        let reasons =
-            moved.and_then(|it| facts.view.instances.get(&it.instance.name)).or(node.map(|it| &it.waiting));
+        let mut waiting = facts.format_reasons(&reasons, None);
+        waiting.dedup();
+
         let (kind, name) = request.verb_and_object();
         OrderLine {
             kind: kind.to_owned(),
@@ -37,12 +42,29 @@ fn lines(facts: Facts<'_>) -> Vec<OrderLine> {
             reason: order.reason.clone(),
             at: order.at,
             until: order.until,
-            instance: moved.map(|it| it.instance.name.clone()),
-            restore: moved.and_then(|it| it.evacuate.as_ref()?.restore),
-            waiting: reasons.map(|reasons| facts.format_reasons(reasons, None)).unwrap_or_default(),
+            instance: moved.first().map(|it| it.instance.name.clone()),
+            instances: moved.iter().map(|it| it.instance.name.clone()).collect(),
+            restore: moved.first().and_then(|it| it.evacuate.as_ref()?.restore),
+            waiting,
         }
     };
     facts.state.pending().into_iter().map(line).collect()
+}
+
+/// The instances that a waiting order has yet to move.
+fn moved_by<'a>(facts: Facts<'a>, request: &Request, order: &Order) -> Vec<&'a InstanceRecord> {
+    let is_waiting = |record: &&InstanceRecord| {
+        let plan = facts.state.plan_of_instance(&record.instance.name);
+        let is_ordered = record.evacuate.as_ref().is_some_and(|it| it.order == *order);
+        is_ordered && plan.is_none_or(|it| it.phase == Phase::Reserved)
+    };
+    match request {
+        Request::Evacuate(name) | Request::Move(name) => Vec::from_iter(facts.state.instances.get(name)),
+        Request::Drain(node) | Request::Release(node) => {
+            facts.state.residents(node).filter(is_waiting).collect()
+        }
+        Request::Fence(_) => vec![],
+    }
 }
 
 /// Lists the orders that have not begun, oldest first. A tenant sees those that move its instances.

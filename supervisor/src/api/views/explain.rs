@@ -6,7 +6,7 @@
 use crate::api::views::facts::Facts;
 use ha_api::base::variant::variant_name;
 use ha_api::progress::{self, outcome_text};
-use ha_api::types::{Explanation, ExplanationLine, ExplanationSection};
+use ha_api::types::{Explanation, ExplanationLine, ExplanationSection, listed, state_text};
 use policies::query::problems::{holder_fault, service_advice};
 use policies::{
     Backup, Decision, Evidence, InstanceId, Intent, NodeId, NodeOperation, NodeRecord, Order, Phase, Plan,
@@ -46,22 +46,46 @@ pub fn explain(facts: Facts<'_>, target: &str) -> Result<Explanation, ExplainErr
 fn explain_node(facts: Facts<'_>, name: &NodeId) -> Option<Explanation> {
     let record = facts.state.nodes.get(name)?;
     let takes_part = |plan: &&Plan| plan.decision.from == *name || plan.decision.spare.as_ref() == Some(name);
-    let plan = facts.state.plans.values().rev().find(takes_part);
-    let mut sections = vec![seen(facts, name), judged(record, plan)];
-    sections.extend(plan.into_iter().flat_map(|plan| planned(facts, plan)));
+    let newest = facts.state.plans.values().rev().find(takes_part);
+    // Each instance has its own failover. Those that ran beside the newest one are told too.
+    let is_told = |plan: &&Plan| {
+        newest.is_some_and(|it| it.id == plan.id || (record.is_shared() && !has_ended_by(plan, it.at)))
+    };
+    let plans = Vec::from_iter(facts.state.plans.values().filter(takes_part).filter(is_told));
+
+    let mut sections = vec![seen(facts, name), judged(record, newest, &facts.withheld(record))];
+    sections.extend(plans.iter().flat_map(|plan| planned(facts, plan)));
     for (question, manual) in [("done by hand", true), ("done by the cluster", false)] {
         let operations = record.operations.iter().filter(|it| it.is_manual() == manual);
         let lines: Vec<ExplanationLine> = operations.flat_map(operation_lines).collect();
         sections.extend((!lines.is_empty()).then(|| section(question, lines, "nothing")));
     }
-    let from_view = facts.view.nodes.get(name).map_or(&[][..], |node| &node.waiting);
-    let committed = record.withheld.as_slice();
-    let running =
-        plan.filter(|plan| !plan.phase.is_over()).map_or(&[][..], |plan| plan_waiting(facts, plan.id));
-    let reasons = if from_view.is_empty() { committed } else { from_view };
-    let mut summary = format!("{name} is {}; health: {}", record.state, record.verdict);
-    let health = facts.state.instance_on(name).and_then(|it| facts.state.service_health(it));
-    summary.extend(health.map(|health| format!("; service {health}")));
+
+    let mut reasons = facts.node_waiting(record);
+    for plan in plans.iter().filter(|plan| !plan.phase.is_over()) {
+        reasons.extend_from_slice(plan_waiting(facts, plan.id));
+    }
+    let mut waiting = facts.format_reasons(&reasons, Some(record));
+    waiting.extend(facts.state.residents(name).filter_map(|it| awaited_stop(facts, it)));
+
+    Some(finish(facts, format!("node/{name}"), node_summary(facts, record), waiting, sections))
+}
+
+fn has_ended_by(plan: &Plan, time: Wall) -> bool {
+    plan.entered.iter().any(|(phase, at)| phase.is_over() && *at <= time)
+}
+
+fn node_summary(facts: Facts<'_>, record: &NodeRecord) -> String {
+    let name = &record.node.name;
+    let instances = Vec::from_iter(facts.residents(name));
+    let mut summary =
+        format!("{name} is {}; health: {}", state_text(&record.state, &instances), record.verdict);
+
+    for resident in facts.state.residents(name) {
+        let Some(health) = facts.state.service_health(resident) else { continue };
+        let subject = if instances.len() > 1 { resident.instance.name.as_str() } else { "service" };
+        summary.push_str(&format!("; {subject} {health}"));
+    }
     summary.extend(holder_fault(record).map(|fault| format!("; {fault}")));
     if record.cordoned {
         summary.push_str("; cordoned, so it is not a failover target");
@@ -72,9 +96,7 @@ fn explain_node(facts: Facts<'_>, name: &NodeId) -> Option<Explanation> {
             order.by, order.reason
         ));
     }
-    let mut waiting = facts.format_reasons(&[reasons, running].concat(), Some(record));
-    waiting.extend(facts.state.instance_on(name).and_then(|it| awaited_stop(facts, it)));
-    Some(finish(facts, format!("node/{name}"), summary, waiting, sections))
+    summary
 }
 
 fn explain_instance(facts: Facts<'_>, name: &InstanceId) -> Option<Explanation> {
@@ -84,7 +106,8 @@ fn explain_instance(facts: Facts<'_>, name: &InstanceId) -> Option<Explanation> 
     let health = facts.state.service_health(record);
     let mut sections = Vec::from_iter(health.as_ref().map(|health| service(facts, record, health)));
     sections.push(seen(facts, &record.node));
-    sections.extend(node.map(|it| judged(it, plan)));
+    let withheld = Vec::from_iter(facts.state.withheld(record).cloned());
+    sections.extend(node.map(|it| judged(it, plan, &withheld)));
     sections.extend(plan.into_iter().flat_map(|plan| planned(facts, plan)));
     if let Some(newest) = record.backups.last() {
         sections.push(section("backed up", backed_up(newest), "nothing"));
@@ -98,6 +121,10 @@ fn explain_instance(facts: Facts<'_>, name: &InstanceId) -> Option<Explanation> 
     let verdict_text = node.map_or_else(|| "unknown".to_owned(), |node| node.verdict.to_string());
     let mut summary = format!("{name} is assigned to {}; node health: {verdict_text}", record.node);
     summary.extend(health.map(|health| format!("; service: {}", health.condition)));
+    let neighbours = Vec::from_iter(facts.residents(&record.node).filter(|it| it != name));
+    summary.extend(
+        (!neighbours.is_empty()).then(|| format!("; it shares the node with {}", listed(&neighbours))),
+    );
     if let Some(order) = &record.evacuate {
         let Order { by, reason, .. } = &order.order;
         let what = match &order.destination {
@@ -199,7 +226,7 @@ fn seen(facts: Facts<'_>, name: &NodeId) -> ExplanationSection {
 }
 
 /// Builds the `judged` section. `plan` is the last failover that involved the node.
-fn judged(record: &NodeRecord, plan: Option<&Plan>) -> ExplanationSection {
+fn judged(record: &NodeRecord, plan: Option<&Plan>, withheld: &[Waiting]) -> ExplanationSection {
     let mut lines = vec![];
     if record.judged != Wall(0) {
         lines.push(ExplanationLine::at(record.judged, record.verdict.to_string()));
@@ -219,7 +246,7 @@ fn judged(record: &NodeRecord, plan: Option<&Plan>) -> ExplanationSection {
             None => lines.extend(evidence(record.judged, &record.evidence)),
         }
     }
-    if let Some(detail) = &record.withheld {
+    for detail in withheld {
         lines.push(ExplanationLine::now(format!("no action taken: {detail}")));
     }
     if let Some(order) = &record.fence_order {
@@ -286,6 +313,7 @@ fn decided(plan: &Plan, stops_service: bool) -> Vec<ExplanationLine> {
         stays_stopped: _,
         order: _,
         by_owner: _,
+        is_return: _,
         was_down: _,
         preempts: _,
         fault: _,

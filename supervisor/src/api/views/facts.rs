@@ -44,19 +44,17 @@ impl Facts<'_> {
 
     /// Builds the response to `node list`.
     pub fn nodes(&self) -> Vec<NodeLine> {
-        // Build the map in one pass; calling `instance_on` would scan all instances for each node.
-        let instance_by_node: BTreeMap<&NodeId, &InstanceId> =
-            self.state.instances.iter().map(|(name, record)| (&record.node, name)).collect();
         let line = |(name, record): (&NodeId, &NodeRecord)| NodeLine {
             name: name.clone(),
             state: record.state.clone(),
             state_name: record.state.name().to_owned(),
             verdict: record.verdict.clone(),
             power: self.power_of(name),
-            instance: instance_by_node.get(name).map(|instance| (*instance).clone()),
+            instance: self.residents(name).next(),
+            instances: self.residents(name).collect(),
             cordoned: record.cordoned,
             maintenance: record.maintenance.is_some(),
-            waiting: self.node_waiting(name, record),
+            waiting: self.format_reasons(&self.node_waiting(record), Some(record)),
             judged: record.judged,
             agent: record.node.agent_key.is_some(),
             fencing: record.node.fencing.iter().map(FenceDevice::place).collect(),
@@ -67,13 +65,28 @@ impl Facts<'_> {
         self.state.nodes.iter().map(line).collect()
     }
 
-    /// Returns why the cluster has not acted on a node yet. Uses the committed reason if the view has none, as on a follower.
-    fn node_waiting(&self, name: &NodeId, record: &NodeRecord) -> Vec<String> {
-        let from_view = self.view.nodes.get(name).map_or(&[][..], |node| &node.waiting);
-        self.format_reasons(
-            if from_view.is_empty() { record.withheld.as_slice() } else { from_view },
-            Some(record),
-        )
+    /// The names of the node's instances.
+    pub(crate) fn residents(&self, node: &NodeId) -> impl Iterator<Item = InstanceId> {
+        self.state.residents(node).map(|it| it.instance.name.clone())
+    }
+
+    /// Returns why the cluster has not acted on a node yet. Uses the committed reasons if the view has none, as on a follower.
+    pub(crate) fn node_waiting(&self, record: &NodeRecord) -> Vec<Waiting> {
+        let from_view = self.view.nodes.get(&record.node.name).filter(|it| !it.waiting.is_empty());
+        from_view.map_or_else(|| self.withheld(record), |it| it.waiting.clone())
+    }
+
+    /// The committed reasons for not acting on the node and its instances, each once.
+    pub(crate) fn withheld(&self, record: &NodeRecord) -> Vec<Waiting> {
+        let of_instances = self.state.residents(&record.node.name).filter_map(|it| self.state.withheld(it));
+
+        let mut reasons = Vec::from_iter(record.withheld.clone());
+        for reason in of_instances {
+            if !reasons.contains(reason) {
+                reasons.push(reason.clone());
+            }
+        }
+        reasons
     }
 
     /// Formats wait reasons. A timed wait shows its end time, because `--watch` and `--wait` would print every tick of a countdown.
@@ -96,7 +109,9 @@ impl Facts<'_> {
             fence_warning: self.view.leads.and_then(|_| policies::fence_warning(self.state, self.view, name)),
             record,
             view: self.view.nodes.get(name).cloned().unwrap_or_default(),
-            instance: self.state.instance_on(name).map(|record| record.instance.name.clone()),
+            instance: self.residents(name).next(),
+            instances: self.residents(name).collect(),
+            arrivals: self.state.arrivals(name).filter_map(|plan| plan.decision.instance.clone()).collect(),
             policy: self.state.policy_of_node(name).map(|(name, _)| name.clone()),
             checks: self.checks_matching(|check| match check {
                 Check::Port(port) => node.ports.contains(port),
@@ -164,11 +179,18 @@ impl Facts<'_> {
             parts: self.parts(record),
             because: self.state.selection(name).map(|selection| selection.reason),
             can_release: self.state.can_release(record),
+            neighbours: self.residents(&record.node).filter(|it| it != name).collect(),
+            return_after: self.return_after(record),
             escalations: escalations(self.state, self.view, record),
             failovers: its.map(|plan| self.failover_line(plan)).collect(),
             checks: self.checks_matching(|check| check.belongs_to(&record.instance)),
             now: self.now,
         })
+    }
+
+    fn return_after(&self, record: &InstanceRecord) -> Option<Millis> {
+        record.instance.home.as_ref()?;
+        self.state.policies.get(&record.policy)?.policy.services.return_after
     }
 
     fn checks_matching(&self, concerns: impl Fn(&Check) -> bool) -> Vec<CheckResult> {
@@ -189,6 +211,7 @@ impl Facts<'_> {
             spare: plan.decision.spare.clone(),
             cause: plan.decision.cause.clone(),
             by_owner: plan.decision.by_owner,
+            is_return: plan.decision.is_return,
             lost: plan.decision.fault.as_ref().map(|it| it.dependency.clone()),
             phase: plan.phase,
             entered: plan.entered.last().map_or(plan.at, |(_, at)| *at),

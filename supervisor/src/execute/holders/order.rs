@@ -28,7 +28,7 @@ pub(super) fn tagged_order(
         digest(&without_list),
         revision.unwrap_or_default()
     );
-    if !matches!(without_list, HolderOrder::Release { .. }) {
+    if !state.gets_spare_list(node) {
         return (without_list, first_half);
     }
     if let Some(known) = known.filter(|known| known.starts_with(&first_half)) {
@@ -47,7 +47,7 @@ pub(super) fn rest_digest(
     tag: &str,
 ) -> Option<RestDigest> {
     // While the records are unverified, all holders wait, and for a person.
-    if matches!(order, HolderOrder::Wait { .. }) && state.unverified().is_none() {
+    if order.has_wait() && state.unverified().is_none() {
         return None;
     }
 
@@ -122,5 +122,47 @@ mod tests {
 
         add_service(&mut state, "web");
         assert_ne!(tagged_order(&state, &node, &report, Some(&known)).1, known);
+    }
+
+    #[test]
+    fn a_busy_node_s_order_fits_into_an_answer_and_its_tag_follows_the_list_of_services() {
+        let (mut fixture, node) = (crate::fixture::shared(), "n1".parse::<NodeId>().unwrap());
+        let tagged = |fixture: &crate::fixture::ClusterFixture| {
+            let status = fixture.all_running("n1");
+            let (boot, machine, seen) = (BootId(1), Default::default(), fixture.state.applied);
+            tagged_order(
+                &fixture.state,
+                &node,
+                &HolderReport { boot, machine, sequence: 1, seen, status },
+                None,
+            )
+        };
+        let add = |fixture: &mut crate::fixture::ClusterFixture,
+                   node: &str,
+                   numbers: std::ops::Range<u32>| {
+            let service = |number| {
+                let units = Vec::from_iter(
+                    (0..policies::LIST_MAX).map(|it| format!("service-{number}-part-{it}.service")),
+                );
+                toml::from_str(&format!("name = 's{number}'\nnode = '{node}'\nunits = {units:?}")).unwrap()
+            };
+            let mut node = (*fixture.state.nodes[&node.parse::<NodeId>().unwrap()].node).clone();
+            node.instances_max = Some(policies::INSTANCES_ON_NODE_MAX);
+            let documents = policies::Documents {
+                nodes: vec![node],
+                instances: numbers.map(service).collect(),
+                ..Default::default()
+            };
+            fixture.apply(9, "admin", Command::ApplyInventory(Box::new(documents)));
+        };
+
+        add(&mut fixture, "n1", 0..13);
+        let (_, known) = tagged(&fixture);
+        add(&mut fixture, "n2", 13..28);
+        let (order, tag) = tagged(&fixture);
+
+        assert_eq!((order.duties().count(), order.prepare().len()), (15, 16));
+        assert_ne!(tag, known);
+        assert!(serde_json::to_vec(&order).unwrap().len() < agent_protocol::sealed::HOLDER.bytes_max / 8);
     }
 }

@@ -10,8 +10,8 @@ use super::order::{rest_digest, tagged_order};
 use crate::detect::ingest::{AddressedReply, ReceivedHello};
 use indexmap::IndexMap;
 use policies::{
-    ClusterState, HELLO_EVERY, HeardHolder, Hello, HelloEvidence, HelloReplyKind, HolderOrder, HolderReport,
-    LevelRule, Millis, Mono, NodeId, NodeRecord, RestDigest, StateChange,
+    ClusterState, HELLO_EVERY, HeardHolder, Hello, HelloEvidence, HelloReplyKind, HolderReport, LevelRule,
+    Millis, Mono, NodeId, NodeRecord, RestDigest, StateChange,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -383,8 +383,10 @@ impl Step<'_> {
         }
 
         // A watch list names other nodes' instances. An entry names this node when a use elsewhere begins, but not when it ends.
-        let is_independent = matches!(&order, HolderOrder::Hold(it) if it.used_elsewhere.is_empty())
-            && self.state.holder_watch_revision(node).is_none();
+        // A shared node is also a spare, and a spare's order follows the instances of other nodes.
+        let only_holds = order.assignments().any(|it| it.used_elsewhere.is_empty());
+        let is_shared = self.state.nodes.get(node).is_some_and(NodeRecord::is_shared);
+        let is_independent = only_holds && !is_shared && self.state.holder_watch_revision(node).is_none();
         Some(if is_independent {
             Match::UntilGeneralChange(self.changes.general)
         } else {

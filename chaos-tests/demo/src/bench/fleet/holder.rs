@@ -149,7 +149,7 @@ impl FleetHolder {
             self.rounds.note_change();
         }
 
-        if let Some(holding) = self.node.status().and_then(|it| it.holding.as_ref())
+        if let Some(holding) = self.node.status().and_then(|it| it.holdings().next())
             && self.has_started()
             && !had_started
         {
@@ -167,7 +167,7 @@ impl FleetHolder {
     }
 
     fn has_started(&self) -> bool {
-        self.node.status().and_then(|it| it.holding.as_ref()?.reached) >= Some(Milestone::UnitsStarted)
+        self.node.status().and_then(|it| it.holdings().next()?.reached) >= Some(Milestone::UnitsStarted)
     }
 
     fn finish(&mut self, sent: &SentPoll<SocketAddr>, response: Option<HolderResponse>, now: Millis) {

@@ -154,6 +154,7 @@ impl RunBuilder {
             stays_stopped: false,
             order: None,
             by_owner: false,
+            is_return: false,
             was_down: false,
             preempts: vec![],
             fault: None,

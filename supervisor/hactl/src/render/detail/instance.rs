@@ -5,9 +5,9 @@ use super::view::{DetailView, LABEL_WIDTH, pairs};
 use crate::render::layout::one_line;
 use crate::render::list::failovers;
 use crate::render::{Screen, Tone, checked, user_name};
-use ha_api::types::{InstanceDetail, PartLine};
+use ha_api::types::{InstanceDetail, PartLine, listed};
 use policies::{
-    Backup, Escalation, Order, PartCondition, Pause, ServiceCondition, ServiceHealth, ServicePart,
+    Actor, Backup, Escalation, Order, PartCondition, Pause, ServiceCondition, ServiceHealth, ServicePart,
 };
 
 pub(crate) fn instance(detail: &InstanceDetail, screen: &Screen) -> String {
@@ -16,6 +16,8 @@ pub(crate) fn instance(detail: &InstanceDetail, screen: &Screen) -> String {
     let mut view = DetailView::new();
     view.line("Instance", screen.tint(Tone::Strong, &config.name.to_string()));
     view.line("Node", record.node.to_string());
+    view.lines("Shared with", (!detail.neighbours.is_empty()).then(|| listed(&detail.neighbours)));
+    view.lines("Home", home(detail, screen));
     view.line(
         if detail.line.service.is_some() { "Node health" } else { "Health" },
         detail.line.verdict.to_string(),
@@ -57,6 +59,7 @@ pub(crate) fn instance(detail: &InstanceDetail, screen: &Screen) -> String {
     view.lines("Member", config.member.iter().map(|member| member.0.to_string()));
     view.lines("Checked", detail.checks.iter().map(|it| checked(it, screen)));
     view.lines("Needs", pairs(&config.needs));
+    view.lines("Apart from", config.apart_from.iter().map(ToString::to_string));
     view.lines("Requires", config.requires.lines());
     if let Some(order) = &record.evacuate {
         let Order { by, reason, at, .. } = &order.order;
@@ -78,6 +81,34 @@ pub(crate) fn instance(detail: &InstanceDetail, screen: &Screen) -> String {
         view.lines("Failovers", [failovers(&detail.failovers, &screen.inset(LABEL_WIDTH))]);
     }
     screen.fit(&view.text)
+}
+
+/// The instance's home, and how it gets back there if it is away.
+fn home(detail: &InstanceDetail, screen: &Screen) -> Vec<String> {
+    let record = &detail.record;
+    let Some(home) = &record.instance.home else { return vec![] };
+    if record.node == *home {
+        return vec![home.to_string()];
+    }
+
+    let by_order =
+        format!("to return it: hactl instance move {} --to {home} --reason TEXT", record.instance.name);
+    match (detail.return_after, record.stays_away.as_deref()) {
+        (None, _) => vec![format!("{home}; it does not return by itself"), by_order],
+        // The line `Waiting` says when.
+        (Some(_), None) => vec![format!("{home}; it returns by itself")],
+        (Some(_), Some(Order { by: Actor::Cluster, at, .. })) => {
+            vec![
+                format!("{home}; the return that was ordered at {} is not repeated", screen.at(*at)),
+                by_order,
+            ]
+        }
+        (Some(_), Some(Order { by, reason, at, .. })) => vec![
+            format!("{home}; its return is {}", screen.tint(Tone::Warning, "suspended")),
+            format!("moved by {}: {reason}, {}", user_name(by), screen.at(*at)),
+            by_order,
+        ],
+    }
 }
 
 fn service(health: &ServiceHealth, screen: &Screen) -> Vec<String> {

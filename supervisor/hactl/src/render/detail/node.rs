@@ -5,8 +5,8 @@ use crate::render::layout::one_line;
 use crate::render::{Screen, Tone, checked, fence, or_dash, user_name};
 use ha_api::base::time;
 use ha_api::progress::outcome_text;
-use ha_api::types::{NodeDetail, NodePower};
-use policies::{BootDevice, FenceDevice, NodeOperation, NodeRecord, Order, Power};
+use ha_api::types::{NodeDetail, NodePower, listed, state_text};
+use policies::{BootDevice, FenceDevice, Holding, NodeOperation, NodeRecord, Order, Power};
 
 /// Maximum number of node operations of each kind in `hactl node show`, newest first. `-o json` has all stored ones.
 const OPERATIONS_SHOWN_MAX: usize = 5;
@@ -16,10 +16,13 @@ pub(crate) fn node(detail: &NodeDetail, screen: &Screen) -> String {
     let config = &record.node;
     let mut view = DetailView::new();
     view.line("Node", screen.tint(Tone::Strong, &config.name.to_string()));
-    view.line("State", record.state.to_string() + if record.cordoned { ", cordoned" } else { "" });
+    view.line(
+        "State",
+        state_text(&record.state, detail.residents()) + if record.cordoned { ", cordoned" } else { "" },
+    );
     view.line("Health", record.verdict.to_string());
     hardware(&mut view, detail, screen);
-    view.line("Instance", or_dash(detail.instance.as_ref().map(ToString::to_string)));
+    instances(&mut view, detail);
     view.line("Policy", or_dash(detail.policy.as_ref().map(ToString::to_string)));
     if let Some(order) = &record.maintenance {
         view.line("Maintenance", format!("{}: {}, {}", order.by, order.reason, screen.at(order.at)));
@@ -105,6 +108,20 @@ pub(crate) fn node(detail: &NodeDetail, screen: &Screen) -> String {
     screen.fit(&view.text)
 }
 
+fn instances(view: &mut DetailView, detail: &NodeDetail) {
+    let (record, residents) = (&detail.record, detail.residents());
+    if !record.is_shared() {
+        return view.line("Instance", or_dash(Some(listed(residents))));
+    }
+
+    view.line("Instances", or_dash(Some(listed(residents))));
+    view.lines("Arriving", detail.arrivals.iter().map(ToString::to_string));
+
+    let (taken, room) = (residents.len() + detail.arrivals.len(), record.room());
+    let remark = if room > 1 { "" } else { "; it needs a holder of 0.5 or later for more" };
+    view.line("Room", format!("{taken} of {room} taken{remark}"));
+}
+
 /// The record has a fault. That there is none, only the leader's last check shows.
 fn hardware(view: &mut DetailView, detail: &NodeDetail, screen: &Screen) {
     let Some(fault) = &detail.record.hardware_fault else {
@@ -146,10 +163,9 @@ fn holder(view: &mut DetailView, record: &NodeRecord, screen: &Screen) {
     view.lines("Member", record.node.member.map(|member| member.0.to_string()));
     view.lines("Links", record.node.links.iter().map(|(link, interface)| format!("{link}={interface}")));
     let Some(holder) = &record.holder else { return };
-    let has = record.holding().map_or_else(
-        || "runs no service".to_owned(),
-        |it| format!("runs {} in epoch {}; service {}", it.instance, it.epoch.0, it.state),
-    );
+    let runs = |it: &Holding| format!("runs {} in epoch {}; service {}", it.instance, it.epoch.0, it.state);
+    let holdings = Vec::from_iter(record.holdings().map(runs));
+    let has = if holdings.is_empty() { "runs no service".to_owned() } else { holdings.join("\n") };
     let silent = || {
         screen.tint(
             Tone::Bad,

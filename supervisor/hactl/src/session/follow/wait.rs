@@ -107,12 +107,27 @@ impl Session {
         kind: OrderKind,
         name: &str,
     ) -> CliResult {
+        self.wait_for_parts(limit, order, kind, &[name]).await
+    }
+
+    /// Follows an order that has a part for each of `names`, until all parts have ended.
+    pub(crate) async fn wait_for_parts(
+        &self,
+        limit: Option<Duration>,
+        order: LogIndex,
+        kind: OrderKind,
+        names: &[&str],
+    ) -> CliResult {
         if limit.is_none() && matches!(kind, OrderKind::Move | OrderKind::Fence) {
             self.report_if_waiting(order).await?;
         }
         let poll = async || match self.order_state(order).await {
             Err(error) if is_refused_as(&error, ErrorCode::NotThere) => {
-                self.progress_by_state(order, kind, name).await
+                let mut parts = vec![];
+                for name in names {
+                    parts.push(self.progress_by_state(order, kind, name).await?);
+                }
+                Ok(OrderProgress::of_all(parts))
             }
             state => state.map(OrderProgress::from),
         };

@@ -17,7 +17,7 @@ use ha_api::types::{
 };
 use policies::{Instance, InstanceId, NodeId, NodeState, Pause, Verdict, Wall};
 use reqwest::Method;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 const ORDER_LABEL: &str = "start-order";
@@ -35,7 +35,7 @@ enum StartAction {
     PowerOn,
     /// The instance was stopped on purpose.
     Start,
-    /// An earlier run has already powered the node on.
+    /// The node is powered on for a neighbour, or by an earlier run.
     Wait,
 }
 
@@ -47,6 +47,17 @@ fn rank(instance: &Instance) -> Result<i64, CliError> {
             instance.name
         ))
     })
+}
+
+/// A shared node is powered on for the first of its instances. The others start with it, whatever their group.
+fn power_each_node_once(groups: &mut BTreeMap<i64, Vec<PendingStart>>) {
+    let mut powered = BTreeSet::new();
+    for pending in groups.values_mut().flatten() {
+        let is_first = powered.insert(pending.node.clone());
+        if !is_first && pending.needs == StartAction::PowerOn {
+            pending.needs = StartAction::Wait;
+        }
+    }
 }
 
 #[derive(Debug, Args)]
@@ -92,6 +103,8 @@ impl Session {
             }
             groups.retain(|_, group| !group.is_empty());
         }
+        power_each_node_once(&mut groups);
+
         let is_complete = skipped.is_empty();
         ProgressLog::default().print(skipped)?;
         for (rank, group) in &groups {
@@ -244,5 +257,26 @@ impl Session {
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixture::name;
+
+    #[test]
+    fn a_shared_node_is_powered_on_once() {
+        let off = |instance, node| PendingStart {
+            instance: name(instance),
+            node: name(node),
+            needs: StartAction::PowerOn,
+        };
+        let mut groups =
+            BTreeMap::from([(0, vec![off("db", "n1")]), (1, vec![off("mail", "n1"), off("web", "n2")])]);
+        power_each_node_once(&mut groups);
+
+        let needs = Vec::from_iter(groups.values().flatten().map(|it| it.needs));
+        assert_eq!(needs, [StartAction::PowerOn, StartAction::Wait, StartAction::PowerOn]);
     }
 }

@@ -62,7 +62,7 @@ pub(crate) enum InstanceVerb {
     Restart(InstanceRestart),
     /// Stop an instance cleanly and start it on a spare.
     ///
-    /// If the instance has addresses, mounts or units, it is stopped and its node becomes a spare. The node is powered off if a unit fails
+    /// If the instance has addresses, mounts or units, it is stopped and its node stays on. The node is powered off if a unit fails
     /// to stop, or if it has not freed everything after `takeover.shutdown_deadline`. While that is known in advance, the move waits.
     /// For any other instance, the node is shut down and fenced, which you must confirm.
     #[command(
@@ -71,7 +71,7 @@ pub(crate) enum InstanceVerb {
     Move(InstanceMove),
     /// Fence an instance's node, even if healthy, and move the instance to a spare.
     ///
-    /// This cuts the power. If the node still works, use `instance restart` or `instance move`.
+    /// This cuts the power, once the node's other instances have moved away cleanly. If the node still works, use `instance restart` or `instance move`.
     #[command(
         after_help = "Example:\n  hactl instance evacuate web --reason 'fan failing in node-3'\n  hactl instance evacuate web --reason drill --yes web --wait=5m || page-somebody"
     )]
@@ -238,7 +238,7 @@ impl Session {
                 self.show_or_watch(watch, &path, screen).await
             }
             InstanceVerb::Evacuate { name, reason, yes, wait } => {
-                self.confirm_node_of(&name, yes, "Its node will be fenced first").await?;
+                self.confirm_node_of(&name, yes, &self.evacuation_warning(&name).await?).await?;
                 let path = format!("/v1/instances/{}/evacuate", segment(&name));
                 let order = self.commit(&path, &ReasonRequest { reason }).await?;
                 self.wait_for_order(wait.wait, order, OrderKind::Move, &name).await

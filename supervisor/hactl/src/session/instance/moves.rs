@@ -5,7 +5,7 @@ use crate::session::follow::wait::{OrderKind, is_refused_as};
 use crate::session::{CliError, CliResult, Session, segment};
 use clap::Args;
 use ha_api::ErrorCode;
-use ha_api::types::{Committed, InstanceDetail, MoveRequest, NodeDetail};
+use ha_api::types::{Committed, InstanceDetail, MoveRequest, NodeDetail, listed};
 use policies::InstanceKind;
 use serde::de::DeserializeOwned;
 
@@ -47,13 +47,26 @@ impl Session {
 
     pub(crate) async fn drain_warning(&self, node: &str) -> Result<&'static str, CliError> {
         let node: Option<NodeDetail> = self.find(&format!("/v1/nodes/{}", segment(node))).await?;
-        let instance = match node.and_then(|node| node.instance) {
-            Some(name) => self.find_instance(name.as_str()).await?,
-            None => None,
-        };
-        Ok(match instance.is_some_and(|it| it.can_release) {
-            true => "Its service will be stopped, and started on a spare",
-            false => "It will be shut down, then fenced",
+        let residents = node.as_ref().map_or(&[][..], NodeDetail::residents);
+
+        let mut stays_on = !residents.is_empty();
+        for name in residents {
+            stays_on &= self.find_instance(name.as_str()).await?.is_some_and(|it| it.can_release);
+        }
+        Ok(match (stays_on, residents) {
+            (true, [_]) => "Its service will be stopped, and started on a spare",
+            (true, _) => "Its services will be stopped, and started on spares",
+            (false, _) => "It will be shut down, then fenced",
+        })
+    }
+
+    pub(crate) async fn evacuation_warning(&self, instance: &str) -> Result<String, CliError> {
+        let neighbours = self.find_instance(instance).await?.map(|it| it.neighbours).unwrap_or_default();
+        Ok(match neighbours.as_slice() {
+            [] => "Its node will be fenced first".to_owned(),
+            others => {
+                format!("First {} will be moved away cleanly, then its node will be fenced", listed(others))
+            }
         })
     }
 

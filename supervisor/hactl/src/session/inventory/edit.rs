@@ -13,8 +13,8 @@ use std::collections::BTreeSet;
 const FREE_TABLES: [&str; 6] = ["labels", "domains", "parameters", "secrets", "links", "needs"];
 const TABLE_LISTS: [&str; 10] =
     ["fencing", "devices", "ports", "disks", "nics", "gpus", "volumes", "networks", "mounts", "addresses"];
-const TEXT_LISTS: [&str; 4] = ["boot_macs", "storage_addresses", "traits", "units"];
-const NUMBERS: [&str; 6] = ["cipher_suite", "cpus", "count", "member", "vlan", "partition"];
+const TEXT_LISTS: [&str; 5] = ["boot_macs", "storage_addresses", "traits", "units", "apart_from"];
+const NUMBERS: [&str; 7] = ["cipher_suite", "cpus", "count", "member", "vlan", "partition", "instances_max"];
 const BOOLEANS: [&str; 5] = ["console", "ignore_chassis", "bmc_watchdog", "fence", "accept_softdog"];
 /// Maximum number of parts in a dotted key. The longest key is `fencing.1.devices.1.secrets.NAME`.
 const STEPS_MAX: usize = 6;
@@ -203,7 +203,7 @@ fn parse_value(steps: &[&str], text: &str) -> Result<Value, String> {
         ["volumes"] => json!(parts::volumes(text)?),
         ["mounts"] => json!(parts::mounts(text)?),
         ["addresses"] => json!(parts::addresses(text)?),
-        ["units"] => parts::split_list(text).collect(),
+        ["units" | "apart_from"] => parts::split_list(text).collect(),
         ["check"] | ["checks", _] => json!(check::parse(text)?),
         ["check", key] | ["checks", _, key] => check::parse_value(key, text)?,
         ["checks"] => return Err("name the unit, as in checks.nginx.service=tcp:80".to_owned()),

@@ -18,6 +18,12 @@ pub(crate) struct InstanceAdd {
     /// The node on which the instance initially runs.
     #[arg(long)]
     pub(crate) node: policies::NodeId,
+    /// The node that it prefers. It returns there by itself if its policy sets services.return_after.
+    #[arg(long, value_name = "NODE")]
+    pub(crate) home: Option<policies::NodeId>,
+    /// An instance with which it never shares a node; may be repeated.
+    #[arg(long, value_name = "INSTANCE")]
+    pub(crate) apart_from: Vec<String>,
     /// A volume; may be repeated. One without a mount is linked at /run/ha/volumes/VOLUME, for the units to use.
     #[arg(long, value_name = "PROVIDER/VOLUME")]
     pub(crate) volume: Vec<String>,
@@ -57,8 +63,8 @@ pub(crate) struct InstanceAdd {
 pub(crate) struct InstanceSet {
     /// Instance name.
     pub(crate) name: String,
-    /// KEY=VALUE sets a key of the instance's document, KEY- removes it. List indexes start at 1. `volumes`, `mounts`, `addresses`, `units`
-    /// and `check` also accept the syntax of `instance add`, with commas between items. `checks.UNIT` is the check of one unit.
+    /// KEY=VALUE sets a key of the instance's document, KEY- removes it. List indexes start at 1. `volumes`, `mounts`, `addresses`, `units`,
+    /// `apart_from` and `check` also accept the syntax of `instance add`, with commas between items. `checks.UNIT` is the check of one unit.
     /// `addresses_after` is the unit after which the addresses are added.
     #[arg(required = true, value_name = "KEY=VALUE")]
     pub(crate) changes: Vec<String>,
@@ -98,7 +104,7 @@ impl Session {
 
 fn build_instance(add: &InstanceAdd) -> Result<Instance, CliError> {
     let labels = pairs("--label", &add.label)?;
-    let bare = json!({ "name": add.name, "node": add.node, "policy": add.policy, "labels": labels });
+    let bare = json!({ "name": add.name, "node": add.node, "home": add.home, "policy": add.policy, "labels": labels });
     let bare: Instance = encode::from_json_value(&bare)
         .map_err(|error| usage(formats::explain_parse_error(&error.to_string())))?;
     let values = [
@@ -106,6 +112,7 @@ fn build_instance(add: &InstanceAdd) -> Result<Instance, CliError> {
         ("mounts", &add.mount),
         ("addresses", &add.address),
         ("units", &add.unit),
+        ("apart_from", &add.apart_from),
         ("addresses_after", add.addresses_after.as_slice()),
     ];
     let given = values.into_iter().filter(|(_, texts)| !texts.is_empty());

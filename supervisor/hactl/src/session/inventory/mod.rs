@@ -1,5 +1,5 @@
-//! The commands that read and change the inventory: `apply`, `export`, `import`, `node set`, `instance add`, `instance set`, and those
-//! for a provider's volumes.
+//! The commands that read and change the inventory: `apply`, `export`, `import`, `node set`, `node share`, `instance add`, `instance set`,
+//! and those for a provider's volumes.
 
 mod check;
 mod edit;
@@ -28,7 +28,7 @@ use ha_api::types::{
     AmendRequest, ApplyRequest, ApplyResponse, DryRunResponse, ObjectChange, SLOW_REQUEST_MAX,
 };
 use policies::util::text::printable;
-use policies::{Documents, NodeId, first_of};
+use policies::{Documents, INSTANCES_ON_NODE_MAX, Node, NodeId, first_of};
 use reqwest::Method;
 use std::io::{BufRead, IsTerminal, Read};
 use std::path::{Path, PathBuf};
@@ -112,6 +112,19 @@ pub(crate) struct NodeSet {
     pub(crate) writing: WriteOptions,
 }
 
+#[derive(Debug, Args)]
+pub(crate) struct NodeShare {
+    /// Node names.
+    #[arg(required = true, value_name = "NODE")]
+    pub(crate) names: Vec<NodeId>,
+    /// How many services each may run; 1 ends the sharing.
+    #[arg(long, value_name = "N", default_value_t = INSTANCES_ON_NODE_MAX)]
+    #[arg(value_parser = clap::value_parser!(u32).range(1..=i64::from(INSTANCES_ON_NODE_MAX)))]
+    pub(crate) max: u32,
+    #[command(flatten)]
+    pub(crate) writing: WriteOptions,
+}
+
 impl Session {
     pub(crate) async fn apply(&self, file: &Path, writing: WriteOptions) -> CliResult {
         let documents = formats::InputText::read(file).and_then(|text| text.documents());
@@ -138,6 +151,16 @@ impl Session {
         let nodes =
             nodes.collect::<Result<Vec<_>, _>>().map_err(|reason| usage(format!("node/{name}: {reason}")))?;
         print_stderr(&probe::warning(&nodes))?;
+        self.amend(AmendRequest { before, documents: Documents { nodes, ..Documents::default() } }, writing)
+            .await
+    }
+
+    pub(crate) async fn share_nodes(&self, NodeShare { names, max, writing }: NodeShare) -> CliResult {
+        let only = Vec::from_iter(names.iter().map(|name| format!("node/{name}")));
+        let before = self.exported(&only.join(","), true).await?;
+
+        let instances_max = (max > 1).then_some(max);
+        let nodes = before.nodes.iter().map(|node| Node { instances_max, ..node.clone() }).collect();
         self.amend(AmendRequest { before, documents: Documents { nodes, ..Documents::default() } }, writing)
             .await
     }

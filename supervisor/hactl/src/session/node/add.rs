@@ -255,6 +255,7 @@ fn node(add: &NewNode, fencing: Vec<FenceDevice>) -> Result<Node, CliError> {
         agent_key: None,
         links: BTreeMap::new(),
         member: add.member.map(policies::MemberId),
+        instances_max: None,
         capabilities: policies::Capabilities::default(),
         storage_addresses: [].into(),
     };

@@ -13,7 +13,7 @@ use crate::CliError;
 use crate::args::{Force, Wait, Watch, Yes, until};
 use crate::render::{self, Screen};
 use crate::session::follow::wait::OrderKind;
-use crate::session::inventory::{NodeSet, print_warnings};
+use crate::session::inventory::{NodeSet, NodeShare, print_warnings};
 use crate::session::node::add::NodeAdd;
 use crate::session::node::console::NodeConsole;
 use crate::session::node::power::{PowerOrder, PowerVerb};
@@ -21,7 +21,7 @@ use crate::session::{CliResult, Exit, Session, segment};
 use clap::{Args, Subcommand, ValueEnum};
 use ha_api::types::{
     Committed, DrainRequest, NodeDetail, NodeLine, OfferDiskRequest, ReasonRequest, RenameRequest,
-    ToggleRequest,
+    ToggleRequest, listed,
 };
 use policies::NodeState;
 use reqwest::Method;
@@ -59,7 +59,12 @@ pub(crate) enum NodeVerb {
     },
     /// Change or remove individual keys of a node.
     Set(NodeSet),
-    /// Rename a node; its instance keeps running.
+    /// Let nodes run several services at a time.
+    ///
+    /// Such a node is a spare for other nodes' services while it runs its own. Name every node that a service may fail over to.
+    #[command(after_help = "Example:\n  hactl node share node-1 node-2\n  hactl node share node-3 --max 4")]
+    Share(NodeShare),
+    /// Rename a node; its instances keep running.
     ///
     /// Its agent needs no change. Change the name in your inventory files too.
     #[command(after_help = "Example:\n  hactl node rename node-3 db-1")]
@@ -146,9 +151,9 @@ pub(crate) enum NodeVerb {
         after_help = "Example:\n  hactl node delete node-3 --reason 'sent back, RMA-4711'\n  hactl node delete node-3 --reason scrapped --yes node-3"
     )]
     Delete(NodeDelete),
-    /// Cordon a node and move its instance cleanly to a spare.
+    /// Cordon a node and move its instances cleanly to spares.
     ///
-    /// If the instance has addresses, mounts or units, it is stopped and the node stays on. Otherwise the node is asked to shut down, and is
+    /// If an instance has addresses, mounts or units, it is stopped and the node stays on. Otherwise the node is asked to shut down, and is
     /// then fenced. The command says which instances have no spare until `node uncordon`.
     #[command(
         after_help = "Example:\n  hactl node drain node-3 --reason 'new DIMMs' --wait\n  hactl node drain node-3 --reason 'new DIMMs' --shutdown 10m --yes node-3"
@@ -174,8 +179,8 @@ pub(crate) enum NodeVerb {
     },
     /// End a node's quarantine.
     ///
-    /// It becomes a spare. An OpenStack node is cleaned first, which erases its disks. A node whose instance has not left it gets that
-    /// instance back instead: it is powered off, and then starts the instance, unless that is stopped.
+    /// It becomes a spare. An OpenStack node is cleaned first, which erases its disks. A node gets back the instances that have not left
+    /// it instead: it is powered off, and then starts those that are not stopped.
     #[command(
         after_help = "Example:\n  hactl node release node-3 --reason 'disk replaced, memory tested' --wait"
     )]
@@ -187,7 +192,7 @@ pub(crate) enum NodeVerb {
     Power(PowerVerb),
     /// Crash a node's kernel with an NMI to get a dump.
     ///
-    /// The kernel must be set up to write one. The node's instance fails over.
+    /// The kernel must be set up to write one. The node's instances fail over.
     #[command(
         after_help = "Example:\n  hactl node nmi node-3 --reason 'hangs, we want the dump' --wait\n  hactl node nmi node-3 --reason 'hangs' --yes node-3"
     )]
@@ -283,9 +288,9 @@ impl Session {
                 self.print(&committed, render::committed)?;
                 print_warnings(&committed.warnings)?;
                 match node.record.state {
-                    NodeState::Active { instance } => {
-                        self.wait_for_order(wait.wait, committed.index, OrderKind::Move, instance.as_str())
-                            .await
+                    NodeState::Active { .. } => {
+                        let instances = Vec::from_iter(node.residents().iter().map(|it| it.as_str()));
+                        self.wait_for_parts(wait.wait, committed.index, OrderKind::Move, &instances).await
                     }
                     // The node runs no instance that could move.
                     NodeState::Spare
@@ -298,6 +303,7 @@ impl Session {
             NodeVerb::Add(add) => self.add_node(*add).await,
             NodeVerb::JoinCode { name, ttl } => self.join_code(&name, ttl).await,
             NodeVerb::Set(set) => self.set_node(set).await,
+            NodeVerb::Share(share) => self.share_nodes(share).await,
             NodeVerb::Rename { name, to, reason } => {
                 self.order_with_upgrade_hint(&path(&name, "rename"), &RenameRequest { to, reason }).await
             }
@@ -315,6 +321,7 @@ impl Session {
                 self.wait_for_order(wait.wait, order, OrderKind::Power, &name).await
             }
             NodeVerb::Nmi(PowerOrder { name, reason, yes, wait }) => {
+                self.warn_if_shared(&name).await?;
                 let warning = "Its kernel will crash, and its instance will fail over";
                 self.confirm_node(&name, yes, warning).await?;
                 let order = self.commit(&path(&name, "nmi"), &ReasonRequest { reason }).await?;
@@ -331,7 +338,14 @@ impl Session {
 
     pub(crate) async fn warn_before_fence(&self, name: &str) -> Result<(), CliError> {
         let node: Option<NodeDetail> = self.find(&format!("/v1/nodes/{}", segment(name))).await?;
-        print_warnings(node.and_then(|it| it.fence_warning).as_slice())
+        let Some(node) = node else { return Ok(()) };
+        print_warnings(&Vec::from_iter(shared_warning(&node).into_iter().chain(node.fence_warning)))
+    }
+
+    /// Lists the instances that an order for a whole node hits, if there are several.
+    pub(crate) async fn warn_if_shared(&self, name: &str) -> Result<(), CliError> {
+        let node: Option<NodeDetail> = self.find(&format!("/v1/nodes/{}", segment(name))).await?;
+        print_warnings(node.as_ref().and_then(shared_warning).as_slice())
     }
 
     pub(crate) async fn release(&self, NodeRelease { name, reason, wait }: NodeRelease) -> CliResult {
@@ -348,6 +362,12 @@ impl Session {
             self.order_gated(Method::DELETE, &path, &ReasonRequest { reason }, force.force).await?;
         self.print(&committed, render::committed)
     }
+}
+
+fn shared_warning(node: &NodeDetail) -> Option<String> {
+    let hit = [node.residents(), &node.arrivals].concat();
+    (hit.len() > 1)
+        .then(|| format!("this interrupts every instance on {}: {}", node.record.node.name, listed(&hit)))
 }
 
 /// What each verb prints with `-o json`.
@@ -380,6 +400,7 @@ pub(crate) const OUTPUTS: crate::args::schema::Outputs = {
         ("node release", Api("post", "/v1/nodes/{name}/release")),
         ("node rename", Api("post", "/v1/nodes/{name}/rename")),
         ("node set", DESCRIBED),
+        ("node share", DESCRIBED),
         ("node show", Api("get", "/v1/nodes/{name}")),
         ("node uncordon", Api("post", "/v1/nodes/{name}/cordon")),
     ]

@@ -81,6 +81,7 @@ impl Session {
                 (name, PowerRequest { on: true, reason }, wait)
             }
             PowerVerb::Shutdown(PowerOrder { name, reason, yes, wait }) => {
+                self.warn_if_shared(&name).await?;
                 self.confirm_node(&name, yes, "Its operating system will shut down").await?;
                 let order = self
                     .commit(&format!("/v1/nodes/{}/shutdown", segment(&name)), &ReasonRequest { reason })
@@ -88,6 +89,7 @@ impl Session {
                 return self.wait_for_order(wait.wait, order, OrderKind::Power, &name).await;
             }
             PowerVerb::Off(PowerOrder { name, reason, yes, wait }) => {
+                self.warn_if_shared(&name).await?;
                 self.confirm_node(&name, yes, "It will be powered off immediately, without a shutdown")
                     .await?;
                 (name, PowerRequest { on: false, reason }, wait)

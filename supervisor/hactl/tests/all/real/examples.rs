@@ -3,7 +3,8 @@
 use super::orders::raise;
 use crate::daemon::*;
 use crate::program::*;
-use policies::Documents;
+use policies::{Documents, NodeId};
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 fn inventories() -> Vec<PathBuf> {
@@ -18,20 +19,25 @@ async fn each_example_is_accepted_and_exported_as_it_was_written() {
     raise(&daemon).await;
 
     let inventories = inventories();
-    assert!(inventories.len() >= 5, "{inventories:?}");
-    for (number, path) in inventories.iter().enumerate() {
+    assert!(inventories.len() >= 8, "{inventories:?}");
+    let mut keys = 1..;
+    for path in &inventories {
         let text = std::fs::read_to_string(path).unwrap();
         let written: Documents = toml::from_str(&text).unwrap();
-        let instance = &written.instances[0];
 
-        // The examples leave the nodes to `hactl node add`. This one has no address, so the member contacts nothing.
-        let node = format!("[[node]]\nname = '{}'\nagent_key = '{:064x}'\n", instance.node, number + 1);
-        let (code, _, stderr) = apply(&daemon, &format!("{text}\n{node}"));
+        // The examples leave the nodes to `hactl node add` and `node share`. These have no address, so the member contacts nothing.
+        let room = written.instances.len();
+        let node = |(name, key): (&NodeId, u32)| {
+            format!("[[node]]\nname = '{name}'\nagent_key = '{key:064x}'\ninstances_max = {room}\n")
+        };
+        let names = BTreeSet::from_iter(written.instances.iter().map(|it| &it.node));
+        let nodes = String::from_iter(names.into_iter().zip(&mut keys).map(node));
+        let (code, _, stderr) = apply(&daemon, &format!("{text}\n{nodes}"));
         assert_eq!(code, 0, "{}: {stderr}", path.display());
 
-        let (_, exported, _) = run(&daemon, &["export", "provider", &format!("instance/{}", instance.name)]);
+        let (_, exported, _) = run(&daemon, &["export", "provider", "instance"]);
         let exported: Documents = toml::from_str(&exported).unwrap();
-        assert_eq!(exported.instances, written.instances);
+        assert!(written.instances.iter().all(|it| exported.instances.contains(it)), "{}", path.display());
         assert!(written.providers.iter().all(|it| exported.providers.contains(it)), "{}", path.display());
     }
     daemon.end().await;

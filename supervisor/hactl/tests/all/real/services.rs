@@ -48,6 +48,7 @@ fn holding(state: ServiceState, restarted: Option<LogIndex>) -> Holding {
         is_shutting_down: false,
         escalation: None,
         other_users: None,
+        stale: None,
     }
 }
 

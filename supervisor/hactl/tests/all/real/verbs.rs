@@ -192,6 +192,7 @@ impl FakeLeader<'_> {
             stays_stopped: false,
             order: None,
             by_owner: false,
+            is_return: false,
             was_down: false,
             preempts: vec![],
             fault: None,

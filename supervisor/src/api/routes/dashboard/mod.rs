@@ -101,6 +101,12 @@ fn natural_sort_key(name: &str) -> String {
     key
 }
 
+/// True for a problem of another instance, which is listed with their node only because that is the place to act.
+fn is_neighbours(problem: &found::Problem, instance: &InstanceId) -> bool {
+    let is_nodes = matches!(problem.subject, ProblemSubject::Node(_));
+    !is_nodes && problem.instance.as_ref() != Some(instance)
+}
+
 impl Dashboard {
     async fn of(state: &ApiState, caller: &Caller, age_max: Duration) -> Result<Arc<Dashboard>, Problem> {
         let failed = |error| Problem::internal(format!("cannot compute the overview: {error}"));
@@ -165,6 +171,7 @@ impl Dashboard {
         let mut instances = Vec::from_iter(state.instances.iter().map(|(name, record)| {
             let both = of_instance.get(name).into_iter().chain(of_node.get(&record.node));
             let mut own = Vec::from_iter(both.flatten().copied());
+            own.retain(|at| problems.get(*at).is_some_and(|it| !is_neighbours(it, name)));
             own.sort_unstable();
             own.dedup();
             rows::instance_entry(state, record, own, view.at)

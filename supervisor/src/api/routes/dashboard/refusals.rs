@@ -26,10 +26,10 @@ pub(super) fn register(table: &mut RouteTable) {
 const EVENTS_MAX: usize = 5000;
 const RECORDS_MAX: usize = 200;
 
-/// A period during which the cluster did not act on a failed node.
+/// A period during which the cluster did not act on a failed node, or on one of its instances.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
 pub(in crate::api) struct RefusalRecord {
-    /// The log index and the node, such as `52-n1`. It is the same at every member.
+    /// The log index and the node, such as `52-n1`, and `~INSTANCE` if that is not unique. It is the same at every member.
     pub(super) id: String,
     #[serde(skip)]
     index: LogIndex,
@@ -123,29 +123,52 @@ fn first_record(event: &Event, node: &NodeId) -> RefusalRecord {
 
 /// Builds the records, newest first, from `events`, which are oldest first.
 pub(super) fn records(events: &[Event]) -> Vec<RefusalRecord> {
-    let mut open: BTreeMap<&NodeId, RefusalRecord> = BTreeMap::new();
+    // A node has an open record for each of its instances.
+    let mut open: BTreeMap<&NodeId, Vec<RefusalRecord>> = BTreeMap::new();
     let (mut ended, mut verdicts) = (vec![], BTreeMap::new());
 
     for event in events {
         let Some((node, effect)) = classify(event) else { continue };
+        let of_node = open.entry(node).or_default();
         if effect == Effect::Refusal {
-            let new = RefusalRecord { verdict: verdicts.get(node).cloned(), ..first_record(event, node) };
-            match open.get_mut(node) {
-                Some(record) => record.reasons.extend(new.reasons),
-                None => drop(open.insert(node, new)),
-            }
+            add(of_node, RefusalRecord { verdict: verdicts.get(node).cloned(), ..first_record(event, node) });
             continue;
         }
 
-        ended.extend(open.remove(node).map(|record| RefusalRecord { end: Some(event.clone()), ..record }));
+        let moved = moved_instance(event);
+        let is_neighbours =
+            |it: &RefusalRecord| it.instance.is_some() && moved.is_some() && it.instance != moved;
+        let over = of_node.extract_if(.., |it| !is_neighbours(it));
+        ended.extend(over.map(|record| RefusalRecord { end: Some(event.clone()), ..record }));
         if effect == Effect::Verdict {
             verdicts.insert(node, event.text.clone());
         }
     }
 
-    ended.extend(open.into_values());
+    ended.extend(open.into_values().flatten());
     ended.sort_by_key(|record| std::cmp::Reverse(record.index));
     ended
+}
+
+/// Adds a refusal to the open records of its node.
+fn add(open: &mut Vec<RefusalRecord>, mut new: RefusalRecord) {
+    let is_same = |it: &&mut RefusalRecord| {
+        it.instance.is_none() || new.instance.is_none() || it.instance == new.instance
+    };
+    if let Some(record) = open.iter_mut().find(is_same) {
+        return record.reasons.extend(new.reasons);
+    }
+
+    if open.iter().any(|it| it.id == new.id) {
+        new.id = format!("{}~{}", new.id, new.instance.as_deref().unwrap_or_default());
+    }
+    open.push(new);
+}
+
+/// The instance whose failover begins with this event.
+fn moved_instance(event: &Event) -> Option<String> {
+    let EventKind::FailoverBegun { instance, .. } = event.kind()? else { return None };
+    instance.map(|name| name.to_string())
 }
 
 async fn read(state: &ApiState, node: Option<&str>) -> Result<Vec<RefusalRecord>, Problem> {
@@ -174,7 +197,8 @@ async fn list(
 /// Returns one refusal record, if it is still in this member's event history.
 #[utoipa::path(get, operation_id = "refusal", path = "/v1/refusals/{id}", params(("id" = String, Path)), responses((status = 200, body = RefusalRecord), (status = 404, body = Problem)))]
 async fn one(State(state): State<ApiState>, Path(id): Path<String>) -> Result<Json<RefusalRecord>, Problem> {
-    let (_, node) = id.split_once('-').unwrap_or_default();
+    let (_, subject) = id.split_once('-').unwrap_or_default();
+    let node = subject.split('~').next().unwrap_or_default();
     let record = read(&state, Some(node)).await?.into_iter().find(|record| record.id == id);
     let hint = "take an id from /v1/refusals; records last as long as `history.keep`";
     record

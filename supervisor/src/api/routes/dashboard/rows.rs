@@ -7,7 +7,7 @@ use policies::query::problems::{Outage, Problem, ProblemCode, outage, still_runs
 use policies::*;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use utoipa::ToSchema;
 
 /// State and health in one word.
@@ -84,11 +84,16 @@ impl CodedReason {
 pub(in crate::api) struct NodeRow {
     pub(super) name: NodeId,
     condition: RowCondition,
-    /// The instance that it runs, or is reserved for.
+    /// The first of `instances`.
     instance: Option<InstanceId>,
-    /// The spare that would take its instance.
+    /// The spare that would take that instance.
     spare: Option<NodeId>,
-    /// The running failover that involves the node.
+    /// The instances that it runs, and then those that it is reserved for.
+    instances: Vec<OccupantRow>,
+    /// True if it may run several services.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    is_shared: bool,
+    /// The oldest running failover that involves the node.
     failover: Option<PlanId>,
     /// The last power reading from the BMC: `on`, `off`, `no answer`.
     power: Option<String>,
@@ -102,6 +107,15 @@ pub(in crate::api) struct NodeRow {
     /// How to fix what the last check of its fence devices found.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     fixes: Vec<&'static str>,
+}
+
+/// An instance in its node's row.
+#[derive(Clone, Debug, Serialize, ToSchema)]
+pub(in crate::api) struct OccupantRow {
+    name: InstanceId,
+    condition: RowCondition,
+    /// The spare that would take it.
+    spare: Option<NodeId>,
 }
 
 #[derive(Clone, Debug, Serialize, ToSchema)]
@@ -137,6 +151,9 @@ pub(in crate::api) struct FailoverRow {
     from: NodeId,
     spare: Option<NodeId>,
     cause: Cause,
+    /// True if the cluster moves the instance back to its home.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    is_return: bool,
     phase: Phase,
     /// True if it needs an operator.
     stuck: bool,
@@ -164,33 +181,40 @@ pub(in crate::api) struct FailoverRow {
 }
 
 fn node_condition(state: &ClusterState, record: &NodeRecord) -> RowCondition {
-    let is_target = |plan: &Plan| plan.decision.spare.as_ref() == Some(&record.node.name);
+    let name = &record.node.name;
+    let is_target = |plan: &Plan| plan.decision.spare.as_ref() == Some(name);
     let is_clean = |id| state.plans.get(id).is_some_and(|plan| is_clean_move(state, plan));
-    match (&record.state, &record.verdict) {
-        (NodeState::Fencing { plan, .. }, _) if is_clean(plan) => RowCondition::Moving,
-        (NodeState::Fencing { .. }, _) => RowCondition::Fencing,
-        (NodeState::Quarantined { .. }, _) => RowCondition::Fenced,
-        (NodeState::Cleaning { .. }, _) => RowCondition::Cleaning,
-        (NodeState::Reserved { .. }, _) => RowCondition::Moving,
-        (NodeState::Spare, _) if record.maintenance.is_some() => RowCondition::Maintenance,
-        (NodeState::Spare, _) if record.cordoned => RowCondition::Cordoned,
-        (NodeState::Spare, _) => RowCondition::Spare,
-        (NodeState::Active { .. }, _) if state.running().any(is_target) => RowCondition::Moving,
-        (NodeState::Active { .. }, verdict) => {
-            let instance = state.instance_on(&record.node.name);
-            // Stopping a service leaves its node running, so a healthy node's row ignores that the service is paused.
-            let runs = *verdict == Verdict::Healthy && instance.is_some_and(|it| it.instance.is_held());
-            let pause = if runs { None } else { state.pause_on(&record.node.name) };
-            match (pause, verdict) {
-                (Some(Pause::ShutDown), _) => instance.map_or(RowCondition::Off, |it| stopped(state, it)),
-                (Some(Pause::Starting), _) => RowCondition::Starting,
-                (None, Verdict::Failed(_)) => RowCondition::Down,
-                (None, _) if record.maintenance.is_some() => RowCondition::Maintenance,
-                (None, Verdict::Degraded) => RowCondition::Degraded,
-                (None, Verdict::Unknown) => RowCondition::Unknown,
-                (None, Verdict::Healthy) => RowCondition::Running,
-            }
+    match &record.state {
+        NodeState::Fencing { plan, .. } if is_clean(plan) => RowCondition::Moving,
+        NodeState::Fencing { .. } => RowCondition::Fencing,
+        NodeState::Quarantined { .. } => RowCondition::Fenced,
+        NodeState::Cleaning { .. } => RowCondition::Cleaning,
+        NodeState::Reserved { .. } => RowCondition::Moving,
+        NodeState::Spare if record.maintenance.is_some() => RowCondition::Maintenance,
+        NodeState::Spare if record.cordoned => RowCondition::Cordoned,
+        NodeState::Spare => RowCondition::Spare,
+        NodeState::Active { .. } if state.plans_of_node(name).any(is_target) => RowCondition::Moving,
+        NodeState::Active { .. } => {
+            let conditions = state.residents(name).map(|it| active_condition(state, record, it));
+            conditions.min().unwrap_or(RowCondition::Unknown)
         }
+    }
+}
+
+/// The condition of an active node, as far as it concerns this one of its instances.
+fn active_condition(state: &ClusterState, node: &NodeRecord, record: &InstanceRecord) -> RowCondition {
+    // Stopping a service leaves its node running, so a healthy node's row ignores that the service is paused.
+    let runs = node.verdict == Verdict::Healthy && record.instance.is_held();
+    let pause = if runs { None } else { state.pause_of(record).and_then(|order| order.pause) };
+
+    match (pause, &node.verdict) {
+        (Some(Pause::ShutDown), _) => stopped(state, record),
+        (Some(Pause::Starting), _) => RowCondition::Starting,
+        (None, Verdict::Failed(_)) => RowCondition::Down,
+        (None, _) if node.maintenance.is_some() => RowCondition::Maintenance,
+        (None, Verdict::Degraded) => RowCondition::Degraded,
+        (None, Verdict::Unknown) => RowCondition::Unknown,
+        (None, Verdict::Healthy) => RowCondition::Running,
     }
 }
 
@@ -214,7 +238,7 @@ pub(super) fn node_entry(
 ) -> SearchEntry<NodeId> {
     let node = &record.node;
     let mut terms = vec![node.name.to_string()];
-    terms.extend(state.instance_on(&node.name).map(|it| it.instance.name.to_string()));
+    terms.extend(state.residents(&node.name).map(|it| it.instance.name.to_string()));
     terms.extend(pairs(&node.domains, '/').chain(pairs(&node.labels, '=')));
     terms.extend(node.fencing.iter().map(FenceDevice::place).chain(node.identity.serial.clone()));
     SearchEntry::new(node.name.clone(), node_condition(state, record), problems, &terms)
@@ -227,9 +251,20 @@ pub(super) fn instance_entry(
     now: Wall,
 ) -> SearchEntry<InstanceId> {
     let instance = &record.instance;
-    let of_node =
-        state.nodes.get(&record.node).map_or(RowCondition::Unknown, |node| node_condition(state, node));
-    let condition = match state.plan_of_instance(&instance.name) {
+    let mut terms = vec![instance.name.to_string(), record.node.to_string(), record.policy.to_string()];
+    terms.extend(pairs(&instance.labels, '=').chain(instance.tenant.as_ref().map(ToString::to_string)));
+    SearchEntry::new(instance.name.clone(), instance_condition(state, record, now), problems, &terms)
+}
+
+fn instance_condition(state: &ClusterState, record: &InstanceRecord, now: Wall) -> RowCondition {
+    let of_node = match state.nodes.get(&record.node) {
+        // What a neighbour does on the node is no condition of this instance.
+        Some(node) if matches!(node.state, NodeState::Active { .. }) => active_condition(state, node, record),
+        Some(node) => node_condition(state, node),
+        None => RowCondition::Unknown,
+    };
+
+    match state.plan_of_instance(&record.instance.name) {
         Some(plan) if plan.stuck.is_some() && !still_runs(state, plan) => RowCondition::Down,
         Some(_) => RowCondition::Moving,
         None if state.has_expired_start(record) => RowCondition::Down,
@@ -242,10 +277,7 @@ pub(super) fn instance_entry(
             (Some(Outage::Starting), RowCondition::Running) => RowCondition::ServiceStarting,
             (Some(Outage::Unknown | Outage::Starting) | None, _) => of_node,
         },
-    };
-    let mut terms = vec![instance.name.to_string(), record.node.to_string(), record.policy.to_string()];
-    terms.extend(pairs(&instance.labels, '=').chain(instance.tenant.as_ref().map(ToString::to_string)));
-    SearchEntry::new(instance.name.clone(), condition, problems, &terms)
+    }
 }
 
 /// Returns the time of a node's last heartbeat, given evidence that was recorded at `at`.
@@ -270,11 +302,12 @@ pub(super) fn failover_row(state: &ClusterState, view: &View, plan: &Plan) -> Fa
         from: from.clone(),
         spare: spare.clone(),
         cause: cause.clone(),
+        is_return: plan.decision.is_return,
         phase: plan.phase,
         stuck: plan.stuck.is_some(),
         still_runs: still_runs(state, plan),
         down_since: last_heartbeat(evidence, judged.unwrap_or(plan.at)),
-        down_since_exact: judged.is_some() || *cause == Cause::Ordered,
+        down_since_exact: judged.is_some() || matches!(cause, Cause::Ordered | Cause::NeighbourNeedsFence),
         back_at: plan.entered.iter().find(|(phase, _)| *phase == Phase::Done).map(|(_, at)| *at),
         clean: is_clean_move(state, plan),
         stays_stopped: plan.decision.stays_stopped,
@@ -287,16 +320,18 @@ pub(super) fn failover_row(state: &ClusterState, view: &View, plan: &Plan) -> Fa
 impl Dashboard {
     pub(super) fn node_row(&self, entry: &SearchEntry<NodeId>) -> Option<NodeRow> {
         let (name, record) = self.state().nodes.get_key_value(&entry.name)?;
-        let plan = self.state().plan_of_node(name);
-        let own = self.state().instance_on(name).map(|record| &record.instance.name);
+        let plan = self.state().plans_of_node(name).next();
+        let instances = self.occupant_rows(name);
         let fence = self.view().nodes.get(name).and_then(|node| node.fence.as_ref());
         let mut fixes = Vec::from_iter(fence.iter().flat_map(|it| it.findings()).map(|it| it.fault.fix()));
         fixes.dedup();
         Some(NodeRow {
             name: name.clone(),
             condition: entry.condition,
-            instance: own.or(plan.and_then(|plan| plan.decision.instance.as_ref())).cloned(),
-            spare: own.and_then(|instance| self.spare_of(instance)),
+            instance: instances.first().map(|it| it.name.clone()),
+            spare: instances.first().and_then(|it| it.spare.clone()),
+            instances,
+            is_shared: record.is_shared(),
             failover: plan.map(|plan| plan.id),
             power: self.facts().power_of(name),
             silent_since: Some(last_heartbeat(&record.evidence, record.judged)).filter(|at| {
@@ -307,6 +342,21 @@ impl Dashboard {
             problems: self.issues(self.problems_of(entry)),
             fixes,
         })
+    }
+
+    /// An instance that is moving stays in the rows of both of its nodes until its failover ends.
+    fn occupant_rows(&self, node: &NodeId) -> Vec<OccupantRow> {
+        let state = self.state();
+        let moving =
+            state.plans_of_node(node).filter_map(|it| state.instances.get(it.decision.instance.as_ref()?));
+        let occupants = state.residents(node).chain(moving.filter(|it| it.node != *node));
+
+        let row = |record: &InstanceRecord| OccupantRow {
+            name: record.instance.name.clone(),
+            condition: instance_condition(state, record, self.view().at),
+            spare: self.spare_of(&record.instance.name),
+        };
+        occupants.map(row).collect()
     }
 
     pub(super) fn instance_row(&self, entry: &SearchEntry<InstanceId>) -> Option<InstanceRow> {
@@ -352,6 +402,12 @@ impl Dashboard {
         entry.condition == RowCondition::Spare && !self.problems_of(entry).any(prevents_start)
     }
 
+    /// The number of nodes that run an instance, and would take over another one.
+    pub(super) fn busy_spares(&self) -> usize {
+        let spares = BTreeSet::from_iter(self.covers.values().flatten().flatten());
+        spares.into_iter().filter(|it| self.state().any_resident(it).is_some()).count()
+    }
+
     fn spare_of(&self, instance: &InstanceId) -> Option<NodeId> {
         self.covers.get(instance)?.as_ref().ok()?.clone()
     }
@@ -365,9 +421,16 @@ impl Dashboard {
         self.state().armed.armed && is_watched && self.has_spare(entry)
     }
 
-    fn node_wait_reasons<'a>(&'a self, record: &'a NodeRecord) -> &'a [Waiting] {
-        let from_view = self.view().nodes.get(&record.node.name).map_or(&[][..], |node| &node.waiting);
-        if record.withheld.is_some() { record.withheld.as_slice() } else { from_view }
+    /// The committed reasons, or else those of the leader's view.
+    fn node_wait_reasons(&self, record: &NodeRecord) -> Vec<Waiting> {
+        let committed = self.facts().withheld(record);
+        if committed.is_empty() { self.facts().node_waiting(record) } else { committed }
+    }
+
+    /// The instance's own committed reason, or else those of its node in the leader's view.
+    fn instance_wait_reasons<'a>(&'a self, record: &'a InstanceRecord) -> &'a [Waiting] {
+        let from_view = self.view().nodes.get(&record.node).map_or(&[][..], |node| &node.waiting);
+        self.state().withheld(record).map_or(from_view, std::slice::from_ref)
     }
 
     /// Returns what blocks, or would block, this instance's failover, most relevant first. Ignores whether the cluster is disarmed.
@@ -383,9 +446,8 @@ impl Dashboard {
             return Vec::from_iter(of_cover);
         }
 
-        let node =
-            self.state().instances.get(&entry.name).and_then(|record| self.state().nodes.get(&record.node));
-        let of_node = node.into_iter().flat_map(|node| self.node_wait_reasons(node));
+        let record = self.state().instances.get(&entry.name);
+        let of_node = record.into_iter().flat_map(|it| self.instance_wait_reasons(it));
         let of_instance = self.view().instances.get(&entry.name).into_iter().flatten();
         of_node.filter(|reason| **reason != Waiting::Quarantined).chain(of_instance).chain(of_cover).collect()
     }

@@ -39,6 +39,8 @@ pub(in crate::api) struct OverviewResponse {
     instances: BTreeMap<RowCondition, usize>,
     /// The nodes in the condition `spare`, without those that a problem makes unusable.
     spares_usable: usize,
+    /// Shared nodes that run an instance, and would take over another one.
+    spares_busy: usize,
     /// Instances that have a spare.
     covered: usize,
     /// The first few problems, most severe first.
@@ -93,6 +95,7 @@ impl Dashboard {
             nodes: counts(&self.nodes),
             instances: counts(&self.instances),
             spares_usable: self.nodes.iter().filter(|entry| self.is_usable_spare(entry)).count(),
+            spares_busy: self.busy_spares(),
             covered: self.instances.iter().filter(|entry| self.has_spare(entry)).count(),
             problems_total: problems.len(),
             problems: problems.into_iter().take(PROBLEMS_MAX).collect(),

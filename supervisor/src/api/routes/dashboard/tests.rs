@@ -59,7 +59,7 @@ fn a_start_that_takes_long_shows_as_an_outage() {
 fn fail(fixture: &mut ClusterFixture, node: &str, reason: Waiting) {
     let (verdict, evidence) = (Verdict::Failed(Cause::Silent), Evidence { dead: 2, ..Evidence::default() });
     fixture.apply_step(60, Step::Judge { node: name(node), verdict, evidence });
-    fixture.apply_step(60, Step::Withhold { node: name(node), why: reason });
+    fixture.apply_step(60, Step::Withhold { node: name(node), instance: None, why: reason });
 }
 
 fn hold() -> Waiting {
@@ -248,7 +248,11 @@ fn a_refusal_keeps_its_evidence_after_the_node_is_back() {
     fail(&mut fixture, "n1", hold());
     fixture.apply_step(
         61,
-        Step::Withhold { node: name("n1"), why: Waiting::NoFittingSpare { missing: [].into() } },
+        Step::Withhold {
+            node: name("n1"),
+            instance: None,
+            why: Waiting::NoFittingSpare { missing: [].into() },
+        },
     );
     fixture.apply(62, "admin", Command::Note { text: "no action taken on n1: a note".into() });
     assert_eq!(refusals::records(&fixture.events)[0].end, None);
@@ -344,4 +348,53 @@ fn an_instance_that_is_starting_needs_nobody() {
     fixture.apply(5, "admin", Command::Pause { node: name("n1"), pause, reason, until: None });
     let starting = &problems(&fixture)[0];
     assert_eq!((&starting["code"], &starting["severity"]), (&json!("starting"), &json!("info")));
+}
+
+fn node_row(fixture: &ClusterFixture, node: &str) -> Value {
+    let dashboard = dashboard(fixture);
+    let entry = dashboard.nodes.iter().find(|it| it.name.as_str() == node).unwrap();
+    serde_json::to_value(dashboard.node_row(entry)).unwrap()
+}
+
+#[test]
+fn a_shared_node_lists_each_instance_with_its_spare() {
+    let fixture = crate::fixture::shared();
+    let running = |name| json!({ "name": name, "condition": "running", "spare": "n2" });
+
+    let row = node_row(&fixture, "n1");
+    assert_eq!(row["instances"], json!([running("mail"), running("mqtt")]));
+    assert_eq!((&row["instance"], &row["spare"]), (&json!("mail"), &json!("n2")));
+
+    let summary = serde_json::to_value(dashboard(&fixture).summary()).unwrap();
+    assert_eq!((&summary["spares_busy"], &summary["covered"]), (&json!(2), &json!(3)));
+}
+
+#[test]
+fn a_move_is_no_condition_of_the_neighbours_on_either_node() {
+    let mut fixture = crate::fixture::shared();
+    let order = Command::Move { instance: name("mail"), to: None, reason: "load".into(), ends_users: false };
+    fixture.apply(59, "admin", order);
+    fixture.begin_move(60, "mail", "n2");
+
+    let conditions =
+        dashboard(&fixture).instances.iter().map(|it| (it.name.to_string(), it.condition)).collect();
+    let (moving, running) = (RowCondition::Moving, RowCondition::Running);
+    let expected =
+        [("mail", moving), ("mqtt", running), ("web", running)].map(|(name, it)| (name.to_owned(), it));
+    assert_eq!(BTreeMap::from(expected), conditions);
+    assert_eq!(node_row(&fixture, "n2")["instances"][1]["name"], "mail");
+}
+
+#[test]
+fn each_instance_of_a_node_has_its_own_refusal() {
+    let mut fixture = crate::fixture::shared();
+    fixture.withhold_both();
+
+    let records = refusals::records(&fixture.events);
+    let codes = Vec::from_iter(records.iter().flat_map(|it| &it.reasons).map(|it| it.reason.code.as_str()));
+    assert_eq!((records.len(), codes), (2, vec!["no_fitting_spare", "approval"]));
+
+    let dashboard = dashboard(&fixture);
+    let mqtt = dashboard.instances.iter().find(|it| it.name.as_str() == "mqtt").unwrap();
+    assert!(matches!(dashboard.blockers(mqtt)[0], Waiting::NoFittingSpare { .. }));
 }

@@ -54,8 +54,11 @@ impl InstanceConsoleReader {
     async fn open(state: ApiState, caller: Caller, name: &str) -> Result<InstanceConsoleReader, Problem> {
         may_read(&caller)?;
         let name = parse(name)?;
-        let record = state.store.read(|committed| tenant::instance(committed, &caller, &name).cloned())?;
-        let console = find(&state, &record.node).await?;
+        let (node, occupant) = state.store.read(|committed| {
+            tenant::instance(committed, &caller, &name)
+                .map(|it| (it.node.clone(), occupant(committed, &it.node)))
+        })?;
+        let console = find(&state, &node).await?;
         let moved = || {
             Problem::new(
                 ErrorCode::NotYet,
@@ -63,8 +66,8 @@ impl InstanceConsoleReader {
                 "try again",
             )
         };
-        let from = console.start_offset_for(&occupant(&record)).ok_or_else(moved)?;
-        Ok(InstanceConsoleReader { state, caller, name, node: record.node, console, from })
+        let from = occupant.and_then(|it| console.start_offset_for(&it)).ok_or_else(moved)?;
+        Ok(InstanceConsoleReader { state, caller, name, node, console, from })
     }
 
     async fn next(mut self) -> Option<(Result<Bytes, Infallible>, InstanceConsoleReader)> {

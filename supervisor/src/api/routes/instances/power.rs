@@ -227,7 +227,7 @@ mod tests {
             ErrorCode::Rejected
         );
         commit_action(&mut fixture, InstanceAction::Start);
-        fixture.apply_step(20, Step::Started { node: name("n1") });
+        fixture.apply_step(20, Step::Started { node: name("n1"), instance: None });
         assert!(tenant::may_order(&fixture.state, &owner("shop"), &evacuate).is_ok());
     }
 

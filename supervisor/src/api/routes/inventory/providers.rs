@@ -15,8 +15,8 @@ use axum::extract::{Path, Query};
 use ha_api::types::{Committed, ProviderChecks, ProviderLine, ReasonRequest};
 use ha_api::{ErrorCode, Problem};
 use policies::{
-    ClusterState, Command, Documents, Finding, InstanceRecord, NodeRecord, Object, Provider,
-    ProviderCapability, ProviderId, ProviderKind,
+    ClusterState, Command, Documents, Finding, InstanceRecord, Object, Provider, ProviderCapability,
+    ProviderId, ProviderKind,
 };
 use serde::Deserialize;
 use utoipa::IntoParams;
@@ -118,7 +118,7 @@ pub(super) fn check_storage_identity(state: &ClusterState, changed: &[Provider])
         let mut users =
             state.instances.values().filter(|it| it.instance.volumes.iter().any(|it| it.provider == *name));
         let has_mounted = |it: &&InstanceRecord| {
-            let holding = state.nodes.get(&it.node).and_then(NodeRecord::holding);
+            let holding = state.nodes.get(&it.node).and_then(|node| node.holding_for(it));
             !it.instance.is_held() || holding.is_some_and(|it| it.reached.is_some())
         };
         if let Some(user) = users.find(has_mounted).filter(|_| is_moved) {

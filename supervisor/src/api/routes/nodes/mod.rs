@@ -112,7 +112,7 @@ async fn maintenance(
     Ok(Json(committed))
 }
 
-/// Records that a node's instance is starting, so that the instance does not fail over until the node is up. Powers nothing on.
+/// Records that a node's instances are starting, so that they do not fail over until the node is up. Powers nothing on.
 #[utoipa::path(post, path = "/v1/nodes/{name}/starting", params(("name" = String, Path)), request_body = ExpiringRequest, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
 async fn starting(
     Call(state, caller): Call,
@@ -131,7 +131,7 @@ async fn fence(Path(name): Path<String>, order: OrderContext) -> Result<Json<Com
     order.propose(|reason| Command::Fence { node, reason }).await
 }
 
-/// Cordons a node and moves its instance. The node is shut down, unless its holder process can stop the instance.
+/// Cordons a node and moves its instances. The node is shut down, unless its holder process can stop them.
 #[utoipa::path(post, path = "/v1/nodes/{name}/drain", params(("name" = String, Path), ForceQuery), request_body = DrainRequest, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
 async fn drain(
     Call(state, caller): Call,
@@ -155,7 +155,7 @@ async fn confirm_off(Path(name): Path<String>, order: OrderContext) -> Result<Js
     order.propose(|reason| Command::ConfirmOff { node, reason }).await
 }
 
-/// Ends a node's quarantine. It becomes a spare, or gets its instance back if that has not left it.
+/// Ends a node's quarantine. It becomes a spare, or gets back the instances that have not left it.
 #[utoipa::path(post, path = "/v1/nodes/{name}/release", params(("name" = String, Path)), request_body = ReasonRequest, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
 async fn release(Path(name): Path<String>, order: OrderContext) -> Result<Json<Committed>, Problem> {
     let node = parse(&name)?;

@@ -80,7 +80,9 @@ impl Facts<'_> {
 
     /// Builds the response to `spare list`.
     pub fn spares(&self, uses: &BTreeMap<NodeId, SpareUse>) -> Vec<SpareLine> {
-        let spares = self.state.nodes.iter().filter(|(_, record)| record.state == NodeState::Spare);
+        let is_listed =
+            |it: &NodeRecord| it.state == NodeState::Spare || (it.is_shared() && it.is_in_service());
+        let spares = self.state.nodes.iter().filter(|(_, record)| is_listed(record));
         let line = |(name, record): (&NodeId, &NodeRecord)| {
             let SpareUse { covers, fits, misses } = uses.get(name).cloned().unwrap_or_default();
             let capabilities = record.capabilities();
@@ -104,6 +106,7 @@ impl Facts<'_> {
                 hardware: capabilities.lines(),
                 strikes: record.strikes.clone(),
                 domains: record.node.domains.clone(),
+                instances: self.residents(name).collect(),
                 covers,
                 fits,
                 misses,

@@ -6,14 +6,17 @@ use policies::*;
 
 pub(super) fn record(state: &ClusterState, tenant: &TenantId, holder: &HolderRecord) -> HolderRecord {
     let is_own = |it: &&Holding| state.instances.get(&it.instance).is_some_and(|it| owns(tenant, it));
-    let status = HolderStatus {
+    let mut status = HolderStatus {
         version: holder.status.version,
-        holding: holder.status.holding.as_ref().filter(is_own).map(holding),
-        released: holder.status.released,
         inspected: holder.status.inspected,
         stale: holder.status.stale.as_ref().map(|_| DETAILS_HIDDEN.to_owned()),
         ..HolderStatus::default()
     };
+    status.set_holdings(holder.status.holdings().filter(is_own).map(holding));
+    status.set_releases(holder.status.releases());
+
+    let mut more_times = holder.more_times.clone();
+    more_times.retain(|instance, _| status.holding_of(instance).is_some());
 
     HolderRecord {
         status,
@@ -25,6 +28,7 @@ pub(super) fn record(state: &ClusterState, tenant: &TenantId, holder: &HolderRec
         had_inspection: holder.had_inspection,
         is_interrupted: holder.is_interrupted,
         escalates_at: holder.escalates_at,
+        more_times,
     }
 }
 
@@ -49,6 +53,7 @@ fn holding(holding: &Holding) -> Holding {
         restarted: holding.restarted,
         is_shutting_down: holding.is_shutting_down,
         escalation: holding.escalation,
+        stale: holding.stale.as_ref().map(|_| DETAILS_HIDDEN.to_owned()),
 
         other_users: None,
         owners: Owners::default(),

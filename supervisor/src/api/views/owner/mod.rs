@@ -58,7 +58,7 @@ fn part_of_state(state: &ClusterState, tenant: &TenantId) -> ClusterState {
 
 fn instance(state: &ClusterState, record: &InstanceRecord) -> InstanceRecord {
     InstanceRecord {
-        instance: Arc::clone(&record.instance),
+        instance: configured_instance(state, &record.instance),
         node: record.node.clone(),
         epoch: record.epoch,
         evacuate: record.evacuate.clone(),
@@ -74,10 +74,25 @@ fn instance(state: &ClusterState, record: &InstanceRecord) -> InstanceRecord {
         restart: record.restart.clone(),
         dependencies: holder::dependencies(state, record),
         replications: record.replications.clone(),
+        withheld: record.withheld.clone().map(|it| Box::new(reason(*it))),
+        approval: record.approval.clone(),
+        stays_away: record.stays_away.clone(),
         // These tell of spares.
         runs: Default::default(),
         differences: Default::default(),
     }
+}
+
+/// Removes other tenants' instances from those that it is kept apart from.
+fn configured_instance(state: &ClusterState, instance: &Arc<Instance>) -> Arc<Instance> {
+    let is_own =
+        |name: &InstanceId| state.instances.get(name).is_some_and(|it| it.instance.tenant == instance.tenant);
+
+    let mut shown = Arc::clone(instance);
+    if !instance.apart_from.iter().all(is_own) {
+        Arc::make_mut(&mut shown).apart_from.retain(is_own);
+    }
+    shown
 }
 
 fn disk_copy(copy: &DiskCopy) -> DiskCopy {
@@ -118,7 +133,6 @@ fn node(state: &ClusterState, tenant: &TenantId, record: &NodeRecord) -> NodeRec
         cordoned: record.cordoned,
         maintenance: record.maintenance.clone(),
         approved: record.approved.clone(),
-        approval_terms: record.approval_terms.clone(),
         takeover: record.takeover,
         fence_order: record.fence_order.clone(),
         confirmed_off: record.confirmed_off.clone(),
@@ -157,6 +171,7 @@ fn configured_node(node: &Node) -> Node {
         name: node.name.clone(),
         fencing: if node.fencing.is_empty() { vec![] } else { vec![device] },
         standby: node.standby.clone(),
+        instances_max: node.instances_max,
         probe: Probe { http: node.probe.http.clone(), ..Probe::default() },
 
         identity: Default::default(),
@@ -174,11 +189,11 @@ fn configured_node(node: &Node) -> Node {
     }
 }
 
-/// The node may have belonged to another tenant, so this keeps only the operations that this tenant ordered, and the one that paused its
-/// instance, whoever ordered that.
+/// The node may have belonged to another tenant, so this keeps only the operations that this tenant ordered, and the one that paused
+/// one of its instances, whoever ordered that.
 fn operations(state: &ClusterState, tenant: &TenantId, record: &NodeRecord) -> Vec<NodeOperation> {
-    let pause = state.instance_on(&record.node.name).and_then(|it| state.pause_of(it));
-    let is_pause = |order: &Order| pause.is_some_and(|it| it.by == order.by && it.reason == order.reason);
+    let pauses = || state.residents(&record.node.name).filter_map(|it| state.pause_of(it));
+    let is_pause = |order: &Order| pauses().any(|it| it.by == order.by && it.reason == order.reason);
     let pausing = record.operations.last().filter(|it| is_pause(&it.order)).map(|it| it.intent.token);
 
     let is_shown = |it: &&NodeOperation| it.order.by.is_owner_in(tenant) || Some(it.intent.token) == pausing;

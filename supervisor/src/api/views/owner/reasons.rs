@@ -30,6 +30,14 @@ pub(crate) fn reason(waiting: Waiting) -> Waiting {
             Waiting::SharedFault { node, dependency, spare: None }
         }
 
+        // This may name other instances, or quote a holder.
+        Waiting::ReturnsHome { home, after, from, unfit } => Waiting::ReturnsHome {
+            home,
+            after,
+            from,
+            unfit: unfit.map(|_| format!("it cannot; {DETAILS_HIDDEN}")),
+        },
+
         // These quote a device or a provider.
         Waiting::NotReady { lacks } => {
             Waiting::NotReady { lacks: lacks.into_iter().map(|(check, it)| (check, finding(&it))).collect() }
@@ -126,6 +134,7 @@ pub(crate) fn reason(waiting: Waiting) -> Waiting {
         | Waiting::StartsCold { node: _, epoch: _, after: _ }
         | Waiting::FirstHeartbeat { node: _, epoch: _ }
         | Waiting::PlanRunning { plan: _ }
+        | Waiting::Neighbours { node: _, instances: _ }
         | Waiting::NothingToMove
         | Waiting::Quarantined
         | Waiting::QuarantinedButOn { node: _ }

@@ -67,6 +67,7 @@ fn decision(decision: &Decision) -> Decision {
         stays_stopped: decision.stays_stopped,
         order: decision.order,
         by_owner: decision.by_owner,
+        is_return: decision.is_return,
         was_down: decision.was_down,
         preempts: decision.preempts.clone(),
         fault: decision.fault.as_ref().map(holder::fault),

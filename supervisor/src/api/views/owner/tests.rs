@@ -102,6 +102,7 @@ fn a_tenant_s_node_names_no_other_instance_that_its_holder_knows() {
         had_inspection: false,
         is_interrupted: false,
         escalates_at: None,
+        more_times: Default::default(),
     }));
     node.leftovers = Some(Box::new(policies::Leftovers { volumes, ..Default::default() }));
     let own = serde_json::to_string(&part(&state, &view, &name("shop")).0).unwrap();
@@ -142,5 +143,31 @@ fn answers_are_made_of_the_part() {
     assert!(explain(facts, "web").is_ok() && explain(facts, &format!("{plan}")).is_ok());
     for other in ["db", "n2", "n3", "nothing"] {
         assert_eq!(explain(facts, other), Err(ExplainError::NotFound(other.to_owned())));
+    }
+}
+
+#[test]
+fn a_tenant_sees_all_its_instances_on_a_node_and_nothing_of_another_s() {
+    let mut fixture = crate::fixture::shared();
+    let mut status = fixture.all_running("n1");
+    status.holdings_mut().for_each(|it| it.stale = Some("iscsiadm at 192.0.2.20 hangs".into()));
+    fixture.report(9, "n1", status);
+    fixture.withhold_both();
+
+    for (instance, tenant) in [("mail", "shop"), ("mqtt", "shop"), ("web", "bank")] {
+        let record = fixture.state.instances.get_mut(&name(instance)).unwrap();
+        Arc::make_mut(&mut record.instance).tenant = Some(name(tenant));
+    }
+    let mail = fixture.state.instances.get_mut(&name("mail")).unwrap();
+    Arc::make_mut(&mut mail.instance).apart_from = [name("web")].into();
+
+    let (own, view) = part(&fixture.state, &fixture.view, &name("shop"));
+    assert_eq!(own.nodes[&name::<NodeId>("n1")].holdings().count(), 2);
+    let facts = Facts { state: &own, view: &view, now: Wall(0) };
+    assert_eq!(facts.instance(&name("mail")).unwrap().neighbours, [name::<InstanceId>("mqtt")]);
+
+    let text = serde_json::to_string(&own).unwrap();
+    for hidden in ["\"web\"", "192.0.2.20", "it is full"] {
+        assert!(!text.contains(hidden), "{hidden} is in {text}");
     }
 }

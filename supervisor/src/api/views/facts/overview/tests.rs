@@ -209,7 +209,7 @@ fn an_instance_whose_start_has_expired_is_down_until_somebody_stops_it() {
     fixture.apply(5, "admin", stop());
     fixture.apply(6, "admin", Command::Start { instance: name("web"), reason: "needed".into() });
     assert_eq!(listed(&fixture, "instance_down").severity, Severity::Critical);
-    fixture.apply_step(7200, Step::Expire { node: Some(n1) });
+    fixture.apply_step(7200, Step::Expire { node: Some(n1), instance: None });
     assert!(fixture.state.is_stopped(fixture.state.instances.get(&name("web")).unwrap()));
     let (down, overview) = (listed(&fixture, "start_expired"), status(&fixture).overview.unwrap());
     assert_eq!((down.severity, down.impact), (Severity::Critical, Some(Impact::Down)));
