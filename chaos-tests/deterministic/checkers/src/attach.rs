@@ -87,7 +87,7 @@ fn given(context: &CheckContext, command: &DeviceCommand) -> Result<(), String> 
         return Ok(());
     }
     // Power alone gives a held instance's node nothing.
-    let is_held = |node| context.state.instance_on(node).is_none_or(|record| record.instance.is_held());
+    let is_held = |node| context.state.residents(node).all(|record| record.instance.is_held());
     if context.powers_on_by_itself(command) && command.node().is_some_and(is_held) {
         context.sometimes("the cluster powers a node on by itself");
         return Ok(());

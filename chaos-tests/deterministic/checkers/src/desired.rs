@@ -17,7 +17,7 @@ impl Checker for DesiredChecker {
 
     fn see(&mut self, context: &CheckContext, fact: &Fact) -> Result<(), String> {
         if let Fact::Sent { command: command @ DeviceCommand::PowerOn { node }, .. } = fact
-            && let Some(instance) = context.state.instance_on(node).map(|it| &it.instance)
+            && let Some(instance) = context.state.any_resident(node).map(|it| &it.instance)
             && self.stopped.contains(&instance.name)
             && !(instance.is_held() || context.is_ordered(command) || context.is_of_aborted(command))
         {
@@ -47,7 +47,7 @@ impl DesiredChecker {
                 context.sometimes("a stopped instance is started");
             }
             Command::Pause { node, pause, .. } => {
-                let instance = state.instance_on(node).map(|it| it.instance.name.clone());
+                let instance = state.any_resident(node).map(|it| it.instance.name.clone());
                 match pause {
                     Pause::ShutDown => self.stopped.extend(instance),
                     Pause::Starting => self.stopped.retain(|it| Some(it) != instance.as_ref()),

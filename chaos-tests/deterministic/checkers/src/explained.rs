@@ -44,7 +44,8 @@ impl Checker for ExplainedChecker {
             let Some(node) = context.state.nodes.get(&record.node) else { continue };
             let should_move =
                 matches!(node.verdict, Verdict::Failed(_)) && matches!(node.state, NodeState::Active { .. });
-            let said = node.withheld.is_some() || context.state.plan_of_instance(name).is_some();
+            let said =
+                context.state.withheld(record).is_some() || context.state.plan_of_instance(name).is_some();
             if !should_move || said || record.pause.is_some() {
                 self.silent.remove(name);
                 continue;

@@ -31,6 +31,7 @@ impl Checker for HealthyChecker {
             | Cause::DidNotStart
             | Cause::ServiceFailed
             | Cause::ShuttingDown
+            | Cause::NeighbourNeedsFence
             | Cause::NoLease
             | Cause::DiskFailed
             | Cause::HardwareCritical => return Ok(()),
@@ -51,7 +52,7 @@ impl Checker for HealthyChecker {
 /// Where the holder is silent, only the epoch in the heartbeats shows that the service runs.
 fn is_sound(context: &CheckContext, node: &NodeId, length: u64) -> bool {
     let is_silent = context.state.nodes.get(node).is_some_and(|it| it.has_silent_holder());
-    let wanted = context.state.instance_on(node).filter(|_| is_silent).map(|it| it.epoch);
+    let wanted = context.state.any_resident(node).filter(|_| is_silent).map(|it| it.epoch);
     let sound = context.truth.sound_for(node, context.now);
     sound.is_some_and(|(sound, epoch)| sound > length && wanted.is_none_or(|wanted| wanted == epoch))
 }

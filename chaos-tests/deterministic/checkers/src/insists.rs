@@ -54,7 +54,8 @@ mod tests {
     fn objects(times: impl Fn(u64) -> (u64, u64)) -> bool {
         let mut checkers = CheckerSet::new(vec![Box::<InsistsChecker>::default()]);
         for number in 1..=40 {
-            let command = Command::Lead { leader: LeaderEpoch(155), step: Step::Expire { node: None } };
+            let command =
+                Command::Lead { leader: LeaderEpoch(155), step: Step::Expire { node: None, instance: None } };
             let proposal = Proposal { at: Wall(number), by: Actor::Member(MemberId(1)), command }.into();
             let (delay, on_its_way) = times(number);
             checkers.scene.on_its_way = on_its_way * 1000;

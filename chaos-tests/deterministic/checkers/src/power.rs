@@ -91,6 +91,7 @@ impl PowerChecker {
             | Cause::DidNotStart
             | Cause::ServiceFailed
             | Cause::ShuttingDown
+            | Cause::NeighbourNeedsFence
             | Cause::NoLease
             | Cause::DiskFailed
             | Cause::HardwareCritical => {}

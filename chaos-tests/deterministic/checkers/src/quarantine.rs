@@ -52,7 +52,7 @@ impl Checker for QuarantineChecker {
             Command::OfferDisk { node, .. } => drop(self.offered.insert(node.clone())),
             Command::Release { node, .. } => {
                 self.offered.remove(node);
-                self.in_place.extend(context.state.instance_on(node).map(|it| it.instance.name.clone()));
+                self.in_place.extend(context.state.residents(node).map(|it| it.instance.name.clone()));
             }
             Command::Restore { instance, in_place: true, .. } => drop(self.in_place.insert(instance.clone())),
             _ => {}

@@ -2,7 +2,7 @@
 //! another tenant's instance, and no such instance waits for the node. (`docs/users.md`.)
 
 use super::{CheckContext, Checker, Fact};
-use policies::{Command, HolderOrder, HolderStatus, InstanceRecord, NodeId, Step};
+use policies::{Command, Duty, HolderStatus, InstanceRecord, NodeId, Step};
 
 #[derive(Debug, Default)]
 pub(super) struct TenantsChecker {
@@ -18,7 +18,7 @@ impl Checker for TenantsChecker {
     fn see(&mut self, context: &CheckContext, fact: &Fact) -> Result<(), String> {
         let state = &context.state;
         if let Fact::Lies { node } = fact {
-            let tenant = state.instance_on(node).and_then(|it| it.instance.tenant.as_ref());
+            let tenant = state.any_resident(node).and_then(|it| it.instance.tenant.as_ref());
             let others = state.instances.values().filter(|it| it.instance.tenant.as_ref() != tenant);
             self.liar = Some((node.clone(), others.cloned().collect()));
         }
@@ -41,7 +41,7 @@ impl Checker for TenantsChecker {
             }
 
             let start = state.holder_order(&victim.node, &HolderStatus::default());
-            if let HolderOrder::Wait { why, .. } = start
+            if let Duty::Wait { why, .. } = start.duty(name)
                 && why.contains(liar.as_str())
             {
                 return Err(format!("{name} waits for {liar}: {why}"));

@@ -114,6 +114,8 @@ enum Detector {
     Large,
     Sites,
     Operator,
+    /// The operator with `--sites shared`.
+    Shared,
 }
 
 impl Detector {
@@ -129,7 +131,7 @@ impl Detector {
             Detector::Orders => Mode::Orders,
             Detector::Large => Mode::Large,
             Detector::Sites => Mode::Sites,
-            Detector::Operator => return None,
+            Detector::Operator | Detector::Shared => return None,
         })
     }
 }
@@ -502,7 +504,9 @@ fn play(programs: &Path, bug: &Bug, switched_on: &str, seed: u64) -> Option<BugF
     let program = programs.join(bug.program().name());
     let Some(mode) = bug.simulator_mode() else {
         let mut operator = Command::new(program);
-        operator.args(["run", "--seeds", &format!("{seed}..{seed}")]).env(SWITCH, switched_on);
+        let sites = if matches!(bug.mode, Detector::Shared) { "shared" } else { "spares" };
+        operator.args(["run", "--seeds", &format!("{seed}..{seed}"), "--sites", sites]);
+        operator.env(SWITCH, switched_on);
         return match operator.output() {
             Ok(output) if output.status.success() => None,
             Ok(output) => Some(parse_finding(seed, &output)),

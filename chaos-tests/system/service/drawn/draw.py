@@ -106,7 +106,9 @@ class SitePlan:
     @staticmethod
     def parse(site: Any) -> "SitePlan":
         machines = [MachinePlan(Role(it["role"]), it["member"], it["switch"]) for it in site["machines"]]
-        return SitePlan(**{**site, "machines": machines, "policy": PRESETS[site["policy"]]})
+        # Containers have no watchdogs.
+        known = {key: value for key, value in site.items() if key != "has_watchdogs"}
+        return SitePlan(**{**known, "machines": machines, "policy": PRESETS[site["policy"]]})
 
     @property
     def nodes(self) -> int:

@@ -29,7 +29,9 @@ pub fn script(script: &Script) -> String {
         line(format!("{:?}, {:?}", script.site, script.policy.services));
     }
     if script.mode == Mode::Sites {
-        line(Draw::of(script.seed).site.to_string());
+        let draw = Draw::of(script.seed);
+        line(draw.site.to_string());
+        line(format!("the services begin on the machines {:?}", draw.places()));
     }
     if script.mode == Mode::Proofs {
         line(format!("{:?}, {:?}", script.proof_site, script.policy.addresses));

@@ -12,8 +12,8 @@ use agent_protocol::heartbeat::NodeTag;
 use checkers::{Fact, HeldResource};
 use emulated_node::EmulatedNode;
 use policies::{
-    BootId, HolderOrder, HolderStatus, Holding, InstanceId, MachineId, Millis, NodeId, ReservationReport,
-    ServiceState, VolumeId,
+    BootId, HolderOrder, HolderStatus, Holding, InstanceId, LogIndex, MachineId, Millis, NodeId,
+    ReservationReport, ServiceState, VolumeId,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -90,20 +90,18 @@ impl SimHolder {
         (self.next_round, self.watched_at) = (0, 0);
     }
 
-    pub(super) fn holding(&self) -> Option<&Holding> {
-        self.node.status()?.holding.as_ref()
+    pub(super) fn holdings(&self) -> impl Iterator<Item = &Holding> {
+        self.node.status().into_iter().flat_map(HolderStatus::holdings)
     }
 
     /// True if it has the volume, or an order that lets it take the volume or its reservation.
     pub(super) fn may_use(&self, volume: &VolumeId) -> bool {
-        let is_ordered = match self.link.order() {
-            Some(HolderOrder::Hold(it)) => it.service.mounts.iter().any(|it| it.mount.volume == *volume),
-            Some(HolderOrder::Release { reservations, .. }) => {
-                reservations.iter().any(|it| it.volume.volume == *volume)
-            }
-            Some(HolderOrder::Wait { .. }) | None => false,
-        };
-        let claimed = self.holding().into_iter().flat_map(|it| &it.volumes);
+        let is_ordered = self.link.order().is_some_and(|order| {
+            let mut mounts = order.assignments().flat_map(|it| &it.service.mounts);
+            mounts.any(|it| it.mount.volume == *volume)
+                || order.reservations().iter().any(|it| it.volume.volume == *volume)
+        });
+        let claimed = self.holdings().flat_map(|it| &it.volumes);
         is_ordered || claimed.chain(&self.node.machine.connected).any(|it| it.volume == *volume)
     }
 
@@ -114,9 +112,14 @@ impl SimHolder {
         let mut parts = BTreeSet::from_iter(mounts.map(|(_, it)| HeldResource::Mount(it.volume.clone())));
         parts.extend(machine.addresses.iter().copied().map(address_part));
 
-        if machine.units.keys().any(|unit| machine.runs(unit)) {
+        // Only drawn sites share nodes. Their judge looks at the units itself.
+        if self.holdings().count() > 1 {
+            let running = self.holdings().filter(|it| it.state == ServiceState::Running);
+            parts.extend(running.map(|it| HeldResource::Units(it.instance.clone(), it.epoch)));
+        } else if machine.units.keys().any(|unit| machine.runs(unit)) {
             let running = before.iter().find(|it| matches!(it, HeldResource::Units(..))).cloned();
-            let started = || self.holding().map(|it| HeldResource::Units(it.instance.clone(), it.epoch));
+            let started =
+                || self.holdings().next().map(|it| HeldResource::Units(it.instance.clone(), it.epoch));
             parts.extend(running.or_else(started));
         }
         parts
@@ -207,10 +210,8 @@ impl WorldState {
 
     /// One step of a spare's reservation tasks. True if their results have changed.
     fn work_on_reservations(&mut self, node: &NodeId, holder: &mut SimHolder) -> bool {
-        let tasks = match holder.link.order().filter(|_| holder.holding().is_none()) {
-            Some(HolderOrder::Release { reservations, .. }) => reservations.as_slice(),
-            Some(HolderOrder::Hold(_) | HolderOrder::Wait { .. }) | None => &[],
-        };
+        let order = holder.link.order().filter(|_| holder.holdings().next().is_none());
+        let tasks = order.map_or(&[][..], HolderOrder::reservations);
         let is_idle = tasks.is_empty() && holder.reservations.is_empty();
         if is_idle || self.now < holder.next_reservation_step {
             return false;
@@ -228,9 +229,8 @@ impl WorldState {
         let status = HolderStatus { reservations: holder.reservations.clone(), ..decided.clone() };
         let before = holder.link.core.status();
 
-        if let Some(token) = status.released
-            && before.is_none_or(|old| old.released != Some(token))
-        {
+        let is_new = |token: &LogIndex| before.is_none_or(|old| old.releases().all(|it| it != *token));
+        for token in status.releases().filter(is_new) {
             self.fact(Fact::Released { node: node.clone(), token });
         }
         if let Some(instance) = failed_instance(&status)
@@ -244,6 +244,5 @@ impl WorldState {
 
 /// The instance that has used up its restarts.
 fn failed_instance(status: &HolderStatus) -> Option<&InstanceId> {
-    let holding = status.holding.as_ref()?;
-    matches!(holding.state, ServiceState::Failed { .. }).then_some(&holding.instance)
+    status.holdings().find(|it| matches!(it.state, ServiceState::Failed { .. })).map(|it| &it.instance)
 }

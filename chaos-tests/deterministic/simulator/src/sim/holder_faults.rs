@@ -72,7 +72,7 @@ impl WorldState {
         let now = self.now;
         let mut faults = holder.faults.of_machine(now);
 
-        let breakage = holder.holding().and_then(|it| self.holders.broken.get(&it.instance));
+        let breakage = holder.holdings().find_map(|it| self.holders.broken.get(&it.instance));
         let is_broken =
             breakage.is_some_and(|(on, until)| now < *until && on.as_ref().is_none_or(|it| it == node));
         faults.extend(is_broken.then_some(MachineFault::BrokenService));

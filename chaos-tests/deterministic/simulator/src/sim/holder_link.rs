@@ -177,16 +177,17 @@ impl WorldState {
 
     /// Tells the checkers if the answer orders an instance that the holder has not begun to take.
     fn tell_of_start(&mut self, poll: &SimPoll, answer: &HolderResponse) {
-        let Some(HolderOrder::Hold(assignment)) = &answer.order else { return };
-        let instance = assignment.service.instance.clone();
+        for assignment in answer.order.iter().flat_map(HolderOrder::assignments) {
+            let instance = assignment.service.instance.clone();
 
-        // A late poll does not show what the node has by now.
-        let holdings =
-            [poll.sent.poll.report.status.holding.as_ref(), self.holders.nodes[&poll.node].holding()];
-        let has_begun =
-            holdings.iter().flatten().any(|it| it.instance == instance && it.epoch == assignment.epoch);
-        if !has_begun {
-            self.fact(Fact::ToldToStart { node: poll.node.clone(), instance });
+            // A late poll does not show what the node has by now.
+            let reported = poll.sent.poll.report.status.holdings();
+            let has_begun = reported
+                .chain(self.holders.nodes[&poll.node].holdings())
+                .any(|it| it.instance == instance && it.epoch == assignment.epoch);
+            if !has_begun {
+                self.fact(Fact::ToldToStart { node: poll.node.clone(), instance });
+            }
         }
     }
 
@@ -202,7 +203,7 @@ impl WorldState {
 
         let Some(stray) = &mut self.holder(&poll.node).faults.stray else { return };
         // A node does not look for strays of the instance that it holds.
-        let is_own = poll.sent.poll.report.status.holding.iter().any(|it| it.volumes.contains(&stray.volume));
+        let is_own = poll.sent.poll.report.status.holdings().any(|it| it.volumes.contains(&stray.volume));
         let stage = if is_own {
             StrayStage::Mounted
         } else if is_current && was_read && poll.watched_at > stray.since {

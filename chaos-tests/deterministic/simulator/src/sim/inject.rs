@@ -279,7 +279,7 @@ impl WorldState {
             OperatorAction::ApproveAll => {
                 let state = self.checkers.scene.state.clone();
                 for (name, record) in &state.instances {
-                    if state.nodes.get(&record.node).is_some_and(|node| node.withheld.is_some()) {
+                    if state.withheld(record).is_some() {
                         self.propose(
                             "operator",
                             Command::Approve { instance: name.clone(), reason: reason() },

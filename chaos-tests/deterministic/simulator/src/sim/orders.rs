@@ -174,7 +174,7 @@ impl WorldState {
             Command::ConfirmOff { node, .. } => self.lose_power(&self.names.machine(node)),
             Command::ConfirmStep { .. } => self.do_manually(state.applied),
             Command::Adopt { instance, .. } => self.install(instance),
-            Command::Release { node, .. } if state.instance_on(node).is_none() => {
+            Command::Release { node, .. } if state.any_resident(node).is_none() => {
                 self.strip(&self.names.machine(node));
             }
             Command::Cordon { node, on: false, .. } | Command::Delete { what: Object::Node(node), .. } => {

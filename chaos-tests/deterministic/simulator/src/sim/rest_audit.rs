@@ -129,5 +129,6 @@ fn asks_the_same(one: &HolderOrder, other: &HolderOrder) -> bool {
             && one.supervision == other.supervision
             && one.restart == other.restart;
     }
-    std::mem::discriminant(one) == std::mem::discriminant(other) && one.token() == other.token()
+    let tokens = |order: &HolderOrder| Vec::from_iter(order.handovers().map(|it| it.token));
+    std::mem::discriminant(one) == std::mem::discriminant(other) && tokens(one) == tokens(other)
 }

@@ -145,7 +145,7 @@ impl WorldState {
             }
             NodeFault::Evacuate => {
                 let instance =
-                    self.checkers.scene.state.instance_on(&node).map(|it| it.instance.name.clone());
+                    self.checkers.scene.state.any_resident(&node).map(|it| it.instance.name.clone());
                 if let Some(instance) = instance {
                     self.propose("operator", Command::Evacuate { instance, reason: "sim".to_owned() });
                 }

@@ -84,6 +84,8 @@ pub fn inventory(seal: &Seal, script: &Script, dice: &mut Dice) -> SimInventory 
             checks: BTreeMap::new(),
             name: name(&format!("i{number:02}")),
             node: node.name.clone(),
+            home: None,
+            apart_from: Default::default(),
             policy: Some(name("sim")),
             tenant: (script.mode == Mode::Orders && number == 0).then(|| name("acme")),
             labels: BTreeMap::new(),
@@ -107,7 +109,7 @@ pub fn inventory(seal: &Seal, script: &Script, dice: &mut Dice) -> SimInventory 
         script.site.describe(&mut documents);
     }
     if script.mode == Mode::Sites {
-        sites::describe(&Draw::of(script.seed).site, &mut documents);
+        sites::describe(&Draw::of(script.seed), &mut documents);
     }
     if script.mode == Mode::Proofs {
         script.proof_site.describe(&mut documents);
@@ -129,6 +131,7 @@ fn describe(seal: &Seal, node: &NodeId, key: &Key, number: u64, hot: bool) -> No
     Node {
         links: Default::default(),
         member: None,
+        instances_max: None,
         name: node.clone(),
         identity: Identity::default(),
         domains: BTreeMap::from([("rack".to_owned(), format!("r{rack}"))]),

@@ -350,18 +350,18 @@ impl Simulation {
     }
 
     /// False if they do not all count in time.
-    fn drill_watchdogs(&mut self, Draw { site, .. }: &Draw) -> bool {
+    fn drill_watchdogs(&mut self, draw: &Draw) -> bool {
         const ORDER_EVERY: u64 = 1_000_000;
         const DRILLS_MAX: u64 = 600_000_000;
 
         let end = self.now + DRILLS_MAX;
-        while !self.world.with(|inner| sites::do_all_watchdogs_count(site, &inner.checkers.scene.state)) {
+        while !self.world.with(|inner| sites::do_all_watchdogs_count(draw, &inner.checkers.scene.state)) {
             if self.now >= end {
                 return self.give_up("the watchdogs do not count");
             }
 
             self.world.with(|inner| {
-                if let Some(order) = sites::order_for_watchdogs(site, &inner.checkers.scene.state) {
+                if let Some(order) = sites::order_for_watchdogs(draw, &inner.checkers.scene.state) {
                     inner.propose("operator", order);
                 }
             });

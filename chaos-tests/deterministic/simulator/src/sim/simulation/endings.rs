@@ -196,7 +196,7 @@ fn sick(inner: &mut WorldState) -> Vec<String> {
             record.node,
             record.epoch,
             node.map_or_else(String::new, |node| node.verdict.to_string()),
-            node.and_then(|node| node.withheld.as_ref()),
+            state.withheld(&record),
             plan.map(|plan| (plan.id, plan.phase, plan.stuck.clone())),
         ));
     }

@@ -95,15 +95,17 @@ pub(super) fn operate(inner: &mut WorldState, script: &Script) {
             (machine.fault_mode, machine.boots, machine.nic_cut_until) = (BmcFaultMode::Honest, true, 0);
 
             // A release with the instance would hide a failover that never comes.
-            if state.instance_on(name).is_none() {
+            if state.any_resident(name).is_none() {
                 inner.propose("operator", Command::Release { node: name.clone(), reason: "sim".to_owned() });
             }
         }
-        let needs_order = matches!(
-            record.withheld,
-            Some(policies::Waiting::CalledOff { .. } | policies::Waiting::NotSeenRunning { .. })
-        );
-        if let (true, Some(instance)) = (needs_order, state.instance_on(name)) {
+        let needs_order = |it: &&policies::InstanceRecord| {
+            matches!(
+                state.withheld(it),
+                Some(policies::Waiting::CalledOff { .. } | policies::Waiting::NotSeenRunning { .. })
+            )
+        };
+        for instance in state.residents(name).filter(needs_order) {
             let instance: InstanceId = instance.instance.name.clone();
             inner.propose("operator", Command::Evacuate { instance, reason: "sim".to_owned() });
         }

@@ -20,6 +20,9 @@ pub struct Draw {
     pub faults: Vec<SiteFault>,
     /// If the status says `PROTECTED` after the faults, the active node then hangs for good.
     pub tests_protection: bool,
+    /// The first node of each further service. All nodes then have room for all services. Real programs play the site without them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub neighbours: Vec<usize>,
 }
 
 /// One service with a shared volume and an address, and three members.
@@ -123,8 +126,27 @@ impl Draw {
         let mut faults = Vec::from_iter((0..count).map(|_| SiteFault::draw(dice, &site, window)));
         faults.sort_by_key(|fault| fault.begins_ms);
 
-        Draw { seed, site, faults, tests_protection: dice.chance(500) }
+        let neighbours = draw_neighbours(&mut Dice::of(seed, "neighbours"), &site, &faults);
+        Draw { seed, site, faults, tests_protection: dice.chance(500), neighbours }
     }
+
+    /// The first node of each service.
+    pub fn places(&self) -> Vec<usize> {
+        [&[0], self.neighbours.as_slice()].concat()
+    }
+}
+
+fn draw_neighbours(dice: &mut Dice, site: &Site, faults: &[SiteFault]) -> Vec<usize> {
+    // The emulated network has these faults for all addresses or for none.
+    let hits_address = faults.iter().any(|it| matches!(it.kind, Kind::AddressClaimed | Kind::SwitchCaches));
+    if hits_address || !dice.chance(400) {
+        return vec![];
+    }
+
+    let running =
+        Vec::from_iter((0..site.candidates()).filter(|it| site.machines[*it].role != Role::ColdSpare));
+    let count = *dice.one_of(&[1, 1, 2, 3]);
+    (0..count).map(|_| if dice.chance(400) { 0 } else { *dice.one_of(&running) }).collect()
 }
 
 impl Site {

@@ -29,4 +29,5 @@ pub const INTERESTING: [&str; 4] = [POWER_OFF, TAKEOVER, PROTECTION_TESTED, OPER
 const POWER_OFF: &str = "the cluster powers a machine off";
 const TAKEOVER: &str = "another machine serves the client";
 const PROTECTION_TESTED: &str = "the active node hangs under PROTECTED";
+const NEIGHBOUR_LEAVES: &str = "a service leaves before its node is fenced for another";
 const OPERATOR_MOUNT: &str = "an operator mounts a volume";

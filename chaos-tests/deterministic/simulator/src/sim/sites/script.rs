@@ -3,6 +3,7 @@
 use super::draw::{Draw, MEMBERS, Preset, Role, Site};
 use crate::sim::fault::Fault;
 use crate::sim::script::{Mode, Script, node_names};
+use crate::sim::service_faults::instance_name;
 use crate::sim::setup::name;
 use crate::sim::small_modes::rack;
 use crate::sim::world::WorldState;
@@ -11,16 +12,17 @@ use core::num::NonZeroU16;
 use emulated_node::EmulatedWatchdog;
 use operator::Dice;
 use policies::{
-    Address, CheckMethod, CheckTiming, Cidr, ClusterState, Command, Documents, MemberId, Mount, NodeId,
-    NodeRecord, Policy, PolicyDocument, PolicyId, PowerAction, Provider, ProviderKind, ServiceCheck,
-    SharedVolume, Volume, Wwid,
+    Address, CheckMethod, CheckTiming, Cidr, ClusterState, Command, Documents, Instance, InstanceRecord,
+    MemberId, Mount, NodeId, NodeRecord, Policy, PolicyDocument, PolicyId, PowerAction, Provider,
+    ProviderKind, ServiceCheck, SharedVolume, UnitName, Volume, Wwid,
 };
 
-pub(super) const UNIT: &str = "db.service";
+/// By the number of the service. The drawn faults of a service, and the orders, are for the first one.
+const UNITS: [&str; 4] = ["db.service", "mail.service", "web.service", "dns.service"];
 /// The name by which `array.rs` knows a provider of shared volumes.
 const PROVIDER: &str = "nas";
-/// The service's volume, and the one that it can be given.
-pub(super) const VOLUMES: [&str; 2] = ["data", "logs"];
+/// The first service's volume, the one that it can be given, and those of its neighbours.
+pub(super) const VOLUMES: [&str; 5] = ["data", "logs", "mail", "web", "dns"];
 const PORT: NonZeroU16 = NonZeroU16::new(5432).unwrap();
 /// How often the world looks whether a holder has something to do, in µs. A site lives for minutes.
 const HOLDER_TICK: u64 = 60_000;
@@ -39,6 +41,15 @@ pub(super) fn policy(site: &Site) -> Policy {
     // As in every new cluster.
     policy.services.moves = true;
     policy
+}
+
+pub(super) fn unit(service: usize) -> UnitName {
+    name(UNITS[service])
+}
+
+/// The number of the service's first volume, and of its first address.
+pub(super) fn first_part(service: usize) -> usize {
+    if service == 0 { 0 } else { service + 1 }
 }
 
 pub(super) fn volume(number: usize) -> Volume {
@@ -75,10 +86,10 @@ pub(in crate::sim) fn script(seed: u64) -> Script {
 }
 
 /// Turns the usual inventory into the site's: a service on a shared volume, whose only fence is the power.
-pub(in crate::sim) fn describe(site: &Site, documents: &mut Documents) {
+pub(in crate::sim) fn describe(Draw { site, neighbours, .. }: &Draw, documents: &mut Documents) {
+    let volumes = 0..2 + neighbours.len();
     let shared = |number| (volume(number).volume, SharedVolume { url: None, wwid: Some(wwid(number)) });
-    let kind =
-        ProviderKind::Shared { volumes: (0..VOLUMES.len()).map(shared).collect(), reservations: false };
+    let kind = ProviderKind::Shared { volumes: volumes.map(shared).collect(), reservations: false };
     documents.providers = vec![Provider { name: name(PROVIDER), kind }];
 
     // The spares have the default policy.
@@ -90,16 +101,30 @@ pub(in crate::sim) fn describe(site: &Site, documents: &mut Documents) {
     instance.volumes = vec![volume(0)];
     instance.mounts = vec![mount(0)];
     instance.addresses = vec![address(site, 0)];
-    instance.units = vec![name(UNIT)];
+    instance.units = vec![unit(0)];
     instance.check = Some(ServiceCheck {
         address: None,
         method: CheckMethod::Postgresql(PORT),
         timing: CheckTiming::default(),
     });
 
+    for (service, place) in (1..).zip(neighbours) {
+        let part = first_part(service);
+        documents.instances.push(Instance {
+            name: instance_name(service as u64),
+            node: documents.nodes[*place].name.clone(),
+            volumes: vec![volume(part)],
+            mounts: vec![mount(part)],
+            addresses: vec![address(site, part as u8)],
+            units: vec![unit(service)],
+            ..documents.instances[0].clone()
+        });
+    }
+
     for (number, (node, machine)) in documents.nodes.iter_mut().zip(&site.machines).enumerate() {
         node.member = machine.member.map(MemberId);
         node.watchdog.fence = site.has_watchdogs;
+        node.instances_max = (!neighbours.is_empty()).then_some(1 + neighbours.len() as u32);
         node.ports.clear();
         node.domains.clear();
         if site.has_pair && number < 2 {
@@ -131,34 +156,32 @@ pub(in crate::sim) fn orders_for_cold_spares(site: &Site) -> Vec<Command> {
 }
 
 /// The operator's next order on the way to a site whose watchdogs all count. `None` while there is only to wait.
-/// The first node can be drilled only while the service is elsewhere.
-pub(in crate::sim) fn order_for_watchdogs(site: &Site, state: &ClusterState) -> Option<Command> {
-    let (nodes, reason) = (nodes(site), "set-up".to_owned());
-    let (instance, record) = state.instances.iter().next()?;
+/// A node can be drilled only while its services are elsewhere.
+pub(in crate::sim) fn order_for_watchdogs(draw: &Draw, state: &ClusterState) -> Option<Command> {
+    let (nodes, reason) = (nodes(&draw.site), "set-up".to_owned());
+    let has_order = state.instances.values().any(|it| it.evacuate.is_some());
     let is_drilling = |it: &NodeRecord| it.watchdog_drill.as_ref().is_some_and(|it| it.result.is_none());
-    if state.running().next().is_some() || record.evacuate.is_some() || state.nodes.values().any(is_drilling)
-    {
+    if state.running().next().is_some() || has_order || state.nodes.values().any(is_drilling) {
         return None;
     }
 
     let undrilled = nodes.iter().rfind(|it| state.nodes[*it].watchdog_drill.is_none());
-    let to = match undrilled {
-        Some(node) if *node != record.node => {
-            return Some(Command::DrillWatchdog { node: node.clone(), reason });
-        }
-        Some(_) => &nodes[1],
-        None => &nodes[0],
+    let (record, to) = match undrilled {
+        Some(node) if let Some(record) = state.any_resident(node) => (record, usize::from(*node == nodes[0])),
+        Some(node) => return Some(Command::DrillWatchdog { node: node.clone(), reason }),
+        None => first_misplaced(draw, state)?,
     };
-    (*to != record.node).then(|| Command::Move {
-        instance: instance.clone(),
-        to: Some(to.clone()),
-        reason,
-        ends_users: false,
-    })
+    let (instance, to) = (record.instance.name.clone(), Some(nodes[to].clone()));
+    Some(Command::Move { instance, to, reason, ends_users: false })
 }
 
-pub(in crate::sim) fn do_all_watchdogs_count(site: &Site, state: &ClusterState) -> bool {
-    let is_home =
-        state.instances.values().all(|it| it.node == nodes(site)[0]) && state.running().next().is_none();
+/// A service that is not on its first node, and that node.
+fn first_misplaced<'a>(draw: &Draw, state: &'a ClusterState) -> Option<(&'a InstanceRecord, usize)> {
+    let nodes = nodes(&draw.site);
+    state.instances.values().zip(draw.places()).find(|(record, place)| record.node != nodes[*place])
+}
+
+pub(in crate::sim) fn do_all_watchdogs_count(draw: &Draw, state: &ClusterState) -> bool {
+    let is_home = first_misplaced(draw, state).is_none() && state.running().next().is_none();
     is_home && state.nodes.values().all(|it| state.watchdog_times(it).is_some())
 }

@@ -1,11 +1,12 @@
 //! The judge of the mode `sites`. It sees the machines, the client, the operator's orders and the status, and never a drawn fault.
-//! So nothing is excused but by the state of a machine.
+//! So nothing is excused but by the state of a machine. Each service of a site has its own judge.
 //!
 //! | rule | |
 //! | --- | --- |
 //! | `sharing` | no volume and no address is in use on two machines by our action |
 //! | `writes` | no acknowledged write is lost |
 //! | `power-off` | a machine loses power only by order, or if it could not be asked to stop, or could not stop |
+//! | `neighbours` | and not while it serves another service that has no such grounds (R11) |
 //! | `reset` | a watchdog resets only a machine that hangs or cannot let go |
 //! | `service` | the client is served in time while some node could serve |
 //! | `status` | an outage is critical |
@@ -25,7 +26,7 @@ pub(super) use observation::{Answer, Defect, MachineState, Observation, Orders, 
 
 use super::draw::Site;
 use history::History;
-use policies::Policy;
+use policies::{Policy, Power};
 use std::collections::BTreeSet;
 
 /// Between two observations, in ms.
@@ -50,13 +51,62 @@ struct Evidence<'a> {
     history: &'a History,
     /// The active node was made to hang because the status said `PROTECTED`.
     is_promised: bool,
+    has_neighbours: bool,
 }
 
-pub(super) struct Judge {
+/// One for each service.
+pub(super) struct Judges(Vec<Judge>);
+
+/// A machine may lose its power, or be reset, on the grounds of any one service.
+const RULES_OF_MACHINES: [&str; 2] = ["power-off", "reset"];
+
+impl Judges {
+    pub(super) fn new(site: &Site, policy: &Policy, services: usize) -> Judges {
+        Judges((0..services).map(|_| Judge::new(site.clone(), policy.clone(), services > 1)).collect())
+    }
+
+    /// From now on each client must be served whatever the spares are like, because the status has said `PROTECTED`.
+    pub(super) fn take_promise(&mut self) {
+        self.0.iter_mut().for_each(|it| it.is_promised = true);
+    }
+
+    pub(super) fn see(&mut self, observations: &[Observation]) -> Vec<Finding> {
+        let by_service =
+            Vec::from_iter(self.0.iter_mut().zip(observations).map(|(judge, now)| judge.see(now)));
+        let is_found_by_all = |rule: &&str| by_service.iter().all(|it| it.iter().any(|it| it.rule == *rule));
+        let upheld = Vec::from_iter(RULES_OF_MACHINES.into_iter().filter(is_found_by_all));
+
+        let mut findings = vec![];
+        for (service, (found, now)) in by_service.into_iter().zip(observations).enumerate() {
+            let loses_server =
+                now.answer.is_some_and(|it| now.machines[it.machine].command == Some(Power::Off));
+            for mut finding in found {
+                if observations.len() > 1 {
+                    finding.what = format!("service {service}: {}", finding.what);
+                }
+
+                if !RULES_OF_MACHINES.contains(&finding.rule) || upheld.contains(&finding.rule) {
+                    findings.push(finding);
+                } else if finding.rule == "power-off" && loses_server {
+                    findings.push(Finding { rule: "neighbours", ..finding });
+                }
+            }
+        }
+        findings
+    }
+
+    /// True if watching on would show nothing new, unless another fault comes.
+    pub(super) fn are_settled(&self, observations: &[Observation]) -> bool {
+        self.0.iter().zip(observations).all(|(judge, now)| judge.is_settled(now))
+    }
+}
+
+struct Judge {
     site: Site,
     policy: Policy,
     history: History,
     is_promised: bool,
+    has_neighbours: bool,
     sharing: sharing::SharingRule,
     writes: writes::WritesRule,
     power_off: power_off::PowerOffRule,
@@ -67,13 +117,14 @@ pub(super) struct Judge {
 }
 
 impl Judge {
-    pub(super) fn new(site: Site, policy: Policy) -> Judge {
+    fn new(site: Site, policy: Policy, has_neighbours: bool) -> Judge {
         Judge {
             history: History::new(site.machines.len()),
             power_off: power_off::PowerOffRule::new(site.nodes()),
             site,
             policy,
             is_promised: false,
+            has_neighbours,
             sharing: Default::default(),
             writes: Default::default(),
             service: Default::default(),
@@ -82,12 +133,7 @@ impl Judge {
         }
     }
 
-    /// From now on the client must be served whatever the spares are like, because the status has said `PROTECTED`.
-    pub(super) fn take_promise(&mut self) {
-        self.is_promised = true;
-    }
-
-    pub(super) fn see(&mut self, now: &Observation) -> Vec<Finding> {
+    fn see(&mut self, now: &Observation) -> Vec<Finding> {
         self.history.add(now);
         let evidence = Evidence {
             site: &self.site,
@@ -95,6 +141,7 @@ impl Judge {
             now,
             history: &self.history,
             is_promised: self.is_promised,
+            has_neighbours: self.has_neighbours,
         };
 
         let mut findings = vec![];
@@ -124,8 +171,7 @@ impl Judge {
         findings
     }
 
-    /// True if watching on would show nothing new, unless another fault comes.
-    pub(super) fn is_settled(&self, now: &Observation) -> bool {
+    fn is_settled(&self, now: &Observation) -> bool {
         const SERVED_FOR: u64 = 2_000;
         const WATCHED_FOR: u64 = 20_000;
 

@@ -20,6 +20,8 @@ const RECOVERY_TIME: u64 = 120_000;
 const WITNESS_TIME: u64 = 5_000;
 /// What a fence by the watchdog takes with the default times.
 const WATCHDOG_TIME: u64 = 36_000;
+/// What the clean moves of a node's other services take.
+const NEIGHBOURS_TIME: u64 = 5_000;
 /// A holder starts a unit that an operator has stopped after this.
 const STOPPED_UNIT_TIME: u64 = 60_000;
 
@@ -67,7 +69,8 @@ impl ServiceRule {
         Ok(())
     }
 
-    fn limit(&self, Evidence { now, history, policy, site, .. }: Evidence<'_>, began: u64) -> u64 {
+    fn limit(&self, evidence: Evidence<'_>, began: u64) -> u64 {
+        let Evidence { now, history, policy, site, has_neighbours, .. } = evidence;
         let worst = history.of_outage().map(|(_, defect, _)| time_to_notice(policy, defect)).max();
         let mut limit = BASE_TIME + site.bmc_ms + worst.unwrap_or(0);
 
@@ -78,6 +81,11 @@ impl ServiceRule {
         let outage_began = history.outage_began.unwrap_or(began);
         if machines_with(outage_began, &[Defect::Booting]) > 0 {
             limit += site.boot_ms;
+        }
+
+        // A machine that is not down loses its power only after the other services have left.
+        if has_neighbours && !now.machines[now.home].is_silent() {
+            limit += NEIGHBOURS_TIME;
         }
 
         if site.has_watchdogs && machines_with(outage_began, &[Defect::BmcDown]) > 0 {

@@ -2,9 +2,10 @@
 
 use super::{Hit, Player};
 use crate::sim::machine::{BmcFaultMode, SystemState};
+use crate::sim::service_faults::instance_name;
 use crate::sim::sites::draw::{Role, SiteMachine};
 use crate::sim::sites::kind::Kind;
-use crate::sim::sites::script::ROUTER;
+use crate::sim::sites::script::{self, ROUTER};
 use crate::sim::world::{ExitCause, WorldState};
 use core::net::IpAddr;
 use emulated_node::{Fault as MachineFault, Lan};
@@ -12,6 +13,13 @@ use policies::{Mac, MemberId};
 
 /// The end of what lasts until a later tick ends it, in µs.
 const UNTIL_ENDED: u64 = u64::MAX;
+/// The first service's neighbours do not have these.
+const OF_ONE_SERVICE: [MachineFault; 4] = [
+    MachineFault::LacksUnit,
+    MachineFault::BrokenService,
+    MachineFault::ShellInMount,
+    MachineFault::FailingStop,
+];
 const FOREIGN_MAC: [u8; 6] = [2, 0, 0, 0, 1, 0];
 
 #[derive(Clone, Debug)]
@@ -198,7 +206,8 @@ impl Player {
         holder.faults.stopped = until(faults.has_any(&[Kind::HolderDown, Kind::HolderPaused], number));
 
         let notes = &mut self.machines[number];
-        notes.has_other_id |= faults.begins(Kind::IdDiffers, number) && holder.node.machine.mounts.is_empty();
+        let has_volume = (0..2).any(|it| holder.node.machine.has_mounted(&script::volume(it)));
+        notes.has_other_id |= faults.begins(Kind::IdDiffers, number) && !has_volume;
         notes.has_other_id &= faults.has(Kind::IdDiffers, number);
 
         let machine = &mut holder.node.machine;
@@ -216,8 +225,17 @@ impl Player {
             (MachineFault::FailingStop, faults.has(Kind::FailingStop, number)),
             (MachineFault::StalledSystemd, faults.has(Kind::SystemdStalls, number)),
         ];
-        let present = of_machine.into_iter().filter(|(_, is_present)| *is_present);
-        holder.faults.machine = present.map(|(fault, _)| (fault, UNTIL_ENDED)).collect();
+        let present = of_machine.into_iter().filter(|(_, is_present)| *is_present).map(|(fault, _)| fault);
+
+        let has_neighbours = self.observer.services() > 1;
+        let (of_service, of_all): (Vec<_>, Vec<_>) =
+            present.partition(|it| has_neighbours && OF_ONE_SERVICE.contains(it));
+        holder.faults.machine = of_all.into_iter().map(|fault| (fault, UNTIL_ENDED)).collect();
+
+        let of_service = of_service.into_iter().map(|fault| (instance_name(0), fault)).collect();
+        if holder.node.machine.instance_faults != of_service {
+            (holder.node.machine.instance_faults, holder.next_round) = (of_service, 0);
+        }
     }
 
     /// Machines reach each other if they are in the same segment. `None`: its link is down.

@@ -7,12 +7,12 @@ mod operator;
 pub(in crate::sim) use super::judge::TICK;
 
 use super::draw::{Draw, Site, SiteFault, Target};
-use super::judge::{Finding, Judge, Observation};
+use super::judge::{Finding, Judges, Observation};
 use super::kind::Kind;
-use super::{POWER_OFF, PROTECTION_TESTED, TAKEOVER, script};
+use super::{NEIGHBOUR_LEAVES, POWER_OFF, PROTECTION_TESTED, TAKEOVER, script};
 use crate::sim::world::WorldState;
 use checkers::Fact;
-use policies::{NodeId, Power};
+use policies::{Cause, NodeId, Power};
 use std::collections::BTreeSet;
 
 /// The site is watched at least this long after a fault has ended, in ms.
@@ -85,12 +85,13 @@ pub(in crate::sim) struct Player {
     last_seen_node: usize,
     operator: operator::OperatorNotes,
     observer: observe::ObserverNotes,
-    judge: Judge,
+    judges: Judges,
 }
 
 impl Player {
     /// `only`: the faults with these numbers.
     pub(in crate::sim) fn new(draw: Draw, only: Option<&[usize]>) -> Player {
+        let places = draw.places();
         let Draw { site, faults, tests_protection, .. } = draw;
         let is_wanted = |(number, _): &(usize, SiteFault)| only.is_none_or(|only| only.contains(number));
         let drawn = Vec::from_iter(faults.into_iter().enumerate().filter(is_wanted).map(|(_, fault)| fault));
@@ -111,8 +112,8 @@ impl Player {
             faults: Faults::default(),
             machines: site.machines.iter().map(machines::MachineNotes::of).collect(),
             operator: Default::default(),
-            observer: Default::default(),
-            judge: Judge::new(site.clone(), policy),
+            observer: observe::ObserverNotes::new(&places),
+            judges: Judges::new(&site, &policy, places.len()),
             site,
         }
     }
@@ -123,9 +124,9 @@ impl Player {
         self.set_machines(world);
         self.act_as_operator(world);
 
-        let observation = self.observe(world);
-        count_interesting(world, &observation, self.observer.has_new_server);
-        for Finding { rule, what, known } in self.judge.see(&observation) {
+        let observations = self.observe(world);
+        count_interesting(world, &observations, self.observer.has_new_server);
+        for Finding { rule, what, known } in self.judges.see(&observations) {
             match known {
                 Some(known) => {
                     world.checkers.scene.sometimes(known);
@@ -135,7 +136,7 @@ impl Player {
             }
         }
 
-        let goes_on = !self.is_settled(world, &observation) || self.test_protection(world, &observation);
+        let goes_on = !self.is_settled(world, &observations) || self.test_protection(world, &observations[0]);
         self.now += TICK;
         goes_on && world.checkers.violations.is_empty()
     }
@@ -160,12 +161,13 @@ impl Player {
         }
     }
 
-    fn is_settled(&self, world: &WorldState, observation: &Observation) -> bool {
-        let is_moving = world.checkers.scene.state.running().next().is_some() && observation.answer.is_some();
+    fn is_settled(&self, world: &WorldState, observations: &[Observation]) -> bool {
+        let is_served = observations.iter().all(|it| it.answer.is_some());
+        let is_moving = world.checkers.scene.state.running().next().is_some() && is_served;
         let waits_for_move = is_moving && self.now < self.watched_until + AFTER_LIMIT;
 
         let is_quiet =
-            self.now >= self.watched_until && self.judge.is_settled(observation) && !waits_for_move;
+            self.now >= self.watched_until && self.judges.are_settled(observations) && !waits_for_move;
         is_quiet || self.now >= self.watched_until + SETTLING_MAX
     }
 
@@ -185,14 +187,18 @@ impl Player {
         });
         self.faults.cleared.remove(&Hit { kind: Kind::Hang, machine: Some(observation.home) });
         self.watched_until = self.now + 2 * TICK;
-        self.judge.take_promise();
+        self.judges.take_promise();
         world.checkers.scene.sometimes(PROTECTION_TESTED);
         true
     }
 }
 
-fn count_interesting(world: &WorldState, observation: &Observation, has_new_server: bool) {
-    if observation.machines.iter().any(|it| it.command == Some(Power::Off)) {
+fn count_interesting(world: &WorldState, observations: &[Observation], has_new_server: bool) {
+    let mut plans = world.checkers.scene.state.running();
+    if plans.any(|it| it.decision.cause == Cause::NeighbourNeedsFence) {
+        world.checkers.scene.sometimes(NEIGHBOUR_LEAVES);
+    }
+    if observations[0].machines.iter().any(|it| it.command == Some(Power::Off)) {
         world.checkers.scene.sometimes(POWER_OFF);
     }
     if has_new_server {

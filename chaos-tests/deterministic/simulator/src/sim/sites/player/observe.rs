@@ -1,11 +1,10 @@
 //! Reads the machines, writes as the client does, and asks for the status.
 
 use super::Player;
-use super::operator::{operator_path, record};
+use super::operator::{operator_path, record_of};
 use crate::sim::holder::address_part;
 use crate::sim::machine::SystemState;
 use crate::sim::service_faults::instance_name;
-use crate::sim::setup::name;
 use crate::sim::sites::draw::MEMBERS;
 use crate::sim::sites::judge::{Answer, Defect, MachineState, Observation, Orders, Standing, Status};
 use crate::sim::sites::kind::Kind;
@@ -14,7 +13,7 @@ use crate::sim::world::WorldState;
 use checkers::{Fact, HeldResource};
 use emulated_node::UnitState;
 use policies::query::problems::{MemberFacts, Problem, ProblemCode, Severity, problems};
-use policies::{ClusterState, Cover, Coverage, HolderOrder, MemberId, NodeState, Phase, Power, View};
+use policies::{ClusterState, Cover, Coverage, Duty, MemberId, NodeState, Power, View};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -24,39 +23,77 @@ const WITHOUT_LEADER: Status = Status { is_critical: true, is_protected: false }
 
 #[derive(Debug, Default)]
 pub(super) struct ObserverNotes {
+    /// One for each service.
+    clients: Vec<Client>,
+    pub(super) has_new_server: bool,
+    /// The newest view, when it came, and the status that follows from it.
+    status: Option<(Arc<View>, u64, Status)>,
+    logged_problems: Vec<(ProblemCode, Severity)>,
+}
+
+#[derive(Debug, Default)]
+struct Client {
     /// The records on the volume.
     records: u64,
     /// The records as each machine that has mounted the volume knows them. It does not see what another writes later.
     cached_records: BTreeMap<usize, u64>,
     /// The machine that has answered last.
     server: usize,
-    pub(super) has_new_server: bool,
     was_served: bool,
-    /// The newest view, when it came, and the status that follows from it.
-    status: Option<(Arc<View>, u64, Status)>,
-    logged_problems: Vec<(ProblemCode, Severity)>,
+}
+
+impl ObserverNotes {
+    /// `places`: the first node of each service.
+    pub(super) fn new(places: &[usize]) -> ObserverNotes {
+        let clients = places.iter().map(|server| Client { server: *server, ..Client::default() }).collect();
+        ObserverNotes { clients, ..ObserverNotes::default() }
+    }
+
+    pub(super) fn services(&self) -> usize {
+        self.clients.len()
+    }
 }
 
 impl Player {
-    pub(super) fn observe(&mut self, world: &mut WorldState) -> Observation {
-        let majority = self.segment_of_majority();
+    /// One observation for each service.
+    pub(super) fn observe(&mut self, world: &mut WorldState) -> Vec<Observation> {
+        let (majority, services) = (self.segment_of_majority(), self.observer.services());
         let machines =
             Vec::from_iter((0..self.machines.len()).map(|it| self.read_machine(world, it, majority)));
 
-        let answer = self.write_as_client(world, &machines);
-        if std::mem::replace(&mut self.observer.was_served, answer.is_some()) != answer.is_some() {
+        self.observer.has_new_server = false;
+        (0..services)
+            .map(|it| self.observe_service(world, it, machines.clone(), majority.is_some()))
+            .collect()
+    }
+
+    fn observe_service(
+        &mut self,
+        world: &mut WorldState,
+        service: usize,
+        mut machines: Vec<MachineState>,
+        has_quorum: bool,
+    ) -> Observation {
+        for (number, machine) in machines.iter_mut().enumerate().take(self.nodes.len()) {
+            self.read_service(world, number, service, machine);
+        }
+
+        let answer = self.write_as_client(world, service, &machines);
+        let client = &mut self.observer.clients[service];
+        if std::mem::replace(&mut client.was_served, answer.is_some()) != answer.is_some() {
             let server = answer.map_or("nobody".to_owned(), |it| format!("machine {}", it.machine));
-            world.fact(Fact::Trouble { what: format!("the client is served by {server}") });
+            let name = instance_name(service as u64);
+            world.fact(Fact::Trouble { what: format!("the client of {name} is served by {server}") });
         }
 
         Observation {
             at: self.now,
             machines,
-            has_quorum: majority.is_some(),
-            home: self.home(world),
+            has_quorum,
+            home: self.home(world, service),
             answer,
-            orders: self.orders(world),
-            status: if majority.is_some() { self.status(world) } else { WITHOUT_LEADER },
+            orders: self.orders(world, service),
+            status: if has_quorum { self.status(world) } else { WITHOUT_LEADER },
         }
     }
 
@@ -104,20 +141,7 @@ impl Player {
         state.command = world.machine(node).last_command.take();
         state.was_reset = std::mem::take(&mut world.machine(node).was_reset);
 
-        let holder = &world.holders.nodes[node];
-        let (machine, faults) = (&holder.node.machine, &self.faults);
-        for (path, volume) in &machine.mounts {
-            let is_operators = (0..script::VOLUMES.len()).any(|it| *path == operator_path(it));
-            let parts = if is_operators { &mut state.operator_mounts } else { &mut state.parts };
-            parts.insert(HeldResource::Mount(volume.volume.clone()));
-        }
-        state.parts.extend(machine.addresses.iter().copied().map(address_part));
-
-        let has_failed_stop = machine.units.values().any(|it| matches!(it, UnitState::StopFailed { .. }));
-        let is_in_use = !state.parts.is_empty() || !state.operator_mounts.is_empty() || has_failed_stop;
-        state.is_asked_to_stop =
-            is_in_use && matches!(holder.link.order(), Some(HolderOrder::Release { .. }));
-
+        let faults = &self.faults;
         state.defects.extend(present([
             (Defect::BmcDown, faults.has_any(&[Kind::BmcDown, Kind::FeedLoss], number)),
             (Defect::AgentDown, faults.has(Kind::AgentDown, number)),
@@ -127,20 +151,47 @@ impl Player {
             (Defect::DeadPort, self.has_carrier(number) && !self.forwards(number)),
             (Defect::StorageErrors, faults.has(Kind::StorageErrors, number)),
             (Defect::StorageHangs, faults.has(Kind::StorageHangs, number)),
-            (Defect::ServiceBroken, faults.has(Kind::ServiceBroken, number)),
-            (Defect::OtherId, self.machines[number].has_other_id),
-            (Defect::ServiceStopped, self.operator.stopped_units.contains(&number)),
-            (Defect::BusyMount, faults.has(Kind::BusyMount, number)),
-            (Defect::FailingStop, faults.has(Kind::FailingStop, number)),
-            (Defect::FailedStop, has_failed_stop),
         ]));
+    }
+
+    /// Adds what the node has of the service, and what is wrong with it for that service alone.
+    fn read_service(&self, world: &WorldState, number: usize, service: usize, state: &mut MachineState) {
+        let holder = &world.holders.nodes[&self.nodes[number]];
+        let (machine, faults) = (&holder.node.machine, &self.faults);
+        let own = script::first_part(service)..script::first_part(service + 1);
+
+        for (path, volume) in
+            machine.mounts.iter().filter(|(_, it)| own.clone().any(|part| **it == script::volume(part)))
+        {
+            let is_operators = own.clone().any(|it| *path == operator_path(it));
+            let parts = if is_operators { &mut state.operator_mounts } else { &mut state.parts };
+            parts.insert(HeldResource::Mount(volume.volume.clone()));
+        }
+        let addresses = own.map(|part| script::address(&self.site, part as u8).address.ip);
+        state.parts.extend(addresses.filter(|it| machine.addresses.contains(it)).map(address_part));
+
+        let has_failed_stop =
+            matches!(machine.units.get(&script::unit(service)), Some(UnitState::StopFailed { .. }));
+        let is_in_use = !state.parts.is_empty() || !state.operator_mounts.is_empty() || has_failed_stop;
+        let duty = holder.link.order().map(|it| it.duty(&instance_name(service as u64)));
+        state.is_asked_to_stop = is_in_use && matches!(duty, Some(Duty::Release(_)));
+
+        if service == 0 {
+            state.standing.is_ordered_off |= self.operator.evacuated.contains(&number);
+            state.defects.extend(present([
+                (Defect::ServiceBroken, faults.has(Kind::ServiceBroken, number)),
+                (Defect::OtherId, self.machines[number].has_other_id),
+                (Defect::ServiceStopped, self.operator.stopped_units.contains(&number)),
+                (Defect::BusyMount, faults.has(Kind::BusyMount, number)),
+                (Defect::FailingStop, faults.has(Kind::FailingStop, number)),
+                (Defect::FailedStop, has_failed_stop),
+            ]));
+        }
     }
 
     fn standing(&mut self, state: &ClusterState, number: usize, command: Option<Power>) -> Standing {
         let record = &state.nodes[&self.nodes[number]];
-        let plan = state.plan_leaving(&self.nodes[number]);
-        let is_fenced = matches!(record.state, NodeState::Quarantined { .. })
-            || plan.is_some_and(|plan| plan.phase == Phase::Fencing);
+        let is_fenced = matches!(record.state, NodeState::Fencing { .. } | NodeState::Quarantined { .. });
 
         let is_ordered_off = self.operator.ordered_off.contains(&number);
         let notes = &mut self.machines[number];
@@ -149,6 +200,7 @@ impl Player {
         } else if notes.is_cold && notes.has_booted() && !self.faults.has(Kind::SparePowerOff, number) {
             notes.is_cold = false;
             self.operator.ordered_off.remove(&number);
+            self.operator.evacuated.remove(&number);
         }
 
         Standing {
@@ -161,10 +213,15 @@ impl Player {
     }
 
     /// The service appends a record to what it finds at its path, and answers once that is synced.
-    fn write_as_client(&mut self, world: &WorldState, machines: &[MachineState]) -> Option<Answer> {
-        let volume = HeldResource::Mount(script::volume(0).volume);
-        let address = address_part(script::address(&self.site, 0).address.ip);
-        let unit = name(script::UNIT);
+    fn write_as_client(
+        &mut self,
+        world: &WorldState,
+        service: usize,
+        machines: &[MachineState],
+    ) -> Option<Answer> {
+        let (part, unit) = (script::first_part(service), script::unit(service));
+        let volume = HeldResource::Mount(script::volume(part).volume);
+        let address = address_part(script::address(&self.site, part as u8).address.ip);
 
         let serves = |number: &usize| {
             let machine = &world.holders.nodes[&self.nodes[*number]].node.machine;
@@ -175,8 +232,8 @@ impl Player {
         let server =
             (0..self.nodes.len()).find(serves).filter(|_| !self.faults.instance_has(Kind::AddressClaimed));
 
-        let notes = &mut self.observer;
-        notes.has_new_server = server.is_some_and(|it| it != notes.server);
+        let notes = &mut self.observer.clients[service];
+        self.observer.has_new_server |= server.is_some_and(|it| it != notes.server);
         for (number, machine) in machines.iter().enumerate() {
             if machine.parts.contains(&volume) {
                 notes.cached_records.entry(number).or_insert(notes.records);
@@ -196,8 +253,8 @@ impl Player {
         Some(Answer { machine, records: *cached })
     }
 
-    fn orders(&self, world: &WorldState) -> Orders {
-        let (state, record) = (&world.checkers.scene.state, record(world));
+    fn orders(&self, world: &WorldState, service: usize) -> Orders {
+        let (state, record) = (&world.checkers.scene.state, record_of(world, service));
         let mounts = record.instance.mounts.iter().map(|it| HeldResource::Mount(it.volume.clone()));
         let addresses = record.instance.addresses.iter().map(|it| address_part(it.address.ip));
         Orders {
@@ -245,8 +302,9 @@ impl Player {
 
 /// As `hactl status --check` words it.
 fn headline(state: &ClusterState, coverage: &Coverage, problems: &[Problem]) -> Status {
-    let has_spare =
-        matches!(coverage.instances.get(&instance_name(0)), Some(Cover::Spare(_) | Cover::Lesser { .. }));
+    let is_covered =
+        |name| matches!(coverage.instances.get(name), Some(Cover::Spare(_) | Cover::Lesser { .. }));
+    let has_spare = state.instances.keys().all(is_covered);
     let denies_protection = |problem: &Problem| {
         let is_of_headline = matches!(
             problem.code,

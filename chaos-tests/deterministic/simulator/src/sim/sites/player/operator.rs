@@ -8,7 +8,7 @@ use crate::sim::sites::kind::Kind;
 use crate::sim::sites::{OPERATOR_MOUNT, script};
 use crate::sim::world::WorldState;
 use emulated_node::UnitState;
-use policies::{Command, Documents, Instance, InstanceRecord, MountPath, NodeState, PowerAction, UnitName};
+use policies::{Command, Documents, Instance, InstanceRecord, MountPath, NodeState, PowerAction};
 use std::collections::BTreeSet;
 
 /// An order that must get through is repeated at this interval, in ms.
@@ -21,6 +21,8 @@ pub(super) struct OperatorNotes {
     pub(super) has_ordered_move: bool,
     /// The machines whose power-off an order allows.
     pub(super) ordered_off: BTreeSet<usize>,
+    /// Those from which the first service was evacuated. That allows no power-off under another service.
+    pub(super) evacuated: BTreeSet<usize>,
     /// The machines on which the operator has stopped the unit, until it runs again.
     pub(super) stopped_units: BTreeSet<usize>,
     wants_second_volume: bool,
@@ -32,8 +34,12 @@ pub(super) fn operator_path(volume: usize) -> MountPath {
     name(&format!("{STRAY_PATH}/{volume}"))
 }
 
-pub(super) fn record(world: &WorldState) -> &InstanceRecord {
-    &world.checkers.scene.state.instances[&instance_name(0)]
+pub(super) fn record_of(world: &WorldState, service: usize) -> &InstanceRecord {
+    &world.checkers.scene.state.instances[&instance_name(service as u64)]
+}
+
+fn record(world: &WorldState) -> &InstanceRecord {
+    record_of(world, 0)
 }
 
 fn reason() -> String {
@@ -53,7 +59,7 @@ impl Player {
         }
 
         if record(world).evacuate.as_ref().is_some_and(|order| order.shutdown.is_none()) {
-            self.operator.ordered_off.insert(self.home(world));
+            self.operator.evacuated.insert(self.home(world, 0));
         }
 
         let blank_until = if self.faults.instance_has(Kind::AddVolume) { u64::MAX } else { 0 };
@@ -66,8 +72,8 @@ impl Player {
         }
     }
 
-    pub(super) fn home(&self, world: &WorldState) -> usize {
-        let home = &record(world).node;
+    pub(super) fn home(&self, world: &WorldState, service: usize) -> usize {
+        let home = &record_of(world, service).node;
         self.nodes.iter().position(|node| node == home).unwrap_or(0)
     }
 
@@ -101,8 +107,8 @@ impl Player {
     }
 
     fn begin_on_instance(&mut self, world: &mut WorldState, kind: Kind) {
-        let (instance, home) = (instance_name(0), self.home(world));
-        let unit: UnitName = name(script::UNIT);
+        let (instance, home) = (instance_name(0), self.home(world, 0));
+        let unit = script::unit(0);
         self.operator.wants_second_volume |= kind == Kind::AddVolume;
         self.operator.wants_second_address |= kind == Kind::AddAddress;
 
@@ -113,7 +119,7 @@ impl Player {
                 Command::Move { instance, to: None, reason: reason(), ends_users: false },
             );
         } else if kind == Kind::Evacuate {
-            self.operator.ordered_off.insert(home);
+            self.operator.evacuated.insert(home);
             world.propose("operator", Command::Evacuate { instance, reason: reason() });
         } else if matches!(kind, Kind::ServiceCrash | Kind::HelperCrash) && self.machines[home].kernel_runs()
         {
@@ -140,7 +146,7 @@ impl Player {
         let node = self.nodes[number].clone();
 
         let machine = &mut world.holder(&node).node.machine;
-        if machine.runs(&name(script::UNIT)) || !self.machines[number].has_booted() {
+        if machine.runs(&script::unit(0)) || !self.machines[number].has_booted() {
             self.operator.stopped_units.remove(&number);
         }
         for (volume, kind) in MOUNT_KINDS.into_iter().enumerate() {
