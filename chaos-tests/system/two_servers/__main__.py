@@ -25,6 +25,9 @@ def main(programs: str, *names: str) -> None:
     require(count <= page.COMMANDS_MAX, f"the limit is {page.COMMANDS_MAX} commands")
     require(f"in {count} commands" in page.TEXT, "the page states another number")
 
+    count = sum(line.count() for line in page.SECOND_SERVICE)
+    require(count <= page.SECOND_SERVICE_COMMANDS_MAX, f"the second service takes {count} commands")
+
     # The cgroups are the host's, so they must be removed after a signal too.
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     shell(f"ip link set lo up; mount -t tmpfs -o mode=755 none /run; mkdir {WORK}")

@@ -14,6 +14,9 @@ from service.site import REPOSITORY, stage_programs
 TARGET = REPOSITORY / "target/test-two-servers"
 # The last byte of each machine's address.
 HOSTS = {"node-1": 1, "node-2": 2, "node-3": 3, "node-4": 4, "third": 9}
+# The volume that the scene `second-service` gives to its second service.
+SECOND_WWID = "6001405a1b2c3d4e5f60718293a4b5c7"
+SECOND_DEVICE = f"/dev/disk/by-id/wwn-0x{SECOND_WWID}"
 # The files of each package, below /usr.
 PACKAGES = {
     "ha-supervisor": "bin/ha-supervisord bin/hactl lib/*/ha-supervisor.conf lib/systemd/system/ha-supervisord*",
@@ -53,7 +56,7 @@ class Machine(Server):
 
 
 class Site(ExitStack):
-    """Two servers that see one empty volume, and the third machine."""
+    """Two servers that see two empty volumes, and the third machine."""
 
     def __init__(self, directory: Path, home: Path) -> None:
         super().__init__()
@@ -67,13 +70,15 @@ class Site(ExitStack):
             raise
 
     def add(self, names: list[str]) -> None:
-        """Boots fresh machines. Only the first pair sees the volume."""
+        """Boots fresh machines. Only the first pair sees the volumes."""
         for name in names:
             has_volume = name in ("node-1", "node-2")
             disk = self.enter_context(closing(Disk(self._dir / ("volume" if has_volume else "unused"))))
+            second = self.enter_context(closing(Disk(self._dir / ("second-volume" if has_volume else "unused"))))
             machine = self.machines[name] = self.enter_context(closing(Machine(self._dir, name, HOSTS[name], disk, self._home)))
             if has_volume:
-                machine.write("/etc/tmpfiles.d/volume.conf", f"L {DEVICE} - - - - {disk.path}\n")
+                machine.more_disks.append(second)
+                machine.write("/etc/tmpfiles.d/volume.conf", f"L {DEVICE} - - - - {disk.path}\nL {SECOND_DEVICE} - - - - {second.path}\n")
             machine.power_on()
 
         for name in names:
@@ -83,12 +88,15 @@ class Site(ExitStack):
 
     def powered_off(self) -> list[str]:
         """The servers whose BMC has ever been ordered to cut the power."""
-        return [name for name, bmc in self.bmcs.items() if any(it.text == "set power 0" for it in bmc.commands)]
+        return [name for name in self.bmcs if self.power_offs(name)]
+
+    def power_offs(self, name: str) -> int:
+        return sum(it.text == "set power 0" for it in self.bmcs[name].commands)
 
     def _build(self) -> None:
         self._dir.mkdir()
         self.callback(shutil.rmtree, self._dir)
-        shell(f"cd {self._dir}; truncate -s 512M volume; truncate -s 1M unused")
+        shell(f"cd {self._dir}; truncate -s 512M volume second-volume; truncate -s 1M unused")
         for network in (HEARTBEATS, CLIENTS):
             network.create()
             self.callback(network.delete)

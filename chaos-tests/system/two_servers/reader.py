@@ -44,7 +44,7 @@ class Reader:
 
     def _for_rig(self, line: Line, name: str) -> str:
         command = re.sub(r"(?<![A-Za-z])N\b", name[-1], line.command) if line.prompt == "node-N" else line.command
-        command = re.sub(r"\b10\.0\.0\.(?=(0|50|60)\b)", f"{CLIENTS.prefix}.", command)
+        command = re.sub(r"\b10\.0\.0\.(?=(0|50|60|70)\b)", f"{CLIENTS.prefix}.", command)
         command = command.replace("10.0.0.", f"{HEARTBEATS.prefix}.")
         command = command.replace("evacuate orders", "evacuate orders --yes orders")
 

@@ -1,10 +1,12 @@
 """Each scene follows the page up to a running service, and goes on under a writing client. The machines and the client are the judges."""
 
+import time
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
 from dataclasses import dataclass
 from http.client import HTTPConnection
 
+from guide.page import Line
 from rig.checks import require
 from rig.normal_work import expect_no_alarm
 from rig.wait import throughout, until
@@ -12,9 +14,10 @@ from service.client import Client, query
 from service.network import CLIENTS
 from service.watcher import Watcher, has_address
 
-from . import page
+from . import intranet, page
+from .intranet import IntranetWatcher, Uploader
 from .machines import Machine, Site
-from .reader import Reader
+from .reader import REPEAT, Reader
 
 WEB_ADDRESS = CLIENTS.address(60)
 # Enough for a verdict and a fence, and well within the 30 s that a server gets to follow its partner.
@@ -150,6 +153,85 @@ def power_cut(site: Site) -> None:
         pair.expect_powered_off([])
 
 
+@dataclass
+class BusyPair:
+    """A pair with both services, each under its client."""
+
+    pair: Pair
+    uploader: Uploader
+    watcher: IntranetWatcher
+
+    def order(self, command: str) -> None:
+        self.pair.reader.follow([Line("third", f"hactl {command} --reason test --wait")])
+
+    def expect(self, orders_on: str, intranet_on: str) -> None:
+        """Each service is on this server alone, and neither has lost a write."""
+        self.pair.expect_service_on(orders_on)
+
+        self.uploader.next_upload()
+        self.watcher.check()
+        holders = self.watcher.holders()
+        require(holders == {intranet_on: {"address", "mount", "nginx"}}, f"{intranet_on} should have all of intranet: {holders}")
+        self.uploader.check_files()
+        print(f"{intranet_on} takes the uploads; {len(self.uploader.uploads)} files acknowledged, none lost")
+
+
+@contextmanager
+def undisturbed(client: Client | Uploader) -> Iterator[None]:
+    client.last_error = ""
+    yield
+    require(not client.last_error, f"the neighbour's client got an error: {client.last_error}")
+
+
+@contextmanager
+def busy_pair(pair: Pair) -> Iterator[BusyPair]:
+    """Follows the page, and then gives nginx a volume to write to."""
+    for name in ("node-1", "node-2"):
+        pair.site.machines[name].run("install -D -m 644 /dev/stdin /etc/nginx/conf.d/uploads.conf", intranet.CONFIGURATION)
+
+    with undisturbed(pair.client):
+        pair.reader.follow(page.SECOND_SERVICE)
+        pair.reader.wait_for_status("intranet node-2 healthy node-1 orders node-1 healthy node-2")
+        pair.reader.follow(intranet.ADD_VOLUME)
+        pair.reader.follow([Line("third", f"hactl instance show intranet    {REPEAT}(sync) - up")])
+        pair.reader.wait_for_status("PROTECTED: 2 of 2 instances can fail over Nothing needs attention")
+
+    with closing(IntranetWatcher(pair.watcher)) as watcher, closing(Uploader()) as uploader:
+        watcher.start()
+        yield BusyPair(pair, uploader, watcher)
+
+
+def second_service(site: Site) -> None:
+    """Each service moves without an error for the other's client. One power-off serves both, and one then returns to its home."""
+    with first_pair(site) as pair, busy_pair(pair) as busy:
+        busy.expect(orders_on="node-1", intranet_on="node-2")
+
+        with undisturbed(busy.uploader):
+            busy.order("instance move orders")
+            busy.expect(orders_on="node-2", intranet_on="node-2")
+        with undisturbed(pair.client):
+            busy.order("instance move intranet")
+            busy.expect(orders_on="node-2", intranet_on="node-1")
+            busy.order("instance move intranet --to node-2")
+            busy.expect(orders_on="node-2", intranet_on="node-2")
+        pair.expect_powered_off([])
+        pair.reader.wait_for_status("PROTECTED: 2 of 2")
+
+        pair.hang("node-2")
+        hung = time.time()
+        uploaded, committed = busy.uploader.next_upload(), pair.client.next_commit(hung, not_on="node-2").at
+        print(f"after the hang, orders is back in {committed - hung:.1f} s, and intranet in {uploaded - hung:.1f} s")
+        busy.expect(orders_on="node-1", intranet_on="node-1")
+        pair.expect_powered_off(["node-2"])
+        require(site.power_offs("node-2") == 1, f"node-2 got {site.power_offs('node-2')} power-offs")
+
+        with undisturbed(pair.client):
+            pair.reader.follow([Line("third", "hactl policy set cautious services.return_after=10s --reason test")])
+            busy.order("node release node-2")
+            pair.reader.wait_for_status("intranet node-2 healthy node-1 orders node-1 healthy node-2")
+            busy.expect(orders_on="node-1", intranet_on="node-2")
+
+
 def expect_web_on(site: Site, name: str) -> None:
     holders = [it.name for it in site.machines.values() if has_address(it, WEB_ADDRESS)]
     require(holders == [name], f"{name} should have {WEB_ADDRESS}: {holders}")
@@ -201,5 +283,6 @@ SCENES: dict[str, Callable[[Site], None]] = {
     "normal-work": normal_work,
     "switch": switch,
     "power-cut": power_cut,
+    "second-service": second_service,
     "second-pair": second_pair,
 }
