@@ -168,8 +168,8 @@ impl ClusterState {
     fn check_no_plan_in_the_way(&self, decision: &Decision) -> Result<(), Rejected> {
         for node in std::iter::once(&decision.from).chain(&decision.spare) {
             let runs_side_by_side = self.nodes.get(node).is_some_and(NodeRecord::is_shared)
-                && decision.instance.is_some()
-                && self.plans_of_node(node).all(|plan| plan.decision.instance.is_some());
+                && decision.runs_side_by_side()
+                && self.plans_of_node(node).all(|plan| plan.decision.runs_side_by_side());
             if !runs_side_by_side {
                 self.check_no_plan(node)?;
             }
@@ -273,6 +273,7 @@ impl ClusterState {
             | Trigger::StopWithFault
             | Trigger::StopFailed
             | Trigger::StopEnded
+            | Trigger::AfterNeighbours
             | Trigger::FenceStep => true,
         };
         match is_held_back || decision.stays_stopped != self.is_stopped(record) {

@@ -257,6 +257,16 @@ impl Decision {
         self.spare.as_ref() == Some(&self.from)
     }
 
+    /// True if the node gets its instance back from a backup. It stays off for that, so it has no other plan meanwhile.
+    pub(crate) fn is_restore_in_place(&self) -> bool {
+        self.is_in_place() && self.rollback.is_some()
+    }
+
+    /// True if the plan may run beside those of a shared node's other instances (R7).
+    pub(crate) fn runs_side_by_side(&self) -> bool {
+        self.instance.is_some() && !self.is_restore_in_place()
+    }
+
     /// True if the node was released with its instance, which goes on with the data that it has there.
     pub fn is_resumption(&self) -> bool {
         self.is_in_place() && self.rollback.is_none()

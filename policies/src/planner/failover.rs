@@ -10,6 +10,7 @@ use crate::policy::Policy;
 use crate::rules::gates::Trigger;
 use crate::rules::leader_state::deadlines::Excuse;
 use crate::state::NodeRecord;
+use crate::state::neighbours::Clearance;
 use crate::state::steps::failover::{ATTACH, END_LEASE, ISOLATE, POWER_OFF, RESTORE, SHUT_DOWN, StepRule};
 use vocabulary::*;
 
@@ -96,7 +97,13 @@ impl<'a> PlanContext<'a> {
 
         let needs_no_fence = plan.is_released() && ISOLATE.ready(self.state, plan).is_empty();
         let becomes_fence = plan.phase == Phase::Stopping && shutdown.is_none() && !needs_no_fence;
-        let trigger = if plan.has_failed_stop() {
+        let may_have_waited = plan.phase == Phase::Reserved
+            && from.is_shared()
+            && !from.is_down()
+            && plan.decision.shutdown.is_none();
+        let trigger = if may_have_waited && plan.decision.cause != Cause::Ordered {
+            Trigger::AfterNeighbours
+        } else if plan.has_failed_stop() {
             Trigger::StopFailed
         } else if becomes_fence {
             Trigger::StopEnded
@@ -218,7 +225,14 @@ impl<'a> PlanContext<'a> {
             return;
         };
 
-        match self.decide(record, spare, Cause::DidNotStart) {
+        // The spare may recover while it keeps its power for its other instances (R11), so the failover is not replaced before they have left.
+        let check_neighbours = |decision: Decision| {
+            if decision.shutdown.is_none() {
+                self.state.check_neighbours(spare, decision.instance.as_ref(), Clearance::GiveUpSpare)?;
+            }
+            Ok(decision)
+        };
+        match self.decide(record, spare, Cause::DidNotStart).and_then(check_neighbours) {
             Err(reason) => output.wait(Subject::Plan(plan.id), reason),
             Ok(decision) => {
                 let decision = Box::new(decision);

@@ -15,8 +15,8 @@ use crate::state::neighbours::Clearance;
 use crate::state::{ClusterState, InstanceRecord, NodeRecord};
 use Check::{Failover, Limit, State, Stop};
 use Trigger::{
-    Failure, FenceStep, Forecast, Operator, Owner, SpareFailed, StopEnded, StopFailed, StopPending,
-    StopWithFault,
+    AfterNeighbours, Failure, FenceStep, Forecast, Operator, Owner, SpareFailed, StopEnded, StopFailed,
+    StopPending, StopWithFault,
 };
 use checks::{Checks, FailoverChecks, StopChecks};
 use state_checks::*;
@@ -42,6 +42,8 @@ pub(crate) enum Trigger {
     StopFailed,
     /// A release or a shutdown has ended, and the fence is next.
     StopEnded,
+    /// The first step against a shared node that is not down. Nobody has ordered it, and its neighbours may have delayed it for long.
+    AfterNeighbours,
     /// Any other step against the old node is next.
     FenceStep,
 }
@@ -118,7 +120,7 @@ const BEGINNING: &[Trigger] = &[Failure, SpareFailed, Owner, Operator, Forecast]
 const FAILURE: &[Trigger] = &[Failure, Forecast];
 const GIVING_UP: &[Trigger] = &[StopPending, StopWithFault];
 const UNCONFIRMED_STOP: &[Trigger] = &[StopPending, StopWithFault, StopFailed];
-const RUNNING: &[Trigger] = &[StopPending, StopWithFault, StopFailed, StopEnded, FenceStep];
+const RUNNING: &[Trigger] = &[StopPending, StopWithFault, StopFailed, StopEnded, AfterNeighbours, FenceStep];
 
 const GATES: &[GateRule] = &[
     gate(GateName::NotCancelled, BEGINNING, State(check_not_cancelled)),
@@ -134,7 +136,7 @@ const GATES: &[GateRule] = &[
     unnamed(GIVING_UP, State(check_not_recovering)),
     // Somebody has ordered it, or the cluster may act by itself. The coverage reports a disarmed cluster once, not for each instance.
     gate(GateName::Order, &[Owner, Operator], State(record_order)),
-    gate(GateName::Armed, &[Failure, SpareFailed, StopWithFault], State(check_armed)),
+    gate(GateName::Armed, &[Failure, SpareFailed, StopWithFault, AfterNeighbours], State(check_armed)),
     gate(
         GateName::Maintenance,
         &[Failure, SpareFailed, Owner, Forecast, StopWithFault],
@@ -143,7 +145,11 @@ const GATES: &[GateRule] = &[
     unnamed(&[Forecast], State(check_can_be_judged)),
     gate(GateName::SeenRunning, FAILURE, State(check_seen_running)),
     // The limits on fencing. A clean stop counts as in flight only once it becomes a fence.
-    gate(GateName::Hold, &[Failure, SpareFailed, Forecast, StopWithFault], Limit(Limits::check_failed_nodes)),
+    gate(
+        GateName::Hold,
+        &[Failure, SpareFailed, Forecast, StopWithFault, AfterNeighbours],
+        Limit(Limits::check_failed_nodes),
+    ),
     gate(
         GateName::FencesInFlight,
         &[Failure, SpareFailed, Owner, Operator, Forecast, StopWithFault, StopFailed, StopEnded],
@@ -172,7 +178,10 @@ const GATES: &[GateRule] = &[
     unnamed(UNCONFIRMED_STOP, Stop(|it| it.check_storage_reports())),
     // R11. Last, because the neighbours are moved away while one of these is the first closed gate.
     unnamed(GIVING_UP, Stop(|it| it.check_neighbours(Clearance::GiveUpStop))),
-    unnamed(&[StopFailed, StopEnded, FenceStep], Stop(|it| it.check_neighbours(Clearance::Fence))),
+    unnamed(
+        &[StopFailed, StopEnded, AfterNeighbours, FenceStep],
+        Stop(|it| it.check_neighbours(Clearance::Fence)),
+    ),
 ];
 
 /// Passes the gates of the input's trigger, and returns their findings or the reason of the first closed one.

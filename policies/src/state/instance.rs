@@ -115,6 +115,10 @@ impl InstanceRecord {
         self.evacuate.as_ref().is_some_and(|order| order.shutdown.is_some())
     }
 
+    pub(crate) fn is_to_be_restored_in_place(&self) -> bool {
+        self.evacuate.as_ref().is_some_and(|order| order.in_place && !order.is_release())
+    }
+
     /// True if it is ordered to move, and its node is to be fenced at once.
     pub(crate) fn has_move_by_fence(&self) -> bool {
         self.evacuate.as_ref().is_some_and(|order| order.shutdown.is_none())

@@ -202,7 +202,8 @@ impl ClusterState {
     /// The running plan that keeps the instance from getting one of its own (R7). On a shared node, its neighbours' plans do not.
     pub fn plan_in_the_way(&self, record: &InstanceRecord) -> Option<&Plan> {
         let is_shared = self.nodes.get(&record.node).is_some_and(NodeRecord::is_shared);
-        let concerns_node = |plan: &&Plan| !is_shared || plan.decision.instance.is_none();
+        let runs_side_by_side = is_shared && !record.is_to_be_restored_in_place();
+        let concerns_node = |plan: &&Plan| !runs_side_by_side || !plan.decision.runs_side_by_side();
 
         let own = self.plan_of_instance(&record.instance.name);
         own.or_else(|| self.plans_of_node(&record.node).find(concerns_node))

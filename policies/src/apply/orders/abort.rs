@@ -61,11 +61,14 @@ impl ClusterState {
         let (about, earlier) = (about_plan(plan), self.node(&node)?.proof().cloned());
 
         // A quarantine would stop the neighbours too (R11). The instance stays on their node, so no other gets its parts.
-        let neighbours = self.neighbours_in_the_way(&node, instance.as_ref());
+        let mut neighbours = self.neighbours_in_the_way(&node, instance.as_ref());
+        neighbours.retain(|name| {
+            self.instances.get(name).is_some_and(|it| it.node != node || !self.is_half_placed(it))
+        });
         let keeps_running = plan.decision.instance.is_some() && !neighbours.is_empty();
 
         // A start on a node in service has no failover, so it would skip the steps and the waits that this one has not passed.
-        let is_half_placed = plan.phase >= Phase::Moving && plan.service_start().is_none();
+        let is_half_placed = self.moved_by(plan).is_some_and(|it| self.is_half_placed(it));
         if keeps_running && is_half_placed && self.unverified().is_none() {
             let neighbours = Vec::from_iter(neighbours.iter().map(InstanceId::as_str)).join(", ");
             let why = format!(

@@ -372,7 +372,7 @@ impl fmt::Display for Waiting {
                 advise(
                     f,
                     format_args!(
-                        "; move or shut down what cannot leave by itself, or run `hactl fence {node}`, which stops it too"
+                        "; move or shut down what cannot leave by itself; only if that may be stopped too, run `hactl fence {node}`"
                     ),
                 )
             }

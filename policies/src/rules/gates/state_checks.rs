@@ -96,9 +96,14 @@ pub(super) fn check_parts_free(input: &GateInput) -> Passage {
 /// An order that fences a working node waits for its other instances as an order, which can be cancelled and expires (R11).
 pub(super) fn check_neighbours(input: &GateInput) -> Passage {
     let has_failed = matches!(input.from.verdict, Verdict::Failed(_));
-    let Some(record) = input.instance.filter(|it| it.has_move_by_fence() && !has_failed) else {
+    let Some(record) = input
+        .instance
+        .filter(|it| it.has_move_by_fence() && (!has_failed || it.is_to_be_restored_in_place()))
+    else {
         return Ok(vec![]);
     };
 
-    closed_by(input.state.check_neighbours(input.from, Some(&record.instance.name), Clearance::Begin).err())
+    // No neighbour could leave once a restore in place has begun.
+    let clearance = if record.is_to_be_restored_in_place() { Clearance::Fence } else { Clearance::Begin };
+    closed_by(input.state.check_neighbours(input.from, Some(&record.instance.name), clearance).err())
 }

@@ -1,6 +1,6 @@
 //! The order that the leader gives a node's holder process: something for each resident, and the tasks of a spare.
 
-use crate::model::{Phase, Plan};
+use crate::model::{Cause, Phase, Plan};
 use crate::policy::Policy;
 use crate::state::holders::report::OLD_HOLDER;
 use crate::state::{ClusterState, InstanceRecord, NodeRecord, NodeState};
@@ -185,7 +185,13 @@ impl ClusterState {
 
         // The service may start only once the intent to start it is committed (R1). That step comes after the volumes and ports have moved.
         let awaits_start = |plan: &Plan| plan.phase >= Phase::Moving && plan.service_start().is_none();
-        if self.plan_of_instance(&placed.instance.name).is_some_and(awaits_start) {
+        let is_given_up = |plan: &Plan| {
+            plan.decision.cause == Cause::DidNotStart && record.is_shared() && self.is_half_placed(placed)
+        };
+        if self
+            .plan_of_instance(&placed.instance.name)
+            .is_some_and(|plan| awaits_start(plan) || is_given_up(plan))
+        {
             return wait("the failover has not reached its last step");
         }
         let needs_newer_holder = placed.instance.needs_newer_holder() || !placed.replications.is_empty();
