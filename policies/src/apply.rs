@@ -15,7 +15,6 @@ mod lookup;
 mod nodes;
 mod orders;
 pub(crate) mod policy_versions;
-mod residents;
 mod users;
 mod webhook;
 

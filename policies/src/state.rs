@@ -5,18 +5,15 @@ mod console_text;
 pub(crate) mod dependencies;
 pub(crate) mod execution_target;
 pub(crate) mod holders;
-pub(crate) mod home;
 pub(crate) mod instance;
 pub(crate) mod join_codes;
 pub(crate) mod ledger;
-pub(crate) mod neighbours;
 pub(crate) mod node;
 pub(crate) mod orders;
 pub(crate) mod pairs;
 mod references;
 pub mod select;
 pub(crate) mod service_health;
-mod sharing;
 pub(crate) mod steps;
 mod verification;
 

@@ -9,8 +9,7 @@ use crate::event::EventKind;
 use crate::model::{Cause, Decision, Phase, Plan, Rejected, StartMethod, Verdict};
 use crate::rules::gates::Trigger;
 use crate::state::{
-    ClusterState, InstanceRecord, LastTakeover, NodeRecord, PLANS_RETAINED_MAX, instance_key, not_found,
-    wrong_state,
+    ClusterState, LastTakeover, NodeRecord, PLANS_RETAINED_MAX, instance_key, not_found, wrong_state,
 };
 use crate::util::invariant::invariant;
 use vocabulary::*;
@@ -113,19 +112,21 @@ impl ClusterState {
             events.push(&about_plan(plan), kind, text);
         }
         // The earlier verdict of a spare that is to be fenced no longer applies. But one instance's failure is no verdict on its neighbours.
-        let is_leaving = |it: &InstanceRecord| {
-            Some(&it.instance.name) == decision.instance.as_ref()
-                || next.plans_leaving(&decision.from).any(|plan| {
-                    plan.decision.instance.as_ref() == Some(&it.instance.name)
-                        && plan.decision.shutdown.is_none()
-                })
-        };
-        if !gives_back && next.occupants(&decision.from).all(is_leaving) {
+        if !gives_back && next.leaves_no_neighbour(decision) {
             next.node_mut(&decision.from)?.verdict = Verdict::Failed(Cause::DidNotStart);
         }
         next.create_plan(events, decision)?;
         *self = next;
         Ok(())
+    }
+
+    /// True if all other instances of the old node are leaving it by a fence too.
+    fn leaves_no_neighbour(&self, decision: &Decision) -> bool {
+        let by_fence =
+            self.plans_leaving(&decision.from).map(|it| &it.decision).filter(|it| it.shutdown.is_none());
+        let leaving = Vec::from_iter(by_fence.chain([decision]).filter_map(|it| it.instance.as_ref()));
+
+        self.occupants(&decision.from).all(|it| leaving.contains(&&it.instance.name))
     }
 
     /// Checks that the decision still fits the state. Returns the epoch that the instance gets on its spare.

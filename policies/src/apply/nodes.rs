@@ -4,6 +4,7 @@ mod agent_key;
 mod blocklist;
 mod cold_spare;
 mod hardware;
+mod residents;
 mod watchdog;
 
 use crate::apply::events::{Events, about_node};

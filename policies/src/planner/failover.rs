@@ -10,7 +10,7 @@ use crate::policy::Policy;
 use crate::rules::gates::Trigger;
 use crate::rules::leader_state::deadlines::Excuse;
 use crate::state::NodeRecord;
-use crate::state::neighbours::Clearance;
+use crate::state::node::neighbours::Clearance;
 use crate::state::steps::failover::{ATTACH, END_LEASE, ISOLATE, POWER_OFF, RESTORE, SHUT_DOWN, StepRule};
 use vocabulary::*;
 

@@ -2,6 +2,8 @@
 //!
 //! These steps send no effect: the holder learns of a step once it is committed, and its report ends the step (`holders.rs`).
 
+mod home;
+mod neighbours;
 pub(super) mod power_off;
 
 use super::{PlanContext, PlanOutput};

@@ -11,7 +11,7 @@ mod state_checks;
 use crate::model::{Cause, Gate, GateName, Waiting};
 use crate::policy::Brakes;
 use crate::rules::limits::Limits;
-use crate::state::neighbours::Clearance;
+use crate::state::node::neighbours::Clearance;
 use crate::state::{ClusterState, InstanceRecord, NodeRecord};
 use Check::{Failover, Limit, State, Stop};
 use Trigger::{

@@ -451,7 +451,8 @@ impl Preference<'_> {
     pub(crate) fn is_best(&self) -> bool {
         let is_sound = self.risk.is_none() && !self.fails_test && !self.may_not_start;
         let is_apart = self.shared == 0 && !self.has_member && self.occupants == 0;
-        is_sound && is_apart && !self.is_away && !self.differs && self.start <= StartMethod::PowerOn
+        let is_preferred = !self.is_away && !self.differs;
+        is_sound && is_apart && is_preferred && self.start <= StartMethod::PowerOn
     }
 }
 

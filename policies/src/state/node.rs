@@ -7,8 +7,10 @@ pub(crate) mod document;
 pub(super) mod drill;
 pub(super) mod hardware;
 mod members;
+pub(crate) mod neighbours;
 pub(super) mod old_disk;
 mod release;
+mod sharing;
 pub(super) mod watchdog;
 mod wiring;
 

@@ -60,23 +60,8 @@ impl ClusterState {
         let stopped = Vec::from_iter(self.isolated_by(plan).into_iter().map(|it| it.name.clone()));
         let (about, earlier) = (about_plan(plan), self.node(&node)?.proof().cloned());
 
-        // A quarantine would stop the neighbours too (R11). The instance stays on their node, so no other gets its parts.
-        let mut neighbours = self.neighbours_in_the_way(&node, instance.as_ref());
-        neighbours.retain(|name| {
-            self.instances.get(name).is_some_and(|it| it.node != node || !self.is_half_placed(it))
-        });
-        let keeps_running = plan.decision.instance.is_some() && !neighbours.is_empty();
+        let keeps_running = self.stays_in_service_after_abort(plan, &node)?;
 
-        // A start on a node in service has no failover, so it would skip the steps and the waits that this one has not passed.
-        let is_half_placed = self.moved_by(plan).is_some_and(|it| self.is_half_placed(it));
-        if keeps_running && is_half_placed && self.unverified().is_none() {
-            let neighbours = Vec::from_iter(neighbours.iter().map(InstanceId::as_str)).join(", ");
-            let why = format!(
-                "an abort now has to quarantine {node}, which runs {neighbours}; move or shut that down first, or repair what \
-                 `hactl explain failover/{id}` names"
-            );
-            return Err(Rejected::InUse { what: format!("failover {id}"), why });
-        }
         self.end_unfinished(events, id)?;
         // While the state is unverified, leave the node and the instance alone, because the state may be wrong about them. `hactl verify`
         // compares them with the servers.
@@ -106,6 +91,31 @@ impl ClusterState {
         };
         events.push(&about, kind, text);
         Ok(())
+    }
+
+    /// True if a quarantine would stop the instance's neighbours too (R11). The instance stays on their node, so no other gets its parts.
+    ///
+    /// # Errors
+    /// A start on a node in service has no failover, so it would skip the steps and the waits that this one has not passed.
+    fn stays_in_service_after_abort(&self, plan: &Plan, node: &NodeId) -> Result<bool, Rejected> {
+        let Some(record) = self.moved_by(plan) else { return Ok(false) };
+
+        let may_run = |name: &InstanceId| {
+            self.instances.get(name).is_some_and(|it| it.node != *node || !self.is_half_placed(it))
+        };
+        let mut neighbours = self.neighbours_in_the_way(node, Some(&record.instance.name));
+        neighbours.retain(may_run);
+        if neighbours.is_empty() || !self.is_half_placed(record) || self.unverified().is_some() {
+            return Ok(!neighbours.is_empty());
+        }
+
+        let (id, neighbours) =
+            (plan.id, Vec::from_iter(neighbours.iter().map(InstanceId::as_str)).join(", "));
+        let why = format!(
+            "an abort now has to quarantine {node}, which runs {neighbours}; move or shut that down first, or repair what \
+             `hactl explain failover/{id}` names"
+        );
+        Err(Rejected::InUse { what: format!("failover {id}"), why })
     }
 
     /// Returns the state to back up, with all failovers and drills ended. Otherwise they would resume after a restore, and act on whatever

@@ -112,18 +112,8 @@ impl ClusterState {
         self.refresh_node(&old);
         self.return_to_service(node);
         self.note_key_known(name);
-        // If the new node reports holding the instance, that report is newer than whatever is recorded for the old node.
-        match (self.node(node)?.holding_named(name).is_some(), self.node(&old)?.is_shared()) {
-            (true, true) => self.node_mut(&old)?.forget_holding_of(name),
-            (true, false) => self.node_mut(&old)?.forget_holding(),
-            (false, _) => self.note_foreign_parts(&old, events.index),
-        }
+        self.review_reports(events, name, (&old, node))?;
 
-        // What the new node has of the instance is no leftover any more. On a shared node, the rest of its report may still be.
-        self.node_mut(node)?.leftovers = None;
-        if self.node(node)?.is_shared() {
-            self.note_foreign_parts(node, events.index);
-        }
         let about = [about_instance(name), about_node(&old), about_node(node)];
         let text = format!("{by} recorded that {name} runs on {node}: {reason}");
         let kind = EventKind::Adopted {
@@ -142,6 +132,28 @@ impl ClusterState {
         };
         let kind = EventKind::NodeAbandoned { node: old.clone(), instance: name.clone() };
         events.push(&about, kind, text);
+        Ok(())
+    }
+
+    /// Brings what is recorded of the two holders in line with an adoption.
+    fn review_reports(
+        &mut self,
+        events: &Events,
+        name: &InstanceId,
+        (old, node): (&NodeId, &NodeId),
+    ) -> Result<(), Rejected> {
+        // If the new node reports holding the instance, that report is newer than whatever is recorded for the old node.
+        match (self.node(node)?.holding_named(name).is_some(), self.node(old)?.is_shared()) {
+            (true, true) => self.node_mut(old)?.forget_holding_of(name),
+            (true, false) => self.node_mut(old)?.forget_holding(),
+            (false, _) => self.note_foreign_parts(old, events.index),
+        }
+
+        // What the new node has of the instance is no leftover any more. On a shared node, the rest of its report may still be.
+        self.node_mut(node)?.leftovers = None;
+        if self.node(node)?.is_shared() {
+            self.note_foreign_parts(node, events.index);
+        }
         Ok(())
     }
 }

@@ -73,20 +73,8 @@ impl ClusterState {
         let (Order { by, reason, .. }, given) = (order, self.withdrawable(request)?);
         self.may_end(by, given)?;
         let given_by = given.by.clone();
-        let node = match request {
-            Request::Evacuate(name) | Request::Move(name) => {
-                self.instances.get(name).ok_or_else(|| not_found("instance", name))?.node.clone()
-            }
-            Request::Drain(node) | Request::Fence(node) | Request::Release(node) => node.clone(),
-        };
-        let instances = match request {
-            Request::Fence(_) => self.resident_names(&node),
-            Request::Evacuate(_) | Request::Move(_) | Request::Drain(_) | Request::Release(_) => {
-                let waiting =
-                    self.ordered_by(request).into_iter().filter(|it| self.has_not_begun_to_move(it));
-                waiting.map(|it| it.instance.name.clone()).collect()
-            }
-        };
+        let (node, instances) = self.subjects_of(request)?;
+
         let about = Vec::from_iter(instances.iter().map(about_instance).chain([about_node(&node)]));
         let text = format!("{by} cancelled the order by {given_by} to {request}: {reason}");
         let kind = EventKind::OrderCancelled {
@@ -132,6 +120,25 @@ impl ClusterState {
             }
         }
         Ok(())
+    }
+
+    /// The node of a pending order, and the instances that still wait for it.
+    fn subjects_of(&self, request: &Request) -> Result<(NodeId, Vec<InstanceId>), Rejected> {
+        let node = match request {
+            Request::Evacuate(name) | Request::Move(name) => {
+                self.instances.get(name).ok_or_else(|| not_found("instance", name))?.node.clone()
+            }
+            Request::Drain(node) | Request::Fence(node) | Request::Release(node) => node.clone(),
+        };
+        let instances = match request {
+            Request::Fence(_) => self.resident_names(&node),
+            Request::Evacuate(_) | Request::Move(_) | Request::Drain(_) | Request::Release(_) => {
+                let waiting =
+                    self.ordered_by(request).into_iter().filter(|it| self.has_not_begun_to_move(it));
+                waiting.map(|it| it.instance.name.clone()).collect()
+            }
+        };
+        Ok((node, instances))
     }
 
     /// A loss that was approved for the move goes with it. It would otherwise cover all that the node writes until some later move.

@@ -85,11 +85,7 @@ impl HolderBoots {
 
         let Some(binding) = record.binding() else {
             // A record of level 3 names no boot. The boot that holds its instance is the node, and not a copy that reports first.
-            let is_reported = |known: &Holding| {
-                report.status.holding_of(&known.instance).is_some_and(|it| it.epoch == known.epoch)
-            };
-            let agrees = record.holdings().all(is_reported);
-            let is_admitted = agrees || is_silent;
+            let is_admitted = is_silent || repeats_holdings(record, report);
             if is_admitted {
                 self.bound_polled.insert(node.clone(), now);
             }
@@ -200,4 +196,11 @@ impl HolderBoots {
         });
         steps
     }
+}
+
+/// True if the report has all that the node is known to hold, in the same epochs.
+fn repeats_holdings(record: &NodeRecord, report: &HolderReport) -> bool {
+    let is_reported =
+        |known: &Holding| report.status.holding_of(&known.instance).is_some_and(|it| it.epoch == known.epoch);
+    record.holdings().all(is_reported)
 }

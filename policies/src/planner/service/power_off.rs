@@ -8,7 +8,7 @@ use crate::rules::gates::checks::{Checks, StopChecks};
 use crate::rules::gates::{self, GateInput, Trigger};
 use crate::state::NodeRecord;
 use crate::state::dependencies::Comparison;
-use crate::state::neighbours::Clearance;
+use crate::state::node::neighbours::Clearance;
 
 /// A failover that has not fenced its old node yet.
 pub(in crate::planner) struct RunningFailover<'a, 'state> {

@@ -4,7 +4,7 @@
 
 use super::Passage;
 use crate::model::{Gate, Waiting};
-use crate::state::neighbours::Clearance;
+use crate::state::node::neighbours::Clearance;
 
 /// Who answers those gates.
 #[derive(Clone, Copy)]

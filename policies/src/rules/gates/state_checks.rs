@@ -4,7 +4,7 @@ use super::{GateInput, Passage, Trigger, closed_by};
 use crate::model::{Cause, Gate, GateLabel, OWNERS_ORDER, Verdict, Waiting};
 use crate::state::OutageKind;
 use crate::state::dependencies::Comparison;
-use crate::state::neighbours::Clearance;
+use crate::state::node::neighbours::Clearance;
 
 /// No operator has cancelled this very failover.
 pub(super) fn check_not_cancelled(input: &GateInput) -> Passage {

@@ -268,13 +268,7 @@ impl ClusterState {
                 Some(pending(home.fence_order.as_ref()?, crate::model::Request::Fence(node.clone())))
             }
             Situation::Drill => home.check_no_drill().err(),
-            Situation::PowerCommand => {
-                let is_power_off =
-                    matches!(command, Command::ManualPower { action: PowerAction::PowerOff, .. });
-                let is_passed = |it: &Intent| is_power_off && matches!(it.action, Action::Block { .. });
-                let intent = home.operation_intents().find(|it| it.end.is_none() && !is_passed(it))?;
-                Some(Rejected::AlreadyIntended { action: intent.action.to_string(), token: intent.token })
-            }
+            Situation::PowerCommand => open_operation(home, command),
             Situation::Backup => {
                 let backup = record.and_then(InstanceRecord::backing_up)?;
                 Some(in_use(format!("backup {} is in progress; wait for it to finish", backup.id)))
@@ -293,6 +287,15 @@ impl ClusterState {
             }),
         }
     }
+}
+
+/// The refusal for an operation on the node that has not ended. A power-off does not wait for a blocklist entry.
+fn open_operation(node: &NodeRecord, command: &Command) -> Option<Rejected> {
+    let is_power_off = matches!(command, Command::ManualPower { action: PowerAction::PowerOff, .. });
+    let is_passed = |it: &Intent| is_power_off && matches!(it.action, Action::Block { .. });
+
+    let intent = node.operation_intents().find(|it| it.end.is_none() && !is_passed(it))?;
+    Some(Rejected::AlreadyIntended { action: intent.action.to_string(), token: intent.token })
 }
 
 /// The instance of an order that leaves the node's other instances alone.

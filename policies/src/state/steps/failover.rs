@@ -4,7 +4,7 @@ use super::actions;
 use crate::model::{Intent, Phase, Plan, Rejected, StartMethod};
 use crate::policy::Policy;
 use crate::state::ClusterState;
-use crate::state::neighbours::Clearance;
+use crate::state::node::neighbours::Clearance;
 use vocabulary::{Action, Effect, Millis};
 
 pub(crate) struct StepRule {

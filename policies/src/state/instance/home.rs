@@ -1,6 +1,6 @@
 //! An instance's *home*: the node that it prefers, and to which a policy may return it.
 //!
-//! A return is an ordinary order to move that the cluster gives itself. `planner/home.rs` decides when.
+//! A return is an ordinary order to move that the cluster gives itself. `planner/service/home.rs` decides when.
 
 use crate::policy::window::WindowPosition;
 use crate::state::{ClusterState, Evacuation, InstanceRecord};

@@ -1,4 +1,4 @@
-//! Keeps a node's record in step with its instances, and checks that they can share it (`state/sharing.rs`).
+//! Keeps a node's record in step with its instances, and checks that they can share it (`state/node/sharing.rs`).
 
 use crate::model::{Rejected, Waiting};
 use crate::state::{ClusterState, InstanceRecord, NodeRecord, NodeState, instance_key, node_key};
@@ -6,7 +6,7 @@ use vocabulary::{INSTANCES_ON_NODE_MAX, Instance, InstanceId, LevelRule, Node, N
 
 impl ClusterState {
     /// Computes what the node's record says of its instances. Call it whenever those, their refusals or approvals, or the arrivals change.
-    pub(super) fn refresh_node(&mut self, node: &NodeId) {
+    pub(in crate::apply) fn refresh_node(&mut self, node: &NodeId) {
         let Some(record) = self.known_node(node) else { return };
         let state = if record.is_in_service() { self.state_in_service(record) } else { record.state.clone() };
 
@@ -24,7 +24,7 @@ impl ClusterState {
     }
 
     /// Ends the node's fence, quarantine or cleaning.
-    pub(super) fn return_to_service(&mut self, node: &NodeId) {
+    pub(in crate::apply) fn return_to_service(&mut self, node: &NodeId) {
         if let Some(record) = self.known_node_mut(node).filter(|it| !it.is_in_service()) {
             record.state = NodeState::Spare;
         }
@@ -32,7 +32,12 @@ impl ClusterState {
     }
 
     /// Records why one of the node's instances does not leave it. Without a name, this is for all of them.
-    pub(super) fn set_withheld(&mut self, node: &NodeId, name: Option<&InstanceId>, why: Option<&Waiting>) {
+    pub(in crate::apply) fn set_withheld(
+        &mut self,
+        node: &NodeId,
+        name: Option<&InstanceId>,
+        why: Option<&Waiting>,
+    ) {
         if !self.level.has(LevelRule::SharedNodes) {
             self.known_node_mut(node).into_iter().for_each(|it| it.withheld = why.cloned());
             return;
@@ -50,7 +55,7 @@ impl ClusterState {
     }
 
     /// Gives each instance the refusal that its node had below cluster level 5.
-    pub(super) fn move_refusals_to_instances(&mut self) {
+    pub(in crate::apply) fn move_refusals_to_instances(&mut self) {
         let refusals = self.instances.values().filter_map(|record| {
             Some((record.instance.name.clone(), self.home_of(record)?.withheld.clone()?))
         });
@@ -62,7 +67,7 @@ impl ClusterState {
     }
 
     /// Checks the new `instances_max` of a node.
-    pub(super) fn check_room(&self, node: &Node) -> Result<(), Rejected> {
+    pub(in crate::apply) fn check_room(&self, node: &Node) -> Result<(), Rejected> {
         let bad = |why: String| Err(Rejected::BadValue { what: node_key(&node.name), why });
         let room = node.instances_max.unwrap_or(1);
 
@@ -86,7 +91,7 @@ impl ClusterState {
     }
 
     /// Checks that a new instance finds its node in service, and that the node is allowed another.
-    pub(super) fn check_takes_new_instance(&self, node: &NodeRecord) -> Result<(), Rejected> {
+    pub(in crate::apply) fn check_takes_new_instance(&self, node: &NodeRecord) -> Result<(), Rejected> {
         if node.may_take_instances() {
             return Ok(());
         }
@@ -110,7 +115,7 @@ impl ClusterState {
     }
 
     /// Checks that each node's occupants fit on it together.
-    pub(super) fn check_sharing(&self) -> Result<(), Rejected> {
+    pub(in crate::apply) fn check_sharing(&self) -> Result<(), Rejected> {
         if !self.level.has(LevelRule::SharedNodes) {
             return Ok(());
         }
@@ -142,7 +147,7 @@ impl ClusterState {
     }
 
     /// Checks the names in `home` and `apart_from`, once all documents are applied.
-    pub(super) fn check_placement_keys(&self, instance: &Instance) -> Result<(), Rejected> {
+    pub(in crate::apply) fn check_placement_keys(&self, instance: &Instance) -> Result<(), Rejected> {
         let bad = |why: String| Err(Rejected::BadValue { what: instance_key(&instance.name), why });
 
         if let Some(home) = instance.home.as_ref().filter(|it| !self.nodes.contains_key(*it)) {

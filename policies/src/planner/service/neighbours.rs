@@ -1,16 +1,16 @@
-//! Moves instances cleanly off a node that must lose its power for another (R11, `state/neighbours.rs`).
+//! Moves instances cleanly off a node that must lose its power for another (R11, `state/node/neighbours.rs`).
 //!
 //! Nothing records that a node is being emptied. Its instances leave for as long as a failover or an order waits for nothing else, so a
 //! stop that ends after all leaves the rest where they are.
 
-use super::{PlanContext, PlanOutput, in_start_order};
 use crate::model::{Cause, Subject, Verdict, Waiting};
+use crate::planner::{PlanContext, PlanOutput, in_start_order};
 use crate::state::{InstanceRecord, NodeRecord};
 use std::collections::BTreeSet;
 
 impl PlanContext<'_> {
     /// Call this once all failovers and instances have been planned.
-    pub(super) fn move_neighbours(&self, output: &mut PlanOutput) {
+    pub(in crate::planner) fn move_neighbours(&self, output: &mut PlanOutput) {
         let names = output.waiting.values().flatten().filter_map(|reason| {
             if let Waiting::Neighbours { instances, .. } = reason { Some(instances) } else { None }
         });
@@ -38,7 +38,7 @@ impl PlanContext<'_> {
     }
 
     /// True if `reason` is a wait for neighbours that needs no operator: each of them is on its way, or can begin now.
-    pub(super) fn are_neighbours_leaving(&self, reason: &Waiting) -> bool {
+    pub(in crate::planner) fn are_neighbours_leaving(&self, reason: &Waiting) -> bool {
         let Waiting::Neighbours { instances, .. } = reason else { return false };
 
         let can_begin = |record: &InstanceRecord| {

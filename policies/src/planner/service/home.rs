@@ -1,14 +1,19 @@
-//! Returns a service to its home, once that has been fit for it for the policy's time (`state/home.rs`).
+//! Returns a service to its home, once that has been fit for it for the policy's time (`state/instance/home.rs`).
 
-use super::{PlanContext, PlanOutput};
 use crate::model::{StartMethod, Step, Subject, Verdict, Waiting};
+use crate::planner::{PlanContext, PlanOutput};
 use crate::rules::placement::{PlacementRequest, choose};
 use crate::state::{InstanceRecord, NodeRecord};
 use vocabulary::{NodeId, ServiceState};
 
 impl PlanContext<'_> {
     /// Plans for an instance that has no reason to leave `from`.
-    pub(super) fn plan_return(&self, record: &InstanceRecord, from: &NodeRecord, output: &mut PlanOutput) {
+    pub(in crate::planner) fn plan_return(
+        &self,
+        record: &InstanceRecord,
+        from: &NodeRecord,
+        output: &mut PlanOutput,
+    ) {
         let Some((home, after)) = record.may_return_to().zip(self.state.return_after(record)) else { return };
         if !self.state.can_release(record) || record.pause.is_some() {
             return;
@@ -33,7 +38,7 @@ impl PlanContext<'_> {
     }
 
     /// A return that has not begun lasts only while it could be ordered. Otherwise it would stand in the way of a failover.
-    pub(super) fn check_return_stands(
+    pub(in crate::planner) fn check_return_stands(
         &self,
         record: &InstanceRecord,
         from: &NodeRecord,
