@@ -114,7 +114,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ),
     (TEST_SUPPORT, &["vocabulary", "openstack"]),
     ("operator", &["policies", "holder", "emulated-node", "engine-world"]),
-    ("small-worlds", &["policies", "node-lease"]),
+    ("small-worlds", &["policies", "node-lease", "engine-world"]),
     ("chaos-tests-fuzz", &["vocabulary", "chaos-tests"]),
 ];
 

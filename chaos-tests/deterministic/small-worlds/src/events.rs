@@ -72,7 +72,7 @@ pub(crate) fn possible(world: &World, rules: &WorldSpec) -> Vec<ModelEvent> {
         moves.push(ModelEvent::Commit);
         // But a release may be on its way into the log when its time is over.
         let is_release =
-            |step: &Step| matches!(step, Step::Holder { status, .. } if status.released.is_some());
+            |step: &Step| matches!(step, Step::Holder { status, .. } if status.releases().next().is_some());
         if let (1, Some((_, Command::Lead { step, .. }))) = (world.pending.len(), world.pending.front())
             && step.each().iter().any(is_release)
         {

@@ -88,6 +88,7 @@ impl HolderSnapshot {
             is_shutting_down: false,
             escalation: None,
             other_users: None,
+            stale: None,
         };
         let (holding, released) = match self.stage {
             HolderPhase::Empty { released } => (None, released),
@@ -116,10 +117,10 @@ impl World {
     pub(crate) fn poll(&mut self, place: usize, member: usize) {
         let (engine, holder) = (&self.members[member].engine, &mut self.holders[place]);
         holder.now.seen = LogIndex(engine.leads().unwrap().0);
-        holder.order = match engine.state().holder_order(&node(place), &holder.status()) {
-            HolderOrder::Hold(assignment) => ModelOrder::Hold(assignment.epoch),
-            order @ HolderOrder::Release { .. } => ModelOrder::Release(order.token()),
-            HolderOrder::Wait { .. } => ModelOrder::Wait,
+        holder.order = match engine.state().holder_order(&node(place), &holder.status()).duty(&instance(0)) {
+            Duty::Hold(assignment) => ModelOrder::Hold(assignment.epoch),
+            Duty::Release(handover) => ModelOrder::Release(handover.map(|it| it.token)),
+            Duty::Wait { .. } => ModelOrder::Wait,
         };
     }
 

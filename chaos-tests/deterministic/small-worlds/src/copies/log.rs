@@ -104,6 +104,7 @@ impl Log {
             was_down: false,
             preempts: vec![],
             fault: None,
+            is_return: false,
         };
         let result = self.lead(Step::Begin(Box::new(decision)));
         assert_eq!(result.is_ok(), self.has_failover());

@@ -2,7 +2,7 @@
 
 use small_worlds::{
     CopyKind, CopyShortcut, CopyWorld, ExplorationReport, HandshakeShortcut, HandshakeWorld, LeaseTrouble,
-    WaitShortcut, WaitWorld, explore, worlds,
+    SharedWorld, WaitShortcut, WaitWorld, explore, worlds,
 };
 
 #[test]
@@ -65,6 +65,36 @@ fn every_shortcut_with_a_copy_loses_writes() {
             let [(_, way)] = &found.broken[..] else { panic!("{name} loses no write: {found:?}") };
             show(&name, &found, &format!("loses a write in {} moves", way.len()));
         }
+    }
+}
+
+#[test]
+fn shared_nodes_keep_every_law() {
+    let mut wrong = vec![];
+    for world in SharedWorld::safe() {
+        let found = world.explore();
+        let result = match &found.broken[..] {
+            [] if found.exhausted && found.served => "safe, exhausted; always a way back".to_owned(),
+            [] => format!("not exhausted, or no fence was ever done: {found:?}"),
+            [(law, way), ..] => format!("BREAKS {law}:\n    {}", way.join("\n    ")),
+        };
+
+        show(world.name, &found, &result);
+        if !result.starts_with("safe") {
+            wrong.push(world.name);
+        }
+    }
+    assert!(wrong.is_empty(), "{wrong:?}");
+}
+
+#[test]
+fn every_shortcut_with_shared_nodes_breaks_its_law() {
+    for (world, law) in SharedWorld::naive() {
+        let found = world.explore();
+
+        let [(broken, way)] = &found.broken[..] else { panic!("{} breaks no law: {found:?}", world.name) };
+        assert_eq!(*broken, law, "{}: {way:#?}", world.name);
+        show(world.name, &found, &format!("breaks `{law}` in {} moves", way.len()));
     }
 }
 
