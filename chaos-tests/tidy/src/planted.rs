@@ -16,7 +16,8 @@ pub(crate) fn of_operator<'a>(files: impl Iterator<Item = (&'a str, &'a str)>) -
 /// `bugs`: the texts of their files. One counts only for the program that is to find it.
 pub(crate) fn unproven(checkers: &[&str], by_operator: bool, bugs: &[&str]) -> Vec<String> {
     let bugs = Vec::from_iter(bugs.iter().map(|text| text.parse::<Table>().unwrap()));
-    let is_for_operator = |bug: &Table| bug.get("mode").and_then(Value::as_str) == Some("operator");
+    let is_for_operator =
+        |bug: &Table| matches!(bug.get("mode").and_then(Value::as_str), Some("operator" | "shared"));
     let bugs = bugs.iter().filter(|bug| is_for_operator(bug) == by_operator);
     let finders = bugs.filter_map(|bug| bug.get("finds")?.as_array()).flatten().filter_map(Value::as_str);
     let proven = Vec::from_iter(finders.map(|name| name.replace([' ', '-'], "_")));

@@ -30,9 +30,16 @@ impl SiteInventory {
 
     /// The instance as its file has it, which still names its first node.
     pub fn instance_in(&self, state: &ClusterState, instance: &Instance) -> Instance {
-        let first = self.documents.nodes.iter().find(|it| it.name == instance.node);
-        let node = first.map_or_else(|| instance.node.clone(), |it| self.node_in(state, it).name);
-        Instance { node, ..instance.clone() }
+        let present_name = |node: &NodeId| {
+            let first = self.documents.nodes.iter().find(|it| it.name == *node);
+            first.map_or_else(|| node.clone(), |it| self.node_in(state, it).name)
+        };
+        let (node, home) = (present_name(&instance.node), instance.home.as_ref().map(present_name));
+        Instance { node, home, ..instance.clone() }
+    }
+
+    fn has_shared_nodes(&self) -> bool {
+        self.documents.nodes.iter().any(|it| it.instances_max.is_some())
     }
 }
 
@@ -56,10 +63,14 @@ pub fn draw(state: &ClusterState, site: &SiteInventory, dice: &mut Dice, now: Wa
 /// For the log of a seed.
 pub(crate) fn in_short(command: &Command) -> String {
     let of = |Documents { nodes, instances, .. }: &Documents| {
-        let nodes = nodes.iter().map(|it| format!("{} {:?}", it.name, it.fencing));
-        let instances = instances
-            .iter()
-            .map(|it| format!("{} on {} with {} volumes", it.name, it.node, it.volumes.len()));
+        let nodes = nodes.iter().map(|it| format!("{} for {:?} {:?}", it.name, it.instances_max, it.fencing));
+        let instances = instances.iter().map(|it| {
+            let Instance { name, node, volumes, home, apart_from, .. } = it;
+            format!(
+                "{name} on {node} with {} volumes, home {home:?}, apart from {apart_from:?}",
+                volumes.len()
+            )
+        });
         Vec::from_iter(nodes.chain(instances)).join(", ")
     };
     match command.unforced() {
@@ -85,7 +96,7 @@ pub(crate) fn reason() -> String {
 pub(crate) fn aim(state: &ClusterState, command: &Command) -> Option<InstanceId> {
     let of_plan = |plan: &Plan| plan.decision.instance.clone();
     let on = |node: &NodeId| {
-        let own = state.instance_on(node).map(|it| it.instance.name.clone());
+        let own = state.any_resident(node).map(|it| it.instance.name.clone());
         own.or_else(|| of_plan(state.plan_of_node(node)?))
     };
     let described = |documents: &Documents| match (documents.instances.first(), documents.nodes.first()) {
@@ -152,6 +163,8 @@ impl<'a> OrderGenerator<'a> {
         let is_fenced = |it: &NodeRecord| matches!(it.state, NodeState::Quarantined { .. });
         let is_active = |it: &NodeRecord| matches!(it.state, NodeState::Active { .. });
         let is_free = |it: &NodeRecord| it.state == NodeState::Spare;
+        let may_have_room =
+            |it: &NodeRecord| is_free(it) || (is_active(it) && it.node.instances_max.is_some());
         Some(match kind {
             Kind::Note => note(),
             Kind::Describe => Command::ApplyInventory(Box::new(self.documents()?)),
@@ -239,7 +252,7 @@ impl<'a> OrderGenerator<'a> {
             },
             Kind::Move => Command::Move {
                 instance: self.instance(|_| true)?,
-                to: self.node(is_free).filter(|_| self.dice.chance(500)),
+                to: self.node(may_have_room).filter(|_| self.dice.chance(500)),
                 reason,
                 ends_users: false,
             },
@@ -249,8 +262,7 @@ impl<'a> OrderGenerator<'a> {
                 reason,
             },
             Kind::Approve => {
-                let waits =
-                    |it: &InstanceRecord| state.nodes.get(&it.node).is_some_and(|it| it.withheld.is_some());
+                let waits = |it: &InstanceRecord| state.withheld(it).is_some();
                 Command::Approve { instance: self.instance(waits)?, reason }
             }
             Kind::Release => Command::Release { node: self.node(is_fenced)?, reason },
@@ -313,7 +325,7 @@ impl<'a> OrderGenerator<'a> {
             Kind::Distrust => Command::MarkUnverified { reason },
             Kind::Adopt => Command::Adopt {
                 instance: self.instance(|_| true)?,
-                node: self.node(is_free)?,
+                node: self.node(may_have_room)?,
                 epoch: Epoch(0),
                 reason,
             },
@@ -389,6 +401,9 @@ impl<'a> OrderGenerator<'a> {
             {
                 *password = Sealed("mistyped".to_owned());
             }
+            if site.has_shared_nodes() && self.dice.chance(150) {
+                node.instances_max = Some(*self.dice.one_of(&[1, 2, 3, 4]));
+            }
             documents.nodes.push(node);
         } else {
             let is_missing = |it: &Instance| !state.instances.contains_key(&it.name);
@@ -399,9 +414,23 @@ impl<'a> OrderGenerator<'a> {
             if let Some(free) = self.dice.pick(state.nodes.spares()).filter(|_| self.dice.chance(300)) {
                 instance.node = free.node.name.clone();
             }
+            if site.has_shared_nodes() {
+                self.change_sharing(&mut instance);
+            }
             documents.instances.push(instance);
         }
         Some(documents)
+    }
+
+    /// Sometimes changes where the instance belongs, or with whom it can share a node.
+    fn change_sharing(&mut self, instance: &mut Instance) {
+        match self.dice.between(0, 19) {
+            0..3 => instance.home = self.node(|_| true),
+            3..6 => instance.node = self.node(|_| true).unwrap_or_else(|| instance.node.clone()),
+            6 => instance.apart_from.extend(self.instance(|it| it.instance.name != instance.name)),
+            7 => instance.policy = Some(name("unused")),
+            _ => {}
+        }
     }
 
     fn policy(&mut self) -> Option<Command> {

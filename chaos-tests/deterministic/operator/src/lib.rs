@@ -19,6 +19,7 @@ pub use generate::{GeneratedOrder, SiteInventory, draw};
 pub use kind::Kind;
 pub use pairs::OrderPairs;
 pub use play::{SeedResult, Totals, play};
+pub use site::Sites;
 
 /// A name that this crate has made up.
 fn name<T: std::str::FromStr<Err: std::fmt::Display>>(text: &str) -> T {

@@ -2,7 +2,7 @@
 
 use crate::generate::reason;
 use crate::name;
-use crate::site::{INSTANCES, NODES, SiteKind, number_of};
+use crate::site::{INSTANCES, NODES, SiteKind, Sites, number_of};
 use crate::world::{MINUTE, System, World};
 use policies::query::coverage_loss::LossKind;
 use policies::*;
@@ -16,7 +16,7 @@ fn node(number: usize) -> NodeId {
 
 /// So many services, each on its own node, and one spare. The limits allow one failure and one fence.
 fn cluster(instances: usize) -> World {
-    let mut worlds = (1..).map(|seed| World::new(seed, false));
+    let mut worlds = (1..).map(|seed| World::new(seed, Sites::Spares, false));
     let mut world = worlds.find(|it| it.site == SiteKind::Held).unwrap();
     let delete = |what| Command::Delete { what, reason: reason() };
 
@@ -97,7 +97,7 @@ fn all_nodes_are_patched_without_force_and_without_a_failure() {
             };
             assert_eq!(order(world, drain), instances);
             wait_until(world, "the drain is done", |it| {
-                it.cluster.state.instance_on(&node).is_none() && serves_all(it)
+                it.cluster.state.any_resident(&node).is_none() && serves_all(it)
             });
 
             patch(world, &node);

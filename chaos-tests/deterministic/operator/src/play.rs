@@ -1,9 +1,10 @@
 //! Runs one seed: orders, faults and waits in turn.
 
+use crate::checks::neighbours::SharedCounts;
 use crate::checks::{Violation, advice, promise, way_out};
 use crate::generate::{aim, reason};
 use crate::world::{MINUTE, SECOND, World};
-use crate::{Dice, Kind, OrderPairs, draw};
+use crate::{Dice, Kind, OrderPairs, Sites, draw};
 use policies::Command;
 
 /// Orders in one seed. Fewer: no long histories. More: the state grows, and each order costs more.
@@ -20,6 +21,7 @@ pub struct Totals {
     pub promises: u64,
     pub advices: u64,
     pub pairs: OrderPairs,
+    pub shared: SharedCounts,
 }
 
 impl Totals {
@@ -31,6 +33,7 @@ impl Totals {
         self.promises += other.promises;
         self.advices += other.advices;
         self.pairs.add(&other.pairs);
+        self.shared.add(other.shared);
     }
 }
 
@@ -42,8 +45,8 @@ pub struct SeedResult {
     pub log: Vec<String>,
 }
 
-pub fn play(seed: u64, logs: bool) -> SeedResult {
-    let (mut world, mut dice) = (World::new(seed, logs), Dice::of(seed, "operator"));
+pub fn play(seed: u64, sites: Sites, logs: bool) -> SeedResult {
+    let (mut world, mut dice) = (World::new(seed, sites, logs), Dice::of(seed, "operator"));
     let mut totals = Totals { seeds: 1, ..Totals::default() };
     let faults = *dice.one_of(&[50, 200, 400]);
     world.orders.pairs = Some(OrderPairs::default());
@@ -71,6 +74,7 @@ pub fn play(seed: u64, logs: bool) -> SeedResult {
         totals.advices += if dice.chance(20) { advice::check(&mut world) } else { 0 };
     }
     way_out::check(&mut world);
+    totals.shared = world.neighbours.counts;
     totals.pairs = world.orders.pairs.unwrap_or_default();
     (totals.time, totals.failovers) = (world.cluster.now, world.cluster.state.plans.len() as u64);
     SeedResult { totals, violation: world.violation, log: world.log.unwrap_or_default() }

@@ -1,4 +1,7 @@
-//! The sites that a seed chooses from: three instances on six nodes, which differ in what can prove a fence.
+//! The sites that a seed chooses from. Most have three instances on six nodes, and differ in what can prove a fence. In the others,
+//! services share nodes (`site/shared.rs`).
+
+mod shared;
 
 use crate::{Dice, SiteInventory, name};
 use policies::*;
@@ -10,6 +13,15 @@ pub(crate) const SCRATCH: &str = "scratch";
 /// The node that waits as a hot spare, unless instances are held.
 pub(crate) const HOT_SPARE: usize = 5;
 
+/// Which sites the seeds draw.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub enum Sites {
+    /// Each instance has a node of its own
+    Spares,
+    /// Up to four services share a node
+    Shared,
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SiteKind {
     /// Storage and switch prove that a node is cut off.
@@ -20,11 +32,32 @@ pub(crate) enum SiteKind {
     PowerAlone,
     /// Each node has its own system, and a holder mounts a shared volume.
     Held,
+    /// Like `Held`, with several services on a node. If it `revokes`, the storage admits only the node that has a volume.
+    Shared { revokes: bool },
 }
 
 impl SiteKind {
-    pub(crate) const ALL: [SiteKind; 4] =
-        [SiteKind::Provable, SiteKind::Unprovable, SiteKind::PowerAlone, SiteKind::Held];
+    pub(crate) fn draw(sites: Sites, dice: &mut Dice) -> SiteKind {
+        use SiteKind::*;
+        match sites {
+            Sites::Spares => *dice.one_of(&[Provable, Unprovable, PowerAlone, Held]),
+            Sites::Shared => Shared { revokes: dice.chance(400) },
+        }
+    }
+
+    /// True if its instances are services.
+    pub(crate) fn has_holders(self) -> bool {
+        matches!(self, SiteKind::Held | SiteKind::Shared { .. })
+    }
+
+    pub(crate) fn is_shared(self) -> bool {
+        matches!(self, SiteKind::Shared { .. })
+    }
+
+    /// True if a node can use a volume only while the storage admits it.
+    pub(crate) fn guards_volumes(self) -> bool {
+        self.attaches() || self == SiteKind::Shared { revokes: true }
+    }
 
     /// True if volumes and networks are attached to nodes.
     pub(crate) fn attaches(self) -> bool {
@@ -32,6 +65,10 @@ impl SiteKind {
     }
 
     pub(crate) fn inventory(self, dice: &mut Dice) -> SiteInventory {
+        if let SiteKind::Shared { revokes } = self {
+            return shared::inventory(revokes, dice);
+        }
+
         let rack =
             |name| format!("[[provider]]\nname = '{name}'\nkind = 'rack'\nurl = 'http://h'\ntoken = 't'\n");
         let mut text = rack("rack") + &rack("unused");
@@ -66,7 +103,7 @@ impl SiteKind {
         if self.attaches() {
             text += &format!("ports = [{{ provider = 'rack', port = 'p{number}' }}]\n");
         }
-        if number == HOT_SPARE && self != SiteKind::Held {
+        if number == HOT_SPARE && !self.has_holders() {
             text += "standby = { provider = 'pxe', image = 'idle' }\n";
         }
         text
@@ -85,13 +122,18 @@ impl SiteKind {
                 vlan_of(name)
             ),
             SiteKind::PowerAlone => boot,
-            SiteKind::Held => format!(
-                "volumes = [{{ provider = 'nas', volume = '{name}' }}]\nmounts = [{{ volume = '{name}', path = '/srv/{name}' }}]\n\
-                 addresses = [{{ address = '192.0.2.5{number}/24' }}]\nunits = ['{name}.service']\n"
-            ),
+            SiteKind::Held | SiteKind::Shared { .. } => service(number, name, "nas"),
         };
         format!("[[instance]]\nname = '{name}'\nnode = 'n{number}'\npolicy = 'site'\ntenant = 'shop'\n{rest}")
     }
+}
+
+/// The volume, the mount and the unit have the instance's name.
+fn service(number: usize, name: &str, provider: &str) -> String {
+    format!(
+        "volumes = [{{ provider = '{provider}', volume = '{name}' }}]\nmounts = [{{ volume = '{name}', path = '/srv/{name}' }}]\n\
+         addresses = [{{ address = '192.0.2.5{number}/24' }}]\nunits = ['{name}.service']\n"
+    )
 }
 
 /// Each instance has its own. Its first volume has its name.

@@ -3,7 +3,7 @@
 #![expect(clippy::print_stdout, reason = "it is a command-line program")]
 
 use clap::Parser;
-use operator::{OrderPairs, Totals, play};
+use operator::{OrderPairs, Sites, Totals, play};
 use std::io::Write;
 use std::ops::RangeInclusive;
 use std::process::ExitCode;
@@ -21,9 +21,15 @@ enum Arguments {
         /// Fail also if some kind of order has never followed another on one instance
         #[arg(long)]
         all_pairs: bool,
+        #[arg(long, default_value = "spares")]
+        sites: Sites,
     },
     /// Print all that happens in one seed
-    Explain { seed: u64 },
+    Explain {
+        seed: u64,
+        #[arg(long, default_value = "spares")]
+        sites: Sites,
+    },
 }
 
 fn range(text: &str) -> Result<RangeInclusive<u64>, String> {
@@ -33,9 +39,9 @@ fn range(text: &str) -> Result<RangeInclusive<u64>, String> {
 
 fn main() -> ExitCode {
     let passed = match Arguments::parse() {
-        Arguments::Run { seeds, all_pairs } => run(seeds, all_pairs),
-        Arguments::Explain { seed } => {
-            let played = play(seed, true);
+        Arguments::Run { seeds, all_pairs, sites } => run(seeds, sites, all_pairs),
+        Arguments::Explain { seed, sites } => {
+            let played = play(seed, sites, true);
             // Its reader may be `head`.
             writeln!(std::io::stdout(), "{}", played.log.join("\n")).is_ok() && played.violation.is_none()
         }
@@ -43,12 +49,12 @@ fn main() -> ExitCode {
     ExitCode::from(u8::from(!passed))
 }
 
-fn run(seeds: RangeInclusive<u64>, all_pairs: bool) -> bool {
+fn run(seeds: RangeInclusive<u64>, sites: Sites, all_pairs: bool) -> bool {
     let (started, seeds) = (Instant::now(), Mutex::new(seeds));
     let work = || {
         let (mut totals, mut found) = (Totals::default(), 0);
         while let Some(seed) = seeds.lock().ok().and_then(|mut it| it.next()) {
-            let played = play(seed, false);
+            let played = play(seed, sites, false);
             totals.add(&played.totals);
             if let Some(violation) = played.violation {
                 println!("seed {seed}: {}: {}", violation.checker, violation.text);
@@ -66,7 +72,7 @@ fn run(seeds: RangeInclusive<u64>, all_pairs: bool) -> bool {
             found += more_found;
         }
     });
-    let Totals { seeds, orders, time, failovers, promises, advices, pairs } = totals;
+    let Totals { seeds, orders, time, failovers, promises, advices, pairs, shared } = totals;
     let (missing, millis) = (pairs.missing(), started.elapsed().as_millis().max(1));
     println!(
         "{seeds} seeds, {found} with a finding; {orders} orders in {} simulated days, {} a second",
@@ -74,6 +80,9 @@ fn run(seeds: RangeInclusive<u64>, all_pairs: bool) -> bool {
         u128::from(orders) * 1000 / millis
     );
     println!("{failovers} failovers; tried in copies: {promises} promises, {advices} next steps");
+    if sites == Sites::Shared {
+        println!("{shared}");
+    }
     println!(
         "{} of {} ordered pairs of kinds met on one instance",
         OrderPairs::ALL - missing.len(),

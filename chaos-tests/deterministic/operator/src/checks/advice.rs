@@ -43,7 +43,10 @@ pub(crate) fn check(world: &mut World) -> u64 {
 /// The instances that ran `before`, without an order to stop or move, and that are down at some moment from now on.
 fn stopped_in(world: &mut World, before: &World) -> Vec<InstanceId> {
     let is_healthy = |it: &&InstanceRecord| {
-        let is_ordered = it.evacuate.is_some()
+        // The order for one instance may move its neighbours, and the policy may return it to its home.
+        let state = &before.cluster.state;
+        let is_ordered = state.residents(&it.node).any(|it| it.evacuate.is_some())
+            || state.return_after(it).is_some()
             || before.cluster.state.nodes.get(&it.node).is_some_and(|it| it.fence_order.is_some());
         !is_ordered
             && !before.cluster.state.is_stopped(it)

@@ -88,14 +88,16 @@ fn untrue(world: &World, OpenOrder { tracker, command, epoch, .. }: &OpenOrder) 
         Command::Stop { .. } => {
             // A holder whose first report is on its way stops again at its next poll.
             let is_known = |it: &NodeRecord| {
-                it.proof().is_none() && (!record.instance.is_held() || it.holding().is_some())
+                it.proof().is_none()
+                    && (!record.instance.is_held() || it.holdings().any(|it| it.instance == *name))
             };
             (world.cluster.state.nodes.get(home).is_some_and(is_known)
                 && world.machine(home).serves(name, world.site))
             .then(|| format!("{home} serves {name}"))
         }
         Command::Restart { .. } => {
-            let restarted = world.cluster.state.nodes.get(home)?.holding().and_then(|it| it.restarted);
+            let restarted =
+                world.cluster.state.nodes.get(home)?.holding_of(record).and_then(|it| it.restarted);
             (restarted < Some(tracker.index())).then(|| format!("{home} has not restarted {name}"))
         }
         _ => None,

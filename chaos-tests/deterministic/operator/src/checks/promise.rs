@@ -5,7 +5,7 @@
 //! The leader may die with it. Nothing is tried while a fault is too new to have been noticed, or below
 //! cluster level 3.
 
-use crate::site::{NODES, number_of};
+use crate::site::number_of;
 use crate::world::{MINUTE, SECOND, System, TIMERS_FOLLOWED, World};
 use policies::*;
 
@@ -62,8 +62,12 @@ fn kill_covered(world: &mut World, concerned: Option<&InstanceId>, with_leader: 
         delay = delay.take().or_else(|| delay_of(it, name, &state, killed));
         it.is_served(name)
     });
-    // What was promised for this moment does not hold beside a failover that begins later.
-    let is_other = |plan: &Plan| plan.id.0 > state.applied.0 && plan.decision.instance.as_ref() != Some(name);
+    // What was promised for this moment does not hold beside a failover that begins later, unless that is a neighbour's.
+    let is_other = |plan: &Plan| {
+        let Decision { instance, from, .. } = &plan.decision;
+        let is_neighbours = instance.is_some() && from == home;
+        plan.id.0 > state.applied.0 && instance.as_ref() != Some(name) && !is_neighbours
+    };
     if let Some(token) = waits_again {
         world.report("promise", format!("a new leader waits for command {token}, which has long ended"));
     } else if world.cluster.state.plans.values().any(is_other) {
@@ -124,7 +128,7 @@ fn has_news(world: &World, view: &View) -> bool {
 
 /// Devices are checked every few minutes, and no promise covers what has broken since.
 fn mend_unnoticed_faults(world: &mut World, view: &View) {
-    for number in 0..NODES {
+    for number in world.numbers() {
         let Some(node) = world.record_of(number).map(|it| it.node.clone()) else { continue };
         let known = view.nodes.get(&node.name).and_then(|it| it.fence.as_ref()?.blocker());
         if let (None, Some(FenceDevice::Ipmi { password, .. })) = (known, node.fencing.first()) {

@@ -1,7 +1,7 @@
 //! What the cluster must not do: power off a machine that serves or could hand its instance back, start a stopped instance, ignore a maintenance or a cordon,
 //! begin a move that is known to fail, or skip the shutdown of a planned move.
 
-use crate::site::SiteKind;
+use super::neighbours;
 use crate::world::{MINUTE, SECOND, System, World};
 use policies::*;
 
@@ -16,8 +16,12 @@ pub(crate) fn on_proposal(world: &mut World, command: &Command) {
     }
 }
 
-fn fails_over_healthy(world: &World, Decision { from, cause, .. }: &Decision) -> Option<String> {
-    let machine = world.machine(from);
+fn fails_over_healthy(world: &World, decision: &Decision) -> Option<String> {
+    let (Decision { from, cause, .. }, machine) = (decision, world.machine(&decision.from));
+    if world.site.is_shared() && neighbours::has_grounds_to_move(world, decision) {
+        return None;
+    }
+
     let is_up = machine.server.system == System::Up && world.cluster.now > machine.since + 10 * SECOND;
     (is_up && *cause != Cause::Ordered).then(|| format!("{from} is up, and fails over: {cause}"))
 }
@@ -33,8 +37,7 @@ fn cannot_finish(world: &World, Decision { instance, from, shutdown, .. }: &Deci
         return None;
     }
     // A new leader knows only what its predecessor has recorded, until its own checks are answered.
-    let is_recorded =
-        matches!(world.cluster.state.nodes.get(from)?.withheld, Some(Waiting::CannotFinish { .. }));
+    let is_recorded = matches!(world.cluster.state.withheld(record), Some(Waiting::CannotFinish { .. }));
     if world.cluster.now < world.elected + SECOND && !is_recorded {
         return None;
     }
@@ -68,7 +71,7 @@ pub(crate) fn after_entry(world: &mut World, proposal: &Proposal, events: &[Even
             Some(format!("{} is stopped, and its failover will start it", record.instance.name))
         }
         Command::Lead { step: Step::Begin(decision), .. } if decision.instance.is_some() => {
-            let is_operators = decision.cause == Cause::Ordered && !decision.by_owner;
+            let is_operators = decision.cause == Cause::Ordered && !decision.by_owner && !decision.is_return;
             (!is_operators && in_maintenance(&decision.from)).then(|| {
                 format!("{} is in maintenance, and fails over: {}", decision.from, decision.cause_text())
             })
@@ -126,19 +129,19 @@ pub(crate) fn on_command(world: &mut World, Effect { token, plan, action }: &Eff
             Some(format!("the spare {node} is in maintenance, and gets `{action}`"))
         }
         Action::PowerOn { .. } if !is_ordered && state.level >= Level::SERVICES => {
-            let starts = state.instances.on(node).filter(|it| !it.instance.is_held() && state.is_stopped(it));
+            let starts = state.residents(node).find(|it| !it.instance.is_held() && state.is_stopped(it));
             starts.map(|it| format!("{} is stopped, and {node} is powered on", it.instance.name))
         }
         Action::PowerOff { .. } if let Some(plan) = plan.and_then(|it| state.plans.get(&it)) => {
             let is_heard = machine.server.system == System::Up && world.cluster.now > machine.since + MINUTE;
-            let could_hand_back = world.site == SiteKind::Held && is_heard && machine.holder.can_release();
+            let could_hand_back = world.site.has_holders() && is_heard && machine.holder.can_release();
             (plan.decision.cause == Cause::DidNotStart && could_hand_back)
                 .then(|| format!("{node} could have handed its instance back, and is powered off"))
         }
         Action::PowerOff { .. } if plan.is_none() && (!is_ordered || is_drill) => {
             let is_fenced = state.nodes.get(node).is_some_and(|it| it.proof().is_some());
-            let own = state.instances.on(node).map(|it| &it.instance.name);
-            let served = own.filter(|it| !is_fenced && machine.serves(it, world.site));
+            let mut own = state.residents(node).map(|it| &it.instance.name);
+            let served = own.find(|it| !is_fenced && machine.serves(it, world.site));
             served.map(|name| format!("{node} serves {name}, and is powered off"))
         }
         _ => None,

@@ -2,19 +2,23 @@
 //! no spare and no deletion.
 
 use crate::generate::reason;
-use crate::site::{NODES, SiteKind, number_of};
+use crate::site::number_of;
 use crate::world::{MINUTE, System, World};
 use policies::*;
 
 /// How often the operator looks, and for how long in all.
 const ROUND: u64 = 3 * MINUTE;
 const ROUNDS: usize = 30;
+/// After so many rounds, the operator of shared nodes concludes that the others have no room.
+const ROUNDS_FOR_MOVES: usize = 6;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Spares {
     Used,
     /// Every instance must come back on the node that has it.
     Cordoned,
+    /// The same, because no other node has room.
+    Full,
 }
 
 pub(crate) fn check(world: &mut World) {
@@ -49,8 +53,12 @@ fn end_failovers(world: &mut World) {
         }
     }
     for plan in plans {
-        if world.cluster.state.running().any(|it| it.id == plan) {
-            world.must("admin", Command::Abort { plan, reason: reason() });
+        let abort = Command::Abort { plan, reason: reason() };
+        if world.site.is_shared() {
+            // It is refused if it would stop a neighbour. The repairs must end the failover then.
+            attempt(world, abort);
+        } else if world.cluster.state.running().any(|it| it.id == plan) {
+            world.must("admin", abort);
         }
     }
 }
@@ -81,7 +89,7 @@ fn confirm(world: &mut World, id: PlanId) {
 }
 
 fn bring_back(world: &mut World, spares: Spares) {
-    (0..NODES).for_each(|number| world.set_bmc(number, true));
+    world.numbers().for_each(|number| world.set_bmc(number, true));
     world.set_scratch(true);
     world.repair_holders();
     world.unmount_strays();
@@ -97,18 +105,21 @@ fn bring_back(world: &mut World, spares: Spares) {
             && world.cluster.state.running().next().is_none()
             && world.orders.first_open().is_none()
     };
-    for _ in 0..ROUNDS {
+    for round in 0..ROUNDS {
+        let has_waited = world.site.is_shared() && round >= ROUNDS_FOR_MOVES;
+        let spares = if spares == Spares::Used && has_waited { Spares::Full } else { spares };
+
         if !world.cluster.state.armed.armed {
             world.must("admin", Command::Arm { reason: reason() });
         }
         // Orders that wait get their chance at first. Without spares, a move has none.
         for (request, _) in world.cluster.state.clone().pending() {
             let is_move = matches!(request, Request::Evacuate(_) | Request::Move(_) | Request::Drain(_));
-            if world.dice.chance(200) || (is_move && spares == Spares::Cordoned) {
+            if world.dice.chance(200) || (is_move && spares != Spares::Used) {
                 attempt(world, Command::Withdraw { request, reason: reason() });
             }
         }
-        (0..NODES).for_each(|number| free_node(world, number, spares));
+        world.numbers().for_each(|number| free_node(world, number, spares));
         world.instances().iter().for_each(|name| start_instance(world, name, spares));
         if world.run_until(ROUND, is_back) || world.violation.is_some() {
             return;
@@ -129,26 +140,26 @@ fn free_node(world: &mut World, number: usize, spares: Spares) {
     let (node, machine) = (record.node.name.clone(), world.machine(&record.node.name));
     let (system, waits_hot) =
         (machine.server.system, machine.heartbeat().is_some_and(|(_, it)| it == Epoch::STANDBY));
-    let is_usable = system == System::Up && (waits_hot || world.site == SiteKind::Held);
+    let is_usable = system == System::Up && (waits_hot || world.site.has_holders());
     if record.maintenance.is_some() {
         world.must("admin", Command::Maintain { node: node.clone(), reason: None, until: None });
     }
     match spares {
-        Spares::Used if record.cordoned => {
+        Spares::Used | Spares::Full if record.cordoned => {
             world.must("admin", Command::Cordon { node: node.clone(), on: false, reason: None });
         }
         Spares::Cordoned if !record.cordoned => {
             attempt(world, Command::Cordon { node: node.clone(), on: true, reason: None });
         }
-        Spares::Used | Spares::Cordoned => {}
+        Spares::Used | Spares::Cordoned | Spares::Full => {}
     }
-    let has_instance = world.cluster.state.instance_on(&node).is_some();
+    let has_instance = world.cluster.state.any_resident(&node).is_some();
     let manual_power = |action| Command::ManualPower { node: node.clone(), action, reason: reason() };
     match (&record.state, system) {
         // A release would hide an instance that does not leave although it could.
         (NodeState::Quarantined { .. }, _) if has_instance && spares == Spares::Used => {}
         (NodeState::Quarantined { .. }, _) => attempt(world, Command::Release { node, reason: reason() }),
-        (NodeState::Spare, System::Off) if world.site == SiteKind::Held => {
+        (NodeState::Spare, System::Off) if world.site.has_holders() => {
             attempt(world, manual_power(PowerAction::PowerOn));
         }
         // No holder will release what it has.
@@ -169,16 +180,19 @@ fn free_node(world: &mut World, number: usize, spares: Spares) {
 fn start_instance(world: &mut World, name: &InstanceId, spares: Spares) {
     let Some(record) = world.cluster.state.instances.get(name) else { return };
     let (instance, machine) = (name.clone(), world.machine(&record.node));
+    let is_in_service = world.cluster.state.nodes.get(&record.node).is_some_and(NodeRecord::is_in_service);
+    let may_wait_for_neighbours = world.site.is_shared() && is_in_service && spares != Spares::Used;
+
     if world.cluster.state.is_stopped(record) {
         attempt(world, Command::Start { instance, reason: reason() });
     } else if machine.server.system != System::Booting
         && !machine.serves(name, world.site)
-        && record.evacuate.is_none()
+        && (record.evacuate.is_none() || may_wait_for_neighbours)
     {
         let command = match spares {
             Spares::Used => Command::Evacuate { instance, reason: reason() },
             // The next round releases it.
-            Spares::Cordoned => Command::Fence { node: record.node.clone(), reason: reason() },
+            Spares::Cordoned | Spares::Full => Command::Fence { node: record.node.clone(), reason: reason() },
         };
         attempt(world, command);
     }

@@ -34,6 +34,7 @@ impl World {
             None if matches!(action, Action::ShutDown { .. }) => return self.shut_down(effect, limit),
             None => {
                 checks::restraint::on_command(self, effect);
+                checks::neighbours::on_command(self, effect);
                 Outcome::Done(self.carry_out(action, false))
             }
         };
@@ -188,7 +189,7 @@ impl World {
             machine.started_itself = false;
         }
 
-        let runs = machine.runs().map(|it| format!(" with {it}")).unwrap_or_default();
+        let runs = String::from_iter(machine.instances().map(|it| format!(" with {it}")));
         self.note(|| format!("machine {number} is {system:?}{runs}"));
         self.last_change = now;
         self.send_heartbeat(number);

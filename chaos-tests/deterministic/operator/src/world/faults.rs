@@ -2,8 +2,9 @@
 
 use super::devices::volume_object;
 use super::{Event, ME, SECOND, System, World};
+use crate::generate::reason;
 use crate::name;
-use crate::site::{INSTANCES, NODES, SCRATCH, SiteKind};
+use crate::site::SCRATCH;
 use emulated_node::Fault;
 use engine_world::{BmcMode, Server, Submission};
 use policies::*;
@@ -11,7 +12,7 @@ use std::rc::Rc;
 
 impl World {
     pub(crate) fn draw_fault(&mut self) {
-        let number = self.dice.pick(0..NODES).unwrap_or_default();
+        let number = self.dice.pick(self.numbers()).unwrap_or_default();
         let is_fenced =
             self.record_of(number).is_some_and(|it| matches!(it.state, NodeState::Quarantined { .. }));
         let is_off = self.machine_mut(number).server.system == System::Off;
@@ -24,17 +25,18 @@ impl World {
                 self.set_system(number, System::Off);
             }
             26..29 => self.change_password(number),
+            29..36 if self.site.is_shared() => self.draw_service_fault(),
             29..31 if self.site.attaches() => self.set_scratch(false),
             31..36 if self.site.attaches() => self.set_scratch(true),
-            36..50 => (0..NODES).for_each(|number| self.set_bmc(number, true)),
+            36..50 => self.numbers().for_each(|number| self.set_bmc(number, true)),
             50..80 if is_fenced && is_off && self.cluster.state.level >= Level::SERVICES => {
                 self.note(|| format!("machine {number} gets power by itself"));
                 self.power_on(number);
                 self.machine_mut(number).started_itself = true;
                 self.excuse_unreachable();
             }
-            50..74 if self.site == SiteKind::Held => self.draw_holder_fault(number),
-            74..80 if self.site == SiteKind::Held => {
+            50..74 if self.site.has_holders() => self.draw_holder_fault(number),
+            74..80 if self.site.has_holders() => {
                 self.repair_holders();
                 self.unmount_strays();
             }
@@ -55,19 +57,21 @@ impl World {
     }
 
     fn draw_holder_fault(&mut self, number: usize) {
-        let (now, instance) = (self.cluster.now, *self.dice.one_of(&INSTANCES));
-        if self.machine_mut(number).server.system != System::Up {
-            return;
-        }
+        let (now, inventory) = (self.cluster.now, Rc::clone(&self.inventory));
+        let Instance { name: instance, volumes, .. } = self.dice.one_of(&inventory.documents.instances);
+        let is_up = self.machine_mut(number).server.system == System::Up;
+        let Some(volume) = volumes.first().filter(|_| is_up) else { return };
 
         match self.dice.between(0, 3) {
+            // The storage would not admit the node.
+            0 if self.site.guards_volumes() => self.draw_service_fault(),
             0 => {
                 self.note(|| format!("volume {instance} is mounted by hand on machine {number}"));
-                self.machine_mut(number).holder.mount_by_hand(&name(instance), now);
+                self.machine_mut(number).holder.mount_by_hand(instance, volume.clone(), now);
             }
             1 => {
                 self.note(|| format!("volume {instance} is damaged, and no other"));
-                self.damaged = Some(name(instance));
+                self.damaged = Some(volume.volume.clone());
             }
             kind => {
                 let fault = if kind == 2 { Fault::RunIsFull } else { Fault::FailingStop };
@@ -76,6 +80,25 @@ impl World {
             }
         }
         self.rerun_holders();
+    }
+
+    /// A fault of one service where it runs, which its neighbours do not have.
+    fn draw_service_fault(&mut self) {
+        let running = self.machines.iter().enumerate().filter(|(_, it)| it.server.system == System::Up);
+        let services =
+            running.flat_map(|(number, it)| it.instances().map(move |name| (number, name.clone())));
+        let Some((number, instance)) = self.dice.pick(services) else { return };
+
+        let fault = *self.dice.one_of(&[Fault::FailingStop, Fault::FailingStop, Fault::BrokenService]);
+        self.note(|| format!("{instance} gets the fault {fault:?} on machine {number}"));
+        self.machine_mut(number).holder.add_fault_of(instance.clone(), fault);
+        self.rerun_holders();
+
+        // A stop that would fail shows only in a move, and a drawn one would mostly come after the repair.
+        if fault == Fault::FailingStop && self.dice.chance(600) {
+            let order = Command::Move { instance, to: None, reason: reason(), ends_users: false };
+            self.give(Actor::from("admin"), order);
+        }
     }
 
     /// Repairs the volumes, and the faults of the holders' machines. True if there was any.
@@ -93,7 +116,7 @@ impl World {
     }
 
     pub(crate) fn unmount_strays(&mut self) {
-        for number in 0..NODES {
+        for number in self.numbers() {
             if self.machine_mut(number).holder.unmount_by_hand() {
                 self.note(|| format!("machine {number} is unmounted by hand"));
                 self.rerun_holders();
@@ -198,6 +221,7 @@ impl World {
         self.cluster.restore(saved);
         self.release = Level::NEWEST;
         self.orders.forget();
+        self.neighbours.forget(&self.cluster.state);
         self.restart();
         let leader = self.cluster.state.leadership.map(|it| it.epoch).unwrap_or_default();
         self.must("admin", Command::Lead { leader, step: Step::Raise { level: Level::NEWEST } });

@@ -42,14 +42,26 @@ impl Machine {
         }
     }
 
-    /// The instance that it runs, or hangs with.
-    pub(crate) fn runs(&self) -> Option<&InstanceId> {
-        self.holder.runs().or(self.booted.as_ref().map(|(name, _)| name))
+    /// The instances that it runs, or hangs with.
+    pub(crate) fn instances(&self) -> impl Iterator<Item = &InstanceId> {
+        self.holder.mounted().chain(self.booted.as_ref().map(|(name, _)| name))
+    }
+
+    pub(crate) fn runs(&self, name: &InstanceId) -> bool {
+        self.instances().any(|it| it == name)
+    }
+
+    pub(crate) fn runs_any(&self) -> bool {
+        self.instances().next().is_some()
+    }
+
+    pub(crate) fn served(&self, site: SiteKind) -> Vec<InstanceId> {
+        self.instances().filter(|it| self.serves(it, site)).cloned().collect()
     }
 
     /// True if it runs the instance, would start it, or can reach its volume or network.
     pub(crate) fn has(&self, name: &InstanceId) -> bool {
-        self.runs() == Some(name)
+        self.runs(name)
             || self.boots.as_ref().is_some_and(|(it, _)| it == name)
             || self.has_volume(name)
             || self.has_network(name)
@@ -66,9 +78,10 @@ impl Machine {
     /// What a client sees.
     pub(crate) fn serves(&self, name: &InstanceId, site: SiteKind) -> bool {
         self.server.system == System::Up
-            && self.runs() == Some(name)
-            && !self.holder.has_stopped_unit()
-            && (!site.attaches() || self.has_volume(name) && self.has_network(name))
+            && self.runs(name)
+            && !self.holder.has_stopped_unit(name)
+            && (!site.guards_volumes() || self.has_volume(name))
+            && (!site.attaches() || self.has_network(name))
     }
 
     pub(crate) fn heartbeat(&self) -> Option<(BootId, Epoch)> {

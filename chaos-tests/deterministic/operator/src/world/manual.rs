@@ -5,7 +5,7 @@
 use super::{System, World};
 use crate::Kind;
 use crate::generate::{aim, reason};
-use crate::site::{NODES, SiteKind, number_of, vlan_of};
+use crate::site::{number_of, vlan_of};
 use policies::*;
 
 impl World {
@@ -27,8 +27,8 @@ impl World {
                     .into_iter()
                     .for_each(|it| drop(self.carry_out(&it.intent.action, true)));
             }
-            // The cluster itself must see to a node that keeps its instance.
-            Command::Release { node, .. } if before.instance_on(node).is_some() => {}
+            // The cluster itself must see to a node that keeps an instance.
+            Command::Release { node, .. } if before.any_resident(node).is_some() => {}
             // Its access is removed first, if the cluster says so. Earlier levels do not always know.
             Command::Release { node, .. }
                 if is_old || before.nodes.get(node).is_some_and(NodeRecord::must_stay_off) =>
@@ -53,7 +53,7 @@ impl World {
                 .is_some_and(|it| self.machine(&it.node).server.system != System::Off || seems_up(&it.node));
             let is_named = aim(before, command).as_ref() == Some(&name)
                 && !matches!(Kind::of(command), Some(Kind::Describe | Kind::Piece));
-            if self.misplaced.contains(&name) && (is_up || is_named || is_old) {
+            if self.misplaced.contains(&name) && (is_up || is_named || is_old || self.site.is_shared()) {
                 self.install_described(&name);
             }
         }
@@ -66,15 +66,16 @@ impl World {
         let is_put_there = |it: &InstanceId| {
             self.misplaced.contains(it) && self.cluster.state.plan_of_instance(it).is_none()
         };
-        let own = self.record_of(number).and_then(|it| self.cluster.state.instance_on(&it.node.name));
-        if let Some(name) = own.map(|it| it.instance.name.clone()).filter(is_put_there) {
+        let own =
+            self.record_of(number).into_iter().flat_map(|it| self.cluster.state.residents(&it.node.name));
+        for name in Vec::from_iter(own.map(|it| it.instance.name.clone()).filter(is_put_there)) {
             self.install_described(&name);
         }
     }
 
     /// The cluster cannot stop a fenced machine that starts by itself if its BMC does not work or the state is not verified.
     pub(super) fn excuse_unreachable(&mut self) {
-        for number in 0..NODES {
+        for number in self.numbers() {
             let is_reachable = self
                 .record_of(number)
                 .is_some_and(|it| self.machine(&it.node.name).server.bmc.login_fault(&it.node).is_none());
@@ -89,9 +90,9 @@ impl World {
     fn has_deleted_instance(&self, node: &NodeId) -> bool {
         let is_free = |it: &NodeRecord| matches!(it.state, NodeState::Spare | NodeState::Cleaning { .. });
         let machine = self.machine(node);
-        self.site != SiteKind::Held
+        !self.site.has_holders()
             && self.cluster.state.nodes.get(node).is_some_and(is_free)
-            && (machine.runs().is_some() || machine.boots.is_some())
+            && (machine.runs_any() || machine.boots.is_some())
     }
 
     /// Powers it off, and takes every instance from it.
@@ -100,7 +101,7 @@ impl World {
         let machine = self.machine_mut(number);
         (machine.boots, machine.vlan) = (None, None);
         machine.volumes.clear();
-        if machine.runs().is_some() || machine.started_itself {
+        if machine.runs_any() || machine.started_itself {
             self.set_system(number, System::Off);
         }
     }
@@ -108,8 +109,26 @@ impl World {
     /// Holders see to it themselves.
     fn install_described(&mut self, name: &InstanceId) {
         self.misplaced.remove(name);
-        if self.site != SiteKind::Held {
+        if self.site.has_holders() {
+            self.admit_only_own_node(name);
+        } else {
             self.install(name);
+        }
+    }
+
+    /// At the storage, which the cluster changes only in a failover.
+    fn admit_only_own_node(&mut self, instance: &InstanceId) {
+        let own = self.cluster.state.instances.get(instance).map(|it| number_of(&it.node));
+        if !self.site.guards_volumes() {
+            return;
+        }
+
+        for (number, machine) in self.machines.iter_mut().enumerate() {
+            if Some(number) == own {
+                machine.volumes.insert(crate::name(instance.as_str()));
+            } else {
+                machine.volumes.retain(|it| it.as_str() != instance.as_str());
+            }
         }
     }
 
@@ -118,12 +137,18 @@ impl World {
         self.misplaced.remove(name);
         let record = self.cluster.state.instances.get(name).cloned();
         let home = record.as_ref().map(|it| number_of(&it.node));
-        for number in (0..NODES).filter(|it| Some(*it) != home) {
-            if self.machine_mut(number).has(name) {
-                self.wipe(number);
+        if self.site.is_shared() {
+            self.admit_only_own_node(name);
+        }
+        for number in self.numbers().filter(|it| Some(*it) != home) {
+            match (self.machine_mut(number).has(name), self.site.is_shared()) {
+                // Its other services keep their volumes.
+                (true, true) => self.set_system(number, System::Off),
+                (true, false) => self.wipe(number),
+                (false, _) => {}
             }
         }
-        let Some((record, number)) = record.zip(home).filter(|_| self.site != SiteKind::Held) else { return };
+        let Some((record, number)) = record.zip(home).filter(|_| !self.site.has_holders()) else { return };
         let (attaches, machine) = (self.site.attaches(), self.machine_mut(number));
         machine.boots = Some((name.clone(), record.epoch));
         if matches!(machine.server.system, System::Up | System::Hung) {
@@ -138,7 +163,10 @@ impl World {
     fn verify(&mut self) {
         if self.cluster.state.level >= Level::SERVICES {
             for plan in Vec::from_iter(self.cluster.state.running().map(|it| it.id)) {
-                self.must("admin", Command::Abort { plan, reason: reason() });
+                // The failovers of one release end together.
+                if self.cluster.state.running().any(|it| it.id == plan) {
+                    self.must("admin", Command::Abort { plan, reason: reason() });
+                }
             }
         }
         for (request, _) in self.cluster.state.clone().pending() {
@@ -149,7 +177,10 @@ impl World {
                 continue;
             }
             let runs_it = |it: &&NodeRecord| self.machine(&it.node.name).serves(&name, self.site);
-            let is_free = |it: &&NodeRecord| self.cluster.state.instance_on(&it.node.name).is_none();
+            let is_free = |it: &&NodeRecord| {
+                let mut residents = self.cluster.state.residents(&it.node.name);
+                residents.all(|other| self.site.is_shared() && other.instance.name != name)
+            };
             let found = self
                 .cluster
                 .state
@@ -163,10 +194,22 @@ impl World {
             match found {
                 Some(node) if can_adopt => {
                     let epoch = self.machine(&node).heartbeat().map_or(Epoch(0), |(_, epoch)| epoch);
-                    self.must("admin", Command::Adopt { instance: name, node, epoch, reason: reason() });
+                    self.adopt(&name, node, epoch);
                 }
                 _ => self.install(&name),
             }
+        }
+    }
+
+    /// In the old state a shared node may be full, or have an instance that cannot be beside this one. The operator then stops it there.
+    fn adopt(&mut self, instance: &InstanceId, node: NodeId, epoch: Epoch) {
+        let has_residents = self.cluster.state.any_resident(&node).is_some();
+        let order = Command::Adopt { instance: instance.clone(), node, epoch, reason: reason() };
+
+        if !has_residents {
+            self.must("admin", order);
+        } else if self.commit("admin", order).is_err() {
+            self.install(instance);
         }
     }
 }

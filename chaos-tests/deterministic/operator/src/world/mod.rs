@@ -14,8 +14,8 @@ pub(crate) use holder::TIMERS_FOLLOWED;
 pub(crate) use machine::Machine;
 
 use crate::checks::{self, Violation};
-use crate::site::{HOT_SPARE, NODES, SiteKind, number_of};
-use crate::{Dice, SiteInventory, name};
+use crate::site::{HOT_SPARE, SiteKind, Sites, number_of};
+use crate::{Dice, SiteInventory};
 use engine_world::{Cluster, Entry, EventKey, Submission};
 use policies::*;
 use std::collections::{BTreeMap, BTreeSet};
@@ -68,6 +68,7 @@ pub(crate) struct World {
     /// In how many of 1,000 cases the lease ends just before a command is sent.
     pub(crate) lease_losses: u64,
     pub(crate) orders: checks::orders::OrdersChecker,
+    pub(crate) neighbours: checks::neighbours::NeighboursChecker,
     /// The first.
     pub(crate) violation: Option<Violation>,
     /// What has happened, if somebody wants to read it.
@@ -97,10 +98,10 @@ fn repeats_while_stuck(event: &policies::Event) -> bool {
 
 impl World {
     /// An armed cluster whose instances run.
-    pub(crate) fn new(seed: u64, logs: bool) -> World {
+    pub(crate) fn new(seed: u64, sites: Sites, logs: bool) -> World {
         let mut dice = Dice::of(seed, "world");
-        let site = *dice.one_of(&SiteKind::ALL);
-        let is_old = site != SiteKind::Held && dice.chance(200);
+        let site = SiteKind::draw(sites, &mut dice);
+        let is_old = !site.has_holders() && dice.chance(200);
         // Level 1 has no word for a revoke that proves nothing.
         let oldest =
             if site == SiteKind::Unprovable || dice.chance(500) { Level::PROOFS } else { Level::FIRST };
@@ -113,18 +114,20 @@ impl World {
             cluster.providers.set("volume ", Finding::Unprovable(devices::NO_PROOF.to_owned()));
         }
 
-        let machine = |number| Machine::new(number, number == HOT_SPARE && site != SiteKind::Held);
+        let machine = |number| Machine::new(number, number == HOT_SPARE && !site.has_holders());
+        let machines = (0..inventory.documents.nodes.len()).map(machine).collect();
         let mut world = World {
             site,
             inventory,
             cluster,
             engine: Engine::new(ME, BootId(0), "room"),
             elected: 0,
-            machines: (0..NODES).map(machine).collect(),
+            machines,
             damaged: None,
             restored: BTreeMap::new(),
             lease_losses,
             orders: checks::orders::OrdersChecker::default(),
+            neighbours: checks::neighbours::NeighboursChecker::default(),
             violation: None,
             log: logs.then(Vec::new),
             misplaced: BTreeSet::new(),
@@ -140,14 +143,25 @@ impl World {
             dice,
         };
         world.note(|| format!("site {site:?} at level {release}"));
-        world.restart();
-        world.must("admin", Command::ApplyInventory(Box::new(world.inventory.documents.clone())));
-        for number in (0..NODES).filter(|it| *it < 3 || *it == HOT_SPARE || site == SiteKind::Held) {
-            world.power_on(number);
-        }
-        world.must("admin", Command::Arm { reason: "ready".to_owned() });
-        world.run_for(MINUTE);
+        world.set_up();
         world
+    }
+
+    fn set_up(&mut self) {
+        self.restart();
+        self.must("admin", Command::ApplyInventory(Box::new(self.inventory.documents.clone())));
+        let has_holders = self.site.has_holders();
+        for number in self.numbers().filter(|it| *it < 3 || *it == HOT_SPARE || has_holders) {
+            self.power_on(number);
+        }
+
+        self.must("admin", Command::Arm { reason: "ready".to_owned() });
+        self.run_for(MINUTE);
+    }
+
+    /// Those of the machines.
+    pub(crate) fn numbers(&self) -> std::ops::Range<usize> {
+        0..self.machines.len()
     }
 
     pub(crate) fn view(&self) -> View {
@@ -306,6 +320,7 @@ impl World {
                 }
                 checks::restraint::after_entry(self, &proposal, events);
                 checks::orders::after_entry(self, &proposal, events);
+                checks::neighbours::after_entry(self, &proposal);
                 self.wake_holders();
             }
         }
@@ -383,6 +398,6 @@ impl World {
     }
 
     pub(crate) fn instances(&self) -> Vec<InstanceId> {
-        crate::site::INSTANCES.map(name).into()
+        self.inventory.documents.instances.iter().map(|it| it.name.clone()).collect()
     }
 }

@@ -3,7 +3,6 @@
 use super::holder::Storage;
 use super::{Event, System, World};
 use crate::checks;
-use crate::site::{NODES, SiteKind};
 use engine_world::LeaderAnswer;
 use policies::detect::watch::{WatchChange, WatchLimits};
 use policies::*;
@@ -72,7 +71,7 @@ impl World {
     }
 
     pub(super) fn wake_holders(&mut self) {
-        if self.site == SiteKind::Held {
+        if self.site.has_holders() {
             self.poll_holders_by(self.cluster.now);
         }
     }
@@ -92,10 +91,10 @@ impl World {
 
     /// Each holder follows its order. It reports if `is_due`, or if the leader needs that; true if one has.
     pub(super) fn poll_holders(&mut self, is_due: bool) -> bool {
-        let Some(leader) = self.engine.leads().filter(|_| self.site == SiteKind::Held) else { return false };
+        let Some(leader) = self.engine.leads().filter(|_| self.site.has_holders()) else { return false };
         let mut has_reported = false;
 
-        for number in 0..NODES {
+        for number in self.numbers() {
             let is_up = |it: &&NodeRecord| self.machine(&it.node.name).server.system == System::Up;
             let Some(record) = self.record_of(number).filter(is_up) else { continue };
             let (node, has_leftovers) = (record.node.name.clone(), record.leftovers.is_some());
@@ -119,11 +118,15 @@ impl World {
 
     /// True if the holder's status has changed.
     fn run_holder(&mut self, number: usize, answer: LeaderAnswer) -> bool {
-        let (now, damaged) = (self.cluster.now, self.damaged.clone());
-        let holder = &mut self.machine_mut(number).holder;
-        let had_mounted = holder.runs().cloned();
-        let has_changed = holder.follow(answer, now, &mut Storage { damaged: damaged.as_ref() });
-        let newly_mounted = holder.runs().cloned().filter(|it| had_mounted.as_ref() != Some(it));
+        let (now, site, damaged) = (self.cluster.now, self.site, self.damaged.clone());
+        let machine = self.machine_mut(number);
+        let served = machine.served(site);
+
+        let admitted = site.guards_volumes().then_some(&machine.volumes);
+        let holder = &mut machine.holder;
+        let had_mounted = Vec::from_iter(holder.mounted().cloned());
+        let has_changed = holder.follow(answer, now, &mut Storage { damaged: damaged.as_ref(), admitted });
+        let newly_mounted = Vec::from_iter(holder.mounted().filter(|it| !had_mounted.contains(it)).cloned());
 
         if let Some(timer) = holder.timer() {
             self.poll_holders_by(timer);
@@ -132,9 +135,12 @@ impl World {
             self.send_heartbeat(number);
             self.wake_holders();
         }
-        if let Some(instance) = newly_mounted {
-            checks::writers::after_mount(self, number, &instance);
+
+        for instance in &newly_mounted {
+            checks::writers::after_mount(self, number, instance);
         }
+        checks::writers::check_addresses(self, number);
+        checks::neighbours::after_round(self, number, &served);
         has_changed
     }
 }
