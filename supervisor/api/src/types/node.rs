@@ -2,7 +2,7 @@
 
 use policies::{
     Bytes, CheckResult, DeviceCheck, FenceDevice, InstanceId, LastTakeover, Millis, NodeId, NodeRecord,
-    NodeState, NodeView, PolicyId, Verdict, Wall,
+    NodeState, NodeView, PolicyId, Verdict, Waiting, Wall,
 };
 use reqwest::header::HeaderName;
 use serde::{Deserialize, Serialize};
@@ -77,6 +77,9 @@ pub struct NodeDetail {
     /// The instances that a failover is about to assign to it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub arrivals: Vec<InstanceId>,
+    /// The committed reasons why it or its instances are not acted on. `record.withheld` has only the first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub withheld: Vec<Waiting>,
     /// The policy that applies to it.
     pub policy: Option<PolicyId>,
     /// Provider checks of its ports; reported only by the leader.

@@ -342,15 +342,12 @@ differences: Default::default(),
         restart: None,
         dependencies: Default::default(),
     };
+    golden("node_show_hardware", &node(&fixture.facts().node(&name("n3")).unwrap(), &screen()));
     fixture.state.instances.insert(name("db"), instance);
-    let (facts, screen) = (fixture.facts(), screen());
-    golden("node_show_hardware", &node(&facts.node(&name("n3")).unwrap(), &screen));
-    golden("instance_show_requires", &super::instance(&facts.instance(&name("db")).unwrap(), &screen));
+    let detail = fixture.facts().instance(&name("db")).unwrap();
+    golden("instance_show_requires", &super::instance(&detail, &screen()));
     let attention = status_of(&fixture).attention;
-    assert!(
-        attention.iter().any(|line| format!("{line:?}").contains("hardware differs from the inventory")),
-        "{attention:?}"
-    );
+    assert!(format!("{attention:?}").contains("hardware differs from the inventory"), "{attention:?}");
 }
 
 #[test]

@@ -47,11 +47,11 @@ fn explain_node(facts: Facts<'_>, name: &NodeId) -> Option<Explanation> {
     let record = facts.state.nodes.get(name)?;
     let takes_part = |plan: &&Plan| plan.decision.from == *name || plan.decision.spare.as_ref() == Some(name);
     let newest = facts.state.plans.values().rev().find(takes_part);
-    // Each instance has its own failover. Those that ran beside the newest one are told too.
-    let is_told = |plan: &&Plan| {
+    // Each instance has its own failover. Those that ran beside the newest one are shown too.
+    let is_shown = |plan: &&Plan| {
         newest.is_some_and(|it| it.id == plan.id || (record.is_shared() && !has_ended_by(plan, it.at)))
     };
-    let plans = Vec::from_iter(facts.state.plans.values().filter(takes_part).filter(is_told));
+    let plans = Vec::from_iter(facts.state.plans.values().filter(takes_part).filter(is_shown));
 
     let mut sections = vec![seen(facts, name), judged(record, newest, &facts.withheld(record))];
     sections.extend(plans.iter().flat_map(|plan| planned(facts, plan)));

@@ -107,6 +107,7 @@ impl Facts<'_> {
         Some(NodeDetail {
             state_name: record.state.name().to_owned(),
             fence_warning: self.view.leads.and_then(|_| policies::fence_warning(self.state, self.view, name)),
+            withheld: self.withheld(&record),
             record,
             view: self.view.nodes.get(name).cloned().unwrap_or_default(),
             instance: self.residents(name).next(),

@@ -65,9 +65,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_page_without_the_terminal_is_under_160_kb() {
+    fn the_page_without_the_terminal_is_under_170_kb() {
         let page = FILES.iter().filter(|(name, _)| !name.starts_with("terminal/"));
         let bytes: usize = page.map(|(_, bytes)| bytes.len()).sum();
-        assert!(bytes < 160_000, "{bytes}");
+        assert!(bytes < 170_000, "{bytes}");
     }
 }

@@ -156,6 +156,12 @@ mod tests {
             fixture.apply(9, "admin", Command::ApplyInventory(Box::new(documents)));
         };
 
+        let (seen, status) = (fixture.state.applied, fixture.all_running("n1"));
+        let report = HolderReport { boot: BootId(1), machine: Default::default(), sequence: 1, seen, status };
+        let sender = Some(policies::HolderIdentity::of(&report));
+        fixture
+            .apply_step(8, Step::Holder { node: node.clone(), seen, status: report.status.into(), sender });
+
         add(&mut fixture, "n1", 0..13);
         let (_, known) = tagged(&fixture);
         add(&mut fixture, "n2", 13..28);

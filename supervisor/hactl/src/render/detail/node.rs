@@ -102,7 +102,7 @@ pub(crate) fn node(detail: &NodeDetail, screen: &Screen) -> String {
         };
         view.line("Power", format!("{read}, {} ago", time::length(age)));
     }
-    let committed = record.withheld.as_slice();
+    let committed = if detail.withheld.is_empty() { record.withheld.as_slice() } else { &detail.withheld };
     let waiting = if detail.view.waiting.is_empty() { committed } else { &detail.view.waiting };
     view.lines("Waiting", waiting.iter().map(ToString::to_string));
     screen.fit(&view.text)
