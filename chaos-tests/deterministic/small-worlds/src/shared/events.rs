@@ -295,7 +295,7 @@ impl World {
             Trouble::FailedStart => self.take(place, number, Stage::Blocked),
             Trouble::Restart => self.restart(),
             Trouble::Move => {
-                self.order(Command::Move { instance: name, to: None, reason, ends_users: false })?
+                self.order(Command::Move { instance: name, to: None, reason, ends_users: false })?;
             }
             Trouble::Evacuate => {
                 self.evacuated.insert(name.clone());

@@ -111,7 +111,7 @@ impl World {
     fn carry_out(&mut self, output: Output) {
         match output {
             Output::Propose { ticket, command } => {
-                self.cluster.submit(Submission::proposal(ME, ticket, command))
+                self.cluster.submit(Submission::proposal(ME, ticket, command));
             }
             Output::Execute { effect, .. } if matches!(effect.action, Action::Diagnose { .. }) => {
                 let outcome = Outcome::Done(Confirmation::Diagnosed([].into()));
