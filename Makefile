@@ -171,9 +171,11 @@ test-simulator: programs ## The whole product in simulated worlds; `cargo simula
 
 # Each seed gives 200 orders.
 OPERATOR_SEEDS ?= 300
+SHARED_SEEDS ?= 140
 
-test-operator: programs ## Every kind of order at every moment, given to the pure engine ## OPERATOR_SEEDS=300
+test-operator: programs ## Every kind of order at every moment, given to the pure engine ## OPERATOR_SEEDS=300; SHARED_SEEDS=140
 	@target/debug/operator run --seeds 1..$(OPERATOR_SEEDS)
+	@target/debug/operator run --seeds 1..$(SHARED_SEEDS) --sites shared
 
 test-planted: programs ## Plant known bugs in a copy of the product: the simulator or the operator must find each
 	@$(SIMULATOR) planted
