@@ -67,16 +67,14 @@ fn overbook(world: &mut World) {
         let Some(first) = state.running().last().cloned() else { return };
         let waits = |record: &&InstanceRecord| state.plan_of_instance(&record.instance.name).is_none();
         let Some(record) = state.instances.values().find(waits) else { return };
-        let id = PlanId(first.id.0 + OVERBOOKED);
+        // It has no entry of its own, and takes the index of the one before. Only a power-off that is newer than a plan counts for it.
+        let id = PlanId(first.id.0 - 1);
         let mut second = Plan { id, ..first };
         second.decision.instance = Some(record.instance.name.clone());
         second.decision.from = record.node.clone();
         state.plans.insert(id, second);
     });
 }
-
-/// Far from every index of a small world's log, for the second plan has no entry of its own.
-const OVERBOOKED: u64 = 1_000_000;
 
 fn rewrite(world: &mut World, change: impl Fn(&mut ClusterState)) {
     for member in 0..2 {
