@@ -243,7 +243,7 @@ test-ocf: tools $(WITH_DEBUG) ## Run real OCF agents, alone and in a cluster ## 
 test-pacemaker: $(WITH_DEBUG) ## Take a running service over from Pacemaker, and return it ## ONLY="way_back reboots"; PROGRAMS=DIR
 	@$(SYSTEM)/service/run $(DEBUG_DIR) pacemaker $(ONLY)
 
-test-two-servers: tools $(WITH_DEBUG) ## Play docs/two-servers.md as written, under a writing client ## ONLY="both-ways normal-work switch power-cut second-pair"; PROGRAMS=DIR
+test-two-servers: tools $(WITH_DEBUG) ## Play docs/two-servers.md as written, under a writing client ## ONLY="both-ways normal-work switch power-cut second-service second-pair"; PROGRAMS=DIR
 	@$(SYSTEM)/two_servers/run $(DEBUG_DIR) $(ONLY)
 
 test-packages: tools $(WITH_DEBUG) ## Play docs/members.md with the packages, then alerts, upgrade and removal ## PROGRAMS=DIR
@@ -359,6 +359,9 @@ bench-console: $(WITH_CLUSTER) ## The web console's first paint, delay and searc
 
 bench-holder: $(WITH_RELEASE) ## A holder's processor time at rest, with 1 and with 100 services (root) ## PROGRAMS=DIR
 	@$(SYSTEM)/service/run $(RELEASE_DIR) rest
+
+bench-services: $(WITH_RELEASE) ## The failover of a server with ten services beside that of one (root) ## RUNS=10; PROGRAMS=DIR
+	@$(SYSTEM)/service/run $(RELEASE_DIR) services $(RUNS)
 
 bench-ceph: ## A Ceph fence beside the same fence by Ceph's own commands (root, Debian) ## RUNS=10
 	@$(SYSTEM)/ceph/install

@@ -14,7 +14,7 @@ from pathlib import Path
 from rig.checks import require
 from rig.commands import shell
 
-from . import scenes, upgrade
+from . import scenes, ten_services, upgrade
 from .cluster import SOAK, TEST, Cluster
 from .drawn.soak import soak_draws
 from .faults.soak import Options, soak_faults
@@ -104,6 +104,9 @@ def main(programs: str, mode: str, *more: str) -> None:
     elif mode == "rest":
         with Site(3, usr, WORK, LOGS / "rest") as site:
             measure_rest(Cluster(site, ["n1", "n2", "n3"], TEST))
+    elif mode == "services":
+        with Site(ten_services.SERVERS, usr, WORK, LOGS / "services") as site:
+            ten_services.measure_services(site, int(more[0]))
     else:
         with Site(4, usr, WORK, LOGS / "soak") as site, trial(site, FOUR_NODES, SOAK) as running:
             soak(running, int(more[0]))
