@@ -271,6 +271,9 @@ test-drbd: $(WITH_RELEASE) ## Play docs/own-disks.md as written, then faults und
 test-watchdog: $(WITH_RELEASE) ## Play docs/devices/watchdog.md, then faults with dead BMCs under a writing client ## STORAGE=lun or drbd; ONLY="power cut switch": only those trials; PROGRAMS=DIR
 	@set -e; for storage in $(or $(STORAGE),lun drbd); do $(SYSTEM)/watchdog/run $(RELEASE_DIR) $$storage $(ONLY); done
 
+test-neighbours: $(WITH_DEBUG) ## PostgreSQL and an NFS server on one pair: ten faults under a writing client of each ## STORAGE=lun or drbd; ONLY="hang stop-fails": only those faults; PROGRAMS=DIR
+	@set -e; for storage in $(or $(STORAGE),lun drbd); do $(SYSTEM)/neighbours/run $(DEBUG_DIR) $$storage $(ONLY); done
+
 test-lvm: ## Which Cinder call cuts a writer off, with real LVM, tgt and LIO (Debian 12)
 	@ONLY=lvm $(SYSTEM)/openstack/run
 

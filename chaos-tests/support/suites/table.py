@@ -71,6 +71,7 @@ SUITES = [
     Suite("test-sites ONLY=zfs", Selection.ALL, needs_root=True),
     Suite("test-drbd", Selection.ALL, needs_root=True),
     Suite("test-watchdog", Selection.ALL, needs_root=True),
+    Suite("test-neighbours", Selection.ALL, needs_root=True),
     # The rest needs builds of its own.
     Suite("demo ONCE=1", Selection.ALL),
     Suite("test-planted", Selection.ALL),

@@ -14,7 +14,7 @@ from rig.wait import until
 from service.client import Client, Commit
 
 from . import recipe
-from .server import HERE, Node, Server
+from .server import HERE, Server
 from .site import Site, by_turns
 
 ADDRESS, TARGET, TABLES = "10.0.0.54", "files", {"files-data"}
@@ -32,7 +32,7 @@ def start_client(machine: Server, role: str, file: str) -> socket.socket:
 
 
 class Writer(Client):
-    def __init__(self, machine: Server, server: Callable[[], Node]) -> None:
+    def __init__(self, machine: Server, server: Callable[[], Server]) -> None:
         """`server` gives the node on which to read the file, past the client's cache."""
         self.file, self._server = f"numbers-{os.urandom(4).hex()}", server
         self._connection = start_client(machine, "write", f"/mnt/{self.file}")

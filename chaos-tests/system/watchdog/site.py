@@ -42,9 +42,10 @@ class LunPair(Pair):
 
     def __init__(self, programs: Path, logs: Path) -> None:
         super().__init__(programs, logs, MachineWithWatchdog)
+        self.nas = nas.Nas(logs)
 
     def set_up(self) -> None:
-        nas.Nas(self.logs).export(INSTANCE, luns=1, mib=256)
+        self.nas.export(INSTANCE, luns=1, mib=256)
         follow_guide(self, "1. Install", "3. Start the cluster")
 
         self.on_both("systemctl enable --now iscsid")

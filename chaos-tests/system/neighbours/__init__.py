@@ -1,0 +1,1 @@
+"""PostgreSQL and an NFS server on one pair of QEMU machines, each under a writing client."""
