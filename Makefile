@@ -171,7 +171,7 @@ test-simulator: programs ## The whole product in simulated worlds; `cargo simula
 
 # Each seed gives 200 orders.
 OPERATOR_SEEDS ?= 300
-SHARED_SEEDS ?= 140
+SHARED_SEEDS ?= 300
 
 test-operator: programs ## Every kind of order at every moment, given to the pure engine ## OPERATOR_SEEDS=300; SHARED_SEEDS=140
 	@target/debug/operator run --seeds 1..$(OPERATOR_SEEDS)

@@ -78,8 +78,8 @@ pub(crate) struct PlanContext<'a> {
 pub(crate) fn plan(context: &PlanContext) -> PlanOutput {
     let state = context.state;
     let nodes: Vec<&NodeRecord> = state.nodes.to_reconcile().collect();
-    let homes = nodes.iter().map(|record| &record.node.name).chain(state.running().flat_map(Plan::nodes));
-    let mut instances: Vec<_> = homes.flat_map(|node| state.residents(node)).collect();
+    let hosts = nodes.iter().map(|record| &record.node.name).chain(state.running().flat_map(Plan::nodes));
+    let mut instances: Vec<_> = hosts.flat_map(|node| state.residents(node)).collect();
     instances.extend(state.instances.to_reconcile());
     instances.sort_by_key(|record| &record.instance.name);
     instances.dedup_by_key(|record| &record.instance.name);
@@ -128,7 +128,10 @@ fn plan_for(context: &PlanContext, nodes: &[&NodeRecord], instances: &[&Instance
         context.plan_node(record, &mut output);
     }
     context.claim(&mut output);
-    for record in in_start_order(instances) {
+
+    let mut instances = instances.to_vec();
+    instances.sort_by_key(|record| record.placement_order());
+    for record in instances {
         context.plan_instance(record, &mut output);
     }
     context.move_neighbours(&mut output);
@@ -136,13 +139,6 @@ fn plan_for(context: &PlanContext, nodes: &[&NodeRecord], instances: &[&Instance
     context.drills(nodes, &mut output);
     output.begin_before_handing_over();
     output
-}
-
-/// The sequence in which instances get a place if room is short. They come sorted by name.
-fn in_start_order<'a>(instances: &[&'a InstanceRecord]) -> Vec<&'a InstanceRecord> {
-    let mut sorted = instances.to_vec();
-    sorted.sort_by_key(|record| record.instance.start_order().unwrap_or_default());
-    sorted
 }
 
 impl PlanOutput {
@@ -176,6 +172,12 @@ impl<'a> PlanContext<'a> {
                 self.quarantined(record, proof, unclean.as_deref(), output);
             }
             NodeState::Cleaning { .. } => self.clean(record, output),
+            NodeState::Spare | NodeState::Active { .. }
+                if let Some(action) = record.unblock_action()
+                    && self.state.plan_of_node(&record.node.name).is_none() =>
+            {
+                self.unblock(record, &action, output);
+            }
             NodeState::Spare if matches!(record.verdict, Verdict::Failed(_)) => {
                 output.wait(subject.clone(), Waiting::NothingToMove);
             }
@@ -205,7 +207,7 @@ impl<'a> PlanContext<'a> {
         if let Some(plan) = self.state.plan_in_the_way(record) {
             return output.wait(Subject::Instance(name.clone()), Waiting::PlanRunning { plan: plan.id });
         }
-        let Some(from) = self.state.home_of(record) else { return };
+        let Some(from) = self.state.host_of(record) else { return };
         if record.is_ordered_to_return()
             && let Err(why) = self.check_return_stands(record, from)
         {

@@ -235,6 +235,7 @@ impl<Target: Clone> Holder<Target> {
             strays: self.strays.clone(),
             inspected: Some(self.inspected),
             stale: staleness.of_node,
+            is_shutting_down: self.shutting_down_since.is_some(),
             watchdog: self.lease.report(&lease, holds).map(Box::new),
             ..HolderStatus::default()
         };

@@ -94,9 +94,9 @@ impl ClusterState {
 
     /// Records the created volume, which from now on moves with the instance like any other. A cloud chooses the `id` itself.
     pub(super) fn volume_made(&mut self, action: &Action, id: &str) {
-        let home = self.nodes.get(action.node());
-        let home = home.filter(|home| self.make_volume_action(home).as_ref() == Some(action));
-        let name = home.and_then(|home| self.served_by(home)).map(|record| record.instance.name.clone());
+        let host = self.nodes.get(action.node());
+        let host = host.filter(|host| self.make_volume_action(host).as_ref() == Some(action));
+        let name = host.and_then(|host| self.served_by(host)).map(|record| record.instance.name.clone());
         if let Some(record) = name.and_then(|name| self.known_instance_mut(&name))
             && let (Some(copy), Ok(id)) = (&mut record.copy, id.parse())
         {

@@ -17,7 +17,7 @@ use vocabulary::*;
 impl ClusterState {
     /// Checks the fencing limits that apply to every new fence, whichever leader decided it.
     fn check_brakes(&self, decision: &Decision) -> Result<(), Rejected> {
-        if decision.cause != Cause::Ordered && !self.armed.armed {
+        if decision.cause != Cause::Ordered && !decision.makes_way() && !self.armed.armed {
             return Err(Rejected::NotArmed);
         }
         self.check_in_flight(decision)
@@ -262,12 +262,12 @@ impl ClusterState {
         let record = decision.instance.as_ref().and_then(|name| self.instances.get(name));
         let Some(record) = record else { return Ok(()) };
         let from = self.node(&decision.from)?;
-        let is_held_back = match Trigger::of(record, &decision.cause) {
+        let is_held_back = match Trigger::of(record, from, &decision.cause) {
             Trigger::Failure => {
                 from.maintenance.is_some() || (from.is_in_service() && self.pause_of(record).is_some())
             }
             Trigger::Owner | Trigger::SpareFailed => from.maintenance.is_some(),
-            Trigger::Operator => false,
+            Trigger::Operator | Trigger::Neighbour => false,
             // No decision has these triggers.
             Trigger::Forecast
             | Trigger::StopPending
@@ -292,7 +292,8 @@ impl ClusterState {
         let Some(name) = decision.other_node() else { return Ok(()) };
         let spare = self.node(name)?;
 
-        if spare.cordoned || spare.maintenance.is_some() || spare.fence_order.is_some() {
+        let is_taken_out = spare.cordoned || spare.maintenance.is_some() || spare.fence_order.is_some();
+        if is_taken_out || (decision.start == StartMethod::Warm && spare.has_reported_shutdown()) {
             return Err(wrong_state(spare, "as it was when the failover was decided"));
         }
         Ok(())

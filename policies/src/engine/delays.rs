@@ -3,10 +3,11 @@
 //! Only the leader's own clock knows how long these waits last, so the coverage cannot read them from the state.
 
 use super::Engine;
-use crate::model::{OperationOwner, Waiting};
+use crate::model::{OperationOwner, Waiting, isolation_steps};
 use crate::rules::limits::settles;
-use crate::state::InstanceRecord;
 use crate::state::steps::contradicts;
+use crate::state::{ClusterState, InstanceRecord};
+use std::cell::LazyCell;
 use std::collections::BTreeSet;
 use vocabulary::{Action, InstanceId, LeaderEpoch, LogIndex, NodeId, Now};
 
@@ -33,18 +34,29 @@ struct UndrainedCommand {
 
 impl Delays {
     /// What a failover of the instance to this spare would wait for. Of several commands this is the newest, which usually drains last.
-    pub(crate) fn of_failover(&self, record: &InstanceRecord, spare: &NodeId) -> Option<Waiting> {
+    pub(crate) fn of_failover(
+        &self,
+        state: &ClusterState,
+        record: &InstanceRecord,
+        spare: &NodeId,
+    ) -> Option<Waiting> {
         if self.starting.contains(&record.node) {
             return Some(Waiting::FirstHeartbeat { node: record.node.clone(), epoch: record.epoch });
         }
 
-        // Every failover cuts the old node off and grants something to the spare. These two actions wait for all that the others do.
-        let fence = Action::PowerOff { node: record.node.clone(), level: 0 };
-        let start = Action::PowerOn { node: spare.clone() };
+        // Every failover cuts the old node off and grants something to the spare. A power-on waits for all that any grant does.
+        let steps = LazyCell::new(|| {
+            let from = state.nodes.get(&record.node).map(|it| &it.node);
+            let isolation = from.map(|it| isolation_steps(&state.providers, it, &[&record.instance], false));
+
+            let mut steps = isolation.unwrap_or_default();
+            steps.push(Action::PowerOff { node: record.node.clone(), level: 0 });
+            steps.push(Action::PowerOn { node: spare.clone() });
+            steps
+        });
         let is_in_the_way = |older: &&UndrainedCommand| {
             let same_instance = older.instance.as_ref() == Some(&record.instance.name);
-            contradicts(&fence, &older.action, same_instance)
-                || contradicts(&start, &older.action, same_instance)
+            steps.iter().any(|step| contradicts(step, &older.action, same_instance))
         };
 
         let older = self.commands.iter().rfind(is_in_the_way)?;

@@ -153,8 +153,8 @@ impl DependencyTracker {
         let mut known = std::mem::take(&mut self.recoveries);
         for record in records.iter().filter(|it| it.dependencies.recovery.is_some()) {
             let name = &record.instance.name;
-            let home = state.nodes.get(&record.node);
-            let is_reporting = home.is_some_and(|it| it.is_reporting() && !it.has_failed_in_silence());
+            let host = state.nodes.get(&record.node);
+            let is_reporting = host.is_some_and(|it| it.is_reporting() && !it.has_failed_in_silence());
             let begun = |is_faulty| Some(RecoveryTimer { since: now, is_faulty });
 
             let timer = match (state.compare_faults(record), known.remove(name)) {
@@ -187,7 +187,7 @@ impl DependencyTracker {
 
 /// True if nothing is left of the outage: the node's holder is heard, reports no fault, and runs the service.
 fn has_recovered(state: &ClusterState, record: &InstanceRecord) -> bool {
-    let home = state.nodes.get(&record.node).filter(|it| it.is_reporting() && it.has_heard_holder());
-    let holding = home.and_then(|it| it.holding_of(record));
+    let host = state.nodes.get(&record.node).filter(|it| it.is_reporting() && it.has_heard_holder());
+    let holding = host.and_then(|it| it.holding_of(record));
     holding.is_some_and(|it| it.faults.is_empty() && it.state == ServiceState::Running)
 }

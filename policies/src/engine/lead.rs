@@ -131,8 +131,8 @@ impl Engine {
         }
 
         let started = starting(&self.state).filter_map(|record| {
-            let (home, is_watched) = (self.state.home_of(record)?, self.watched.contains_key(&record.node));
-            has_started(&self.state, home, record, is_watched, &self.leader_state, Now { mono: now, wall })
+            let (host, is_watched) = (self.state.host_of(record)?, self.watched.contains_key(&record.node));
+            has_started(&self.state, host, record, is_watched, &self.leader_state, Now { mono: now, wall })
                 .then(|| Step::Started {
                     node: record.node.clone(),
                     instance: self.state.name_for_log(record),

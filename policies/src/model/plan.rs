@@ -228,9 +228,14 @@ pub struct Decision {
 pub const OWNERS_ORDER: &str = "requested by its owner";
 
 impl Decision {
-    /// True if the instance goes down because of an operator's or owner's order, not because of a failure.
+    /// True if the instance goes down because of an order or for a neighbour's sake, not because it has failed.
     pub fn is_planned(&self) -> bool {
-        matches!(self.cause, Cause::Ordered | Cause::ShuttingDown) && !self.was_down
+        (matches!(self.cause, Cause::Ordered | Cause::ShuttingDown) || self.makes_way()) && !self.was_down
+    }
+
+    /// True for the clean move off a node that must lose its power for another instance (R11).
+    pub(crate) fn makes_way(&self) -> bool {
+        self.cause == Cause::NeighbourNeedsFence && self.shutdown.is_some()
     }
 
     pub fn cause_text(&self) -> String {

@@ -69,34 +69,13 @@ impl PlanContext<'_> {
 
         // The node was fenced, so the instance moves whatever the verdict is now.
         if is_fenced {
-            return Some(self.cause_to_leave_fenced_node(record, from));
+            return Some(cause_to_leave_fenced_node(record, from));
         }
         if let Verdict::Failed(cause) = &from.verdict {
             return Some(cause.clone());
         }
 
         self.reported_reason_to_move(record, from)
-    }
-
-    /// `Ordered`, unless the node was fenced for another of its instances. Then nobody has ordered this one to move, and it needs all that
-    /// a failover needs, such as its own approval.
-    fn cause_to_leave_fenced_node(&self, record: &InstanceRecord, from: &NodeRecord) -> Cause {
-        let fence = if let NodeState::Quarantined { plan, .. } = &from.state {
-            self.state.plans.get(plan)
-        } else {
-            None
-        };
-        let was_whole_node_ordered = fence.is_some_and(|it| it.decision.instance.is_none());
-        if !from.is_shared() || was_whole_node_ordered || record.pause.is_some() {
-            return Cause::Ordered;
-        }
-
-        if let Verdict::Failed(cause) = &from.verdict
-            && cause.is_verdict()
-        {
-            return cause.clone();
-        }
-        Cause::NeighbourNeedsFence
     }
 
     /// Why the instance must leave a node that works, by its holder's report.
@@ -271,7 +250,7 @@ impl PlanContext<'_> {
             record,
             from,
             policy,
-            trigger: Trigger::of(record, &cause),
+            trigger: Trigger::of(record, from, &cause),
             working_spares: self.state.check_dependencies(record, &cause, self.wall),
             rollback: self.state.rollback(record),
             cause,
@@ -379,7 +358,7 @@ impl PlanContext<'_> {
 
         let choice = candidate.choice.get_or_init(|| {
             let kexecs = self.state.kexecs(instance, policy) && !stays_stopped;
-            let request = PlacementRequest { instance, spares: &policy.spares, from, kexecs };
+            let request = PlacementRequest::new(instance, &policy.spares, from, kexecs);
             let choice = self.choose_spare(record, &request, cause, shutdown.is_some(), working_spares);
             choice.map_err(|missing| Waiting::NoFittingSpare { missing: missing.into() })
         });
@@ -451,6 +430,22 @@ impl PlanContext<'_> {
             fault: fault.cloned(),
             is_return: candidate.cause == Cause::Ordered && record.is_ordered_to_return(),
         })
+    }
+}
+
+/// `Ordered`, unless the node was fenced for another of its instances. Then nobody has ordered this one to move, and it needs all that
+/// a failover needs, such as its own approval.
+fn cause_to_leave_fenced_node(record: &InstanceRecord, from: &NodeRecord) -> Cause {
+    let was_whole_node_ordered = from.proof().is_some_and(|proof| proof.is_ordered);
+    if !from.is_shared() || was_whole_node_ordered || record.pause.is_some() {
+        return Cause::Ordered;
+    }
+
+    match &from.verdict {
+        Verdict::Failed(cause) if cause.is_verdict() => cause.clone(),
+        Verdict::Failed(_) | Verdict::Unknown | Verdict::Healthy | Verdict::Degraded => {
+            Cause::NeighbourNeedsFence
+        }
     }
 }
 

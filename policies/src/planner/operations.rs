@@ -28,14 +28,14 @@ enum PowerOnNeed {
 
 impl PlanContext<'_> {
     pub(super) fn make_disk_volume(&self, record: &InstanceRecord, output: &mut PlanOutput) {
-        let Some(home) = self.state.nodes.get(&record.node) else { return };
-        if !record.lacks_disk_volume() || home.has_open_operation() {
+        let Some(host) = self.state.nodes.get(&record.node) else { return };
+        if !record.lacks_disk_volume() || host.has_open_operation() {
             return;
         }
 
-        match home.operation_intents().rfind(|intent| matches!(intent.action, Action::MakeVolume { .. })) {
-            Some(last) => self.retry_after(MAKE_VOLUME_RETRY, home, last, &MAKE_VOLUME, output),
-            None => self.begin_operation(&MAKE_VOLUME, home, output),
+        match host.operation_intents().rfind(|intent| matches!(intent.action, Action::MakeVolume { .. })) {
+            Some(last) => self.retry_after(MAKE_VOLUME_RETRY, host, last, &MAKE_VOLUME, output),
+            None => self.begin_operation(&MAKE_VOLUME, host, output),
         }
     }
 

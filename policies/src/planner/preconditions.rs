@@ -88,6 +88,7 @@ impl PlanContext<'_> {
         let other_user = || from.other_user(record).map(str::to_owned);
         let why = from
             .holder_fault_for(record)
+            .or_else(|| self.state.outgrown_holder(from))
             .or_else(|| from.failed_stop_with_remedy(record))
             .or_else(other_user);
         match why {

@@ -147,7 +147,7 @@ impl PlanContext<'_> {
     }
 
     /// Takes a released node off a blocklist, once no late copy of its fence can put it back (R5).
-    fn unblock(&self, record: &NodeRecord, action: &Action, output: &mut PlanOutput) {
+    pub(super) fn unblock(&self, record: &NodeRecord, action: &Action, output: &mut PlanOutput) {
         if record.has_open_operation() {
             return;
         }

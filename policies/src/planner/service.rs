@@ -119,10 +119,11 @@ impl PlanContext<'_> {
         output: &PlanOutput,
     ) -> Result<UnknownReason, Waiting> {
         let progress = self.stop_progress(plan, policy, stop, from);
-        let has_fault = plan.decision.fault.is_some()
+        let is_unordered = plan.decision.fault.is_some()
             || plan.decision.cause.is_precaution()
+            || plan.decision.is_return
             || progress.as_ref().is_ok_and(|it| it.has_blocking_fault);
-        let trigger = if has_fault && !from.is_down() && !from.is_ordered_off() {
+        let trigger = if is_unordered && !from.is_down() && !from.is_ordered_off() {
             Trigger::StopWithFault
         } else {
             Trigger::StopPending

@@ -137,13 +137,13 @@ pub(crate) fn power_needs(
     trouble: TroubleLookup,
     has_warm_spare: impl FnOnce() -> bool,
 ) -> Vec<PowerNeed> {
-    let home = state.nodes.get(&record.node);
-    if home.is_some_and(|it| state.watchdog_times(it).is_some()) {
+    let host = state.nodes.get(&record.node);
+    if host.is_some_and(|it| state.watchdog_times(it).is_some()) {
         return vec![];
     }
 
     let needs = isolation_needs(state, record, trouble, has_warm_spare);
-    match home.and_then(|it| state.watchdog_obstacle(it)) {
+    match host.and_then(|it| state.watchdog_obstacle(it)) {
         // The operator has chosen the watchdog, so the other ways would only mislead.
         Some(obstacle) if !needs.is_empty() => {
             vec![PowerNeed::Watchdog { node: record.node.clone(), obstacle }]

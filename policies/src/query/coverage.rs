@@ -21,7 +21,7 @@ use crate::rules::leader_state::{BRAKE_WINDOW, LastPower, Presence};
 use crate::rules::limits::FailureCounts;
 use crate::rules::placement::{PlacementRequest, SpareCandidate, candidates, choose, choose_named};
 use crate::state::{ClusterState, InstanceRecord, NodeRecord};
-use places::{Places, relaxation_levels, start_order};
+use places::{Places, relaxation_levels};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use utoipa::ToSchema;
@@ -188,7 +188,8 @@ impl Coverage {
     fn uncover_delayed(&mut self, state: &ClusterState, view: &View) {
         for (name, cover) in &mut self.instances {
             let (Cover::Spare(spare) | Cover::Lesser { spare, .. }) = &*cover else { continue };
-            let delay = state.instances.get(name).and_then(|record| view.delays.of_failover(record, spare));
+            let delay =
+                state.instances.get(name).and_then(|record| view.delays.of_failover(state, record, spare));
 
             if let Some(reason) = delay {
                 *cover = Cover::Uncovered(reason);
@@ -217,12 +218,7 @@ impl Coverage {
         let (from, policy) =
             state.nodes.get(&record.node).zip(state.policies.get(&record.policy)).ok_or(none(vec![]))?;
         let (instance, policy) = (&record.instance, &policy.policy);
-        let request = PlacementRequest {
-            instance,
-            spares: &policy.spares,
-            from,
-            kexecs: state.kexecs(instance, policy),
-        };
+        let request = PlacementRequest::new(instance, &policy.spares, from, state.kexecs(instance, policy));
         let candidates = FailedChecks::of(view).candidates(state, view);
         let choice = match to {
             Some(to) => choose_named(state, &candidates, &request, to),
@@ -260,7 +256,7 @@ pub(super) fn spares_for_order<'a>(
     let mut places = Places::new(state, &relaxation_levels, &candidates);
 
     let mut residents = Vec::from_iter(residents);
-    residents.sort_by_key(|record| start_order(record));
+    residents.sort_by_key(|record| record.placement_order());
 
     let mut spares = vec![];
     for record in residents {

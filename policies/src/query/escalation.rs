@@ -23,17 +23,17 @@ pub struct Escalation {
 
 /// The steps that are pending, mildest first. What holds one back, such as a missing spare, is among the instance's reasons for waiting.
 pub fn escalations(state: &ClusterState, view: &View, record: &InstanceRecord) -> Vec<Escalation> {
-    let home = state.nodes.get(&record.node).filter(|it| !it.is_down());
-    let (Some(home), Some(policy)) = (home, state.policy_of(record)) else { return vec![] };
+    let host = state.nodes.get(&record.node).filter(|it| !it.is_down());
+    let (Some(host), Some(policy)) = (host, state.policy_of(record)) else { return vec![] };
 
-    Service { state, view, record, home, policy: &policy.policy }.escalations()
+    Service { state, view, record, host, policy: &policy.policy }.escalations()
 }
 
 struct Service<'a> {
     state: &'a ClusterState,
     view: &'a View,
     record: &'a InstanceRecord,
-    home: &'a NodeRecord,
+    host: &'a NodeRecord,
     policy: &'a Policy,
 }
 
@@ -69,15 +69,15 @@ impl Service<'_> {
     }
 
     fn passes_gates(&self, trigger: Trigger, cause: &Cause) -> bool {
-        let Service { state, view, record, home, policy } = *self;
+        let Service { state, view, record, host, policy } = *self;
         let brakes = &policy.brakes;
 
         let limits = || {
             let counts = failure_counts(state, view);
             if trigger == Trigger::Failure {
-                counts.limits_if_failed(home, brakes)
+                counts.limits_if_failed(host, brakes)
             } else {
-                counts.limits_beside(&home.node.name, brakes)
+                counts.limits_beside(&host.node.name, brakes)
             }
         };
 
@@ -87,7 +87,7 @@ impl Service<'_> {
             trigger,
             cause,
             instance: Some(record),
-            from: home,
+            from: host,
             brakes,
             limits: &limits,
         };
@@ -95,8 +95,8 @@ impl Service<'_> {
     }
 
     fn holders_escalation(&self) -> Option<Escalation> {
-        let step = self.home.holding_of(self.record)?.escalation?.step;
-        if self.home.has_silent_holder() {
+        let step = self.host.holding_of(self.record)?.escalation?.step;
+        if self.host.has_silent_holder() {
             return None;
         }
 
@@ -105,7 +105,7 @@ impl Service<'_> {
             EscalationStep::Move if !self.state.may_move_failed_service(self.record) => return None,
             EscalationStep::Kill | EscalationStep::Move | EscalationStep::Fence => "unless its units stop",
         };
-        let at = self.home.escalates_at(self.record);
+        let at = self.host.escalates_at(self.record);
         Some(self.after_neighbours(Escalation { step, at, condition: condition.to_owned() }))
     }
 
@@ -127,8 +127,8 @@ impl Service<'_> {
     }
 
     fn pending_move(&self) -> Option<Escalation> {
-        let Service { state, view, record, home, policy } = *self;
-        let holding = home.holding_of(record)?;
+        let Service { state, view, record, host, policy } = *self;
+        let holding = host.holding_of(record)?;
         let pending = |condition| Some(Escalation { step: EscalationStep::Move, at: None, condition });
 
         let limits = holding.faults.iter().map(|it| policy.fault_limits().of(&it.dependency, it.symptom));
@@ -168,7 +168,7 @@ impl Service<'_> {
 
         let mut limit = plan.decision.shutdown?;
         if is_for_fault {
-            let faults = self.home.faults_of(self.record);
+            let faults = self.host.faults_of(self.record);
             limit = faults.iter().filter_map(|it| time_to_release(it, self.policy)).fold(limit, Ord::min);
         }
 

@@ -98,8 +98,7 @@ fn fit(state: &ClusterState, groups: &[RequirementGroup], spare: &SpareCandidate
         }
         for record in of_others {
             let Some(from) = state.nodes.get(&record.node) else { continue };
-            let request =
-                PlacementRequest { instance: &record.instance, spares: group.spares, from, kexecs: false };
+            let request = PlacementRequest::new(&record.instance, group.spares, from, false);
             match location_misfit(&request, spare) {
                 Some(reason) => drop(misses.insert(reason)),
                 None => fits += 1,

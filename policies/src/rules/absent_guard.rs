@@ -26,26 +26,26 @@ pub(crate) fn unguarded_writes(
     state: &ClusterState,
     leader_state: &LeaderState,
     own_observations: &Observations,
-    home: &NodeRecord,
+    host: &NodeRecord,
     Now { mono: now, wall }: Now,
 ) -> UnguardedWrites {
-    let node = &home.node.name;
+    let node = &host.node.name;
 
     // Members that have just started have not heard a healthy node yet.
-    if !matches!(home.verdict, Verdict::Degraded | Verdict::Failed(_)) {
+    if !matches!(host.verdict, Verdict::Degraded | Verdict::Failed(_)) {
         return UnguardedWrites::NotSuspected;
     }
     let Some(record) = state.instance_that_needs_guard(node) else { return UnguardedWrites::NotSuspected };
     let Some(policy) = state.policy_of(record) else { return UnguardedWrites::NotSuspected };
 
-    let has_bmc = home.node.fencing.first().is_some_and(|device| device.bmc().is_some());
+    let has_bmc = host.node.fencing.first().is_some_and(|device| device.bmc().is_some());
     let was_left_to_operator = record.copy.as_ref().is_some_and(|copy| copy.was_left_to_operator);
     let evidence = GuardEvidence {
         observations: leader_state.fresh_observations(node, now).collect(),
         unheard_for: own_observations.unheard_for(node, now),
         failed_for: leader_state.failed_for(node, now),
         power: has_bmc.then(|| power_in_this_leadership(leader_state, node)),
-        was_left_to_operator: was_left_to_operator || state.is_left_to_operator(home, wall),
+        was_left_to_operator: was_left_to_operator || state.is_left_to_operator(host, wall),
     };
 
     evidence.conclude(Millis(policy.policy.detection.gray_after.0.saturating_mul(ABSENCE_MAX_FACTOR)))

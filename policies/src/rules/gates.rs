@@ -15,8 +15,8 @@ use crate::state::node::neighbours::Clearance;
 use crate::state::{ClusterState, InstanceRecord, NodeRecord};
 use Check::{Failover, Limit, State, Stop};
 use Trigger::{
-    AfterNeighbours, Failure, FenceStep, Forecast, Operator, Owner, SpareFailed, StopEnded, StopFailed,
-    StopPending, StopWithFault,
+    AfterNeighbours, Failure, FenceStep, Forecast, Neighbour, Operator, Owner, SpareFailed, StopEnded,
+    StopFailed, StopPending, StopWithFault,
 };
 use checks::{Checks, FailoverChecks, StopChecks};
 use state_checks::*;
@@ -31,12 +31,14 @@ pub(crate) enum Trigger {
     SpareFailed,
     Owner,
     Operator,
+    /// A clean move makes way for the fence of another instance's failover or order, which has passed its own gates (R11).
+    Neighbour,
     /// The coverage asks what would follow if the node died now.
     Forecast,
 
     /// The old node's holder process has not confirmed its stop. Giving the stop up leads to a fence.
     StopPending,
-    /// The same for a node that runs and has a fault. Nobody has ordered that fence, so it counts as one for a failure.
+    /// The same for a node that runs and has a fault, or in a move that the cluster has begun by itself. Nobody has ordered that fence, so it counts as one for a failure.
     StopWithFault,
     /// The holder's stop was given up, and the fence is next.
     StopFailed,
@@ -50,13 +52,14 @@ pub(crate) enum Trigger {
 
 impl Trigger {
     /// The trigger of a failover that is to begin.
-    pub(crate) fn of(record: &InstanceRecord, cause: &Cause) -> Trigger {
+    pub(crate) fn of(record: &InstanceRecord, from: &NodeRecord, cause: &Cause) -> Trigger {
         match cause {
             // No operator has asked for a return, so it passes the gates of whatever the cluster does by itself.
             Cause::Ordered if record.is_ordered_to_return() => Failure,
             Cause::Ordered if record.evacuate.as_ref().is_some_and(|it| it.order.by.is_owner()) => Owner,
             Cause::Ordered => Operator,
             Cause::DidNotStart => SpareFailed,
+            Cause::NeighbourNeedsFence if from.is_in_service() => Neighbour,
             Cause::Silent
             | Cause::PowerOff
             | Cause::ReportedDown
@@ -116,7 +119,7 @@ const fn unnamed(applies_to: &'static [Trigger], check: Check) -> GateRule {
     GateRule { name: None, applies_to, check }
 }
 
-const BEGINNING: &[Trigger] = &[Failure, SpareFailed, Owner, Operator, Forecast];
+const BEGINNING: &[Trigger] = &[Failure, SpareFailed, Owner, Operator, Neighbour, Forecast];
 const FAILURE: &[Trigger] = &[Failure, Forecast];
 const GIVING_UP: &[Trigger] = &[StopPending, StopWithFault];
 const UNCONFIRMED_STOP: &[Trigger] = &[StopPending, StopWithFault, StopFailed];
@@ -152,12 +155,12 @@ const GATES: &[GateRule] = &[
     ),
     gate(
         GateName::FencesInFlight,
-        &[Failure, SpareFailed, Owner, Operator, Forecast, StopWithFault, StopFailed, StopEnded],
+        &[Failure, SpareFailed, Owner, Operator, Neighbour, Forecast, StopWithFault, StopFailed, StopEnded],
         Limit(Limits::check_in_flight),
     ),
     gate(
         GateName::FencesPer10Min,
-        &[Failure, SpareFailed, Owner, Operator, Forecast, StopWithFault],
+        &[Failure, SpareFailed, Owner, Operator, Neighbour, Forecast, StopWithFault],
         Limit(Limits::check_begun),
     ),
     // The instance can come up elsewhere.
@@ -169,14 +172,16 @@ const GATES: &[GateRule] = &[
     gate(GateName::Spare, BEGINNING, Failover(|it| it.check_spare())),
     gate(GateName::Partner, &[Failure, SpareFailed, Forecast], Failover(|it| it.check_failed_alone())),
     gate(GateName::Mode, FAILURE, Failover(|it| it.check_acting_mode())),
-    gate(GateName::Neighbours, &[Owner, Operator], State(check_neighbours)),
     // Late, so that the leader does not hand over for a fence that cannot begin.
     gate(GateName::Quorum, BEGINNING, Failover(|it| it.check_quorum())),
     unnamed(RUNNING, Stop(|it| it.check_quorum())),
     // The reports that blame the node for a fault are fresh.
     gate(GateName::Fault, BEGINNING, Failover(|it| it.check_fault_reports())),
     unnamed(UNCONFIRMED_STOP, Stop(|it| it.check_storage_reports())),
+    // The plan may have waited for long since its data was looked at.
+    unnamed(&[StopPending, StopWithFault, StopFailed, AfterNeighbours], State(check_replica_not_behind)),
     // R11. Last, because the neighbours are moved away while one of these is the first closed gate.
+    gate(GateName::Neighbours, &[Owner, Operator], State(check_neighbours)),
     unnamed(GIVING_UP, Stop(|it| it.check_neighbours(Clearance::GiveUpStop))),
     unnamed(
         &[StopFailed, StopEnded, AfterNeighbours, FenceStep],

@@ -39,9 +39,9 @@ pub(crate) struct Choice {
 
 impl Choice {
     /// Chooses the instance's own node. That node is off after its fence, so it starts like a cold spare, unless a watchdog is all that it has.
-    pub(crate) fn in_place(home: &NodeRecord) -> Choice {
-        let spare = home.node.name.clone();
-        let start = if home.has_only_watchdog() { StartMethod::Warm } else { StartMethod::PowerOn };
+    pub(crate) fn in_place(host: &NodeRecord) -> Choice {
+        let spare = host.node.name.clone();
+        let start = if host.has_only_watchdog() { StartMethod::Warm } else { StartMethod::PowerOn };
         Choice { spare, start, risk: None, gives_up: vec![], runners_up: vec![] }
     }
 }
@@ -150,7 +150,7 @@ impl SpareCandidate<'_> {
     /// A try is better than a node that cannot serve or is about to stop, and is how an operator shows that the spare is repaired.
     fn disqualifying_risk(&self, request: &PlacementRequest) -> Option<String> {
         let from = request.from;
-        let has_failed = from.is_down() || matches!(from.verdict, Verdict::Failed(_));
+        let has_failed = request.is_node_down || matches!(from.verdict, Verdict::Failed(_));
         let has_fault = from.holding_named(&request.instance.name).is_some_and(|it| it.has_confirmed_fault());
 
         let may_try = has_failed || has_fault || from.is_shutting_down() || self.is_named;
@@ -181,12 +181,12 @@ impl SpareCandidate<'_> {
     fn disqualifying_test(&self, request: &PlacementRequest) -> Option<String> {
         let is_unanswered =
             |it: &Dependency| matches!(it, Dependency::Gateway { .. } | Dependency::Neighbour { .. });
-        let is_tolerated = |it: &Dependency| is_unanswered(it) && request.from.is_down();
+        let is_tolerated = |it: &Dependency| is_unanswered(it) && request.is_node_down;
 
         let failed = self.failed_tests(request.instance).find(|(it, _)| !is_tolerated(it));
         match failed {
             Some((dependency, why)) => Some(format!("{dependency} fails there: {why}")),
-            None if request.from.is_down() => None,
+            None if request.is_node_down => None,
             None => self.network_fault(request.instance).or_else(|| self.rival(request.instance)),
         }
     }
@@ -207,9 +207,22 @@ pub(crate) struct PlacementRequest<'a> {
     pub(crate) from: &'a NodeRecord,
     /// Whether a hot spare can kexec into the instance's kernel.
     pub(crate) kexecs: bool,
+    /// The instance cannot stay where it is, so a doubtful spare is better than none.
+    pub(crate) is_node_down: bool,
 }
 
-/// All nodes that may take an instance, whether they fit or not: the hot and warm ones first, then by name.
+impl<'a> PlacementRequest<'a> {
+    pub(crate) fn new(
+        instance: &'a Instance,
+        spares: &'a Spares,
+        from: &'a NodeRecord,
+        kexecs: bool,
+    ) -> Self {
+        PlacementRequest { instance, spares, from, kexecs, is_node_down: from.is_down() }
+    }
+}
+
+/// All nodes that may take an instance, whether they fit or not: the hot and warm ones first, then the emptiest, then by name.
 pub(crate) fn candidates<'a>(
     state: &'a ClusterState,
     presence: impl Fn(&NodeId) -> Presence,
@@ -230,7 +243,7 @@ pub(crate) fn candidates<'a>(
         now,
     };
     let mut candidates: Vec<SpareCandidate> = state.possible_spares().map(candidate).collect();
-    candidates.sort_by_key(|spare| !spare.presence.waits_hot && !spare.is_warm());
+    candidates.sort_by_key(|spare| (!spare.presence.waits_hot && !spare.is_warm(), spare.occupants));
     candidates
 }
 
@@ -376,7 +389,7 @@ fn choose_by(
                 fitting.push(preference);
             }
         }
-        // Stop early: candidates are sorted hot first, then by name, so no later candidate is better than those already found.
+        // Stop early: by the sequence of `candidates`, no later one is better than those already found.
         if far > RUNNERS_UP_MAX {
             break;
         }
@@ -447,10 +460,10 @@ impl Preference<'_> {
         Preference { occupants: self.occupants + arrivals, ..self }
     }
 
-    /// Whether no later candidate can be better, given that hot spares come first.
+    /// Whether no later one of the [`candidates`] can be better.
     pub(crate) fn is_best(&self) -> bool {
         let is_sound = self.risk.is_none() && !self.fails_test && !self.may_not_start;
-        let is_apart = self.shared == 0 && !self.has_member && self.occupants == 0;
+        let is_apart = self.shared == 0 && !self.has_member;
         let is_preferred = !self.is_away && !self.differs;
         is_sound && is_apart && is_preferred && self.start <= StartMethod::PowerOn
     }

@@ -27,13 +27,13 @@ impl Quorum<'_> {
         };
         let homes = self.state.member_nodes();
         let stop_of =
-            |home: &NodeId| self.state.plans_of_node(home).find(|plan| self.may_stop_member(plan, home));
+            |host: &NodeId| self.state.plans_of_node(host).find(|plan| self.may_stop_member(plan, host));
         let own = stop_of(node).or_else(|| self.state.plan_of_node(node));
         // If two failovers would each stop a member, the older failover goes first. A failover whose member is already down does not wait.
         let is_up = self.leader_state.takes_part(member, self.now);
         let goes_first = |plan: &Plan| is_up && own.is_none_or(|own| plan.id < own.id);
         let is_leaving =
-            |home: &&NodeId| stop_of(home).is_some_and(goes_first) || self.has_pending_stop(home);
+            |host: &&NodeId| stop_of(host).is_some_and(goes_first) || self.has_pending_stop(host);
         let stays = |voter: &MemberId| {
             self.leader_state.takes_part(*voter, self.now) && !homes.get(voter).is_some_and(is_leaving)
         };
@@ -45,11 +45,11 @@ impl Quorum<'_> {
         }
     }
 
-    /// Whether the failover may stop the member on `home`. A member on a node's own system keeps running if the node is the failover's
+    /// Whether the failover may stop the member on `host`. A member on a node's own system keeps running if the node is the failover's
     /// spare, or if its holder process has released the instance.
-    fn may_stop_member(&self, plan: &Plan, home: &NodeId) -> bool {
-        let is_in_instance = self.state.nodes.get(home).is_none_or(|record| record.node.member.is_none());
-        is_in_instance || plan.may_stop(home)
+    fn may_stop_member(&self, plan: &Plan, host: &NodeId) -> bool {
+        let is_in_instance = self.state.nodes.get(host).is_none_or(|record| record.node.member.is_none());
+        is_in_instance || plan.may_stop(host)
     }
 
     /// True while an older command that stops the node may still take effect (R5).

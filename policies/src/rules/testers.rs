@@ -72,7 +72,7 @@ fn ranks<'a>(request: &TesterRequest, candidates: &[SpareCandidate<'a>]) -> Vec<
         return vec![];
     };
     let (instance, levels) = (&*record.instance, policy.policy.spares.relaxation_levels());
-    let placement = PlacementRequest { instance, spares: &policy.policy.spares, from, kexecs: false };
+    let placement = PlacementRequest::new(instance, &policy.policy.spares, from, false);
 
     let mut left =
         state.plan_of_instance(&instance.name).map(|plan| state.given_back(plan)).unwrap_or_default();

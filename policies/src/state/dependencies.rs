@@ -275,15 +275,15 @@ impl ClusterState {
     /// `None` if the instance's node reports no fault. A report that is no longer current counts only while a spare has the fault too.
     pub fn dependency_outage(&self, record: &InstanceRecord) -> Option<DependencyOutage> {
         let since = record.dependencies.episode.as_ref()?.since;
-        let home = self.nodes.get(&record.node).filter(|home| !home.is_down())?;
+        let host = self.nodes.get(&record.node).filter(|host| !host.is_down())?;
 
-        let is_known = |it: &Comparison| home.is_reporting() || matches!(it, Comparison::Shared { .. });
+        let is_known = |it: &Comparison| host.is_reporting() || matches!(it, Comparison::Shared { .. });
         let blame = match &record.dependencies.known_blame {
             Some(blame) => Blame::clone(blame),
             None => self.compare_faults(record).filter(is_known)?.into_blame(&record.node)?,
         };
 
-        Some(DependencyOutage { faults: home.faults_of(record).to_vec(), since, blame })
+        Some(DependencyOutage { faults: host.faults_of(record).to_vec(), since, blame })
     }
 
     /// `None` if the last report of the instance's node has no fault.
@@ -309,11 +309,11 @@ impl ClusterState {
         record: &'a InstanceRecord,
         counts: fn(&Dependency) -> bool,
     ) -> Option<Comparison<'a>> {
-        let (episode, home) = (record.dependencies.episode.as_ref()?, self.nodes.get(&record.node)?);
-        let faults = home.faults_of(record);
+        let (episode, host) = (record.dependencies.episode.as_ref()?, self.nodes.get(&record.node)?);
+        let faults = host.faults_of(record);
         let dependency = faults.iter().map(|it| &it.dependency).find(|it| counts(it))?;
 
-        if let Some(shared) = faults.iter().find_map(|it| self.shared_replica_fault(record, home, it)) {
+        if let Some(shared) = faults.iter().find_map(|it| self.shared_replica_fault(record, host, it)) {
             return Some(shared);
         }
 
@@ -323,7 +323,7 @@ impl ClusterState {
             let spare = &tester.node.name;
             let finding_of = |fault: &DependencyFault| {
                 let tested = tester.test_result(&record.instance.name, episode.token, &fault.dependency);
-                self.replica_finding(record, home, tester, fault)
+                self.replica_finding(record, host, tester, fault)
                     .unwrap_or_else(|| Finding::of_test(fault, tested))
             };
 
@@ -343,7 +343,7 @@ impl ClusterState {
             if let Some(why) = self.repeated_hang(record, faults) {
                 return Some(Comparison::Unknown { dependency, why });
             }
-            return Some(compare_with_working(record, home, dependency, working));
+            return Some(compare_with_working(record, host, dependency, working));
         }
         // A spare may have a fault of its own, so one failure shows nothing while another spare may yet succeed.
         if is_pending {
@@ -372,7 +372,7 @@ impl ClusterState {
 
 fn compare_with_working<'a>(
     record: &InstanceRecord,
-    home: &NodeRecord,
+    host: &NodeRecord,
     dependency: &'a Dependency,
     mut working: WorkingSpares<'a>,
 ) -> Comparison<'a> {
@@ -381,9 +381,9 @@ fn compare_with_working<'a>(
     {
         return Comparison::Recovering { spare };
     }
-    if !home.is_reporting() || home.stale_reason_for(record).is_some() {
+    if !host.is_reporting() || host.stale_reason_for(record).is_some() {
         let why =
-            home.holder_fault_for(record).unwrap_or_else(|| "its holder's report is out of date".to_owned());
+            host.holder_fault_for(record).unwrap_or_else(|| "its holder's report is out of date".to_owned());
         return Comparison::Unknown { dependency, why };
     }
 

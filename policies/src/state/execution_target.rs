@@ -134,7 +134,7 @@ impl ClusterState {
             || instance.requires.is_empty() || instance.requires.missing(&spare.capabilities()).is_none();
 
         !spare.cordoned
-            && self.nodes.get(&record.node).is_none_or(|home| pairs::misfit(home, spare).is_none())
+            && self.nodes.get(&record.node).is_none_or(|host| pairs::misfit(host, spare).is_none())
             && spare.missing_label(&instance.needs).is_none()
             && pool.is_none_or(|labels| spare.missing_label(labels).is_none())
             && has_hardware()

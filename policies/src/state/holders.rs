@@ -173,7 +173,7 @@ pub(crate) fn has_failed(holding: &Holding) -> bool {
 impl ClusterState {
     /// False if the inventory or a DRBD copy rules the spare out for good. It then neither asks the service nor compares it.
     pub(crate) fn is_meant_for(&self, spare: &NodeRecord, record: &InstanceRecord) -> bool {
-        let is_of_pair = self.nodes.get(&record.node).is_some_and(|home| pairs::may_stand_in(home, spare));
+        let is_of_pair = self.nodes.get(&record.node).is_some_and(|host| pairs::may_stand_in(host, spare));
         let has_labels = spare.missing_label(&record.instance.needs).is_none();
 
         is_of_pair && has_labels && record.replica_misfit(&spare.node.name).is_none()
@@ -207,7 +207,7 @@ impl ClusterState {
             }
         }
 
-        let holding = self.nodes.get(&record.node).and_then(|home| home.holding_of(record));
+        let holding = self.nodes.get(&record.node).and_then(|host| host.holding_of(record));
         if let Some(holding) = holding.filter(|_| record.node != node.name) {
             service.owners = crate::state::holders::report::plain_owners(&holding.owners);
         }

@@ -106,9 +106,14 @@ pub struct InstanceRecord {
 }
 
 impl InstanceRecord {
-    /// True while its node `home` reports that a link or a volume of it fails.
-    pub(crate) fn has_faults_on(&self, home: &NodeRecord) -> bool {
-        self.dependencies.episode.is_some() && !home.faults_of(self).is_empty()
+    /// If room is short, instances get their places by this, and then by name.
+    pub(crate) fn placement_order(&self) -> i64 {
+        self.instance.start_order().unwrap_or_default()
+    }
+
+    /// True while its node `host` reports that a link or a volume of it fails.
+    pub(crate) fn has_faults_on(&self, host: &NodeRecord) -> bool {
+        self.dependencies.episode.is_some() && !host.faults_of(self).is_empty()
     }
 
     /// True if it is ordered to move, and its node is to stop it cleanly first.

@@ -158,6 +158,7 @@ impl Indexed for NodeRecord {
             || self.has_open_operation()
             || self.drilling().is_some()
             || self.leftovers.is_some()
+            || self.unblock_action().is_some()
             || self.strays().next().is_some()
             || self.has_any_failed_service()
             || self.is_shutting_down()

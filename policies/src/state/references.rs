@@ -9,7 +9,7 @@ use vocabulary::{NodeId, PolicyId};
 
 impl ClusterState {
     #[track_caller]
-    pub(crate) fn home_of(&self, record: &InstanceRecord) -> Option<&NodeRecord> {
+    pub(crate) fn host_of(&self, record: &InstanceRecord) -> Option<&NodeRecord> {
         invariant(self.nodes.get(&record.node), "an instance's node is in the inventory")
     }
 

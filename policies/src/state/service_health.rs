@@ -94,92 +94,92 @@ impl fmt::Display for ServiceHealth {
 fn held_stop_health(
     state: &ClusterState,
     record: &InstanceRecord,
-    home: &NodeRecord,
+    host: &NodeRecord,
     order: &Order,
 ) -> ServiceHealth {
     let stopped = ServiceHealth::new(ServiceCondition::Stopped, None);
-    if is_proven_off(home) {
+    if is_proven_off(host) {
         return stopped;
     }
 
     // Match the instance in any epoch: after a restore, the instance's record may be older than what runs on the node.
-    let holding = home.holding_named(&record.instance.name);
-    if holding.is_none() && is_empty_report_final(home, order) {
+    let holding = host.holding_named(&record.instance.name);
+    if holding.is_none() && is_empty_report_final(host, order) {
         return stopped;
     }
-    if let Some(trouble) = unreachable_reason(home).or_else(|| unreliable_report(home, record)) {
+    if let Some(trouble) = unreachable_reason(host).or_else(|| unreliable_report(host, record)) {
         return ServiceHealth::new(ServiceCondition::Unknown, Some(trouble));
     }
 
     let Some(holding) = holding else {
-        let is_confirmed = !awaits_inspection(state, record, home);
+        let is_confirmed = !awaits_inspection(state, record, host);
         return if is_confirmed { stopped } else { ServiceHealth::new(ServiceCondition::Stopping, None) };
     };
     let is_stopping = matches!(holding.state, ServiceState::Stopping { .. });
     let trouble = holding.state.trouble().filter(|_| is_stopping).map(str::to_owned);
-    ServiceHealth::new(ServiceCondition::Stopping, home.failed_stop_with_remedy(record).or(trouble))
+    ServiceHealth::new(ServiceCondition::Stopping, host.failed_stop_with_remedy(record).or(trouble))
 }
 
 /// True until the holder process has inspected its node after a stop that came before its first report of the instance.
-fn awaits_inspection(state: &ClusterState, record: &InstanceRecord, home: &NodeRecord) -> bool {
+fn awaits_inspection(state: &ClusterState, record: &InstanceRecord, host: &NodeRecord) -> bool {
     let is_asked =
         state.level.has(LevelRule::ConfirmedStops) && state.holder_watch_revision(&record.node).is_some();
-    let covered = home.holder.as_ref().and_then(|it| it.status.inspected);
+    let covered = host.holder.as_ref().and_then(|it| it.status.inspected);
 
     is_asked && covered.is_some() && covered < record.needs_revision
 }
 
 /// True if a fence or a later command has seen the node's power off, and nothing shows that it has run since.
-fn is_proven_off(home: &NodeRecord) -> bool {
+fn is_proven_off(host: &NodeRecord) -> bool {
     let is_switched_off = |intent: &Intent| {
-        let has_run_since = home.holder.as_ref().is_some_and(|holder| {
+        let has_run_since = host.holder.as_ref().is_some_and(|holder| {
             holder.status.holdings().any(|it| holder.times_of(&it.instance).since > intent.at)
         });
-        let has_returned = home.verdict == Verdict::Healthy && home.judged > intent.at;
+        let has_returned = host.verdict == Verdict::Healthy && host.judged > intent.at;
         intent.turns_off()
             && intent.is_done()
             && !has_run_since
             && !has_returned
-            && !is_lost_while_on(home, intent)
+            && !is_lost_while_on(host, intent)
     };
-    let is_down = home.proof().is_some() || matches!(home.verdict, Verdict::Failed(_));
+    let is_down = host.proof().is_some() || matches!(host.verdict, Verdict::Failed(_));
 
     // Such a fence makes the cluster forget the holding. One that was reported since shows that the BMC cannot be believed.
-    if home.proof().is_some_and(FenceProof::leaves_nothing_held) {
-        return !home.holds_anything();
+    if host.proof().is_some_and(FenceProof::leaves_nothing_held) {
+        return !host.holds_anything();
     }
 
-    is_down && home.operation_intents().next_back().is_some_and(is_switched_off)
+    is_down && host.operation_intents().next_back().is_some_and(is_switched_off)
 }
 
 /// True if the node's heartbeats were found missing after this command had ended, and its BMC then read on.
-fn is_lost_while_on(home: &NodeRecord, command: &Intent) -> bool {
-    let is_judged_since = command.end.as_ref().is_some_and(|(_, ended)| home.judged > *ended);
-    is_judged_since && home.verdict != Verdict::Healthy && home.evidence.power == Some(Power::On)
+fn is_lost_while_on(host: &NodeRecord, command: &Intent) -> bool {
+    let is_judged_since = command.end.as_ref().is_some_and(|(_, ended)| host.judged > *ended);
+    is_judged_since && host.verdict != Verdict::Healthy && host.evidence.power == Some(Power::On)
 }
 
 /// Whether a report without the instance still holds after the holder process has fallen silent. A report from before the order does
 /// not, unless the node is off: an order to start may have reached the node after it.
-fn is_empty_report_final(home: &NodeRecord, order: &Order) -> bool {
-    let Some(holder) = &home.holder else { return false };
-    let is_after_order = holder.since >= order.at && home.stale_reason().is_none();
-    is_after_order || home.verdict == Verdict::Failed(Cause::PowerOff)
+fn is_empty_report_final(host: &NodeRecord, order: &Order) -> bool {
+    let Some(holder) = &host.holder else { return false };
+    let is_after_order = holder.since >= order.at && host.stale_reason().is_none();
+    is_after_order || host.verdict == Verdict::Failed(Cause::PowerOff)
 }
 
 /// Why nothing can be learned from the node, with the next step.
-fn unreachable_reason(home: &NodeRecord) -> Option<String> {
-    let node = &home.node.name;
-    if home.proof().is_some_and(FenceProof::leaves_nothing_held) {
+fn unreachable_reason(host: &NodeRecord) -> Option<String> {
+    let node = &host.node.name;
+    if host.proof().is_some_and(FenceProof::leaves_nothing_held) {
         return Some(format!(
             "{node} was seen off, but its holder has reported since; cut its power yourself, and check its BMC"
         ));
     }
-    if home.proof().is_some() {
+    if host.proof().is_some() {
         return Some(format!(
             "{node} is quarantined, but was not seen off; run `hactl node power off {node}`"
         ));
     }
-    matches!(home.verdict, Verdict::Failed(_)).then(|| {
+    matches!(host.verdict, Verdict::Failed(_)).then(|| {
         format!(
             "{node} has failed, and has not confirmed the stop; bring it back, or only if it is dead, run `hactl fence {node}`"
         )
@@ -187,38 +187,38 @@ fn unreachable_reason(home: &NodeRecord) -> Option<String> {
 }
 
 /// Why the holder's report says nothing about the present, with the next step.
-fn unreliable_report(home: &NodeRecord, record: &InstanceRecord) -> Option<String> {
-    let node = &home.node.name;
-    if home.holder.is_none() {
+fn unreliable_report(host: &NodeRecord, record: &InstanceRecord) -> Option<String> {
+    let node = &host.node.name;
+    if host.holder.is_none() {
         return Some(format!(
             "no holder has reported from {node}; set it up with `ha-agent join`, and open TCP 7301 to the members"
         ));
     }
-    if home.has_silent_holder() {
+    if host.has_silent_holder() {
         return Some(format!(
             "the holder of {node} is silent; check the node's network, and `systemctl status ha-agent-hold` there"
         ));
     }
-    home.stale_reason_for(record).map(|why| format!("the holder of {node} cannot inspect the node: {why}"))
+    host.stale_reason_for(record).map(|why| format!("the holder of {node} cannot inspect the node: {why}"))
 }
 
 /// The health of an instance that this order has stopped by shutting its node down. It is stopped only if its node was seen off, or an
 /// operator has recorded a shutdown that needed no command.
-fn shutdown_health(state: &ClusterState, home: &NodeRecord, order: &Order) -> ServiceHealth {
+fn shutdown_health(state: &ClusterState, host: &NodeRecord, order: &Order) -> ServiceHealth {
     let stopped = ServiceHealth::new(ServiceCondition::Stopped, None);
 
     // Of all verdicts, only this one includes a power reading.
-    let reads_off = home.verdict == Verdict::Failed(Cause::PowerOff);
-    if reads_off || is_proven_off(home) || is_aborted_while_down(state, home) {
+    let reads_off = host.verdict == Verdict::Failed(Cause::PowerOff);
+    if reads_off || is_proven_off(host) || is_aborted_while_down(state, host) {
         return stopped;
     }
-    if home.proof().is_some() {
-        return ServiceHealth::new(ServiceCondition::Unknown, unreachable_reason(home));
+    if host.proof().is_some() {
+        return ServiceHealth::new(ServiceCondition::Unknown, unreachable_reason(host));
     }
 
-    let command = home.operation_intents().rfind(|it| it.turns_off() && it.at >= order.at);
+    let command = host.operation_intents().rfind(|it| it.turns_off() && it.at >= order.at);
     if let Some(command) = command.filter(|it| !it.is_done()) {
-        return match unreachable_reason(home) {
+        return match unreachable_reason(host) {
             Some(trouble) if command.end.is_some() => {
                 ServiceHealth::new(ServiceCondition::Unknown, Some(trouble))
             }
@@ -226,17 +226,17 @@ fn shutdown_health(state: &ClusterState, home: &NodeRecord, order: &Order) -> Se
         };
     }
 
-    if command.is_some_and(|it| is_lost_while_on(home, it)) {
-        return ServiceHealth::new(ServiceCondition::Unknown, unreachable_reason(home));
+    if command.is_some_and(|it| is_lost_while_on(host, it)) {
+        return ServiceHealth::new(ServiceCondition::Unknown, unreachable_reason(host));
     }
 
-    let is_up_again = home.is_seen_running() && home.judged > command.map_or(order.at, |it| it.at);
+    let is_up_again = host.is_seen_running() && host.judged > command.map_or(order.at, |it| it.at);
     if is_up_again { ServiceHealth::new(ServiceCondition::Unknown, None) } else { stopped }
 }
 
 /// True if the node's failover was aborted after it had stopped the instance, and before it began to start it.
-fn is_aborted_while_down(state: &ClusterState, home: &NodeRecord) -> bool {
-    let NodeState::Quarantined { plan, .. } = &home.state else { return false };
+fn is_aborted_while_down(state: &ClusterState, host: &NodeRecord) -> bool {
+    let NodeState::Quarantined { plan, .. } = &host.state else { return false };
     let Some(plan) = state.plans.get(plan).filter(|it| it.phase == Phase::Aborted) else { return false };
 
     let has_stopped_it = plan.proof.is_some() || plan.powered_off().is_some();
@@ -254,22 +254,22 @@ fn describe(faults: &[DependencyFault]) -> String {
 impl ClusterState {
     /// The health of the instance's service. Known only if the instance is held, is stopped, or runs on a node whose `probe.http` fails.
     pub fn service_health(&self, record: &InstanceRecord) -> Option<ServiceHealth> {
-        let home = self.nodes.get(&record.node)?;
+        let host = self.nodes.get(&record.node)?;
         if let Some(order) = self.pause_of(record).filter(|order| !order.is_start()) {
             let health = match record.instance.kind() {
-                InstanceKind::Service => held_stop_health(self, record, home, order),
-                InstanceKind::System => shutdown_health(self, home, order),
+                InstanceKind::Service => held_stop_health(self, record, host, order),
+                InstanceKind::System => shutdown_health(self, host, order),
             };
             return Some(ServiceHealth { since: Some(order.at), ..health });
         }
         let is_up =
-            matches!(home.state, NodeState::Active { .. }) && !matches!(home.verdict, Verdict::Failed(_));
+            matches!(host.state, NodeState::Active { .. }) && !matches!(host.verdict, Verdict::Failed(_));
         let held = record.instance.is_held().then(|| match is_up {
-            true => self.reported_health(record, home),
+            true => self.reported_health(record, host),
             false => ServiceHealth::new(ServiceCondition::Unknown, None),
         });
         let runs = held.as_ref().is_none_or(|health| health.condition == ServiceCondition::Running);
-        match home.http_failing.zip(home.node.probe.http.as_ref()).filter(|_| is_up && runs) {
+        match host.http_failing.zip(host.node.probe.http.as_ref()).filter(|_| is_up && runs) {
             Some((since, url)) => {
                 let trouble = format!("probe.http {url} gives no answer, or a status of 500 or more");
                 Some(ServiceHealth {
@@ -288,24 +288,24 @@ impl ClusterState {
         self.is_stopped(record) && !is_confirmed()
     }
 
-    fn reported_health(&self, record: &InstanceRecord, home: &NodeRecord) -> ServiceHealth {
+    fn reported_health(&self, record: &InstanceRecord, host: &NodeRecord) -> ServiceHealth {
         let outage = self.dependency_outage(record);
         if outage.is_none()
-            && let Some(trouble) = unreliable_report(home, record)
+            && let Some(trouble) = unreliable_report(host, record)
         {
             return ServiceHealth::new(ServiceCondition::Unknown, Some(trouble));
         }
-        let Some(holding) = home.holding_of(record) else {
-            if home.lacks_grants_since().is_some() {
+        let Some(holding) = host.holding_of(record) else {
+            if host.lacks_grants_since().is_some() {
                 let trouble = "no majority of the members grants its node's lease".to_owned();
                 return ServiceHealth::new(ServiceCondition::Failed, Some(trouble));
             }
 
-            let old = || home.holding_for(record)?.state.trouble().map(str::to_owned);
+            let old = || host.holding_for(record)?.state.trouble().map(str::to_owned);
             let trouble = self.held_elsewhere(record).map(|reason| reason.to_string()).or_else(old);
             return ServiceHealth::new(ServiceCondition::Starting, trouble);
         };
-        let warnings = holding.warnings.iter().cloned().chain(home.failed_stop_with_remedy(record)).collect();
+        let warnings = holding.warnings.iter().cloned().chain(host.failed_stop_with_remedy(record)).collect();
 
         // The holder's own state covers only what it sets up, and may be `Running` while no client gets through.
         if let Some(outage) = outage {
@@ -322,7 +322,7 @@ impl ClusterState {
             | ServiceState::Stopping { .. } => ServiceCondition::of(&holding.state),
         };
         let trouble = holding.state.trouble().map(str::to_owned);
-        ServiceHealth { condition, since: home.holding_since(record), trouble, warnings }
+        ServiceHealth { condition, since: host.holding_since(record), trouble, warnings }
     }
 
     /// True if a start lacks its mounts or addresses, and the cluster will do nothing more about that.
@@ -342,13 +342,13 @@ impl ClusterState {
 
     /// An epoch that the node's heartbeats should carry, if they are the only sign that the node still runs an instance. That is the case
     /// when its holder process ran the service and is now silent. After a reboot, the heartbeats carry no epoch.
-    pub(crate) fn expected_epoch(&self, home: &NodeRecord) -> Option<Epoch> {
-        if !home.has_silent_holder() {
+    pub(crate) fn expected_epoch(&self, host: &NodeRecord) -> Option<Epoch> {
+        if !host.has_silent_holder() {
             return None;
         }
 
-        let held = self.residents(&home.node.name).filter(|it| it.instance.is_held());
-        let mut holdings = held.filter_map(|record| home.holding_of(record));
+        let held = self.residents(&host.node.name).filter(|it| it.instance.is_held());
+        let mut holdings = held.filter_map(|record| host.holding_of(record));
         holdings.find(|it| it.state == ServiceState::Running).map(|it| it.epoch)
     }
 }

@@ -359,7 +359,7 @@ mod tests {
 
     #[test]
     fn only_equal_records_are_shared() {
-        let record = |home: &str, flag| (home.parse::<NodeId>().unwrap(), flag);
+        let record = |host: &str, flag| (host.parse::<NodeId>().unwrap(), flag);
         let mut own = Records::from_iter([(1, record("n1", true)), (2, record("n2", true))]);
         let other =
             Records::from_iter([(1, record("n1", true)), (2, record("n2", false)), (3, record("n3", true))]);
@@ -376,8 +376,8 @@ mod tests {
             let node = |number: u8| format!("n{number}").parse::<NodeId>().unwrap();
             let (mut records, mut plain) = (Records::default(), BTreeMap::<u8, (NodeId, bool)>::new());
             let mut settled = plain.clone();
-            for (write, key, home, flag) in writes {
-                let (copy, record) = ((records.clone(), plain.clone()), (node(home), flag));
+            for (write, key, host, flag) in writes {
+                let (copy, record) = ((records.clone(), plain.clone()), (node(host), flag));
                 match write {
                     0 | 1 if plain.values().any(|it| it.0 == record.0) => {}
                     0 => {
@@ -397,11 +397,11 @@ mod tests {
                 prop_assert!(records.iter().eq(&plain) && copy.0.iter().eq(&copy.1));
                 prop_assert!(records.to_reconcile().eq(plain.values().filter(|it| it.1)));
                 prop_assert!(records.spares().eq(plain.values().filter(|it| !it.1)));
-                prop_assert!((0..6).map(node).all(|home| records.on(&home).eq(plain.values().filter(|it| it.0 == home))));
+                prop_assert!((0..6).map(node).all(|host| records.on(&host).eq(plain.values().filter(|it| it.0 == host))));
                 prop_assert!(records.tagged(Tag::Leftovers).eq(plain.values().filter(|it| it.1)));
-                let below_home = Tag::SpareInspected(LogIndex(0))..Tag::SpareInspected(LogIndex(home.into()));
-                prop_assert_eq!(records.find_tagged(&below_home, |it| it.1), plain.values().find(|it| it.1 && it.0 < node(home)));
-                prop_assert!((0..6u8).all(|home| records.owner_of(LogIndex(home.into())) == records.on(&node(home)).next()));
+                let below_home = Tag::SpareInspected(LogIndex(0))..Tag::SpareInspected(LogIndex(host.into()));
+                prop_assert_eq!(records.find_tagged(&below_home, |it| it.1), plain.values().find(|it| it.1 && it.0 < node(host)));
+                prop_assert!((0..6u8).all(|host| records.owner_of(LogIndex(host.into())) == records.on(&node(host)).next()));
             }
         }
     }

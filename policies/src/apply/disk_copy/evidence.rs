@@ -61,7 +61,7 @@ impl ClusterState {
 
     pub(super) fn must_note_left_to_operator(&self, node: &NodeId, at: Wall) -> bool {
         self.level.has(LevelRule::CopyEvidence)
-            && self.nodes.get(node).is_some_and(|home| self.is_left_to_operator(home, at))
+            && self.nodes.get(node).is_some_and(|host| self.is_left_to_operator(host, at))
     }
 
     /// Records that may be out of date prove nothing: they may have lost a permission to write alone.

@@ -42,6 +42,8 @@ impl ClusterState {
             return Ok(proof);
         }
 
+        proof.is_ordered = from.is_ordered_off() && !plan.is_released();
+
         let carried = self.carried(plan);
         if let Some(record) = carried
             && proof.isolates_nothing()

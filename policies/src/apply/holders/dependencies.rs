@@ -48,7 +48,7 @@ impl ClusterState {
 
         // A service that has failed meanwhile, or a stop that was held up, needs time before it counts against the node. But a node that is
         // being left for its fault reports none as soon as it has released the failing part.
-        let state = self.nodes.get(&node).and_then(|home| home.holding_of(record)).map(|it| &it.state);
+        let state = self.nodes.get(&node).and_then(|host| host.holding_of(record)).map(|it| &it.state);
         let needs_time = matches!(state, Some(ServiceState::Failed { .. } | ServiceState::Stopping { .. }));
         let is_left_for_fault = self
             .plan_of_instance(name)
@@ -69,7 +69,7 @@ impl ClusterState {
     /// Pushes at most one event. It names the testers, which wakes their polls.
     fn push_fault_events(&self, events: &mut Events, record: &InstanceRecord, known: &[DependencyFault]) {
         let (instance, node) = (&record.instance.name, &record.node);
-        let Some(holding) = self.nodes.get(node).and_then(|home| home.holding_of(record)) else { return };
+        let Some(holding) = self.nodes.get(node).and_then(|host| host.holding_of(record)) else { return };
 
         let is_new = |fault: &&DependencyFault| known.iter().all(|it| it.dependency != fault.dependency);
         let new = Vec::from_iter(holding.faults.iter().filter(is_new));

@@ -62,7 +62,7 @@ impl ClusterState {
         }
 
         let views = self.client_views(record).filter(|it| it.ip() == address);
-        let of_home = self.nodes.get(&record.node).into_iter().flat_map(|home| home.address_reports(record));
+        let of_home = self.nodes.get(&record.node).into_iter().flat_map(|host| host.address_reports(record));
         let of_home = of_home.filter(|it| it.address == address).map(|it| it.surroundings);
 
         let mut all = of_home.chain(views.map(|it| it.surroundings));

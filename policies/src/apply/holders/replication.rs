@@ -50,8 +50,11 @@ impl ClusterState {
             let (instance, node) = (record.instance.name.clone(), record.node.clone());
             return Err(WriteAloneRefusal::OtherNode { instance, node });
         }
-        let may_write =
-            if request.is_primary { self.may_keep_writing(record) } else { !self.is_leaving(record) };
+        let may_write = if request.is_primary {
+            self.may_keep_writing(record) || self.plan_behind_neighbours(record).is_some()
+        } else {
+            !self.is_leaving(record)
+        };
         if !may_write {
             return Err(WriteAloneRefusal::Leaving);
         }
@@ -72,6 +75,13 @@ impl ClusterState {
     /// Whether the instance's node, if it is primary, gets the permission when it loses its peer.
     fn may_keep_writing(&self, record: &InstanceRecord) -> bool {
         !self.is_leaving(record) || self.is_releasing(record)
+    }
+
+    /// The instance's failover, if it has taken no step and waits for neighbours. That wait has no limit, so writes must not depend on it.
+    fn plan_behind_neighbours(&self, record: &InstanceRecord) -> Option<PlanId> {
+        let plan = self.plan_of_instance(&record.instance.name)?;
+        let has_not_begun = plan.phase == Phase::Reserved && plan.decision.shutdown.is_none();
+        (has_not_begun && self.awaits_neighbours(plan)).then_some(plan.id)
     }
 
     /// True once the instance's failover is decided, or its node is fenced, unless that has got the instance back since.
@@ -111,14 +121,22 @@ impl ClusterState {
         };
         let Some(record) = self.residents(node).find(has_resource) else { return Ok(()) };
 
-        let name = record.instance.name.clone();
+        let (name, outdated_plan) = (record.instance.name.clone(), self.plan_behind_neighbours(record));
         for (volume, old) in record.replications.clone() {
             if old.location.resource == request.resource {
                 let new = Replication { version: events.index, ..old.with_peer_behind(events.at) };
                 self.set_replication(events, &name, volume, &new);
             }
         }
-        Ok(())
+
+        match outdated_plan {
+            Some(id) => self.cancel_plan(
+                events,
+                id,
+                format!("failover {id} cancelled: {node} writes without its peer"),
+            ),
+            None => Ok(()),
+        }
     }
 
     /// Draws the conclusions from the readings that the node's holder process has just reported.
@@ -174,11 +192,11 @@ impl ClusterState {
     fn after_evidence(&self, record: &InstanceRecord, volume: &VolumeId) -> Option<Replication> {
         let is_settled = |it: &Replication| it.own == OwnCopy::Current && it.current_peer().is_some();
         let old = record.replications.get(volume).filter(|it| !is_settled(it))?;
-        let home = self.nodes.get(&record.node)?;
-        let report = home.replica_report(&record.instance.name, volume)?;
+        let host = self.nodes.get(&record.node)?;
+        let report = host.replica_report(&record.instance.name, volume)?;
         let own = report.reading.replica()?;
 
-        let is_new_reading = report.version == old.version && home.has_current_report();
+        let is_new_reading = report.version == old.version && host.has_current_report();
         if !own.is_in_sync() || !is_new_reading || self.unverified().is_some() {
             return None;
         }

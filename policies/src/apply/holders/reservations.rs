@@ -117,7 +117,7 @@ impl ClusterState {
     /// The spare that tries to write while the instance's node has the reservation.
     fn drill_spare(&self, record: &InstanceRecord) -> Result<NodeId, String> {
         let name = &record.instance.name;
-        let holding = self.nodes.get(&record.node).and_then(|home| home.holding_of(record));
+        let holding = self.nodes.get(&record.node).and_then(|host| host.holding_of(record));
         if self.plan_of_instance(name).is_some()
             || holding.is_none_or(|it| it.reached < Some(Milestone::Mounted))
         {

@@ -11,13 +11,13 @@ impl ClusterState {
     /// Called after each report of the instance's node.
     pub(super) fn note_run(&mut self, name: &InstanceId, at: Wall) {
         let Some(record) = self.known_instance(name) else { return };
-        let (node, Some(home)) = (&record.node, self.home_of(record)) else { return };
+        let (node, Some(host)) = (&record.node, self.host_of(record)) else { return };
         if !self.level.has(LevelRule::RunHistory) {
             return;
         }
 
         let mut runs = record.runs.clone();
-        let holding = home.holding_of(record);
+        let holding = host.holding_of(record);
         if holding.is_some_and(|it| it.state == ServiceState::Running) {
             runs.note_running(node, at);
         } else {
@@ -25,7 +25,7 @@ impl ClusterState {
         }
 
         // After an outage that others had too, a failure says nothing about the node.
-        let has_used_up_restarts = home.has_failed_service(record) && home.is_supervised();
+        let has_used_up_restarts = host.has_failed_service(record) && host.is_supervised();
         let cannot_start = runs.stage == RunStage::Unstarted || has_used_up_restarts;
         if cannot_start
             && !record.dependencies.is_open()

@@ -70,9 +70,9 @@ impl ClusterState {
             is_covered && inspected_node.is_trusted_with(it)
         };
         for record in self.instances.values().filter(was_awaited) {
-            let Some(home) = self.home_of(record) else { continue };
-            let is_complete = home.holding_of(record).is_some_and(|it| has_all_parts(&record.instance, it));
-            if is_complete || self.is_stopped(record) || self.start_blocker(record, home).is_some() {
+            let Some(host) = self.host_of(record) else { continue };
+            let is_complete = host.holding_of(record).is_some_and(|it| has_all_parts(&record.instance, it));
+            if is_complete || self.is_stopped(record) || self.start_blocker(record, host).is_some() {
                 continue;
             }
             let (instance, node) = (&record.instance.name, &record.node);

@@ -57,7 +57,7 @@ impl ClusterState {
     /// Gives each instance the refusal that its node had below cluster level 5.
     pub(in crate::apply) fn move_refusals_to_instances(&mut self) {
         let refusals = self.instances.values().filter_map(|record| {
-            Some((record.instance.name.clone(), self.home_of(record)?.withheld.clone()?))
+            Some((record.instance.name.clone(), self.host_of(record)?.withheld.clone()?))
         });
         for (name, why) in Vec::from_iter(refusals) {
             self.known_instance_mut(&name)

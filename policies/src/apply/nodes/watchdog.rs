@@ -80,9 +80,9 @@ impl ClusterState {
             |it: &Replica| it.disk != ReplicaDisk::UpToDate || it.symptom == Some(ReplicaSymptom::DiskFailed);
         let mut copies = spare.holder.iter().flat_map(|it| &it.status.replicas);
         copies.find_map(|ReplicaReport { instance, volume, .. }| {
-            let home = self.nodes.get(&self.instances.get(instance)?.node)?;
-            let harm = format!("it has the only disk of {instance}; repair that of {} first", home.node.name);
-            home.replica(instance, volume).is_some_and(lacks_disk).then_some(harm)
+            let host = self.nodes.get(&self.instances.get(instance)?.node)?;
+            let harm = format!("it has the only disk of {instance}; repair that of {} first", host.node.name);
+            host.replica(instance, volume).is_some_and(lacks_disk).then_some(harm)
         })
     }
 

@@ -27,15 +27,15 @@ impl ClusterState {
             return Err(Rejected::BadValue { what: instance_key(name), why });
         }
 
-        let home = self.node(&node)?;
+        let host = self.node(&node)?;
         let needs_terms = self.level.has(LevelRule::ApprovalTerms);
-        let terms = if needs_terms { self.approval_terms(record, home) } else { None };
+        let terms = if needs_terms { self.approval_terms(record, host) } else { None };
 
         // A data loss can be approved whatever the verdict, because a move that an operator ordered also waits for this approval.
         let awaits_data_loss = obstacle.is_some() && self.withheld(record).is_some_and(Waiting::is_data_loss);
-        let is_awaited = home.has_failure_to_approve(record) || awaits_data_loss;
+        let is_awaited = host.has_failure_to_approve(record) || awaits_data_loss;
         if !is_awaited || (needs_terms && terms.is_none()) {
-            let (found, wanted) = (format!("judged {}", home.verdict), "failed".to_owned());
+            let (found, wanted) = (format!("judged {}", host.verdict), "failed".to_owned());
             return Err(Rejected::WrongState { node, found, wanted });
         }
 
@@ -62,7 +62,7 @@ impl ClusterState {
     /// Runs after every entry. An approval that no longer counts must not count again if the facts return to what they were.
     pub(in crate::apply) fn end_outdated_approvals(&mut self, events: &mut Events) {
         let outdated = self.instances.tagged(Tag::Approved).filter_map(|record| {
-            Some((record.instance.name.clone(), self.broken_term(record, self.home_of(record)?)?))
+            Some((record.instance.name.clone(), self.broken_term(record, self.host_of(record)?)?))
         });
 
         for (name, why) in Vec::from_iter(outdated) {
@@ -73,12 +73,12 @@ impl ClusterState {
     /// Moves each approval of a lower cluster level to its instance, with the terms under which it counts now.
     pub(in crate::apply) fn add_terms_to_approvals(&mut self, events: &mut Events) {
         let approved =
-            self.nodes.values().filter_map(|home| Some((home.node.name.clone(), home.approved.clone()?)));
+            self.nodes.values().filter_map(|host| Some((host.node.name.clone(), host.approved.clone()?)));
 
         for (node, order) in Vec::from_iter(approved) {
             let record = self.any_resident(&node).zip(self.known_node(&node));
             match record
-                .map(|(record, home)| (record.instance.name.clone(), self.approval_terms(record, home)))
+                .map(|(record, host)| (record.instance.name.clone(), self.approval_terms(record, host)))
             {
                 Some((name, Some(terms))) => self.set_approval(&name, Some(Approval { order, terms })),
                 Some((name, None)) => push_approval_ended(events, &name, &node, "no failover waits for it"),
@@ -107,7 +107,7 @@ impl ClusterState {
         let Some(record) = self.known_instance(name) else { return };
         let node = record.node.clone();
         let is_on_node = !self.level.has(LevelRule::ApprovalTerms)
-            && self.home_of(record).is_some_and(|it| it.approved.is_some());
+            && self.host_of(record).is_some_and(|it| it.approved.is_some());
 
         if record.approval.is_some() || is_on_node {
             self.drop_approval(&node, Some(name));

@@ -169,10 +169,10 @@ impl ClusterState {
 
     /// Clears `is_new` of the instances that are known to have run on the node, so that they may fail over.
     pub(in crate::apply) fn note_running(&mut self, node: &NodeId) {
-        let Some(home) = self.nodes.get(node) else { return };
+        let Some(host) = self.nodes.get(node) else { return };
         let runs = |record: &&InstanceRecord| match record.instance.kind() {
-            InstanceKind::Service => home.holding_of(record).is_some(),
-            InstanceKind::System => home.is_seen_running(),
+            InstanceKind::Service => host.holding_of(record).is_some(),
+            InstanceKind::System => host.is_seen_running(),
         };
 
         let seen = self.residents(node).filter(|it| it.is_new).filter(runs);

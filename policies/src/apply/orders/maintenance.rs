@@ -100,8 +100,9 @@ impl ClusterState {
             return Ok(());
         }
 
+        let from = self.node(node)?;
         let yields = |plan: &&Plan| {
-            let trigger = self.moved_by(plan).map(|record| Trigger::of(record, &plan.decision.cause));
+            let trigger = self.moved_by(plan).map(|record| Trigger::of(record, from, &plan.decision.cause));
             plan.phase == Phase::Reserved && matches!(trigger, Some(Trigger::Failure | Trigger::Owner))
         };
         for id in Vec::from_iter(self.plans_leaving(node).filter(yields).map(|plan| plan.id)) {

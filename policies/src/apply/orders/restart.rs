@@ -19,13 +19,13 @@ impl ClusterState {
         Order { by, reason, .. }: &Order,
     ) -> Result<(), Rejected> {
         let record = self.instances.get(name).ok_or_else(|| not_found("instance", name))?;
-        let home = self.node(&record.node)?;
+        let host = self.node(&record.node)?;
 
         check_units(&record.instance, unit)?;
-        if let Some(why) = self.restart_blocker(record, home) {
+        if let Some(why) = self.restart_blocker(record, host) {
             return Err(Rejected::InUse { what: instance_key(name), why });
         }
-        check_replaces_nothing(record, home, unit)?;
+        check_replaces_nothing(record, host, unit)?;
 
         let node = record.node.clone();
         if let Some(record) = self.known_instance_mut(name) {
@@ -45,23 +45,23 @@ impl ClusterState {
     }
 
     /// Why no holder process would carry out a restart now, with the next step.
-    fn restart_blocker(&self, record: &InstanceRecord, home: &NodeRecord) -> Option<String> {
+    fn restart_blocker(&self, record: &InstanceRecord, host: &NodeRecord) -> Option<String> {
         let (name, node) = (&record.instance.name, &record.node);
         if self.is_stopped(record) {
             return Some(format!("it is stopped; run `hactl instance start {name}`"));
         }
-        if !matches!(home.state, NodeState::Active { .. }) || matches!(home.verdict, Verdict::Failed(_)) {
+        if !matches!(host.state, NodeState::Active { .. }) || matches!(host.verdict, Verdict::Failed(_)) {
             return Some(format!("its node {node} is down; see `hactl explain {name}`"));
         }
-        if let Some(fault) = home.holder_fault_for(record) {
+        if let Some(fault) = host.holder_fault_for(record) {
             return Some(format!(
                 "{node} cannot restart it: {fault}; check `systemctl status ha-agent-hold` there"
             ));
         }
-        if home.holding_of(record).is_none() {
+        if host.holding_of(record).is_none() {
             return Some(format!("{node} has not begun to set it up; see `hactl instance show {name}`"));
         }
-        home.may_have_old_holder().then(|| {
+        host.may_have_old_holder().then(|| {
             format!(
                 "ha-agent on {node} is too old for this; upgrade it, or run `hactl instance reboot {name}`"
             )
@@ -71,7 +71,7 @@ impl ClusterState {
     /// Ends the instance's restart if the holder process has begun it, and now reports that the service runs or has failed.
     pub(in crate::apply) fn conclude_restart(&mut self, events: &mut Events, name: &InstanceId) {
         let Some(record) = self.known_instance(name) else { return };
-        let holding = self.home_of(record).and_then(|home| home.holding_of(record));
+        let holding = self.host_of(record).and_then(|host| host.holding_of(record));
         let Some((restart, holding)) = record.restart.as_ref().zip(holding) else { return };
         if !has_begun(restart, holding) {
             return;
@@ -176,12 +176,12 @@ fn check_units(instance: &Instance, unit: Option<&UnitName>) -> Result<(), Rejec
 /// The record has room for one restart. A new one takes the place of one that has not begun only if it restarts those units too.
 fn check_replaces_nothing(
     record: &InstanceRecord,
-    home: &NodeRecord,
+    host: &NodeRecord,
     unit: Option<&UnitName>,
 ) -> Result<(), Rejected> {
     let Some(earlier) = &record.restart else { return Ok(()) };
     let is_included = unit.is_none() || unit == earlier.unit.as_ref();
-    if is_included || home.holding_of(record).is_some_and(|holding| has_begun(earlier, holding)) {
+    if is_included || host.holding_of(record).is_some_and(|holding| has_begun(earlier, holding)) {
         return Ok(());
     }
 

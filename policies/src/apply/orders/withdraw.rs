@@ -149,7 +149,7 @@ impl ClusterState {
 
         let has_failed = self
             .known_instance(name)
-            .is_some_and(|record| self.home_of(record).is_some_and(|it| it.has_failure_to_approve(record)));
+            .is_some_and(|record| self.host_of(record).is_some_and(|it| it.has_failure_to_approve(record)));
         if self.level.has(LevelRule::CopyEvidence) && !has_failed {
             self.end_bare_approval(events, name, "its move is cancelled");
         }

@@ -5,8 +5,8 @@ use crate::rules::absent_guard::{UnguardedWrites, unguarded_writes};
 
 impl Engine {
     /// The step that withdraws the trust in the node's mirror copy, if one is due.
-    pub(super) fn guard_step(&self, home: &NodeRecord, now: Now) -> Option<Step> {
-        self.unguarded_step(&home.node.name, now.mono).or_else(|| self.guard_absent_step(home, now))
+    pub(super) fn guard_step(&self, host: &NodeRecord, now: Now) -> Option<Step> {
+        self.unguarded_step(&host.node.name, now.mono).or_else(|| self.guard_absent_step(host, now))
     }
 
     /// The step that voids the node's mirror copy, if the members hear heartbeats that are not its guard's.
@@ -19,8 +19,8 @@ impl Engine {
     }
 
     /// The step that makes the node's mirror copy wait for a comparison, if a system that sends no heartbeats may be using its disk.
-    fn guard_absent_step(&self, home: &NodeRecord, now: Now) -> Option<Step> {
-        let writes = unguarded_writes(&self.state, &self.leader_state, &self.observations, home, now);
-        (writes == UnguardedWrites::Suspected).then(|| Step::GuardAbsent { node: home.node.name.clone() })
+    fn guard_absent_step(&self, host: &NodeRecord, now: Now) -> Option<Step> {
+        let writes = unguarded_writes(&self.state, &self.leader_state, &self.observations, host, now);
+        (writes == UnguardedWrites::Suspected).then(|| Step::GuardAbsent { node: host.node.name.clone() })
     }
 }

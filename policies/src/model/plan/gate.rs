@@ -24,9 +24,9 @@ pub enum GateName {
     Spare,
     Partner,
     Mode,
-    Neighbours,
     Quorum,
     Fault,
+    Neighbours,
 }
 
 /// The status of one gate when a failover was withheld.

@@ -51,6 +51,9 @@ pub struct FenceProof {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schema(value_type = Vec<String>)]
     unproven_addresses: Vec<IpAddr>,
+    /// An operator has ordered the fence of the whole of a shared node, and so the move of each of its instances.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_ordered: bool,
 }
 
 impl FenceProof {
@@ -65,6 +68,7 @@ impl FenceProof {
             unproven: vec![],
             unrevoked: vec![],
             unproven_addresses: vec![],
+            is_ordered: false,
         }
     }
     pub fn is_aborted(&self) -> bool {
@@ -94,6 +98,7 @@ impl FenceProof {
         if self.unproven.is_empty() {
             self.unproven.clone_from(&earlier.unproven);
         }
+        self.is_ordered |= earlier.is_ordered;
     }
 
     /// False if this proof lacks what `earlier` has left open, which only a release in between explains.

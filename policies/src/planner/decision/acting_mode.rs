@@ -13,11 +13,6 @@ use vocabulary::Wall;
 
 impl PlanContext<'_> {
     pub(super) fn check_acting_mode(&self, candidate: &Candidate) -> Passage {
-        // The clean move of a neighbour is part of an order, or of a failover that has begun.
-        if candidate.cause == Cause::NeighbourNeedsFence && candidate.from.is_in_service() {
-            return Ok(vec![]);
-        }
-
         let acting = &candidate.policy.policy.acting;
         let hour = acting.hour(self.wall);
         let spare = self.choice(candidate)?.spare.clone();

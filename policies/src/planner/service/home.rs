@@ -79,12 +79,7 @@ impl PlanContext<'_> {
             return Err(format!("{home} is {}", state.as_deref().unwrap_or("no node")));
         };
 
-        let request = PlacementRequest {
-            instance: &record.instance,
-            spares: &policy.policy.spares,
-            from,
-            kexecs: false,
-        };
+        let request = PlacementRequest::new(&record.instance, &policy.policy.spares, from, false);
         let choice =
             choose(self.state, std::slice::from_ref(candidate), &request).map_err(|mut misfits| {
                 misfits

@@ -4,7 +4,7 @@
 //! stop that ends after all leaves the rest where they are.
 
 use crate::model::{Cause, Subject, Verdict, Waiting};
-use crate::planner::{PlanContext, PlanOutput, in_start_order};
+use crate::planner::{PlanContext, PlanOutput};
 use crate::state::{InstanceRecord, NodeRecord};
 use std::collections::BTreeSet;
 
@@ -15,9 +15,11 @@ impl PlanContext<'_> {
             if let Waiting::Neighbours { instances, .. } = reason { Some(instances) } else { None }
         });
         let names = BTreeSet::from_iter(names.flatten());
-        let in_the_way = Vec::from_iter(names.into_iter().filter_map(|name| self.state.instances.get(name)));
+        let mut in_the_way =
+            Vec::from_iter(names.into_iter().filter_map(|name| self.state.instances.get(name)));
+        in_the_way.sort_by_key(|record| record.placement_order());
 
-        for record in in_start_order(&in_the_way) {
+        for record in in_the_way {
             let Some(from) = self.node_to_leave(record) else { continue };
             let has_own_reason =
                 self.state.plan_in_the_way(record).is_some() || self.reason_to_move(record, from).is_some();
@@ -34,7 +36,7 @@ impl PlanContext<'_> {
 
     /// The neighbour's node, if a clean move can take it from there. A node that nobody has heard would never confirm the stop.
     fn node_to_leave(&self, record: &InstanceRecord) -> Option<&NodeRecord> {
-        self.state.home_of(record).filter(|it| it.verdict != Verdict::Unknown && record.pause.is_none())
+        self.state.host_of(record).filter(|it| it.verdict != Verdict::Unknown && record.pause.is_none())
     }
 
     /// True if `reason` is a wait for neighbours that needs no operator: each of them is on its way, or can begin now.

@@ -168,7 +168,7 @@ proptest! {
         let instance = state.instances.values().next().unwrap();
         let needs = power_needs(&state, instance, &|check| site.trouble(check), || site.has_warm_spare);
 
-        let (from, policy) = (state.home_of(instance).unwrap(), state.policy_of(instance).unwrap());
+        let (from, policy) = (state.host_of(instance).unwrap(), state.policy_of(instance).unwrap());
         let proof = state.prove_fence(&site.failover(&state, instance), from, &policy.policy, Millis(1));
         let completes = matches!(proof.as_ref().map(|it| it.accepted()), Ok(ProofMethod::IsolationAlone { .. }));
 

@@ -4,7 +4,7 @@
 mod forecast;
 
 use super::hold::{Domain, NodeCounts, hold_reason};
-use super::places::{BestSpare, Places, relaxation_levels, start_order};
+use super::places::{BestSpare, Places, relaxation_levels};
 use super::{Cover, Coverage, FailedChecks, Loss, presence};
 use crate::engine::view::View;
 use crate::model::Waiting;
@@ -78,7 +78,7 @@ impl<'a> CoverageBuilder<'a> {
         let mut coverage = Coverage { troubles, ..Coverage::default() };
 
         let mut protected = self.protected_instances(&mut coverage);
-        protected.sort_by_cached_key(|(record, _)| start_order(record));
+        protected.sort_by_cached_key(|(record, _)| record.placement_order());
 
         // Grouping only the shared nodes saves a map of all nodes.
         let mut shared: BTreeMap<&NodeId, Vec<Resident>> = BTreeMap::new();
@@ -135,15 +135,22 @@ impl<'a> CoverageBuilder<'a> {
         protected
     }
 
-    /// Forecasts the loss of one node. An instance whose failover would not begin takes no place from the later ones.
+    /// Forecasts the loss of one node.
     fn add_covers(&mut self, residents: &[Resident<'a>], coverage: &mut Coverage) {
         self.places.forget_promises();
 
         let mut residents = residents.iter().peekable();
         while let Some(&(record, from)) = residents.next() {
             let spare = forecast(self, record, from);
-            if let (Ok(spare), Some(_)) = (&spare, residents.peek()) {
-                self.places.promise(record, *spare);
+
+            if residents.peek().is_some() {
+                let taken = match &spare {
+                    Ok(spare) => Some(*spare),
+                    Err(reason) => self.places.last_resort(record, from, reason, |_| true),
+                };
+                if let Some(taken) = taken {
+                    self.places.promise(record, taken);
+                }
             }
             coverage.add_cover(&record.instance.name, spare);
         }
@@ -159,12 +166,17 @@ impl<'a> CoverageBuilder<'a> {
         let mut loss = Loss::default();
         for (record, from) in instances {
             let name = &record.instance.name;
-            let has_one = match coverage.instances.get(name) {
-                Some(Cover::Spare(_) | Cover::Lesser { .. }) => true,
-                Some(Cover::Moving(_) | Cover::Uncovered(_)) | None => false,
+            let best = match coverage.instances.get(name) {
+                Some(Cover::Spare(_) | Cover::Lesser { .. }) => self.places.best(record, from, survives),
+                Some(Cover::Uncovered(reason)) => {
+                    if let Some(taken) = self.places.last_resort(record, from, reason, survives) {
+                        self.places.promise(record, taken);
+                    }
+                    None
+                }
+                Some(Cover::Moving(_)) | None => None,
             };
 
-            let best = if has_one { self.places.best(record, from, survives) } else { None };
             loss.spares.insert(name.clone(), best.map(|it| it.preference.node.clone()));
             let Some(best) = best else { continue };
 

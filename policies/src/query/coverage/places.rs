@@ -1,7 +1,7 @@
 //! Gives instances their spares one after the other, as the planner would, so that no two are promised the same place.
 
 use super::classes::RequirementClasses;
-use crate::model::Waiting;
+use crate::model::{GateName, Waiting};
 use crate::policy::relaxation::Relaxation;
 use crate::policy::relaxation_levels::RelaxationLevel;
 use crate::preflight::risk::safest;
@@ -17,11 +17,6 @@ pub(super) type RelaxationLevels = BTreeMap<PolicyId, Vec<RelaxationLevel>>;
 pub(super) fn relaxation_levels(state: &ClusterState) -> RelaxationLevels {
     let policies = state.policies.iter();
     policies.map(|(name, record)| (name.clone(), record.policy.spares.relaxation_levels())).collect()
-}
-
-/// Instances get their places by this, and then by name.
-pub(super) fn start_order(record: &InstanceRecord) -> i64 {
-    record.instance.start_order().unwrap_or_default()
 }
 
 /// The spares, and what has been promised on them in the failure that is being forecast.
@@ -42,6 +37,8 @@ struct Promised<'a> {
     instances: Vec<&'a InstanceRecord>,
     /// They take all the room that the spare had left.
     is_full: bool,
+    /// With a newer holder it would have more room.
+    has_old_holder: bool,
 }
 
 /// The spare that the planner would choose.
@@ -77,6 +74,7 @@ impl<'a> Places<'a> {
 
         promised.instances.push(record);
         promised.is_full = candidate.occupants + promised.instances.len() >= candidate.record.room();
+        promised.has_old_holder = candidate.record.is_holder_too_old_to_share();
         self.used.push(spare.index);
     }
 
@@ -109,10 +107,34 @@ impl<'a> Places<'a> {
         from: &'a NodeRecord,
         survives: impl Fn(&NodeRecord) -> bool,
     ) -> Option<BestSpare<'a>> {
+        self.best_if(record, from, from.is_down(), survives)
+    }
+
+    /// The spare that an instance which is not covered would take all the same, and so keep from later ones. Its failover begins
+    /// although it may not finish, and tries a doubtful spare once the node is down.
+    pub(super) fn last_resort(
+        &self,
+        record: &'a InstanceRecord,
+        from: &'a NodeRecord,
+        uncovered: &Waiting,
+        survives: impl Fn(&NodeRecord) -> bool,
+    ) -> Option<BestSpare<'a>> {
+        let may_begin = matches!(uncovered.properties().gate, Some(GateName::Finish | GateName::Spare));
+        if may_begin { self.best_if(record, from, true, survives) } else { None }
+    }
+
+    fn best_if(
+        &self,
+        record: &'a InstanceRecord,
+        from: &'a NodeRecord,
+        is_node_down: bool,
+        survives: impl Fn(&NodeRecord) -> bool,
+    ) -> Option<BestSpare<'a>> {
         let kexecs = self.state.kexecs(&record.instance, &self.state.policies.get(&record.policy)?.policy);
         let choices = self.relaxation_levels.get(&record.policy)?.iter().filter_map(
             |RelaxationLevel { gives_up, spares }| {
-                let request = PlacementRequest { instance: &record.instance, spares, from, kexecs };
+                let request =
+                    PlacementRequest { instance: &record.instance, spares, from, kexecs, is_node_down };
                 self.best_by(record, &request, gives_up, &survives)
             },
         );
@@ -143,8 +165,8 @@ impl<'a> Places<'a> {
             }
 
             found = Some(BestSpare { index, preference, gives_up });
-            // Candidates are sorted hot first, then by name, so no later one is better.
-            if preference.is_best() {
+            // A promise makes the spare fuller than its position among the candidates says.
+            if preference.is_best() && promised.instances.is_empty() {
                 break;
             }
         }
@@ -159,7 +181,7 @@ impl<'a> Places<'a> {
         let spares = most_relaxed.map_or(&policy.spares, |level| &level.spares);
         let kexecs = self.state.kexecs(&record.instance, policy);
 
-        let request = PlacementRequest { instance: &record.instance, spares, from, kexecs };
+        let request = PlacementRequest::new(&record.instance, spares, from, kexecs);
         let taken = |index: usize| self.promised.get(index)?.misfit(record);
         let missing = self.classes.borrow_mut().misfits(&request, taken);
 
@@ -180,6 +202,7 @@ impl Promised<'_> {
         if let Some(conflict) = self.instances.iter().find_map(|other| record.sharing_conflict(other)) {
             return Some(format!("it would get {} first, and {conflict}", names()));
         }
-        self.is_full.then(|| format!("it would get {} first, and then be full", names()))
+        let remedy = if self.has_old_holder { " until its ha-agent is upgraded" } else { "" };
+        self.is_full.then(|| format!("it would get {} first, and then be full{remedy}", names()))
     }
 }

@@ -211,7 +211,7 @@ proptest! {
         let chosen = |record: &InstanceRecord, candidates: &[SpareCandidate]| {
             let (instance, from) = (&record.instance, &state.nodes[&record.node]);
             let spares = &state.policies[&record.policy].policy.spares;
-            choose(&state, candidates, &PlacementRequest { instance, spares, from, kexecs: false })
+            choose(&state, candidates, &PlacementRequest::new(instance, spares, from, false))
         };
         for record in state.instances.values() {
             let (instance, from) = (&record.instance, &state.nodes[&record.node]);

@@ -198,9 +198,9 @@ impl ProblemContext<'_> {
     /// Advice for an instance that must move but is blocked.
     pub(super) fn advice_for_blocked(&self, record: &InstanceRecord, reason: &Waiting) -> Option<Advice> {
         let (name, node) = (&record.instance.name, &record.node);
-        let home = self.state.nodes.get(node)?;
-        let has_failed = matches!(home.verdict, Verdict::Failed(_));
-        let is_fenced = matches!(home.state, NodeState::Quarantined { .. });
+        let host = self.state.nodes.get(node)?;
+        let has_failed = matches!(host.verdict, Verdict::Failed(_));
+        let is_fenced = matches!(host.state, NodeState::Quarantined { .. });
         let evacuate = |condition: String| {
             let condition = format!("only if {condition} (this cuts its power)");
             let advice = Advice::when(condition, Remedy::Evacuate(name.clone()));
@@ -210,7 +210,7 @@ impl ProblemContext<'_> {
             let needs_approval = self.state.withheld(record).is_some_and(Waiting::is_data_loss)
                 && self.state.rollback(record).is_err();
             let advice = Advice::when(condition, Remedy::Approve(name.clone()));
-            (has_failed || home.has_failed_service(record) || needs_approval).then_some(advice)
+            (has_failed || host.has_failed_service(record) || needs_approval).then_some(advice)
         };
         if self.state.unverified().is_some() {
             Some(Advice::manual("hactl verify"))
@@ -252,7 +252,7 @@ impl ProblemContext<'_> {
     /// Advice for removing an obstacle to the instance's failover. None of this advice stops a service.
     #[expect(clippy::wildcard_enum_match_arm, reason = "`hactl explain` covers the rest")]
     pub(super) fn advice_for_obstacle(&self, record: &InstanceRecord, reason: &Waiting) -> Option<Advice> {
-        let (name, home) = (&record.instance.name, &record.node);
+        let (name, host) = (&record.instance.name, &record.node);
         Some(Advice::manual(match reason {
             Waiting::NoFittingSpare { missing } => {
                 if let Some((spare, _)) = missing.iter().find(|(it, _)| record.runs.failed_starts.contains_key(it)) {
@@ -298,15 +298,15 @@ impl ProblemContext<'_> {
             Waiting::PowerProofMissing { node, .. } => format!("give {node} a fence device"),
             Waiting::NothingToIsolate { .. } => return Some(power_alone(&record.policy)),
             Waiting::NotReady { .. } => format!("correct that; see hactl instance show {name}"),
-            Waiting::NeverHeard => check_agent(home),
+            Waiting::NeverHeard => check_agent(host),
             Waiting::NotSeenRunning { node } => format!("start it on {node}, or correct its `node`"),
             Waiting::NoDiskCopy { is_begun: false } => {
-                format!("on {home}, run `ha-agent disk enable` and restart the node")
+                format!("on {host}, run `ha-agent disk enable` and restart the node")
             }
             Waiting::UnprotectedMounts { .. } => {
-                format!("on {home}, run `ha-agent disk enable --dry-run`; it says what to correct")
+                format!("on {host}, run `ha-agent disk enable --dry-run`; it says what to correct")
             }
-            Waiting::CopyUncompared { .. } => format!("wait; the comparison ends by itself while {home} runs with its guard"),
+            Waiting::CopyUncompared { .. } => format!("wait; the comparison ends by itself while {host} runs with its guard"),
             Waiting::CopyDiffers { .. } => {
                 format!("hactl instance verify-disk {name} --repair --reason TEXT")
             }

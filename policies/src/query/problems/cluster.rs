@@ -164,12 +164,12 @@ impl ProblemContext<'_> {
             None => (ProblemCode::MemberUnheard, "has not reported".to_owned()),
         };
         let problem = warning(code, id, text, format!("check ha-supervisord and the network on {id}"));
-        let Some((node, home)) = node.and_then(|node| self.state.nodes.get_key_value(node)) else {
+        let Some((node, host)) = node.and_then(|node| self.state.nodes.get_key_value(node)) else {
             return problem;
         };
-        let plan = self.failover_of_node(home);
-        let is_planned = self.state.may_be_silent(home) || plan.is_some_and(|it| it.decision.is_planned());
-        if !is_planned && plan.is_none() && !matches!(home.verdict, Verdict::Failed(_)) {
+        let plan = self.failover_of_node(host);
+        let is_planned = self.state.may_be_silent(host) || plan.is_some_and(|it| it.decision.is_planned());
+        if !is_planned && plan.is_none() && !matches!(host.verdict, Verdict::Failed(_)) {
             return problem;
         }
         let severity = if is_planned { Severity::Info } else { Severity::Warning };

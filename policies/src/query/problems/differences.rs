@@ -20,22 +20,22 @@ impl ProblemContext<'_> {
 
     fn differing_spare(&self, record: &InstanceRecord, spare: &NodeRecord) -> Option<Problem> {
         let differences = Some(self.state.shown_differences(record, spare)).filter(|it| !it.is_empty())?;
-        let (name, home, node) = (&record.instance.name, &record.node, &spare.node.name);
+        let (name, host, node) = (&record.instance.name, &record.node, &spare.node.name);
 
         let is_worked_on = |it: &NodeRecord| it.maintenance.is_some() || it.cordoned;
         let patching_since = record.differences.patching_since.get(node);
         let is_patching = is_worked_on(spare)
-            || self.state.nodes.get(home).is_some_and(is_worked_on)
+            || self.state.nodes.get(host).is_some_and(is_worked_on)
             || patching_since.is_some_and(|since| self.view.at.since(*since) < PATCHING_MAX);
         let severity = if is_patching { Severity::Info } else { Severity::Warning };
 
-        let named = Vec::from_iter(differences.iter().take(NAMED_MAX).map(|it| describe(it, home, node)));
+        let named = Vec::from_iter(differences.iter().take(NAMED_MAX).map(|it| describe(it, host, node)));
         let rest = match differences.len() {
             DIFFERENCES_MAX.. => ", and many more".to_owned(),
             count if count > NAMED_MAX => format!(", and {} more", count - NAMED_MAX),
             _ => String::new(),
         };
-        let text = format!("for {name}, it differs from {home} in {}{rest}", named.join(", "));
+        let text = format!("for {name}, it differs from {host} in {}{rest}", named.join(", "));
 
         let next = Advice::when(
             "make them equal; or if that is intended",
@@ -48,9 +48,9 @@ impl ProblemContext<'_> {
     }
 }
 
-fn describe(Difference { item, active, spare }: &Difference, home: &NodeId, node: &NodeId) -> String {
+fn describe(Difference { item, active, spare }: &Difference, host: &NodeId, node: &NodeId) -> String {
     match (active, spare) {
-        (Some(_), None) => format!("{item} (only on {home})"),
+        (Some(_), None) => format!("{item} (only on {host})"),
         (None, Some(_)) => format!("{item} (only on {node})"),
         (Some(_), Some(_)) | (None, None) => item.to_string(),
     }

@@ -58,7 +58,8 @@ pub fn give_up(plan: &Plan) -> Advice {
         return Advice::when("cancel it", Remedy::Cancel(plan.id));
     }
 
-    let effect = "its node is powered off and quarantined, its instance stays stopped";
+    let effect =
+        "its instance stays stopped, and its node is powered off and quarantined unless it runs others";
     Advice::when(format!("end it ({effect})"), Remedy::Abort(plan.id))
 }
 
@@ -256,7 +257,12 @@ impl ProblemContext<'_> {
                 Some(Advice::when(condition, Remedy::ConfirmOff(node.clone())))
             }
             Waiting::Disarmed { .. } if !self.state.armed.armed => {
-                Some(Advice::when("to fence the spare that did not start, and take another", Remedy::Arm))
+                let purpose = if plan.phase.is_before_proof() {
+                    format!("to let the cluster fence {}", plan.decision.from)
+                } else {
+                    "to fence the spare that did not start, and take another".to_owned()
+                };
+                Some(Advice::when(purpose, Remedy::Arm))
             }
             _ => None,
         }

@@ -15,14 +15,14 @@ impl ProblemContext<'_> {
     /// `all` must already contain the problems of failovers and nodes, which may explain why an instance is unprotected.
     pub(super) fn of_instances(&self, all: &mut Vec<Problem>) {
         for record in self.state.instances.values() {
-            let Some(home) = self.state.nodes.get(&record.node) else { continue };
+            let Some(host) = self.state.nodes.get(&record.node) else { continue };
             if !self.is_in_failover(record) {
-                all.extend(self.down(record, home).or_else(|| self.pause(record, home)));
-                all.extend(self.service(record, home).or_else(|| self.unconfirmed_service(record, home)));
+                all.extend(self.down(record, host).or_else(|| self.pause(record, host)));
+                all.extend(self.service(record, host).or_else(|| self.unconfirmed_service(record, host)));
                 all.extend(self.backing_up(record));
             }
             all.extend(self.state.wanted_claims(record).filter_map(|it| self.refused_claim(record, &it)));
-            all.extend(disk_copy(record, home));
+            all.extend(disk_copy(record, host));
             all.extend(self.split_brain(record));
             all.extend(self.suspended_replica(record).or_else(|| self.own_replica(record)));
             all.extend(self.service_warnings(record));
@@ -91,9 +91,9 @@ impl ProblemContext<'_> {
         if reasons.is_empty() { Vec::from_iter(self.state.withheld(record)) } else { reasons }
     }
 
-    fn down(&self, record: &InstanceRecord, home: &NodeRecord) -> Option<Problem> {
+    fn down(&self, record: &InstanceRecord, host: &NodeRecord) -> Option<Problem> {
         let node = &record.node;
-        let mut text = match (&home.state, &home.verdict) {
+        let mut text = match (&host.state, &host.verdict) {
             (NodeState::Quarantined { .. }, _) if !self.state.is_stopped(record) => {
                 format!("its node {node} is quarantined")
             }
@@ -101,7 +101,7 @@ impl ProblemContext<'_> {
                 format!("its node {node} is being fenced")
             }
             (_, Verdict::Failed(cause))
-                if !self.state.may_be_silent(home) && !self.state.is_stopped(record) =>
+                if !self.state.may_be_silent(host) && !self.state.is_stopped(record) =>
             {
                 format!("its node {node} has failed: {cause}")
             }
@@ -113,15 +113,15 @@ impl ProblemContext<'_> {
         let problem =
             about(record, ProblemCode::InstanceDown, Severity::Critical, text).because(reason).explained();
         let next = reason.and_then(|reason| self.advice_for_blocked(record, reason)).or(problem.next);
-        Some(Problem { impact: Some(Impact::Down), next, since: Some(home.judged), ..problem })
+        Some(Problem { impact: Some(Impact::Down), next, since: Some(host.judged), ..problem })
     }
 
-    fn pause(&self, record: &InstanceRecord, home: &NodeRecord) -> Option<Problem> {
+    fn pause(&self, record: &InstanceRecord, host: &NodeRecord) -> Option<Problem> {
         let order @ Order { by, reason, at, .. } = self.state.pause_of(record)?;
         let problem =
             |code, severity, text| Problem { since: Some(*at), ..about(record, code, severity, text) };
         if order.is_start() {
-            return Some(starting(record, home, order, self.view.at));
+            return Some(starting(record, host, order, self.view.at));
         }
 
         let not_stopped = |severity, text| Problem {
@@ -129,7 +129,7 @@ impl ProblemContext<'_> {
             ..problem(ProblemCode::NotStopped, severity, text)
         };
         let health = self.state.service_health(record)?;
-        let trouble = home.shutdown_for(order).filter(|_| home.is_seen_running()).and_then(|it| it.trouble());
+        let trouble = host.shutdown_for(order).filter(|_| host.is_seen_running()).and_then(|it| it.trouble());
         Some(match trouble.or(health.trouble) {
             Some(trouble) => {
                 let text =
@@ -161,14 +161,14 @@ impl ProblemContext<'_> {
 
     fn split_brain(&self, record: &InstanceRecord) -> Option<Problem> {
         let (replication, peer) = self.state.split_brain(record)?;
-        let (home, resource) = (&record.node, &replication.location.resource);
+        let (host, resource) = (&record.node, &replication.location.resource);
 
         let text = format!(
-            "DRBD resource {resource} has a split brain: {home} and {peer} may each have writes that the other lacks"
+            "DRBD resource {resource} has a split brain: {host} and {peer} may each have writes that the other lacks"
         );
         let next = format!(
             "save what you need from the copy on {peer}; to discard it, run there `drbdadm disconnect {resource}; \
-             drbdadm connect --discard-my-data {resource}`, then on {home} `drbdadm adjust {resource}`"
+             drbdadm connect --discard-my-data {resource}`, then on {host} `drbdadm adjust {resource}`"
         );
         Some(about(record, ProblemCode::SplitBrain, Severity::Critical, text).next(Advice::manual(next)))
     }
@@ -176,20 +176,20 @@ impl ProblemContext<'_> {
     /// The kernel calls the handler only once. If that fails, the writes wait until the peer is back or an operator resumes them.
     fn suspended_replica(&self, record: &InstanceRecord) -> Option<Problem> {
         let replication = self.state.suspended_replica(record)?;
-        let (home, resource) = (&record.node, &replication.location.resource);
+        let (host, resource) = (&record.node, &replication.location.resource);
 
         let stays_on_node = self.state.unverified().is_none() && self.state.plan_in_the_way(record).is_none();
         let next = if stays_on_node && replication.current_peer().is_none() {
             format!(
-                "see `journalctl -k` on {home}; if the fence-peer handler has failed, run `drbdadm resume-io {resource}` there"
+                "see `journalctl -k` on {host}; if the fence-peer handler has failed, run `drbdadm resume-io {resource}` there"
             )
         } else {
             format!(
-                "see `journalctl -k` on {home}; do not resume the writes yourself, because the other node may take over"
+                "see `journalctl -k` on {host}; do not resume the writes yourself, because the other node may take over"
             )
         };
 
-        let text = format!("DRBD has suspended the writes to resource {resource} on {home}");
+        let text = format!("DRBD has suspended the writes to resource {resource} on {host}");
         Some(about(record, ProblemCode::DiskCopyFault, Severity::Critical, text).next(Advice::manual(next)))
     }
 
@@ -223,15 +223,15 @@ impl Problem {
     }
 }
 
-fn starting(record: &InstanceRecord, home: &NodeRecord, order: &Order, now: Wall) -> Problem {
+fn starting(record: &InstanceRecord, host: &NodeRecord, order: &Order, now: Wall) -> Problem {
     let Order { by, reason, at, .. } = order;
-    let last = home.operations.last().map(|operation| &operation.intent);
+    let last = host.operations.last().map(|operation| &operation.intent);
     let power_on = last.filter(|it| matches!(it.action, Action::PowerOn { .. }) && it.at >= *at);
-    let trouble = if home.is_seen_running() { None } else { power_on.and_then(|it| it.trouble()) };
+    let trouble = if host.is_seen_running() { None } else { power_on.and_then(|it| it.trouble()) };
 
     // A whole system is stopped by a power-off, so its boot is planned. The node of a service should have been up.
     let is_node_overdue =
-        record.instance.is_held() && !home.is_seen_running() && now.since(*at) >= PLANNED_OUTAGE_MAX;
+        record.instance.is_held() && !host.is_seen_running() && now.since(*at) >= PLANNED_OUTAGE_MAX;
 
     let node = &record.node;
     let (impact, outlook, next) = match trouble {
@@ -258,10 +258,10 @@ fn starting(record: &InstanceRecord, home: &NodeRecord, order: &Order, now: Wall
 }
 
 /// Faults of the disk copy. A copy that is only behind or being created is reported by the coverage.
-fn disk_copy(record: &InstanceRecord, home: &NodeRecord) -> Option<Problem> {
+fn disk_copy(record: &InstanceRecord, host: &NodeRecord) -> Option<Problem> {
     let copy = record.copy.as_ref()?;
     let unmade = || {
-        let last = &home.operations.last()?.intent;
+        let last = &host.operations.last()?.intent;
         let reason = last.trouble().filter(|_| record.instance.disk.is_none() && last.at >= copy.since)?;
         Some(format!("cannot {}: {reason}", last.action))
     };

@@ -63,7 +63,7 @@ impl StrandedNeighbours<'_> {
         let hit = Vec::from_iter(self.hit.iter().map(InstanceId::as_str)).join(", ");
 
         let condition = format!(
-            "make room for {stranded} on another node, or use `hactl instance shutdown`; or repair the fault of {waiting} \
+            "remove what keeps {stranded} from leaving, or use `hactl instance shutdown`; or repair {waiting} \
              on {node}; or, only if {hit} may be stopped too (this cuts the power of {node})"
         );
         Advice::when(condition, Remedy::Fence(node.clone()))

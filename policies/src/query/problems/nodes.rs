@@ -3,7 +3,7 @@
 use super::advice::{check_agent, holder_journal};
 use super::devices::{device_problem, hardware_problem};
 use super::instances::about;
-use super::services::outdated_holder;
+use super::services::{outdated_holder, outgrown_holder};
 use super::{Advice, Impact, Problem, ProblemCode, ProblemContext, ProblemSubject, Remedy, Severity};
 use crate::engine::view::{NodeView, View};
 use crate::model::{Intent, Plan, Request, Verdict, Waiting};
@@ -40,7 +40,9 @@ impl ProblemContext<'_> {
             if is_in_use {
                 all.extend(device_problem(record, view, &faulty_ports));
             }
-            if record.ignores_newer_checks() {
+            if let Some(problem) = outgrown_holder(self.state, record) {
+                all.push(problem);
+            } else if record.ignores_newer_checks() {
                 all.extend(outdated_holder(record, &with_newer_checks));
             }
             self.writers_on(record, reasons, all);

@@ -26,15 +26,15 @@ impl ProblemContext<'_> {
     }
 
     fn unreached(&self, record: &InstanceRecord, view: &ClientView) -> Option<Problem> {
-        let (home, spare) = (self.state.nodes.get(&record.node)?, self.state.nodes.get(view.spare)?);
+        let (host, spare) = (self.state.nodes.get(&record.node)?, self.state.nodes.get(view.spare)?);
 
         // A fault that the node has found itself explains what the spares see.
-        if self.is_in_failover(record) || record.has_faults_on(home) {
+        if self.is_in_failover(record) || record.has_faults_on(host) {
             return None;
         }
 
         let problem = describe(record, view, self.state.reachability(record, view)?)?;
-        let is_planned = home.maintenance.is_some() || spare.maintenance.is_some();
+        let is_planned = host.maintenance.is_some() || spare.maintenance.is_some();
         Some(if is_planned { Problem { severity: Severity::Info, ..problem } } else { problem })
     }
 }
@@ -46,7 +46,7 @@ fn claimed(record: &InstanceRecord, (address, mac): (IpAddr, Mac)) -> Problem {
 }
 
 fn describe(record: &InstanceRecord, view: &ClientView, reachability: Reachability) -> Option<Problem> {
-    let (name, home, spare, address) = (&record.instance.name, &record.node, view.spare, view.ip());
+    let (name, host, spare, address) = (&record.instance.name, &record.node, view.spare, view.ip());
     let problem = |severity, text, next: String| {
         about(record, ProblemCode::ServiceUnreachable, severity, text).next(Advice::manual(next))
     };
@@ -60,17 +60,17 @@ fn describe(record: &InstanceRecord, view: &ClientView, reachability: Reachabili
                 view.why()
             ),
             format!(
-                "check the firewalls and switch ports of {home} and {spare}; if that is intended: hactl instance accept {name} --spare {spare} --reason TEXT"
+                "check the firewalls and switch ports of {host} and {spare}; if that is intended: hactl instance accept {name} --spare {spare} --reason TEXT"
             ),
         )),
         Reachability::Undecided => Some(problem(
             Severity::Critical,
             format!(
-                "{spare} does not reach it at {address}, and neither {home} nor {spare} reaches another machine there, so \
+                "{spare} does not reach it at {address}, and neither {host} nor {spare} reaches another machine there, so \
                  nothing is moved"
             ),
             format!(
-                "check the switch ports of {home} and {spare}; give the address a `gateway`, so that the cluster can tell"
+                "check the switch ports of {host} and {spare}; give the address a `gateway`, so that the cluster can tell"
             ),
         )),
         Reachability::SpareCutOff | Reachability::SpareMissesRouter(_) => {

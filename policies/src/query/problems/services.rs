@@ -38,12 +38,12 @@ pub fn outage(state: &ClusterState, record: &InstanceRecord, now: Wall) -> Optio
         return None;
     }
 
-    let (home, mut health) = (state.nodes.get(&record.node)?, state.service_health(record)?);
+    let (host, mut health) = (state.nodes.get(&record.node)?, state.service_health(record)?);
     let mut kind = match (health.condition, &health.trouble) {
         (ServiceCondition::Running | ServiceCondition::Stopped, _) | (ServiceCondition::Unknown, None) => {
             return None;
         }
-        (ServiceCondition::Unknown, Some(_)) if may_still_run(state, record, home) => Outage::Unknown,
+        (ServiceCondition::Unknown, Some(_)) if may_still_run(state, record, host) => Outage::Unknown,
         (ServiceCondition::Unknown, Some(_)) => Outage::Down,
         (ServiceCondition::Starting | ServiceCondition::Stopping, None) => Outage::Starting,
         (ServiceCondition::Starting | ServiceCondition::Stopping, Some(_))
@@ -51,13 +51,13 @@ pub fn outage(state: &ClusterState, record: &InstanceRecord, now: Wall) -> Optio
     };
 
     if health.condition == ServiceCondition::Unknown
-        && let Some((trouble, why)) = health.trouble.as_mut().zip(sign_of_outage(state, record, home))
+        && let Some((trouble, why)) = health.trouble.as_mut().zip(sign_of_outage(state, record, host))
     {
         *trouble = format!("{why}, and {trouble}");
     }
 
     if kind == Outage::Starting
-        && let Some(why) = unplanned_start(state, record, home, health.since, now)
+        && let Some(why) = unplanned_start(state, record, host, health.since, now)
     {
         (kind, health.trouble) = (Outage::Down, Some(why));
     }
@@ -71,36 +71,36 @@ pub fn outage(state: &ClusterState, record: &InstanceRecord, now: Wall) -> Optio
 }
 
 /// False if anything shows an outage, if the service did not run at the last report, or if the node's holder and heartbeats are both missing.
-fn may_still_run(state: &ClusterState, record: &InstanceRecord, home: &NodeRecord) -> bool {
-    if sign_of_outage(state, record, home).is_some() {
+fn may_still_run(state: &ClusterState, record: &InstanceRecord, host: &NodeRecord) -> bool {
+    if sign_of_outage(state, record, host).is_some() {
         return false;
     }
 
     // A node that the operator has just started may not be running its holder process yet.
-    if state.may_be_silent(home) {
+    if state.may_be_silent(host) {
         return true;
     }
 
-    let holding = home.holding_of(record);
+    let holding = host.holding_of(record);
     let was_running = holding.is_some_and(|it| it.state == ServiceState::Running);
-    if !home.has_silent_holder() {
+    if !host.has_silent_holder() {
         return was_running || holding.is_none();
     }
 
-    let sends_heartbeats = home.evidence.members.values().any(|it| matches!(it, Observation::Alive { .. }));
-    was_running && (sends_heartbeats || !home.is_degraded())
+    let sends_heartbeats = host.evidence.members.values().any(|it| matches!(it, Observation::Alive { .. }));
+    was_running && (sends_heartbeats || !host.is_degraded())
 }
 
 /// What shows that a service is down, although its holder cannot say so.
 fn sign_of_outage<'a>(
     state: &ClusterState,
     record: &InstanceRecord,
-    home: &'a NodeRecord,
+    host: &'a NodeRecord,
 ) -> Option<&'a str> {
     // The holder probes its links and volumes even while it cannot read the units.
-    let of_probes = || home.faults_of(record).first().map(|it| it.why.as_str());
+    let of_probes = || host.faults_of(record).first().map(|it| it.why.as_str());
     let of_spares = || state.have_spares_lost(record).then_some("the spares no longer reach it");
-    home.holding_of(record).and_then(failing_check).or_else(of_probes).or_else(of_spares)
+    host.holding_of(record).and_then(failing_check).or_else(of_probes).or_else(of_spares)
 }
 
 /// The holder runs the checks even while it cannot read the units.
@@ -113,7 +113,7 @@ fn failing_check(holding: &Holding) -> Option<&str> {
 fn unplanned_start(
     state: &ClusterState,
     record: &InstanceRecord,
-    home: &NodeRecord,
+    host: &NodeRecord,
     began: Option<Wall>,
     now: Wall,
 ) -> Option<String> {
@@ -121,7 +121,7 @@ fn unplanned_start(
         return Some("takeover.start_deadline has passed".to_owned());
     }
 
-    let is_interrupted = home.holder.as_ref().is_some_and(|it| it.is_interrupted);
+    let is_interrupted = host.holder.as_ref().is_some_and(|it| it.is_interrupted);
     is_interrupted.then(|| format!("{} has rebooted", record.node))
 }
 
@@ -170,19 +170,19 @@ pub fn service_advice(state: &ClusterState, record: &InstanceRecord, now: Wall) 
 
 /// True if a mount or an address has failed on a node in maintenance. No restart would bring that back.
 fn awaits_end_of_maintenance(state: &ClusterState, record: &InstanceRecord) -> bool {
-    let Some(home) = state.nodes.get(&record.node).filter(|it| it.maintenance().is_some()) else {
+    let Some(host) = state.nodes.get(&record.node).filter(|it| it.maintenance().is_some()) else {
         return false;
     };
 
-    let parts = home.holding_of(record).into_iter().flat_map(|it| &it.parts);
+    let parts = host.holding_of(record).into_iter().flat_map(|it| &it.parts);
     let mut failed = parts.filter(|it| it.condition == PartCondition::Failed);
     failed.any(|it| matches!(it.part, ServicePart::Mount { .. } | ServicePart::Address { .. }))
 }
 
 /// The smallest restart that covers what has failed, if the node's holder would carry it out.
 fn restart(state: &ClusterState, record: &InstanceRecord) -> Option<Remedy> {
-    let home = state.nodes.get(&record.node).filter(|it| !it.may_have_old_holder())?;
-    let (holding, units) = (home.holding_of(record)?, &record.instance.units);
+    let host = state.nodes.get(&record.node).filter(|it| !it.may_have_old_holder())?;
+    let (holding, units) = (host.holding_of(record)?, &record.instance.units);
     if units.is_empty() || record.restart.is_some() {
         return None;
     }
@@ -206,7 +206,7 @@ fn only_failed_unit(holding: &Holding) -> Option<&UnitName> {
 
 impl ProblemContext<'_> {
     /// The one problem of a service that does not run.
-    pub(super) fn service(&self, record: &InstanceRecord, home: &NodeRecord) -> Option<Problem> {
+    pub(super) fn service(&self, record: &InstanceRecord, host: &NodeRecord) -> Option<Problem> {
         let (kind, health) = outage(self.state, record, self.view.at)?;
         let dependencies = self.state.dependency_outage(record);
 
@@ -224,8 +224,8 @@ impl ProblemContext<'_> {
             Outage::Starting => (ProblemCode::ServiceStarting, Severity::Info),
         };
 
-        let awaits_holder = kind == Outage::Unknown && self.state.may_be_silent(home);
-        let is_planned = home.maintenance.is_some() || awaits_holder;
+        let awaits_holder = kind == Outage::Unknown && self.state.may_be_silent(host);
+        let is_planned = host.maintenance.is_some() || awaits_holder;
         let severity = if is_planned { Severity::Info } else { severity };
 
         let is_to_move =
@@ -237,7 +237,7 @@ impl ProblemContext<'_> {
             None => text.extend(reason.map(|it| format!("; it is not moved: {}", self.text([it], None)))),
         }
         if kind == Outage::SlowStart
-            && let Some(why) = self.state.start_blocker(record, home)
+            && let Some(why) = self.state.start_blocker(record, host)
         {
             text = format!("{text}: {why}");
         }
@@ -254,18 +254,18 @@ impl ProblemContext<'_> {
 
     /// The problem of a service that runs according to the log, while the heartbeats do not bear that out. After a power cut, the members
     /// may be back before the holder can correct the log.
-    pub(super) fn unconfirmed_service(&self, record: &InstanceRecord, home: &NodeRecord) -> Option<Problem> {
-        let (node, since) = (&record.node, home.holding_since(record)?);
-        let is_running = home.holding_of(record)?.state == ServiceState::Running;
-        let has_failed = matches!(home.verdict, Verdict::Failed(_));
-        if !is_running || self.view.leads.is_none() || has_failed || self.state.may_be_silent(home) {
+    pub(super) fn unconfirmed_service(&self, record: &InstanceRecord, host: &NodeRecord) -> Option<Problem> {
+        let (node, since) = (&record.node, host.holding_since(record)?);
+        let is_running = host.holding_of(record)?.state == ServiceState::Running;
+        let has_failed = matches!(host.verdict, Verdict::Failed(_));
+        if !is_running || self.view.leads.is_none() || has_failed || self.state.may_be_silent(host) {
             return None;
         }
 
         let seen = self.view.nodes.get(node)?;
         if let Some(epoch) = seen.heartbeat_epoch() {
             // A heartbeat has room for one epoch, so with several instances it says only whether there is any.
-            let is_expected = if home.is_shared() { epoch != Epoch(0) } else { epoch == record.epoch };
+            let is_expected = if host.is_shared() { epoch != Epoch(0) } else { epoch == record.epoch };
             let has_rebooted = !is_expected && self.view.at.since(since) > EPOCH_DELAY_MAX;
             return has_rebooted.then(|| {
                 let text = format!("{node} has rebooted, and its holder has not reported yet");
@@ -324,6 +324,18 @@ pub(super) fn outdated_holder(record: &NodeRecord, with_newer_checks: &[&Instanc
     let subject = ProblemSubject::Node(node.clone());
     let next = Advice::manual(format!("upgrade ha-agent on {node}"));
     Some(Problem::new(ProblemCode::HolderOutdated, severity, subject, text).next(next))
+}
+
+/// The problem of a node whose holder is too old for the number of its instances.
+pub(super) fn outgrown_holder(state: &ClusterState, record: &NodeRecord) -> Option<Problem> {
+    let (node, text) = (&record.node.name, state.outgrown_holder(record)?);
+    let problem = Problem::new(
+        ProblemCode::HolderOutdated,
+        Severity::Critical,
+        ProblemSubject::Node(node.clone()),
+        text,
+    );
+    Some(problem.next(Advice::manual(format!("upgrade ha-agent on {node}"))))
 }
 
 fn awaits_operator(reason: &Waiting) -> bool {

@@ -284,7 +284,7 @@ proptest! {
             for record in residents {
                 let (instance, spares) = (&record.instance, &state.policies[&record.policy].policy.spares);
                 let candidates = FailedChecks::of(&view).candidates(&moved, &view);
-                let request = PlacementRequest { instance, spares, from, kexecs: false };
+                let request = PlacementRequest::new(instance, spares, from, false);
                 let chosen = choose(&moved, &candidates, &request).ok().map(|it| it.spare);
 
                 match &coverage.instances[&instance.name] {

@@ -1,7 +1,7 @@
 //! What an instance requires of a spare, whichever node it leaves.
 
 use super::SpareCandidate;
-use crate::model::{Verdict, is_shared};
+use crate::model::{Cause, Verdict, is_shared};
 use crate::policy::Spares;
 use crate::rules::leader_state::{LastPower, Presence};
 use crate::state::holders::report::OLD_HOLDER;
@@ -62,6 +62,9 @@ fn not_drilling(_: &Instance, _: &Spares, spare: &SpareCandidate) -> Option<Stri
 
 fn healthy(instance: &Instance, _: &Spares, spare: &SpareCandidate) -> Option<String> {
     match &spare.record.verdict {
+        Verdict::Failed(Cause::PowerOff) if has_only_stopped_instances(spare) => {
+            Some("it is off, and has only stopped instances; power it on".to_owned())
+        }
         Verdict::Failed(cause) => Some(format!("failed ({cause})")),
         Verdict::Unknown | Verdict::Healthy | Verdict::Degraded => {
             let device = spare.record.node.power_device();
@@ -69,6 +72,10 @@ fn healthy(instance: &Instance, _: &Spares, spare: &SpareCandidate) -> Option<St
                 .then(|| format!("no power reading from its {device}"))
         }
     }
+}
+
+fn has_only_stopped_instances(SpareCandidate { state, record, occupants, .. }: &SpareCandidate) -> bool {
+    *occupants > 0 && state.occupants(&record.node.name).all(|it| state.is_stopped(it))
 }
 
 /// Rejects a spare that was fenced too often recently. A node that has failed repeatedly is likely to fail again, however healthy it looks
@@ -146,6 +153,8 @@ fn holder(instance: &Instance, _: &Spares, spare: &SpareCandidate) -> Option<Str
             record.stale_reason().is_some(),
             "its holder cannot inspect the node; see `journalctl -u ha-agent-hold` there",
         ),
+        // Once it is off, it is a cold spare like any other.
+        (spare.presence.is_seen && record.has_reported_shutdown(), "it is shutting down"),
         // The one that gets the orders may be the copy, which the node's fence devices do not switch.
         (record.has_second_holder(), "the holders of two machines report as it; see `hactl status`"),
         (instance.needs_newer_holder() && record.may_have_old_holder(), OLD_HOLDER),

@@ -69,19 +69,19 @@ impl ClusterState {
 
     /// Why the instance's node must keep its power although it cannot stop, or its writes are stale: the storage may be failing for all.
     pub(crate) fn storage_outage(&self, record: &InstanceRecord) -> Option<Waiting> {
-        let home = self.nodes.get(&record.node).filter(|home| !home.is_down())?;
-        let is_degraded = matches!(&home.verdict, Verdict::Failed(cause) if cause.is_reachable());
+        let host = self.nodes.get(&record.node).filter(|host| !host.is_down())?;
+        let is_degraded = matches!(&host.verdict, Verdict::Failed(cause) if cause.is_reachable());
         let recovery = record.recovering_from(OutageKind::Storage);
 
         // The workload's writes may stall before the holder reports a fault, and resume only some time after the volume works again.
         let Some(comparison) = self.compare_storage_faults(record) else {
-            return if is_degraded { recovery.or_else(|| self.held_back_writes(record, home)) } else { None };
+            return if is_degraded { recovery.or_else(|| self.held_back_writes(record, host)) } else { None };
         };
 
         // A node that has failed in another way as well is spared only if something points to an outage. Stale writes are no other way if
         // DRBD may be holding them back.
         let has_other_fault =
-            (is_degraded && !self.has_stalled_replica(record, home)) || !home.is_reporting();
+            (is_degraded && !self.has_stalled_replica(record, host)) || !host.is_reporting();
         if has_other_fault && recovery.is_none() && matches!(comparison, Comparison::Unknown { .. }) {
             return None;
         }
@@ -195,14 +195,14 @@ impl ClusterState {
     /// True if no spare can test the faults of the instance's node, and that node can still release the instance. Trying a spare then cuts
     /// no power, and is the only way to find out.
     fn can_release_untested(&self, record: &InstanceRecord) -> bool {
-        let hangs = |home: &NodeRecord| home.faults_of(record).iter().any(DependencyFault::is_storage_hang);
-        let can_release = |home: &NodeRecord| is_heard(home) && !hangs(home);
+        let hangs = |host: &NodeRecord| host.faults_of(record).iter().any(DependencyFault::is_storage_hang);
+        let can_release = |host: &NodeRecord| is_heard(host) && !hangs(host);
 
         self.nodes.get(&record.node).is_some_and(can_release)
             && matches!(self.compare_faults(record), Some(Comparison::Unknown { .. }))
     }
 }
 
-fn is_heard(home: &NodeRecord) -> bool {
-    home.is_reporting() && !matches!(home.verdict, Verdict::Failed(_))
+fn is_heard(host: &NodeRecord) -> bool {
+    host.is_reporting() && !matches!(host.verdict, Verdict::Failed(_))
 }

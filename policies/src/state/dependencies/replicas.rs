@@ -13,21 +13,21 @@ impl ClusterState {
     pub(super) fn shared_replica_fault<'a>(
         &'a self,
         record: &'a InstanceRecord,
-        home: &NodeRecord,
+        host: &NodeRecord,
         fault: &'a DependencyFault,
     ) -> Option<Comparison<'a>> {
-        let (spare, why) = self.replica_wait(record, home, self.compared_replica(record, fault)?)?;
+        let (spare, why) = self.replica_wait(record, host, self.compared_replica(record, fault)?)?;
         Some(Comparison::Shared { spare, dependency: &fault.dependency, why })
     }
 
     /// Set if DRBD holds back the writes to one of the instance's volumes, even if the holder has not reported that as a fault yet.
-    pub(super) fn held_back_writes(&self, record: &InstanceRecord, home: &NodeRecord) -> Option<Waiting> {
+    pub(super) fn held_back_writes(&self, record: &InstanceRecord, host: &NodeRecord) -> Option<Waiting> {
         if !self.level.has(LevelRule::ReplicaSymptoms) {
             return None;
         }
 
         record.replications.keys().find_map(|volume| {
-            let (spare, _) = self.replica_wait(record, home, volume)?;
+            let (spare, _) = self.replica_wait(record, host, volume)?;
             let dependency = Dependency::Volume { volume: volume.clone() };
             Some(Waiting::SharedFault { node: record.node.clone(), dependency, spare: Some(spare.clone()) })
         })
@@ -37,15 +37,15 @@ impl ClusterState {
     fn replica_wait<'a>(
         &'a self,
         record: &'a InstanceRecord,
-        home: &NodeRecord,
+        host: &NodeRecord,
         volume: &VolumeId,
     ) -> Option<(&'a NodeId, &'static str)> {
         let instance = &record.instance.name;
         let spare = &record.replications.get(volume)?.peer.as_ref()?.node;
 
         // The last reading of a silent holder would excuse its node for ever.
-        let is_heard = !home.has_silent_holder() && !home.has_failed_in_silence();
-        let own = home.replica(instance, volume).filter(|_| is_heard);
+        let is_heard = !host.has_silent_holder() && !host.has_failed_in_silence();
+        let own = host.replica(instance, volume).filter(|_| is_heard);
         let peer = self.nodes.get(spare).filter(|it| it.can_test());
         let hangs_on = |node: &NodeRecord, volume| {
             node.replica(instance, volume).is_some_and(|it| it.symptom == Some(ReplicaSymptom::DiskHangs))
@@ -71,13 +71,13 @@ impl ClusterState {
     pub(super) fn replica_finding(
         &self,
         record: &InstanceRecord,
-        home: &NodeRecord,
+        host: &NodeRecord,
         spare: &NodeRecord,
         fault: &DependencyFault,
     ) -> Option<Finding<'static>> {
         let (instance, volume) = (&record.instance.name, self.compared_replica(record, fault)?);
 
-        let is_of_own_disk = match home.replica(instance, volume).and_then(|it| it.symptom) {
+        let is_of_own_disk = match host.replica(instance, volume).and_then(|it| it.symptom) {
             Some(ReplicaSymptom::DiskHangs) => fault.symptom.is_hang(),
             // Without a disk, all that can hang is the peer or the link.
             Some(ReplicaSymptom::DiskFailed) => !fault.symptom.is_hang(),
@@ -103,11 +103,11 @@ impl ClusterState {
     }
 
     /// True if the node is heard, and reports a DRBD volume that hangs.
-    pub(super) fn has_stalled_replica(&self, record: &InstanceRecord, home: &NodeRecord) -> bool {
+    pub(super) fn has_stalled_replica(&self, record: &InstanceRecord, host: &NodeRecord) -> bool {
         let is_stall = |fault: &DependencyFault| {
             fault.symptom.is_hang() && self.compared_replica(record, fault).is_some()
         };
-        !home.has_failed_in_silence() && home.faults_of(record).iter().any(is_stall)
+        !host.has_failed_in_silence() && host.faults_of(record).iter().any(is_stall)
     }
 
     /// The DRBD volume that the fault is of, if the cluster compares its replicas.

@@ -44,7 +44,7 @@ impl ClusterState {
         &'a self,
         record: &'a InstanceRecord,
     ) -> impl Iterator<Item = WantedClaim<'a>> {
-        let holding = self.nodes.get(&record.node).and_then(|home| home.holding_of(record));
+        let holding = self.nodes.get(&record.node).and_then(|host| host.holding_of(record));
         record.instance.volumes.iter().filter_map(move |volume| {
             let wwid = holding.filter(|it| it.volumes.contains(volume))?.wwids.get(&volume.volume)?;
             let is_claimed = self.claimed_wwid(volume).is_some_and(|it| it.canonical() == wwid.canonical());

@@ -144,8 +144,8 @@ impl NodeRecord {
 impl ClusterState {
     /// The instance's node, if the service runs there by its last report.
     fn serving_node(&self, record: &InstanceRecord) -> Option<&NodeRecord> {
-        let home = self.nodes.get(&record.node).filter(|it| matches!(it.state, NodeState::Active { .. }))?;
-        (home.holding_of(record)?.state == ServiceState::Running).then_some(home)
+        let host = self.nodes.get(&record.node).filter(|it| matches!(it.state, NodeState::Active { .. }))?;
+        (host.holding_of(record)?.state == ServiceState::Running).then_some(host)
     }
 
     /// What all spares report of the instance.
@@ -159,8 +159,8 @@ impl ClusterState {
 
     /// `None` unless the service runs, and its node's report on the address still holds.
     pub(crate) fn reachability(&self, record: &InstanceRecord, view: &ClientView) -> Option<Reachability> {
-        let home = self.serving_node(record).filter(|it| it.is_reporting() && it.has_heard_holder())?;
-        let home_witness = home.surroundings(record, view.ip())?.witness;
+        let host = self.serving_node(record).filter(|it| it.is_reporting() && it.has_heard_holder())?;
+        let home_witness = host.surroundings(record, view.ip())?.witness;
 
         if let Some(router) = record.router(view.address).filter(|it| home_witness == Some(*it)) {
             // A spare asks the router before any other witness.
@@ -174,7 +174,7 @@ impl ClusterState {
         if view.has_lost(record) {
             // A fault that the node has found itself explains the silence, whatever another spare still reports.
             let is_alone = view.answer == Answer::Silence && self.has_better_answer(record, view);
-            return Some(if is_alone && !record.has_faults_on(home) {
+            return Some(if is_alone && !record.has_faults_on(host) {
                 Reachability::SpareCutOff
             } else {
                 Reachability::Lost
@@ -264,12 +264,12 @@ impl ClusterState {
 
     /// The addresses of the instance that another machine claims, each with that machine's MAC address.
     pub(crate) fn claimed_addresses(&self, record: &InstanceRecord) -> Vec<(IpAddr, Mac)> {
-        let home = self.nodes.get(&record.node).filter(|it| !it.is_down() && !it.has_silent_holder());
+        let host = self.nodes.get(&record.node).filter(|it| !it.is_down() && !it.has_silent_holder());
         let claim = |report: &AddressReport| match report.role {
             AddressRole::Holder { claimed_by, .. } => Some((report.address, claimed_by?)),
             AddressRole::Client { .. } => None,
         };
-        home.into_iter().flat_map(|it| it.address_reports(record)).filter_map(claim).collect()
+        host.into_iter().flat_map(|it| it.address_reports(record)).filter_map(claim).collect()
     }
 }
 

@@ -51,7 +51,7 @@ impl ClusterState {
     }
 
     pub(crate) fn faults(&self, record: &InstanceRecord) -> &[DependencyFault] {
-        self.nodes.get(&record.node).map_or(&[], |home| home.faults_of(record))
+        self.nodes.get(&record.node).map_or(&[], |host| host.faults_of(record))
     }
 
     /// True if an instance has come to the node without a report, as by an adoption, and its episode does not match the node's faults.

@@ -37,19 +37,24 @@ impl NodeRecord {
     pub(crate) fn is_shutting_down(&self) -> bool {
         self.holdings().any(|it| it.is_shutting_down)
     }
+
+    /// True if the last report is from a shutdown, with or without an instance. The node may be off by now.
+    pub(crate) fn has_reported_shutdown(&self) -> bool {
+        self.holder.as_ref().is_some_and(|it| it.status.is_shutting_down)
+    }
 }
 
 impl ClusterState {
     /// True while an ordered move depends on what else uses the service's file systems.
-    pub(super) fn needs_other_users(&self, record: &InstanceRecord, home: &NodeRecord) -> bool {
+    pub(super) fn needs_other_users(&self, record: &InstanceRecord, host: &NodeRecord) -> bool {
         let is_ordered =
             record.has_planned_move() && record.evacuate.as_ref().is_some_and(|it| !it.ends_users);
         let can_look =
-            home.has_current_report() && home.holder.as_ref().is_some_and(|it| it.has(Feature::OtherUsers));
-        let may_serve = home.holding_of(record).is_some()
+            host.has_current_report() && host.holder.as_ref().is_some_and(|it| it.has(Feature::OtherUsers));
+        let may_serve = host.holding_of(record).is_some()
             && !self.is_stopped(record)
-            && !home.has_failed_service(record)
-            && !home.is_shutting_down();
+            && !host.has_failed_service(record)
+            && !host.is_shutting_down();
 
         is_ordered && can_look && may_serve && !record.instance.mounts.is_empty()
     }
@@ -58,14 +63,14 @@ impl ClusterState {
     pub(crate) fn check_no_other_users(
         &self,
         record: &InstanceRecord,
-        home: &NodeRecord,
+        host: &NodeRecord,
     ) -> Result<(), Waiting> {
-        if !self.needs_other_users(record, home) {
+        if !self.needs_other_users(record, host) {
             return Ok(());
         }
 
-        let node = home.node.name.clone();
-        match home.holding_of(record).and_then(|it| it.other_users.as_deref()) {
+        let node = host.node.name.clone();
+        match host.holding_of(record).and_then(|it| it.other_users.as_deref()) {
             None => Err(Waiting::HolderReport { node }),
             Some([]) => Ok(()),
             Some(users) => Err(Waiting::VolumeInUse { node, users: users.to_vec() }),
@@ -73,9 +78,9 @@ impl ClusterState {
     }
 
     /// True if the node's holder would kill the units of a service that has failed.
-    pub(crate) fn can_force_stop(&self, home: &NodeRecord) -> bool {
+    pub(crate) fn can_force_stop(&self, host: &NodeRecord) -> bool {
         self.level.has(LevelRule::ForcedStops)
-            && home.holder.as_ref().is_some_and(|it| it.has(Feature::OtherUsers))
+            && host.holder.as_ref().is_some_and(|it| it.has(Feature::OtherUsers))
     }
 
     /// What the holder of the plan's old node may kill.

@@ -92,8 +92,8 @@ impl ClusterState {
     }
 
     /// Why the instance's node may not yet be given the instance, or its new parts.
-    pub(crate) fn start_blocker(&self, record: &InstanceRecord, home: &NodeRecord) -> Option<String> {
-        let in_use = match home.holding_of(record) {
+    pub(crate) fn start_blocker(&self, record: &InstanceRecord, host: &NodeRecord) -> Option<String> {
+        let in_use = match host.holding_of(record) {
             // A take-over lists its parts from the start, and may get its volumes much later.
             Some(holding)
                 if holding.reached.is_none()
@@ -112,9 +112,9 @@ impl ClusterState {
     pub(super) fn blocker_during_release(
         &self,
         record: &InstanceRecord,
-        home: &NodeRecord,
+        host: &NodeRecord,
     ) -> Option<String> {
-        home.holding_of(record).filter(|it| matches!(it.state, ServiceState::Stopping { .. }))?;
+        host.holding_of(record).filter(|it| matches!(it.state, ServiceState::Stopping { .. }))?;
         self.held_elsewhere(record).map(|it| it.to_string()).or_else(|| self.awaited_inspection(record))
     }
 

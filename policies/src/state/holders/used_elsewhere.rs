@@ -39,16 +39,16 @@ impl ClusterState {
     pub(super) fn instance_waits(
         &self,
         record: &InstanceRecord,
-        home: &NodeRecord,
+        host: &NodeRecord,
         why: &str,
     ) -> InstanceOrder {
-        let used_elsewhere = home.holding_of(record).map(|_| self.used_elsewhere(record));
+        let used_elsewhere = host.holding_of(record).map(|_| self.used_elsewhere(record));
         InstanceOrder::Wait { why: why.to_owned(), used_elsewhere }
     }
 
     /// The same for all that the node has, also for what the records do not know.
-    pub(super) fn order_to_wait(&self, home: &NodeRecord, why: &str) -> HolderOrder {
-        let held = self.residents(&home.node.name).filter(|it| home.holding_of(it).is_some());
+    pub(super) fn order_to_wait(&self, host: &NodeRecord, why: &str) -> HolderOrder {
+        let held = self.residents(&host.node.name).filter(|it| host.holding_of(it).is_some());
         let used_elsewhere = held.map(|it| self.used_elsewhere(it)).reduce(|mut all, more| {
             all.volumes.extend(more.volumes);
             all.addresses.extend(more.addresses);
@@ -64,28 +64,28 @@ impl ClusterState {
     pub(super) fn make_up_for_gate(
         &self,
         record: &InstanceRecord,
-        home: &NodeRecord,
+        host: &NodeRecord,
         assignment: &mut ServiceAssignment,
     ) -> Option<String> {
-        let has_gate = home.holder.as_ref().is_some_and(|it| it.has(Feature::UsedElsewhere));
+        let has_gate = host.holder.as_ref().is_some_and(|it| it.has(Feature::UsedElsewhere));
         if has_gate || assignment.used_elsewhere.is_empty() {
             return None;
         }
 
         assignment.supervision = None;
-        let is_taking = home.holding_of(record).is_none_or(|it| is_taking(home, it, assignment));
+        let is_taking = host.holding_of(record).is_none_or(|it| is_taking(host, it, assignment));
         self.held_elsewhere(record).filter(|_| is_taking).map(|it| it.to_string())
     }
 }
 
 /// True if the holder may be about to acquire, for the first time, a part that is in use elsewhere.
-fn is_taking(home: &NodeRecord, holding: &Holding, assignment: &ServiceAssignment) -> bool {
+fn is_taking(host: &NodeRecord, holding: &Holding, assignment: &ServiceAssignment) -> bool {
     if holding.reached < Some(Milestone::AddressesAdded) {
         return true;
     }
 
     // Release 0.3 lists no parts, and starts the service anew for each addition.
-    if home.may_have_old_holder() {
+    if host.may_have_old_holder() {
         return matches!(holding.state, ServiceState::Starting { .. });
     }
 

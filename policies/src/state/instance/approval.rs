@@ -67,36 +67,36 @@ impl ClusterState {
 
     /// The approval of the instance's failover, if there is one that counts. Below cluster level 5 it has no terms.
     pub fn approval<'a>(&'a self, record: &'a InstanceRecord) -> Option<&'a Order> {
-        let home = self.nodes.get(&record.node)?;
+        let host = self.nodes.get(&record.node)?;
         if !self.level.has(LevelRule::ApprovalTerms) {
-            return home.approved.as_ref();
+            return host.approved.as_ref();
         }
 
         let approval = record.approval.as_ref()?;
-        self.broken_term(record, home).is_none().then_some(&approval.order)
+        self.broken_term(record, host).is_none().then_some(&approval.order)
     }
 
     /// The terms of an approval that is given now; `None` if the instance has no reason to leave its node.
-    pub(crate) fn approval_terms(&self, record: &InstanceRecord, home: &NodeRecord) -> Option<ApprovalTerms> {
-        let occasion = if matches!(home.verdict, Verdict::Failed(_)) {
+    pub(crate) fn approval_terms(&self, record: &InstanceRecord, host: &NodeRecord) -> Option<ApprovalTerms> {
+        let occasion = if matches!(host.verdict, Verdict::Failed(_)) {
             ApprovalOccasion::FailedNode
-        } else if home.has_failed_service(record) {
+        } else if host.has_failed_service(record) {
             ApprovalOccasion::FailedService { fault: fault_token(record) }
-        } else if is_fenced(home) {
+        } else if is_fenced(host) {
             ApprovalOccasion::FencedNode
         } else {
             ApprovalOccasion::Move { order: record.evacuate.as_ref()?.order.id }
         };
-        Some(ApprovalTerms { verdict: home.verdict.clone(), occasion, losses: self.data_losses(record) })
+        Some(ApprovalTerms { verdict: host.verdict.clone(), occasion, losses: self.data_losses(record) })
     }
 
     /// What has changed since the instance's approval was given.
-    pub(crate) fn broken_term(&self, record: &InstanceRecord, home: &NodeRecord) -> Option<String> {
+    pub(crate) fn broken_term(&self, record: &InstanceRecord, host: &NodeRecord) -> Option<String> {
         let terms = &record.approval.as_ref()?.terms;
-        if terms.verdict != home.verdict {
-            return Some(format!("{} is judged {}", home.node.name, home.verdict));
+        if terms.verdict != host.verdict {
+            return Some(format!("{} is judged {}", host.node.name, host.verdict));
         }
-        if let Some(why) = terms.occasion.end(record, home) {
+        if let Some(why) = terms.occasion.end(record, host) {
             return Some(why.to_owned());
         }
 
@@ -112,7 +112,7 @@ impl ClusterState {
 
 impl ApprovalOccasion {
     /// How it has ended, if it has.
-    fn end(self, record: &InstanceRecord, home: &NodeRecord) -> Option<&'static str> {
+    fn end(self, record: &InstanceRecord, host: &NodeRecord) -> Option<&'static str> {
         match self {
             // It lasts as long as the verdict.
             ApprovalOccasion::FailedNode => None,
@@ -120,9 +120,9 @@ impl ApprovalOccasion {
                 Some("its node no longer reports a fault")
             }
             ApprovalOccasion::FailedService { .. } => {
-                (!home.has_failed_service(record)).then_some("its service is no longer reported as failed")
+                (!host.has_failed_service(record)).then_some("its service is no longer reported as failed")
             }
-            ApprovalOccasion::FencedNode => (!is_fenced(home)).then_some("its node is no longer fenced"),
+            ApprovalOccasion::FencedNode => (!is_fenced(host)).then_some("its node is no longer fenced"),
             ApprovalOccasion::Move { order } => {
                 let is_pending = record.evacuate.as_ref().is_some_and(|it| it.order.id == order);
                 (!is_pending).then_some("its move is cancelled")
@@ -135,6 +135,6 @@ fn fault_token(record: &InstanceRecord) -> Option<LogIndex> {
     record.dependencies.episode.as_ref().map(|it| it.token)
 }
 
-fn is_fenced(home: &NodeRecord) -> bool {
-    matches!(home.state, NodeState::Quarantined { .. })
+fn is_fenced(host: &NodeRecord) -> bool {
+    matches!(host.state, NodeState::Quarantined { .. })
 }

@@ -95,13 +95,13 @@ impl ClusterState {
     }
 
     pub(crate) fn in_place_obstacle(&self, record: &InstanceRecord) -> Option<&'static str> {
-        let home = self.nodes.get(&record.node)?;
-        let is_in_service = matches!(home.state, NodeState::Active { .. }) && home.fence_order.is_none();
-        let lacks_image = record.instance.disk.is_some() && home.node.standby.is_none();
+        let host = self.nodes.get(&record.node)?;
+        let is_in_service = matches!(host.state, NodeState::Active { .. }) && host.fence_order.is_none();
+        let lacks_image = record.instance.disk.is_some() && host.node.standby.is_none();
         let obstacles = [
             (!is_in_service, "its node is quarantined, or about to be fenced"),
-            (home.node.fencing.is_empty(), "its node has no fence device"),
-            (home.cloud().is_some(), "a cloud manages its node"),
+            (host.node.fencing.is_empty(), "its node has no fence device"),
+            (host.cloud().is_some(), "a cloud manages its node"),
             (lacks_image, "its node has no `standby` image"),
         ];
         obstacles.into_iter().find_map(|(is_so, why)| is_so.then_some(why))

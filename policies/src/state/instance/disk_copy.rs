@@ -36,12 +36,12 @@ impl ClusterState {
                 "the cluster's records may be out of date; run `hactl verify`".to_owned(),
             );
         }
-        let Some(home) = self.nodes.get(node) else {
+        let Some(host) = self.nodes.get(node) else {
             return DiskResponse::Waits(format!("there is no node {node}"));
         };
-        let Some(record) = self.served_by(home) else {
-            let halts = || DiskResponse::Halts(format!("{node} is {}", home.state));
-            return home.offered_to().map_or_else(halts, DiskResponse::Offers);
+        let Some(record) = self.served_by(host) else {
+            let halts = || DiskResponse::Halts(format!("{node} is {}", host.state));
+            return host.offered_to().map_or_else(halts, DiskResponse::Offers);
         };
         let copy = record.copy.as_deref();
         DiskResponse::Runs(DiskOrders {
@@ -60,15 +60,15 @@ impl ClusterState {
         Some(&self.served_by(self.nodes.get(node)?)?.instance.disk.as_ref()?.volume)
     }
 
-    pub(crate) fn served_by(&self, home: &NodeRecord) -> Option<&InstanceRecord> {
-        self.any_resident(&home.node.name).filter(|_| matches!(home.state, NodeState::Active { .. }))
+    pub(crate) fn served_by(&self, host: &NodeRecord) -> Option<&InstanceRecord> {
+        self.any_resident(&host.node.name).filter(|_| matches!(host.state, NodeState::Active { .. }))
     }
 
     /// The action that creates the copy's volume, if it has none yet.
-    pub(crate) fn make_volume_action(&self, home: &NodeRecord) -> Option<Action> {
-        let record = self.served_by(home).filter(|record| record.lacks_disk_volume())?;
+    pub(crate) fn make_volume_action(&self, host: &NodeRecord) -> Option<Action> {
+        let record = self.served_by(host).filter(|record| record.lacks_disk_volume())?;
         let DiskCopy { volume: Volume { provider, volume }, size, .. } = record.copy.as_deref()?.clone();
-        Some(Action::MakeVolume { node: home.node.name.clone(), provider, volume, size })
+        Some(Action::MakeVolume { node: host.node.name.clone(), provider, volume, size })
     }
 
     /// The older state that the instance would restart from if its node failed at `failed`, and whether the policy accepts the loss.
@@ -153,8 +153,8 @@ impl ClusterState {
     }
 
     fn failed_at(&self, record: &InstanceRecord) -> Option<Wall> {
-        let home = self.nodes.get(&record.node)?;
-        matches!(home.verdict, Verdict::Failed(_)).then_some(home.judged)
+        let host = self.nodes.get(&record.node)?;
+        matches!(host.verdict, Verdict::Failed(_)).then_some(host.judged)
     }
 
     /// What a copy may lack although it is recent enough.
@@ -214,12 +214,12 @@ impl ClusterState {
     }
 
     /// True if the cluster would not act on the node's silence, so that an operator may start another system there.
-    pub(crate) fn is_left_to_operator(&self, home: &NodeRecord, now: Wall) -> bool {
-        let acting = self.policy_of_node(&home.node.name).map(|(_, it)| &it.policy.acting);
+    pub(crate) fn is_left_to_operator(&self, host: &NodeRecord, now: Wall) -> bool {
+        let acting = self.policy_of_node(&host.node.name).map(|(_, it)| &it.policy.acting);
         let is_shadow = acting.is_some_and(|it| it.mode_in(&it.hour(now)) == Mode::Shadow);
-        let is_cancelled = matches!(home.withheld, Some(Waiting::CalledOff { .. }));
+        let is_cancelled = matches!(host.withheld, Some(Waiting::CalledOff { .. }));
 
-        !self.armed.armed || is_shadow || is_cancelled || self.may_be_silent(home)
+        !self.armed.armed || is_shadow || is_cancelled || self.may_be_silent(host)
     }
 
     /// The node's instance, unless the state of its copy must not change now.

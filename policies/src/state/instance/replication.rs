@@ -218,13 +218,13 @@ impl ClusterState {
             return None;
         }
 
-        let home = self.nodes.get(&record.node)?;
-        if !home.has_current_report() || matches!(home.verdict, Verdict::Failed(_)) {
+        let host = self.nodes.get(&record.node)?;
+        if !host.has_current_report() || matches!(host.verdict, Verdict::Failed(_)) {
             return None;
         }
 
         let is_suspended = |volume| {
-            home.replica(&record.instance.name, volume).is_some_and(|it| it.is_primary && it.is_suspended)
+            host.replica(&record.instance.name, volume).is_some_and(|it| it.is_primary && it.is_suspended)
         };
         record.replications.iter().find(|(volume, _)| is_suspended(volume)).map(|(_, it)| it)
     }
@@ -251,7 +251,7 @@ impl ClusterState {
             instance,
             volume,
             replication,
-            home: &record.node,
+            host: &record.node,
             is_split: self.split_peer(record, volume, replication).is_some(),
             own: reading(&record.node),
             peer: replication.peer.as_ref().and_then(|it| reading(&it.node)),

@@ -64,13 +64,13 @@ impl ClusterState {
     /// A running spare whose holder process has reported that it can reach the instance's volumes. Prefers one that is not cordoned.
     pub(crate) fn warm_spare_for(&self, record: &InstanceRecord) -> Option<&NodeRecord> {
         // `apply` calls this too, and older members know no pairs.
-        let home = self.nodes.get(&record.node).filter(|_| self.level.has(LevelRule::Pairs));
+        let host = self.nodes.get(&record.node).filter(|_| self.level.has(LevelRule::Pairs));
         let is_ready = |spare: &&NodeRecord| {
             let holder = spare.holder.as_ref().filter(|holder| !holder.is_silent);
             let prepared = holder.and_then(|holder| holder.status.prepared.get(&record.instance.name));
             spare.verdict == crate::model::Verdict::Healthy
                 && spare.maintenance.is_none()
-                && home.is_none_or(|home| pairs::misfit(home, spare).is_none())
+                && host.is_none_or(|host| pairs::misfit(host, spare).is_none())
                 && prepared.is_some_and(|it| it.lacks.is_empty())
         };
         self.possible_spares()

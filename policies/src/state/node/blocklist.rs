@@ -44,9 +44,15 @@ impl NodeRecord {
         self.operation_intents().rev().filter(is_block).take_while(move |it| it.token > since)
     }
 
-    /// The next action that takes a released node off a blocklist.
+    /// The next action that takes a released node off a blocklist. A node that is released with an instance is not cleaned, and an attach
+    /// unblocks it only where that instance has a volume.
     pub(crate) fn unblock_action(&self) -> Option<Action> {
-        let NodeState::Cleaning { .. } = self.state else { return None };
+        let is_released =
+            matches!(self.state, NodeState::Cleaning { .. }) || (self.is_shared() && self.is_in_service());
+        if !is_released {
+            return None;
+        }
+
         let provider = self.blocklisted.as_ref().filter(|it| !it.may_write)?.providers.first()?;
         Some(Action::Unblock { node: self.node.name.clone(), provider: provider.clone() })
     }

@@ -7,7 +7,7 @@ use crate::model::Plan;
 use crate::state::{ClusterState, InstanceRecord, NodeRecord, NodeState, pairs};
 use crate::util::records::Tag;
 use std::collections::BTreeSet;
-use std::num::NonZeroU16;
+use std::net::IpAddr;
 use vocabulary::*;
 
 impl NodeRecord {
@@ -28,6 +28,11 @@ impl NodeRecord {
     pub fn room(&self) -> usize {
         let has_old_holder = self.holder.as_ref().is_some_and(|it| !it.has(Feature::SeveralInstances));
         if has_old_holder { 1 } else { self.node.instances_max.unwrap_or(1) as usize }
+    }
+
+    /// True if the holder has less room than the inventory gives the node.
+    pub(crate) fn is_holder_too_old_to_share(&self) -> bool {
+        self.is_shared() && self.room() == 1
     }
 
     /// True if a failover may look for a place on the node.
@@ -103,23 +108,25 @@ fn groups(instance: &Instance) -> BTreeSet<&str> {
     instance.mounts.iter().filter_map(|it| Some(it.lv.as_ref()?.group())).collect()
 }
 
-/// The ports that the instance's checks ask at 127.0.0.1. Another service there would answer in its place.
-fn local_ports(instance: &Instance) -> BTreeSet<NonZeroU16> {
-    let port_of = |check: &ServiceCheck| match check.method {
+/// The ports that the instance's checks ask at the node's loopback address. Another service there would answer in its place.
+fn local_ports(instance: &Instance) -> BTreeSet<u16> {
+    let asks_loopback =
+        |check: &ServiceCheck| check.address.map_or(instance.addresses.is_empty(), |it| it.is_loopback());
+    let is_loopback = |host: &str| {
+        host.eq_ignore_ascii_case("localhost") || host.parse().is_ok_and(|it: IpAddr| it.is_loopback())
+    };
+
+    let port_of = |check: &ServiceCheck| match &check.method {
         CheckMethod::Tcp(port)
         | CheckMethod::Expect { port, .. }
         | CheckMethod::Postgresql(port)
         | CheckMethod::Mariadb(port)
         | CheckMethod::Mysql(port)
-        | CheckMethod::Redis(port) => Some(port),
-        CheckMethod::Unit(_) | CheckMethod::Http(_) => None,
+        | CheckMethod::Redis(port) => asks_loopback(check).then(|| port.get()),
+        CheckMethod::Http(url) => is_loopback(url.parts().host()).then(|| url.parts().port()),
+        CheckMethod::Unit(_) => None,
     };
-
-    if instance.addresses.is_empty() {
-        checks(instance).filter_map(port_of).collect()
-    } else {
-        BTreeSet::new()
-    }
+    checks(instance).filter_map(port_of).collect()
 }
 
 impl ClusterState {
@@ -199,6 +206,15 @@ impl ClusterState {
         conflict.or_else(|| (others.len() >= node.room()).then(|| lack_of_room(node)))
     }
 
+    /// Set if the node's holder follows no order, because it was replaced by an older one while the node had several instances.
+    pub(crate) fn outgrown_holder(&self, node: &NodeRecord) -> Option<String> {
+        let count =
+            if node.is_holder_too_old_to_share() { self.residents(&node.node.name).count() } else { 0 };
+        (count > 1).then(|| {
+            format!("its ha-agent is too old for {count} instances, and starts and stops none of them")
+        })
+    }
+
     /// The running plan that keeps the instance from getting one of its own (R7). On a shared node, its neighbours' plans do not.
     pub fn plan_in_the_way(&self, record: &InstanceRecord) -> Option<&Plan> {
         let is_shared = self.nodes.get(&record.node).is_some_and(NodeRecord::is_shared);
@@ -225,7 +241,7 @@ fn lack_of_room(node: &NodeRecord) -> String {
     let (name, room) = (&node.node.name, node.room());
     if !node.is_shared() {
         format!("it has room for one instance; `hactl node share {name}` allows more")
-    } else if room == 1 {
+    } else if node.is_holder_too_old_to_share() {
         "its ha-agent is too old for a second instance; upgrade it".to_owned()
     } else {
         format!("it is full, with room for {room} instances")

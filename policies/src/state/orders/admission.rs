@@ -165,24 +165,24 @@ impl ClusterState {
 
     /// Returns the command's row in the table, and the nodes that the command affects.
     fn row_of<'a>(&'a self, command: &'a Command) -> Option<(&'static AdmissionRow, NodesOfCommand<'a>)> {
-        let home = |name| self.instances.get(name).map(|record| &record.node);
+        let host = |name| self.instances.get(name).map(|record| &record.node);
         let (row, node) = match command {
-            Command::Adopt { instance, node, .. } => return Some((&ADOPT, [home(instance), Some(node)])),
-            Command::Evacuate { instance, .. } => (&EVACUATE, home(instance)),
-            Command::Move { instance, .. } => (&MOVE, home(instance)),
+            Command::Adopt { instance, node, .. } => return Some((&ADOPT, [host(instance), Some(node)])),
+            Command::Evacuate { instance, .. } => (&EVACUATE, host(instance)),
+            Command::Move { instance, .. } => (&MOVE, host(instance)),
             Command::Drain { node, .. } => (&MOVE, Some(node)),
-            Command::Restore { instance, .. } => (&RESTORE, home(instance)),
+            Command::Restore { instance, .. } => (&RESTORE, host(instance)),
             Command::Fence { node, .. } => (&FENCE, Some(node)),
             Command::Release { node, .. } if self.releases_with_instance(node) => (&RELEASE, Some(node)),
-            Command::Approve { instance, .. } => (&APPROVE, home(instance)),
+            Command::Approve { instance, .. } => (&APPROVE, host(instance)),
             Command::Stop { instance, .. } | Command::Start { instance, .. } => {
-                (&STOP_OR_START, home(instance))
+                (&STOP_OR_START, host(instance))
             }
-            Command::Restart { instance, .. } => (&RESTART, home(instance)),
+            Command::Restart { instance, .. } => (&RESTART, host(instance)),
             Command::Pause { node, .. } => (&PAUSE, Some(node)),
             Command::ManualPower { node, .. } => (&POWER, Some(node)),
-            Command::Backup { instance, .. } => (&BACKUP, home(instance)),
-            Command::Delete { what: Object::Instance(name), .. } => (&DELETE_INSTANCE, home(name)),
+            Command::Backup { instance, .. } => (&BACKUP, host(instance)),
+            Command::Delete { what: Object::Instance(name), .. } => (&DELETE_INSTANCE, host(name)),
             Command::Delete { what: Object::Node(node), .. } => (&DELETE_NODE, Some(node)),
             Command::Rename { node, .. } => (&RENAME, Some(node)),
             Command::Drill { node, .. } | Command::DrillWatchdog { node, .. } => (&DRILL, Some(node)),
@@ -232,12 +232,12 @@ impl ClusterState {
     fn refusal(
         &self,
         situation: Situation,
-        home: &NodeRecord,
+        host: &NodeRecord,
         record: Option<&InstanceRecord>,
         order: &Order,
         command: &Command,
     ) -> Option<Rejected> {
-        let node = &home.node.name;
+        let node = &host.node.name;
         let name = record.map(|record| &record.instance.name);
         let in_use = |why| Rejected::InUse { what: name.map_or_else(|| node_key(node), instance_key), why };
         let pending = |given @ Order { by, reason, .. }: &Order, request| {
@@ -265,15 +265,15 @@ impl ClusterState {
                     .then(|| pending(&waiting.order, record.request(waiting)))
             }
             Situation::FenceOrdered => {
-                Some(pending(home.fence_order.as_ref()?, crate::model::Request::Fence(node.clone())))
+                Some(pending(host.fence_order.as_ref()?, crate::model::Request::Fence(node.clone())))
             }
-            Situation::Drill => home.check_no_drill().err(),
-            Situation::PowerCommand => open_operation(home, command),
+            Situation::Drill => host.check_no_drill().err(),
+            Situation::PowerCommand => open_operation(host, command),
             Situation::Backup => {
                 let backup = record.and_then(InstanceRecord::backing_up)?;
                 Some(in_use(format!("backup {} is in progress; wait for it to finish", backup.id)))
             }
-            Situation::Maintenance => home.maintenance().map(|_| Rejected::InUse {
+            Situation::Maintenance => host.maintenance().map(|_| Rejected::InUse {
                 what: node_key(node),
                 why: format!(
                     "it is in maintenance; an operator ends that with `hactl node maintenance off {node}`"

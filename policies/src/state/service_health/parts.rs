@@ -15,15 +15,15 @@ impl ClusterState {
     }
 
     fn part_condition(&self, record: &InstanceRecord, part: &ServicePart) -> (PartCondition, Option<String>) {
-        let Some((home, health)) = self.nodes.get(&record.node).zip(self.service_health(record)) else {
+        let Some((host, health)) = self.nodes.get(&record.node).zip(self.service_health(record)) else {
             return (PartCondition::Unknown, None);
         };
 
-        match (health.condition, home.holding_of(record)) {
+        match (health.condition, host.holding_of(record)) {
             (ServiceCondition::Stopped, _) => (PartCondition::Stopped, None),
             (ServiceCondition::Starting, None) => (PartCondition::Starting, None),
             (ServiceCondition::Unknown, _) | (_, None) => (PartCondition::Unknown, None),
-            (_, Some(_)) if home.may_have_old_holder() => (
+            (_, Some(_)) if host.may_have_old_holder() => (
                 PartCondition::Unknown,
                 Some("not reported until the members and the node are upgraded".to_owned()),
             ),

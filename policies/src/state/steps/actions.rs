@@ -131,13 +131,13 @@ impl ClusterState {
     /// True if a planned move stops the instance through the node's holder process instead of a shutdown. A holder that inspects its node can
     /// confirm the release of an instance that it has not started yet. An older one must have reported this placement.
     pub fn can_release(&self, record: &InstanceRecord) -> bool {
-        let Some(home) = self.nodes.get(&record.node) else { return false };
-        if !record.instance.is_held() || home.holder.is_none() {
+        let Some(host) = self.nodes.get(&record.node) else { return false };
+        if !record.instance.is_held() || host.holder.is_none() {
             return false;
         }
 
-        let inspects = self.level.has(LevelRule::Strays) && !home.may_have_old_holder();
-        inspects || home.holding_of(record).is_some() || self.is_stopped(record)
+        let inspects = self.level.has(LevelRule::Strays) && !host.may_have_old_holder();
+        inspects || host.holding_of(record).is_some() || self.is_stopped(record)
     }
 
     /// The instance that moves or, for a fence-only plan, any instance on the node.

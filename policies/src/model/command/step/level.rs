@@ -70,6 +70,7 @@ impl Step {
 pub(crate) fn status_at_level_4(status: &HolderStatus) -> HolderStatus {
     let mut status = HolderStatus {
         version: None,
+        is_shutting_down: false,
         config_fault: None,
         watchdog: None,
         addresses: vec![],
@@ -108,6 +109,7 @@ pub(crate) fn status_at_level_3(status: &HolderStatus) -> HolderStatus {
         strays: _,
         inspected: _,
         stale: _,
+        is_shutting_down: _,
         config_fault: _,
         watchdog: _,
         signed: _,

@@ -2,7 +2,7 @@
 
 use super::Task::{self, Attach, Boot, Drill, Resume, Return, ShutDown, Stop, TakeOver, WakeUp};
 use super::stopwatch::Effect::{self, Pauses, Restarts};
-use crate::model::{Intent, Plan};
+use crate::model::{Intent, Plan, Verdict};
 use crate::rules::holder_contacts::{ARRIVING_FOR, Contact, is_recent};
 use crate::rules::leader_state::LeaderState;
 use crate::rules::lease_clock::LeaseTime;
@@ -140,8 +140,11 @@ fn is_cut_off(case: &Case) -> bool {
     !reports_locally && !is_dark_spare
 }
 
+/// A node that has never been heard gets no verdict, and its holder never counts as silent. Nothing would end this excuse if it is off.
 fn is_resting(case: &Case) -> bool {
-    case.contact() == Contact::Resting
+    let is_unheard =
+        case.record.verdict == Verdict::Unknown && !case.leader_state.shows_life(case.record, case.now);
+    case.contact() == Contact::Resting && !is_unheard
 }
 
 fn sends_only_hellos(case: &Case) -> bool {

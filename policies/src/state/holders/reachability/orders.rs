@@ -66,8 +66,8 @@ impl ClusterState {
     }
 
     /// The MAC addresses that only a switch can still answer with. They matter until the instance's node has added the addresses.
-    pub(crate) fn former_macs(&self, record: &InstanceRecord, home: &NodeRecord) -> BTreeSet<Mac> {
-        if home.holding_of(record).is_some_and(|it| it.reached >= Some(Milestone::AddressesAdded)) {
+    pub(crate) fn former_macs(&self, record: &InstanceRecord, host: &NodeRecord) -> BTreeSet<Mac> {
+        if host.holding_of(record).is_some_and(|it| it.reached >= Some(Milestone::AddressesAdded)) {
             return BTreeSet::new();
         }
 
@@ -79,7 +79,7 @@ impl ClusterState {
                 |proof: &FenceProof| proof.leaves_nothing_held() && !proof.rests_on_operator();
             !has_parts && node.proof().map_or(!node.has_silent_holder(), is_shown_gone)
         };
-        let macs = record.dependencies.network.macs.iter().filter(|it| it.node != home.node.name);
+        let macs = record.dependencies.network.macs.iter().filter(|it| it.node != host.node.name);
         macs.filter(|it| self.nodes.get(&it.node).is_some_and(has_let_go)).map(|it| it.mac).collect()
     }
 

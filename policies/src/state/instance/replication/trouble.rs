@@ -10,7 +10,7 @@ pub(super) struct Replicas<'a> {
     pub(super) instance: &'a InstanceId,
     pub(super) volume: &'a VolumeId,
     pub(super) replication: &'a Replication,
-    pub(super) home: &'a NodeId,
+    pub(super) host: &'a NodeId,
     pub(super) is_split: bool,
     pub(super) own: Option<&'a ReplicaReading>,
     pub(super) peer: Option<&'a ReplicaReading>,
@@ -29,7 +29,7 @@ impl Replicas<'_> {
 
         let (as_of, why) = match state {
             PeerState::Current if disk == ReplicaDisk::UpToDate => return None,
-            PeerState::Current => (None, format!("it is {disk} until it connects to {}", self.home)),
+            PeerState::Current => (None, format!("it is {disk} until it connects to {}", self.host)),
             PeerState::BehindSince(since) => (Some(*since), self.state_of_link()),
             PeerState::Unknown => (None, self.state_of_link()),
         };
@@ -55,7 +55,7 @@ impl Replicas<'_> {
         let lacks_disk = own.replica().is_some_and(has_failed);
 
         let why = own.trouble().or(lacks_disk.then_some("its disk has failed, or is detached"))?;
-        Some(format!("on {}, {why}", self.home))
+        Some(format!("on {}, {why}", self.host))
     }
 
     /// The state of the peer's disk, if its data could be used at all.
@@ -74,7 +74,7 @@ impl Replicas<'_> {
                 Err(format!("its copy on {node} is resynchronizing, {percent} %"))
             }
             (ReplicaDisk::Inconsistent, _) => {
-                Err(format!("its copy on {node} is incomplete until {} has resynchronized it", self.home))
+                Err(format!("its copy on {node} is incomplete until {} has resynchronized it", self.host))
             }
             (disk @ (ReplicaDisk::Outdated | ReplicaDisk::Consistent | ReplicaDisk::UpToDate), _) => Ok(disk),
         }
@@ -86,7 +86,7 @@ impl Replicas<'_> {
             reading.and_then(ReplicaReading::replica).is_some_and(|it| it.link == ReplicaLink::StandAlone)
         };
         if is_standalone(self.own) {
-            return Some(self.home);
+            return Some(self.host);
         }
 
         let peer = self.replication.peer.as_ref()?;
@@ -95,11 +95,11 @@ impl Replicas<'_> {
 
     /// What the instance's node sees.
     fn state_of_link(&self) -> String {
-        let (home, resource) = (self.home, &self.replication.location.resource);
+        let (host, resource) = (self.host, &self.replication.location.resource);
         let own = match self.own {
-            None => return format!("{home} does not report resource {resource}"),
+            None => return format!("{host} does not report resource {resource}"),
             Some(ReplicaReading::Unavailable(why) | ReplicaReading::Up(Replica { fault: Some(why), .. })) => {
-                return format!("on {home}, {why}");
+                return format!("on {host}, {why}");
             }
             Some(ReplicaReading::Up(replica)) => replica,
         };
@@ -116,10 +116,10 @@ impl Replicas<'_> {
                 format!("resource {resource} is resynchronizing, {percent} %")
             }
             ReplicaLink::Connected { peer: ReplicaDisk::UpToDate, .. } => {
-                format!("no spare has confirmed that it is the peer of {home} in resource {resource}")
+                format!("no spare has confirmed that it is the peer of {host} in resource {resource}")
             }
             ReplicaLink::Connected { peer, .. } => {
-                format!("the peer of {home} in resource {resource} is {peer}")
+                format!("the peer of {host} in resource {resource} is {peer}")
             }
         }
     }

@@ -108,6 +108,9 @@ pub struct HolderStatus {
     /// Why the holder has had no complete inspection for [`INSPECTION_AGE_MAX`]. The rest of the status is then what it last knew.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stale: Option<String>,
+    /// The holder has seen its machine begin to shut down. Unlike [`Holding::is_shutting_down`], this outlasts the last release.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_shutting_down: bool,
     /// The next start of `ha-agent` would fail. The holder runs on with the settings that it has read last.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub config_fault: Option<ConfigFault>,

@@ -34,7 +34,8 @@ pub(super) fn limit_of_product(rule: &str, evidence: Evidence<'_>) -> Option<&'s
 
     let outage_age = now.at - history.outage_began.unwrap_or(now.at);
     let stops_member = |machine: usize, defect| {
-        site.machines[machine].member.is_some() && matches!(defect, Defect::MemberDown | Defect::Hung)
+        let is_away = matches!(defect, Defect::MemberDown | Defect::Hung | Defect::CutOff);
+        site.machines[machine].member.is_some() && is_away
     };
     let has_flapping_member =
         history.of_outage().any(|(machine, defect, it)| stops_member(machine, defect) && it.onsets > 1);
