@@ -101,7 +101,7 @@ pub enum Action<Target> {
         volumes: Vec<VolumeConnection>,
         units: Vec<UnitName>,
     },
-    /// Kills every process that uses one of the file systems. Ends with [`Outcome::Users`].
+    /// Kills every process that uses one of the file systems, but none of another instance. Ends with [`Outcome::Users`].
     EndUsers(Vec<VolumeConnection>),
     /// Ends with [`Outcome::Checked`]. Fails if the check is a unit that has no permit.
     CheckService {

@@ -33,6 +33,10 @@ impl TaskContext {
     fn order(&self) -> Option<&HolderOrder> {
         self.order.as_ref().map(|it| &it.content)
     }
+
+    fn neighbours(&self) -> Vec<Service> {
+        self.node.neighbours_of(&self.instance)
+    }
 }
 
 type Performed = ActionResult<StorageTarget>;
@@ -79,7 +83,7 @@ pub(super) fn perform(
         Action::Activate(wanted) => volumes::activate(context, &wanted.mount),
         Action::CheckFileSystem { mount, connection } => volumes::check(&mount, &connection),
         Action::Mount { mount, connection } => volumes::mount(node, &mount, &connection),
-        Action::Unmount(path) => done(volumes::unmount(node, &path)),
+        Action::Unmount(path) => done(volumes::unmount(context, &path)),
         Action::Disconnect { path, target } => volumes::disconnect(context, &path, &target),
         Action::DescribeVolume { mount, connection } => Ok(Outcome::VolumeDescribed {
             wwid: storage::wwid(&connection.source),
@@ -107,9 +111,13 @@ pub(super) fn perform(
         }
         Action::Abort { units, addresses, volumes } => done(abort(&units, &addresses, &volumes)),
         Action::FindUsers { volumes, units } => {
-            volume_users::outside(&volumes, &units).map(Outcome::Users).map_err(node_fault)
+            volume_users::outside(&volumes, &units, &context.neighbours())
+                .map(Outcome::Users)
+                .map_err(node_fault)
         }
-        Action::EndUsers(volumes) => volume_users::end(&volumes).map(Outcome::Users).map_err(node_fault),
+        Action::EndUsers(volumes) => {
+            volume_users::end(&volumes, &context.neighbours()).map(Outcome::Users).map_err(node_fault)
+        }
         Action::CheckService { check, addresses, pace, .. } => {
             if let Some(unit) = check.unit() {
                 expect_permit(node, unit)?;
@@ -196,6 +204,8 @@ fn find_warnings(node: &NodeContext, service: &Service) -> Performed {
     // These come first, because a report has room for only a few.
     let mut warnings = space::warnings(service, &node.probes.pauses).map_err(node_fault)?;
     warnings.extend(service.file_systems().filter_map(|it| mounts::mounted_at_boot(&it.mount.path)));
+    // A unit file may have changed since the service was admitted.
+    warnings.extend(admission::overlap(service, &node.neighbours_of(&service.instance)).map_err(node_fault)?);
     warnings.extend(admission::warnings(service).map_err(node_fault)?);
     warnings.extend(service.addresses.iter().filter_map(|it| node.announcer.failure(it.address.ip)));
     Ok(Outcome::Warnings(warnings))

@@ -1,8 +1,10 @@
 //! The reasons to refuse a service: `[hold]` does not allow it, or its units and paths cannot be used.
 
 mod mount_options;
+mod neighbours;
 mod warnings;
 
+pub(super) use neighbours::overlap;
 pub(super) use warnings::warnings;
 
 use super::check;
@@ -67,22 +69,6 @@ fn refusal<'a>(
 
     let (names, line) = (missing.join(", "), toml_list(key, present.chain(missing)));
     Some(format!("this node does not allow {names}; under [hold] in its agent.toml, set {line}"))
-}
-
-/// Why the service cannot run beside these. Only the node knows the members of their units, which stop with either instance.
-pub(super) fn overlap(service: &Service, others: &[Service]) -> Result<Option<String>, SystemdError> {
-    for other in others.iter().filter(|it| it.instance != service.instance) {
-        if let Some(overlap) = holder::overlap(service, other) {
-            return Ok(Some(overlap));
-        }
-
-        let (own, others) =
-            (unit_files::units_with_members(service)?, unit_files::units_with_members(other)?);
-        if let Some(unit) = own.intersection(&others).next() {
-            return Ok(Some(holder::describe_overlap(&other.instance, unit)));
-        }
-    }
-    Ok(None)
 }
 
 /// Returns the unusable units and paths.
@@ -181,6 +167,34 @@ pub(super) fn unit_lacks(
             if let LeftOut::NotInstalled { unit, is_required: true } = left_out {
                 lacks.push(format!("{named} needs {unit}, which is not installed; install it"));
             }
+        }
+    }
+
+    lacks.extend(needs_of_other_instances(service)?);
+    Ok(lacks)
+}
+
+/// The units that must start before the service can, but that are guarded and get no permit from it.
+fn needs_of_other_instances(service: &Service) -> Result<Vec<String>, SystemdError> {
+    let groups = neighbours::groups_of(service)?;
+    let mut pending = Vec::from_iter(groups.iter().flat_map(|it| it.watched_units()).cloned());
+    let mut seen = BTreeSet::from_iter(pending.iter().map(|it| it.id.clone()));
+    let may_be_guarded = |name: &&String| name.parse::<UnitName>().is_ok();
+
+    let mut lacks = vec![];
+    while let Some(unit) = pending.pop() {
+        for name in unit.prerequisites().filter(may_be_guarded).filter(|it| seen.insert((*it).clone())) {
+            let needed = systemd::describe(name)?;
+            if !needed.is_guarded() || groups.iter().any(|it| it.contains(&needed.id)) {
+                pending.push(needed);
+                continue;
+            }
+
+            lacks.push(format!(
+                "{} requires {name}, which starts only with an instance that lists it; put both into one instance, or remove \
+                 that dependency",
+                unit.id
+            ));
         }
     }
     Ok(lacks)

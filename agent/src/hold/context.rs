@@ -70,6 +70,11 @@ impl NodeContext {
         self.lock_held().iter().find(|it| it.instance == *instance).cloned()
     }
 
+    /// The footprints of the node's other instances.
+    pub(super) fn neighbours_of(&self, instance: &InstanceId) -> Vec<Service> {
+        self.lock_held().iter().filter(|it| it.instance != *instance).cloned().collect()
+    }
+
     /// Where the volumes of the node's other instances are, as far as that is known.
     pub(super) fn volumes_beside(&self, instance: &InstanceId) -> Vec<StorageTarget> {
         let held = self.lock_held();

@@ -83,6 +83,7 @@ impl HoldReconciler {
         systemd::on_shutdown(move || to_wake.wake());
         let node = Arc::new(NodeContext::new(exchange, client, announcer, run_dir.path().to_owned()));
         *node.lock_held() = holder.records().map(HoldRecord::footprint).collect();
+        systemd::set_instances(&node.lock_held());
 
         Ok(HoldReconciler {
             holder,
@@ -224,6 +225,7 @@ impl HoldReconciler {
         if shared.iter().map(|it| &it.instance).ne(footprints.iter().map(|it| &it.instance)) {
             self.spare.check_again();
         }
+        systemd::set_instances(&footprints);
         *shared = footprints;
     }
 

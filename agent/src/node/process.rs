@@ -3,12 +3,15 @@
 
 use super::file::entries;
 use nix::errno::Errno;
+use nix::mount::{MntFlags, umount2};
+use nix::sched::{CloneFlags, setns, unshare};
 use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
-use std::fs;
+use nix::unistd::{Pid, chroot, fchdir};
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::OpenOptionsExt;
+use std::panic::resume_unwind;
 use std::path::{Path, PathBuf};
+use std::{fs, io, thread};
 
 /// The `loginuid` of a process that descends from no login.
 const NO_LOGIN: &str = "4294967295";
@@ -91,6 +94,29 @@ impl Process {
 
     pub(crate) fn mount_namespace(self) -> Option<PathBuf> {
         fs::read_link(self.file("ns/mnt")).ok()
+    }
+
+    pub(crate) fn mountinfo(self) -> String {
+        self.text("mountinfo")
+    }
+
+    /// Unmounts what the process sees at `point`, unless that is in use. umount(8) is not used, because it may run a helper from the
+    /// process's own files.
+    pub(crate) fn unmount(self, point: &Path) -> io::Result<()> {
+        let (namespace, root) = (fs::File::open(self.file("ns/mnt"))?, fs::File::open(self.file("root"))?);
+        let unmount = || {
+            // Only a thread that shares its root directory with no other may change its mount namespace (setns(2)).
+            unshare(CloneFlags::CLONE_FS)?;
+            setns(&namespace, CloneFlags::CLONE_NEWNS)?;
+            fchdir(&root)?;
+            chroot(".")?;
+            umount2(point, MntFlags::UMOUNT_NOFOLLOW)
+        };
+
+        thread::scope(|scope| {
+            let ended = thread::Builder::new().spawn_scoped(scope, unmount)?.join();
+            Ok(ended.unwrap_or_else(|panic| resume_unwind(panic))?)
+        })
     }
 
     /// The ids of the mounts with its working and root directories, and with the files that it has open or mapped. Only for the paths

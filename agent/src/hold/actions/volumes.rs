@@ -6,7 +6,7 @@ use crate::hold::probes::Probed;
 use crate::hold::storage::{self, StorageError, StorageFault, StorageTarget};
 use crate::hold::system::mounts::{self, MountTable};
 use crate::hold::system::systemd::{self, MountProgress, SystemdError};
-use crate::hold::system::volume_links;
+use crate::hold::system::{volume_links, volume_users};
 use crate::hold::{admission, run_dir};
 use holder::{ActionError, Outcome, VolumeConnection};
 use std::path::Path;
@@ -124,13 +124,16 @@ pub(super) fn mount(
     }
 }
 
-pub(super) fn unmount(node: &NodeContext, path: &MountPath) -> Result<(), String> {
+pub(super) fn unmount(context: &TaskContext, path: &MountPath) -> Result<(), String> {
     if path.is_link() {
         return volume_links::remove(path);
     }
 
-    let unit = mounts::unit_name(path);
+    let (node, unit) = (&context.node, mounts::unit_name(path));
     run_dir::revoke(&node.run_dir, &unit)?;
+
+    // The copies go first, because only our own mount shows which they are.
+    volume_users::unmount_copies(path, &context.neighbours())?;
 
     let stopped =
         node.probes.pauses.while_paused(&Probed::FileSystem(path.clone()), || systemd::stop_mount(&unit));

@@ -2,10 +2,11 @@
 
 use crate::node::file::entries;
 use crate::node::mountinfo::{self, MountLine};
+use crate::node::process::Process;
 use crate::node::{fstab, unit_name};
 use holder::{MountReading, MountSource, VolumeConnection};
 use nix::sys::stat::major;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
@@ -54,6 +55,12 @@ impl MountTable {
         Ok(MountTable::parse(&String::from_utf8_lossy(&bytes), read_at))
     }
 
+    /// Empty if the process has ended.
+    pub(crate) fn of_process(process: Process) -> MountTable {
+        let read_at = Instant::now();
+        MountTable::parse(&process.mountinfo(), read_at)
+    }
+
     fn parse(text: &str, read_at: Instant) -> MountTable {
         let entries = mountinfo::parse(text).filter_map(|line| MountEntry::of(&line)).collect();
         MountTable { entries, read_at }
@@ -84,14 +91,18 @@ impl MountTable {
     pub(crate) fn mounts_of(&self, volumes: &[VolumeConnection]) -> Vec<VolumeMount> {
         let is_of_volume =
             |entry: &&MountEntry| volumes.iter().any(|it| entry.is_of(&it.source.what, it.device));
-        let entries = self.entries.iter().filter(is_of_volume);
-        entries
-            .map(|it| VolumeMount {
-                id: it.id,
-                point: mountinfo::unescaped(&it.path),
-                is_propagated: it.is_propagated,
-            })
-            .collect()
+        self.entries.iter().filter(is_of_volume).map(MountEntry::volume_mount).collect()
+    }
+
+    /// The mounts of the file system with this device number that have no other mount on top of them.
+    pub(crate) fn uppermost_of(&self, device: u64) -> Vec<VolumeMount> {
+        let uppermost = BTreeMap::from_iter(self.entries.iter().map(|it| (&it.path, it)));
+        uppermost.into_values().filter(|it| it.device == device).map(MountEntry::volume_mount).collect()
+    }
+
+    /// The device number of the uppermost file system at `path`.
+    pub(crate) fn device_at(&self, path: &MountPath) -> Option<u64> {
+        self.entries.iter().rfind(|it| it.path == path.as_str()).map(|it| it.device)
     }
 
     /// The kernel's ID of the uppermost mount at `path`, if that is the volume.
@@ -126,6 +137,14 @@ impl MountEntry {
             is_nfs: ["nfs", "nfs4"].contains(&line.file_system),
             is_propagated: line.is_propagated,
         })
+    }
+
+    fn volume_mount(&self) -> VolumeMount {
+        VolumeMount {
+            id: self.id,
+            point: mountinfo::unescaped(&self.path),
+            is_propagated: self.is_propagated,
+        }
     }
 
     fn is_of(&self, what: &str, device: Option<u64>) -> bool {

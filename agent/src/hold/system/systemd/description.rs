@@ -44,7 +44,11 @@ pub(crate) struct Description {
     pub(crate) asserts: Vec<Condition>,
     /// `Requires=` and `BindsTo=`.
     pub(crate) requires: Vec<String>,
-    pub(super) binds_to: Vec<String>,
+    pub(crate) binds_to: Vec<String>,
+    pub(super) requisites: Vec<String>,
+    pub(crate) conflicts: Vec<String>,
+    /// `RequiresMountsFor=`, which `WorkingDirectory=`, `StateDirectory=` and the like add to; see systemd.exec(5).
+    pub(crate) needed_paths: Vec<String>,
     /// The loaded sockets, timers and paths that start this unit.
     pub(crate) triggered_by: Vec<String>,
     /// `Wants=` and `Upholds=`.
@@ -57,6 +61,7 @@ pub(crate) struct Description {
     /// The loaded units that want, require or trigger this one.
     pub(super) started_by: Vec<String>,
     pub(super) after: Vec<String>,
+    pub(super) before: Vec<String>,
     pub(super) names: Vec<String>,
     pub(super) stops_when_unneeded: bool,
     /// A socket with `Accept=yes`.
@@ -202,6 +207,9 @@ impl Description {
             asserts: all.take("Asserts")?,
             requires,
             binds_to,
+            requisites: all.take("Requisite")?,
+            conflicts: all.take("Conflicts")?,
+            needed_paths: all.take("RequiresMountsFor")?,
             triggered_by,
             wants,
             triggers: all.take("Triggers")?,
@@ -209,6 +217,7 @@ impl Description {
             stops_with,
             started_by,
             after: all.take("After")?,
+            before: all.take("Before")?,
             names: all.take("Names")?,
             stops_when_unneeded: all.take("StopWhenUnneeded")?,
             accepts: all.take("Accept")?,
@@ -220,6 +229,17 @@ impl Description {
 
     pub(crate) fn is_guarded(&self) -> bool {
         self.drop_ins.iter().any(|it| it.ends_with(crate::hold::system::unit_files::GUARD))
+    }
+
+    /// The units whose stop makes systemd stop this one.
+    pub(crate) fn stopped_by(&self) -> impl Iterator<Item = &String> {
+        self.requires.iter().chain(&self.requisites).chain(&self.stops_with)
+    }
+
+    /// The units without which this one cannot run. Without `After=`, a required unit may fail to start; see systemd.unit(5).
+    pub(crate) fn prerequisites(&self) -> impl Iterator<Item = &String> {
+        let awaited = self.requires.iter().chain(&self.requisites).filter(|it| self.after.contains(it));
+        awaited.chain(&self.binds_to)
     }
 
     /// The last part of the name, such as `service`.

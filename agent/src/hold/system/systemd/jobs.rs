@@ -2,6 +2,7 @@
 
 use super::description::{self, Description};
 use super::group::{Group, group};
+use super::ordering::NeighbourOrder;
 use super::state::{self, State, States};
 use super::{JobResult, REQUEST_MAX, SystemdError, bus, stop_log};
 use std::sync::Arc;
@@ -15,6 +16,8 @@ const START_MAX: Duration = Duration::from_secs(600);
 const STOP_MAX: Duration = Duration::from_millis(holder::STOP_MAX.0);
 /// Rounds of stop requests in one call. A socket or a timer may start one more unit while it is being stopped.
 const STOP_ROUNDS_MAX: usize = 3;
+/// How long a job may wait for a neighbour's. No signal shows that it does. Lower: more questions to systemd during a long job.
+const ORDER_CHECKED_EVERY: Duration = Duration::from_millis(200);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum MountProgress {
@@ -23,6 +26,7 @@ pub(crate) enum MountProgress {
 }
 
 struct Job {
+    unit: String,
     path: OwnedObjectPath,
     /// The generation in which the job was last known to exist.
     generation: u64,
@@ -179,7 +183,7 @@ impl Job {
     fn enqueue(method: &'static str, unit: &str, limit: Duration) -> Result<Job, SystemdError> {
         let generation = bus::generation();
         let path = bus::call_manager(method, &(unit, "replace"), limit)?.decode(method)?;
-        Ok(Job { path, generation })
+        Ok(Job { unit: unit.to_owned(), path, generation })
     }
 
     /// The stop counts as the holder's own, and so do those of the units that systemd stops with this one.
@@ -194,14 +198,22 @@ impl Job {
 
     fn wait(mut self, deadline: Instant) -> Result<JobOutcome, SystemdError> {
         loop {
-            if let Some(result) = bus::job_result(&self.path, self.generation, deadline) {
+            // The job runs whether or not systemd answers the questions about its order.
+            let order = NeighbourOrder::of(&self.unit).ok().flatten();
+            let until =
+                if order.is_some() { deadline.min(Instant::now() + ORDER_CHECKED_EVERY) } else { deadline };
+
+            if let Some(result) = bus::job_result(&self.path, self.generation, until) {
                 return Ok(JobOutcome::Finished(result));
             }
             if Instant::now() >= deadline {
                 return Ok(JobOutcome::Pending);
             }
+            if let Some(order) = order {
+                order.release_jobs().ok();
+            }
 
-            // systemd has reloaded or re-executed. A job keeps its path through both.
+            // systemd may have reloaded or re-executed. A job keeps its path through both.
             let generation = bus::generation();
             match state::pending_jobs() {
                 Ok(jobs) if jobs.iter().any(|it| it.path == self.path) => self.generation = generation,

@@ -36,12 +36,18 @@ pub(crate) fn stop_and_watch(unit: &UnitName) -> Result<(), SystemdError> {
 
     match jobs::stop(unit) {
         Err(SystemdError::StillRunning { unit: id })
-            if work_before.is_some() && work_of(unit)? == work_before =>
+            if work_before.is_some() && work_of(unit)? == work_before && has_begun_to_stop(unit)? =>
         {
             Err(SystemdError::Stalled { unit: id })
         }
         result => result,
     }
+}
+
+/// A unit whose stop job still waits for another has not been asked to end, so its being idle means nothing.
+fn has_begun_to_stop(unit: &UnitName) -> Result<bool, SystemdError> {
+    let (groups, states) = jobs::read_group(unit)?;
+    Ok(groups.iter().flat_map(|it| states.of_group(it)).any(|it| it.active_state == "deactivating"))
 }
 
 /// `None` if there is nothing to kill, or a process waits for a disk.

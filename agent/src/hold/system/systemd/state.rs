@@ -56,8 +56,19 @@ pub(super) struct UnitJob {
 pub(super) struct States(BTreeMap<String, Vec<State>>);
 
 pub(super) struct PendingJob {
+    id: u32,
     pub(super) path: OwnedObjectPath,
-    unit: String,
+    pub(super) unit: String,
+    /// As in [`UnitJob::kind`].
+    pub(super) kind: String,
+    /// It has not begun.
+    pub(super) is_waiting: bool,
+}
+
+impl PendingJob {
+    fn listed((id, unit, kind, state, path, _): ListedJob) -> PendingJob {
+        PendingJob { id, path, unit, kind, is_waiting: state == "waiting" }
+    }
 }
 
 impl UnitJob {
@@ -209,7 +220,14 @@ impl Idle {
 
 pub(super) fn pending_jobs() -> Result<Vec<PendingJob>, SystemdError> {
     let jobs: Vec<ListedJob> = bus::call_manager("ListJobs", &(), ANSWER_MAX)?.decode("ListJobs")?;
-    Ok(jobs.into_iter().map(|(_, unit, _, _, path, _)| PendingJob { path, unit }).collect())
+    Ok(jobs.into_iter().map(PendingJob::listed).collect())
+}
+
+/// The jobs that must finish before this one can begin.
+pub(super) fn jobs_before(job: &PendingJob) -> Result<Vec<PendingJob>, SystemdError> {
+    let jobs: Vec<ListedJob> =
+        bus::call_manager("GetJobBefore", &job.id, ANSWER_MAX)?.decode("GetJobBefore")?;
+    Ok(jobs.into_iter().map(PendingJob::listed).collect())
 }
 
 /// What systemd's list shows of one unit of any type: no invocation, processes or failure.

@@ -9,7 +9,7 @@ const DEADLOCKED: &str = "[Service]\nExecStart=sh -c 'trap \"\" TERM; sleep infi
 const SAVES_FOR_EVER: &str = "[Service]\nExecStart=sh -c 'trap \"\" TERM; while sleep 0.1; do echo > /run/saved; done'\nTimeoutStopSec=1h\n";
 const SAVED_BY_STOP_COMMAND: &str = "[Service]\nExecStart=sleep infinity\nTimeoutStopSec=1h\n\
     ExecStop=sh -c 'until test -e /run/enough; do date > /srv/db/saved; sleep 0.1; done'\n";
-const PRIVATE_MOUNT: &str = "[Service]\nType=notify\nNotifyAccess=all\n\
+pub(super) const PRIVATE_MOUNT: &str = "[Service]\nType=notify\nNotifyAccess=all\n\
     ExecStart=unshare --mount --propagation private sh -c 'systemd-notify --ready; exec sleep infinity'\n";
 const BOUND_ELSEWHERE: &str = "[Service]\nType=notify\nNotifyAccess=all\nExecStart=unshare --mount --propagation slave \
     sh -c 'mount --bind /srv/db /mnt; systemd-notify --ready; exec sleep infinity'\n";
@@ -73,6 +73,20 @@ fn only_a_release_for_a_failure_kills_a_unit_that_makes_progress() {
 #[test]
 fn a_stop_command_that_writes_is_progress() {
     let Some((rig, service)) = Rig::running(&[("app.service", SAVED_BY_STOP_COMMAND)]) else { return };
+
+    rig.leader.order(release_with(&service, StopForce::OtherUsers));
+    let holding = rig.state("has not stopped yet");
+    assert!(!holding.state.to_string().contains("idle"), "{}", holding.state);
+
+    rig.node.run("touch /run/enough");
+    rig.expect_released();
+}
+
+#[test]
+fn a_unit_whose_stop_waits_for_another_is_not_taken_for_deadlocked() {
+    let Some((rig, service)) = Rig::running(&[("app.service", DAEMON)]) else { return };
+    rig.install(&[("local.service", &format!("[Unit]\nAfter=app.service\n{SAVED_BY_STOP_COMMAND}"))]);
+    rig.node.run("systemctl start local; systemctl stop --no-block local");
 
     rig.leader.order(release_with(&service, StopForce::OtherUsers));
     let holding = rig.state("has not stopped yet");

@@ -1,6 +1,7 @@
 //! Two services on one node share systemd, the permits and the record, and must not notice each other.
 
-use super::rig::{DAEMON, DB_PID, HAS_ADDRESS, IS_MOUNTED, LIMITS, Rig, assignment, db, mount};
+use super::force::PRIVATE_MOUNT;
+use super::rig::{DAEMON, DB_PID, HAS_ADDRESS, IS_MOUNTED, LIMITS, MOUNT_USER, Rig, assignment, db, mount};
 use serde_json::json;
 use vocabulary::{
     Epoch, Handover, HolderOrder, HolderStatus, InstanceOrder, LogIndex, NodeOrder, Service, ServiceState,
@@ -57,6 +58,40 @@ fn runs(status: &HolderStatus, service: &Service) -> bool {
 fn run_all(rig: &Rig, services: &[Service]) {
     rig.leader.order(order(services, None, &[]));
     rig.leader.wait_for(|status| services.iter().all(|it| runs(status, it)));
+}
+
+/// What the node lacks for `wanted` while it holds `held`.
+#[track_caller]
+fn lacks_beside(rig: &Rig, held: &[Service], wanted: &Service) -> Vec<String> {
+    rig.leader.order(order(held, None, &[]));
+    rig.leader.wait_for(|it| it.prepared.is_empty());
+
+    rig.leader.order(order(held, None, std::slice::from_ref(wanted)));
+    rig.leader.wait_for(|it| !it.prepared.is_empty()).prepared[&wanted.instance].lacks.clone()
+}
+
+/// Changes what `order` says for the database.
+fn with_db(mut order: HolderOrder, change: impl FnOnce(&mut InstanceOrder)) -> HolderOrder {
+    if let HolderOrder::Each(each) = &mut order {
+        change(each.instances.get_mut(&db().instance).unwrap());
+    }
+    order
+}
+
+/// Runs the database, and then the shop with this unit file. Returns the other users of the database's volume.
+fn users_with_later_neighbour(rig: &Rig, unit: &str) -> Vec<String> {
+    rig.install(&[("web.service", unit)]);
+    rig.start_holder();
+    run_all(rig, &[db()]);
+    run_all(rig, &[db(), web()]);
+
+    rig.leader.order(with_db(order(&[db(), web()], None, &[]), |it| {
+        if let InstanceOrder::Hold(assignment) = it {
+            assignment.lists_users = true;
+        }
+    }));
+    let users = |status: &HolderStatus| status.holding_of(&db().instance)?.other_users.clone();
+    users(&rig.leader.wait_for(|it| users(it).is_some())).unwrap()
 }
 
 #[test]
@@ -190,4 +225,159 @@ fn a_deleted_instance_is_forgotten_and_its_neighbour_is_kept() {
     let status = rig.leader.wait_for(|it| it.stale.is_none());
     assert_eq!((status.holdings().count(), runs(&status, &web())), (1, true));
     assert_eq!(state(), before);
+}
+
+#[test]
+fn a_neighbours_private_copy_of_a_mount_is_unmounted_and_holds_up_no_move() {
+    let Some(rig) = rig() else { return };
+    assert_eq!(users_with_later_neighbour(&rig, PRIVATE_MOUNT), [""; 0]);
+    let pid = rig.node.run(WEB_PID);
+    let has_mount = |path| rig.node.succeeds(&format!("grep -q ' {path} ' /proc/{pid}/mountinfo"));
+    assert!(has_mount("/srv/db"));
+
+    rig.leader.order(order(&[web()], Some(db()), &[]));
+    rig.leader.wait_for(|it| it.releases().eq([TOKEN]));
+
+    assert_eq!(rig.node.run(WEB_PID), pid);
+    assert!(has_mount("/srv/web") && !has_mount("/srv/db"));
+}
+
+#[test]
+fn a_neighbour_that_uses_a_volume_is_named_and_never_killed() {
+    let in_private_copy = PRIVATE_MOUNT.replace("systemd-notify", "cd /srv/db; systemd-notify");
+    for unit in [MOUNT_USER, &in_private_copy] {
+        let Some(rig) = rig() else { return };
+        let users = users_with_later_neighbour(&rig, unit).join("\n");
+        assert!(
+            users.contains("in web.service uses /srv/db (it is never killed: move instance shop"),
+            "{users}"
+        );
+
+        rig.install(&[("shell.service", MOUNT_USER)]);
+        rig.node.run("systemctl start shell");
+        let pid = rig.node.run(WEB_PID);
+
+        rig.leader.order(with_db(order(&[web()], Some(db()), &[]), |it| {
+            if let InstanceOrder::HandOver(handover) = it {
+                handover.force = StopForce::Units;
+            }
+        }));
+        rig.node.wait_until("! systemctl is-active shell");
+        let statuses = rig.leader.statuses_since(rig.leader.report_count());
+        assert!(statuses.iter().all(|it| runs(it, &web()) && it.releases().next().is_none()));
+        assert_eq!(rig.node.run(WEB_PID), pid);
+
+        rig.leader.order(order(&[], Some(db()), &[]));
+        rig.leader.wait_for(|it| it.releases().eq([TOKEN]));
+    }
+}
+
+#[test]
+fn no_mount_is_prepared_above_a_directory_that_a_neighbour_needs() {
+    let Some(rig) = rig() else { return };
+    rig.node.run("mkdir /srv/db/www");
+    rig.install(&[("web.service", &format!("{DAEMON}WorkingDirectory=/srv/db/www\n"))]);
+    rig.start_holder();
+    let tie = "web.service of shop needs files in /srv/db, where orders mounts a volume";
+
+    // The mount unit is loaded before the shop arrives.
+    assert_eq!(lacks_beside(&rig, &[], &db()), [""; 0]);
+    run_all(&rig, &[web()]);
+    let lacks = lacks_beside(&rig, &[web()], &db());
+    assert_eq!(lacks, [format!("{tie}; move shop away, or change one of the two")]);
+    assert!(!rig.property("web", "Requires").contains("srv-db.mount"));
+
+    run_all(&rig, &[db()]);
+    rig.leader.wait_for(|it| it.holdings().count() == 1);
+    let lacks = lacks_beside(&rig, &[db()], &web());
+    assert_eq!(lacks, [format!("{tie}; move orders away, or change one of the two")]);
+}
+
+#[test]
+fn units_that_would_stop_each_other_are_no_neighbours() {
+    let Some(rig) = rig() else { return };
+    rig.start_holder();
+    run_all(&rig, &[db()]);
+
+    for (line, lack) in [
+        ("Requires=db.service", Some("web.service of shop would stop with db.service of orders")),
+        ("Requisite=db.service", Some("web.service of shop would stop with db.service of orders")),
+        ("Conflicts=db.service", Some("web.service of shop conflicts with db.service of orders")),
+        ("Wants=db.service\nAfter=db.service", None),
+    ] {
+        rig.install(&[("web.service", &format!("[Unit]\n{line}\n{DAEMON}"))]);
+        rig.node.run("systemctl daemon-reload");
+
+        let lacks = lacks_beside(&rig, &[db()], &web());
+        let reasons = Vec::from_iter(lacks.iter().filter_map(|it| it.split(';').next()));
+        assert_eq!(reasons, Vec::from_iter(lack), "{line}");
+    }
+}
+
+#[test]
+fn a_unit_that_cannot_start_without_another_instance_has_no_spare() {
+    let Some(rig) = rig() else { return };
+    rig.install(&[("web.service", &format!("[Unit]\nRequires=db.service\nAfter=db.service\n{DAEMON}"))]);
+    rig.start_holder();
+
+    let lacks = lacks_beside(&rig, &[], &web()).join("\n");
+    assert!(
+        lacks.starts_with("web.service requires db.service, which starts only with an instance"),
+        "{lacks}"
+    );
+
+    let both = Service { units: [db().units, web().units].concat(), ..db() };
+    assert_eq!(lacks_beside(&rig, &[], &both), [""; 0]);
+}
+
+#[test]
+fn a_dependency_on_a_neighbour_that_is_added_later_is_a_warning() {
+    let Some(rig) = rig() else { return };
+    rig.start_holder();
+    run_all(&rig, &[db(), web()]);
+
+    rig.install(&[("web.service", &format!("[Unit]\nRequires=db.service\n{DAEMON}"))]);
+    rig.node.run("systemctl daemon-reload; systemctl restart ha-agent-hold");
+    let status = rig.leader.wait_for(|status| {
+        let mut warnings = status.holding_of(&web().instance).into_iter().flat_map(|it| &it.warnings);
+        warnings.any(|it| it.contains("would stop with db.service"))
+    });
+    assert!(runs(&status, &db()) && runs(&status, &web()));
+}
+
+/// Its stop makes progress until `/run/enough` exists.
+const STOPS_SLOWLY: &str = "[Service]\nExecStart=sleep infinity\nTimeoutStopSec=1h\n\
+    ExecStop=sh -c 'until test -e /run/enough; do date > /srv/web/saved; sleep 0.1; done'\n";
+
+#[test]
+fn a_stop_does_not_wait_for_a_neighbour_that_is_ordered_after_it() {
+    let Some(rig) = rig() else { return };
+    rig.install(&[("web.service", &format!("[Unit]\nAfter=db.service\n{STOPS_SLOWLY}"))]);
+    rig.start_holder();
+    run_all(&rig, &[db(), web()]);
+
+    rig.leader.order(order(&[db()], None, &[]));
+    rig.node.wait_until("systemctl show -p SubState web | grep -x SubState=stop");
+    rig.leader.order(order(&[], Some(db()), &[]));
+    rig.leader.wait_for(|it| it.releases().eq([TOKEN]));
+
+    assert_eq!([rig.property("db", "Result"), rig.property("web", "SubState")], ["success", "stop"]);
+}
+
+#[test]
+fn a_start_waits_for_its_own_helper_but_not_for_a_neighbour() {
+    let Some(rig) = rig() else { return };
+    let setup = "[Service]\nType=oneshot\nExecStart=sh -c 'sleep 1; touch /run/set-up'\n";
+    let unit = "[Unit]\nWants=web-setup.service\nAfter=web-setup.service db.service\n\
+        [Service]\nExecStartPre=cp /run/set-up /run/seen\nExecStart=sleep infinity\nExecStopPost=touch /run/ended\n";
+    rig.install(&[("web-setup.service", setup), ("web.service", unit)]);
+    rig.node.run("touch /run/slow");
+    rig.start_holder();
+
+    rig.leader.order(order(&[db()], None, &[]));
+    rig.node.wait_until("test -e /srv/db/starts");
+    rig.leader.order(order(&[db(), web()], None, &[]));
+
+    assert!(!runs(&rig.leader.wait_for(|it| runs(it, &web())), &db()));
+    rig.node.run("test ! -e /run/ended");
 }
