@@ -11,16 +11,16 @@ from rig.bmc import PASSWORD, USER
 from rig.commands import PLAIN_ENVIRONMENT, Ended, attempt, checked, shell
 from rig.wait import throughout, until
 
-from ..cluster import CHECK_ENTRY, INSTANCE, START_MEMBER
+from ..cluster import START_MEMBER
 from ..network import GATEWAY
-from ..site import UNIT
 from .draw import PRESETS, Role
 from .machine import Machine
-from .parts import ADDRESSES, VOLUMES, Volume
+from .parts import Service, Volume
 from .site import DrawnSite
 
 # Long enough to get past two members that do not answer.
 TIMEOUT = "5s"
+LAST_PHASES = {"done", "replaced", "cancelled", "failed", "aborted"}
 
 
 class DrawnCluster:
@@ -31,7 +31,7 @@ class DrawnCluster:
         self._cold_keys = {it: os.urandom(32).hex() for it in site.nodes if it.plan.role is Role.COLD_SPARE}
 
     def set_up(self) -> None:
-        """Returns once it is armed, the service runs, and member 1 leads."""
+        """Returns once it is armed, all services run, and member 1 leads."""
         for cold_spare in self._cold_keys:
             cold_spare.server.power_off()
             cold_spare.has_power = False
@@ -45,8 +45,7 @@ class DrawnCluster:
         for cold_spare in self._cold_keys:
             self._install_agent(cold_spare)
 
-        self._require("apply -f -", self.instance_document(self._site.nodes[0].name, VOLUMES[:1], ADDRESSES[:1]))
-        until("the service runs", lambda: self._read("instance list")[0]["service"]["condition"] == "running", every=1)
+        self._add_services()
         if self._cold_keys:
             self._drill_cold_spares()
 
@@ -69,28 +68,29 @@ class DrawnCluster:
         by_name = {it["name"]: it for it in json.loads(ended.stdout)}
         return [by_name[it.name] for it in self._site.nodes]
 
-    def instance_document(self, node: str, volumes: list[Volume], addresses: list[str]) -> str:
+    def has_running_plan(self) -> bool | None:
+        """True during a move or a failover. `None` without a quorum."""
+        ended = self.hactl("failover list -o json")
+        if ended.returncode != 0:
+            return None
+        return any(it["phase"] not in LAST_PHASES for it in json.loads(ended.stdout))
+
+    def instance_document(self, service: Service, node: str, volumes: tuple[Volume, ...], addresses: tuple[str, ...]) -> str:
         plan = self._site.plan
         gateway = f', gateway = "{GATEWAY}"' if plan.has_gateway else ""
-        wwids = ", ".join(f'{it.name} = {{ wwid = "naa.{it.wwid}" }}' for it in VOLUMES)
         volume_entries = ", ".join(f'{{ provider = "san", volume = "{it.name}" }}' for it in volumes)
         mount_entries = ", ".join(f'{{ volume = "{it.name}", path = "{it.path}" }}' for it in volumes)
         address_entries = ", ".join(f'{{ address = "{it}/24"{gateway} }}' for it in addresses)
 
-        return f"""[[provider]]
-            name = "san"
-            kind = "shared"
-            volumes = {{ {wwids} }}
-
-            [[instance]]
-            name = "{INSTANCE}"
+        return f"""[[instance]]
+            name = "{service.name}"
             node = "{node}"
             policy = "{plan.policy.name}"
             volumes = [{volume_entries}]
             mounts = [{mount_entries}]
             addresses = [{address_entries}]
-            units = ["{UNIT}"]
-            {CHECK_ENTRY}\n"""
+            units = ["{service.unit}"]
+            check = {{ postgresql = {service.port} }}\n"""
 
     def _require(self, arguments: str, stdin: str = "") -> str:
         return checked(self.hactl(arguments, stdin, timeout="60s")).stdout
@@ -108,6 +108,21 @@ class DrawnCluster:
             machine.server.run(f"ha-supervisord join; {START_MEMBER}", invitation)
             self._require(f"member add {number} --member-addr {host}:7101 --api-addr {host}:7201 --wait=80s")
 
+    def _add_services(self) -> None:
+        plan, nodes = self._site.plan, self._site.nodes
+        if plan.has_neighbours:
+            self._require(f"node share {' '.join(it.name for it in nodes)} --max {len(plan.services)}")
+
+        wwids = ", ".join(f'{it.name} = {{ wwid = "naa.{it.wwid}" }}' for it in self._site.volumes)
+        provider = f'[[provider]]\nname = "san"\nkind = "shared"\nvolumes = {{ {wwids} }}\n'
+        instances = [self.instance_document(it, nodes[place].name, it.volumes[:1], it.addresses[:1]) for it, place in plan.places.items()]
+        self._require("apply -f -", "".join([provider, *instances]))
+
+        def do_all_run() -> bool:
+            return all(it["service"]["condition"] == "running" for it in self._read("instance list"))
+
+        until("all services run", do_all_run, every=1)
+
     def _node_document(self, machine: Machine) -> str:
         bmc = self._site.bmcs[machine.name]
         is_of_pair = self._site.plan.has_pair and machine in self._site.nodes[:2]
@@ -123,9 +138,10 @@ class DrawnCluster:
 
     def _join(self, machine: Machine) -> None:
         [command] = re.findall("ha-agent join .*", self._require(f"node join-code {machine.name}"))
-        paths = " ".join(f"--allow-path {it.path}" for it in VOLUMES)
+        units = " ".join(f"--allow-unit {it.unit}" for it in self._site.plan.services)
+        paths = " ".join(f"--allow-path {it.path}" for it in self._site.volumes)
         # A container has no SMBIOS UUID.
-        machine.server.run(f"{command} --uuid none --allow-unit {UNIT} {paths}")
+        machine.server.run(f"{command} --uuid none {units} {paths}")
 
     def _drill_cold_spares(self) -> None:
         """A cold spare fits only once its holder has reported. The play must not begin while a drill's command could still take effect."""

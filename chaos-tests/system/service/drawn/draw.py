@@ -4,6 +4,8 @@ from dataclasses import dataclass
 from enum import StrEnum, auto
 from typing import Any
 
+from .parts import SERVICES, Service
+
 MEMBERS = 3
 
 
@@ -93,8 +95,10 @@ class MachinePlan:
 
 @dataclass(frozen=True)
 class SitePlan:
-    # The nodes come first, and the very first runs the service.
+    # The nodes come first, and the very first runs the first service.
     machines: list[MachinePlan]
+    # The node on which each service begins. All nodes have room for all services.
+    places: dict[Service, int]
     has_pair: bool
     has_gateway: bool
     has_default_router: bool
@@ -104,11 +108,24 @@ class SitePlan:
     policy: Policy
 
     @staticmethod
-    def parse(site: Any) -> "SitePlan":
+    def parse(site: Any, neighbours: list[int]) -> "SitePlan":
         machines = [MachinePlan(Role(it["role"]), it["member"], it["switch"]) for it in site["machines"]]
+        running = [number for number, it in enumerate(machines) if it.role in (Role.ACTIVE, Role.WARM_SPARE)]
+        if len(neighbours) >= len(SERVICES) or any(it not in running for it in neighbours):
+            raise ValueError(f"`neighbours` is {neighbours}, but may have at most {len(SERVICES) - 1} entries, each one of {running}")
+        places = dict(zip(SERVICES, [0, *neighbours], strict=False))
+
         # Containers have no watchdogs.
         known = {key: value for key, value in site.items() if key != "has_watchdogs"}
-        return SitePlan(**{**known, "machines": machines, "policy": PRESETS[site["policy"]]})
+        return SitePlan(**{**known, "machines": machines, "places": places, "policy": PRESETS[site["policy"]]})
+
+    @property
+    def services(self) -> list[Service]:
+        return list(self.places)
+
+    @property
+    def has_neighbours(self) -> bool:
+        return len(self.places) > 1
 
     @property
     def nodes(self) -> int:
@@ -116,7 +133,7 @@ class SitePlan:
 
     @property
     def candidates(self) -> int:
-        """The first so many nodes may get the service."""
+        """The first so many nodes may get a service."""
         return 2 if self.has_pair else self.nodes
 
     @property
@@ -124,7 +141,7 @@ class SitePlan:
         return self.has_gateway or self.has_default_router
 
     def machines_of(self, target: Any) -> list[int | None]:
-        """`None` stands for the instance."""
+        """`None` stands for the first service."""
         match target:
             case {"machine": int(number)} if 0 <= number < len(self.machines):
                 return [number]
@@ -140,7 +157,8 @@ class SitePlan:
         lines = []
         for number, it in enumerate(self.machines):
             member = f", member {it.member}" if it.member else ""
-            lines.append(f"{name_of(number)}: {it.role}, switch {it.switch}{member}")
+            services = "".join(f", runs {service.name}" for service, place in self.places.items() if place == number)
+            lines.append(f"{name_of(number)}: {it.role}, switch {it.switch}{member}{services}")
 
         times = f"a BMC takes {seconds(self.bmc_ms)}, a boot {seconds(self.boot_ms)}, a port {seconds(self.port_delay_ms)}"
         routers = f"gateway: {self.has_gateway}, default router: {self.has_default_router}"
@@ -150,7 +168,7 @@ class SitePlan:
 @dataclass(frozen=True)
 class Fault:
     kind: Kind
-    # `None` stands for the instance.
+    # `None` stands for the first service.
     machines: list[int | None]
     begins_ms: int
     # `None`: for good. 0: it is over at once.
@@ -218,7 +236,7 @@ class Draw:
 
     @staticmethod
     def parse(draw: Any) -> "Draw":
-        site, kinds = SitePlan.parse(draw["site"]), set(Kind)
+        site, kinds = SitePlan.parse(draw["site"], draw.get("neighbours", [])), set(Kind)
         faults = [Fault.parse(it, site) for it in draw["faults"] if it["kind"] in kinds]
         unknown_kinds = [it["kind"] for it in draw["faults"] if it["kind"] not in kinds]
         return Draw(draw["seed"], site, faults, draw["tests_protection"], unknown_kinds)

@@ -16,7 +16,6 @@ from queue import Empty, SimpleQueue
 from rig.commands import shell
 from rig.container import process_name
 
-from ..faults.service import kill_postgres
 from ..network import HEARTBEATS, Port
 from ..server import Server
 from ..site import UNIT
@@ -46,6 +45,7 @@ ExecStop=sh -c 'if [ -e {FLAGS}/{Kind.FAILING_STOP} ]; then touch {STOP_HAS_FAIL
 
 @dataclass(frozen=True)
 class Program:
+    # With the slice that it has below system.slice, if any.
     unit: str
     process: str
     down: Kind
@@ -60,8 +60,17 @@ class Program:
 AGENT = Program("ha-agent.service", "ha-agent", Kind.AGENT_DOWN, None)
 HOLDER = Program("ha-agent-hold.service", "ha-agent", Kind.HOLDER_DOWN, Kind.HOLDER_PAUSED)
 MEMBER = Program("ha-supervisord.service", "ha-supervisord", Kind.MEMBER_DOWN, Kind.MEMBER_PAUSED)
-# It stands for a part of the service that no check covers. While it is missing, the client does not count as served.
+# It stands for a part of the first service that no check covers. While it is missing, that client does not count as served.
 HELPER = Program(HELPER_UNIT, "sleep", Kind.HELPER_CRASH, None)
+# The first service's. Its neighbours' processes have the same name.
+DATABASE = Program(f"system-postgresql.slice/{UNIT}", "postgres", Kind.SERVICE_CRASH, None)
+
+
+@dataclass(frozen=True)
+class Command:
+    power: Power
+    # What the machine's holder had set up when the BMC got the command.
+    parts: frozenset[str]
 
 
 class Machine:
@@ -136,6 +145,16 @@ class Machine:
     def mount_points(self) -> set[str]:
         return {line.split()[4] for line in (self.read("mountinfo") or "").splitlines()}
 
+    def parts(self) -> frozenset[str]:
+        """The mounts and addresses that its holder has set up, of all services."""
+        mount_points, routes = self.mount_points(), self.read("net/fib_trie") or ""
+        volumes = [it.name for service in self._site.services for it in service.volumes if it.path in mount_points]
+        addresses = [it for service in self._site.services for it in service.addresses if f"-- {it}\n" in routes]
+        return frozenset(volumes + addresses)
+
+    def kill(self, program: Program) -> None:
+        send(self.processes_of(program), signal.SIGKILL)
+
     def processes_of(self, program: Program) -> list[int]:
         try:
             pids = (self.server.cgroup() / "system.slice" / program.unit / "cgroup.procs").read_text().split()
@@ -182,7 +201,7 @@ class Machine:
             (self.server.root / FLAGS[1:] / kind).unlink()
 
     def _set_user_id(self, begun: frozenset[Kind], ended: frozenset[Kind]) -> None:
-        """Puts a digit before the id of PostgreSQL's user, or takes it away."""
+        """Puts a digit before the id of the first service's user, or takes it away."""
         if Kind.ID_DIFFERS in begun and DATA.path not in self.mount_points():
             self.has_other_id = True
             shell(f"sed -i 's/^postgres:x:/&7/' {self.server.root}/etc/passwd")
@@ -256,12 +275,12 @@ class Machine:
         if Kind.SYSTEMD_STALLS in begun | ended:
             send([self.server.running_init()], signal.SIGSTOP if Kind.SYSTEMD_STALLS in present else signal.SIGCONT)
         if Kind.SERVICE_BROKEN in begun:
-            kill_postgres(self.server)
+            self.kill(DATABASE)
 
     def _set_programs(self, present: frozenset[Kind], ended: frozenset[Kind]) -> None:
         for program in self.programs:
             if program.down in present:
-                send(self.processes_of(program), signal.SIGKILL)
+                self.kill(program)
             elif program.paused in present:
                 send(self.processes_of(program), signal.SIGSTOP)
             elif program.paused in ended:
@@ -283,7 +302,7 @@ class Chassis:
     def __init__(self, machine: Machine, off_after_ms: int, timeline: Timeline) -> None:
         self.name, self.dir, self.power = machine.name, machine.server.dir, threading.RLock()
         # The commands that the observer has not seen yet.
-        self.unseen: deque[Power] = deque()
+        self.unseen: deque[Command] = deque()
         self._machine, self._off_after_ms, self._timeline = machine, off_after_ms, timeline
         self._pending: deque[tuple[int, Power]] = deque()
 
@@ -307,7 +326,7 @@ class Chassis:
         return self._pending.popleft()[1]
 
     def _accept(self, command: Power) -> None:
-        self.unseen.append(command)
+        self.unseen.append(Command(command, self._machine.parts()))
         self._pending.append((self._timeline.now(), command))
 
 

@@ -1,6 +1,8 @@
-"""What the operator orders, and does on the machines. Each drawn act has a thread, because a command can take long."""
+"""What the operator orders, and does on the machines. Each drawn act has a thread, because a command can take long.
 
-import signal
+An act on an instance is always on the first service.
+"""
+
 import threading
 from collections.abc import Callable
 from functools import partial
@@ -8,15 +10,14 @@ from functools import partial
 from rig.checks import Failed
 
 from ..cluster import INSTANCE
-from ..faults.service import kill_postgres
 from ..network import CLIENTS
 from ..site import UNIT
 from .cluster import DrawnCluster
 from .draw import Kind
 from .judge.observation import Orders
 from .lan import foreign_machine, switch_cache
-from .machine import HELPER, Machine, send
-from .parts import ADDRESSES, DATA, LOGS, VOLUMES, Volume
+from .machine import DATABASE, HELPER, Machine, Program
+from .parts import DATA, FIRST, LOGS, Service, Volume, part_names
 from .screen import Screen
 from .site import DrawnSite
 from .timeline import Timeline
@@ -34,6 +35,8 @@ class Operator:
         self._site, self._cluster, self._screen, self._timeline = site, cluster, screen, timeline
         # The machines whose power-off an order allows.
         self.ordered_off: set[Machine] = set()
+        # Those from which the first service was evacuated. That allows no power-off under another service.
+        self.evacuated: set[Machine] = set()
         # The machines on which it has stopped the unit.
         self.stopped_units: set[Machine] = set()
         # What stopped one of its threads.
@@ -42,7 +45,8 @@ class Operator:
         # The kinds whose order is in effect, or may be.
         self._in_effect: set[Kind] = set()
         self._has_ordered_move = False
-        self._volumes, self._addresses = VOLUMES[:1], ADDRESSES[:1]
+        self._drained: set[int] = set()
+        self._volumes, self._addresses = FIRST.volumes[:1], FIRST.addresses[:1]
         self._is_volume_blank = False
         self._describing = threading.Lock()
         self._acts: dict[tuple[Kind, Machine | None], tuple[threading.Thread, End]] = {}
@@ -51,8 +55,8 @@ class Operator:
         self._on_instance: dict[Kind, Callable[[End], None]] = {
             Kind.ADDRESS_CLAIMED: self._claim_address,
             Kind.SWITCH_CACHES: self._answer_from_cache,
-            Kind.SERVICE_CRASH: self._crash_service,
-            Kind.HELPER_CRASH: self._crash_helper,
+            Kind.SERVICE_CRASH: partial(self._crash, DATABASE),
+            Kind.HELPER_CRASH: partial(self._crash, HELPER),
             Kind.MOVE: self._move,
             Kind.EVACUATE: self._evacuate,
             Kind.SHUTDOWN: partial(self._switch, Kind.SHUTDOWN, f"instance shutdown {INSTANCE} --yes {INSTANCE}", f"instance start {INSTANCE}"),
@@ -80,15 +84,18 @@ class Operator:
             if kind in (Kind.ADDRESS_CLAIMED, Kind.SWITCH_CACHES):
                 thread.join()
 
-    def orders(self) -> Orders:
-        parts = frozenset([it.name for it in self._volumes] + self._addresses)
+    def orders(self, service: Service) -> Orders:
+        is_first = service == FIRST
+        parts = part_names(self._volumes, self._addresses) if is_first else service.parts
         return Orders(
             is_armed=Kind.DISARM not in self._in_effect,
-            is_shut_down=Kind.SHUTDOWN in self._in_effect,
+            is_target=is_first,
+            is_shut_down=is_first and Kind.SHUTDOWN in self._in_effect,
             has_move=self._has_ordered_move,
+            drained=frozenset(self._drained),
             parts=parts,
             has_blank_volume=self._is_volume_blank and LOGS.name in parts,
-            has_claimed_address=Kind.ADDRESS_CLAIMED in self._in_effect,
+            has_claimed_address=is_first and Kind.ADDRESS_CLAIMED in self._in_effect,
         )
 
     def begin(self, kind: Kind, machine: Machine | None) -> None:
@@ -137,7 +144,7 @@ class Operator:
         self._repeat(lambda: self._order(f"{arguments} {REASON}") == DONE, self._is_over)
 
     def _home(self) -> Machine:
-        return self._site.nodes[self._screen.home()]
+        return self._site.nodes[self._screen.home(FIRST)]
 
     def _switch(self, kind: Kind, on: str, off: str, end: End) -> None:
         def switch_on() -> bool:
@@ -162,6 +169,7 @@ class Operator:
 
     def _drain(self, machine: Machine, end: End) -> None:
         self._has_ordered_move = True
+        self._drained.add(self._site.nodes.index(machine))
         self._order(f"node drain {machine.name} --yes {machine.name} --force {REASON}")
         end.wait()
         self._insist(f"node uncordon {machine.name}")
@@ -171,19 +179,19 @@ class Operator:
             self._timeline.note(f"{machine.name} is no spare, so it is left on")
             return
 
-        if self._order_power_off(machine, f"node power off {machine.name} --yes {machine.name}"):
+        if self._order_power_off(machine, self.ordered_off, f"node power off {machine.name} --yes {machine.name}"):
             end.wait()
             if not self._is_over.is_set():
                 self._order(f"node power on {machine.name} {REASON}")
 
-    def _order_power_off(self, machine: Machine, arguments: str) -> bool:
-        """An order that is refused allows nothing."""
-        was_allowed = machine in self.ordered_off
-        self.ordered_off.add(machine)
+    def _order_power_off(self, machine: Machine, allowed: set[Machine], arguments: str) -> bool:
+        """Adds the machine to `allowed`. An order that is refused allows nothing."""
+        was_allowed = machine in allowed
+        allowed.add(machine)
 
         may_be_accepted = self._order(f"{arguments} {REASON}") in (DONE, OUTCOME_UNKNOWN)
         if not may_be_accepted and not was_allowed:
-            self.ordered_off.discard(machine)
+            allowed.discard(machine)
         return may_be_accepted
 
     def _move(self, _: End) -> None:
@@ -192,12 +200,12 @@ class Operator:
 
     def _evacuate(self, _: End) -> None:
         self._screen.refresh_nodes()
-        self._order_power_off(self._home(), f"instance evacuate {INSTANCE} --yes {INSTANCE}")
+        self._order_power_off(self._home(), self.evacuated, f"instance evacuate {INSTANCE} --yes {INSTANCE}")
 
     def _add_volume(self, end: End) -> None:
         self._is_volume_blank = True
         self._site.set_second_volume(is_blank=True)
-        describing = threading.Thread(target=self._perform, args=[partial(self._describe, VOLUMES, None), self._is_over, None], daemon=True)
+        describing = threading.Thread(target=self._perform, args=[partial(self._describe, FIRST.volumes, None), self._is_over, None], daemon=True)
         describing.start()
 
         end.wait()
@@ -206,30 +214,25 @@ class Operator:
             self._is_volume_blank = False
 
     def _add_address(self, _: End) -> None:
-        self._describe(None, ADDRESSES, self._is_over)
+        self._describe(None, FIRST.addresses, self._is_over)
 
-    def _describe(self, volumes: list[Volume] | None, addresses: list[str] | None, end: End) -> None:
+    def _describe(self, volumes: tuple[Volume, ...] | None, addresses: tuple[str, ...] | None, end: End) -> None:
         """`None` keeps what the instance has."""
 
         def apply() -> bool:
             with self._describing:
                 wanted = volumes or self._volumes, addresses or self._addresses
-                is_accepted = self._order("apply --force -f -", self._cluster.instance_document(self._home().name, *wanted)) == DONE
+                is_accepted = self._order("apply --force -f -", self._cluster.instance_document(FIRST, self._home().name, *wanted)) == DONE
                 if is_accepted:
                     self._volumes, self._addresses = wanted
                 return is_accepted
 
         self._repeat(apply, end)
 
-    def _crash_service(self, _: End) -> None:
+    def _crash(self, program: Program, _: End) -> None:
         home = self._home()
         if home.kernel_runs():
-            kill_postgres(home.server)
-
-    def _crash_helper(self, _: End) -> None:
-        home = self._home()
-        if home.kernel_runs():
-            send(home.processes_of(HELPER), signal.SIGKILL)
+            home.kill(program)
 
     def _claim_address(self, end: End) -> None:
         self._in_effect.add(Kind.ADDRESS_CLAIMED)

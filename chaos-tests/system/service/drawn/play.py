@@ -1,4 +1,4 @@
-"""Plays one draw: in each tick it makes the faults of that moment true, and shows the judge what the machines and the client see."""
+"""Plays one draw: in each tick it makes the faults of that moment true, and shows the judge what the machines and the clients see."""
 
 import time
 from contextlib import ExitStack, closing
@@ -7,13 +7,14 @@ from pathlib import Path
 
 from rig.wait import looks
 
-from ..client import Client
+from .client import Client
 from .cluster import DrawnCluster
 from .draw import Draw, Fault, Kind, name_of
-from .judge import Finding, Judge
+from .judge import Finding, Judges
 from .judge.observation import Observation
 from .observer import Observer
 from .operator import Operator
+from .parts import FIRST, Service
 from .screen import Screen
 from .site import DrawnSite
 from .timeline import Timeline
@@ -29,7 +30,7 @@ AFTER_LIMIT = 12_000
 # No play goes on for longer after its faults. Above each limit of the judge.
 SETTLING_MAX = 400_000
 
-# A fault on one of the machines that it hits, or on the instance.
+# A fault on one of the machines that it hits, or on the first service.
 Hit = tuple[Kind, int | None]
 
 
@@ -54,18 +55,17 @@ def play(draw: Draw, usr: Path, work: Path, logs: Path, outcome: Outcome) -> Non
         cluster.set_up()
         stack.callback(save_status_and_events, cluster, logs)
 
-        client = stack.enter_context(closing(Client(connect_seconds=0.3, answer_seconds=1, pause_seconds=0.1)))
-        client.next_commit()
-        screen = stack.enter_context(closing(Screen(cluster, timeline)))
+        clients = [stack.enter_context(closing(Client(it))) for it in draw.site.services]
+        for client in clients:
+            client.wait_for_commit()
+        screen = stack.enter_context(closing(Screen(cluster, draw.site.services, timeline)))
         for _ in looks(PROTECTION_SECONDS, every=1):
             screen.refresh_status()
             if screen.status.is_protected:
                 break
 
         operator = stack.enter_context(closing(Operator(site, cluster, screen, timeline)))
-        observer = Observer(site, client, screen, operator, timeline)
-        stack.callback(observer.audit.close)
-        Player(draw, site, screen, operator, observer, outcome).run()
+        Player(draw, site, clients, screen, operator, outcome).run()
 
 
 def save_status_and_events(cluster: DrawnCluster, logs: Path) -> None:
@@ -76,10 +76,11 @@ def save_status_and_events(cluster: DrawnCluster, logs: Path) -> None:
 
 
 class Player:
-    def __init__(self, draw: Draw, site: DrawnSite, screen: Screen, operator: Operator, observer: Observer, outcome: Outcome) -> None:
-        self._site, self._screen, self._operator, self._observer = site, screen, operator, observer
+    def __init__(self, draw: Draw, site: DrawnSite, clients: list[Client], screen: Screen, operator: Operator, outcome: Outcome) -> None:
+        self._site, self._clients, self._screen, self._operator = site, clients, screen, operator
         self._outcome, self._timeline = outcome, outcome.timeline
-        self._judge = Judge(draw.site)
+        self._observer = Observer(site, clients, screen, operator, self._timeline)
+        self._judges = Judges(draw.site)
         self._faults, self._tests_protection = list(draw.faults), draw.tests_protection
         self._present: set[Hit] = set()
         self._last_tick = -1
@@ -95,43 +96,44 @@ class Player:
         self._timeline.start()
         self._screen.start()
 
-        observation = self._tick()
+        observations = self._tick()
         while not self._outcome.has_failed():
-            if self._is_settled(observation) and not self._test_protection(observation):
+            if self._is_settled(observations) and not self._test_protection(observations[FIRST]):
                 break
             time.sleep(TICK_SECONDS)
-            observation = self._tick()
+            observations = self._tick()
 
-        if observation.server is not None and not self._outcome.has_failed():
-            self._compare_rows()
+        if not self._outcome.has_failed():
+            self._compare_rows([it for it in self._clients if observations[it.service].server is not None])
 
-    def _tick(self) -> Observation:
-        for error in (self._screen.error, self._operator.error, *(it.error for it in self._site.machines)):
+    def _tick(self) -> dict[Service, Observation]:
+        for error in (self._screen.error, self._operator.error, *(it.error for it in self._site.machines), *(it.error for it in self._clients)):
             if error:
                 raise error
 
         now = self._timeline.now()
         self._follow_draw(now)
-        observation = self._observer.observe(now, now - self._last_tick)
-        self._outcome.step_max = max(self._outcome.step_max, observation.step)
-        self._last_tick = now
+        step, self._last_tick = now - self._last_tick, now
+        self._outcome.step_max = max(self._outcome.step_max, step)
 
-        for finding in self._judge.see(observation):
+        observations = self._observer.observe(now, step)
+        for finding in self._judges.see(observations):
             self._outcome.findings.append(finding)
             self._timeline.note(str(finding))
-        return observation
+        return observations
 
-    def _compare_rows(self) -> None:
+    def _compare_rows(self, clients: list[Client]) -> None:
         """The ticks go on meanwhile, because a fault may still flap."""
-        audit = self._observer.audit
-        audit.ask_again()
+        for client in clients:
+            client.audit_again()
 
         for _ in looks(LAST_AUDIT_SECONDS, every=TICK_SECONDS):
-            is_done = audit.is_up_to_date()
+            clients = [it for it in clients if not it.is_audited()]
             self._tick()
-            if is_done or self._outcome.has_failed():
+            if not clients or self._outcome.has_failed():
                 return
-        self._timeline.note_not_played("the last comparison of the rows", "the database does not answer")
+        for client in clients:
+            self._timeline.note_not_played(f"the last comparison of the rows of {client.service.name}", "the database does not answer")
 
     def _follow_draw(self, now: int) -> None:
         present = {(it.kind, machine) for it in self._faults for machine in it.machines if it.is_present(machine, self._last_tick, now)}
@@ -149,12 +151,13 @@ class Player:
         self._site.set_uplink(is_down=any(kind is Kind.UPLINK_DOWN for kind, _ in present))
         self._present = present
 
-    def _is_settled(self, now: Observation) -> bool:
-        is_moving = now.server is not None and any(it["state_name"] == "reserved" for it in self._screen.nodes)
-        waits_for_move = is_moving and now.at < self._watched_until + AFTER_LIMIT
+    def _is_settled(self, observations: dict[Service, Observation]) -> bool:
+        at = observations[FIRST].at
+        is_moving = self._screen.has_running_plan and all(it.server is not None for it in observations.values())
+        waits_for_move = is_moving and at < self._watched_until + AFTER_LIMIT
 
-        is_quiet = now.at >= self._watched_until and self._judge.is_settled(now) and not waits_for_move
-        return is_quiet or now.at >= self._watched_until + SETTLING_MAX
+        is_quiet = at >= self._watched_until and self._judges.are_settled(observations) and not waits_for_move
+        return is_quiet or at >= self._watched_until + SETTLING_MAX
 
     def _test_protection(self, now: Observation) -> bool:
         """Takes `PROTECTED` at its word, once. True if it has."""
@@ -163,8 +166,8 @@ class Player:
             return False
 
         self._faults.append(Fault(Kind.HANG, [now.home], begins_ms=now.at + 1, lasts_ms=None))
-        # The client takes a moment to notice.
+        # The clients take a moment to notice.
         self._watched_until = now.at + AFTER_END
-        self._judge.take_promise()
+        self._judges.take_promise()
         self._outcome.has_tested_protection = True
         return True

@@ -1,4 +1,4 @@
-"""What an operator sees of the cluster: `hactl status --check` and `hactl node list`, each asked again and again."""
+"""What an operator sees of the cluster: `hactl status --check`, `node list` and `failover list`, each asked again and again."""
 
 import re
 import threading
@@ -9,6 +9,7 @@ from rig.wait import until
 
 from .cluster import DrawnCluster
 from .judge.observation import Status
+from .parts import Service
 from .timeline import Timeline
 
 PAUSE_SECONDS = 1
@@ -17,16 +18,19 @@ CRITICAL, UNKNOWN = 2, 3
 
 
 class Screen:
-    def __init__(self, cluster: DrawnCluster, timeline: Timeline) -> None:
-        self._cluster, self._timeline = cluster, timeline
+    def __init__(self, cluster: DrawnCluster, services: list[Service], timeline: Timeline) -> None:
+        self._cluster, self._services, self._timeline = cluster, services, timeline
         # The last list that a quorum has given.
         self.nodes: list[Any] = until("the nodes are listed", cluster.node_list)
         self.status = self._ask_status()
+        # A move or a failover is under way. A node's state does not show that if the node runs another service.
+        self.has_running_plan = False
         # What stopped one of its threads.
         self.error: Exception | None = None
 
         self._stop = threading.Event()
-        self._threads = [threading.Thread(target=self._repeat, args=[it], daemon=True) for it in (self.refresh_nodes, self.refresh_status)]
+        refreshes = self.refresh_nodes, self.refresh_status, self._refresh_plans
+        self._threads = [threading.Thread(target=self._repeat, args=[it], daemon=True) for it in refreshes]
 
     def start(self) -> None:
         self.refresh_status()
@@ -39,17 +43,22 @@ class Screen:
             if thread.is_alive():
                 thread.join()
 
-    def home(self) -> int:
+    def home(self, service: Service) -> int:
         """The node that the cluster names as the service's."""
-        return next(number for number, it in enumerate(self.nodes) if it["instance"])
+        return next(number for number, it in enumerate(self.nodes) if service.name in it["instances"])
 
     def refresh_nodes(self) -> None:
         nodes = self._cluster.node_list()
-        if nodes and any(it["instance"] for it in nodes):
+        if nodes and all(any(service.name in it["instances"] for it in nodes) for service in self._services):
             self.nodes = nodes
 
     def refresh_status(self) -> None:
         self.status = self._ask_status()
+
+    def _refresh_plans(self) -> None:
+        has_running_plan = self._cluster.has_running_plan()
+        if has_running_plan is not None:
+            self.has_running_plan = has_running_plan
 
     def _ask_status(self) -> Status:
         asked_at = self._timeline.now()

@@ -1,6 +1,6 @@
 """The machines, switches, BMCs and volumes of a drawn site.
 
-The two switches are one bridge, which drops the frames between them while their uplink is down. The client, the gateway, the operator and
+The two switches are one bridge, which drops the frames between them while their uplink is down. The clients, the gateway, the operator and
 the BMCs are on the bridges themselves, and so reach both switches.
 """
 
@@ -17,9 +17,10 @@ from ..network import CLIENTS, HEARTBEATS
 from ..server import Server
 from ..site import Site
 from ..storage_path import StoragePath
+from . import neighbours
 from .draw import SitePlan, name_of
 from .machine import Machine
-from .parts import LOGS, VOLUMES
+from .parts import LOGS
 from .timeline import Timeline
 
 # The place and the value of ext4's magic number (the kernel's "ext4 Data Structures and Algorithms", Super Block).
@@ -30,6 +31,7 @@ class DrawnSite(Site):
     def __init__(self, plan: SitePlan, usr: Path, work: Path, logs: Path, timeline: Timeline) -> None:
         self.plan, self._timeline = plan, timeline
         self.machines: list[Machine] = []
+        self.volumes = [volume for service in plan.services for volume in service.volumes]
         self.is_uplink_down = False
         super().__init__(len(plan.machines), usr, work, logs, storage_can_fail=True)
 
@@ -60,9 +62,9 @@ class DrawnSite(Site):
 
     def _build(self, count: int, storage_can_fail: bool) -> None:
         self.callback(shutil.rmtree, self.dir)
-        for volume, size in zip(VOLUMES, ("512M", "32M"), strict=True):
+        for volume in self.volumes:
             image = self.dir / volume.name
-            shell(f"truncate -s {size} {image}; mkfs.ext4 -q -b 4096 -E lazy_itable_init=0,lazy_journal_init=0 {image}")
+            shell(f"truncate -s {volume.mebibytes}M {image}; mkfs.ext4 -q -b 4096 -E lazy_itable_init=0,lazy_journal_init=0 {image}")
 
         for network in (HEARTBEATS, CLIENTS):
             network.create()
@@ -77,19 +79,27 @@ class DrawnSite(Site):
         for machine in self.machines:
             machine.server.wait_for_boot()
 
+    def _prepare_service(self) -> None:
+        super()._prepare_service()
+        for service in self.plan.services[1:]:
+            neighbours.install(service, [it.server for it in self.nodes])
+
     def _add_machine(self, number: int) -> None:
         name = name_of(number)
         shell(f"nft 'add chain ip bmcs {name} {{ type filter hook input priority 0; }}'")
 
-        paths = [self.enter_context(closing(StoragePath(self.dir / it.name, self.dir / f"{name}-{it.name}"))) for it in VOLUMES]
-        data, logs = (self.enter_context(closing(Disk(path))) for path in paths)
+        # Each path costs a process, so a machine that is no node gets only the volume that every `Server` has.
+        volumes = self.volumes if number < self.plan.nodes else self.volumes[:1]
+        paths = [self.enter_context(closing(StoragePath(self.dir / it.name, self.dir / f"{name}-{it.name}"))) for it in volumes]
+        data, *more_disks = (self.enter_context(closing(Disk(path))) for path in paths)
 
         server = self.servers[name] = Server(self.dir, name, number + 1, data, self.usr)
         self.callback(self._save_logs, server)
         self.enter_context(closing(server))
-        server.more_disks.append(logs)
         server.has_default_router = self.plan.has_default_router
-        server.write("/etc/tmpfiles.d/second-volume.conf", f"L {LOGS.device} - - - - {logs.path}\n")
+        for volume, disk in zip(volumes[1:], more_disks, strict=True):
+            server.more_disks.append(disk)
+            server.write(f"/etc/tmpfiles.d/volume-{volume.name}.conf", f"L {volume.device} - - - - {disk.path}\n")
 
         self.machines.append(self.enter_context(closing(Machine(self.plan, number, server, paths, self._timeline))))
         server.power_on()

@@ -54,7 +54,8 @@ def read_draws(file: Path) -> list[tuple[Any, Draw]]:
 
 def summary(draw: Draw) -> str:
     kinds = [*(it.kind for it in draw.faults), *draw.unknown_kinds]
-    return f"{draw.site.nodes} nodes, {', '.join(kinds) or 'no fault'}"
+    services = f"{len(draw.site.services)} services, " if draw.site.has_neighbours else ""
+    return f"{draw.site.nodes} nodes, {services}{', '.join(kinds) or 'no fault'}"
 
 
 def play_and_report(draw: Draw, usr: Path, work: Path, folder: Path) -> str:

@@ -1,4 +1,4 @@
-"""What somebody in the machine room could see at one moment."""
+"""What somebody in the machine room could see at one moment. Each service has its own observation, without the parts and defects of the others."""
 
 from collections.abc import Iterable
 from dataclasses import dataclass, field
@@ -72,6 +72,8 @@ class MachineState:
     is_asked_to_stop: bool = False
     # What its BMC has been told since the last observation.
     commands: list[Power] = field(default_factory=list)
+    # One of those is a power-off, and came while it had a part of the service.
+    is_cut_while_holding: bool = False
     standing: Standing = Standing()
 
     def has(self, defect: Defect) -> bool:
@@ -99,12 +101,16 @@ class MachineState:
 
 @dataclass(frozen=True)
 class Orders:
-    """What operators have ordered for the whole."""
+    """What operators have ordered for the cluster and the service."""
 
     is_armed: bool
+    # Faults of a service, and orders for one, are aimed at this one, whether or not any is drawn.
+    is_target: bool
     is_shut_down: bool
     # A move or a drain has been ordered.
     has_move: bool
+    # The machines whose drain has been ordered.
+    drained: frozenset[int]
     # The volumes and addresses that the instance is described with.
     parts: frozenset[str]
     # One of those volumes has no file system.
@@ -125,6 +131,15 @@ class Status:
 
 
 @dataclass(frozen=True)
+class Interruption:
+    """The client's first error after a commit."""
+
+    # The machine that answered that commit.
+    server: int
+    error: str
+
+
+@dataclass(frozen=True)
 class Observation:
     # Since the site was ready.
     at: int
@@ -138,6 +153,8 @@ class Observation:
     home: int
     # The machine that serves the client.
     server: int | None
+    # Those since the last observation.
+    interruptions: list[Interruption]
     # The acknowledged writes that the service has been found not to have.
     lost_writes: int
     orders: Orders

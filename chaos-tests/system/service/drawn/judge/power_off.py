@@ -43,6 +43,9 @@ class PowerOffRule:
                 return f"{name_of(watch.number)} is powered off {watch.objection(evidence.now, machine)}"
         return None
 
+    def machines_with_grounds(self) -> set[int]:
+        return {it.number for it in self._watches if it.allowed_for > 0}
+
 
 class NodeWatch:
     def __init__(self, number: int) -> None:

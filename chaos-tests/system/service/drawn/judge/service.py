@@ -17,6 +17,8 @@ FAILED_MAX = 2
 RECOVERY_TIME = 120_000
 # What it takes at most until a node with a dead port is told to ask a witness.
 WITNESS_TIME = 5_000
+# What the clean moves of a node's other services take.
+NEIGHBOURS_TIME = 5_000
 # A holder starts a unit that an operator has stopped after this.
 STOPPED_UNIT_TIME = 60_000
 WITNESSING_NODES = 2
@@ -66,6 +68,10 @@ class ServiceRule:
         outage_began = began if history.outage_began is None else history.outage_began
         if machines_with(outage_began, {Defect.BOOTING}) > 0:
             limit += site.boot_ms
+
+        # A machine that is not down loses its power only after the other services have left.
+        if site.has_neighbours and not now.machines[now.home].is_silent():
+            limit += NEIGHBOURS_TIME
 
         lately = max(outage_began - RETURN_TIME, 0)
         lacked_quorum = history.quorum_age(now.at) < now.at - lately
