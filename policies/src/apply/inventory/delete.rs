@@ -111,6 +111,8 @@ impl ClusterState {
             NodeState::Active { .. } if has_neighbours => {
                 format!("{node} stops {name}, and keeps its other instances")
             }
+            // It is the spare of other nodes' instances, which a cordon would leave unprotected.
+            NodeState::Active { .. } if old.is_held() && record.is_shared() => format!("{node} stops {name}"),
             NodeState::Active { .. } if old.is_held() => {
                 record.cordoned = true;
                 record.state = NodeState::Cleaning { plan: None, order, proof: None };
