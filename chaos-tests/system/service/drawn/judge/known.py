@@ -31,7 +31,7 @@ def limit_of_product(rule: str, evidence: Evidence) -> str | None:
 
     outage_age = 0 if history.outage_began is None else now.at - history.outage_began
     of_members = [(defect, it) for machine, defect, it in history.of_outage() if evidence.site.machines[machine].member]
-    has_flapping_member = any(defect in (Defect.MEMBER_DOWN, Defect.HUNG) and it.onsets > 1 for defect, it in of_members)
+    has_flapping_member = any(defect in (Defect.MEMBER_DOWN, Defect.HUNG, Defect.CUT_OFF) and it.onsets > 1 for defect, it in of_members)
     has_flapping_quorum = has_flapping_member and history.quorum_age(now.at) < outage_age
     has_flapping_network = any(it.onsets > 1 for it in on_home(Defect.CUT_OFF))
     had_new_quorum = history.quorum_age(now.at) < outage_age + HOLDER_MISSED_AFTER

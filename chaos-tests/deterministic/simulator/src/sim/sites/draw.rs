@@ -20,7 +20,7 @@ pub struct Draw {
     pub faults: Vec<SiteFault>,
     /// If the status says `PROTECTED` after the faults, the active node then hangs for good.
     pub tests_protection: bool,
-    /// The first node of each further service. All nodes then have room for all services. Real programs play the site without them.
+    /// The first node of each further service. All nodes then have room for all services.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub neighbours: Vec<usize>,
 }
