@@ -177,7 +177,7 @@ test-operator: programs ## Every kind of order at every moment, given to the pur
 	@target/debug/operator run --seeds 1..$(OPERATOR_SEEDS)
 	@target/debug/operator run --seeds 1..$(SHARED_SEEDS) --sites shared
 
-test-planted: programs ## Plant known bugs in a copy of the product: the simulator or the operator must find each
+test-planted: programs ## Plant known bugs in a copy of the product: the simulator, the operator or a test must find each
 	@$(SIMULATOR) planted
 
 test-demo: programs ## One failover of each kind on the emulated rack

@@ -74,7 +74,7 @@ SUITES = [
     Suite("test-neighbours", Selection.ALL, needs_root=True),
     # The rest needs builds of its own.
     Suite("demo ONCE=1", Selection.ALL),
-    Suite("test-planted", Selection.ALL),
+    Suite("test-planted", Selection.ALL, needs_root=True),
     Suite("test-field", Selection.ALL, needs_root=True),
     Suite("test-lab", Selection.ALL, needs_root=True),
     Suite("test-lab-inside", Selection.ALL, needs_root=True),

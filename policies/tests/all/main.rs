@@ -7,4 +7,5 @@ mod large;
 mod outages;
 mod properties;
 mod scenarios;
+mod shared_nodes;
 mod world;

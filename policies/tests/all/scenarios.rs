@@ -127,6 +127,7 @@
 //! * `all members restart`: they start again with the same state and an empty memory.
 //! * `cluster is backed up`, `cluster is restored`: the members later start again with the state of that
 //!   moment, unverified.
+//! * `cluster is rolled back`: the same, but nobody tells them.
 //! * `wall clocks advance TIME`: hours pass at once for the log's time stamps, but not for the members'
 //!   monotonic clocks.
 //! * `ACTION => done`, `takes TIME`, `hangs`, `stays on`, `fails TEXT`, `unprovable TEXT`, `refused KIND

@@ -1,4 +1,4 @@
-//! Planted bugs: the product is broken on purpose, one bug at a time, and the simulator or the seeded operator has to notice.
+//! Planted bugs: the product is broken on purpose, one bug at a time, and the simulator, the seeded operator or a test has to notice.
 //!
 //! Why it exists: a checker that never fires proves nothing. Each file in `chaos-tests/deterministic/planted/` is one bug and the number
 //! of seeds within which it must be found.
@@ -13,9 +13,12 @@
 //! * Timing a drain from the intent instead of its outcome. Commands are sent right after their intents, so
 //!   both waits end together.
 
+mod named_tests;
+
 use crate::cargo::cargo;
 use crate::sim::campaign::{RunResult, RunSpec, SeedRunner, play_each};
 use crate::sim::script::Mode;
+pub use named_tests::TestProgram;
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
@@ -87,9 +90,10 @@ pub struct Bug {
     pub what: String,
     /// The safety rule (docs/development/architecture.md) or the seed that it comes from.
     pub source: String,
-    /// The checkers that may be the first to find it.
+    /// The checkers that may be the first to find it, or the full names of the tests.
     pub finds: BTreeSet<String>,
-    /// Within how many seeds it is found.
+    /// Within how many seeds it is found. A test has none, and runs once.
+    #[serde(default = "once")]
     pub seeds_max: u64,
     /// The one of those that found it last. It is played first, which only saves time.
     pub seed: Option<u64>,
@@ -98,7 +102,11 @@ pub struct Bug {
     edit: Vec<Edit>,
 }
 
-/// What must find a bug: the simulator in a [`Mode`], or the seeded operator.
+fn once() -> u64 {
+    1
+}
+
+/// What must find a bug: the simulator in a [`Mode`], the seeded operator, or a test of what neither has.
 #[derive(Clone, Copy, Debug, Default, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum Detector {
@@ -116,6 +124,12 @@ enum Detector {
     Operator,
     /// The operator with `--sites shared`.
     Shared,
+    /// A test of `policies` that plays a script, and looks at the machines.
+    Scripts,
+    /// A test of the agent.
+    Agent,
+    /// A test of the agent in the machine of `make test-volumes`.
+    Volumes,
 }
 
 impl Detector {
@@ -131,7 +145,11 @@ impl Detector {
             Detector::Orders => Mode::Orders,
             Detector::Large => Mode::Large,
             Detector::Sites => Mode::Sites,
-            Detector::Operator | Detector::Shared => return None,
+            Detector::Operator
+            | Detector::Shared
+            | Detector::Scripts
+            | Detector::Agent
+            | Detector::Volumes => return None,
         })
     }
 }
@@ -140,6 +158,7 @@ impl Detector {
 pub enum Program {
     Simulator,
     Operator,
+    Tests(TestProgram),
 }
 
 impl Program {
@@ -147,18 +166,41 @@ impl Program {
         match self {
             Program::Simulator => "simulator",
             Program::Operator => "operator",
+            Program::Tests(tests) => tests.name(),
+        }
+    }
+
+    /// What makes cargo build it.
+    fn arguments(self) -> [&'static str; 2] {
+        match self {
+            Program::Simulator | Program::Operator => ["--bin", self.name()],
+            Program::Tests(_) => ["--test", self.name()],
         }
     }
 }
 
 impl Bug {
-    /// `None` if the seeded operator must find it.
+    /// `None` if the seeded operator or a test must find it.
     pub(crate) fn simulator_mode(&self) -> Option<Mode> {
         self.mode.of_simulator()
     }
 
     pub fn program(&self) -> Program {
-        self.simulator_mode().map_or(Program::Operator, |_| Program::Simulator)
+        match self.mode {
+            Detector::Operator | Detector::Shared => Program::Operator,
+            Detector::Scripts => Program::Tests(TestProgram::Policies),
+            Detector::Agent | Detector::Volumes => Program::Tests(TestProgram::Agent),
+            Detector::Safety
+            | Detector::Liveness
+            | Detector::Copies
+            | Detector::Inside
+            | Detector::Disks
+            | Detector::Services
+            | Detector::Proofs
+            | Detector::Orders
+            | Detector::Large
+            | Detector::Sites => Program::Simulator,
+        }
     }
 }
 
@@ -257,6 +299,7 @@ pub fn build(workspace: &Path, bugs: &[Bug], wanted: &[Bug]) -> Result<PathBuf, 
         edited.insert(root, text + MODULE_LINE);
         edited.insert(format!("{name}/src/planted.rs"), MODULE.to_owned());
     }
+    edited.extend(named_tests::manifests(workspace)?);
     copy(workspace, &tree, &edited)?;
     compile(workspace, &tree, &wanted.iter().map(Bug::program).collect())
 }
@@ -365,13 +408,16 @@ fn compile(workspace: &Path, tree: &Path, programs: &BTreeSet<Program>) -> Resul
     ]);
     // The bugs are not linted.
     cargo.env("RUSTC_WORKSPACE_WRAPPER", "");
-    cargo.args(programs.iter().flat_map(|program| ["--bin", program.name()]));
+    cargo.args(programs.iter().flat_map(|program| program.arguments()));
+    cargo.args(["--message-format", "json-render-diagnostics"]);
     cargo.arg("--target-dir").arg(&target).arg("--profile").arg(profile);
     let output = cargo.output().map_err(doing("start cargo"))?;
-    match output.status.success() {
-        true => Ok(target.join(folder)),
-        false => Err(PlantError::Build(String::from_utf8_lossy(&output.stderr).into_owned())),
+    if !output.status.success() {
+        return Err(PlantError::Build(String::from_utf8_lossy(&output.stderr).into_owned()));
     }
+
+    named_tests::link(&output.stdout, &target.join(folder))?;
+    Ok(target.join(folder))
 }
 
 /// What we need of `cargo metadata`.
@@ -502,6 +548,10 @@ pub fn hunt(programs: &Path, bug: &Bug, jobs: usize) -> BugOutcome {
 /// One seed of the program that is to find the bug. `switched_on`: the bug's name, or nothing.
 fn play(programs: &Path, bug: &Bug, switched_on: &str, seed: u64) -> Option<BugFinding> {
     let program = programs.join(bug.program().name());
+    if let Program::Tests(_) = bug.program() {
+        return named_tests::run(&program, bug, switched_on, seed);
+    }
+
     let Some(mode) = bug.simulator_mode() else {
         let mut operator = Command::new(program);
         let sites = if matches!(bug.mode, Detector::Shared) { "shared" } else { "spares" };

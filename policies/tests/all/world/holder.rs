@@ -207,6 +207,11 @@ impl Holder {
         &mut self.link.node.machine
     }
 
+    /// Its machine, unless that has booted again.
+    pub(super) fn machine_in(&self, boot: u64) -> Option<&emulated_node::Machine> {
+        (self.link.node.boot() == BootId(boot)).then_some(&self.link.node.machine)
+    }
+
     pub(super) fn with_watchdog(mut self) -> Holder {
         self.link.node.watchdog = Some(EmulatedWatchdog::new(self.link.node.boot()));
         self

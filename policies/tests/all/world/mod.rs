@@ -2,6 +2,7 @@
 //! Why it exists: to play a scenario in milliseconds, always in the same way.
 //! What it never does: decide anything, or look into an engine; it knows only inputs, outputs and public reasons.
 
+mod history;
 mod holder;
 mod lan;
 mod machine;
@@ -10,6 +11,7 @@ mod script;
 mod watchdog;
 
 use engine_world::{Cluster, Entry, OUTLETS_READ, Submission};
+pub(crate) use history::History;
 use machine::Machine;
 use policies::detect::watch::{Watch, WatchChange, WatchSlot};
 use policies::*;
@@ -44,6 +46,17 @@ pub(crate) fn play(script: &str) -> Result<Played, String> {
     let end = script::load(&mut world, script)?;
     world.run(end)?;
     Ok(Played { lines: world.out, events: world.events })
+}
+
+/// Plays the script, and looks at its machines at every tick.
+pub(crate) fn observe(script: &str) -> Result<History, String> {
+    let mut world = World { history: Some(History::default()), ..World::new() };
+    let end = script::load(&mut world, script)?;
+    world.run(end)?;
+
+    let mut history = world.history.unwrap_or_default();
+    history.lines = world.out;
+    Ok(history)
 }
 
 /// What happens at a moment.
@@ -129,6 +142,8 @@ struct World {
     waiting: BTreeMap<Subject, Vec<Waiting>>,
     out: String,
     events: Vec<policies::Event>,
+    /// `None` unless a test asks for it.
+    history: Option<History>,
 }
 
 impl World {
@@ -151,6 +166,7 @@ impl World {
             waiting: BTreeMap::new(),
             out: String::new(),
             events: vec![],
+            history: None,
         }
     }
 
@@ -240,6 +256,7 @@ impl World {
         }
         self.run_watchdogs();
         self.poll_holders();
+        self.note_machines();
         for (id, question) in std::mem::take(&mut self.checks) {
             self.answer(id, question);
         }

@@ -157,6 +157,7 @@ pub(super) fn act(world: &mut World, line: &str) -> Result<(), String> {
             Ok(())
         }
         ["cluster", "is", "restored"] => restore(world),
+        ["cluster", "is", "rolled", "back"] => roll_back(world),
         ["switch", change @ ("fails" | "returns"), "under", nodes @ ..] => {
             faults::set_ports(world, nodes, *change == "returns")
         }
@@ -218,6 +219,13 @@ fn restore(world: &mut World) -> Result<(), String> {
     let backup = world.backup.take().ok_or("there is no backup")?;
     world.cluster.restore(backup);
     operator(world, Command::MarkUnverified { reason: "restored from a backup".to_owned() });
+    restart_all(world)
+}
+
+/// The members start again with the state of the backup, as after a rollback of their disks.
+fn roll_back(world: &mut World) -> Result<(), String> {
+    let backup = world.backup.take().ok_or("there is no backup")?;
+    world.cluster.restore(backup);
     restart_all(world)
 }
 

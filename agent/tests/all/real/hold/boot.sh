@@ -43,6 +43,8 @@ if [ ! -e /etc/ha-test ]; then
     echo 0123456789abcdef0123456789abcdef > /etc/machine-id
     # A test must not take priority over the other work of its host.
     printf '[Service]\nOOMScoreAdjust=0\nStandardOutput=append:%s\n' "$dir/log" > /etc/systemd/system/service.d/test.conf
+    # `make test-planted` names its bug in the environment.
+    [ -z "${CHAOS_PLANTED:-}" ] || echo "Environment=CHAOS_PLANTED=$CHAOS_PLANTED" >> /etc/systemd/system/service.d/test.conf
 fi
 for target in sysinit basic multi-user shutdown umount; do
     printf '[Unit]\nDefaultDependencies=no\n' > "/lib/systemd/system/$target.target"

@@ -6,6 +6,8 @@
 //! * A node gets no more instances than it has room for, and none that must be apart.
 //! * A release counts although the node has other instances.
 //! * One fence gives its node one strike.
+//! * An instance that is left on a fenced node does not fail over while the cluster is disarmed, unless an operator has ordered that.
+//! * Outside maintenance, no order cuts the power of a machine for one stopped instance while it serves another.
 
 use crate::site::number_of;
 use crate::world::{SECOND, System, World};
@@ -22,6 +24,8 @@ pub(crate) struct NeighboursChecker {
     fenced: BTreeSet<usize>,
     /// Those for which an operator has given up R11.
     overridden: BTreeSet<usize>,
+    /// Those whose present fence no operator has ordered for the whole node.
+    unordered: BTreeSet<usize>,
     /// The plans of instances that an operator has evacuated.
     evacuations: BTreeSet<PlanId>,
     /// For each machine, its strikes after the last entry, and whether one is from its present fence.
@@ -124,6 +128,7 @@ fn follow_command(world: &mut World, command: &Command) {
     let found = match command {
         Command::Fence { node, .. } => {
             checker.overridden.insert(number_of(node));
+            checker.unordered.remove(&number_of(node));
             None
         }
         Command::Evacuate { instance, .. } => {
@@ -136,10 +141,43 @@ fn follow_command(world: &mut World, command: &Command) {
             check_return(state, decision)
         }
         Command::Lead { step: Step::Place { plan, .. }, .. } => check_room(state, *plan),
+        Command::ManualPower { node, action: PowerAction::PowerOff | PowerAction::ShutDown, .. } => {
+            check_manual_power(world, node)
+        }
         _ => None,
     };
     let found = found.or_else(|| check_releases(world));
     report(world, found);
+}
+
+pub(crate) fn on_proposal(world: &mut World, command: &Command) {
+    if let Command::Lead { step: Step::Begin(decision), .. } = command {
+        report(world, check_armed(world, decision));
+    }
+}
+
+/// The fence for one instance is no order for the others.
+fn check_armed(world: &World, decision: &Decision) -> Option<String> {
+    let (state, from) = (&world.cluster.state, &decision.from);
+    let record = state.instances.get(decision.instance.as_ref()?)?;
+
+    let is_left = world.neighbours.unordered.contains(&number_of(from));
+    let has_order = record.evacuate.is_some() || record.pause.is_some();
+    let is_under_way = decision.cause == Cause::DidNotStart;
+    (is_left && !has_order && !is_under_way && !state.armed.armed).then(|| {
+        format!("{} leaves {from} without an order, while the cluster is disarmed", record.instance.name)
+    })
+}
+
+/// An order to switch the machine off has been accepted.
+fn check_manual_power(world: &World, node: &NodeId) -> Option<String> {
+    let (state, machine) = (&world.cluster.state, world.machine(node));
+    state.nodes.get(node).filter(|it| it.maintenance.is_none() && !is_fenced(it))?;
+
+    let is_served =
+        |it: &&InstanceRecord| it.pause.is_none() && machine.serves(&it.instance.name, world.site);
+    let served = state.residents(node).find(is_served)?;
+    Some(format!("{node} is switched off by order, while it serves {}", served.instance.name))
 }
 
 /// A release ends its stop, whatever else the node has.
@@ -185,9 +223,13 @@ fn follow_fence(world: &mut World, number: usize) {
 
     if is_out && world.neighbours.fenced.insert(number) {
         world.neighbours.counts.fences += u64::from(world.cluster.state.residents(&node).count() > 1);
+        if !world.neighbours.overridden.contains(&number) {
+            world.neighbours.unordered.insert(number);
+        }
         report(world, check_r11(world, &node));
     }
     if !is_out {
+        world.neighbours.unordered.remove(&number);
         world.neighbours.fenced.remove(&number);
     }
     if !is_wanted {

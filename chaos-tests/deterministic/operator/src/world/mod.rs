@@ -381,6 +381,7 @@ impl World {
             match output {
                 Output::Propose { ticket, command } => {
                     checks::restraint::on_proposal(self, &command);
+                    checks::neighbours::on_proposal(self, &command);
                     self.cluster.submit(Submission::proposal(ME, ticket, command));
                 }
                 Output::Execute { effect, limit, .. } => self.begin_effect(effect, limit),

@@ -387,6 +387,7 @@ fn hunt(names: &[String], remember: bool, jobs: usize) -> Result<ExitCode> {
     for bug in &bugs {
         let outcome = planted::hunt(&programs, bug, jobs);
         let (seeds, checker) = match &outcome.found {
+            Some(_) if matches!(bug.program(), Program::Tests(_)) => ("-".to_owned(), "its test"),
             Some(finding) => (finding.seed.to_string(), finding.checker.as_str()),
             None => ("-".to_owned(), "NOT FOUND"),
         };
@@ -395,7 +396,7 @@ fn hunt(names: &[String], remember: bool, jobs: usize) -> Result<ExitCode> {
         for (checker, seed) in outcome.other.iter().filter(|_| outcome.found.is_none()) {
             println!("    seed {seed} fails in another way than expected: {checker}");
         }
-        match outcome.found.as_ref().filter(|finding| Some(finding.seed) != bug.seed) {
+        match outcome.found.as_ref().filter(|finding| bug.seeds_max > 1 && Some(finding.seed) != bug.seed) {
             Some(finding) if remember => planted::remember(workspace, bug, finding.seed)?,
             Some(_) => println!("    not the seed in its file; --remember saves the search next time"),
             None => {}
