@@ -225,6 +225,9 @@ impl<'a> PlanContext<'a> {
         // A service that works has no failure to which a committed refusal would belong, and nothing would clear it.
         let still_serves = (cause.is_precaution() && from.is_in_service()) || record.is_ordered_to_return();
         match self.decide_move(record, from, cause) {
+            Ok(_) if let Some(other) = self.neighbour_that_cannot_resume(record, from) => {
+                output.wait(Subject::Instance(name.clone()), other.delays_release());
+            }
             Ok(decision) => self.begin(record, decision, output),
             Err(reason) if still_serves => output.wait(Subject::Instance(name.clone()), reason),
             Err(reason) => self.withhold(record, from, reason, output),

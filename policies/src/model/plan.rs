@@ -234,7 +234,7 @@ impl Decision {
     }
 
     /// True for the clean move off a node that must lose its power for another instance (R11).
-    pub(crate) fn makes_way(&self) -> bool {
+    pub fn makes_way(&self) -> bool {
         self.cause == Cause::NeighbourNeedsFence && self.shutdown.is_some()
     }
 

@@ -242,7 +242,7 @@ impl PlanContext<'_> {
             if is_forced { time.map(|it| it.min(FORCED_STOP_MAX)) } else { time }
         };
 
-        let stays_stopped = record.pause.as_ref().is_some_and(|order| !order.is_start());
+        let stays_stopped = record.stays_stopped();
         let is_down = matches!(from.verdict, Verdict::Failed(_)) || from.proof().is_some();
         let was_down = cause == Cause::Ordered && is_down && !stays_stopped;
 

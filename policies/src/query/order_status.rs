@@ -363,7 +363,11 @@ impl OrderPart {
             Goal::Immediate => Some(Done),
             Goal::Move { .. } => is_own(&instance?.evacuate.as_ref()?.order).then_some(Waiting),
             Goal::Approve => state.approval(instance?).is_some().then_some(Waiting),
-            Goal::Fence => is_own(node?.fence_order.as_ref()?).then_some(Waiting),
+            Goal::Fence => {
+                // On a shared node, the order may be carried out by a failover that began before it.
+                let has_begun = node?.is_ordered_off() && matches!(node?.state, NodeState::Fencing { .. });
+                is_own(node?.fence_order.as_ref()?).then_some(if has_begun { Running } else { Waiting })
+            }
             Goal::Release => matches!(node?.state, NodeState::Cleaning { .. } | NodeState::Fencing { .. })
                 .then_some(Running),
             Goal::Power => state.is_open(self.index).then_some(Running),

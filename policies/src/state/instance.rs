@@ -106,9 +106,14 @@ pub struct InstanceRecord {
 }
 
 impl InstanceRecord {
-    /// If room is short, instances get their places by this, and then by name.
-    pub(crate) fn placement_order(&self) -> i64 {
-        self.instance.start_order().unwrap_or_default()
+    /// If room is short, instances get their places by this, and then by name. One that is to stay stopped comes last.
+    pub(crate) fn placement_order(&self) -> (bool, i64) {
+        (self.stays_stopped(), self.instance.start_order().unwrap_or_default())
+    }
+
+    /// True if a move would not start it.
+    pub(crate) fn stays_stopped(&self) -> bool {
+        self.pause.as_ref().is_some_and(|order| !order.is_start())
     }
 
     /// True while its node `host` reports that a link or a volume of it fails.

@@ -10,7 +10,6 @@ mod group;
 mod jobs;
 mod kill;
 mod last_stop;
-mod ordering;
 mod properties;
 mod reading;
 mod restarts;
@@ -23,9 +22,9 @@ mod wire;
 pub(crate) use bus::{expect_responsive, generation, on_shutdown};
 pub(crate) use description::{Condition, Description, describe};
 pub(crate) use group::{Group, LeftOut, group, is_node_unit_name};
+pub(crate) use jobs::set_instances;
 pub(crate) use jobs::{MountProgress, run_once, start, start_mount, stop, stop_mount};
 pub(crate) use kill::{kill, kill_processes, stop_and_watch};
-pub(crate) use ordering::set_instances;
 pub(crate) use reading::{read, read_failure, unstarted_helpers};
 pub(crate) use results::{JobResult, UnitResult};
 

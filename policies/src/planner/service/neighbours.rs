@@ -39,6 +39,27 @@ impl PlanContext<'_> {
         self.state.host_of(record).filter(|it| it.verdict != Verdict::Unknown && record.pause.is_none())
     }
 
+    /// The resumptions of a released node begin all or none. One that waited for another would count as a fence in flight meanwhile, and
+    /// could no longer be cancelled.
+    pub(in crate::planner) fn neighbour_that_cannot_resume(
+        &self,
+        record: &InstanceRecord,
+        from: &NodeRecord,
+    ) -> Option<&InstanceRecord> {
+        if !record.is_to_resume() {
+            return None;
+        }
+
+        let can_begin = |it: &InstanceRecord| {
+            it.is_to_resume()
+                && self.state.plan_in_the_way(it).is_none()
+                && self.decide(it, from, Cause::Ordered).is_ok()
+        };
+        self.state
+            .not_yet_resuming(&from.node.name)
+            .find(|it| it.instance.name != record.instance.name && !can_begin(it))
+    }
+
     /// True if `reason` is a wait for neighbours that needs no operator: each of them is on its way, or can begin now.
     pub(in crate::planner) fn are_neighbours_leaving(&self, reason: &Waiting) -> bool {
         let Waiting::Neighbours { instances, .. } = reason else { return false };

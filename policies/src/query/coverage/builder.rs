@@ -7,7 +7,7 @@ use super::hold::{Domain, NodeCounts, hold_reason};
 use super::places::{BestSpare, Places, relaxation_levels};
 use super::{Cover, Coverage, FailedChecks, Loss, presence};
 use crate::engine::view::View;
-use crate::model::Waiting;
+use crate::model::{GateName, Waiting};
 use crate::planner::blocklist::blocked_nodes;
 use crate::planner::quarantine::unisolated_and_running;
 use crate::preflight::fence_readiness::FenceReadiness;
@@ -55,6 +55,11 @@ fn paused_failovers(state: &ClusterState, view: &View) -> BTreeMap<InstanceId, W
     });
 
     paused.chain(unblocked).collect()
+}
+
+/// The failover of a dead node's instance begins although it may not finish, or although its spare is doubtful.
+fn may_begin_despite(reason: &Waiting) -> bool {
+    matches!(reason.properties().gate, Some(GateName::Finish | GateName::Spare))
 }
 
 struct CoverageBuilder<'a> {
@@ -138,21 +143,33 @@ impl<'a> CoverageBuilder<'a> {
     /// Forecasts the loss of one node.
     fn add_covers(&mut self, residents: &[Resident<'a>], coverage: &mut Coverage) {
         self.places.forget_promises();
+        if let Some((_, from)) = residents.first().filter(|(_, from)| from.is_shared()) {
+            self.place_arrivals_again(from);
+        }
 
         let mut residents = residents.iter().peekable();
         while let Some(&(record, from)) = residents.next() {
             let spare = forecast(self, record, from);
 
-            if residents.peek().is_some() {
-                let taken = match &spare {
-                    Ok(spare) => Some(*spare),
-                    Err(reason) => self.places.last_resort(record, from, reason, |_| true),
-                };
-                if let Some(taken) = taken {
-                    self.places.promise(record, taken);
+            match &spare {
+                _ if residents.peek().is_none() => {}
+                Ok(spare) => self.places.promise(record, *spare),
+                Err(reason) if may_begin_despite(reason) => {
+                    self.places.promise_last_resort(record, from, |_| true)
                 }
+                Err(_) => {}
             }
             coverage.add_cover(&record.instance.name, spare);
+        }
+    }
+
+    /// The failovers that are still bringing an instance to the node would give it up, and take other places first.
+    fn place_arrivals_again(&mut self, node: &'a NodeRecord) {
+        let (state, name) = (self.state, &node.node.name);
+        let arriving = state.plans_of_node(name).filter(|plan| plan.decision.other_node() == Some(name));
+
+        for record in arriving.filter_map(|plan| state.moved_by(plan)) {
+            self.places.promise_last_resort(record, node, |_| true);
         }
     }
 
@@ -168,13 +185,11 @@ impl<'a> CoverageBuilder<'a> {
             let name = &record.instance.name;
             let best = match coverage.instances.get(name) {
                 Some(Cover::Spare(_) | Cover::Lesser { .. }) => self.places.best(record, from, survives),
-                Some(Cover::Uncovered(reason)) => {
-                    if let Some(taken) = self.places.last_resort(record, from, reason, survives) {
-                        self.places.promise(record, taken);
-                    }
+                Some(Cover::Uncovered(reason)) if may_begin_despite(reason) => {
+                    self.places.promise_last_resort(record, from, survives);
                     None
                 }
-                Some(Cover::Moving(_)) | None => None,
+                Some(Cover::Moving(_) | Cover::Uncovered(_)) | None => None,
             };
 
             loss.spares.insert(name.clone(), best.map(|it| it.preference.node.clone()));

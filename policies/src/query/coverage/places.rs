@@ -1,7 +1,7 @@
 //! Gives instances their spares one after the other, as the planner would, so that no two are promised the same place.
 
 use super::classes::RequirementClasses;
-use crate::model::{GateName, Waiting};
+use crate::model::Waiting;
 use crate::policy::relaxation::Relaxation;
 use crate::policy::relaxation_levels::RelaxationLevel;
 use crate::preflight::risk::safest;
@@ -110,17 +110,16 @@ impl<'a> Places<'a> {
         self.best_if(record, from, from.is_down(), survives)
     }
 
-    /// The spare that an instance which is not covered would take all the same, and so keep from later ones. Its failover begins
-    /// although it may not finish, and tries a doubtful spare once the node is down.
-    pub(super) fn last_resort(
-        &self,
+    /// For an instance that is not covered, but would take a place all the same. Once its node is down, it tries even a doubtful spare.
+    pub(super) fn promise_last_resort(
+        &mut self,
         record: &'a InstanceRecord,
         from: &'a NodeRecord,
-        uncovered: &Waiting,
         survives: impl Fn(&NodeRecord) -> bool,
-    ) -> Option<BestSpare<'a>> {
-        let may_begin = matches!(uncovered.properties().gate, Some(GateName::Finish | GateName::Spare));
-        if may_begin { self.best_if(record, from, true, survives) } else { None }
+    ) {
+        if let Some(spare) = self.best_if(record, from, true, survives) {
+            self.promise(record, spare);
+        }
     }
 
     fn best_if(

@@ -4,6 +4,7 @@
 //! gets its volumes, ports and power back only once it was seen off and no older command can take effect (R5). No other node has had the
 //! instance meanwhile, so its data stays where it is, and its copies need not be current.
 
+use crate::model::Waiting;
 use crate::state::{ClusterState, Evacuation, InstanceRecord};
 use vocabulary::{Epoch, LevelRule, ProviderCapability};
 
@@ -20,6 +21,17 @@ impl InstanceRecord {
             return Some(self.epoch);
         }
         self.epoch.0.checked_add(1).map(Epoch)
+    }
+}
+
+impl InstanceRecord {
+    /// What the other instances of a released node wait for while this one cannot resume.
+    pub(crate) fn delays_release(&self) -> Waiting {
+        let name = &self.instance.name;
+        Waiting::Retrying {
+            step: format!("release {}", self.node),
+            last: format!("it does not get {name} back yet; see `hactl explain {name}`"),
+        }
     }
 }
 

@@ -6,8 +6,8 @@
 use crate::model::Plan;
 use crate::state::{ClusterState, InstanceRecord, NodeRecord, NodeState, pairs};
 use crate::util::records::Tag;
+use core::net::IpAddr;
 use std::collections::BTreeSet;
-use std::net::IpAddr;
 use vocabulary::*;
 
 impl NodeRecord {
@@ -218,7 +218,8 @@ impl ClusterState {
     /// The running plan that keeps the instance from getting one of its own (R7). On a shared node, its neighbours' plans do not.
     pub fn plan_in_the_way(&self, record: &InstanceRecord) -> Option<&Plan> {
         let is_shared = self.nodes.get(&record.node).is_some_and(NodeRecord::is_shared);
-        let runs_side_by_side = is_shared && !record.is_to_be_restored_in_place();
+        let needs_whole_node = record.is_to_be_restored_in_place() && self.stays_in_place(record);
+        let runs_side_by_side = is_shared && !needs_whole_node;
         let concerns_node = |plan: &&Plan| !runs_side_by_side || !plan.decision.runs_side_by_side();
 
         let own = self.plan_of_instance(&record.instance.name);

@@ -5,7 +5,7 @@
 use crate::model::{Fence, FenceProof, Intent, Plan, PowerOffAttempt, Waiting, prove};
 use crate::policy::Policy;
 use crate::state::{ClusterState, InstanceRecord, NodeRecord};
-use vocabulary::{Action, Millis};
+use vocabulary::{Action, Millis, NodeId};
 
 impl ClusterState {
     /// `from` and `policy` are the plan's. `tried` is how long the power-off has been attempted.
@@ -39,18 +39,20 @@ impl ClusterState {
 
     /// A released node gets all its instances back together. One that came later would need another power-off.
     fn check_all_resume(&self, plan: &Plan) -> Result<(), Waiting> {
-        let node = &plan.decision.from;
+        if plan.decision.is_resumption()
+            && let Some(record) = self.not_yet_resuming(&plan.decision.from).next()
+        {
+            return Err(record.delays_release());
+        }
+        Ok(())
+    }
+
+    /// The residents of the node for which no resumption has begun.
+    pub(crate) fn not_yet_resuming(&self, node: &NodeId) -> impl Iterator<Item = &InstanceRecord> {
         let resumes = |it: &InstanceRecord| {
             self.plan_of_instance(&it.instance.name).is_some_and(|it| it.decision.is_resumption())
         };
-
-        match self.residents(node).find(|it| plan.decision.is_resumption() && !resumes(it)) {
-            Some(InstanceRecord { instance, .. }) => Err(Waiting::Retrying {
-                step: format!("release {node}"),
-                last: format!("it does not get {0} back yet; see `hactl explain {0}`", instance.name),
-            }),
-            None => Ok(()),
-        }
+        self.residents(node).filter(move |it| !resumes(it))
     }
 
     /// The attempts to power off the plan's old node that count for the plan, oldest first.

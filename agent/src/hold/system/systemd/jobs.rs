@@ -1,8 +1,13 @@
 //! Starts and stops units, and waits for systemd's signal that the job has finished.
 
+mod ordering;
+
+pub(crate) use ordering::set_instances;
+
 use super::description::{self, Description};
 use super::group::{Group, group};
-use super::ordering::NeighbourOrder;
+use ordering::NeighbourOrder;
+
 use super::state::{self, State, States};
 use super::{JobResult, REQUEST_MAX, SystemdError, bus, stop_log};
 use std::sync::Arc;

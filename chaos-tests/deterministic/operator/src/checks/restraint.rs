@@ -72,7 +72,8 @@ pub(crate) fn after_entry(world: &mut World, proposal: &Proposal, events: &[Even
         }
         Command::Lead { step: Step::Begin(decision), .. } if decision.instance.is_some() => {
             let is_operators = decision.cause == Cause::Ordered && !decision.by_owner && !decision.is_return;
-            (!is_operators && in_maintenance(&decision.from)).then(|| {
+            let makes_way = decision.makes_way() && has_fence_despite_maintenance(state, &decision.from);
+            (!is_operators && !makes_way && in_maintenance(&decision.from)).then(|| {
                 format!("{} is in maintenance, and fails over: {}", decision.from, decision.cause_text())
             })
         }
@@ -99,6 +100,17 @@ pub(crate) fn after_entry(world: &mut World, proposal: &Proposal, events: &[Even
         }
     };
     report(world, found);
+}
+
+/// True if an instance of the node is ordered to move by an operator, or is in a failover, which goes on in a maintenance.
+fn has_fence_despite_maintenance(state: &ClusterState, node: &NodeId) -> bool {
+    let is_ordered = |it: &InstanceRecord| {
+        it.evacuate.as_ref().is_some_and(|it| it.order.by != Actor::Cluster && !it.order.by.is_owner())
+    };
+    let is_failing_over = |it: &InstanceRecord| {
+        state.plan_of_instance(&it.instance.name).is_some_and(|it| !it.decision.makes_way())
+    };
+    state.occupants(node).any(|it| is_ordered(it) || is_failing_over(it))
 }
 
 /// The failover's spare, if that is another node. Below level 4, a failover ignores what is ordered for its spare meanwhile.
@@ -135,7 +147,9 @@ pub(crate) fn on_command(world: &mut World, Effect { token, plan, action }: &Eff
         Action::PowerOff { .. } if let Some(plan) = plan.and_then(|it| state.plans.get(&it)) => {
             let is_heard = machine.server.system == System::Up && world.cluster.now > machine.since + MINUTE;
             let could_hand_back = world.site.has_holders() && is_heard && machine.holder.can_release();
-            (plan.decision.cause == Cause::DidNotStart && could_hand_back)
+            let is_ordered_off =
+                state.nodes.get(node).is_some_and(|it| it.is_shared() && it.fence_order.is_some());
+            (plan.decision.cause == Cause::DidNotStart && could_hand_back && !is_ordered_off)
                 .then(|| format!("{node} could have handed its instance back, and is powered off"))
         }
         Action::PowerOff { .. } if plan.is_none() && (!is_ordered || is_drill) => {

@@ -10,6 +10,8 @@ from .observation import OF_DEPENDENCIES, OF_SILENCE, Defect
 PORT_DELAY_MAX = 6_000
 # A holder that has found no leader tries again within this time.
 REPORT_DELAY_MAX = 10_000
+# A leader gives orders to a new boot once it has not heard the old one for this long.
+HOLDER_SILENT_AFTER = 5_000
 # A new leader calls a holder silent within this time.
 HOLDER_MISSED_AFTER = 15_000
 
@@ -31,9 +33,10 @@ def limit_of_product(rule: str, evidence: Evidence) -> str | None:
 
     outage_age = 0 if history.outage_began is None else now.at - history.outage_began
     of_members = [(defect, it) for machine, defect, it in history.of_outage() if evidence.site.machines[machine].member]
-    has_flapping_member = any(defect in (Defect.MEMBER_DOWN, Defect.HUNG, Defect.CUT_OFF) and it.onsets > 1 for defect, it in of_members)
+    has_flapping_member = any(defect in (Defect.MEMBER_DOWN, Defect.HUNG) and it.onsets > 1 for defect, it in of_members)
     has_flapping_quorum = has_flapping_member and history.quorum_age(now.at) < outage_age
     has_flapping_network = any(it.onsets > 1 for it in on_home(Defect.CUT_OFF))
+    keeps_losing_quorum = history.quorum_age(now.at) < HOLDER_SILENT_AFTER and outage_age > HOLDER_MISSED_AFTER
     had_new_quorum = history.quorum_age(now.at) < outage_age + HOLDER_MISSED_AFTER
     had_unnoticed_holder = had_new_quorum and on_home(Defect.HOLDER_DOWN)
 
@@ -51,6 +54,10 @@ def limit_of_product(rule: str, evidence: Evidence) -> str | None:
         (
             evidence.is_promised and (has_flapping_quorum or has_flapping_network),
             "known: a member or a network that flaps counts as sound between its faults",
+        ),
+        (
+            rule == "service" and keeps_losing_quorum and on_home(Defect.BOOTING),
+            "known: a rebooted node gets no orders while the quorum is lost every few seconds",
         ),
         (
             (rule == "status" and may_lack_report) or (evidence.is_promised and had_unnoticed_holder),

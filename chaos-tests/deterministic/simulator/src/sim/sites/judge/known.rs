@@ -10,6 +10,8 @@ pub const KNOWN_PREFIX: &str = "known: ";
 const PORT_DELAY_MAX: u64 = 6_000;
 /// A holder that has found no leader tries again within this time, in ms.
 const REPORT_DELAY_MAX: u64 = 10_000;
+/// A leader gives orders to a new boot once it has not heard the old one for this long, in ms.
+const HOLDER_SILENT_AFTER: u64 = 5_000;
 /// A new leader calls a holder silent within this time, in ms.
 const HOLDER_MISSED_AFTER: u64 = 15_000;
 
@@ -34,13 +36,14 @@ pub(super) fn limit_of_product(rule: &str, evidence: Evidence<'_>) -> Option<&'s
 
     let outage_age = now.at - history.outage_began.unwrap_or(now.at);
     let stops_member = |machine: usize, defect| {
-        let is_away = matches!(defect, Defect::MemberDown | Defect::Hung | Defect::CutOff);
-        site.machines[machine].member.is_some() && is_away
+        site.machines[machine].member.is_some() && matches!(defect, Defect::MemberDown | Defect::Hung)
     };
     let has_flapping_member =
         history.of_outage().any(|(machine, defect, it)| stops_member(machine, defect) && it.onsets > 1);
     let has_flapping_quorum = has_flapping_member && history.quorum_age(now.at) < outage_age;
     let has_flapping_network = on_home(&[Defect::CutOff], |it| it.onsets > 1);
+    let keeps_losing_quorum =
+        history.quorum_age(now.at) < HOLDER_SILENT_AFTER && outage_age > HOLDER_MISSED_AFTER;
     let had_new_quorum = history.quorum_age(now.at) < outage_age + HOLDER_MISSED_AFTER;
     let had_unnoticed_holder = had_new_quorum && home_had(&[Defect::HolderDown]);
 
@@ -78,6 +81,10 @@ pub(super) fn limit_of_product(rule: &str, evidence: Evidence<'_>) -> Option<&'s
         (
             is_promised && (has_flapping_quorum || has_flapping_network),
             "known: a member or a network that flaps counts as sound between its faults",
+        ),
+        (
+            rule == "service" && keeps_losing_quorum && home_had(&[Defect::Booting]),
+            "known: a rebooted node gets no orders while the quorum is lost every few seconds",
         ),
         (
             (rule == "status" && may_lack_report) || (is_promised && had_unnoticed_holder),

@@ -88,7 +88,11 @@ impl ServiceRule {
             limit += NEIGHBOURS_TIME;
         }
 
-        if site.has_watchdogs && machines_with(outage_began, &[Defect::BmcDown]) > 0 {
+        // A simulated BMC forgets a power-off if the watchdog resets the machine first.
+        let home_had =
+            |wanted| history.of_outage().any(|(machine, defect, _)| machine == now.home && defect == wanted);
+        let was_reset = home_had(Defect::Hung) && home_had(Defect::Booting);
+        if site.has_watchdogs && (was_reset || machines_with(outage_began, &[Defect::BmcDown]) > 0) {
             limit += WATCHDOG_TIME;
         }
 

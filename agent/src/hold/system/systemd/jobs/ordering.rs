@@ -3,10 +3,10 @@
 //! `After=` orders the jobs of two units whoever has asked for them. Instances have no order, and each has deadlines of its own, so such
 //! a line must mean as little on one node as it does on two. Every other order stays in force.
 
-use super::description::Description;
-use super::group::{Group, group};
-use super::state::{self, PendingJob};
-use super::{REQUEST_MAX, SystemdError, bus, lock};
+use crate::hold::system::systemd::description::Description;
+use crate::hold::system::systemd::group::{Group, group};
+use crate::hold::system::systemd::state::{self, PendingJob};
+use crate::hold::system::systemd::{REQUEST_MAX, SystemdError, bus, lock};
 use std::sync::{Arc, Mutex};
 use vocabulary::{Service, UnitName};
 
