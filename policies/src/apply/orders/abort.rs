@@ -169,8 +169,9 @@ impl ClusterState {
 
         let record = self.node_mut(&from)?;
         // If the instance has already left the old node, keep the operator's order to fence that node. After a clean move, the fence needs a
-        // separate failover.
-        record.fence_order.take_if(|_| !has_left);
+        // separate failover. On a shared node, the order has only joined the failover of one instance.
+        let order_stands = has_left || (is_moved && record.is_shared());
+        record.fence_order.take_if(|_| !order_stands);
         record.confirmed_off = None;
         if let NodeState::Fencing { earlier, .. } = &record.state {
             match earlier.clone() {

@@ -26,13 +26,13 @@ pub fn failover_advice(state: &ClusterState, plan: &Plan) -> Vec<Advice> {
 
     // No device takes part in a holder's stop.
     if plan.open_service_stop().is_some() {
-        return vec![Advice::manual("fix the cause, and it continues"), give_up(plan)];
+        return vec![Advice::manual("fix the cause, and it continues"), way_to_end(state, plan)];
     }
 
     let mut all = vec![Advice::manual("repair the device, or correct the inventory: hactl apply")];
     all.extend(confirm_off(state, plan));
     all.extend(failing.iter().map(|intent| confirm_step(plan, &intent.action.to_string(), intent.token)));
-    all.push(give_up(plan));
+    all.push(way_to_end(state, plan));
     all
 }
 
@@ -50,6 +50,13 @@ fn confirm_off(state: &ClusterState, plan: &Plan) -> Option<Advice> {
 /// The advice to do a failing step by hand.
 pub fn confirm_step(plan: &Plan, action: &str, token: LogIndex) -> Advice {
     Advice::when(format!("{action} yourself, then"), Remedy::ConfirmStep(plan.id, token))
+}
+
+/// Like [`give_up`], but a release that one of its failovers has begun ends only with that one.
+fn way_to_end(state: &ClusterState, plan: &Plan) -> Advice {
+    let has_begun_release = |it: &&Plan| it.decision.is_resumption() && !it.intents.is_empty();
+    let first = state.plans_of_node(&plan.decision.from).find(has_begun_release);
+    give_up(first.filter(|_| plan.phase == Phase::Reserved).unwrap_or(plan))
 }
 
 /// The advice to end the failover unfinished.
@@ -204,7 +211,7 @@ impl ProblemContext<'_> {
         }
 
         reasons.iter().rev().find_map(|reason| self.advice_for_wait(plan, reason)).unwrap_or_else(|| {
-            let Advice { condition, remedy } = give_up(plan);
+            let Advice { condition, remedy } = way_to_end(self.state, plan);
             let condition = condition.map(|it| format!("fix the cause, and it continues; or {it}"));
             Advice { condition, remedy }
         })

@@ -93,6 +93,11 @@ pub(crate) fn has_grounds_to_move(world: &World, decision: &Decision) -> bool {
         return false;
     };
 
+    // It was left behind by a fence, and the machine may have got its power back since.
+    if state.nodes.get(from).is_some_and(is_fenced) {
+        return true;
+    }
+
     if decision.cause == Cause::NeighbourNeedsFence {
         let may_need_fence = |it: &InstanceRecord| {
             let name = &it.instance.name;
@@ -237,6 +242,12 @@ fn follow_fence(world: &mut World, number: usize) {
     }
 }
 
+/// The instance whose aborted failover has quarantined the node.
+fn aborted_on<'a>(state: &'a ClusterState, node: &NodeId) -> Option<&'a InstanceId> {
+    let NodeState::Quarantined { plan, .. } = &state.nodes.get(node)?.state else { return None };
+    state.plans.get(plan).filter(|it| it.phase == Phase::Aborted)?.decision.instance.as_ref()
+}
+
 /// The node's fence begins.
 fn check_r11(world: &World, node: &NodeId) -> Option<String> {
     let (state, machine) = (&world.cluster.state, world.machine(node));
@@ -253,7 +264,7 @@ fn check_r11(world: &World, node: &NodeId) -> Option<String> {
             || state.instances.get(name).is_some_and(is_evacuated)
     };
     let mut served = machine.served(world.site);
-    served.retain(|it| state.instances.contains_key(it));
+    served.retain(|it| state.instances.contains_key(it) && Some(it) != aborted_on(state, node));
     let is_alone = state.residents(node).count() == 1 && served.len() == 1;
     if let Some(name) = served.iter().find(|it| !is_alone && !is_told_to_stop(it) && !is_to_be_fenced(it)) {
         return Some(format!("{node} is fenced while it serves {name}"));

@@ -29,6 +29,13 @@ pub(super) fn forecast<'a>(
         return Err(Waiting::NoFittingSpare { missing: [].into() });
     };
 
+    // A restore in place or a release has the node to itself.
+    if from.is_shared()
+        && let Some(plan) = builder.state.plan_in_the_way(record)
+    {
+        return Err(Waiting::PlanRunning { plan: plan.id });
+    }
+
     let forecast = Forecast { builder, record, from, policy, spare: OnceCell::new() };
     let input = GateInput {
         state: builder.state,
