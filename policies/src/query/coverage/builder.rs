@@ -155,7 +155,7 @@ impl<'a> CoverageBuilder<'a> {
                 _ if residents.peek().is_none() => {}
                 Ok(spare) => self.places.promise(record, *spare),
                 Err(reason) if may_begin_despite(reason) => {
-                    self.places.promise_last_resort(record, from, |_| true)
+                    self.places.promise_last_resort(record, from, |_| true);
                 }
                 Err(_) => {}
             }
