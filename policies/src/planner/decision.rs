@@ -326,7 +326,8 @@ impl PlanContext<'_> {
         }
 
         // An instance that works is not stopped before its spare can be given it.
-        let is_planned = candidate.cause == Cause::Ordered && candidate.shutdown.is_some();
+        let is_planned = matches!(candidate.cause, Cause::Ordered | Cause::NeighbourNeedsFence)
+            && candidate.shutdown.is_some();
         if is_planned
             && !candidate.stays_stopped
             && let Some(record) = self.state.nodes.get(spare)

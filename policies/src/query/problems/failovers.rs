@@ -177,11 +177,15 @@ impl ProblemContext<'_> {
         is_missed || has_rebooted
     }
 
-    /// True if the failover has taken longer than anybody planned for. Whoever orders one that boots a machine expects to wait for that.
+    /// True if the failover has taken longer than anybody planned for. Whoever orders one that boots a machine expects to wait for that,
+    /// but nobody has ordered a neighbour's.
     fn is_slow(&self, plan: &Plan, record: &InstanceRecord) -> bool {
         let now = self.view.at;
         let needs_boot = !record.instance.is_held() || plan.decision.start != StartMethod::Warm;
-        if needs_boot && let Some((Phase::Starting, since)) = plan.entered.last() {
+        if needs_boot
+            && !plan.decision.makes_way()
+            && let Some((Phase::Starting, since)) = plan.entered.last()
+        {
             return is_start_late(self.state, record, *since, now);
         }
 

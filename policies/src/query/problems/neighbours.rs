@@ -50,7 +50,10 @@ fn passes_by_itself(reason: &Waiting) -> bool {
     let is_brief = properties.gate.is_some() && !properties.is_committed;
     let awaits_its_turn = matches!(
         reason,
-        Waiting::PlanRunning { .. } | Waiting::FencesInFlight { .. } | Waiting::HoldSettles { .. }
+        Waiting::PlanRunning { .. }
+            | Waiting::Draining { .. }
+            | Waiting::FencesInFlight { .. }
+            | Waiting::HoldSettles { .. }
     );
 
     is_brief || awaits_its_turn || properties.progress == PlanProgress::EndsByItself

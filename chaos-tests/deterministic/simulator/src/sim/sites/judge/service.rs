@@ -89,9 +89,10 @@ impl ServiceRule {
         }
 
         // A simulated BMC forgets a power-off if the watchdog resets the machine first.
-        let home_had =
-            |wanted| history.of_outage().any(|(machine, defect, _)| machine == now.home && defect == wanted);
-        let was_reset = home_had(Defect::Hung) && home_had(Defect::Booting);
+        let has_hung =
+            |number| history.of_outage().any(|(it, defect, _)| it == number && defect == Defect::Hung);
+        let was_reset =
+            history.of_outage().any(|(number, defect, _)| defect == Defect::Booting && has_hung(number));
         if site.has_watchdogs && (was_reset || machines_with(outage_began, &[Defect::BmcDown]) > 0) {
             limit += WATCHDOG_TIME;
         }
