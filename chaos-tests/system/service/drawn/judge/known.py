@@ -36,7 +36,7 @@ def limit_of_product(rule: str, evidence: Evidence) -> str | None:
     has_flapping_member = any(defect in (Defect.MEMBER_DOWN, Defect.HUNG) and it.onsets > 1 for defect, it in of_members)
     has_flapping_quorum = has_flapping_member and history.quorum_age(now.at) < outage_age
     has_flapping_network = any(it.onsets > 1 for it in on_home(Defect.CUT_OFF))
-    keeps_losing_quorum = history.quorum_age(now.at) < HOLDER_SILENT_AFTER and outage_age > HOLDER_MISSED_AFTER
+    keeps_electing = any(defect == Defect.CUT_OFF and it.onsets > 1 and now.at - it.last_seen < HOLDER_SILENT_AFTER for defect, it in of_members)
     had_new_quorum = history.quorum_age(now.at) < outage_age + HOLDER_MISSED_AFTER
     had_unnoticed_holder = had_new_quorum and on_home(Defect.HOLDER_DOWN)
 
@@ -56,8 +56,8 @@ def limit_of_product(rule: str, evidence: Evidence) -> str | None:
             "known: a member or a network that flaps counts as sound between its faults",
         ),
         (
-            rule == "service" and keeps_losing_quorum and on_home(Defect.BOOTING),
-            "known: a rebooted node gets no orders while the quorum is lost every few seconds",
+            rule == "service" and keeps_electing and on_home(Defect.BOOTING),
+            "known: a rebooted node gets no orders while a flapping member causes an election every few seconds",
         ),
         (
             (rule == "status" and may_lack_report) or (evidence.is_promised and had_unnoticed_holder),

@@ -42,8 +42,11 @@ pub(super) fn limit_of_product(rule: &str, evidence: Evidence<'_>) -> Option<&'s
         history.of_outage().any(|(machine, defect, it)| stops_member(machine, defect) && it.onsets > 1);
     let has_flapping_quorum = has_flapping_member && history.quorum_age(now.at) < outage_age;
     let has_flapping_network = on_home(&[Defect::CutOff], |it| it.onsets > 1);
-    let keeps_losing_quorum =
-        history.quorum_age(now.at) < HOLDER_SILENT_AFTER && outage_age > HOLDER_MISSED_AFTER;
+    let causes_elections = |(machine, defect, it): (usize, Defect, Episode)| {
+        let is_member_cut_off = site.machines[machine].member.is_some() && defect == Defect::CutOff;
+        is_member_cut_off && it.onsets > 1 && now.at - it.last_seen < HOLDER_SILENT_AFTER
+    };
+    let keeps_electing = history.of_outage().any(causes_elections);
     let had_new_quorum = history.quorum_age(now.at) < outage_age + HOLDER_MISSED_AFTER;
     let had_unnoticed_holder = had_new_quorum && home_had(&[Defect::HolderDown]);
 
@@ -83,8 +86,8 @@ pub(super) fn limit_of_product(rule: &str, evidence: Evidence<'_>) -> Option<&'s
             "known: a member or a network that flaps counts as sound between its faults",
         ),
         (
-            rule == "service" && keeps_losing_quorum && home_had(&[Defect::Booting]),
-            "known: a rebooted node gets no orders while the quorum is lost every few seconds",
+            rule == "service" && keeps_electing && home_had(&[Defect::Booting]),
+            "known: a rebooted node gets no orders while a flapping member causes an election every few seconds",
         ),
         (
             (rule == "status" && may_lack_report) || (is_promised && had_unnoticed_holder),
