@@ -8,6 +8,7 @@ use super::log_line;
 use super::network::Announcer;
 use super::probes::ProbeContext;
 use super::storage::{self, StorageTarget};
+use super::system::systemd;
 use locations::Locations;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -66,6 +67,13 @@ impl NodeContext {
         self.held.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Replaces the footprints, and returns the former ones.
+    pub(super) fn set_held(&self, footprints: Vec<Service>) -> Vec<Service> {
+        let mut held = self.lock_held();
+        systemd::set_instances(&footprints);
+        std::mem::replace(&mut held, footprints)
+    }
+
     pub(super) fn footprint_of(&self, instance: &InstanceId) -> Option<Service> {
         self.lock_held().iter().find(|it| it.instance == *instance).cloned()
     }
@@ -77,9 +85,8 @@ impl NodeContext {
 
     /// Where the volumes of the node's other instances are, as far as that is known.
     pub(super) fn volumes_beside(&self, instance: &InstanceId) -> Vec<StorageTarget> {
-        let held = self.lock_held();
-        let mounts = held.iter().filter(|it| it.instance != *instance).flat_map(|it| &it.mounts);
-        mounts.filter_map(|it| self.locations.known(it)).collect()
+        let neighbours = self.neighbours_of(instance);
+        neighbours.iter().flat_map(|it| &it.mounts).filter_map(|it| self.locations.known(it)).collect()
     }
 
     /// What the node has, and what it is about to take under this order. An instance may be listed for both.

@@ -82,8 +82,7 @@ impl HoldReconciler {
         let to_wake = exchange.clone();
         systemd::on_shutdown(move || to_wake.wake());
         let node = Arc::new(NodeContext::new(exchange, client, announcer, run_dir.path().to_owned()));
-        *node.lock_held() = holder.records().map(HoldRecord::footprint).collect();
-        systemd::set_instances(&node.lock_held());
+        node.set_held(holder.records().map(HoldRecord::footprint).collect());
 
         Ok(HoldReconciler {
             holder,
@@ -220,13 +219,12 @@ impl HoldReconciler {
     /// Tells the other threads what each instance has. What the node lacks for others depends on which instances those are.
     fn share_footprints(&mut self) {
         let footprints = Vec::from_iter(self.holder.records().map(HoldRecord::footprint));
-        let mut shared = self.node.lock_held();
+        let instances = Vec::from_iter(footprints.iter().map(|it| it.instance.clone()));
+        let former = self.node.set_held(footprints);
 
-        if shared.iter().map(|it| &it.instance).ne(footprints.iter().map(|it| &it.instance)) {
+        if former.iter().map(|it| &it.instance).ne(&instances) {
             self.spare.check_again();
         }
-        systemd::set_instances(&footprints);
-        *shared = footprints;
     }
 
     fn start(&mut self, task: TaskId, action: Action<StorageTarget>, order: Option<&Arc<TaggedOrder>>) {

@@ -6,10 +6,10 @@ pub(crate) use ordering::set_instances;
 
 use super::description::{self, Description};
 use super::group::{Group, group};
-use ordering::NeighbourOrder;
-
 use super::state::{self, State, States};
 use super::{JobResult, REQUEST_MAX, SystemdError, bus, stop_log};
+use crate::hold::log_line;
+use ordering::NeighbourOrder;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use vocabulary::UnitName;
@@ -202,11 +202,13 @@ impl Job {
     }
 
     fn wait(mut self, deadline: Instant) -> Result<JobOutcome, SystemdError> {
+        // Most jobs finish before the first check, and cost no question about their order.
+        let mut may_be_ordered = ordering::has_neighbours();
+        let mut has_logged = false;
+
         loop {
-            // The job runs whether or not systemd answers the questions about its order.
-            let order = NeighbourOrder::of(&self.unit).ok().flatten();
-            let until =
-                if order.is_some() { deadline.min(Instant::now() + ORDER_CHECKED_EVERY) } else { deadline };
+            let next_check = Instant::now() + ORDER_CHECKED_EVERY;
+            let until = if may_be_ordered { deadline.min(next_check) } else { deadline };
 
             if let Some(result) = bus::job_result(&self.path, self.generation, until) {
                 return Ok(JobOutcome::Finished(result));
@@ -214,8 +216,15 @@ impl Job {
             if Instant::now() >= deadline {
                 return Ok(JobOutcome::Pending);
             }
-            if let Some(order) = order {
-                order.release_jobs().ok();
+
+            // The job goes on whether or not systemd answers these questions.
+            match ordering::release_jobs_of(&self.unit) {
+                Ok(order) => may_be_ordered = order == NeighbourOrder::Present,
+                Err(_) if has_logged => {}
+                Err(error) => {
+                    log_line(format_args!("{} may have to wait for another instance: {error}", self.unit));
+                    has_logged = true;
+                }
             }
 
             // systemd may have reloaded or re-executed. A job keeps its path through both.

@@ -20,47 +20,47 @@ pub(crate) fn set_instances(footprints: &[Service]) {
     *lock(&INSTANCES) = footprints.iter().map(|it| it.units.clone()).collect();
 }
 
-/// The units of one instance and those of its neighbours, between which there is an order.
-pub(super) struct NeighbourOrder {
-    own: Vec<Arc<Group>>,
-    neighbours: Vec<Arc<Group>>,
+/// Whether a unit of an instance is `After=` or `Before=` one of a neighbour.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum NeighbourOrder {
+    Absent,
+    Present,
 }
 
-impl NeighbourOrder {
-    /// For the instance that has this unit. `None` if none of its units is ordered against a neighbour's.
-    pub(super) fn of(unit: &str) -> Result<Option<NeighbourOrder>, SystemdError> {
-        let instances = lock(&INSTANCES).clone();
-        if instances.len() < 2 {
-            return Ok(None);
-        }
+pub(super) fn has_neighbours() -> bool {
+    lock(&INSTANCES).len() > 1
+}
 
-        let (mut own, mut neighbours) = (vec![], vec![]);
-        for units in instances {
-            let groups = units.iter().map(group).collect::<Result<Vec<_>, _>>()?;
-            if units.iter().any(|it| it.as_str() == unit) || has(&groups, unit) {
-                own.extend(groups);
-            } else {
-                neighbours.extend(groups);
-            }
-        }
-
-        // A description lacks the lines of a unit that was not loaded when it was read, so both sides are asked.
-        let is_ordered = names_any(&own, &neighbours) || names_any(&neighbours, &own);
-        Ok(is_ordered.then_some(NeighbourOrder { own, neighbours }))
+/// For the instance that has this unit: lets each job run that waits only for jobs of its neighbours.
+pub(super) fn release_jobs_of(unit: &str) -> Result<NeighbourOrder, SystemdError> {
+    if !has_neighbours() {
+        return Ok(NeighbourOrder::Absent);
     }
 
-    /// Lets each job of the instance run that waits only for jobs of its neighbours.
-    pub(super) fn release_jobs(&self) -> Result<(), SystemdError> {
-        let _releasing = lock(&RELEASING);
-
-        for job in state::pending_jobs()?.iter().filter(|it| it.is_waiting && has(&self.own, &it.unit)) {
-            let awaited = state::jobs_before(job)?;
-            if !awaited.is_empty() && awaited.iter().all(|it| has(&self.neighbours, &it.unit)) {
-                release(job)?;
-            }
+    let instances = lock(&INSTANCES).clone();
+    let (mut own, mut neighbours) = (vec![], vec![]);
+    for units in instances {
+        let groups = units.iter().map(group).collect::<Result<Vec<_>, _>>()?;
+        if units.iter().any(|it| it.as_str() == unit) || has(&groups, unit) {
+            own.extend(groups);
+        } else {
+            neighbours.extend(groups);
         }
-        Ok(())
     }
+
+    // A description lacks the lines of a unit that was not loaded when it was read, so both sides are asked.
+    if !names_any(&own, &neighbours) && !names_any(&neighbours, &own) {
+        return Ok(NeighbourOrder::Absent);
+    }
+
+    let _releasing = lock(&RELEASING);
+    for job in state::pending_jobs()?.iter().filter(|it| it.is_waiting && has(&own, &it.unit)) {
+        let awaited = state::jobs_before(job)?;
+        if !awaited.is_empty() && awaited.iter().all(|it| has(&neighbours, &it.unit)) {
+            release(job)?;
+        }
+    }
+    Ok(NeighbourOrder::Present)
 }
 
 fn has(groups: &[Arc<Group>], unit: &str) -> bool {
