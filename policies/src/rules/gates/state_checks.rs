@@ -48,13 +48,15 @@ pub(super) fn check_fault_not_shared(input: &GateInput) -> Passage {
 
 /// A node that runs keeps its power while it has the only current DRBD copy, unless the failover has given up the newest writes.
 pub(super) fn check_replica_not_behind(GateInput { state, instance, from, .. }: &GateInput) -> Passage {
-    let Some(record) = instance.filter(|_| !from.is_down() && !from.is_ordered_off()) else {
+    if from.is_down() || from.is_ordered_off() {
         return Ok(vec![]);
-    };
+    }
+    let Some(record) = instance else { return Ok(vec![]) };
     let Some(plan) = state.plan_of_instance(&record.instance.name) else { return Ok(vec![]) };
-    let Some(spare) = plan.decision.other_node().filter(|_| plan.decision.rollback.is_none()) else {
+    if plan.decision.rollback.is_some() {
         return Ok(vec![]);
-    };
+    }
+    let Some(spare) = plan.decision.other_node() else { return Ok(vec![]) };
 
     let is_behind = record.replications.values().any(|it| it.current_peer() != Some(spare));
     closed_by(is_behind.then(|| Waiting::WouldPowerOff {
