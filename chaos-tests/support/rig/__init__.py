@@ -1,5 +1,6 @@
 """What the rigs in Python and shell share. A rig's entry script puts chaos-tests/support into PYTHONPATH.
 
+start       what a rig does first in its namespaces
 checks      `Failed` and `require`
 wait        `until`, and the time limits
 commands    running a command to its end

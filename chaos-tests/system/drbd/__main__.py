@@ -1,8 +1,5 @@
 """Plays the guide, and then the trials. `run` starts this in new namespaces, whose end also ends the machines."""
 
-import os
-import shutil
-import signal
 import sys
 from collections.abc import Callable
 from contextlib import closing
@@ -12,7 +9,7 @@ from pathlib import Path
 from proofs.machine import WORK
 from rig import wait
 from rig.checks import Failed, require
-from rig.commands import shell
+from rig.start import empty_folder, prepare_namespaces
 from service.client import Client
 from service.site import REPOSITORY
 
@@ -47,17 +44,14 @@ def main(programs: str, failovers: str, *names: str) -> None:
         "pause": trials.compare_pauses,
         "loss": trials.accept_loss,
     }
-    require(os.getpid() == 1, "this needs its own namespaces; start it with chaos-tests/system/drbd/run")
+    prepare_namespaces("drbd", WORK)
     known = [*STALLS, *every_trial]
     require(set(names) <= set(known), f"the trials are: {' '.join(known)}")
     wanted = set(names) or set(known) - BENCHMARKS
     chosen = [trial for name, trial in every_trial.items() if name in wanted]
 
-    signal.signal(signal.SIGTERM, signal.default_int_handler)
     wait.USUAL.seconds = 900
-    if LOGS.exists():
-        shutil.rmtree(LOGS)
-    shell(f"ip link set lo up; mount -t tmpfs -o mode=755 none /run; mkdir {WORK} {LOGS}")
+    empty_folder(LOGS)
 
     pair = Pair(Path(programs), LOGS)
     try:

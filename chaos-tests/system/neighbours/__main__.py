@@ -1,8 +1,5 @@
 """Sets the site up, and plays the faults. `run` starts this in new namespaces, whose end also ends the machines."""
 
-import os
-import shutil
-import signal
 import sys
 from contextlib import closing
 from pathlib import Path
@@ -10,7 +7,7 @@ from pathlib import Path
 from proofs.machine import WORK
 from rig import wait
 from rig.checks import Failed, require
-from rig.commands import shell
+from rig.start import empty_folder, prepare_namespaces
 from service.site import REPOSITORY
 from watchdog.site import DrbdPair, LunPair
 
@@ -21,15 +18,11 @@ PAIRS: dict[str, type[LunPair | DrbdPair]] = {"lun": LunPair, "drbd": DrbdPair}
 
 
 def main(programs: str, storage: str, *names: str) -> None:
-    require(os.getpid() == 1, "this needs its own namespaces; start it with chaos-tests/system/neighbours/run")
+    prepare_namespaces("neighbours", WORK)
     require(set(names) <= set(FAULTS), f"the faults are: {' '.join(FAULTS)}")
 
-    signal.signal(signal.SIGTERM, signal.default_int_handler)
     wait.USUAL.seconds = 900
-    logs = REPOSITORY / "target/neighbours" / storage
-    if logs.exists():
-        shutil.rmtree(logs)
-    shell(f"ip link set lo up; mount -t tmpfs -o mode=755 none /run; mkdir -p {WORK} {logs}")
+    logs = empty_folder(REPOSITORY / "target/neighbours" / storage)
 
     pair = PAIRS[storage](Path(programs), logs)
     try:

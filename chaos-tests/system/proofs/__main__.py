@@ -1,16 +1,13 @@
 """Plays the trial. `run` starts this in new namespaces, whose end also ends the machines, the members and Ceph."""
 
-import os
-import shutil
-import signal
 import sys
 from contextlib import closing
 from pathlib import Path
 from statistics import median
 
 from rig import wait
-from rig.checks import Failed, require
-from rig.commands import shell
+from rig.checks import Failed
+from rig.start import empty_folder, prepare_namespaces
 from service.client import Client
 
 from .cluster import Cluster
@@ -69,13 +66,9 @@ def save_logs(cluster: Cluster[Node], logs: Path) -> None:
 
 
 def main(programs: str, kind: str, count: str) -> None:
-    require(os.getpid() == 1, "this needs its own namespaces; start it with chaos-tests/system/proofs/run")
-    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    prepare_namespaces("proofs", WORK)
     wait.USUAL.seconds = 600
-    logs = UNPACKED.parent / kind
-    if logs.exists():
-        shutil.rmtree(logs)
-    shell(f"ip link set lo up; mount -t tmpfs -o mode=755 none /run; mkdir {WORK} {logs}")
+    logs = empty_folder(UNPACKED.parent / kind)
     prepare_host(Path(programs))
     nodes = [Node(f"n{number}", number, logs) for number in (1, 2)]
     for node in nodes:

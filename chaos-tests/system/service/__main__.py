@@ -2,7 +2,6 @@
 
 import os
 import shutil
-import signal
 import subprocess
 import sys
 import time
@@ -12,7 +11,7 @@ from functools import partial
 from pathlib import Path
 
 from rig.checks import require
-from rig.commands import shell
+from rig.start import prepare_namespaces
 
 from . import scenes, ten_services, upgrade
 from .cluster import SOAK, TEST, Cluster
@@ -78,10 +77,7 @@ def trial_for_faults(usr: Path, name: str) -> Iterator[Trial]:
 
 
 def main(programs: str, mode: str, *more: str) -> None:
-    require(os.getpid() == 1, "this needs its own namespaces; start it with chaos-tests/system/service/run")
-    # The cgroups are the host's, so they must be removed after a signal too.
-    signal.signal(signal.SIGTERM, signal.default_int_handler)
-    shell(f"ip link set lo up; mount -t tmpfs -o mode=755 none /run; mkdir {WORK}")
+    prepare_namespaces("service", WORK)
     usr = stage_programs(Path(programs), WORK / "usr")
     if mode == "test":
         test(usr, list(more))

@@ -1,15 +1,12 @@
 """Plays the trials. `run` starts this in new namespaces, whose end also ends the machines, the members and tgt."""
 
-import os
-import shutil
-import signal
 import sys
 from pathlib import Path
 
 from proofs.machine import WORK
 from rig import wait
-from rig.checks import Failed, require
-from rig.commands import shell
+from rig.checks import Failed
+from rig.start import empty_folder, prepare_namespaces
 
 from . import claims, daily, lvm, mariadb, nfs, pacemaker, zfs
 from .server import CACHE
@@ -38,13 +35,9 @@ def play(site: Site, trials: list[str], failovers: int) -> None:
 
 
 def main(programs: str, failovers: str, trials: str) -> None:
-    require(os.getpid() == 1, "this needs its own namespaces; start it with chaos-tests/system/sites/run")
-    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    prepare_namespaces("sites", WORK)
     wait.USUAL.seconds = 600
-    logs = CACHE / "logs"
-    if logs.exists():
-        shutil.rmtree(logs)
-    shell(f"ip link set lo up; mount -t tmpfs -o mode=755 none /run; mkdir {WORK} {logs}")
+    logs = empty_folder(CACHE / "logs")
 
     site = Site(Path(programs), logs)
     try:

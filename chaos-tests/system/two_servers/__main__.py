@@ -1,13 +1,11 @@
 """Counts the page's commands, and plays each scene on a new site. `run` starts this in new namespaces."""
 
-import os
-import signal
 import sys
 import time
 from pathlib import Path
 
 from rig.checks import Failed, require
-from rig.commands import shell
+from rig.start import prepare_namespaces
 
 from . import page
 from .machines import Site, pack
@@ -17,7 +15,7 @@ WORK = Path("/run/two-servers")
 
 
 def main(programs: str, *names: str) -> None:
-    require(os.getpid() == 1, "this needs its own namespaces; start it with chaos-tests/system/two_servers/run")
+    prepare_namespaces("two_servers", WORK)
     require(set(names) <= SCENES.keys(), f"the scenes are: {' '.join(SCENES)}")
 
     count = sum(line.count() for line in page.SET_UP + page.REHEARSAL)
@@ -28,9 +26,6 @@ def main(programs: str, *names: str) -> None:
     count = sum(line.count() for line in page.SECOND_SERVICE)
     require(count <= page.SECOND_SERVICE_COMMANDS_MAX, f"the second service takes {count} commands")
 
-    # The cgroups are the host's, so they must be removed after a signal too.
-    signal.signal(signal.SIGTERM, signal.default_int_handler)
-    shell(f"ip link set lo up; mount -t tmpfs -o mode=755 none /run; mkdir {WORK}")
     home = pack(Path(programs), WORK)
 
     for name in names or SCENES:

@@ -1,7 +1,5 @@
 """Sets the site up, follows the page, and plays the trials. `run` starts this in new namespaces, whose end also ends the machines."""
 
-import os
-import shutil
 import signal
 import sys
 from collections.abc import Callable
@@ -14,7 +12,7 @@ from drbd.trials import let_client_in
 from proofs.machine import WORK
 from rig import wait
 from rig.checks import Failed, require
-from rig.commands import shell
+from rig.start import empty_folder, prepare_namespaces
 from service.client import Client
 from service.cluster import NO_BRAKES
 from service.site import REPOSITORY
@@ -38,15 +36,11 @@ TRIALS: dict[str, Callable[[Pair, Client], None]] = {
 
 
 def main(programs: str, storage: str, *names: str) -> None:
-    require(os.getpid() == 1, "this needs its own namespaces; start it with chaos-tests/system/watchdog/run")
+    prepare_namespaces("watchdog", WORK)
     require(set(names) <= set(TRIALS), f"the trials are: {' '.join(TRIALS)}")
 
-    signal.signal(signal.SIGTERM, signal.default_int_handler)
     wait.USUAL.seconds = 900
-    logs = REPOSITORY / "target/watchdog" / storage
-    if logs.exists():
-        shutil.rmtree(logs)
-    shell(f"ip link set lo up; mount -t tmpfs -o mode=755 none /run; mkdir -p {WORK} {logs}")
+    logs = empty_folder(REPOSITORY / "target/watchdog" / storage)
 
     pair = SITES[storage](Path(programs), logs)
     try:
